@@ -171,6 +171,7 @@ impl From<InvokeError> for ApiError {
             InvokeError::BacklogFull { .. } => ErrorCode::TooManyRequests,
             InvokeError::TooLarge => ErrorCode::TooLarge,
             InvokeError::Overloaded
+            | InvokeError::SentBack
             | InvokeError::NoSpace
             | InvokeError::RecordsWait
             | InvokeError::NotRecorded(_)

@@ -253,6 +253,11 @@ impl Pools {
         in_use(&self.inner.state.lock())
     }
 
+    /// [`PoolState::lacks_memory`].
+    pub fn lacks_memory(&self, key: &PoolKey) -> bool {
+        self.inner.state.lock().lacks_memory(key)
+    }
+
     /// How busy they are right now: [`PoolState::load`].
     pub fn load(&self, cores: u16) -> NodeLoad {
         self.inner.state.lock().load(cores)

@@ -327,6 +327,12 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         self.actions.find(key).is_some()
     }
 
+    /// Does somebody wait for a container of `key` to whom none is promised?
+    pub fn lacks_memory(&mut self, key: &PoolKey) -> bool {
+        let action = self.actions.find(key).map(|id| self.actions.get(id));
+        action.is_some_and(|action| action.waiters.len() > action.admitted)
+    }
+
     /// Leases out and callers waiting.
     pub fn in_use(&self) -> (usize, usize) {
         self.actions

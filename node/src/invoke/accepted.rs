@@ -17,12 +17,14 @@ use protocol::{
     Activation, ActivationStatus, SessionId, codec,
     command::{AcceptedWork, ShardOp},
     messages,
+    peer::invoke::RunOutcome,
 };
 use tokio_util::sync::CancellationToken;
 
 use super::{
     FULL_PAUSE, Invoker, failure,
     in_hand::Hold,
+    line::Waited,
     need, never_ran, no_container, pool_key,
     queues::{Look, Pushed, QueueKey},
     run::{self, Ending, Ran},
@@ -53,8 +55,6 @@ struct Session {
     end: CancellationToken,
 }
 
-/// Work that stands in line for a container looks so often whether it is for others now.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
 /// A container goes on with one action's accepted work for so many times as long as its start took before it is offered to
 /// others. Where actions wait for each other's memory, starts would cost more than the activations.
 const STARTS: u32 = 4;
@@ -276,22 +276,14 @@ impl Invoker {
             // The action was updated meanwhile.
             other => {
                 give_back(other);
-                if self.start_elsewhere(mine.waiting, &work, &action).await {
+                let leave = || async { self.start_elsewhere(mine.waiting, &work, &action).await.then_some(()) };
+                if leave().await.is_some() {
                     return false;
                 }
-                let mut asked = std::pin::pin!(self.acquire(&work, &action));
-                let asked = loop {
-                    if let Ok(asked) = tokio::time::timeout(LOOK_AGAIN, &mut asked).await {
-                        break asked;
-                    }
-                    // This node was drained meanwhile.
-                    if self.is_draining() && self.start_elsewhere(mine.waiting, &work, &action).await {
-                        return false;
-                    }
-                };
-                match asked {
-                    Ok(held) => held,
-                    Err(ended) => {
+                match self.stand_in_line(&work, &action, || self.acquire(&work, &action), leave).await {
+                    Waited::Left(()) => return false,
+                    Waited::Here(Ok(held)) => held,
+                    Waited::Here(Err(ended)) => {
                         self.end_unstarted(&work, ended, mine).await;
                         return false;
                     }
@@ -301,22 +293,31 @@ impl Invoker {
         self.start(mine, work, action, held).await
     }
 
-    /// Starts work that another node owns. False: it does not run here.
+    /// Starts work that another node owns, or says why not.
     pub(super) async fn start_for_owner(
         &self,
         waiting: Waiting,
         work: AcceptedWork,
         action: Arc<ResolvedAction>,
         deadline: Instant,
-    ) -> bool {
-        let Some(hold) = self.0.in_hand.take(waiting) else { return false };
+    ) -> RunOutcome {
+        let Some(hold) = self.0.in_hand.take(waiting) else { return RunOutcome::Bounced };
         if self.space().is_short() {
-            return false;
+            return RunOutcome::Bounced;
         }
         let pools = &self.0.parts.pools;
-        let Ok(lease) = pools.acquire(need(pools, &work, &action), Some(deadline)).await else { return false };
-        let held = self.hold(&work, &action, lease);
-        self.start(Mine { waiting, hold }, work, action, held).await
+        let acquire = || pools.acquire(need(pools, &work, &action), Some(deadline));
+        // It leaves by way of its owner.
+        let held = match self.stand_in_line(&work, &action, acquire, || async { Some(()) }).await {
+            Waited::Here(Ok(lease)) => self.hold(&work, &action, lease),
+            Waited::Here(Err(_)) => return RunOutcome::Bounced,
+            Waited::Left(()) => return RunOutcome::Elsewhere,
+        };
+        if self.start(Mine { waiting, hold }, work, action, held).await {
+            RunOutcome::Started
+        } else {
+            RunOutcome::Bounced
+        }
     }
 
     fn hold(&self, work: &AcceptedWork, action: &ResolvedAction, lease: Lease) -> Held {

@@ -18,13 +18,16 @@ use tokio::{
 };
 
 use super::{
-    FULL_PAUSE, InvokeError, Invoked, Invoker,
+    InvokeError, Invoked, Invoker, Parts,
     detach::DetachOnDrop,
+    line::Waited,
     need, never_ran, no_container, pool_key,
+    remote::is_over,
     run::{self, Ending, Ran},
 };
 use crate::{
     activations::record,
+    cluster::raft::PROPOSE_TIMEOUT,
     containers::{AcquireError, Lease},
     entities::resolved::ResolvedAction,
     telemetry::in_this_transaction,
@@ -65,14 +68,29 @@ impl Invoker {
             if let Some(outcome) = Box::pin(invoker.run_elsewhere(&work, &action, deadline)).await {
                 return outcome;
             }
-            // Whoever let it wait there counted in whole milliseconds.
-            if Instant::now() + FULL_PAUSE < deadline {
+            if is_over(deadline) {
+                // It waited for a container there, in vain.
+                return Box::pin(invoker.accept(*work, action, room)).await;
+            }
+            if !invoker.is_replaced(&work).await {
                 return Err(InvokeError::Stopping);
             }
-            // It waited for a container there, in vain.
-            Box::pin(invoker.accept(*work, action, room)).await
+            // Only this node has that revision still.
+            let wait = deadline.saturating_duration_since(Instant::now());
+            Box::pin(invoker.run_blocking(work, action, room, wait, true)).await
         };
         DetachOnDrop::new(run, &self.0.tasks).await
+    }
+
+    /// Was the action of `work` updated or deleted since it was resolved?
+    async fn is_replaced(&self, work: &AcceptedWork) -> bool {
+        let Parts { groups, entities, .. } = &self.0.parts;
+        // Others may have applied what is not answered yet.
+        if groups.up_to_date(PROPOSE_TIMEOUT).await.is_err() {
+            return false;
+        }
+        let now = entities.action(&work.action, work.binding.as_ref()).await;
+        now.is_ok_and(|now| now.is_none_or(|now| now.revision != work.revision))
     }
 
     /// `early` hears what becomes of work that still runs at `deadline`. `room`: for its arguments.
@@ -103,11 +121,14 @@ impl Invoker {
         }
         let lease = match warm.or_else(|| pools.take_warm(&key)) {
             Some(lease) => lease,
-            None => match Box::pin(pools.acquire(need(pools, &work, &action), Some(deadline))).await {
-                Ok(lease) => lease,
+            None => match Box::pin(self.wait_for_container(&work, &action, deadline, anywhere)).await {
+                Waited::Left(outcome) => return outcome,
+                Waited::Here(Ok(lease)) => lease,
                 // Not started and the caller's patience is over: it becomes accepted work, of the node that the caller asked.
-                Err(AcquireError::Deadline) if anywhere => return Box::pin(self.accept(*work, action, room)).await,
-                Err(error) => match no_container(&work, &error) {
+                Waited::Here(Err(AcquireError::Deadline)) if anywhere => {
+                    return Box::pin(self.accept(*work, action, room)).await;
+                }
+                Waited::Here(Err(error)) => match no_container(&work, &error) {
                     Some(response) => return Ok(self.end_without_run(&work, never_ran(&work, &action, response))),
                     None => return Err(error.into()),
                 },
@@ -146,6 +167,22 @@ impl Invoker {
         let end = async move { run::end(&invoker, used, record, &action, ending, Lease::give_back, ()).await };
         self.0.tasks.spawn(in_this_transaction(end));
         Ok(answer)
+    }
+
+    /// A container here, or the outcome on a node that had one sooner. What came from another node leaves by way of that one.
+    async fn wait_for_container(
+        &self,
+        work: &AcceptedWork,
+        action: &ResolvedAction,
+        deadline: Instant,
+        anywhere: bool,
+    ) -> Waited<Result<Lease, AcquireError>, Outcome> {
+        let pools = &self.0.parts.pools;
+        let acquire = || pools.acquire(need(pools, work, action), Some(deadline));
+        let leave = || async move {
+            if anywhere { self.run_elsewhere(work, action, deadline).await } else { Some(Err(InvokeError::SentBack)) }
+        };
+        self.stand_in_line(work, action, acquire, leave).await
     }
 
     /// The caller's deadline has passed while the action runs: from now on it must end in a record, whatever happens

@@ -6,6 +6,7 @@ pub mod action_actor;
 pub mod blocking;
 mod detach;
 mod in_hand;
+mod line;
 pub mod placement;
 mod queues;
 pub mod remote;
@@ -83,6 +84,9 @@ pub enum InvokeError {
     /// Nothing ran.
     #[error("System is overloaded, try again later.")]
     Overloaded,
+    /// Nothing ran: the node that sent it is to place it again. No client is told so.
+    #[error("Another node has room for the activation.")]
+    SentBack,
     /// Nothing ran.
     #[error("Too many accepted activations wait in the namespace (count: {count}, allowed: {allowed}).")]
     BacklogFull { count: u32, allowed: u32 },

@@ -59,7 +59,7 @@ impl Wish {
 /// The node for `wish`, if another is better for it than this one, whose load is `own`. A node that drains gets
 /// nothing, unless all do.
 pub fn better_place<'a>(own: &NodeLoad, others: impl Iterator<Item = Known<'a>>, wish: &Wish) -> Option<NodeId> {
-    if wish.is_brief && !own.draining && (own.has_idle(wish.key) || has_room(own, wish)) {
+    if wish.is_brief && !own.draining && has_container(own, wish) {
         return None;
     }
     let start = if wish.more_wait { 1.0 } else { START };
@@ -69,16 +69,20 @@ pub fn better_place<'a>(own: &NodeLoad, others: impl Iterator<Item = Known<'a>>,
     }
     // A container that waits here is left for a free core, not for a core with a little less to do.
     let most = if own.has_idle(wish.key) && !own.draining { 1.0 } else { f32::MAX };
-    let go = others.filter(|other| !other.load.draining && !other.load.disk_short).filter_map(
-        |Known { node, load, heard }| {
-            let is_fresh = heard >= wish.came;
-            // Who must keep it is one of those whose state is known, as they have just sent it back.
-            let is_able = is_fresh || !wish.is_last();
-            let cost = cost(load, if is_fresh { 1.0 } else { LEFT }, START, wish);
-            (is_able && cost < stay && cost <= most).then(|| (cost, draw(wish.lot, node), node))
-        },
-    );
+    let go = others.filter(|other| other.load.takes_work()).filter_map(|Known { node, load, heard }| {
+        let is_fresh = heard >= wish.came;
+        // Who must keep it is one of those whose state is known, as they have just sent it back. Anybody is better
+        // than a node that drains.
+        let is_able = is_fresh || !wish.is_last() || own.draining;
+        let cost = cost(load, if is_fresh { 1.0 } else { LEFT }, START, wish);
+        (is_able && cost < stay && cost <= most).then(|| (cost, draw(wish.lot, node), node))
+    });
     go.min_by(|one, other| one.0.total_cmp(&other.0).then(one.1.cmp(&other.1))).map(|(.., node)| node)
+}
+
+/// Is it worth leaving the line of a node with the load `own`? For a container, not for another line; unless the node drains.
+pub fn has_vacancy<'a>(own: &NodeLoad, others: impl Iterator<Item = Known<'a>>, wish: &Wish) -> bool {
+    better_place(own, others.filter(|other| own.draining || has_container(other.load, wish)), wish).is_some()
 }
 
 /// How many times as long as at best it takes there. `left`: the part of the crowd that is still there; `start`: what it is
@@ -93,6 +97,11 @@ fn cost(load: &NodeLoad, left: f32, start: f32, wish: &Wish) -> f32 {
     };
     let crowd = (load.running + load.queued + 1) as f32 / f32::from(load.cores.max(1));
     container * (crowd * left).max(1.0)
+}
+
+/// Is there an idle container, or memory for a new one?
+fn has_container(load: &NodeLoad, wish: &Wish) -> bool {
+    load.has_idle(wish.key) || has_room(load, wish)
 }
 
 /// Is there memory for a new container?
@@ -166,6 +175,18 @@ mod tests {
         let full = NodeLoad { memory_free_mb: 0, ..load(20) };
         assert_eq!(better(&full, &[idle(0)], &brief), Some(0));
         assert_eq!(better(&NodeLoad { draining: true, ..load(0) }, &[idle(0)], &brief), Some(0));
+    }
+
+    #[test]
+    fn a_line_is_left_for_a_container_and_not_for_a_shorter_line() {
+        let full = |queued| NodeLoad { memory_free_mb: 0, queued, ..load(8) };
+        let leaves = |own: &NodeLoad, load: &NodeLoad| {
+            has_vacancy(own, std::iter::once(Known { node: NodeId(1), load, heard: Instant::now() }), &wish())
+        };
+        assert!(leaves(&full(50), &load(7)) && leaves(&full(50), &NodeLoad { idle: vec![7], ..full(0) }));
+        assert!(!leaves(&full(50), &full(0)));
+        assert!(!leaves(&full(50), &NodeLoad { draining: true, ..load(0) }));
+        assert!(leaves(&NodeLoad { draining: true, ..full(1) }, &full(50)));
     }
 
     #[test]

@@ -16,9 +16,10 @@ use protocol::{
         invoke::{RanHere, RunHere, RunOutcome},
     },
 };
+use tokio::sync::Notify;
 
 use super::{
-    InvokeError, Invoked, Invoker, Parts, failure, never_ran,
+    FULL_PAUSE, InvokeError, Invoked, Invoker, Parts, failure, never_ran,
     placement::{self, Known, Wish},
     pool_key, transaction,
 };
@@ -39,6 +40,8 @@ const START_PATIENCE: Duration = Duration::from_secs(10);
 const CATCH_UP: Duration = Duration::from_millis(500);
 /// Processor time of two nodes for one activation that goes from one to the other, roughly.
 const HAND_OVER: Duration = Duration::from_millis(1);
+/// So many nodes are asked that turn out to be unable to run an activation.
+const MOST_UNABLE: usize = 3;
 /// How often the others are told how busy this node is.
 const TELL_EVERY: Duration = Duration::from_millis(200);
 
@@ -56,12 +59,14 @@ pub struct Remote {
     draining: Arc<AtomicBool>,
     /// Of this node.
     cores: u16,
+    /// Tells one who stands in line here that there may be a vacancy elsewhere.
+    pub(super) news: Notify,
 }
 
 impl Remote {
     pub fn new(members: Members, draining: Arc<AtomicBool>) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u16);
-        Self { members, draining, cores }
+        Self { members, draining, cores, news: Notify::new() }
     }
 }
 
@@ -76,6 +81,14 @@ impl Invoker {
     /// Is this node to take no new work, if another can?
     pub fn is_draining(&self) -> bool {
         self.0.parts.remote.draining.load(Ordering::SeqCst) || self.is_stopping()
+    }
+
+    /// Should `work`, which stands in line here, try another node?
+    pub(super) fn sees_vacancy(&self, work: &AcceptedWork, action: &ResolvedAction) -> bool {
+        let Parts { pools, remote, .. } = &self.0.parts;
+        let others = remote.members.live();
+        (self.is_draining() || pools.lacks_memory(&pool_key(work, action)))
+            && placement::has_vacancy(&self.containers_load(), others.iter().map(known), &wish(work, action))
     }
 
     /// Runs `work` on another node if one is better for it. `None`: it is to run here, and nothing ran elsewhere.
@@ -103,8 +116,8 @@ impl Invoker {
         matches!(sent, Some(Sent::Answered(RunOutcome::Started)))
     }
 
-    /// Sends `work` to the node that is best for it, and to the next if that one sends it back. `None`: nobody is
-    /// better for it than this node, or who seemed so cannot run it.
+    /// Sends `work` to the node that is best for it, and to the next if that one sends it back or cannot run it.
+    /// `None`: nobody who can is better for it than this node, or its time is over.
     async fn send(
         &self,
         work: &AcceptedWork,
@@ -116,9 +129,10 @@ impl Invoker {
         let more_wait =
             accepted.is_some() && self.0.accepted.has_waiting(&(work.namespace.clone(), work.action.clone()));
         let mut wish = Wish { more_wait, ..wish(work, action) };
-        loop {
+        let mut unable = Vec::new();
+        while unable.len() < MOST_UNABLE {
             // What waits here besides is no reason to leave: this is how it gets its containers.
-            let node = self.better_place(&self.containers_load(), &wish)?;
+            let node = self.better_place(&self.containers_load(), &wish, &unable)?;
             let wait = deadline.saturating_duration_since(Instant::now());
             let (applied, wait_ms, must_stay) =
                 (groups.store().meta().applied(), wait.as_millis() as u64, wish.is_last());
@@ -128,12 +142,22 @@ impl Invoker {
                     remote.members.heard(node, load);
                     match outcome {
                         RunOutcome::Elsewhere if !must_stay => wish.refusals += 1,
-                        outcome => return Some(Sent::Answered(outcome)),
+                        // It has stood in line there, and a vacancy has come up since.
+                        RunOutcome::Elsewhere => wish = Wish { came: Instant::now(), refusals: 0, ..wish },
+                        RunOutcome::Bounced if !is_over(deadline) => unable.push(node),
+                        outcome => {
+                            remote.news.notify_one();
+                            return Some(Sent::Answered(outcome));
+                        }
                     }
                 }
                 Err(error) if error.nothing_done() => {
-                    tracing::debug!(activation_id = %work.activation_id, %node, %error, "it runs here instead");
-                    return None;
+                    tracing::debug!(activation_id = %work.activation_id, %node, %error, "it did not reach that node");
+                    if !self.is_draining() {
+                        // This node may be the one that is cut off, and would wait for each of them.
+                        return None;
+                    }
+                    unable.push(node);
                 }
                 Err(error) => {
                     let id = work.activation_id;
@@ -142,16 +166,13 @@ impl Invoker {
                 }
             }
         }
+        None
     }
 
-    /// Another node that is better for `wish` than this one with the load `own`, if there is one.
-    fn better_place(&self, own: &NodeLoad, wish: &Wish) -> Option<NodeId> {
+    /// Another node, none of the `unable`, that is better for `wish` than this one with the load `own`.
+    fn better_place(&self, own: &NodeLoad, wish: &Wish, unable: &[NodeId]) -> Option<NodeId> {
         let others = self.0.parts.remote.members.live();
-        if others.is_empty() {
-            return None;
-        }
-        let known = others.iter().map(|Member { node, load, heard, .. }| Known { node: *node, load, heard: *heard });
-        placement::better_place(own, known, wish)
+        placement::better_place(own, others.iter().filter(|other| !unable.contains(&other.node)).map(known), wish)
     }
 
     /// The end of `work`, which `node` had when it was lost.
@@ -192,19 +213,18 @@ impl Invoker {
             Ok(Some(action)) if action.revision == work.revision => action,
             _ => return RunOutcome::Bounced,
         };
-        if !must_stay && self.better_place(&self.load(), &wish(&work, &action)).is_some() {
+        if !must_stay && self.better_place(&self.load(), &wish(&work, &action), &[]).is_some() {
             return RunOutcome::Elsewhere;
         }
         let (id, wait) = (work.activation_id, Duration::from_millis(wait_ms));
         if let Some((shard, attempt)) = accepted {
-            let started =
-                self.start_for_owner(Waiting { id, shard, attempt }, work, action, Instant::now() + wait).await;
-            return if started { RunOutcome::Started } else { RunOutcome::Bounced };
+            return self.start_for_owner(Waiting { id, shard, attempt }, work, action, Instant::now() + wait).await;
         }
         match self.run_blocking(Box::new(work), action, None, wait, false).await {
             Ok(Invoked::Done(record)) => RunOutcome::Done(Box::new(Arc::unwrap_or_clone(record))),
             Ok(Invoked::Accepted(id)) => RunOutcome::Accepted(id),
             Err(InvokeError::StillRunning(_)) => RunOutcome::StillRunning(id),
+            Err(InvokeError::SentBack) => RunOutcome::Elsewhere,
             Err(_) => RunOutcome::Bounced,
         }
     }
@@ -222,13 +242,23 @@ impl Invoker {
         NodeLoad { draining, disk_short, ..pools.load(remote.cores) }
     }
 
-    /// Tells the other nodes how busy this one is, for ever.
+    /// Tells the other nodes how busy this one is, and who waits here to look how busy they are; for ever.
     pub async fn tell_load(self) {
         loop {
             self.0.parts.remote.members.publish(self.load());
+            self.0.parts.remote.news.notify_one();
             tokio::time::sleep(TELL_EVERY).await;
         }
     }
+}
+
+/// Has the time come, as far as another node can tell, which counts it in whole milliseconds and on its own clock?
+pub(super) fn is_over(deadline: Instant) -> bool {
+    Instant::now() + FULL_PAUSE >= deadline
+}
+
+fn known(member: &Member) -> Known<'_> {
+    Known { node: member.node, load: &member.load, heard: member.heard }
 }
 
 fn wish(work: &AcceptedWork, action: &ResolvedAction) -> Wish {

@@ -28,6 +28,11 @@ impl NodeLoad {
     /// So many idle actions are told at most.
     const MAX_IDLE: usize = 128;
 
+    /// May it be given activations, and groups to lead?
+    pub fn takes_work(&self) -> bool {
+        !self.draining && !self.disk_short
+    }
+
     pub fn has_idle(&self, key: u32) -> bool {
         self.idle.binary_search(&key).is_ok()
     }

@@ -17,7 +17,7 @@ pub struct RunHere {
     pub applied: u64,
     /// How long the caller goes on waiting, or the owner of accepted work, in milliseconds.
     pub wait_ms: u64,
-    /// Several nodes have sent it back: it is not to be answered with [`RunOutcome::Elsewhere`].
+    /// Several nodes have sent it back: it is not to be answered with [`RunOutcome::Elsewhere`] before it has stood in line.
     pub must_stay: bool,
     /// Of accepted work: its shard, which grants its start, and its attempt. `None`: a caller waits for the result.
     pub accepted: Option<(ShardId, u32)>,
