@@ -407,8 +407,8 @@ impl Node {
         if has_company {
             // Others go on with everything: first they lead, then they are asked.
             self.draining.store(true, Ordering::SeqCst);
-            let groups = self.groups.clone();
-            on(&self.raft, async move { membership::step_down(&groups).await }).await;
+            let (groups, members) = (self.groups.clone(), self.members.clone());
+            on(&self.raft, async move { membership::step_down(&groups, |node| members.takes_work(node)).await }).await;
             tokio::time::sleep(LINGER).await;
         }
         self.invoker.stop_placing();

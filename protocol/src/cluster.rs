@@ -58,6 +58,11 @@ pub struct ShardMap(pub Vec<Vec<NodeId>>);
 impl ShardMap {
     pub const SETTING: &str = "shards";
 
+    /// Is `node` to hold any shard?
+    pub fn names(&self, node: NodeId) -> bool {
+        self.0.iter().any(|replicas| replicas.contains(&node))
+    }
+
     pub fn replicas(&self, shard: ShardId) -> &[NodeId] {
         self.0.get(usize::from(shard.0)).map_or(&[], Vec::as_slice)
     }

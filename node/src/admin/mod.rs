@@ -11,7 +11,7 @@
 //! | `POST /users/delete` [`DeleteUser`], `POST /users/block` [`BlockUser`] | `{}` |
 //! | `GET /nodes`, `GET /token` | list of [`NodeInfo`], [`Token`] |
 //! | `POST /nodes/drain` [`DrainNode`], `POST /nodes/remove` [`WhichNode`] | `{}` |
-//! | `GET /backup` | the bytes of a backup ([`crate::backup`]), which say where they end |
+//! | `POST /backup` [`TakeBackup`] | the bytes of a backup ([`crate::backup`]), which say where they end |
 //! | `POST /cluster/verify` [`CompareReplicas`] | list of [`Compared`] |
 //! | `POST /limits/get` [`OfNamespace`] | [`LimitsUpdate`] |
 //! | `POST /limits/set` [`SetLimits`], `POST /limits/delete` [`OfNamespace`] | `{}` |
@@ -32,6 +32,7 @@ use actix_web::{
 };
 use futures_util::stream;
 use prometheus_client::registry::Registry;
+use protocol::ShardId;
 use serde::{Deserialize, Serialize};
 
 pub use self::{
@@ -109,6 +110,13 @@ pub struct SetLimits {
     pub limits: LimitsUpdate,
 }
 
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TakeBackup {
+    /// Numbers of shards that are left out.
+    pub without_shards: Vec<u16>,
+}
+
 /// Answer of what has nothing to tell.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Done {}
@@ -153,7 +161,7 @@ pub fn serve(data_dir: &Path, admin: Admin) -> std::io::Result<Server> {
             .route("/nodes/remove", post().to(remove_node))
             .route("/cluster/verify", post().to(verify))
             .route("/token", get().to(token))
-            .route("/backup", get().to(take_backup))
+            .route("/backup", post().to(take_backup))
             .route("/limits/get", post().to(limits))
             .route("/limits/set", post().to(set_limits))
             .route("/limits/delete", post().to(delete_limits))
@@ -206,8 +214,13 @@ async fn token(admin: Data<Admin>) -> Json<Token> {
     Json(Token { token: admin.nodes.token.clone() })
 }
 
-async fn take_backup(admin: Data<Admin>) -> HttpResponse {
-    let taken = match admin.backup.backup().await {
+async fn take_backup(admin: Data<Admin>, what: Json<TakeBackup>) -> HttpResponse {
+    let shards = admin.backup.groups.settings().shards;
+    if let Some(unknown) = what.without_shards.iter().find(|shard| **shard >= shards) {
+        let error = format!("there is no shard {unknown}: this cluster has 0 to {}", shards - 1);
+        return HttpResponse::BadRequest().json(Refusal { error });
+    }
+    let taken = match admin.backup.backup(what.without_shards.iter().copied().map(ShardId).collect()).await {
         Ok(taken) => taken,
         Err(error) => {
             let error = format!("a backup needs a majority of the nodes: {error}");

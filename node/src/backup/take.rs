@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use protocol::{
-    FullyQualifiedName,
+    FullyQualifiedName, ShardId,
     entity::action::CodeRef,
     peer::blobs::{PART, StoreBlobPart},
 };
@@ -44,8 +44,8 @@ pub struct Source {
 /// Why a backup came to no end.
 #[derive(Debug, thiserror::Error)]
 enum TakeError {
-    #[error("a group of the cluster does not answer: {0}")]
-    Group(#[from] ProposeError),
+    #[error("shard {0} does not answer (`--without-shards` leaves out what is lost for good): {1}")]
+    Shard(ShardId, ProposeError),
     #[error(transparent)]
     Copy(#[from] CopyError),
     #[error(transparent)]
@@ -58,18 +58,18 @@ enum TakeError {
 
 impl Source {
     /// Begins a backup with all that was answered before. Its bytes come as they are taken; the last part says whether it is
-    /// whole. Once nobody takes them it ends.
+    /// whole. Once nobody takes them it ends. It is `without` these shards, which are empty after a restore.
     ///
     /// # Errors
     /// [`ProposeError`] if the cluster has no leader.
-    pub async fn backup(&self) -> Result<mpsc::Receiver<Bytes>, ProposeError> {
+    pub async fn backup(&self, without: Vec<ShardId>) -> Result<mpsc::Receiver<Bytes>, ProposeError> {
         let taken_ms = clock::unix_ms();
         let meta = self.groups.copy(GroupId::Meta).await?;
         let (out, taken) = mpsc::channel(AHEAD);
         let (writer, first) = Writer::begin(&About { taken_ms, data_key: self.key.bytes() });
         let mut taking = Taking { source: self.clone(), writer, out, began: Instant::now(), bytes: 0.0 };
         tokio::spawn(async move {
-            let last = match taking.all(first, &meta).await {
+            let last = match taking.all(first, &meta, &without).await {
                 Ok(()) => Part::End,
                 Err(error) => {
                     tracing::warn!(%error, "a backup was broken off");
@@ -92,7 +92,7 @@ struct Taking {
 }
 
 impl Taking {
-    async fn all(&mut self, first: Vec<u8>, meta: &GroupCopy) -> Result<(), TakeError> {
+    async fn all(&mut self, first: Vec<u8>, meta: &GroupCopy, without: &[ShardId]) -> Result<(), TakeError> {
         self.send(first).await?;
         // Each with an action that names it.
         let mut files: HashMap<[u8; 32], (CodeRef, FullyQualifiedName)> = HashMap::new();
@@ -108,8 +108,9 @@ impl Taking {
             self.code(code, read.map_err(|cause| TakeError::Code { action: action.clone(), cause })?).await?;
         }
         // One after the other, because what is kept to be read takes room on the disk of its node.
-        for shard in self.source.groups.shards() {
-            let copy = self.source.groups.copy(GroupId::Shard(shard)).await?;
+        for shard in self.source.groups.shards().filter(|shard| !without.contains(shard)) {
+            let copy = self.source.groups.copy(GroupId::Shard(shard)).await;
+            let copy = copy.map_err(|cause| TakeError::Shard(shard, cause))?;
             while let Some(chunk) = copy.next_chunk().await? {
                 self.state(&copy, chunk).await?;
             }

@@ -35,14 +35,20 @@ pub fn post_within<T: DeserializeOwned>(
     body: &impl Serialize,
     within: Duration,
 ) -> Result<T, CliError> {
-    let body = serde_json::to_vec(body).map_err(|error| CliError::Failed(error.into()))?;
-    let head = format!("POST {path} HTTP/1.1\r\nContent-Type: application/json\r\nContent-Length: {}\r\n", body.len());
+    let (head, body) = post_request(path, body)?;
     call(data_dir, &head, &body, within)
 }
 
-/// `GET path`, for an answer that says itself where it ends.
-pub fn stream(data_dir: &Path, path: &str) -> Result<impl Read + use<>, CliError> {
-    let mut socket = BufReader::new(send(data_dir, &format!("GET {path} HTTP/1.1\r\n"), b"", TIMEOUT)?);
+fn post_request(path: &str, body: &impl Serialize) -> Result<(String, Vec<u8>), CliError> {
+    let body = serde_json::to_vec(body).map_err(|error| CliError::Failed(error.into()))?;
+    let head = format!("POST {path} HTTP/1.1\r\nContent-Type: application/json\r\nContent-Length: {}\r\n", body.len());
+    Ok((head, body))
+}
+
+/// As [`post`], for an answer that says itself where it ends.
+pub fn stream(data_dir: &Path, path: &str, body: &impl Serialize) -> Result<BufReader<UnixStream>, CliError> {
+    let (head, body) = post_request(path, body)?;
+    let mut socket = BufReader::new(send(data_dir, &head, &body, TIMEOUT)?);
     let mut answer = Vec::new();
     while !answer.ends_with(b"\r\n\r\n") {
         if socket.read_until(b'\n', &mut answer).map_err(|error| silent(data_dir, &error))? == 0 {

@@ -132,6 +132,9 @@ pub async fn enter(
 ) -> Result<Entered, EnterError> {
     let Candidate { config, timers, name, address, data_dir, has_data } = candidate;
     if let Some(member) = identity.member {
+        if !member.founding && group::setting::<NodeTable>(store, NodeTable::SETTING)?.is_none() {
+            join_again(peers, &config.join, &Join { ticket: identity.ticket, name: name.to_owned(), address }).await;
+        }
         return Ok(Entered { member, key: DataKey::open(data_dir, has_data)?, known: vec![] });
     }
     let entered = if config.join.is_empty() {
@@ -141,6 +144,17 @@ pub async fn enter(
     };
     store.set_identity(&Identity { member: Some(entered.member.clone()), ..identity })?;
     Ok(entered)
+}
+
+/// Tells one of the nodes at `addresses` where this one is, which was let in and never reached: it may have given a wrong address.
+async fn join_again(peers: &Peers, addresses: &[String], join: &Join) {
+    for address in addresses.iter().filter(|address| **address != join.address) {
+        let answer = peers.call_address(address, join, JOIN_TIMEOUT).await;
+        match answer.unwrap_or_else(|error| Err(error.to_string())) {
+            Ok(_) => return,
+            Err(cause) => tracing::warn!(address, cause, "a member was not told where this node is"),
+        }
+    }
 }
 
 /// Writes down that the cluster which `member` founded stands. Blocks for a moment.

@@ -154,6 +154,11 @@ impl Members {
         self.0.table.lock().live()
     }
 
+    /// False if `node` has said that it is to get no work. Who is not heard of is judged by others.
+    pub fn takes_work(&self, node: NodeId) -> bool {
+        self.live().iter().all(|member| member.node != node || member.load.takes_work())
+    }
+
     /// `node` told its load itself, with an answer: newer than what gossip knows.
     pub fn heard(&self, node: NodeId, load: NodeLoad) {
         self.0.table.lock().answer(node, load, now());

@@ -12,7 +12,7 @@ use std::{
 
 use openraft::{BasicNode, ChangeMembers, Instant as _, async_runtime::WatchReceiver};
 use protocol::{
-    NodeId,
+    NodeId, SessionId,
     cluster::{NodeTable, ShardMap},
 };
 use raft_store::{
@@ -88,6 +88,7 @@ impl Wanted {
 }
 
 /// The voters of `meta`: an odd number, at most five. Who votes goes on unless it is gone for good and another is ready.
+/// `members`: the fittest first; they come first, and stay if there are too many.
 fn meta_voters(
     members: &[u64],
     now: &BTreeSet<u64>,
@@ -96,7 +97,7 @@ fn meta_voters(
 ) -> Vec<u64> {
     let number = members.len().clamp(1, MOST_VOTERS);
     let number = number - usize::from(number.is_multiple_of(2));
-    let mut voters: Vec<u64> = now.iter().copied().filter(|voter| members.contains(voter)).collect();
+    let mut voters: Vec<u64> = members.iter().copied().filter(|node| now.contains(node)).collect();
     let mut ready: Vec<u64> =
         members.iter().copied().filter(|node| !now.contains(node) && is_ready(*node)).rev().collect();
     // Those that are gone last, so that they are the first to be dropped.
@@ -141,7 +142,13 @@ pub async fn run<P>(
     P: Future<Output = bool> + Send,
 {
     let stopped = groups.stopped();
-    let mut reconciler = Reconciler { groups, evict_after, may_lead: Box::new(may_lead), since: BTreeMap::new() };
+    let mut reconciler = Reconciler {
+        groups,
+        evict_after,
+        may_lead: Box::new(may_lead),
+        since: BTreeMap::new(),
+        ended: BTreeMap::new(),
+    };
     let forever = async {
         let mut news = reconciler.groups.news().of_cluster();
         loop {
@@ -171,13 +178,29 @@ struct Reconciler {
     may_lead: Box<dyn Fn(NodeId) -> bool + Send + Sync>,
     /// Since when this node leads each group, and in which term.
     since: BTreeMap<GroupId, (u64, Instant)>,
+    /// Sessions that have ended without a successor, and when this node saw that first. Kept also while another leads: a new leader
+    /// must not give the dead another `evict_after`.
+    ended: BTreeMap<SessionId, Instant>,
 }
 
 impl Reconciler {
+    fn follow_sessions(&mut self) {
+        let first_seen = |session| (session, self.ended.get(&session).copied().unwrap_or_else(Instant::now));
+        self.ended = self.groups.ended_sessions().into_iter().map(first_seen).collect();
+    }
+
+    /// Has `node` been silent, or without a session, for so long that others take its place?
+    fn is_gone(&self, standing: &Standing, node: u64) -> bool {
+        let ended = self.ended.iter().find(|(session, _)| session.node.0 == node);
+        let without_session = ended.map_or(Duration::ZERO, |(_, since)| since.elapsed());
+        standing.silent_for(node).max(without_session) >= self.evict_after
+    }
+
     /// One step in each group. True: there is more to do.
     async fn round<P: Future<Output = bool> + Send>(&mut self, prepare: &(impl Fn(NodeId) -> P + Sync)) -> bool {
         let here = self.groups.node().0;
         let mut busy = false;
+        self.follow_sessions();
         for (group, raft) in self.groups.hosted_groups() {
             let (leader, term) = {
                 let metrics = raft.metrics();
@@ -230,10 +253,12 @@ impl Reconciler {
         let wanted = match group {
             GroupId::Meta => {
                 let mut members: Vec<u64> = table.value.members().map(|entry| entry.node.0).collect();
-                // Who is drained or has no room on its disk votes if no other can.
-                members.sort_by_cached_key(|node| !(self.may_lead)(NodeId(*node)));
-                let gone = |node| standing.silent_for(node) >= self.evict_after;
-                let wanted = meta_voters(&members, &voters, gone, |node| standing.has_caught_up(node));
+                // Who is silent, drained or has no room on its disk votes if no other can.
+                members.sort_by_cached_key(|node| {
+                    (!standing.has_caught_up(*node), !(self.may_lead)(NodeId(*node)), *node != standing.here)
+                });
+                let gone = |node| self.is_gone(standing, node);
+                let wanted = meta_voters(&members, &voters, gone, |node| standing.has_caught_up(node) && !gone(node));
                 shards::place(&self.groups, &table.value, |node| gone(node.0)).await?;
                 let mut learners = leaving(&self.groups, &table.value).map_err(|error| text(&error))?;
                 learners.extend(members.into_iter().filter(|node| !wanted.contains(node)));
@@ -353,15 +378,15 @@ pub async fn drain(groups: &Groups, draining: &AtomicBool, on: bool) -> Result<(
     groups.store().set_drained(on).await
 }
 
-/// Gives up every leadership that another can take, before this node stops.
-pub async fn step_down(groups: &Groups) {
+/// Gives up every leadership that another can take, before this node stops: to one that `may_lead`, if there is any.
+pub async fn step_down(groups: &Groups, may_lead: impl Fn(NodeId) -> bool) {
     for (group, raft) in groups.hosted_groups() {
         if raft.metrics().borrow_watched().current_leader != Some(groups.node().0) || is_alone(&raft) {
             continue;
         }
         let standing = Standing::of(&raft, Duration::ZERO);
-        let heir = raft.voter_ids().find(|node| *node != standing.here && standing.has_caught_up(*node));
-        let Some(heir) = heir else { continue };
+        let heirs = raft.voter_ids().filter(|node| *node != standing.here && standing.has_caught_up(*node));
+        let Some(heir) = heirs.min_by_key(|node| !may_lead(NodeId(*node))) else { continue };
         if let Err(error) = transfer(groups, group, &raft, NodeId(heir)).await {
             tracing::warn!(%group, error, "leadership was not handed over; others take it when this node is gone");
         }
@@ -400,6 +425,12 @@ mod tests {
         assert_eq!(voters(&[1, 2, 3, 4], &[1, 2, 3], &[], &[4]), [1, 2, 3]);
         assert_eq!(voters(&[1, 2, 3, 4, 5, 6, 7], &[1, 2, 3], &[], &[4, 5, 6, 7]), [1, 2, 3, 4, 5]);
         assert_eq!(voters(&[1, 2], &[1, 2, 3], &[], &[]), [1]);
+    }
+
+    #[test]
+    fn of_too_many_voters_the_fittest_stay() {
+        assert_eq!(voters(&[2, 1], &[1, 2, 3], &[], &[]), [2]);
+        assert_eq!(voters(&[2, 3, 4, 1], &[1, 2, 3, 4, 5], &[], &[]), [2, 3, 4]);
     }
 
     #[test]

@@ -201,7 +201,10 @@ impl Groups {
             Some(wanted) => group::found(&meta, &host, &wanted).await?,
             None => {
                 if group::setting::<ClusterSettings>(&host.store, ClusterSettings::SETTING)?.is_none() {
-                    tracing::info!("this node has nothing of its cluster yet: a leader sends it");
+                    let address = &host.address;
+                    tracing::info!(
+                        "this node has nothing of its cluster yet: a leader sends it to {address} (--advertise-addr)"
+                    );
                 }
                 host.news.heard(&host.store, ClusterSettings::SETTING).await?
             }
@@ -366,8 +369,9 @@ impl Groups {
             if leader == Some(self.0.node.0) {
                 return Leader::Here(raft);
             }
-            // Who is no member any more hears nothing of elections.
-            if self.should_hold(group) {
+            // Who is no member yet, or none any more, hears nothing of elections.
+            let has_joined = leader.is_some() || raft.voter_ids().any(|voter| voter == self.0.node.0);
+            if has_joined && self.should_hold(group) {
                 return leader.map_or(Leader::Unknown, |leader| Leader::There(NodeId(leader)));
             }
         }
@@ -394,11 +398,16 @@ impl Groups {
         living.or_else(|| others.choose(&mut rand::rng()))
     }
 
-    /// Nodes without a session: whoever asks them may wait in vain.
-    fn lost(&self) -> Vec<NodeId> {
+    /// The last session of each node that has none any more.
+    pub(super) fn ended_sessions(&self) -> Vec<SessionId> {
         // If the disk cannot be read, this node is of no use anyway.
         let sessions = self.0.store.meta().sessions().unwrap_or_default();
-        sessions.iter().filter(|newest| !newest.open).map(|newest| newest.session.node).collect()
+        sessions.iter().filter(|newest| !newest.open).map(|newest| newest.session).collect()
+    }
+
+    /// These nodes: whoever asks them may wait in vain.
+    pub(super) fn lost(&self) -> Vec<NodeId> {
+        self.ended_sessions().iter().map(|session| session.node).collect()
     }
 
     /// Nobody is taken for a leader any more who is lost.

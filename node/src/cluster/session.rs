@@ -11,12 +11,14 @@ use protocol::{
 
 use raft_store::NewestSession;
 
-use super::raft::{Groups, ProposeError};
+use super::raft::{Groups, PROPOSE_TIMEOUT, ProposeError};
 
 /// Pause before a session is asked for again, while nobody leads.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
 /// It is said so often that a node waits for a leader.
 const SAY_AFTER: u32 = 5;
+/// A new process waits so long for shards, once `meta` has a leader: one without a majority must not keep it from serving all others.
+const SHARD_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Why there is no session.
 #[derive(Debug, thiserror::Error)]
@@ -86,7 +88,8 @@ fn newest(groups: &Groups) -> Option<NewestSession> {
 }
 
 /// Fences the sessions before `session` in every shard, as their leaders do, too. A new process is ready only after this. Returns how
-/// many activations ran when the process before it died; each has its record then.
+/// many activations ran when the process before it died; each has its record then. A shard that has no leader for long is left to
+/// its next one.
 ///
 /// # Errors
 /// [`SessionError`], if time does not mend it.
@@ -95,8 +98,24 @@ pub async fn fence_earlier(groups: &Groups, session: SessionId, node_name: &str)
     if before.incarnation == 0 {
         return Ok(0);
     }
-    let fenced = groups.shards().map(|shard| fence(groups, shard, before, node_name));
+    let fenced = groups.shards().map(|shard| async move {
+        tokio::select! {
+            lost = fence(groups, shard, before, node_name) => lost,
+            () = shards_are_late(groups) => {
+                tracing::warn!(%shard, "a shard has no leader: its namespaces accept nothing until two of its three nodes run");
+                Ok(0)
+            }
+        }
+    });
     Ok(try_join_all(fenced).await?.into_iter().sum())
+}
+
+/// Waits until `meta` has a leader, and shards have had time enough to elect theirs.
+pub async fn shards_are_late(groups: &Groups) {
+    while groups.up_to_date(PROPOSE_TIMEOUT).await.is_err() {
+        tokio::time::sleep(ASK_AGAIN).await;
+    }
+    tokio::time::sleep(SHARD_PATIENCE).await;
 }
 
 /// Ends this process's session, so that others go on at once with what it had accepted and not started.

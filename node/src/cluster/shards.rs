@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use openraft::async_runtime::WatchReceiver;
 use protocol::{
     NodeId, ShardId,
     cluster::{NodeTable, ShardMap},
@@ -13,13 +14,14 @@ use protocol::{
 };
 use raft_store::{GroupId, Raft};
 
-use super::{leader::LeaderCall, raft::Groups};
-use openraft::async_runtime::WatchReceiver;
+use super::{group, leader::LeaderCall, raft::Groups};
 
 /// Copies of each shard, where there are as many nodes.
 const REPLICAS: usize = 3;
 /// Between two looks whether a shard that is to leave this node has left.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
+/// Patience with the leader of a shard that is asked for its members.
+const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Where each shard should be: as it is, apart from nodes that are gone; every shard on [`REPLICAS`] nodes, every node with
 /// as many shards as the others, and as many to lead. Moves no more than that takes.
@@ -73,11 +75,13 @@ fn balanced(now: &ShardMap, nodes: &[NodeId]) -> ShardMap {
     ShardMap(map)
 }
 
-/// Who is to hold shards: everybody but who is gone. With fewer than [`REPLICAS`] left, some of those, too: a copy that comes
-/// back later is worth more than none.
-fn holders(table: &NodeTable, is_gone: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
+/// Who is to hold shards: everybody but who is gone, and those of the `lost` who hold none `now`. With fewer than [`REPLICAS`] left,
+/// some of those, too: a copy that comes back later is worth more than none.
+fn holders(table: &NodeTable, now: &ShardMap, lost: &[NodeId], is_gone: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
     let members = table.members().map(|entry| entry.node);
-    let (gone, mut holders): (Vec<_>, Vec<_>) = members.partition(|node| is_gone(*node));
+    let (mut gone, mut holders): (Vec<_>, Vec<_>) =
+        members.partition(|node| is_gone(*node) || lost.contains(node) && !now.names(*node));
+    gone.sort_by_key(|node| !now.names(*node));
     let missing = REPLICAS.saturating_sub(holders.len());
     holders.extend(gone.into_iter().take(missing));
     holders
@@ -90,7 +94,7 @@ fn holders(table: &NodeTable, is_gone: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
 pub(super) async fn place(groups: &Groups, table: &NodeTable, is_gone: impl Fn(NodeId) -> bool) -> Result<(), String> {
     let now = groups.setting::<ShardMap>(ShardMap::SETTING).map_err(|error| error.to_string())?;
     let Some(now) = now else { return Ok(()) };
-    let nodes = holders(table, is_gone);
+    let nodes = holders(table, &now.value, &groups.lost(), is_gone);
     let next = balanced(&now.value, &nodes);
     if next == now.value {
         return Ok(());
@@ -120,6 +124,20 @@ impl LeaderCall for MembersOf {
         let since = now.log_id().map_or(0, |id| id.index);
         Ok((now.membership().nodes().map(|(node, _)| NodeId(*node)).collect(), since))
     }
+}
+
+/// Those of `nodes` that have left all shards, wherever these are. None while the leader of any does not say so: one of them may
+/// have its only copy.
+pub(super) async fn released(groups: &Groups, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
+    for shard in groups.shards() {
+        nodes.retain(|node| group::is_held_by(groups.store(), shard, *node).is_ok_and(|is_held| !is_held));
+        if nodes.is_empty() {
+            break;
+        }
+        let answer = groups.ask(&MembersOf { shard }, ASK_TIMEOUT).await;
+        nodes.retain(|node| answer.as_ref().is_ok_and(|(members, _)| !members.contains(node)));
+    }
+    nodes
 }
 
 /// Opens the shards that this node is to hold, and closes those that it does not hold any more, until the groups stop.
@@ -174,7 +192,7 @@ fn is_wanted(map: &ShardMap, shard: ShardId, node: NodeId) -> bool {
 /// Closes and deletes a shard once its leader says that this node is no member any more. False: it is one still, or nobody
 /// said.
 async fn leave(groups: &Groups, shard: ShardId, raft: &Raft) -> Result<bool, String> {
-    let Ok((members, since)) = groups.ask(&MembersOf { shard }, Duration::from_secs(1)).await else { return Ok(false) };
+    let Ok((members, since)) = groups.ask(&MembersOf { shard }, ASK_TIMEOUT).await else { return Ok(false) };
     if members.contains(&groups.node()) {
         return Ok(false);
     }
@@ -220,8 +238,8 @@ mod tests {
         assert_eq!(balanced(map, nodes), *map, "it is settled");
     }
 
-    #[test]
-    fn who_is_gone_keeps_its_shards_while_nobody_can_have_them() {
+    /// Nodes 2 to 5, and 1, which was removed.
+    fn table() -> NodeTable {
         let entry = |node: u64| NodeEntry {
             node: NodeId(node),
             name: String::new(),
@@ -229,11 +247,23 @@ mod tests {
             ticket: String::new(),
             removed: node == 1,
         };
-        let table = NodeTable((1..=5).map(entry).collect());
-        let gone = |gone: &'static [u64]| holders(&table, |node| gone.contains(&node.0));
+        NodeTable((1..=5).map(entry).collect())
+    }
+
+    #[test]
+    fn who_is_gone_keeps_its_shards_while_nobody_can_have_them() {
+        let now = ShardMap(vec![nodes([2, 4, 5])]);
+        let gone = |gone: &'static [u64]| holders(&table(), &now, &[], |node| gone.contains(&node.0));
         assert_eq!(gone(&[]), nodes([2, 3, 4, 5]));
-        assert_eq!(gone(&[3]), nodes([2, 4, 5]));
-        assert_eq!(gone(&[3, 4]), nodes([2, 5, 3]));
+        assert_eq!(gone(&[4]), nodes([2, 3, 5]));
+        assert_eq!(gone(&[3, 4]), nodes([2, 5, 4]));
+    }
+
+    /// A leader that has just started does not know for how long anybody has been away.
+    #[test]
+    fn who_was_replaced_gets_no_shard_before_it_is_back() {
+        let now = ShardMap(vec![nodes([2, 4, 5])]);
+        assert_eq!(holders(&table(), &now, &nodes([3, 4]), |_| false), nodes([2, 4, 5]));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The table of nodes: who is a member, and where it is reached. Written through `meta`, followed by every node.
 
 use std::{
+    collections::HashSet,
     convert::Infallible,
     time::{Duration, Instant},
 };
@@ -17,6 +18,7 @@ use super::{
     members::Members,
     peers::PeerError,
     raft::{Groups, PROPOSE_TIMEOUT, ProposeError, Setting},
+    shards,
 };
 use crate::auth::DataKey;
 
@@ -187,21 +189,25 @@ impl Groups {
     /// Learns the addresses of all peers whenever the table changes, until this node is removed.
     pub async fn follow_table(&self) {
         let mut news = self.news().of_cluster();
-        let mut learned = None;
+        let (mut learned, mut forgotten) = (None, HashSet::new());
         loop {
             news.mark_unchanged();
             if let Ok(table) = self.node_table() {
                 // Between two changes a node may have said itself that it is elsewhere.
                 let is_new = learned.replace(table.revision) != Some(table.revision);
-                for entry in table.value.0.iter().filter(|entry| entry.node != self.node()) {
-                    if entry.removed && !self.is_member(entry.node) {
-                        self.peers().forget(entry.node);
-                    } else if is_new && !entry.address.is_empty() {
-                        self.peers().learn(entry.node, &entry.address);
-                    }
+                let is_peer = |entry: &&NodeEntry| entry.node != self.node() && !forgotten.contains(&entry.node);
+                let peers: Vec<&NodeEntry> = table.value.0.iter().filter(is_peer).collect();
+                for entry in peers.iter().filter(|entry| is_new && !entry.address.is_empty()) {
+                    self.peers().learn(entry.node, &entry.address);
                 }
                 if table.value.get(self.node()).is_some_and(|entry| entry.removed) {
                     return;
+                }
+                let removed = peers.iter().filter(|entry| entry.removed).map(|entry| entry.node);
+                let unneeded = removed.filter(|node| !self.is_member(*node)).collect();
+                for node in shards::released(self, unneeded).await {
+                    self.peers().forget(node);
+                    forgotten.insert(node);
                 }
             }
             tokio::select! {

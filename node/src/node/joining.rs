@@ -116,11 +116,7 @@ pub(super) async fn join(
         let (members, draining, store) = (members.clone(), Arc::clone(&draining), store.clone());
         move |other: NodeId| match other == node {
             true => !draining.load(Ordering::SeqCst) && !store.space().was_short(),
-            // Who is not heard of is judged by others.
-            false => {
-                let works = |load: &NodeLoad| !load.draining && !load.disk_short;
-                members.live().iter().all(|member| member.node != other || works(&member.load))
-            }
+            false => members.takes_work(other),
         }
     };
 
@@ -236,7 +232,11 @@ async fn open_session(
 ) -> Result<u64, NodeError> {
     let node_name = &config.node_name;
     let open = async {
-        records.send_accepted().await?;
+        tokio::select! {
+            sent = records.send_accepted() => sent?,
+            // The rest follows when its shard has a leader.
+            () = session::shards_are_late(groups) => {}
+        }
         // From here on nothing counts that an earlier process of this node still had under way.
         let mut session = session::open(groups, node_name).await?;
         loop {

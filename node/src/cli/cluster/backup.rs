@@ -13,6 +13,7 @@ use raft_store::backup::Reader;
 use serde_json::json;
 
 use crate::{
+    admin::TakeBackup,
     backup,
     cli::{CliError, Target, client, print},
     config::DEFAULT_DATA_DIR,
@@ -26,6 +27,9 @@ const NOTHING: &str = "no backup was written";
 pub struct Backup {
     /// The file to write; there must be none of that name
     file: PathBuf,
+    /// Leave out these shards, which have lost two of their three nodes for good: their activations are not restored
+    #[arg(long, value_name = "N,...", value_delimiter = ',')]
+    without_shards: Vec<u16>,
     #[command(flatten)]
     target: Target,
 }
@@ -41,8 +45,8 @@ pub struct Restore {
 
 impl Backup {
     pub fn run(self) -> Result<(), CliError> {
-        let Self { file, target } = self;
-        let bytes = take(&file, &target.data_dir)?;
+        let Self { file, without_shards, target } = self;
+        let bytes = take(&file, &target.data_dir, &TakeBackup { without_shards })?;
         let text = format!("{}: {}, with secrets", file.display(), mb(bytes));
         print(&target, &text, &json!({ "file": file, "bytes": bytes }))
     }
@@ -57,7 +61,7 @@ impl Restore {
 }
 
 /// Writes a backup under another name, and gives it its own once it is whole and on the disk. Returns its size.
-fn take(file: &Path, data_dir: &Path) -> Result<u64, CliError> {
+fn take(file: &Path, data_dir: &Path, what: &TakeBackup) -> Result<u64, CliError> {
     if file.exists() {
         return Err(CliError::Refused(format!("{} is there already, and is not replaced", file.display())));
     }
@@ -73,7 +77,7 @@ fn take(file: &Path, data_dir: &Path) -> Result<u64, CliError> {
     let written = (|| {
         // What a broken-off one left is written over.
         out.set_len(0).and_then(|()| out.set_permissions(Permissions::from_mode(0o600))).with_context(named)?;
-        let bytes = receive(client::stream(data_dir, "/backup")?, &out)?;
+        let bytes = receive(client::stream(data_dir, "/backup", what)?, &out)?;
         out.sync_all().and_then(|()| fs::rename(&unfinished, file)).with_context(named)?;
         let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
         File::open(folder).and_then(|folder| folder.sync_all()).with_context(named)?;
