@@ -39,3 +39,12 @@ pub fn skip(test: &str, why: &str) {
 pub fn is_root() -> bool {
     rustix::process::geteuid().is_root()
 }
+
+/// As `assert!`, for what no slowness of a machine excuses: something is lost, doubled or out of order. `./dev test` gives a test
+/// that missed a deadline a second run, and none to one that ends with these words.
+#[macro_export]
+macro_rules! assert_safe {
+    ($holds:expr, $($text:tt)+) => {
+        assert!($holds, "safety violation: {}", format_args!($($text)+))
+    };
+}

@@ -327,6 +327,18 @@ impl TestNode {
         text.lines().filter(of_name).filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
     }
 
+    /// Activations of the action `name` of the user `tester` that have a container here.
+    pub fn busy(&self, name: &str) -> u64 {
+        let (status, name) = (self.status(), format!("tester/{name}"));
+        let actions = status["containers"]["actions"].as_array().into_iter().flatten();
+        actions.filter(|action| action["action"] == name).filter_map(|action| action["busy"].as_u64()).sum()
+    }
+
+    /// Is there a replica of `group` here?
+    pub fn holds(&self, group: &str) -> bool {
+        self.status()["groups"].as_array().into_iter().flatten().any(|one| one["group"] == group)
+    }
+
     pub fn api(&self) -> Api {
         Api::new(self.address, &self.key)
     }

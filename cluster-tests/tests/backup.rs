@@ -168,3 +168,33 @@ fn a_new_cluster_goes_on_where_a_backup_was_taken() {
     put(&api, "work", 2);
     assert_eq!(new.nodes[0].api().invoke("work", &json!({})).expect(200)["response"]["result"]["version"], 2);
 }
+
+#[test]
+fn all_but_a_shard_that_is_lost_can_be_saved() {
+    // Of two nodes the first alone votes in `meta`, and each shard needs both.
+    let program = program(env!("CARGO_BIN_EXE_whisp-node"));
+    let mut old = Cluster::start(program.clone(), 1);
+    old.join();
+    old.settle();
+    put(&old.nodes[0].api(), "work", 7);
+    old.nodes[0].api().invoke_to_record("work", &json!({}));
+    old.nodes[1].kill();
+    let node = &old.nodes[0];
+    wait::until(PATIENCE, "the shards to be lost", || node.api().get("/activations").status == 503);
+
+    let folder = tempfile::tempdir().expect("a folder");
+    let file = folder.path().join("backup");
+    let file = file.to_str().expect("UTF-8");
+    let without = |shards| ["cluster", "backup", file, "--without-shards", shards];
+    assert!(refused(&without("0,1,3"), &node.data_dir()).contains("shard 2 does not answer"));
+    assert!(refused(&without("4"), &node.data_dir()).contains("there is no shard 4"));
+    node.command(&without("0,1,2,3"));
+
+    let new = Cluster::begin_with(program.clone(), node.key(), |data_dir| {
+        let status = Command::new(&program).args(["cluster", "restore", file, "--data-dir"]).arg(data_dir).status();
+        assert!(status.expect("the program can be run").success());
+    });
+    let api = new.nodes[0].api();
+    assert_eq!(api.record(&api.fire("work", &json!({})), PATIENCE)["response"]["result"]["version"], 7);
+    assert_eq!(api.all_activations().len(), 1);
+}

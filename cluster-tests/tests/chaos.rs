@@ -61,7 +61,7 @@ fn whatever_fails_nothing_is_lost_doubled_or_out_of_order() {
     on_hosts("whatever_fails_nothing_is_lost_doubled_or_out_of_order", || {
         let report = chaos::run(&plan(120, ALL, with_config(UNHURRIED)));
         println!("{report}");
-        assert!(report.wrong.is_empty(), "something was wrong, see above");
+        report.wrong.assert_none();
     });
 }
 
@@ -73,13 +73,13 @@ fn leaders_that_are_killed_and_nodes_that_restart_are_hardly_missed() {
         let mut cluster = Cluster::start_on(&network, program, 3, with_config(UNHURRIED));
         let rolling = rolling::restart_all(&mut cluster, 50, 1_000, 0.2);
         println!("{rolling}");
-        assert!(rolling.wrong.is_empty(), "something was wrong, see above");
+        rolling.wrong.assert_none();
         let failover = failover::kill_leaders(&mut cluster, 10);
         println!("{failover}");
-        assert!(failover.wrong.is_empty(), "calls failed, see above");
-        let taken_over = takeover::lose_owners(&mut cluster, 3, TAKEN_OVER_WITHIN);
+        failover.wrong.assert_none();
+        let taken_over = takeover::lose_nodes(&mut cluster, takeover::CASES, TAKEN_OVER_WITHIN);
         println!("{taken_over}");
-        assert!(taken_over.wrong.is_empty(), "accepted work was lost or late, see above");
+        taken_over.wrong.assert_none();
     });
 }
 
@@ -127,6 +127,30 @@ fn a_new_node_that_is_stuck_in_the_middle_of_a_snapshot_joins_all_the_same() {
     });
 }
 
+#[test]
+fn a_removed_node_stays_until_another_has_its_only_copy_of_a_shard() {
+    on_hosts("a_removed_node_stays_until_another_has_its_only_copy_of_a_shard", || {
+        let network = Network::new(2);
+        let program = program(env!("CARGO_BIN_EXE_whisp-node"));
+        let mut cluster = Cluster::start_on(&network, program, 1, with_config(UNHURRIED));
+        let api = cluster.nodes[0].api();
+        api.put("/actions/echo", &json!({ "exec": { "kind": "nodejs:20", "code": "x" } })).expect(200);
+        // More than is kept of the shard's log: the new node hears of the shard's members only with the end of a snapshot.
+        let large = json!({ "text": "x".repeat(900 << 10) });
+        let ids: Vec<String> = (0..90).map(|_| api.invoke("echo", &large).activation_id()).collect();
+        // That takes much longer than the move of all other groups.
+        network.set(2, 1, Link { delay: Duration::from_millis(80), ..Link::default() });
+        cluster.launch_on(network.host(2)).wait_ready();
+        cluster.nodes[1].command(&["node", "remove", "n1"]);
+        assert_eq!(cluster.nodes[0].ended(Duration::from_secs(120)).code(), Some(4));
+
+        let snapshot = format!("receiving a snapshot group={}", cluster.shard_of("tester"));
+        assert!(cluster.nodes[1].log().contains(&snapshot), "the log was enough");
+        cluster.settle();
+        assert_eq!(cluster.nodes[1].api().all_activations().len(), ids.len());
+    });
+}
+
 /// The checks would find it. Whether a fault meets with what it takes is a matter of luck, so there are a few tries.
 fn is_found_out(mistake: Mistake, faults: &'static [Fault], finding: &'static str) {
     on_hosts("nodes_that_make_a_mistake_are_found_out", move || {
@@ -135,7 +159,7 @@ fn is_found_out(mistake: Mistake, faults: &'static [Fault], finding: &'static st
             let report =
                 chaos::run(&plan(30, faults, Options { environment: environment.clone(), ..with_config(UNHURRIED) }));
             println!("{report}");
-            report.wrong.iter().any(|wrong| wrong.contains(finding))
+            report.wrong.violations.iter().any(|wrong| wrong.contains(finding))
         });
         assert!(is_found, "{mistake:?} was not found");
     });

@@ -8,6 +8,7 @@ use std::{
 };
 
 use cluster_tests::{
+    assert_safe,
     chaos::lost_with,
     client::{ActionOptions, Api},
     cluster::{Cluster, RELAXED, with_config},
@@ -42,13 +43,6 @@ fn list(node: &TestNode) -> Vec<Value> {
     serde_json::from_str(&node.command(&["node", "list", "--json"])).expect("a list")
 }
 
-/// Activations of the action `name` that have a container of `node`.
-fn busy(node: &TestNode, name: &str) -> u64 {
-    let (status, name) = (node.status(), format!("tester/{name}"));
-    let actions = status["containers"]["actions"].as_array().into_iter().flatten();
-    actions.filter(|action| action["action"] == name).filter_map(|action| action["busy"].as_u64()).sum()
-}
-
 /// Do others lead all groups that `node` holds? As long as it lives, they do only if it let them.
 fn others_lead(node: &TestNode) -> bool {
     let status = node.status();
@@ -64,7 +58,7 @@ fn what_one_node_stores_all_use_at_once() {
         put(&writer.api(), "shared", version as u64);
         for node in &cluster.nodes {
             let answer = node.api().invoke("shared", &json!({})).expect(200);
-            assert_eq!(answer["response"]["result"]["version"], version, "an older version ran");
+            assert_safe!(answer["response"]["result"]["version"] == version, "an older version ran");
             assert_eq!(node.api().get("/actions/shared").expect(200)["version"], format!("0.0.{}", version + 1));
         }
     }
@@ -141,12 +135,12 @@ fn a_killed_node_takes_nothing_along_and_comes_back() {
     let started = folder.path().join("started");
     let id = api.fire("endless", &json!({ "simulate": { "noted_in": started, "then": "hang" } }));
     wait::until(RECOVERY, "it to start", || started.exists());
-    let place = cluster.nodes.iter().position(|node| busy(node, "endless") == 1).expect("somebody runs it");
+    let place = cluster.nodes.iter().position(|node| node.busy("endless") == 1).expect("somebody runs it");
     let (still, other) = (&cluster.nodes[place], &cluster.nodes[(place + 1) % 3]);
     still.signal(Signal::STOP);
     assert_eq!(other.api().record(&id, RECOVERY)["response"]["result"]["error"], lost_with(place));
     still.signal(Signal::CONT);
-    wait::until(RECOVERY, "its container to end", || busy(still, "endless") == 0);
+    wait::until(RECOVERY, "its container to end", || still.busy("endless") == 0);
     assert_eq!(cluster.nodes[0].different_copies(), [Value::Null; 0]);
 }
 
@@ -359,7 +353,7 @@ fn what_waits_on_a_node_that_is_drained_or_stops_is_run_by_others_while_it_still
     let gate = folder.path().join("gate");
     let long = json!({ "simulate": { "until": gate } });
     let long: Vec<String> = (0..2).map(|_| first.api().fire("work", &long)).collect();
-    wait::until(RECOVERY, "it to be busy", || busy(first, "work") == 2);
+    wait::until(RECOVERY, "it to be busy", || first.busy("work") == 2);
 
     let ways: [fn(&TestNode); 2] = [|node| drop(node.command(&["node", "drain"])), |node| node.signal(Signal::TERM)];
     for leave in ways {
@@ -387,6 +381,35 @@ fn what_waits_on_a_node_that_is_drained_or_stops_is_run_by_others_while_it_still
     }
 }
 
+#[test]
+fn what_waits_for_memory_goes_to_the_node_that_has_some_first() {
+    let like = Options { memory: "256MB", ..with_config(&format!("{RELAXED}[containers]\nprewarm = []\n")) };
+    let mut cluster = Cluster::start_like(program(env!("CARGO_BIN_EXE_whisp-node")), 2, like);
+    let api = cluster.nodes[0].api();
+    put(&api, "work", 1);
+    (0..2).for_each(|_| drop(api.fire("work", &json!({ "simulate": { "then": "hang" } }))));
+    wait::until(RECOVERY, "both to be full for good", || cluster.nodes.iter().all(|node| node.busy("work") == 1));
+
+    // Some stand in the line of the node that was asked, some in that of the other.
+    let accepted: Vec<String> = (0..6).map(|_| api.fire("work", &json!({}))).collect();
+    thread::scope(|scope| {
+        for _ in 0..6 {
+            scope.spawn(|| api.invoke("work", &json!({})).expect(200));
+        }
+        wait::eventually(RECOVERY, "all to wait", || {
+            let queued: u64 = list(&cluster.nodes[0]).iter().filter_map(|node| node["queued"].as_u64()).sum();
+            if queued == 12 { Ok(()) } else { Err(queued) }
+        });
+        cluster.join();
+    });
+    for id in &accepted {
+        assert_eq!(api.record(id, RECOVERY)["response"]["success"], true);
+    }
+    wait::until(RECOVERY, "each to have run once", || {
+        cluster.nodes[2].metric("openwhisk_action_activations_total") == 12.0
+    });
+}
+
 /// Actions call the API of the node that runs them, whatever becomes of it.
 #[test]
 fn a_node_that_stops_serves_on_while_it_runs_something_and_no_longer() {
@@ -396,7 +419,7 @@ fn a_node_that_stops_serves_on_while_it_runs_something_and_no_longer() {
     let gate = folder.path().join("gate");
     let long = cluster.nodes[0].api().fire("work", &json!({ "simulate": { "until": gate } }));
     let place = wait::eventually(RECOVERY, "it to run", || {
-        cluster.nodes.iter().position(|node| busy(node, "work") == 1).ok_or("nobody runs it")
+        cluster.nodes.iter().position(|node| node.busy("work") == 1).ok_or("nobody runs it")
     });
     let mut stopping = cluster.nodes.remove(place);
     wait::until(RECOVERY, "it to hear of the others", || list(&stopping).iter().all(|node| node["api_addr"] != ""));
@@ -405,11 +428,17 @@ fn a_node_that_stops_serves_on_while_it_runs_something_and_no_longer() {
     wait::until(RECOVERY, "it to say so", || api.get("//ready").status == 503);
     // Without anything to run it would be gone after two seconds.
     let since = Instant::now();
-    while since.elapsed() < Duration::from_secs(6) {
-        api.invoke("work", &json!({})).expect(200);
-        let id = api.fire("work", &json!({}));
-        assert_eq!(api.record(&id, RECOVERY)["response"]["success"], true);
-    }
+    let goes_on = || since.elapsed() < Duration::from_secs(6);
+    thread::scope(|scope| {
+        // Some calls are for a revision that no other node has any more.
+        let writer = cluster.nodes[0].api();
+        scope.spawn(move || (2..).take_while(|_| goes_on()).for_each(|version| put(&writer, "work", version)));
+        scope.spawn(|| (0..).take_while(|_| goes_on()).for_each(|_| drop(api.invoke("work", &json!({})).expect(200))));
+        while goes_on() {
+            let id = api.fire("work", &json!({}));
+            assert_eq!(api.record(&id, RECOVERY)["response"]["success"], true);
+        }
+    });
 
     // Who goes on asking does not keep it.
     let asks = |api: Api| {

@@ -13,6 +13,7 @@ use std::{
 };
 
 use cluster_tests::{
+    assert_safe,
     client::{ActionOptions, Api},
     collector::{self, Collector},
     is_root, machine,
@@ -205,7 +206,7 @@ impl Round<'_> {
         let mut statuses = HashMap::new();
         for record in &records {
             let id = record["activationId"].as_str().unwrap_or_default().to_owned();
-            assert!(statuses.insert(id, record["statusCode"].as_u64()).is_none(), "two records: {record}");
+            assert_safe!(statuses.insert(id, record["statusCode"].as_u64()).is_none(), "two records: {record}");
         }
         let strangers = statuses.keys().filter(|id| !known.contains(*id)).count();
         assert!(strangers <= before.unanswered, "{strangers} records of nothing");
@@ -214,7 +215,7 @@ impl Round<'_> {
 
         let starts = self.collector.starts();
         for (id, count) in &starts {
-            assert_eq!(*count, 1, "{id} was started {count} times");
+            assert_safe!(*count == 1, "{id} was started {count} times");
         }
         for id in &before.held {
             assert_eq!(statuses[id], Some(3), "{id} ran when the node died");
@@ -228,7 +229,7 @@ impl Round<'_> {
         for id in &before.quick {
             let ran_before = before.started.contains_key(id);
             match statuses[id] {
-                Some(0) => assert!(starts.contains_key(id), "{id} is a success and never started"),
+                Some(0) => assert_safe!(starts.contains_key(id), "{id} is a success and never started"),
                 Some(3) if ran_before => {}
                 Some(3) if !starts.contains_key(id) => silent += 1,
                 other => panic!("{id} ended with {other:?}"),

@@ -7,6 +7,7 @@ use std::{
 };
 
 use cluster_tests::{
+    assert_safe,
     client::Api,
     cluster::{Cluster, UNHURRIED, with_config},
     is_root, machine,
@@ -102,7 +103,7 @@ fn hand_over(network: &Network, cluster: &mut Cluster) -> bool {
 #[test]
 fn leadership_is_handed_over_after_all_leases() {
     with_nodes("leadership_is_handed_over_after_all_leases", long_leases(None), |network, cluster| {
-        assert!(!hand_over(network, cluster), "an old version ran under a lease");
+        assert_safe!(!hand_over(network, cluster), "an old version ran under a lease");
     });
 }
 
@@ -138,7 +139,7 @@ fn restart_voter(network: &Network, cluster: &mut Cluster) -> bool {
 #[test]
 fn a_voter_that_has_just_started_elects_nobody_during_leases() {
     with_nodes("a_voter_that_has_just_started_elects_nobody_during_leases", long_leases(None), |network, cluster| {
-        assert!(!restart_voter(network, cluster), "an old version ran under a lease");
+        assert_safe!(!restart_voter(network, cluster), "an old version ran under a lease");
     });
 }
 

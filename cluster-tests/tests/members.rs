@@ -11,9 +11,11 @@ use std::{
 };
 
 use cluster_tests::{
-    client::Api,
-    cluster::{Cluster, RELAXED, USUAL, with_config},
-    node::{TestNode, free_address, program},
+    assert_safe,
+    chaos::Starts,
+    client::{ActionOptions, Api},
+    cluster::{Cluster, RELAXED, TOKEN, USUAL, with_config},
+    node::{Options, TestNode, free_address, program},
     wait,
 };
 use serde_json::{Value, json};
@@ -147,6 +149,36 @@ fn members_that_come_back_at_other_addresses_are_found() {
 }
 
 #[test]
+fn who_joined_with_a_wrong_address_gets_in_with_the_right_one() {
+    let mut cluster = start(1);
+    cluster.join();
+    // Not the leader, which would hear of the address by the way.
+    let member = list(&cluster.nodes[0])[1]["address"].as_str().expect("an address").to_owned();
+    let (right, wrong) = (free_address().to_string(), free_address().to_string());
+    let arguments = ["--cluster-addr", &right, "--advertise-addr", &wrong, "--join", &member, "--token", TOKEN];
+    let options = Options { arguments: arguments.map(str::to_owned).to_vec(), ..with_config(RELAXED) };
+    let mut new = TestNode::new(program(env!("CARGO_BIN_EXE_whisp-node")), options);
+    new.launch();
+    wait::until(PATIENCE, "it to say what it waits for", || new.log().contains(&format!("sends it to {wrong}")));
+    new.kill();
+    new.set_argument("--advertise-addr", &right);
+    new.start_again();
+    assert_eq!(list(&new).len(), 3);
+}
+
+#[test]
+fn a_node_is_removed_while_another_is_drained() {
+    let mut cluster = start(3);
+    cluster.nodes.sort_by_cached_key(number);
+    cluster.nodes[0].command(&["node", "drain"]);
+    wait::until(PATIENCE, "another to lead", || cluster.leader_of("meta").is_some_and(|leader| leader != 0));
+    cluster.nodes[1].command(&["node", "remove", "3"]);
+    ends_as_removed(&mut cluster.nodes.remove(2));
+    cluster.settle();
+    assert_eq!(cluster.leader_of("meta"), Some(1));
+}
+
+#[test]
 fn who_was_removed_while_it_was_down_is_told_so_at_its_start() {
     let mut cluster = start(3);
     cluster.nodes[2].stop();
@@ -184,6 +216,9 @@ fn of_two_nodes_the_founder_can_be_removed() {
     let api = cluster.nodes[0].api();
     assert!(write(&api, "work", 0));
     let before = api.fire("work", &json!({}));
+    // A file, which only voters keep.
+    let code = format!("// {}", "x".repeat(200 << 10));
+    api.put_action("large", "nodejs:20", &code, ActionOptions::default());
     cluster.join();
     cluster.settle();
     cluster.nodes[1].command(&["node", "remove", "n1"]);
@@ -192,6 +227,7 @@ fn of_two_nodes_the_founder_can_be_removed() {
     let api = cluster.nodes[1].api();
     assert!(write(&api, "work", 1));
     assert_eq!(api.invoke("work", &json!({})).expect(200)["response"]["result"]["version"], 1);
+    assert_eq!(api.get("/actions/large").expect(200)["exec"]["code"], code);
     let after = api.fire("work", &json!({}));
     for id in [before, after] {
         assert_eq!(api.record(&id, PATIENCE)["response"]["success"], true);
@@ -233,7 +269,7 @@ fn remove_under_load(mut leaving: TestNode, stays: &TestNode, name: &str) {
                         // Who may be out of date says so.
                         Ok(reply) if reply.status == 200 && !reply.headers.contains_key("x-whisp-stale") => {
                             let used = reply.json()["response"]["result"]["version"].as_u64();
-                            assert!(used >= Some(expected), "{used:?} was used after {expected} was acknowledged");
+                            assert_safe!(used >= Some(expected), "{used:?} was used after {expected} was acknowledged");
                             fresh.fetch_add(1, Ordering::SeqCst);
                         }
                         _ => thread::sleep(PAUSE),
@@ -284,28 +320,30 @@ fn who_is_gone_for_good_is_replaced_and_its_machine_joins_as_a_new_node() {
 fn accepted_work_is_done_once_while_shards_move() {
     let mut cluster = start(4);
     assert!(write(&cluster.nodes[0].api(), "work", 0));
-    let notes = tempfile::tempdir().expect("a folder");
-    let starts = notes.path().join("starts");
-    let work = json!({ "simulate": { "after_ms": 100, "noted_in": starts } });
+    let leaving = cluster.leader_of(&cluster.shard_of("tester")).expect("it has settled");
+    let starts = Starts::default();
+    let work = json!({ "simulate": { "after_ms": 100, "noted_in": starts.path() } });
     let apis: Vec<Api> = cluster.nodes.iter().map(TestNode::api).collect();
     let (over, accepted) = (AtomicBool::new(false), Mutex::new(Vec::new()));
     thread::scope(|scope| {
         let _ends = Ends(&over);
-        for api in &apis {
-            scope.spawn(|| {
+        for (place, api) in apis.iter().enumerate() {
+            let (over, accepted, work) = (&over, &accepted, &work);
+            scope.spawn(move || {
                 while !over.load(Ordering::SeqCst) {
-                    // Refused or not answered: it may run, once.
-                    if let Ok(reply) = api.request("POST", "/actions/work", Some(&work))
-                        && reply.status == 202
-                    {
-                        accepted.lock().unwrap_or_else(PoisonError::into_inner).push(reply.activation_id());
+                    match api.request("POST", "/actions/work", Some(work)) {
+                        Ok(reply) if reply.status == 202 => {
+                            accepted.lock().unwrap_or_else(PoisonError::into_inner).push(reply.activation_id());
+                        }
+                        // It may run, once.
+                        failed => assert_eq!(place, leaving, "{:?}", failed.map(|reply| reply.text)),
                     }
                     thread::sleep(3 * PAUSE);
                 }
             });
         }
-        cluster.nodes[0].command(&["node", "remove", "n4"]);
-        ends_as_removed(&mut cluster.nodes[3]);
+        cluster.nodes[0].command(&["node", "remove", &number(&cluster.nodes[leaving])]);
+        ends_as_removed(&mut cluster.nodes[leaving]);
         cluster.settle();
         cluster.join();
         cluster.settle();
@@ -332,12 +370,52 @@ fn accepted_work_is_done_once_while_shards_move() {
             records.len(),
             failed[0]
         );
+        let violations = starts.violations(&records);
+        assert_safe!(violations.is_empty(), "{violations:?}");
     }
-    let starts = std::fs::read_to_string(starts).expect("something has started");
-    let mut times: HashMap<&str, usize> = HashMap::new();
-    starts.lines().for_each(|id| *times.entry(id).or_default() += 1);
-    times.retain(|_, times| *times > 1);
-    assert!(times.is_empty(), "started more than once: {times:?}");
+}
+
+#[test]
+fn a_node_starts_while_a_shard_has_no_majority_and_serves_what_it_can() {
+    let mut cluster = start(5);
+    assert!(write(&cluster.nodes[0].api(), "work", 1));
+    let shard = cluster.shard_of("tester");
+    let holders: Vec<usize> = (0..5).filter(|place| cluster.nodes[*place].holds(&shard)).collect();
+    holders.iter().for_each(|place| cluster.nodes[*place].kill());
+    cluster.nodes[holders[0]].start_again();
+    assert!(cluster.nodes[holders[0]].log().contains("a shard has no leader"));
+
+    let api = cluster.nodes[holders[0]].api();
+    assert!(write(&api, "work", 2));
+    let answer = api.invoke("work", &json!({}));
+    assert_eq!(answer.status, 200);
+    assert_eq!(api.post("/actions/work", &json!({})).status, 503);
+    cluster.nodes[holders[1]].start_again();
+    for id in [answer.activation_id(), api.fire("work", &json!({}))] {
+        assert_eq!(api.record(&id, PATIENCE)["response"]["success"], true);
+    }
+}
+
+#[test]
+fn who_is_gone_is_replaced_however_often_leaders_change() {
+    let like = with_config(&format!("{RELAXED}[cluster]\nevict_after = \"10s\"\n"));
+    let mut cluster = Cluster::start_like(program(env!("CARGO_BIN_EXE_whisp-node")), 4, like);
+    let mut lost = cluster.nodes.remove(cluster.leader_of("meta").expect("it has settled"));
+    let lost_number = lost.status()["node"].clone();
+    lost.kill();
+    let leader = || wait::eventually(PATIENCE, "a leader", || cluster.leader_of("meta").ok_or("there is none"));
+    wait::until(PATIENCE, "another to vote instead", || {
+        let leads = leader();
+        // Long enough to miss the lost node, and too short to replace it.
+        thread::sleep(Duration::from_secs(4));
+        cluster.nodes[leads].command(&["node", "drain"]);
+        wait::until(PATIENCE, "another to lead", || leader() != leads);
+        cluster.nodes[leads].command(&["node", "undrain"]);
+        cluster.nodes[leads].status()["groups"][0]["voters"]
+            .as_array()
+            .is_some_and(|voters| !voters.contains(&lost_number))
+    });
+    cluster.settle();
 }
 
 #[test]

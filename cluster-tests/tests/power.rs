@@ -8,6 +8,7 @@ use std::{
 };
 
 use cluster_tests::{
+    assert_safe,
     cluster::{Cluster, RELAXED, with_config},
     is_root,
     machine::{self, Disk},
@@ -91,7 +92,7 @@ fn cut_power_of_all(environment: Vec<(&'static str, String)>) {
     let (stored, accepted) = (stored.into_inner().unwrap_or_default(), accepted.into_inner().unwrap_or_default());
     assert!(stored.len() > 20 && accepted.len() > 20, "{} and {} are too few", stored.len(), accepted.len());
     let lost: Vec<&String> = stored.iter().filter(|path| api.get(path).status != 200).collect();
-    assert!(lost.is_empty(), "{} of {} actions are lost: {lost:?}", lost.len(), stored.len());
+    assert_safe!(lost.is_empty(), "{} of {} actions are lost: {lost:?}", lost.len(), stored.len());
     accepted.iter().for_each(|id| drop(api.record(id, RECOVERY)));
     println!("{} actions and {} activations survived", stored.len(), accepted.len());
 }
@@ -107,7 +108,7 @@ fn start_all(nodes: &mut [TestNode]) {
             let log = node.log();
             let mut lines = log.get(*said..).unwrap_or_default().lines();
             let damage = lines.find(|line| DAMAGES.iter().any(|damage| line.contains(damage)));
-            assert!(damage.is_none(), "a node has lost its data: {damage:?}");
+            assert_safe!(damage.is_none(), "a node has lost its data: {damage:?}");
         }
         let ready = |node: &TestNode| node.api().request("GET", "//ready", None);
         nodes.iter().all(|node| ready(node).is_ok_and(|reply| reply.status == 200))

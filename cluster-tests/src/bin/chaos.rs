@@ -37,8 +37,8 @@ struct Arguments {
     /// How often leaders are killed; etcd's, too, to compare with, but at most 20 times
     #[arg(long, default_value_t = 100)]
     kills: usize,
-    /// How often nodes are lost with work that they have accepted
-    #[arg(long, default_value_t = 20)]
+    /// How often nodes are lost with accepted work
+    #[arg(long, default_value_t = 2 * takeover::CASES)]
     losses: usize,
     /// Compare with nothing
     #[arg(long)]
@@ -105,8 +105,8 @@ fn leaders_go(arguments: &Arguments, program: &Path, nodes: usize) -> bool {
         is_well &= are_hardly_missed(&mut cluster, arguments.kills);
     }
     if arguments.losses > 0 {
-        println!("  nodes are lost with work that they have accepted");
-        let seen = takeover::lose_owners(&mut cluster, arguments.losses, RECORDED_WITHIN);
+        println!("  nodes are lost with accepted work");
+        let seen = takeover::lose_nodes(&mut cluster, arguments.losses, RECORDED_WITHIN);
         println!("{seen}");
         is_well &= seen.wrong.is_empty();
     }

@@ -3,6 +3,7 @@
 
 use std::{
     collections::HashMap,
+    ops::Range,
     sync::{Mutex, MutexGuard, PoisonError},
     thread::sleep,
     time::{Duration, Instant},
@@ -11,7 +12,7 @@ use std::{
 use serde_json::Value;
 
 use super::{
-    Clients, PATIENCE,
+    Clients, Findings, PATIENCE,
     failover::Times,
     faults::{Fault, Hit},
     lost_with,
@@ -22,6 +23,8 @@ use crate::client::Api;
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// Patience with records after the run.
 const RECORDED: Duration = Duration::from_secs(60);
+/// So long after its fault a node may yet be given up for lost: its connections are made anew first.
+const GIVEN_UP: Duration = Duration::from_secs(3);
 /// Records in one answer.
 const PAGE: usize = 200;
 
@@ -93,38 +96,46 @@ impl Accepted {
         true
     }
 
-    /// How long records took whose owner or runner had a fault, and what is wrong with any. `within`: how long each may take
-    /// beside its run.
-    pub fn check(self, api: &Api, hits: &[Hit], within: Duration) -> (Times, Vec<String>) {
-        let (mut times, mut wrong) = (Times::default(), Vec::new());
+    /// How long records took whose owner or runner had a fault. `within`: how long each may take beside its run.
+    pub fn check(self, api: &Api, hits: &[Hit], within: Duration, wrong: &mut Findings) -> Times {
+        let mut times = Times::default();
         for (id, work) in self.0.into_inner().unwrap_or_else(PoisonError::into_inner) {
             let Some((seen, record)) = &work.record else {
-                wrong.push(format!("{id} was accepted and has no record"));
+                wrong.violations.push(format!("{id} was accepted and has no record"));
                 continue;
             };
             let used = super::version(record).expect("a record has a version");
             if let Some(acknowledged) = work.acknowledged.filter(|acknowledged| used < *acknowledged) {
-                wrong.push(format!("{id} was accepted for version {used} after {acknowledged} was acknowledged"));
+                wrong
+                    .violations
+                    .push(format!("{id} was accepted for version {used} after {acknowledged} was acknowledged"));
             }
             let is_lost = record["statusCode"] != 0;
-            if is_lost && let Err(error) = lost_with_its_node(api, &id, hits, *seen) {
-                wrong.push(format!("{id} was accepted and failed: {error}"));
+            if is_lost && let Err(error) = lost_with_its_node(api, &id, hits, work.accepted..*seen) {
+                wrong.misses.push(format!("{id} was accepted and failed: {error}"));
             }
-            // Any fault may cost a leader, and the next one waits for silent nodes afresh.
-            let before = hits.iter().filter(|hit| hit.time.start < *seen).map(|hit| bad_from(hit, hits));
-            let from = before.fold(work.accepted, Instant::max);
-            let run = if is_lost { 0 } else { record["duration"].as_u64().unwrap_or(0) };
-            let took = seen.saturating_duration_since(from).saturating_sub(Duration::from_millis(run));
+            let run = Duration::from_millis(if is_lost { 0 } else { record["duration"].as_u64().unwrap_or(0) });
+            let from = counted_from(work.accepted..*seen, hits, within + run);
+            let took = seen.saturating_duration_since(from).saturating_sub(run);
             let is_hit = |hit: &Hit| hit.victim == work.by && hit.time.start < *seen && work.accepted < hit.time.end;
             if is_lost || hits.iter().any(is_hit) {
                 times.0.push(took);
             }
             if took > within {
-                wrong.push(format!("{id} was accepted by n{} and has its record after {took:?}", work.by + 1));
+                wrong.misses.push(format!("{id} was accepted by n{} and has its record after {took:?}", work.by + 1));
             }
         }
-        (times, wrong)
+        times
     }
+}
+
+/// From when the time of work counts that was `under_way`. Any fault may cost a leader, and the next one waits for silent nodes
+/// afresh; but none excuses what had had its `time` before.
+fn counted_from(under_way: Range<Instant>, hits: &[Hit], time: Duration) -> Instant {
+    hits.iter().fold(under_way.start, |from, hit| {
+        let excuses = hit.time.start < under_way.end.min(from + time);
+        if excuses { from.max(bad_from(hit, hits)) } else { from }
+    })
 }
 
 /// When it was as bad as `hit` made it. Two nodes at once may be two of the three that hold a shard, which then waits for one of them.
@@ -134,10 +145,25 @@ fn bad_from(hit: &Hit, hits: &[Hit]) -> Instant {
     if has_company { hit.time.end } else { hit.time.start }
 }
 
-/// Only that excuses a failure: the node that ran it was in trouble, and did not just stop in order.
-fn lost_with_its_node(api: &Api, id: &str, hits: &[Hit], seen: Instant) -> Result<(), String> {
+/// Only that excuses a failure: the node that ran it was in trouble while it was `under_way`, and did not just stop in order.
+fn lost_with_its_node(api: &Api, id: &str, hits: &[Hit], under_way: Range<Instant>) -> Result<(), String> {
     let record = api.get(&format!("/activations/{id}")).json();
     let error = record.pointer("/response/result/error").and_then(Value::as_str).unwrap_or_default();
-    let is_lost = |hit: &Hit| hit.fault != Fault::Stop && hit.time.start < seen && error == lost_with(hit.victim);
+    let is_meanwhile = |hit: &Hit| hit.time.start < under_way.end && under_way.start < hit.time.end + GIVEN_UP;
+    let is_lost = |hit: &Hit| hit.fault != Fault::Stop && is_meanwhile(hit) && error == lost_with(hit.victim);
     if hits.iter().any(is_lost) { Ok(()) } else { Err(record["response"].to_string()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fault_excuses_nothing_that_was_late_before() {
+        let began = Instant::now();
+        let at = |second| began + Duration::from_secs(second);
+        let hits = [3, 7, 20].map(|second| Hit { victim: 0, fault: Fault::Kill, time: at(second)..at(second + 1) });
+        let from = |seen| counted_from(at(0)..at(seen), &hits, Duration::from_secs(5));
+        assert_eq!([2, 6, 9, 21].map(from), [0, 3, 7, 7].map(at));
+    }
 }

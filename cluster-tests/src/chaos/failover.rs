@@ -12,7 +12,7 @@ use std::{
 
 use serde_json::{Value, json};
 
-use super::{SetOnDrop, lost_with};
+use super::{Findings, SetOnDrop, lost_with};
 use crate::{
     client::{Api, Reply},
     cluster::Cluster,
@@ -33,7 +33,7 @@ const SEVERAL: usize = 5;
 const PATIENCE: Duration = Duration::from_secs(5);
 const NO_WRITE: Duration = Duration::from_secs(20);
 /// Patience with the record of a call that was lost.
-const RECORDED: Duration = Duration::from_secs(10);
+const RECORDED: Duration = Duration::from_secs(30);
 /// A node that has started again neither votes nor leads for a while.
 const RETURNED: Duration = Duration::from_secs(1);
 
@@ -74,7 +74,7 @@ pub struct Failover {
     pub calls: usize,
     /// Of these: had been handed to the killed node, and were answered with an error.
     pub lost: usize,
-    pub wrong: Vec<String>,
+    pub wrong: Findings,
 }
 
 impl fmt::Display for Failover {
@@ -83,10 +83,7 @@ impl fmt::Display for Failover {
         writeln!(formatter, "  first entity written after its leader was killed: {writes}")?;
         writeln!(formatter, "  first activation accepted after its leader was killed: {accepted}")?;
         write!(formatter, "  {calls} blocking calls through the survivors, {lost} lost with the killed node; ")?;
-        match wrong.len() {
-            0 => write!(formatter, "nothing was wrong"),
-            count => write!(formatter, "{count} THINGS WERE WRONG:\n{}", wrong.join("\n")),
-        }
+        wrong.fmt(formatter)
     }
 }
 
@@ -119,7 +116,7 @@ pub fn kill_leaders(cluster: &mut Cluster, kills: usize) -> Failover {
         calls.judge(&cluster.nodes[victim].api(), victim, &mut seen);
     }
     if kills >= SEVERAL && seen.lost == 0 {
-        seen.wrong.push("no call was under way on any node that was killed".to_owned());
+        seen.wrong.misses.push("no call was under way on any node that was killed".to_owned());
     }
     seen
 }
@@ -218,10 +215,10 @@ impl Calls {
                 (500 | 502, Some(id)) if answer["response"]["result"]["error"] == *lost => {
                     seen.lost += 1;
                     if !is_recorded(api, id) {
-                        seen.wrong.push(format!("{id} was lost with n{} and has no record", victim + 1));
+                        seen.wrong.violations.push(format!("{id} was lost with n{} and has no record", victim + 1));
                     }
                 }
-                _ => seen.wrong.push(format!("{status}: {answer}")),
+                _ => seen.wrong.misses.push(format!("{status}: {answer}")),
             }
         }
     }

@@ -11,7 +11,7 @@ use std::{
 use rand::{
     Rng,
     rngs::StdRng,
-    seq::{IndexedRandom, SliceRandom},
+    seq::{IndexedRandom, IteratorRandom, SliceRandom},
 };
 use rustix::process::Signal;
 
@@ -34,6 +34,8 @@ pub enum Fault {
     Pause,
     /// No packet of another node reaches it, nor the other way round.
     Cut,
+    /// The same, but for those on its side: as many as leave the others a majority.
+    Split,
     /// It hears nobody, and all hear it …
     Deaf,
     /// … or nobody hears it.
@@ -44,24 +46,41 @@ pub enum Fault {
     Full,
 }
 
+impl Fault {
+    /// Does the node serve on while the log of the others reaches it late or never? One with a full disk takes none of it.
+    fn is_partition(self) -> bool {
+        !matches!(self, Self::Kill | Self::Stop | Self::Pause)
+    }
+}
+
 pub const ALL: &[Fault] = &[
     Fault::Kill,
     Fault::Stop,
     Fault::Pause,
     Fault::Cut,
+    Fault::Split,
     Fault::Deaf,
     Fault::Mute,
     Fault::Loss,
     Fault::Delay,
     Fault::Full,
 ];
-/// What every run begins with, and how long it lasts, each at who leads `meta` then: one stands still until another leads and has
-/// given it up for lost, also on a slow machine; one is killed and started again at once, while leases run that it granted; one is
-/// told to stop, and hands leadership over while clients write.
-const FIRST: &[(Fault, Duration)] =
-    &[(Fault::Pause, Duration::from_secs(8)), (Fault::Kill, Duration::ZERO), (Fault::Stop, Duration::ZERO)];
+/// What every run begins with, and how long it lasts, each at who leads `meta` then.
+const FIRST: &[(Fault, Duration)] = &[
+    // Until another leads and has given it up for lost, also on a slow machine.
+    (Fault::Pause, Duration::from_secs(8)),
+    // It is started again while leases run that it granted.
+    (Fault::Kill, Duration::ZERO),
+    // It hands leadership over while clients write.
+    (Fault::Stop, Duration::ZERO),
+    // Of five nodes, one goes on following it.
+    (Fault::Split, Duration::from_secs(5)),
+    // Shorter than a lease; longer than a lease and shorter than a session.
+    (Fault::Pause, Duration::from_millis(100)),
+    (Fault::Pause, Duration::from_millis(1500)),
+];
 /// A run of so long has had all its faults, also on a slow machine.
-const ALL_WITHIN: Duration = Duration::from_secs(90);
+const ALL_WITHIN: Duration = Duration::from_secs(110);
 
 /// How long a fault lasts, in milliseconds: shorter than a lease (180 ms), longer, and longer than a session (3 s).
 const LENGTHS: [Range<u64>; 3] = [20..180, 200..1_500, 3_500..6_000];
@@ -101,6 +120,7 @@ impl fmt::Display for Done {
 }
 
 /// What is to happen to one node.
+#[derive(Clone, Copy)]
 struct Trouble {
     victim: usize,
     fault: Fault,
@@ -120,7 +140,7 @@ pub(super) fn trouble(
     rng: &mut StdRng,
 ) -> Done {
     let nodes = cluster.nodes.len();
-    let links = Links { network, of_nodes: Mutex::new(vec![<[Link; 2]>::default(); nodes]) };
+    let links = Links { network, of_nodes: Mutex::new(vec![None; nodes]) };
     let mut done = Done::default();
     let mut first = FIRST.iter().filter(|(fault, _)| faults.contains(fault));
     // With those the first turn is whole.
@@ -128,15 +148,19 @@ pub(super) fn trouble(
     left.shuffle(rng);
     while clients.go_on() {
         let leader = effects.look(cluster);
-        let troubles: Vec<Trouble> = match leader.and_then(|leader| Some((leader, first.next()?))) {
+        let mut troubles: Vec<Trouble> = match leader.and_then(|leader| Some((leader, first.next()?))) {
             Some((victim, (fault, lasts))) => vec![Trouble { lasts: *lasts, ..Trouble::new(victim, *fault, rng) }],
             None => {
                 let victims = victims(nodes, leader, rng);
                 victims.into_iter().map(|victim| Trouble::new(victim, next(&mut left, faults, rng), rng)).collect()
             }
         };
+        fill_side(&mut troubles, nodes, rng);
         clients.say(&troubles.iter().map(Trouble::to_string).collect::<Vec<_>>().join(", "));
-        clients.war();
+        clients.faults.begin();
+        if troubles.iter().any(|trouble| trouble.fault.is_partition()) {
+            clients.partitions.begin();
+        }
         done.0.extend(thread::scope(|scope| {
             let nodes = cluster.with_disks().enumerate();
             let hits = nodes.filter_map(|(place, (node, disk))| {
@@ -151,11 +175,20 @@ pub(super) fn trouble(
         let peace = Duration::from_millis(rng.random_range(PEACE));
         sleep(peace.min(MENDING));
         if peace > MENDING {
-            clients.peace();
+            clients.faults.end();
+            clients.partitions.end();
             sleep(peace.saturating_sub(healed.elapsed()));
         }
     }
     done
+}
+
+/// Gives a node that is split off the company of all others that a majority can do without.
+fn fill_side(troubles: &mut Vec<Trouble>, nodes: usize, rng: &mut StdRng) {
+    let Some(split) = troubles.iter().copied().find(|trouble| trouble.fault == Fault::Split) else { return };
+    let well = (0..nodes).filter(|node| troubles.iter().all(|trouble| trouble.victim != *node));
+    let company = well.choose_multiple(rng, (nodes - 1) / 2 - troubles.len());
+    troubles.extend(company.into_iter().map(|victim| Trouble { victim, ..split }));
 }
 
 fn is_first(fault: Fault) -> bool {
@@ -190,7 +223,7 @@ impl Trouble {
         let lasts = Duration::from_millis(rng.random_range(lasts));
         let (fine, cut) = (Link::default(), Link { is_cut: true, ..Link::default() });
         let links = match fault {
-            Fault::Cut => [cut, cut],
+            Fault::Cut | Fault::Split => [cut, cut],
             Fault::Deaf => [cut, fine],
             Fault::Mute => [fine, cut],
             Fault::Loss => [Link { loss: rng.random_range(0.05..0.3), ..fine }; 2],
@@ -202,13 +235,13 @@ impl Trouble {
 
     /// Returns when `node` serves again.
     fn happen(&self, node: &mut TestNode, disk: &Disk, links: &Links<'_>) -> Hit {
-        links.set(self.victim, self.links);
+        links.set(self.victim, Some(*self));
         match self.fault {
             Fault::Kill => node.kill(),
             Fault::Stop => node.stop(),
             Fault::Pause => node.signal(Signal::STOP),
             Fault::Full => disk.fill(),
-            Fault::Cut | Fault::Deaf | Fault::Mute | Fault::Loss | Fault::Delay => {}
+            Fault::Cut | Fault::Split | Fault::Deaf | Fault::Mute | Fault::Loss | Fault::Delay => {}
         }
         let began = Instant::now();
         sleep(self.lasts);
@@ -216,9 +249,9 @@ impl Trouble {
             Fault::Kill | Fault::Stop => node.launch(),
             Fault::Pause => node.signal(Signal::CONT),
             Fault::Full => disk.clear(),
-            Fault::Cut | Fault::Deaf | Fault::Mute | Fault::Loss | Fault::Delay => {}
+            Fault::Cut | Fault::Split | Fault::Deaf | Fault::Mute | Fault::Loss | Fault::Delay => {}
         }
-        links.set(self.victim, Default::default());
+        links.set(self.victim, None);
         node.wait_ready();
         Hit { victim: self.victim, fault: self.fault, time: began..Instant::now() }
     }
@@ -233,18 +266,20 @@ impl fmt::Display for Trouble {
 /// The network while several nodes have trouble with it. Clients are host 0 and reach all.
 struct Links<'n> {
     network: &'n Network,
-    /// For each node: what becomes of packets to it, and of its own.
-    of_nodes: Mutex<Vec<[Link; 2]>>,
+    of_nodes: Mutex<Vec<Option<Trouble>>>,
 }
 
 impl Links<'_> {
-    fn set(&self, node: usize, links: [Link; 2]) {
+    fn set(&self, node: usize, trouble: Option<Trouble>) {
         let mut of_nodes = self.of_nodes.lock().unwrap_or_else(PoisonError::into_inner);
-        of_nodes[node] = links;
-        for (to, [inbound, _]) in of_nodes.iter().enumerate() {
-            for (from, [_, outbound]) in of_nodes.iter().enumerate().filter(|(from, _)| *from != to) {
+        of_nodes[node] = trouble;
+        let links = |node: usize| of_nodes[node].map(|trouble| trouble.links).unwrap_or_default();
+        let is_split = |node: usize| of_nodes[node].is_some_and(|trouble| trouble.fault == Fault::Split);
+        for to in 0..of_nodes.len() {
+            for from in (0..of_nodes.len()).filter(|from| *from != to) {
+                let ([inbound, _], [_, outbound]) = (links(to), links(from));
                 let link = Link {
-                    is_cut: inbound.is_cut || outbound.is_cut,
+                    is_cut: (inbound.is_cut || outbound.is_cut) && !(is_split(from) && is_split(to)),
                     loss: inbound.loss.max(outbound.loss),
                     delay: inbound.delay.max(outbound.delay),
                 };

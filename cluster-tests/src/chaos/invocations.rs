@@ -5,7 +5,6 @@ use std::{
     collections::HashMap,
     fmt,
     ops::Range,
-    path::PathBuf,
     sync::{
         Mutex, PoisonError,
         atomic::{AtomicU64, Ordering},
@@ -19,7 +18,7 @@ use rand::{Rng, rngs::StdRng};
 use serde_json::{Value, json};
 
 use super::{
-    Clients,
+    Clients, During, Starts,
     accepted::{Accepted, Work},
     faults::{Fault, Hit},
     lost_with, records, was_never_sent,
@@ -41,8 +40,7 @@ const RECORDED: Duration = Duration::from_secs(60);
 
 /// All that was seen.
 pub(super) struct Invocations {
-    /// A line for each start.
-    starts: PathBuf,
+    starts: Starts,
     /// The newest version of the action whose write was answered.
     acknowledged: AtomicU64,
     pub accepted: Accepted,
@@ -80,8 +78,10 @@ pub struct Counts {
     pub accepted: usize,
     /// Of both: from a node that knew that it might be out of date.
     pub stale: usize,
-    /// The same while nothing was the matter with any node.
-    pub stale_in_peace: usize,
+    /// Outside partitions: these, and all of both.
+    pub stale_connected: usize,
+    pub answered_connected: usize,
+    /// Of both: while nothing was the matter with any node.
     pub answered_in_peace: usize,
     /// Neither answered nor accepted: by status; 0: no answer came.
     pub failed: HashMap<u16, usize>,
@@ -97,10 +97,12 @@ impl fmt::Display for Counts {
         let failed: Vec<String> = failed.iter().map(|(status, count)| format!("{count} with {status}")).collect();
         write!(
             formatter,
-            "{} calls answered, {} accepted, {} of both perhaps out of date, failed: {}; {} updates of the action",
+            "{} calls answered, {} accepted, {} of both marked stale ({} of {} outside partitions), failed: {}; {} updates of the action",
             self.answered,
             self.accepted,
             self.stale,
+            self.stale_connected,
+            self.answered_connected,
             if failed.is_empty() { "none".to_owned() } else { failed.join(", ") },
             self.updates
         )
@@ -108,19 +110,23 @@ impl fmt::Display for Counts {
 }
 
 impl Counts {
-    fn heard(&mut self, reply: &Reply, peace: bool) {
+    fn heard(&mut self, reply: &Reply, During { peace, connected }: During) {
         let is_stale = reply.headers.contains_key("x-whisp-stale");
         self.stale += usize::from(is_stale);
         self.answered_in_peace += usize::from(peace);
-        self.stale_in_peace += usize::from(peace && is_stale);
+        self.answered_connected += usize::from(connected);
+        self.stale_connected += usize::from(connected && is_stale);
     }
 }
 
 impl Invocations {
-    /// `starts`: a file that the containers of all nodes can write.
-    pub fn new(starts: PathBuf, api: &Api) -> Self {
-        let invocations =
-            Self { starts, acknowledged: AtomicU64::new(0), accepted: Accepted::default(), seen: Mutex::default() };
+    pub fn new(api: &Api) -> Self {
+        let invocations = Self {
+            starts: Starts::default(),
+            acknowledged: AtomicU64::new(0),
+            accepted: Accepted::default(),
+            seen: Mutex::default(),
+        };
         assert!(invocations.put(api), "the action can be stored before anything fails");
         invocations
     }
@@ -152,24 +158,24 @@ impl Invocations {
     }
 
     fn arguments(&self, rng: &mut impl Rng) -> Value {
-        json!({ "simulate": { "after_ms": rng.random_range(0..40), "noted_in": self.starts } })
+        json!({ "simulate": { "after_ms": rng.random_range(0..40), "noted_in": self.starts.path() } })
     }
 
     /// One client that waits for results.
     pub fn call(&self, clients: &Clients, mut rng: StdRng) {
         while clients.go_on() {
-            let (wars, acknowledged) = (clients.wars(), self.acknowledged.load(Ordering::SeqCst));
+            let acknowledged = self.acknowledged.load(Ordering::SeqCst);
             let path = format!("/actions/{ACTION}?blocking=true");
             let (called, asked_ms, by) = (Instant::now(), clock::unix_ms(), clients.any_place(&mut rng));
-            let outcome = clients.apis[by].request("POST", &path, Some(&self.arguments(&mut rng)));
-            let peace = clients.was_peace(wars);
+            let (outcome, during) =
+                clients.during(|| clients.apis[by].request("POST", &path, Some(&self.arguments(&mut rng))));
             let mut seen = self.seen();
             if let Ok(reply) = &outcome {
                 seen.note_end(clients, reply, called, by);
             }
             match outcome {
                 Ok(reply) if reply.status == 200 => {
-                    seen.counts.heard(&reply, peace);
+                    seen.counts.heard(&reply, during);
                     let is_stale = reply.headers.contains_key("x-whisp-stale");
                     let id = reply.activation_id();
                     let used = super::version(&reply.json()).expect("a record has a version");
@@ -180,11 +186,11 @@ impl Invocations {
                 }
                 // It took longer than a caller waits: it goes on as accepted work.
                 Ok(reply) if reply.status == 202 => {
-                    seen.counts.heard(&reply, peace);
+                    seen.counts.heard(&reply, during);
                     seen.counts.accepted += 1;
                     self.accept(&reply, by, asked_ms, acknowledged);
                 }
-                other => seen.failed(clients, other, peace),
+                other => seen.failed(clients, other, during.peace),
             }
             drop(seen);
             sleep(PAUSE);
@@ -203,7 +209,7 @@ impl Invocations {
         while clients.go_on() {
             let by = clients.any_place(&mut rng);
             if rng.random_ratio(1, CROWDS) {
-                let slow = json!({ "simulate": { "after_ms": 500, "noted_in": self.starts } });
+                let slow = json!({ "simulate": { "after_ms": 500, "noted_in": self.starts.path() } });
                 (0..CROWD).take_while(|_| clients.go_on()).for_each(|_| self.fire_one(clients, by, &slow));
                 // A fast machine would fill all containers for ever, and nobody could say what a fault costs.
                 (0..RESTS).take_while(|_| clients.go_on()).for_each(|_| sleep(10 * PAUSE));
@@ -215,18 +221,18 @@ impl Invocations {
     }
 
     fn fire_one(&self, clients: &Clients, by: usize, arguments: &Value) {
-        let (wars, acknowledged) = (clients.wars(), self.acknowledged.load(Ordering::SeqCst));
+        let acknowledged = self.acknowledged.load(Ordering::SeqCst);
         let asked_ms = clock::unix_ms();
-        let outcome = clients.apis[by].request("POST", &format!("/actions/{ACTION}"), Some(arguments));
-        let peace = clients.was_peace(wars);
+        let (outcome, during) =
+            clients.during(|| clients.apis[by].request("POST", &format!("/actions/{ACTION}"), Some(arguments)));
         let mut seen = self.seen();
         match outcome {
             Ok(reply) if reply.status == 202 => {
-                seen.counts.heard(&reply, peace);
+                seen.counts.heard(&reply, during);
                 seen.counts.accepted += 1;
                 self.accept(&reply, by, asked_ms, acknowledged);
             }
-            other => seen.failed(clients, other, peace),
+            other => seen.failed(clients, other, during.peace),
         }
     }
 
@@ -243,26 +249,9 @@ impl Invocations {
         wrong.extend(found);
         let lost = records.iter().filter(|record| record["statusCode"] == 3).count();
 
-        let noted = std::fs::read_to_string(&self.starts).unwrap_or_default();
-        let mut starts: HashMap<&str, usize> = HashMap::new();
-        noted.lines().for_each(|id| *starts.entry(id).or_default() += 1);
-        wrong.extend(
-            starts.iter().filter(|(_, times)| **times > 1).map(|(id, times)| format!("{id} started {times} times")),
-        );
-        for record in records.iter().filter(|record| record["statusCode"] == 0) {
-            let id = record["activationId"].as_str().unwrap_or_default();
-            if !starts.contains_key(id) {
-                wrong.push(format!("{id} succeeded and never started"));
-            }
-        }
-        if starts.is_empty() {
-            wrong.push("nothing has started".to_owned());
-        }
-        println!(
-            "    {} records, {lost} of them for work that was lost with its node; {} starts",
-            records.len(),
-            starts.len()
-        );
+        wrong.extend(self.starts.violations(&records));
+        let (records, starts) = (records.len(), self.starts.times().len());
+        println!("    {records} records, {lost} of them for work that was lost with its node; {starts} starts");
         (counts, wrong)
     }
 }

@@ -4,7 +4,8 @@
 //! | --- | --- |
 //! | [`faults`] | kills, stops and pauses nodes; cuts, loses and delays what they say to each other; fills their disks |
 //! | [`registers`] | management operations through all nodes; a checker of linearizability judges them |
-//! | [`invocations`] | blocking calls and accepted work; every start is noted outside the cluster |
+//! | [`invocations`] | blocking calls and accepted work |
+//! | [`Starts`] | every start of user code, noted outside the cluster |
 //! | [`accepted`] | when accepted work has its record, and what that says |
 //! | [`records`] | whether each activation has one |
 //! | [`effects`] | what the faults brought about: leases, leaders and nodes that were lost |
@@ -20,10 +21,12 @@ pub mod effects;
 pub mod etcd;
 pub mod failover;
 pub mod faults;
+mod findings;
 pub mod invocations;
 mod records;
 mod registers;
 pub mod rolling;
+mod starts;
 pub mod takeover;
 
 use std::{
@@ -46,8 +49,10 @@ use crate::{
 use effects::Effects;
 use failover::Times;
 use faults::{Done, Fault};
+pub use findings::Findings;
 use invocations::{Counts, Invocations};
 use registers::Registers;
+pub use starts::Starts;
 
 /// The disk of each node, in megabytes, of which so much is to stay free.
 const DISK: u32 = 1024;
@@ -76,7 +81,8 @@ pub struct Plan {
     pub faults: &'static [Fault],
     /// How long nodes are troubled.
     pub time: Duration,
-    /// The share of answers that may be out of date, or failures, while nothing is the matter. 0.01 where nodes get the processor in time.
+    /// The share of answers that may be marked stale outside partitions, and of failures while nothing is the matter. 0.01
+    /// where nodes get the processor in time.
     pub stale: f64,
     /// How long after a fault accepted work has its record at the latest, beside its run. 5 s where nodes get the processor in
     /// time.
@@ -97,7 +103,7 @@ pub struct Report {
     /// Management operations that were checked.
     pub operations: usize,
     /// Everything that must not be, and what had to happen and did not.
-    pub wrong: Vec<String>,
+    pub wrong: Findings,
 }
 
 impl fmt::Display for Report {
@@ -108,10 +114,7 @@ impl fmt::Display for Report {
         writeln!(formatter, "  {effects}")?;
         writeln!(formatter, "  {calls}; {operations} management operations")?;
         writeln!(formatter, "  records of accepted work after a fault of its node: {recorded}")?;
-        match wrong.len() {
-            0 => write!(formatter, "  nothing was wrong"),
-            count => write!(formatter, "  {count} THINGS WERE WRONG:\n{}", wrong.join("\n")),
-        }
+        write!(formatter, "  {wrong}")
     }
 }
 
@@ -122,8 +125,43 @@ pub(crate) struct Clients {
     hurried: Vec<Api>,
     began: Instant,
     time: Duration,
-    /// Grows with each beginning and end of a fault, so that it is odd while there is one.
-    wars: AtomicUsize,
+    /// Of any kind.
+    faults: Spells,
+    /// Faults that keep a node that serves from the log of the others.
+    partitions: Spells,
+}
+
+/// Times in which something is so. Grows with each beginning and end, so that it is odd during one.
+#[derive(Default)]
+struct Spells(AtomicUsize);
+
+impl Spells {
+    /// Perhaps before the last one was over.
+    fn begin(&self) {
+        self.0.fetch_or(1, Ordering::SeqCst);
+    }
+
+    fn end(&self) {
+        self.0.fetch_add(self.now() % 2, Ordering::SeqCst);
+    }
+
+    fn now(&self) -> usize {
+        self.0.load(Ordering::SeqCst)
+    }
+
+    /// `before`: what [`Self::now`] said then.
+    fn none_since(&self, before: usize) -> bool {
+        before.is_multiple_of(2) && before == self.now()
+    }
+}
+
+/// How things were from the beginning of a call to its end.
+#[derive(Debug, Clone, Copy)]
+struct During {
+    /// Nothing was the matter with any node.
+    peace: bool,
+    /// There was no partition.
+    connected: bool,
 }
 
 impl Clients {
@@ -139,24 +177,10 @@ impl Clients {
         rng.random_range(0..self.apis.len())
     }
 
-    /// To be asked before a call, and after it by [`Self::was_peace`].
-    fn wars(&self) -> usize {
-        self.wars.load(Ordering::SeqCst)
-    }
-
-    /// Nothing is the matter with any node, nor was since there were so many `wars`, or lately.
-    fn was_peace(&self, wars: usize) -> bool {
-        wars.is_multiple_of(2) && wars == self.wars()
-    }
-
-    /// A fault begins, perhaps before the last one was over.
-    fn war(&self) {
-        let wars = self.wars();
-        self.wars.store(wars + 1 + wars % 2, Ordering::SeqCst);
-    }
-
-    fn peace(&self) {
-        self.wars.fetch_add(1, Ordering::SeqCst);
+    fn during<T>(&self, call: impl FnOnce() -> T) -> (T, During) {
+        let (faults, partitions) = (self.faults.now(), self.partitions.now());
+        let outcome = call();
+        (outcome, During { peace: self.faults.none_since(faults), connected: self.partitions.none_since(partitions) })
     }
 
     fn say(&self, what: &str) {
@@ -173,7 +197,6 @@ pub fn run(plan: &Plan) -> Report {
     let network = Network::with_seed(plan.nodes, plan.seed);
     let like = Options { config: format!("{FREE}{}", plan.like.config), ..plan.like.clone() };
     let mut cluster = Cluster::start_on_disks(&network, plan.program.clone(), plan.nodes, like, DISK);
-    let notes = tempfile::tempdir().expect("a folder in the temporary one");
     let apis = |patience| {
         let with_patience = |node: &TestNode| Api::with_patience(node.address(), node.key(), patience);
         cluster.nodes.iter().map(with_patience).collect::<Vec<_>>()
@@ -183,10 +206,11 @@ pub fn run(plan: &Plan) -> Report {
         hurried: apis(HURRY),
         began: Instant::now(),
         time: plan.time,
-        wars: AtomicUsize::new(0),
+        faults: Spells::default(),
+        partitions: Spells::default(),
     };
     let registers = Registers::default();
-    let mut invocations = Invocations::new(notes.path().join("starts"), &clients.apis[0]);
+    let mut invocations = Invocations::new(&clients.apis[0]);
     let mut effects = Effects::default();
     let mut rng = StdRng::seed_from_u64(plan.seed);
     let done = thread::scope(|scope| {
@@ -210,22 +234,26 @@ pub fn run(plan: &Plan) -> Report {
     effects.look(&cluster);
 
     let api = cluster.nodes[0].api();
-    let (operations, mut wrong) = registers.check();
+    let (operations, mut violations) = registers.check();
     let (calls, found) = invocations.check(&api, clients.began, &done.0);
-    wrong.extend(found);
-    let (recorded, found) = invocations.accepted.check(&api, &done.0, plan.recorded_within);
-    wrong.extend(found);
-    wrong.extend(cluster.nodes[0].different_copies().iter().map(|group| format!("copies differ: {group}")));
-    let Counts { stale_in_peace, answered_in_peace, failed_in_peace, .. } = calls;
-    if stale_in_peace as f64 > plan.stale * answered_in_peace as f64 {
-        wrong.push(format!("{stale_in_peace} of {answered_in_peace} calls in peace were perhaps out of date"));
+    violations.extend(found);
+    violations.extend(cluster.nodes[0].different_copies().iter().map(|group| format!("copies differ: {group}")));
+    let mut wrong = Findings { violations, misses: Vec::new() };
+    let recorded = invocations.accepted.check(&api, &done.0, plan.recorded_within, &mut wrong);
+    let Counts { stale_connected, answered_connected, answered_in_peace, failed_in_peace, .. } = calls;
+    if stale_connected as f64 > plan.stale * answered_connected as f64 {
+        wrong
+            .misses
+            .push(format!("{stale_connected} of {answered_connected} answers outside partitions were marked stale"));
     }
     if failed_in_peace as f64 > plan.stale * answered_in_peace as f64 {
-        wrong.push(format!("{failed_in_peace} calls failed in peace beside {answered_in_peace} that were answered"));
+        wrong
+            .misses
+            .push(format!("{failed_in_peace} calls failed in peace beside {answered_in_peace} that were answered"));
     }
-    wrong.extend(missing(plan, &done, &effects, operations, &calls));
+    wrong.misses.extend(missing(plan, &done, &effects, operations, &calls));
     if !wrong.is_empty() {
-        wrong.push(format!("the logs of the nodes are in {}", keep_logs(&cluster, plan.seed).display()));
+        println!("    the logs of the nodes are in {}", keep_logs(&cluster, plan.seed).display());
     }
     Report { plan: plan.clone(), done, effects, calls, recorded, operations, wrong }
 }
@@ -315,6 +343,7 @@ mod tests {
             "Kill never happened",
             "Stop never happened",
             "Pause never happened",
+            "Split never happened",
         ];
         assert_eq!(without_load, expected);
         assert_eq!(missing(50, &calls).len(), expected.len() - 2);

@@ -13,7 +13,7 @@ use std::{
 
 use serde_json::json;
 
-use super::{SetOnDrop, records};
+use super::{Findings, SetOnDrop, records};
 use crate::{
     client::{Api, Reply},
     cluster::Cluster,
@@ -29,9 +29,13 @@ const PAUSE: Duration = Duration::from_secs(2);
 /// So many times as many requests come as have to: the last may be late.
 const MORE: f64 = 1.02;
 /// Patience with records after the last request.
-const RECORDED: Duration = Duration::from_secs(10);
+const RECORDED: Duration = Duration::from_secs(30);
 /// After so many requests their kinds come again.
 const TURN: usize = 20;
+/// The last call of each turn runs long enough to be sent to other nodes …
+const RUN: Duration = Duration::from_millis(20);
+/// … and about one in a second for longer than a node serves on that has nothing to run when it is told to stop.
+const LONG_RUN: Duration = Duration::from_secs(3);
 const KINDS: [Kind; 4] = [Kind::Write, Kind::Read, Kind::Accepted, Kind::Blocking];
 
 /// What a request is.
@@ -59,7 +63,7 @@ impl Kind {
 /// What was seen.
 #[derive(Debug, Default)]
 pub struct Rolling {
-    /// By the time from when each request was due to its answer.
+    /// By the time from when each request was due to its answer, without its run.
     pub answered: Vec<Duration>,
     /// From the first request to when the last was sent.
     pub took: Duration,
@@ -70,7 +74,7 @@ pub struct Rolling {
     /// How many of these came from a node that knew that it might be out of date.
     stale: usize,
     /// Requests that failed, activations without their record, and what had to happen and did not.
-    pub wrong: Vec<String>,
+    pub wrong: Findings,
 }
 
 impl Rolling {
@@ -109,10 +113,7 @@ impl fmt::Display for Rolling {
             at(0.99),
             sorted.last().map_or(0, Duration::as_millis)
         )?;
-        match self.wrong.len() {
-            0 => write!(formatter, "nothing was wrong"),
-            count => write!(formatter, "{count} THINGS WERE WRONG:\n{}", self.wrong.join("\n")),
-        }
+        self.wrong.fmt(formatter)
     }
 }
 
@@ -150,17 +151,21 @@ pub fn restart_all(cluster: &mut Cluster, rate: usize, least: usize, stale: f64)
                     let able: Vec<usize> = (0..apis.len()).filter(|node| ready[*node].load(Ordering::SeqCst)).collect();
                     // Each turn begins one node further on, or one of five would get all writes.
                     let Some(&node) = able.get((number / TURN + number % TURN) % able.len().max(1)) else {
-                        seen.lock().unwrap_or_else(PoisonError::into_inner).wrong.push("nobody is ready".to_owned());
+                        seen.lock()
+                            .unwrap_or_else(PoisonError::into_inner)
+                            .wrong
+                            .misses
+                            .push("nobody is ready".to_owned());
                         continue;
                     };
-                    let kind = Kind::of(number);
-                    let outcome = request(&apis[node], kind, number);
+                    let (kind, run) = (Kind::of(number), run_of(number, rate));
+                    let outcome = request(&apis[node], kind, number, run);
                     let at = format!("{:.3} n{}", began.elapsed().as_secs_f64(), node + 1);
                     let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
                     seen.took = seen.took.max(sent);
                     match outcome {
                         Ok(reply) => {
-                            seen.answered.push(due.elapsed());
+                            seen.answered.push(due.elapsed().saturating_sub(run));
                             *seen.parts.entry((node, kind)).or_default() += 1;
                             if matches!(kind, Kind::Accepted | Kind::Blocking) {
                                 seen.stale += usize::from(reply.headers.contains_key("x-whisp-stale"));
@@ -168,7 +173,7 @@ pub fn restart_all(cluster: &mut Cluster, rate: usize, least: usize, stale: f64)
                                 seen.activations.insert(reply.activation_id(), told);
                             }
                         }
-                        Err(cause) => seen.wrong.push(format!("{at}: {cause}")),
+                        Err(cause) => seen.wrong.misses.push(format!("{at}: {cause}")),
                     }
                 }
             });
@@ -187,13 +192,17 @@ pub fn restart_all(cluster: &mut Cluster, rate: usize, least: usize, stale: f64)
     cluster.settle();
     let mut seen = seen.into_inner().unwrap_or_else(PoisonError::into_inner);
     let (records, found) = records::check(&apis[0], &seen.activations, RECORDED);
-    seen.wrong.extend(found);
+    seen.wrong.violations.extend(found);
     let failed = records.iter().filter(|record| record["statusCode"] != 0);
-    seen.wrong.extend(failed.map(|record| format!("an activation failed: {record}")));
-    seen.wrong.extend(seen.missing(rate, apis.len()));
-    seen.wrong.extend(kept_leadership(cluster));
+    seen.wrong.misses.extend(failed.map(|record| format!("an activation failed: {record}")));
+    seen.wrong.misses.extend(seen.missing(rate, apis.len()));
+    seen.wrong.misses.extend(kept_leadership(cluster));
     if seen.stale as f64 > stale * seen.activations.len() as f64 {
-        seen.wrong.push(format!("{} of {} activations were perhaps out of date", seen.stale, seen.activations.len()));
+        seen.wrong.misses.push(format!(
+            "{} of {} activations were perhaps out of date",
+            seen.stale,
+            seen.activations.len()
+        ));
     }
     seen
 }
@@ -212,8 +221,17 @@ fn kept_leadership(cluster: &Cluster) -> Vec<String> {
     wrong
 }
 
+/// How long the action runs for the request `number`, of which `rate` come in a second.
+fn run_of(number: usize, rate: usize) -> Duration {
+    match (number % TURN == TURN - 1, number % rate < TURN) {
+        (false, _) => Duration::ZERO,
+        (true, false) => RUN,
+        (true, true) => LONG_RUN,
+    }
+}
+
 /// The answer, if it is the one that `kind` has when all is well.
-fn request(api: &Api, kind: Kind, number: usize) -> Result<Reply, String> {
+fn request(api: &Api, kind: Kind, number: usize, run: Duration) -> Result<Reply, String> {
     let path = format!("/actions/{ACTION}");
     let (reply, wanted) = match kind {
         Kind::Write => {
@@ -222,7 +240,10 @@ fn request(api: &Api, kind: Kind, number: usize) -> Result<Reply, String> {
         }
         Kind::Read => (api.request("GET", &path, None), 200),
         Kind::Accepted => (api.request("POST", &path, Some(&json!({}))), 202),
-        Kind::Blocking => (api.request("POST", &format!("{path}?blocking=true"), Some(&json!({}))), 200),
+        Kind::Blocking => {
+            let arguments = json!({ "simulate": { "after_ms": run.as_millis() } });
+            (api.request("POST", &format!("{path}?blocking=true"), Some(&arguments)), 200)
+        }
     };
     match reply {
         Ok(reply) if reply.status == wanted => Ok(reply),

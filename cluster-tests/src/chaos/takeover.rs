@@ -1,4 +1,4 @@
-//! Nodes are lost with work that they have accepted: how soon has it its records, and what do they say?
+//! Nodes are lost with accepted work: how soon has it its records, and what do they say?
 
 use std::{
     fmt,
@@ -9,16 +9,14 @@ use std::{
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::{failover::Times, lost_with};
-use crate::{client::Api, cluster::Cluster};
+use super::{Findings, Starts, failover::Times, lost_with};
+use crate::{client::Api, cluster::Cluster, node::TestNode, wait};
 
 const ACTION: &str = "during-take-over";
-/// Pieces that a node accepts just before it is lost: more than it runs at once.
-const PIECES: usize = 20;
-/// How long each runs, in milliseconds.
-const RUN_MS: u64 = 200;
+/// Pieces of work for each node: more than it has memory for.
+const PIECES: usize = 10;
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// Patience with records that are late.
+/// Patience with what is late.
 const EVER: Duration = Duration::from_secs(60);
 
 /// What a node leads when it is lost.
@@ -31,97 +29,146 @@ enum Role {
     Neither,
 }
 
-const ROLES: [Role; 3] = [Role::Meta, Role::Shard, Role::Neither];
+/// One way to lose a node, which runs some of the work in any case.
+#[derive(Debug, Clone, Copy)]
+struct Case {
+    role: Role,
+    /// Else it stands still.
+    is_killed: bool,
+    /// Else a node that stays has accepted the work.
+    has_accepted: bool,
+}
+
+/// After so many losses each combination has happened.
+pub const CASES: usize = 12;
+
+impl Case {
+    fn of(number: usize) -> Self {
+        let role = [Role::Meta, Role::Shard, Role::Neither][number % 3];
+        Self { role, is_killed: number.is_multiple_of(2), has_accepted: number % CASES < CASES / 2 }
+    }
+}
 
 /// What was seen.
 #[derive(Debug, Default)]
 pub struct TakeOver {
-    /// From the loss of a node to the records of what it had accepted, without their run.
+    /// From the loss of a node to the records of all accepted work.
     pub recorded: Times,
-    /// Of these, activations that had started there.
+    /// Activations that had started there.
     pub lost: usize,
-    pub wrong: Vec<String>,
+    /// And those that had not started anywhere.
+    pub waited: usize,
+    pub wrong: Findings,
 }
 
 impl fmt::Display for TakeOver {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { recorded, lost, wrong } = self;
-        writeln!(formatter, "  records of what a lost node had accepted: {recorded}, {lost} had started there")?;
-        match wrong.len() {
-            0 => write!(formatter, "  nothing was wrong"),
-            count => write!(formatter, "  {count} THINGS WERE WRONG:\n{}", wrong.join("\n")),
-        }
+        let Self { recorded, lost, waited, wrong } = self;
+        writeln!(formatter, "  from the loss of a node to the last record of accepted work: {recorded}")?;
+        write!(formatter, "  {lost} had started on a lost node, {waited} nowhere; {wrong}")
     }
 }
 
-/// Kills nodes and stops them in their tracks, in turn, `times` in all: one that leads `meta`, one that leads the shard of the work, and
-/// one that leads neither. They stay away until each piece of their work has its record, which takes at most `within`.
+/// Loses nodes `times` times, in each [`Case`] in turn, while all containers run accepted work and more waits. Of five nodes a second
+/// one is lost at the same moment, which does not hold the shard. They stay away until each piece has its record, which takes at most
+/// `within`.
 ///
 /// # Panics
-/// If a node accepts nothing before its loss, or does not come back.
-pub fn lose_owners(cluster: &mut Cluster, times: usize, within: Duration) -> TakeOver {
+/// If a node accepts or runs nothing before its loss, or does not come back.
+pub fn lose_nodes(cluster: &mut Cluster, times: usize, within: Duration) -> TakeOver {
     let body = json!({ "exec": { "kind": "nodejs:20", "code": "x" } });
     cluster.nodes[0].api().put(&format!("/actions/{ACTION}?overwrite=true"), &body).expect(200);
-    let shard = cluster.shard_of("tester");
     let mut seen = TakeOver::default();
-    for (time, role) in ROLES.into_iter().cycle().take(times).enumerate() {
-        let leaders = ["meta", &shard].map(|group| cluster.leader_of(group).expect("somebody leads"));
-        let victim = match role {
-            Role::Meta => leaders[0],
-            Role::Shard => leaders[1],
-            Role::Neither => (0..).find(|place| !leaders.contains(place)).expect("there are three"),
-        };
-        let (node, survivor) = (&cluster.nodes[victim], cluster.nodes[(victim + 1) % cluster.nodes.len()].api());
-        let accept = |_| node.api().fire(ACTION, &json!({ "simulate": { "after_ms": RUN_MS } }));
-        let pieces: Vec<String> = (0..PIECES).map(accept).collect();
-        let is_killed = time.is_multiple_of(2);
-        if is_killed {
-            cluster.nodes[victim].kill();
-        } else {
-            node.signal(Signal::STOP);
-        }
-        let gone = Instant::now();
-        seen.judge(&survivor, pieces, victim, gone, within);
-        if is_killed {
-            cluster.nodes[victim].start_again();
-        } else {
-            cluster.nodes[victim].signal(Signal::CONT);
-            cluster.nodes[victim].wait_ready();
-        }
-        cluster.settle();
+    (0..times).for_each(|number| seen.lose(cluster, Case::of(number), within));
+    if seen.lost < times || seen.waited < times {
+        seen.wrong.misses.push("too little ran on the nodes that were lost, or too little waited".to_owned());
     }
     seen
 }
 
+/// The places of the nodes that are lost, that of `role` first.
+fn victims(cluster: &Cluster, role: Role) -> Vec<usize> {
+    let shard = cluster.shard_of("tester");
+    let leader = |group| wait::eventually(EVER, "a leader", || cluster.leader_of(group).ok_or("there is none"));
+    let leaders = ["meta", &shard].map(leader);
+    let first = match role {
+        Role::Meta => leaders[0],
+        Role::Shard => leaders[1],
+        Role::Neither => (0..).find(|place| !leaders.contains(place)).expect("there are three"),
+    };
+    let nodes = cluster.nodes.len();
+    let others = (0..nodes).filter(|place| *place != first && !cluster.nodes[*place].holds(&shard));
+    [first].into_iter().chain(others).take((nodes - 1) / 2).collect()
+}
+
 impl TakeOver {
-    /// Waits for the records of the `pieces`.
-    fn judge(&mut self, survivor: &Api, mut pieces: Vec<String>, victim: usize, gone: Instant, within: Duration) {
-        while !pieces.is_empty() && gone.elapsed() < EVER {
-            // Perhaps there is no leader yet.
-            pieces.retain(|id| match survivor.request("GET", &format!("/activations/{id}"), None) {
-                Ok(reply) if reply.status == 200 => {
-                    self.recorded(id, &reply.json(), victim, gone.elapsed(), within);
-                    false
-                }
-                _ => true,
-            });
-            sleep(LOOK_EVERY);
-        }
-        let missing = pieces.iter().map(|id| format!("{id} was accepted by n{} and has no record", victim + 1));
-        self.wrong.extend(missing);
+    fn lose(&mut self, cluster: &mut Cluster, case: Case, within: Duration) {
+        let victims = victims(cluster, case.role);
+        let survivor = (0..).find(|place| !victims.contains(place)).expect("a majority stays");
+        let (starts, folder) = (Starts::default(), tempfile::tempdir().expect("a folder in the temporary one"));
+        let gate = folder.path().join("gate");
+        let work = json!({ "simulate": { "until": gate, "noted_in": starts.path() } });
+        let owner = cluster.nodes[if case.has_accepted { victims[0] } else { survivor }].api();
+        let pieces: Vec<String> = (0..PIECES * cluster.nodes.len()).map(|_| owner.fire(ACTION, &work)).collect();
+        wait::until(EVER, "the work to spread", || cluster.nodes[victims[0]].busy(ACTION) > 1);
+
+        let gone = Instant::now();
+        let mut each = |act: fn(&mut TestNode)| victims.iter().for_each(|victim| act(&mut cluster.nodes[*victim]));
+        each(if case.is_killed { TestNode::kill } else { |node| node.signal(Signal::STOP) });
+        let waited = pieces.len() - starts.times().len();
+        std::fs::write(&gate, "").expect("a file can be written");
+        let records = self.records(&cluster.nodes[survivor].api(), pieces, case, gone, within);
+
+        let mut each = |act: fn(&mut TestNode)| victims.iter().for_each(|victim| act(&mut cluster.nodes[*victim]));
+        each(if case.is_killed { TestNode::launch } else { |node| node.signal(Signal::CONT) });
+        each(TestNode::wait_ready);
+        cluster.settle();
+        // Not before: who has stood still goes on with what it had in hand.
+        self.wrong.violations.extend(starts.violations(&records));
+        self.judge(&records, &victims);
+        self.waited += waited;
     }
 
-    fn recorded(&mut self, id: &str, record: &Value, victim: usize, after: Duration, within: Duration) {
-        let error = record.pointer("/response/result/error").and_then(Value::as_str);
-        let is_lost = error == Some(&lost_with(victim));
-        if !is_lost && record["response"]["success"] != true {
-            self.wrong.push(format!("{id} was accepted and failed: {}", record["response"]));
+    /// Waits for the records of the `pieces`.
+    fn records(
+        &mut self,
+        api: &Api,
+        mut pieces: Vec<String>,
+        case: Case,
+        gone: Instant,
+        within: Duration,
+    ) -> Vec<Value> {
+        let mut records = Vec::new();
+        while let Some(id) = pieces.last().filter(|_| gone.elapsed() < EVER) {
+            match api.request("GET", &format!("/activations/{id}"), None) {
+                Ok(reply) if reply.status == 200 => {
+                    records.push(reply.json());
+                    pieces.pop();
+                }
+                // Perhaps there is no leader yet.
+                _ => sleep(LOOK_EVERY),
+            }
         }
-        let took = after.saturating_sub(Duration::from_millis(if is_lost { 0 } else { RUN_MS }));
-        self.lost += usize::from(is_lost);
+        let took = gone.elapsed();
         self.recorded.0.push(took);
-        if took > within {
-            self.wrong.push(format!("{id} was accepted by n{} and has its record after {took:?}", victim + 1));
+        if let Some(id) = pieces.last() {
+            self.wrong.violations.push(format!("{case:?}: {id} was accepted and has no record"));
+        } else if took > within {
+            self.wrong.misses.push(format!("{case:?}: the last record came after {took:?}"));
+        }
+        records
+    }
+
+    /// Only what ran on one of the `victims` may have failed.
+    fn judge(&mut self, records: &[Value], victims: &[usize]) {
+        for record in records.iter().filter(|record| record["response"]["success"] != true) {
+            if victims.iter().any(|victim| record["response"]["result"]["error"] == lost_with(*victim)) {
+                self.lost += 1;
+            } else {
+                self.wrong
+                    .misses
+                    .push(format!("{} was accepted and failed: {}", record["activationId"], record["response"]));
+            }
         }
     }
 }
