@@ -4,7 +4,7 @@
 //! (74 ms against 12 for Python), and a sandbox does not show it; its versions are found where it keeps them.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     ffi::OsStr,
     path::{Path, PathBuf},
     process::{Command, Stdio},
@@ -43,9 +43,10 @@ pub fn find(search_path: &OsStr, pyenv_root: Option<&Path>) -> BTreeMap<String, 
             found.entry(interpreter.kind.clone()).or_insert(interpreter);
         }
     };
+    let mut asked = BTreeSet::new();
     for folder in std::env::split_paths(search_path).filter(|folder| folder.is_absolute()) {
         for name in ["node", "nodejs"] {
-            add(node(&folder.join(name)));
+            add(real_program(&folder.join(name)).filter(|program| asked.insert(program.clone())).and_then(node));
         }
         add(python(&folder.join("python3")));
         for minor in (OLDEST_PYTHON..=NEWEST_PYTHON).rev() {
@@ -61,8 +62,7 @@ pub fn find(search_path: &OsStr, pyenv_root: Option<&Path>) -> BTreeMap<String, 
     found
 }
 
-fn node(path: &Path) -> Option<Interpreter> {
-    let program = real_program(path)?;
+fn node(program: PathBuf) -> Option<Interpreter> {
     let output = Command::new(&program).arg("--version").stdin(Stdio::null()).stderr(Stdio::null()).output().ok()?;
     let version = String::from_utf8(output.stdout).ok()?;
     let major: u32 = version.strip_prefix('v')?.split('.').next()?.parse().ok()?;

@@ -167,33 +167,14 @@ fn interfaces(name: &str) -> String {
     format!("{name}v+")
 }
 
-/// Removes interfaces, rules and address of the node `name`. What is not there is no error, so nothing is reported.
+/// Removes interfaces, rules and address of the node `name`. What is not there is no error.
 fn remove(name: &str) {
-    let ours = interfaces(name);
-    let jumps: [(&str, &str, Vec<&str>, &str); 6] = [
-        ("mangle", "PREROUTING", vec!["-i", &ours], "PRE"),
-        ("mangle", "FORWARD", vec!["-o", &ours], "MID"),
-        ("nat", "POSTROUTING", vec![], "POST"),
-        ("filter", "INPUT", vec!["-i", &ours], "IN"),
-        ("filter", "FORWARD", vec!["-i", &ours], "FWD"),
-        ("filter", "FORWARD", vec!["-o", &ours], "FWD"),
-    ];
-    for (table, from, condition, to) in &jumps {
-        let chain = format!("{name}-{to}");
-        let mut arguments = vec!["-w", "-t", table, "-D", from];
-        arguments.extend(condition);
-        arguments.extend(["-j", &chain]);
-        // A node that crashed while it was starting may have left two.
-        for _ in 0..4 {
-            if run("iptables", &arguments, None).is_err() {
-                break;
-            }
+    match remove_rules(name) {
+        // Without iptables there are none.
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            tracing::warn!(%error, "the firewall's chains {name}-* cannot be removed");
         }
-    }
-    for (table, _, _, to) in &jumps {
-        let chain = format!("{name}-{to}");
-        let _ = run("iptables", &["-w", "-t", table, "-F", &chain], None);
-        let _ = run("iptables", &["-w", "-t", table, "-X", &chain], None);
+        _ => {}
     }
     for (label_of, address) in local_addresses() {
         if label_of == label(name) {
@@ -203,6 +184,27 @@ fn remove(name: &str) {
     for interface in interface_names().iter().filter(|other| other.starts_with(&format!("{name}v"))) {
         let _ = Netlink::open().and_then(|mut socket| socket.delete_link(interface));
     }
+}
+
+/// All at once: each change of the rules takes the kernel 20 ms, for which a node that was killed waits at its start.
+fn remove_rules(name: &str) -> io::Result<()> {
+    let saved = run("iptables-save", &[], None)?.stdout;
+    run("iptables-restore", &["-w", "--noflush"], Some(&removal(name, &String::from_utf8_lossy(&saved)))).map(drop)
+}
+
+/// Input of `iptables-restore` that removes the chains of the node `name`, and the jumps to them. `saved`: of `iptables-save`.
+fn removal(name: &str, saved: &str) -> String {
+    let (ours, jump) = (format!("{name}-"), format!(" -j {name}-"));
+    let of_table = |table: &str| {
+        let head = table.lines().find(|line| line.starts_with('*'))?;
+        let rules = table.lines().filter_map(|line| line.strip_prefix("-A "));
+        let jumps = rules.filter(|rule| rule.contains(&jump)).map(|rule| format!("-D {rule}\n"));
+        let chains = table.lines().filter_map(|line| line.strip_prefix(':')?.split(' ').next());
+        let chains = chains.filter(|chain| chain.starts_with(&ours)).map(|chain| format!("-F {chain}\n-X {chain}\n"));
+        let steps: String = jumps.chain(chains).collect();
+        (!steps.is_empty()).then(|| format!("{head}\n{steps}COMMIT\n"))
+    };
+    saved.split("\nCOMMIT\n").filter_map(of_table).collect()
 }
 
 /// Runs a tool; its words on stderr are the error.
@@ -303,6 +305,15 @@ pub(super) fn name_servers() -> (Vec<Ipv4Addr>, String) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_rules_of_this_node_are_removed() {
+        let saved = "# Generated\n*nat\n:DOCKER - [0:0]\n-A PREROUTING -j DOCKER\nCOMMIT\n\
+                     *filter\n:INPUT ACCEPT [0:0]\n:wabc-IN - [0:0]\n:wabcd-IN - [0:0]\n\
+                     -A INPUT -i wabcv+ -j wabc-IN\n-A INPUT -i wabcdv+ -j wabcd-IN\n-A wabc-IN -j DROP\nCOMMIT\n";
+        assert_eq!(removal("wabc", saved), "*filter\n-D INPUT -i wabcv+ -j wabc-IN\n-F wabc-IN\n-X wabc-IN\nCOMMIT\n");
+        assert_eq!(removal("wxyz", saved), "");
+    }
 
     #[test]
     fn the_rules_allow_the_api_and_names_and_forbid_the_host_before_they_accept() {
