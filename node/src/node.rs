@@ -156,8 +156,12 @@ impl Node {
                 cause = node.groups.failed() => Err(NodeError::Failed(cause)),
                 () = node.groups.follow_table() => Err(NodeError::Removed(node.groups.node())),
             };
-            if let Err(error) = &outcome {
-                tracing::error!(%error, "the node cannot go on");
+            match &outcome {
+                Ok(()) => {}
+                Err(NodeError::Removed(_)) => {
+                    tracing::warn!("this node was removed: it and its data are needed until it ends by itself");
+                }
+                Err(error) => tracing::error!(%error, "the node cannot go on"),
             }
             tracing::info!("stopping: running activations end first; a second signal stops at once");
             if matches!(outcome, Err(NodeError::Failed(_))) {

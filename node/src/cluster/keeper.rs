@@ -117,7 +117,7 @@ async fn follow(groups: &Groups, look: watch::Sender<()>) {
                 _ = cluster.changed() => break,
                 _ = unowned.changed() => break,
                 () = &mut pause => break,
-                () = tokio::time::sleep(AGAIN), if !is_alone(groups) => {
+                () = tokio::time::sleep(AGAIN), if !groups.are_alone() => {
                     let now = leaders(groups);
                     if now != before {
                         before = now;
@@ -127,10 +127,6 @@ async fn follow(groups: &Groups, look: watch::Sender<()>) {
             }
         }
     }
-}
-
-fn is_alone(groups: &Groups) -> bool {
-    groups.hosted(GroupId::Meta).is_none_or(|meta| super::leader::is_alone(&meta))
 }
 
 /// The shards led here, with their terms.

@@ -154,7 +154,7 @@ pub async fn run<P>(
         loop {
             news.mark_unchanged();
             let busy = reconciler.round(&prepare).await;
-            let alone = reconciler.groups.hosted(GroupId::Meta).is_none_or(|meta| is_alone(&meta));
+            let alone = reconciler.groups.are_alone();
             let pause = async {
                 match (busy, alone) {
                     (true, _) => tokio::time::sleep(SOON).await,

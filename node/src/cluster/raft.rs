@@ -30,7 +30,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     copies::Copies,
     group,
-    leader::Leader,
+    leader::{Leader, is_alone},
     metrics::Counts,
     news::News,
     peers::Peers,
@@ -341,6 +341,11 @@ impl Groups {
         let mut groups: Vec<_> = self.0.hosted.read().iter().map(|(group, raft)| (*group, raft.clone())).collect();
         groups.sort_by_key(|(group, _)| *group);
         groups
+    }
+
+    /// Has no group here another member? A node that has left `meta` may be one of a shard for long.
+    pub(super) fn are_alone(&self) -> bool {
+        self.0.hosted.read().values().all(is_alone)
     }
 
     /// The group runs here no more.
