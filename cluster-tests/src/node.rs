@@ -228,7 +228,7 @@ impl TestNode {
             .env_clear()
             .env("PATH", path_variable(self.options.user.is_some()))
             .env("RUST_BACKTRACE", "1")
-            .env("RUST_LOG", std::env::var("RUST_LOG").unwrap_or_else(|_| "info".to_owned()))
+            .envs(std::env::var_os("WHISP_LOG").map(|filter| ("WHISP_LOG", filter)))
             .envs(self.options.environment.iter().map(|(name, value)| (name, value)))
             .current_dir(self.folder.path())
             .stdin(Stdio::null())

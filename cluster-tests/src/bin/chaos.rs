@@ -110,6 +110,9 @@ fn leaders_go(arguments: &Arguments, program: &Path, nodes: usize) -> bool {
         println!("{seen}");
         is_well &= seen.wrong.is_empty();
     }
+    if !is_well {
+        println!("  the logs of the nodes are in {}", chaos::keep_logs(&cluster, rand::random()).display());
+    }
     drop(cluster);
     if arguments.kills > 0 {
         is_well &= arguments.without_etcd || can_be_compared(&network, arguments.kills.min(20));

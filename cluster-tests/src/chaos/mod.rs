@@ -277,8 +277,12 @@ fn missing(plan: &Plan, done: &Done, effects: &Effects, operations: usize, calls
     missing.chain(never).collect()
 }
 
-fn keep_logs(cluster: &Cluster, seed: u64) -> PathBuf {
-    let folder = std::env::temp_dir().join(format!("whisp-chaos-{seed}"));
+/// Copies the logs of all nodes to a folder that stays, named after `run`.
+///
+/// # Panics
+/// If they cannot be written.
+pub fn keep_logs(cluster: &Cluster, run: u64) -> PathBuf {
+    let folder = std::env::temp_dir().join(format!("whisp-chaos-{run}"));
     std::fs::create_dir_all(&folder).expect("a folder in the temporary one");
     for (number, node) in (1..).zip(&cluster.nodes) {
         std::fs::write(folder.join(format!("n{number}.log")), node.log()).expect("a log can be copied");
