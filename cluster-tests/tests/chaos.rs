@@ -24,7 +24,7 @@ use raft_store::mistakes::{Mistake, VARIABLE};
 use rustix::process::Signal;
 use serde_json::json;
 
-/// From the loss of a node to the records of what it had accepted, in a debug build beside other tests.
+/// From the loss of a node to the records of what it had accepted, in a debug build.
 const RECORDED_WITHIN: Duration = Duration::from_secs(15);
 
 /// The same where one node is lost at a time, and nothing else fails: what is promised.
@@ -43,7 +43,7 @@ fn on_hosts(name: &str, test: impl FnOnce() + Send + 'static) {
 
 fn plan(seconds: u64, faults: &'static [Fault], like: Options) -> Plan {
     let program = program(env!("CARGO_BIN_EXE_whisp-node"));
-    // Debug builds beside other tests: a lease or a record may be late for want of a processor.
+    // Debug builds: a lease or a record may be late for want of a processor.
     Plan {
         program,
         nodes: 3,
