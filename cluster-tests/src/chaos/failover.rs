@@ -3,7 +3,7 @@
 use std::{
     fmt,
     sync::{
-        Mutex, PoisonError,
+        Mutex, OnceLock, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
     thread::{self, sleep},
@@ -31,6 +31,7 @@ const AFTER: Duration = Duration::from_millis(200);
 const SEVERAL: usize = 5;
 /// Patience of a client that writes. Nodes refuse what they cannot do within 2 s.
 const PATIENCE: Duration = Duration::from_secs(5);
+const TRY_EVERY: Duration = Duration::from_millis(25);
 const NO_WRITE: Duration = Duration::from_secs(20);
 /// Patience with the record of a call that was lost.
 const RECORDED: Duration = Duration::from_secs(30);
@@ -126,7 +127,7 @@ fn kill_one(
     cluster: &mut Cluster,
     victim: usize,
     calls: &Calls,
-    write: impl Fn(&Api) -> Result<Reply, ureq::Error>,
+    write: impl Fn(&Api) -> Result<Reply, ureq::Error> + Sync,
 ) -> Duration {
     let survivors = cluster.nodes.iter().enumerate().filter(|(place, _)| *place != victim);
     let survivors: Vec<Api> = survivors.map(|(_, node)| with_patience(node)).collect();
@@ -147,23 +148,28 @@ fn kill_one(
     })
 }
 
-/// How long it takes after `killed` until one of `survivors` takes a write, asked in turn.
+/// How long it takes after `killed` until one of `survivors` takes a write, asked in turn. No attempt waits for the one before:
+/// what etcd has forwarded to its dead leader is not answered, and the time would be that of the client's patience.
 ///
 /// # Panics
 /// If none does for long.
 pub(super) fn first_write(
     killed: Instant,
     survivors: &[Api],
-    write: impl Fn(&Api) -> Result<Reply, ureq::Error>,
+    write: impl Fn(&Api) -> Result<Reply, ureq::Error> + Sync,
 ) -> Duration {
-    for survivor in survivors.iter().cycle() {
-        if write(survivor).is_ok_and(|reply| matches!(reply.status, 200 | 202)) {
-            break;
+    let first = OnceLock::new();
+    thread::scope(|scope| {
+        for survivor in survivors.iter().cycle().take_while(|_| first.get().is_none() && killed.elapsed() < NO_WRITE) {
+            scope.spawn(|| {
+                if write(survivor).is_ok_and(|reply| matches!(reply.status, 200 | 202)) {
+                    first.get_or_init(|| killed.elapsed());
+                }
+            });
+            sleep(TRY_EVERY);
         }
-        assert!(killed.elapsed() < NO_WRITE, "nobody took a write for {NO_WRITE:?}");
-        sleep(Duration::from_millis(2));
-    }
-    killed.elapsed()
+    });
+    first.into_inner().unwrap_or_else(|| panic!("nobody took a write for {NO_WRITE:?}"))
 }
 
 fn arguments() -> Value {
