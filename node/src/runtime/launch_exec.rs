@@ -12,6 +12,8 @@
 //! `actionproxy.py`.
 
 mod action_loop;
+mod first_request;
+mod poll;
 mod server;
 mod skeleton;
 

@@ -207,6 +207,66 @@ async fn what_follows_an_answer_is_not_the_next_one() {
     fixture.stop().await;
 }
 
+/// Runs `startup`, then echoes each request.
+fn echo_after(startup: &str) -> String {
+    format!("#!/bin/sh\n{startup}\nwhile read -r line; do sleep 0.05; printf '%s\\n' \"$line\" >&3; done\n")
+}
+
+#[tokio::test]
+async fn output_before_the_first_read_is_not_a_result() {
+    let startups = [
+        r#"echo '{"ok":true}' >&3"#,
+        r#"sleep 0.2; echo '{ "ok": true}' >&3"#,
+        r#"sleep 0.2; echo '{"ok":true}' >/proc/self/fd/3"#,
+        r#"printf '{"ok"' >&3; sleep 0.2; printf ':true}\n\n{"ready":1}\n' >&3"#,
+        "sleep 0.2; head -c 300000 /dev/zero >&3",
+        "sleep 0.2",
+    ];
+    let fixture = Fixture::start().await;
+    // The second request size exceeds the capacity of a pipe.
+    for (startup, size) in startups.into_iter().flat_map(|startup| [(startup, 0), (startup, 70_000)]) {
+        let mut running = Running::start(&subject(&fixture, false)).await;
+        assert_eq!(running.init(&text(&echo_after(startup)), LONG).await, InitVerdict::Initialized);
+        for caller in 0..3 {
+            let arguments = json!({"caller": caller, "padding": "x".repeat(size)});
+            let result = running.run(arguments.clone()).await.result();
+            assert!(result["value"] == arguments, "{startup}: caller {caller} got {:.200}", result.to_string());
+        }
+        running.destroy().await;
+    }
+    fixture.stop().await;
+}
+
+#[tokio::test]
+async fn a_result_may_look_like_an_acknowledgement() {
+    let fixture = Fixture::start().await;
+    let script = "#!/bin/sh\nsleep 0.2\nwhile read -r line; do echo '{\"ok\":true}' >&3; done\n";
+    let (status, result, logs) = once(&subject(&fixture, false), text(script), json!({})).await;
+    assert_eq!((status, result), (ActivationStatus::Success, json!({"ok": true})), "{logs}");
+    fixture.stop().await;
+}
+
+#[tokio::test]
+async fn a_small_first_request_arrives_in_one_read() {
+    let fixture = Fixture::start().await;
+    let script = "#!/bin/sh\nexec dd bs=65536 count=1 >&3\n";
+    let (_, result, logs) = once(&subject(&fixture, false), text(script), json!({"n": 1})).await;
+    assert_eq!(result["value"], json!({"n": 1}), "{logs}");
+    fixture.stop().await;
+}
+
+#[tokio::test]
+async fn a_program_that_exits_without_reading_fails() {
+    let fixture = Fixture::start().await;
+    for script in ["#!/bin/sh\nexit 1", "#!/bin/sh\nsleep 0.2; echo '{\"ok\":true}' >&3"] {
+        let (status, result, logs) = once(&subject(&fixture, false), text(script), json!({})).await;
+        assert_eq!(status, ActivationStatus::DeveloperError, "{result} {logs}");
+        // As in OpenWhisk, the text depends on whether `/init` or `/run` notices the exit.
+        assert!(result["error"] == CANNOT_START || result["error"] == "command exited", "{result}");
+    }
+    fixture.stop().await;
+}
+
 #[tokio::test]
 async fn a_20_mb_archive_works() {
     let fixture = Fixture::start().await;
@@ -258,7 +318,6 @@ async fn what_is_no_executable_fails_in_the_words_of_the_reference() {
         (binary(zip(&[("other", b"")])), NO_BINARY, "the archive holds no `exec`"),
         (binary(zip(&[("exec", b"#!/bin/sh\n"), ("/evil", b"")])), NO_BINARY, "outside of the action's folder"),
         (binary(zip(&[("exec", b"#!/no/such/interpreter\n")])), CANNOT_START, "cannot start action: "),
-        (text("#!/bin/sh\nexit 1"), CANNOT_START, "command exited"),
     ];
     for (code, error, log) in cases {
         let (status, result, logs) = once(&subject, code, json!({})).await;

@@ -5,16 +5,18 @@ use std::{
     os::fd::{AsFd, AsRawFd, OwnedFd},
     os::unix::process::CommandExt,
     process::{Child, ChildStdin, Command, Stdio},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use protocol::messages;
 use rustix::{
-    event::{PollFd, PollFlags, poll},
+    event::PollFlags,
     fs::{OFlags, fcntl_getfl, fcntl_setfl},
     pipe::{PipeFlags, pipe_with},
 };
 use serde::Deserialize;
+
+use super::{first_request, poll::wait};
 
 /// How long a process that does not acknowledge its start is watched.
 const START_WATCH: Duration = Duration::from_millis(5);
@@ -27,6 +29,8 @@ pub(super) struct ActionLoop {
     exit: OwnedFd,
     /// Read, but behind the line that was asked for.
     read_ahead: Vec<u8>,
+    /// The program has neither acknowledged its start nor read a request, so an acknowledgement may still come.
+    starting: bool,
 }
 
 #[derive(Deserialize)]
@@ -65,7 +69,8 @@ impl ActionLoop {
             .map_err(|error| failed(error.into()))?;
         let input = child.stdin.take().ok_or("the action has no stdin")?;
         set_nonblocking(&input).and_then(|()| set_nonblocking(&output)).map_err(failed)?;
-        let mut action = Self { child, input, output: output.into(), exit, read_ahead: Vec::new() };
+        let mut action =
+            Self { child, input, output: output.into(), exit, read_ahead: Vec::new(), starting: !wait_for_ack };
         if wait_for_ack {
             let line = action.read_line().map_err(|_| messages::COMMAND_EXITED_INITIALIZING.to_owned())?;
             let acknowledged = serde_json::from_slice::<Acknowledgement>(&line).map_err(|error| error.to_string())?;
@@ -91,6 +96,10 @@ impl ActionLoop {
         self.read_available()?;
         self.read_ahead.clear();
         let mut sent = 0;
+        if self.starting {
+            sent = first_request::deliver(&line, &self.input, &self.output, self.exit.as_fd())?;
+            self.starting = false;
+        }
         while sent < line.len() {
             match self.input.write(&line[sent..]) {
                 Ok(written) => sent += written,
@@ -148,25 +157,6 @@ impl Drop for ActionLoop {
         // Both only fail when it has ended already.
         let _ = self.child.kill();
         let _ = self.child.wait();
-    }
-}
-
-/// Waits until one of `events` is there, or `time` is over; which of them are.
-fn wait(events: &[(rustix::fd::BorrowedFd<'_>, PollFlags)], time: Option<Duration>) -> io::Result<Vec<bool>> {
-    let until = time.map(|time| Instant::now() + time);
-    loop {
-        let mut fds: Vec<_> = events.iter().map(|(fd, flags)| PollFd::from_borrowed_fd(*fd, *flags)).collect();
-        let left = until.map(|until| until.saturating_duration_since(Instant::now()));
-        let timeout = left.map(|left| rustix::event::Timespec {
-            tv_sec: left.as_secs() as i64,
-            tv_nsec: i64::from(left.subsec_nanos()),
-        });
-        match poll(&mut fds, timeout.as_ref()) {
-            Ok(0) if left.is_some_and(|left| left.is_zero()) => return Ok(vec![false; events.len()]),
-            Ok(0) | Err(rustix::io::Errno::INTR) => {}
-            Ok(_) => return Ok(fds.iter().map(|fd| !fd.revents().is_empty()).collect()),
-            Err(error) => return Err(error.into()),
-        }
     }
 }
 
