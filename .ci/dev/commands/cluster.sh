@@ -1,0 +1,43 @@
+# ./dev cluster [N]: API ports from 3233, cluster ports from 7233, data and logs in whisp-cluster.
+
+source .ci/dev/binary.sh
+source .ci/dev/nodes.sh
+
+api_address() { echo "127.0.0.1:$((3232 + $1))"; }
+cluster_address() { echo "127.0.0.1:$((7232 + $1))"; }
+
+main() {
+  local size=${*:-3} seeds='' n
+  [[ $size =~ ^[1-9]$ ]] || fail "a local cluster has 1 to 9 nodes, not '$size'"
+
+  build_binary release
+  for n in $(seq "$size"); do
+    require_free_address "$(api_address "$n")" "stop that server first"
+    seeds+=${seeds:+,}$(cluster_address "$n")
+  done
+  mkdir -p whisp-cluster
+  for n in $(seq "$size"); do
+    start_node --node-name "n$n" --data-dir "whisp-cluster/n$n" --api-addr "$(api_address "$n")" \
+      --cluster-addr "$(cluster_address "$n")" --join "$seeds" --bootstrap-expect "$size" \
+      --token whisp-cluster-on-one-machine >"whisp-cluster/n$n.log" 2>&1
+  done
+  for n in $(seq "$size"); do
+    if ! await_ready "${node_pids[n - 1]}" "$(api_address "$n")"; then
+      tail -n 5 "whisp-cluster/n$n.log" >&2
+      fail "node n$n did not become ready"
+    fi
+  done
+  say "$size nodes are ready; their logs are in whisp-cluster"
+
+  create_sample_action "$(api_address 1)"
+  for n in $(seq "$size"); do invoke_sample_action "$(api_address "$n")" "caller of n$n"; done
+  cat >&2 <<HELP
+
+  target/release/whisp node list --data-dir whisp-cluster/n1
+  kill -9 ${node_pids[-1]}      # crashes n$size; the other nodes keep running
+
+  Ctrl-C stops all nodes.
+
+HELP
+  await_exit || true # Killing a node, as suggested above, is not an error.
+}

@@ -1,0 +1,42 @@
+# ./dev run [ARGS...]
+
+source .ci/dev/binary.sh
+source .ci/dev/nodes.sh
+
+main() {
+  local address=${WHISP_API_ADDR:-127.0.0.1:3233} argument previous=''
+  for argument; do
+    [[ $previous != --api-addr ]] || address=$argument
+    [[ $argument != --api-addr=* ]] || address=${argument#*=}
+    previous=$argument
+  done
+  [[ $previous != --api-addr && $address =~ :[0-9]+$ ]] || fail "the API address must have the form HOST:PORT"
+
+  build_binary release
+  require_free_address "$address" \
+    "stop that server (an earlier ./dev run?), or add --api-addr 127.0.0.1:3234 --data-dir whisp-data-2"
+  start_node "$@"
+  if await_ready "${node_pids[0]}" "$address"; then
+    create_sample_action "$address"
+    invoke_sample_action "$address" Whisp
+    print_examples "$address"
+  elif is_running "${node_pids[0]}"; then
+    fail "the node did not become ready within 60 s"
+  fi
+  await_exit
+}
+
+print_examples() { # ADDRESS
+  cat >&2 <<HELP
+
+  curl -u $sample_key \\
+    -H 'Content-Type: application/json' -d '{"name": "you"}' \\
+    'http://$1$sample_path?blocking=true&result=true'
+
+  wsk property set --apihost http://$1 --auth $sample_key
+  wsk action invoke hello --result --param name you
+
+  Ctrl-C stops the node.
+
+HELP
+}

@@ -1,0 +1,78 @@
+# ./dev test [--full] [FILTER...] [NEXTEST_OPTION...]
+
+source .ci/dev/docker.sh
+source .ci/dev/fuzz.sh
+source .ci/dev/lint.sh
+source .ci/dev/nextest.sh
+source .ci/dev/phases.sh
+
+main() {
+  local profile=default selection=all scope=(--workspace) arguments=()
+  parse_arguments "$@"
+  prepare_tests
+  record_phase setup "$SECONDS" ok
+
+  if [[ $selection == filtered ]]; then
+    phase tests run_nextest full "${scope[@]}" "${arguments[@]}"
+  else
+    lint_phases
+    stop_if_failed
+    phase "test build" build_tests
+    stop_if_failed
+    phase tests run_nextest "$profile" --workspace "${arguments[@]}"
+    phase "doc tests" cargo test --workspace --locked --doc --quiet
+    if [[ $profile == full ]]; then fuzz_phases "$default_fuzz_seconds"; fi
+  fi
+  report_and_exit
+}
+
+# Sets main's local variables.
+parse_arguments() {
+  while (($# > 0)); do
+    case ${1%%=*} in
+      --full)
+        [[ $1 == --full ]] || fail "--full takes no value"
+        profile=full
+        shift
+        continue
+        ;;
+      '') fail "a test filter must not be empty" ;;
+      --retries) fail "--retries is not supported: a test that fails once has failed" ;;
+      --no-tests) fail "--no-tests is not supported: a filter that matches no test is an error" ;;
+      -P* | --profile) fail "$1 is not supported: use --full to include the slow tests" ;;
+      # The values of these options are not filters.
+      -j | --jobs | --*-jobs | --test-threads | --color | --max-fail | --*status-level | --*-output | --show-progress | --stress-*)
+        if [[ $1 != *=* ]]; then
+          (($# > 1)) || fail "$1 needs a value"
+          arguments+=("$1")
+          shift
+        fi
+        ;;
+      -p* | --package) selection=filtered scope=() ;; # Cargo would ignore it next to --workspace.
+      -E* | --filterset | --lib | --bin | --bins | --test | [!-]*) selection=filtered ;;
+    esac
+    arguments+=("$1")
+    shift
+  done
+}
+
+prepare_tests() {
+  local packages=(git npm python3-venv golang-go procps)
+  if ((EUID == 0)) && ! docker_is_running; then
+    require_toolchain "${packages[@]}" docker.io
+    docker_is_running || start_docker
+  else
+    require_toolchain "${packages[@]}"
+  fi
+  use_tool cargo-nextest
+  # Reject a misspelled option before anything is compiled: nextest parses the arguments that precede --help.
+  [[ " ${arguments[*]} " == *' -- '* ]] || cargo-nextest nextest run "${arguments[@]}" --help >/dev/null
+  use_rocksdb
+  use_shared_target
+}
+
+build_tests() {
+  cargo test --workspace --locked --no-run
+  # Flush the linker's output now. Writeback during the tests would stall the nodes' fsync calls for seconds.
+  sync
+}

@@ -1,0 +1,40 @@
+"""Download one pinned conda-forge package, verify its checksum and unpack it.
+
+Usage: conda_extract.py NAME VERSION BUILD PLATFORM SHA256 DIRECTORY
+
+The pin identifies a single file, so the channel's index is not downloaded.
+"""
+
+import asyncio
+import hashlib
+import signal
+import sys
+import tempfile
+from pathlib import Path
+
+from rattler import Channel, Client
+from rattler.package_streaming import download_to_path, extract
+
+DOWNLOAD_TIMEOUT_SECONDS = 300
+
+
+def main() -> None:
+    name, version, build, platform, expected, directory = sys.argv[1:]
+    filename = f"{name}-{version}-{build}.conda"
+    url = f"{Channel('conda-forge').base_url}{platform}/{filename}"
+    destination = Path(directory)
+    with tempfile.TemporaryDirectory(dir=destination.parent) as scratch:
+        archive = Path(scratch, filename)
+        try:
+            asyncio.run(download_to_path(Client(timeout=DOWNLOAD_TIMEOUT_SECONDS), url, archive))
+        except Exception as error:  # noqa: BLE001 - rattler's errors have no common base class
+            sys.exit(f"dev: cannot download {filename}: {' '.join(str(error).split())}")
+        actual = hashlib.sha256(archive.read_bytes()).hexdigest()
+        if actual != expected:
+            sys.exit(f"dev: checksum mismatch for {filename}: expected {expected}, got {actual}")
+        extract(archive, destination)
+
+
+if __name__ == "__main__":
+    signal.signal(signal.SIGINT, signal.SIG_DFL)  # No traceback on Ctrl-C; install.sh cleans up.
+    main()

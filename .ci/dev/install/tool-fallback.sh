@@ -1,0 +1,11 @@
+# Recipe: a tool whose conda-forge package is unavailable. Argument: NAME
+
+if [[ $1 == cargo-* ]]; then
+  say "compiling $1 instead, which takes several minutes"
+  cargo install --quiet --locked "$1" --version "$(conda_version "$1")" --root "$staging" --target-dir "$scratch/target"
+else
+  say "using the distribution's $1 instead"
+  require_packages "$1"
+  mkdir "$staging/bin"
+  ln -s "$(command -v "$1")" "$staging/bin/$1"
+fi
