@@ -1,6 +1,6 @@
 //! The Whisp node: HTTP API, invocation, containers, cluster membership, administration.
 //!
-//! Start reading at `ARCHITECTURE.md`.
+//! Start reading at `docs/architecture.md`.
 
 pub mod activations;
 pub mod admin;
@@ -8,16 +8,17 @@ pub mod api;
 pub mod auth;
 pub mod backup;
 pub mod cli;
-pub mod clock;
-pub mod cluster;
+mod compat;
 pub mod config;
-pub mod containers;
 pub mod entities;
 pub mod invoke;
 pub mod metrics;
 pub mod node;
-pub mod runtime;
 pub mod telemetry;
+
+pub use whisp_base::clock;
+
+pub use self::compat::{cluster, containers, runtime};
 
 /// A node allocates a few dozen small things per invocation on one thread and frees half of them on another.
 #[global_allocator]

@@ -1,20 +1,20 @@
 //! `GET /metrics`: one registry, to which each module adds what it measures; here is what concerns the whole process. What
 //! there is, and what it is called, is in [`list`].
 
-pub mod list;
-
 use std::fmt;
 
 use prometheus_client::{
     collector::Collector,
-    encoding::{DescriptorEncoder, EncodeMetric, text},
+    encoding::{DescriptorEncoder, EncodeMetric},
     metrics::{counter::ConstCounter, gauge::ConstGauge, info::Info},
     registry::Registry,
 };
 use raft_store::Store;
+use whisp_base::metrics::list::Metric;
+pub use whisp_base::metrics::{list, render};
+use whisp_containers::Pools;
 
-use self::list::Metric;
-use crate::{containers::Pools, invoke::Invoker};
+use crate::invoke::Invoker;
 
 /// Media type of [`render`].
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -36,16 +36,6 @@ pub fn register_store(registry: &mut Registry, store: Store) {
 /// Adds what is under way at the moment of each look.
 pub fn register_work(registry: &mut Registry, pools: Pools, invoker: Invoker) {
     registry.register_collector(Box::new(Work { pools, invoker }));
-}
-
-/// The text that Prometheus reads.
-///
-/// # Errors
-/// Never, unless a collector is broken.
-pub fn render(registry: &Registry) -> Result<String, fmt::Error> {
-    let mut text = String::new();
-    text::encode(&mut text, registry)?;
-    Ok(text)
 }
 
 /// Memory of this process in bytes; `None` if `/proc` cannot be read.

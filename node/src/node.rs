@@ -20,6 +20,23 @@ use prometheus_client::registry::Registry;
 use protocol::NodeId;
 use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
 use tokio_util::sync::CancellationToken;
+use whisp_base::clock;
+use whisp_cluster::{
+    blobs::{SharedBlobs, files::BlobError},
+    membership::{TableError, bootstrap::EnterError, reconciler},
+    raft::{Groups, StartError},
+    read_lease::timers::TimersError,
+    sessions::{lifecycle, lifecycle::SessionError},
+};
+use whisp_containers::{
+    PoolConfig, Pools,
+    backend::{Backend, docker, process},
+    kinds::Kinds,
+    manifest::{Manifest, ManifestError},
+    metrics::PoolMetrics,
+    prewarm::StemCell,
+};
+use whisp_transport::liveness::Members;
 
 use self::{
     joining::Joined,
@@ -27,34 +44,15 @@ use self::{
 };
 use crate::{
     activations::{metrics::ActivationMetrics, query::Activations, retention},
-    admin::{self, Admin, Nodes, StatusSource},
-    api::{self, AppState, HttpMetrics, Serving},
-    auth::{self, Authenticator, Users},
-    backup, clock,
-    cluster::{
-        self, TableError,
-        blobs::SharedBlobs,
-        bootstrap::EnterError,
-        members::Members,
-        membership,
-        raft::{Groups, StartError},
-        session::{self, SessionError},
-        timers::TimersError,
-    },
+    admin,
+    admin::{Admin, Nodes, StatusSource},
+    api,
+    api::{AppState, HttpMetrics, Serving},
+    auth,
+    auth::{Authenticator, Users},
+    backup,
     config::Config,
-    containers::{
-        PoolConfig, Pools,
-        backend::{Backend, docker, process},
-        metrics::PoolMetrics,
-        prewarm::StemCell,
-    },
-    entities::{
-        Entities,
-        code::BlobError,
-        collect,
-        kinds::Kinds,
-        manifest::{Manifest, ManifestError},
-    },
+    entities::{Entities, collect},
     invoke::{InvokeConfig, Invoker, Parts, remote::Remote},
     metrics,
 };
@@ -246,7 +244,7 @@ impl Node {
         let blobs = SharedBlobs::of(&groups, data_dir, work.handle())?;
         // Nobody else tells it.
         let _ = own_code.set(blobs.clone());
-        cluster::metrics::register(&mut registry, groups.clone(), members.clone(), blobs.clone());
+        whisp_cluster::metrics::register(&mut registry, groups.clone(), members.clone(), blobs.clone());
         let (limits, keyring) = (config.limits.clone(), config.parameter_storage.clone());
         let backup = backup::Source { groups: groups.clone(), blobs: blobs.clone(), key: key.clone() };
         let entities = Entities::new(groups.clone(), entity_caches, kinds, limits, blobs, keyring);
@@ -412,7 +410,7 @@ impl Node {
             // Others go on with everything: first they lead, then they are asked.
             self.draining.store(true, Ordering::SeqCst);
             let (groups, members) = (self.groups.clone(), self.members.clone());
-            on(&self.raft, async move { membership::step_down(&groups, |node| members.takes_work(node)).await }).await;
+            on(&self.raft, async move { reconciler::step_down(&groups, |node| members.takes_work(node)).await }).await;
             tokio::time::sleep(LINGER).await;
         }
         self.invoker.stop_placing();
@@ -437,7 +435,7 @@ impl Node {
         let groups = self.groups.clone();
         // From here on it means to be given up.
         self.staying.cancel();
-        on(&self.raft, async move { session::close(&groups).await }).await;
+        on(&self.raft, async move { lifecycle::close(&groups).await }).await;
     }
 
     /// Stops everything, in reverse order. [`Node::drain`] comes first if nothing is to be lost; else nothing that runs is
@@ -465,10 +463,10 @@ impl Node {
 async fn stay(groups: Groups, invoker: Invoker, name: String, staying: CancellationToken) {
     let forever = async {
         loop {
-            session::expired(&groups).await;
+            lifecycle::expired(&groups).await;
             tracing::warn!("the cluster had given this node up for lost: others go on with what it had accepted");
             invoker.end_session();
-            while let Err(error) = session::next(&groups, &name).await {
+            while let Err(error) = lifecycle::next(&groups, &name).await {
                 tracing::error!(%error, "no new session; nothing is accepted here");
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }

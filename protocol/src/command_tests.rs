@@ -7,16 +7,15 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::*;
 use crate::{
-    ActivationStatus, RawJson, activation::Response, codec, entity::parameters::Parameters, entity::version::SemVer,
+    ActivationStatus, RawJson,
+    activation::Response,
+    codec,
+    entity::{parameters::Parameters, version::SemVer},
     names::EntityPath,
 };
 
 /// `name hex` per line.
 const FROZEN: &str = include_str!("fixtures/commands.hex");
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
 
 fn name(text: &str) -> EntityName {
     EntityName::new(text).unwrap()
@@ -64,7 +63,7 @@ impl Check {
         let bytes = codec::encode(value);
         assert_eq!(codec::decode::<T>(&bytes).unwrap(), *value, "{name}");
         assert_eq!(codec::encoded_len(value), bytes.len() as u64, "{name}");
-        self.lines.push(format!("{name} {}", hex(&bytes)));
+        self.lines.push(format!("{name} {}", hex::encode(&bytes)));
     }
 
     fn end(self) {

@@ -206,7 +206,7 @@ mod tests {
     #[test]
     fn what_was_written_is_read_and_has_its_frozen_bytes() {
         assert_eq!(read(&whole()).unwrap(), parts());
-        let hex: String = whole().iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = hex::encode(whole());
         let frozen = [
             "77686973702d6261636b757001000000",
             "29000000f0e4e4c70106000000000000000909090909090909090909090909090909090909090909090909090909090909",

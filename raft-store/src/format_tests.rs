@@ -24,10 +24,6 @@ use crate::{
     types::{Entry, GroupId, LeaderId, LogId, Membership, SnapshotMeta, StoredMembership, Vote},
 };
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 fn log_id() -> LogId {
     LogId::new(LeaderId { term: 3, node_id: 2 }, 0x0102)
 }
@@ -63,7 +59,7 @@ macro_rules! frozen {
     ($value:expr, $type:ty, $bytes:literal) => {{
         let record = <$type>::from($value);
         let bytes = codec::encode(&record);
-        assert_eq!(hex(&bytes), $bytes, stringify!($type));
+        assert_eq!(hex::encode(&bytes), $bytes, stringify!($type));
         assert_eq!(codec::decode::<$type>(&bytes).unwrap(), record);
         record
     }};
@@ -119,7 +115,7 @@ fn entries() {
     ];
     for (entry, expected) in entries {
         let bytes = encode_entry(&entry);
-        assert_eq!(hex(&bytes), expected, "{entry:?}");
+        assert_eq!(hex::encode(&bytes), expected, "{entry:?}");
         assert_eq!(decode_entry(&bytes).unwrap(), entry);
         // Any changed byte is seen.
         for at in 0..bytes.len() {
@@ -139,7 +135,7 @@ fn values_of_the_state() {
         list: Some(ListEntry { collection: Collection::Packages, updated_ms: 7 }),
         value: vec![1, 2],
     };
-    assert_eq!(hex(&codec::encode(&value)), "0104000000000000000103000000070000000000000002000000000000000102");
+    assert_eq!(hex::encode(codec::encode(&value)), "0104000000000000000103000000070000000000000002000000000000000102");
     // The record's own bytes are frozen with the commands that carry it.
     let record = protocol::Activation {
         namespace: name("ns"),
@@ -162,12 +158,15 @@ fn values_of_the_state() {
         filter_name: "".into(),
     };
     let value = RecordValue { record: record.clone().into(), log_parts: 3, session: Some(session()) };
-    let behind = hex(&codec::encode(&value)).replace(&hex(&codec::encode(&record)), "record ");
+    let behind = hex::encode(codec::encode(&value)).replace(&hex::encode(codec::encode(&record)), "record ");
     assert_eq!(behind, "record 030000000102000000000000000500000000000000");
     let value = SessionRecord { incarnation: 5, node_name: "n".to_owned(), open: true };
-    assert_eq!(hex(&codec::encode(&value)), "01050000000000000001000000000000006e01");
+    assert_eq!(hex::encode(codec::encode(&value)), "01050000000000000001000000000000006e01");
     let value = UnfinishedValue { namespace: name("ns"), owner: None, attempt: 2, started: Some(session()) };
-    assert_eq!(hex(&codec::encode(&value)), "0102000000000000006e7300020000000102000000000000000500000000000000");
+    assert_eq!(
+        hex::encode(codec::encode(&value)),
+        "0102000000000000006e7300020000000102000000000000000500000000000000"
+    );
 }
 
 #[test]
@@ -177,7 +176,7 @@ fn keys() {
         S::Key: PartialEq + std::fmt::Debug,
     {
         let bytes = S::key(&key);
-        assert_eq!(hex(&bytes), expected, "{}", S::NAME);
+        assert_eq!(hex::encode(&bytes), expected, "{}", S::NAME);
         assert_eq!(S::parse(&bytes), Some(key), "{}", S::NAME);
     }
     let place = || ListKey {
@@ -208,7 +207,7 @@ fn keys() {
     key::<UnfinishedSpace>(id(), "2130313233343536373839616263646566");
     key::<Fences>(NodeId(2), "250000000000000002");
     key::<Holders>((session(), id()), "260000000000000002000000000000000530313233343536373839616263646566");
-    assert_eq!(hex(&log_key(GroupId::Shard(protocol::ShardId(1)), 0x0102)), "00000002040000000000000102");
-    assert_eq!(hex(&generation_prefix(GroupId::Meta, 3)), "0000000000000003");
-    assert_eq!(hex(&current_generation_key(GroupId::Meta)), "000000000000000000");
+    assert_eq!(hex::encode(log_key(GroupId::Shard(protocol::ShardId(1)), 0x0102)), "00000002040000000000000102");
+    assert_eq!(hex::encode(generation_prefix(GroupId::Meta, 3)), "0000000000000003");
+    assert_eq!(hex::encode(current_generation_key(GroupId::Meta)), "000000000000000000");
 }

@@ -1,7 +1,10 @@
 //! The state machine of one group: applies entries in batches, each written atomically with the index and the membership
 //! it leads to. No fsync: the entries themselves are durable, and whatever of a batch a crash takes is applied again.
 
-use std::{io, sync::Arc, sync::atomic::Ordering};
+use std::{
+    io,
+    sync::{Arc, atomic::Ordering},
+};
 
 use futures_util::{Stream, TryStreamExt};
 use openraft::{

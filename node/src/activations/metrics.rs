@@ -14,8 +14,7 @@ use prometheus_client::{
     registry::Registry,
 };
 use protocol::{Activation, ActivationStatus};
-
-use crate::metrics::list;
+use whisp_base::metrics::list;
 
 type Times = Family<[(&'static str, String); 1], Histogram, fn() -> Histogram>;
 

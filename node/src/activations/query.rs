@@ -4,8 +4,7 @@ use protocol::{
     Activation, ActivationId, EntityName,
     peer::leader::{Found, Query, Which},
 };
-
-use crate::cluster::raft::{Groups, ProposeError};
+use whisp_cluster::raft::{Groups, ProposeError};
 
 /// Reads the records of all namespaces. Cheap to clone.
 #[derive(Clone)]

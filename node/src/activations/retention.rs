@@ -8,8 +8,8 @@ use protocol::{
     peer::leader::WallClock,
 };
 use tokio::runtime::Handle;
-
-use crate::{clock, cluster::raft::Groups};
+use whisp_base::clock;
+use whisp_cluster::raft::Groups;
 
 /// Between two rounds. A round that finds nothing to drop costs one small entry per shard.
 const EVERY: Duration = Duration::from_secs(3600);

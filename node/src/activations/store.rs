@@ -25,8 +25,7 @@ use protocol::{
 use raft_store::{Space, StoreError};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
-
-use crate::cluster::raft::{Groups, ProposeError};
+use whisp_cluster::raft::{Groups, ProposeError};
 
 /// Bytes of records that may wait to be committed. Beyond it containers are kept from new work, so that a slow disk
 /// bounds the work and not the memory.

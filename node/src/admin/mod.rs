@@ -34,6 +34,7 @@ use futures_util::stream;
 use prometheus_client::registry::Registry;
 use protocol::ShardId;
 use serde::{Deserialize, Serialize};
+use whisp_cluster::raft::consistency::Compared;
 
 pub use self::{
     nodes::{CompareReplicas, DrainNode, NodeInfo, NodeState, Nodes, NodesError, Token, WhichNode},
@@ -42,9 +43,7 @@ pub use self::{
 };
 use crate::{
     auth::{Credentials, IdentityEntry, LimitsUpdate, NamespaceCredentials, NewUser, UserError, Users},
-    backup,
-    cluster::replicas::Compared,
-    metrics,
+    backup, metrics,
 };
 
 /// What administration is about.

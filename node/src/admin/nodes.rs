@@ -11,17 +11,16 @@ use std::{
 use protocol::{NodeId, peer::invoke::Drain};
 use raft_store::StoreError;
 use serde::{Deserialize, Serialize};
-
-use crate::{
-    cluster::{
-        TableError,
-        members::Members,
-        membership,
-        raft::Groups,
-        replicas::{CompareError, Compared},
+use whisp_cluster::{
+    membership::{TableError, reconciler},
+    raft::{
+        Groups,
+        consistency::{CompareError, Compared},
     },
-    invoke::Invoker,
 };
+use whisp_transport::liveness::Members;
+
+use crate::invoke::Invoker;
 
 /// Patience with a node that is told to drain.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -178,7 +177,7 @@ impl Nodes {
             None => self.groups.node(),
         };
         if node == self.groups.node() {
-            return Ok(membership::drain(&self.groups, &self.draining, which.on).await?);
+            return Ok(reconciler::drain(&self.groups, &self.draining, which.on).await?);
         }
         let told = self.groups.peers().call(node, &Drain { on: which.on }, DRAIN_TIMEOUT).await;
         told.map_err(|error| NodesError::Unreachable(node, error.to_string()))

@@ -10,14 +10,11 @@ use std::{
 
 use raft_store::StoreError;
 use serde::{Deserialize, Serialize};
+use whisp_base::clock;
+use whisp_cluster::raft::{GroupReport, Groups};
+use whisp_containers::{backend::Backend, pool::Pools, report::PoolReport};
 
-use crate::{
-    clock,
-    cluster::raft::{GroupReport, Groups},
-    config::Config,
-    containers::{backend::Backend, pool::Pools, report::PoolReport},
-    metrics,
-};
+use crate::{config::Config, metrics};
 
 /// A node at one moment.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -7,11 +7,11 @@ use protocol::{
     json::{ObjectError, ObjectWriter},
     messages,
 };
+use whisp_cluster::raft::ProposeError;
 
 use super::{extract::new_transaction_id, respond};
 use crate::{
     auth::AuthError,
-    cluster::raft::ProposeError,
     entities::{EntityError, arguments::ArgumentsError},
     invoke::InvokeError,
 };

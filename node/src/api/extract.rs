@@ -14,6 +14,7 @@ use actix_web::{
     },
     web,
 };
+use percent_encoding::percent_decode_str;
 use protocol::{
     EntityName, EntityPath, ErrorCode, FullyQualifiedName, TransactionId,
     identity::Identity,
@@ -147,23 +148,17 @@ pub fn segments(path: &str) -> Result<Vec<Cow<'_, str>>, ApiError> {
     decoded.collect::<Option<_>>().ok_or_else(|| ApiError::bad_request(messages::ILLEGAL_ENTITY_NAME))
 }
 
+/// `None` if an escape is malformed or the result is not UTF-8.
 fn percent_decoded(text: &str, plus_is_space: bool) -> Option<Cow<'_, str>> {
-    if !text.contains(['%', '+']) {
-        return Some(Cow::Borrowed(text));
+    // The library passes malformed escapes through; the API rejects them.
+    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    if !text.split('%').skip(1).all(is_escape) {
+        return None;
     }
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.bytes();
-    while let Some(byte) = rest.next() {
-        bytes.push(match byte {
-            b'%' => {
-                let mut digit = || rest.next().and_then(|byte| (byte as char).to_digit(16));
-                (digit()? * 16 + digit()?) as u8
-            }
-            b'+' if plus_is_space => b' ',
-            byte => byte,
-        });
+    if plus_is_space && text.contains('+') {
+        return Some(percent_decode_str(&text.replace('+', " ")).decode_utf8().ok()?.into_owned().into());
     }
-    String::from_utf8(bytes).ok().map(Cow::Owned)
+    percent_decode_str(text).decode_utf8().ok()
 }
 
 /// The caller's id for the request, or 32 random letters and digits. Ids that begin with `sid_` are the system's.

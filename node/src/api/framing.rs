@@ -3,9 +3,9 @@
 
 use memchr::memchr_iter;
 use protocol::ErrorCode;
+use whisp_base::http1::ChunkedDecoder;
 
 use super::MAX_URI;
-use crate::runtime::http1::ChunkedDecoder;
 
 /// Longest head of a request: its line and all its headers.
 pub const MAX_HEAD: usize = 32 << 10;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use actix_web::{HttpResponse, http::StatusCode};
 use serde::Serialize;
+use whisp_containers::kinds::Kind;
 
 use super::{AppState, respond};
-use crate::entities::kinds::Kind;
 
 #[derive(Serialize)]
 struct Root<'a> {

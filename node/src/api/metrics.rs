@@ -13,8 +13,7 @@ use prometheus_client::{
     },
     registry::Registry,
 };
-
-use crate::metrics::list;
+use whisp_base::metrics::list;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Answered {

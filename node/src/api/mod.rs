@@ -36,6 +36,8 @@ use actix_web::{
 };
 use prometheus_client::registry::Registry;
 use protocol::{ErrorCode, FullyQualifiedName, TransactionId, messages};
+use whisp_base::clock;
+use whisp_cluster::raft::{Freshness, Groups, PROPOSE_TIMEOUT};
 
 use self::{
     body::{Body, BodyBudget},
@@ -50,8 +52,6 @@ pub use self::{
 use crate::{
     activations::query::Activations,
     auth::Authenticator,
-    clock,
-    cluster::raft::{Freshness, Groups, PROPOSE_TIMEOUT},
     entities::Entities,
     invoke::Invoker,
     telemetry::{Transaction, in_transaction},

@@ -17,9 +17,9 @@ use actix_web::{
 use futures_util::{Stream, stream};
 use protocol::{ActivationId, ErrorCode, TransactionId};
 use serde::Serialize;
+use whisp_cluster::raft::Freshness;
 
 use super::error::ApiError;
-use crate::cluster::raft::Freshness;
 
 /// Without a charset: wskdeploy does not know one in lower case.
 const JSON: HeaderValue = HeaderValue::from_static("application/json");

@@ -1,8 +1,7 @@
 //! Why a command about users or limits was not done.
 
 use raft_store::StoreError;
-
-use crate::cluster::raft::ProposeError;
+use whisp_cluster::raft::ProposeError;
 
 pub(super) const MIN_SUBJECT: usize = 5;
 pub(super) const MAX_SUBJECT: usize = 256;

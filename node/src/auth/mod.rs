@@ -7,7 +7,6 @@
 
 mod authenticate;
 mod credentials;
-mod data_key;
 mod directory;
 mod error;
 mod failures;
@@ -15,10 +14,11 @@ mod guest;
 mod limits;
 mod users;
 
+pub use whisp_cluster::data_key::{DataKey, DataKeyError};
+
 pub use self::{
     authenticate::{AuthError, Authenticator},
     credentials::{Credentials, CredentialsError},
-    data_key::{DataKey, DataKeyError},
     directory::Directory,
     error::UserError,
     guest::{GUEST_KEY, create_guest, remove_guest},

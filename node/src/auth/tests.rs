@@ -5,9 +5,9 @@ use std::{net::IpAddr, sync::Arc, time::Duration};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use protocol::{EntityName, ShardId, identity::Identity};
 use raft_store::{MetaChange, Observer, Options, ShardChange, Store, Timers};
+use whisp_cluster::raft::{GroupTimers, Groups};
 
 use super::*;
-use crate::cluster::raft::{GroupTimers, Groups};
 
 const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 

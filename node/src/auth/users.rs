@@ -13,12 +13,12 @@ use protocol::{
 };
 use raft_store::{MetaReader, StoreError};
 use serde::{Deserialize, Serialize};
+use whisp_cluster::raft::{Groups, PROPOSE_TIMEOUT, ProposeError};
 
 use super::{
     Credentials, DataKey,
     error::{MAX_SUBJECT, MIN_SUBJECT, UserError},
 };
-use crate::cluster::raft::{Groups, PROPOSE_TIMEOUT, ProposeError};
 
 /// Attempts of a change that others get in the way of.
 const ATTEMPTS: u32 = 8;

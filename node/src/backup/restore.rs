@@ -11,12 +11,12 @@ use raft_store::{
     OpenError, Options, Restoring, StillOpen, Store, StoreError,
     backup::{BackupError, Part, Reader},
 };
-
-use crate::{
-    auth::{DataKey, DataKeyError},
-    cluster::bootstrap,
-    entities::code::{BlobError, Blobs},
+use whisp_cluster::{
+    blobs::files::{BlobError, Blobs},
+    membership::bootstrap,
 };
+
+use crate::auth::{DataKey, DataKeyError};
 
 /// The store has this name in the data directory until it is whole. What else is there by then harms nobody.
 pub const UNFINISHED: &str = "store.part";

@@ -16,15 +16,17 @@ use raft_store::{
     backup::{About, Part, Writer},
 };
 use tokio::sync::mpsc;
+use whisp_base::clock;
+use whisp_cluster::{
+    blobs::{ShareError, SharedBlobs},
+    raft::{
+        Groups, ProposeError,
+        backup_snapshots::{CopyError, GroupCopy},
+    },
+};
 
 use crate::{
     auth::DataKey,
-    clock,
-    cluster::{
-        blobs::{ShareError, SharedBlobs},
-        copies::{CopyError, GroupCopy},
-        raft::{Groups, ProposeError},
-    },
     entities::{EntityError, collect::code_file},
 };
 

@@ -9,6 +9,7 @@ mod limits;
 mod nodes;
 mod start;
 mod status;
+mod table;
 mod user;
 
 use std::{ffi::OsString, path::PathBuf, process::ExitCode};

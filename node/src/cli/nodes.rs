@@ -1,7 +1,5 @@
 //! `whisp node` and `whisp token`.
 
-use std::fmt::Write;
-
 use clap::Subcommand;
 
 use super::{CliError, Target, client, print};
@@ -62,10 +60,8 @@ pub fn token(target: &Target) -> Result<(), CliError> {
 }
 
 fn table(nodes: &[NodeInfo]) -> String {
-    let mut text = format!(
-        "{:<4} {:<16} {:<9} {:<22} {:<22} {:>7} {:>7} {:>9}  VERSION\n",
-        "ID", "NAME", "STATE", "CLUSTER", "API", "RUNNING", "WAITING", "FREE"
-    );
+    let header = ["ID", "NAME", "STATE", "CLUSTER", "API", "RUNNING", "WAITING", "FREE", "VERSION"];
+    let mut rows = vec![header.map(String::from)];
     for node in nodes {
         let state = match node.state {
             NodeState::Here => "here",
@@ -74,20 +70,17 @@ fn table(nodes: &[NodeInfo]) -> String {
             NodeState::Silent => "silent",
         };
         let dash = |text: &str| if text.is_empty() { "-".to_owned() } else { text.to_owned() };
-        // Writing to a String cannot fail.
-        let _ = writeln!(
-            text,
-            "{:<4} {:<16} {:<9} {:<22} {:<22} {:>7} {:>7} {:>6} MB  {}",
-            node.id,
-            node.name,
-            state,
+        rows.push([
+            node.id.to_string(),
+            node.name.clone(),
+            state.to_owned(),
             dash(&node.address),
             dash(&node.api_addr),
-            node.running,
-            node.queued,
-            node.memory_free_mb,
-            dash(&node.version)
-        );
+            node.running.to_string(),
+            node.queued.to_string(),
+            format!("{} MB", node.memory_free_mb),
+            dash(&node.version),
+        ]);
     }
-    text
+    super::table::render(rows, &[5, 6, 7])
 }

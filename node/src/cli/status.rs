@@ -37,7 +37,7 @@ fn render(status: &Status) -> String {
     }
 
     let containers = &status.containers;
-    let sum = |count: fn(&crate::containers::report::ActionReport) -> usize| -> usize {
+    let sum = |count: fn(&whisp_containers::report::ActionReport) -> usize| -> usize {
         containers.actions.iter().map(count).sum()
     };
     lines.add(
@@ -112,12 +112,11 @@ fn duration(ms: u64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use whisp_cluster::raft::GroupReport;
+    use whisp_containers::report::{ActionReport, PoolReport, PrewarmReport};
+
     use super::*;
-    use crate::{
-        admin::{BackendStatus, DiskStatus, SessionStatus},
-        cluster::raft::GroupReport,
-        containers::report::{ActionReport, PoolReport, PrewarmReport},
-    };
+    use crate::admin::{BackendStatus, DiskStatus, SessionStatus};
 
     fn group(name: &str, leader: Option<u64>, applied: u64, lags: Vec<(u64, u64)>) -> GroupReport {
         let (group, voters) = (name.to_owned(), vec![1, 2, 3]);

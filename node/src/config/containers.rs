@@ -4,80 +4,9 @@ use std::{path::PathBuf, time::Duration};
 
 use protocol::ByteSize;
 use serde::Deserialize;
+use whisp_containers::config::{BackendChoice, Containers, Prewarm};
 
-use super::{
-    ConfigError, HumanDuration, HumanSize,
-    docker::{self, Docker},
-    http::cores,
-};
-use crate::containers::backend::sandbox::Ipv4Subnet;
-
-#[derive(Debug, Clone, PartialEq)]
-pub struct Containers {
-    /// Default `process`.
-    pub backend: BackendChoice,
-    /// Lets actions run where a layer of the sandbox is missing. They may then read what the node reads. Default off.
-    pub unsafe_no_sandbox: bool,
-    /// Sum of the memory limits of all containers, warm, prewarmed and running. Default `2GB`.
-    pub memory: ByteSize,
-    /// Invocations that wait for a container on this node; more are refused with 503. Default 1,000.
-    pub run_buffer: usize,
-    /// Containers that start at once. Default: twice the number of cores.
-    pub creations: usize,
-    /// A container that idles this long is paused; 0: never. Default 10 s.
-    pub pause_grace: Option<Duration>,
-    /// A container that idles this long is removed. Default 10 min.
-    pub idle_timeout: Duration,
-    /// A file in the format of OpenWhisk's `runtimes.json`: the only kinds that may be used, as far as this machine has
-    /// them. Default: OpenWhisk's own list, and whatever else this machine has.
-    pub runtimes_manifest: Option<PathBuf>,
-    /// Containers kept ready without code. Default: the stem cells of `runtimes_manifest`, or without one
-    /// [`Containers::default_prewarm`].
-    pub prewarm: Option<Vec<Prewarm>>,
-    /// How often the number of stem cells that are `reactive` in `runtimes_manifest` follows the cold starts, and those whose
-    /// `ttl` is over are removed. Default 10 min.
-    pub prewarm_interval: Duration,
-    /// What actions that run as processes cannot reach, beside this machine. Default: nothing.
-    pub denied_networks: Vec<Ipv4Subnet>,
-    /// What the Docker back end needs to know.
-    pub docker: Docker,
-}
-
-impl Containers {
-    /// One of 256 MB for `nodejs:default` and `python:default` each, as long as half of the memory is left. A new Python
-    /// is forked from a warm process, but entering its control groups takes the kernel 10 ms and more.
-    pub fn default_prewarm(&self) -> Vec<Prewarm> {
-        let cell = |kind: &str| Prewarm { kind: kind.to_owned(), memory: ByteSize::mib(256), count: 1 };
-        let cells = (self.memory.as_mib() / 2 / 256) as usize;
-        ["nodejs:default", "python:default"].into_iter().take(cells).map(cell).collect()
-    }
-}
-
-/// What runs containers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, clap::ValueEnum)]
-#[serde(rename_all = "lowercase")]
-pub enum BackendChoice {
-    /// Docker where an engine answers when the node starts, else processes.
-    Auto,
-    /// OpenWhisk's runtime images, and any other, in a Docker engine on this machine.
-    Docker,
-    /// Sandboxed processes of this machine's interpreters, and compiled programs.
-    #[default]
-    Process,
-    /// No containers at all: answers are made up. For tests and benchmarks of the node itself.
-    Simulated,
-}
-
-/// Containers kept ready for one kind. A kind that this machine lacks is skipped with a warning.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Prewarm {
-    /// Such as `nodejs:20` or `nodejs:default`.
-    pub kind: String,
-    /// Only actions with exactly this memory limit use them. Default 256 MB.
-    pub memory: ByteSize,
-    /// Default 1.
-    pub count: usize,
-}
+use super::{ConfigError, HumanDuration, HumanSize, docker, http::cores};
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -153,5 +82,52 @@ impl WrittenPrewarm {
             return Err(ConfigError::invalid("containers.prewarm", "kind must be such as nodejs:20 or nodejs:default"));
         }
         Ok(Prewarm { kind: self.kind, memory, count: self.count.unwrap_or(1) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use whisp_containers::{
+        kinds::Kinds,
+        manifest::{Manifest, Reactive},
+        prewarm::StemCell,
+    };
+
+    use super::*;
+    use crate::config;
+
+    fn configured(written: &str, manifest: Option<&str>) -> Vec<StemCell> {
+        let config = config::tests::parse(written).unwrap().containers;
+        let manifest = match manifest {
+            None => Manifest::upstream(),
+            Some(json) => Manifest { is_own: true, ..Manifest::parse(json).unwrap() },
+        };
+        let kinds = Kinds::new(&manifest, &["nodejs:20".to_owned(), "python:3.11".to_owned()]);
+        StemCell::configured(&config, &manifest, &kinds)
+    }
+
+    fn cell(kind: &str, mib: u64, count: usize) -> StemCell {
+        StemCell { kind: kind.to_owned(), memory: ByteSize::mib(mib), count, reactive: None }
+    }
+
+    #[test]
+    fn what_is_prewarmed() {
+        let two = r#"{"runtimes":{"nodejs":[{"kind":"nodejs:20","image":{"name":"i"},"stemCells":[
+            {"initialCount":2,"memory":"256 MB","reactive":{"minCount":1,"maxCount":4,"ttl":"2 minutes","threshold":1,
+             "increment":1}},{"initialCount":1,"memory":"512 MB"}]}],
+            "ruby":[{"kind":"ruby:2.5","image":{"name":"i"},"stemCells":[{"initialCount":1,"memory":"256 MB"}]}]}}"#;
+        let default = [cell("nodejs:20", 256, 1), cell("python:3.11", 256, 1)];
+        assert_eq!(configured("", None), default);
+        assert_eq!(configured("[containers]\nmemory = \"512MB\"", None), default[..1], "half is for actions");
+        let ttl = Duration::from_secs(120);
+        let follow = Some(Reactive { min_count: 1, max_count: 4, ttl, threshold: 1, increment: 1 });
+        let following = StemCell { reactive: follow, ..cell("nodejs:20", 256, 2) };
+        assert_eq!(configured("", Some(two)), [following, cell("nodejs:20", 512, 1)]);
+        let written =
+            "[[containers.prewarm]]\nkind = \"nodejs:default\"\ncount = 3\n[[containers.prewarm]]\nkind = \"cobol:60\"";
+        for manifest in [None, Some(two)] {
+            assert_eq!(configured(written, manifest), [cell("nodejs:20", 256, 3)], "what is not here is left out");
+        }
+        assert_eq!(configured("[containers]\nprewarm = []", Some(two)), []);
     }
 }

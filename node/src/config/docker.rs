@@ -3,36 +3,12 @@
 use std::{collections::BTreeMap, path::PathBuf};
 
 use serde::Deserialize;
+use whisp_containers::config::Docker;
 
 use super::ConfigError;
 
 /// Where Debian and others put it.
 const SOCKET: &str = "/var/run/docker.sock";
-
-#[derive(Debug, Clone, PartialEq)]
-pub struct Docker {
-    /// Path of the engine's socket; the engine is on this machine. Default `/var/run/docker.sock`.
-    pub socket: String,
-    /// A network that is there. Default: one that the node makes for itself, where containers cannot reach each other.
-    pub network: Option<String>,
-    /// Name servers of containers, domains to search, and options of the resolver. Default: the engine's.
-    pub dns: Vec<String>,
-    pub dns_search: Vec<String>,
-    pub dns_options: Vec<String>,
-    /// Cores that containers share in proportion to their memory. Default: no bound, but weights in that proportion.
-    pub cpus: Option<f64>,
-    /// Registry of the runtimes manifest's images that name none. Default: Docker's own.
-    pub runtimes_registry: String,
-    /// The same for the images of users.
-    pub user_images_registry: String,
-    /// Images of users in this folder (`whisk` for `whisk/example`) are used as they lie here and never pulled anew; they
-    /// must write the line that ends an activation's logs. Default: none.
-    pub local_images_prefix: Option<String>,
-    /// A `config.json` as `docker login` writes it, whose `auths` go with pulls; read again for each. Default: none.
-    pub credentials: Option<PathBuf>,
-    /// Arguments of `docker run` (without `--`) that all containers get beside their own, with their values. Default: none.
-    pub extra_args: BTreeMap<String, Vec<String>>,
-}
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]

@@ -14,7 +14,6 @@ mod http;
 mod limits;
 mod parameter_storage;
 mod raft;
-mod units;
 
 use std::{
     net::SocketAddr,
@@ -24,19 +23,17 @@ use std::{
 
 use protocol::{ByteSize, limits::SystemLimits};
 use serde::Deserialize;
-
-use crate::entities::encryption::Keyring;
+pub use whisp_base::units::{HumanDuration, HumanSize};
+pub use whisp_cluster::config::Cluster;
+pub use whisp_containers::config::{BackendChoice, Containers, Docker, Prewarm};
 
 pub use self::{
     activations::{Activations, StoreLevel},
     auth::Auth,
-    cluster::Cluster,
-    containers::{BackendChoice, Containers, Prewarm},
-    docker::Docker,
     http::Http,
     raft::Raft,
-    units::{HumanDuration, HumanSize},
 };
+use crate::entities::encryption::Keyring;
 
 /// The checked configuration of a node.
 #[derive(Debug, Clone)]

@@ -287,12 +287,10 @@ mod tests {
     };
 
     use protocol::NodeId;
+    use whisp_cluster::blobs::Voters;
 
     use super::*;
-    use crate::{
-        cluster::blobs::Voters,
-        entities::collect::tests::{entities, put},
-    };
+    use crate::entities::collect::tests::{entities, put};
 
     /// Says for a while that the voters are others than `meta` has applied.
     #[derive(Default)]

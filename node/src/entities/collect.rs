@@ -1,15 +1,11 @@
 //! Removes code that no action names any more.
 
-use std::{ops::ControlFlow, time::Duration};
+use std::time::Duration;
 
-use protocol::{
-    FullyQualifiedName,
-    entity::{Entity, action::CodeRef},
-};
-use raft_store::MetaReader;
+use whisp_base::clock;
+pub use whisp_cluster::entities::{code_file, named_code};
 
-use super::{Entities, EntityError, code::NamedCode};
-use crate::clock;
+use super::{Entities, EntityError};
 
 /// Time between two looks. Code stays for a day, so one more hour does not matter.
 const PERIOD: Duration = Duration::from_secs(3600);
@@ -41,34 +37,6 @@ impl Entities {
     }
 }
 
-/// The code files that the actions of all namespaces name. Reads all entities.
-///
-/// # Errors
-/// If one cannot be read: its code might seem to be nobody's.
-pub fn named_code(meta: &MetaReader) -> Result<NamedCode, EntityError> {
-    let mut named = NamedCode::new();
-    let mut failed = Ok(());
-    meta.visit_entities(&mut |name, stored| {
-        match code_file(&name, &stored.value) {
-            Ok(file) => named.extend(file.map(|code| (code.sha256, code.size))),
-            Err(error) => failed = Err(error),
-        }
-        if failed.is_err() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-    })?;
-    failed.map(|()| named)
-}
-
-/// The code file that the entity with the stored bytes `value` names, if it is an action with one.
-///
-/// # Errors
-/// If the bytes cannot be read.
-pub fn code_file(name: &FullyQualifiedName, value: &[u8]) -> Result<Option<CodeRef>, EntityError> {
-    Ok(match super::decode(name, value)? {
-        Entity::Action(action) => action.exec.code().filter(|code| !code.inline).cloned(),
-        Entity::Package(_) => None,
-    })
-}
-
 #[cfg(test)]
 pub(super) mod tests {
     use std::{
@@ -84,22 +52,17 @@ pub(super) mod tests {
     };
     use raft_store::{MetaChange, Observer, Options, ShardChange, Store, Timers};
     use tokio::runtime::Handle;
+    use whisp_cluster::{
+        blobs::{
+            CodeCache, DEFAULT_CACHE, Parts, SharedBlobs, Voters,
+            files::{Blobs, UNREFERENCED_FOR},
+        },
+        raft::{GroupTimers, Groups},
+    };
+    use whisp_containers::{kinds::Kinds, manifest::Manifest};
 
     use super::*;
-    use crate::{
-        cluster::{
-            blobs::{CodeCache, DEFAULT_CACHE, Parts, SharedBlobs, Voters},
-            raft::{GroupTimers, Groups},
-        },
-        entities::{
-            EntityCaches,
-            actions::PutAction,
-            code::{Blobs, UNREFERENCED_FOR},
-            encryption::Keyring,
-            kinds::Kinds,
-            manifest::Manifest,
-        },
-    };
+    use crate::entities::{EntityCaches, actions::PutAction, encryption::Keyring};
 
     struct Caches(Arc<EntityCaches>);
 

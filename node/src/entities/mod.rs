@@ -9,14 +9,10 @@
 pub mod actions;
 pub mod arguments;
 mod cache;
-pub mod code;
 pub mod collect;
 pub mod encryption;
-mod error;
-pub mod kinds;
 mod limits;
 mod lists;
-pub mod manifest;
 pub mod packages;
 mod reach;
 pub mod resolve;
@@ -25,19 +21,22 @@ pub mod resolved;
 use std::sync::Arc;
 
 use protocol::{
-    FullyQualifiedName, Revision, codec,
+    FullyQualifiedName, Revision,
     command::{MetaCommand, MetaKey, MetaReply, MetaTxn},
     entity::Entity,
     limits::SystemLimits,
 };
 use raft_store::{MetaChange, MetaReader};
-
-pub use self::error::EntityError;
-use self::{encryption::Keyring, kinds::Kinds, limits::LimitsCache, resolve::ActionCache};
-use crate::cluster::{
+use whisp_cluster::{
     blobs::SharedBlobs,
+    entities::decode,
     raft::{Groups, PROPOSE_TIMEOUT},
 };
+pub use whisp_cluster::{blobs::files as code, entities::EntityError};
+use whisp_containers::kinds::Kinds;
+pub use whisp_containers::{kinds, manifest};
+
+use self::{encryption::Keyring, limits::LimitsCache, resolve::ActionCache};
 
 /// What is kept in memory of entities. Made before the Raft groups, which tell it what they apply.
 #[derive(Debug, Default)]
@@ -195,8 +194,4 @@ impl Source for AtHand<'_> {
     fn inline_code(&self, name: &FullyQualifiedName) -> Result<Option<Vec<u8>>, EntityError> {
         Ok(self.0.get_at_hand(&MetaKey::Code(name.clone()))?.map(|stored| stored.value))
     }
-}
-
-fn decode(name: &FullyQualifiedName, value: &[u8]) -> Result<Entity, EntityError> {
-    codec::decode(value).map_err(|error| EntityError::Corrupted(format!("{name}: {error}")))
 }

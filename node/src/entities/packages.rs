@@ -8,6 +8,7 @@ use protocol::{
     entity::{Binding, Collection, Entity, Package, Parameters, SemVer, package::PackageBody},
     messages,
 };
+use whisp_base::clock;
 
 use super::{
     Entities, EntityError, Source,
@@ -15,7 +16,6 @@ use super::{
     lists::Page,
     reach::{Reached, Unreachable, reach},
 };
-use crate::clock;
 
 /// The one name that no package may have: it stands for "no package" in paths of web actions.
 const RESERVED: &str = "default";

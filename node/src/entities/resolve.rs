@@ -161,7 +161,7 @@ pub(super) fn entity_with_code(
         };
         let Some(sha256) = sha256 else { return Ok(Some((revision, entity, None))) };
         let code = source.inline_code(name)?.unwrap_or_default();
-        if super::code::sha256(&code) == sha256 {
+        if whisp_cluster::blobs::files::sha256(&code) == sha256 {
             return Ok(Some((revision, entity, Some(code.into()))));
         }
         // Two reads are no snapshot: an update may have come between. The same revision twice is damage.

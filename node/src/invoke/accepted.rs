@@ -20,25 +20,26 @@ use protocol::{
     peer::invoke::RunOutcome,
 };
 use tokio_util::sync::CancellationToken;
+use whisp_base::clock;
+use whisp_cluster::{
+    raft::PROPOSE_TIMEOUT,
+    sessions::{lifecycle, lifecycle::Waiting, recovery::Inbox},
+};
+use whisp_containers::{AcquireError, Lease, PoolKey};
 
 use super::{
-    FULL_PAUSE, Invoker, failure,
-    in_hand::Hold,
-    line::Waited,
+    FULL_PAUSE, Invoker,
+    container_wait::Waited,
+    failure,
+    in_flight::Hold,
     need, never_ran, no_container, pool_key,
     queues::{Look, Pushed, QueueKey},
-    run::{self, Ending, Ran},
+    run,
+    run::{Ending, Ran},
     transaction,
 };
 use crate::{
     activations::{record, store::LAST_PATIENCE},
-    clock,
-    cluster::{
-        keeper::Inbox,
-        raft::PROPOSE_TIMEOUT,
-        session::{self, Waiting},
-    },
-    containers::{AcquireError, Lease, PoolKey},
     entities::{EntityError, resolved::ResolvedAction},
     telemetry::{in_this_transaction, in_transaction},
 };
@@ -371,7 +372,7 @@ impl Invoker {
             }
         };
         let groups = &self.0.parts.groups;
-        let granted = session::may_start(groups, waiting.shard, waiting.id, session.id, waiting.attempt).await;
+        let granted = lifecycle::may_start(groups, waiting.shard, waiting.id, session.id, waiting.attempt).await;
         granted.then_some(session)
     }
 

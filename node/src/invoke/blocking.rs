@@ -16,22 +16,19 @@ use tokio::{
     sync::{OwnedSemaphorePermit, oneshot},
     time::sleep_until,
 };
+use whisp_cluster::raft::PROPOSE_TIMEOUT;
+use whisp_containers::{AcquireError, Lease};
 
 use super::{
     InvokeError, Invoked, Invoker, Parts,
+    container_wait::Waited,
     detach::DetachOnDrop,
-    line::Waited,
     need, never_ran, no_container, pool_key,
     remote::is_over,
-    run::{self, Ending, Ran},
+    run,
+    run::{Ending, Ran},
 };
-use crate::{
-    activations::record,
-    cluster::raft::PROPOSE_TIMEOUT,
-    containers::{AcquireError, Lease},
-    entities::resolved::ResolvedAction,
-    telemetry::in_this_transaction,
-};
+use crate::{activations::record, entities::resolved::ResolvedAction, telemetry::in_this_transaction};
 
 type Outcome = Result<Invoked, InvokeError>;
 

@@ -2,11 +2,10 @@
 //! takes a container's lease, runs on it ([`run`]) and ends in a record.
 
 pub mod accepted;
-pub mod action_actor;
 pub mod blocking;
+mod container_wait;
 mod detach;
-mod in_hand;
-mod line;
+mod in_flight;
 pub mod placement;
 mod queues;
 pub mod remote;
@@ -16,30 +15,27 @@ mod tests;
 
 use std::{sync::Arc, time::Duration};
 
+use detach::DetachOnDrop;
+use in_flight::InHand;
 use parking_lot::Mutex;
 use protocol::{
     Activation, ActivationId, ActivationStatus, RawJson, TransactionId, activation::Response, command::AcceptedWork,
     identity::Identity, messages,
 };
 use raft_store::Space;
+use remote::Remote;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-
-use detach::DetachOnDrop;
-use in_hand::InHand;
-use remote::Remote;
+use whisp_base::clock;
+use whisp_cluster::raft::Groups;
+pub use whisp_containers::action_actor;
+use whisp_containers::{AcquireError, Lease, Need, PoolKey, Pools, backend::CreateError};
 
 use crate::{
-    activations::{
-        metrics::ActivationMetrics,
-        record::{self, Times},
-        store::Records,
-    },
+    activations::{metrics::ActivationMetrics, record, record::Times, store::Records},
     auth::Authenticator,
-    clock,
-    cluster::raft::Groups,
-    config::{self, StoreLevel},
-    containers::{AcquireError, Lease, Need, PoolKey, Pools, backend::CreateError},
+    config,
+    config::StoreLevel,
     entities::{Entities, resolved::ResolvedAction},
     telemetry::Transaction,
 };

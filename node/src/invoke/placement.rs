@@ -34,7 +34,7 @@ pub struct Known<'a> {
 /// An activation that looks for its node.
 #[derive(Debug, Clone, Copy)]
 pub struct Wish {
-    /// [`PoolKey::hash32`](crate::containers::PoolKey::hash32) of its containers.
+    /// [`PoolKey::hash32`](whisp_containers::PoolKey::hash32) of its containers.
     pub key: u32,
     pub memory_mb: u32,
     /// Others like it wait behind it here: a container that is started here runs them all.

@@ -11,8 +11,7 @@ use std::{
 
 use parking_lot::Mutex;
 use protocol::{EntityName, FullyQualifiedName};
-
-use crate::cluster::raft::shard_of;
+use whisp_cluster::raft::shard_of;
 
 /// Work that has waited for so long needs more containers than there are.
 const STALE: Duration = Duration::from_millis(50);
@@ -191,9 +190,9 @@ fn forget_if_unused<W>(queues: &mut HashMap<QueueKey, Queue<W>>, key: &QueueKey)
 #[cfg(test)]
 mod tests {
     use protocol::{ActivationId, ShardId};
+    use whisp_cluster::sessions::lifecycle::Waiting;
 
     use super::*;
-    use crate::cluster::session::Waiting;
 
     fn key(action: usize) -> QueueKey {
         let name = FullyQualifiedName::parse(&format!("guest/action-{action}")).expect("a name");

@@ -17,20 +17,15 @@ use protocol::{
     },
 };
 use tokio::sync::Notify;
+use whisp_cluster::sessions::lifecycle::Waiting;
+use whisp_transport::liveness::{Member, Members};
 
 use super::{
     FULL_PAUSE, InvokeError, Invoked, Invoker, Parts, failure, never_ran,
     placement::{self, Known, Wish},
     pool_key, transaction,
 };
-use crate::{
-    cluster::{
-        members::{Member, Members},
-        session::Waiting,
-    },
-    entities::resolved::ResolvedAction,
-    telemetry::in_transaction,
-};
+use crate::{entities::resolved::ResolvedAction, telemetry::in_transaction};
 
 /// A node that runs something answers this long after the caller's time is over at the latest.
 const GRACE: Duration = Duration::from_secs(3);

@@ -11,21 +11,21 @@ use protocol::{
     command::AcceptedWork,
     messages,
 };
-
-use super::{Invoker, failure, no_container};
-use crate::{
-    activations::record::Times,
-    clock,
-    containers::{
-        Lease, StartKind,
-        backend::{LogRequest, Loss, has_ended},
-        container::Live,
-    },
-    entities::{encryption::UnlockError, resolved::ResolvedAction},
+use whisp_base::clock;
+use whisp_containers::{
+    Lease, StartKind,
+    backend::{LogRequest, Loss, has_ended},
+    container::Live,
     runtime::{
         outcome::{InitVerdict, RunVerdict, classify_init, classify_run},
         proxy_client::{AnswerLimits, CallOutcome, Endpoint, Observed, ProxyConnection},
     },
+};
+
+use super::{Invoker, failure, no_container};
+use crate::{
+    activations::record::Times,
+    entities::{encryption::UnlockError, resolved::ResolvedAction},
 };
 
 /// Containers tried for one activation while none takes it. Those that served others before and are found dead do not count:
@@ -282,7 +282,7 @@ async fn connect(lease: &mut Lease, endpoint: Endpoint, timeout: Duration) -> st
             // Only a new container may need time to listen; nothing was sent, so trying again is harmless.
             Err(error) if endpoint == Endpoint::Run || has_ended(&error) => return Err(error),
             Err(error) if tokio::time::Instant::now() >= deadline => return Err(error),
-            Err(_) => tokio::time::sleep(crate::containers::backend::CONNECT_RETRY).await,
+            Err(_) => tokio::time::sleep(whisp_containers::backend::CONNECT_RETRY).await,
         }
     }
 }

@@ -21,20 +21,27 @@ use protocol::{
 use raft_store::{MetaChange, Observer, Options, ShardChange, Store, Timers};
 use serde_json::json;
 use tokio::{runtime::Handle, time::Instant};
+use whisp_cluster::{
+    blobs::{SharedBlobs, files::Blobs},
+    raft::GroupTimers,
+    sessions::lifecycle,
+};
+use whisp_containers::{
+    PoolConfig,
+    backend::simulated::{SimulatedBackend, SimulatedConfig},
+    kinds::Kinds,
+    manifest::Manifest,
+    metrics::PoolMetrics,
+    pool_state::Limits,
+};
+use whisp_transport::liveness::Members;
 
 use super::*;
 use crate::{
     activations::query::Activations,
     auth::{DataKey, Directory},
-    cluster::{blobs::SharedBlobs, members::Members, raft::GroupTimers, session},
     config::StoreLevel,
-    containers::{
-        PoolConfig,
-        backend::simulated::{SimulatedBackend, SimulatedConfig},
-        metrics::PoolMetrics,
-        pool_state::Limits,
-    },
-    entities::{EntityCaches, actions::PutAction, code::Blobs, encryption::Keyring, kinds::Kinds, manifest::Manifest},
+    entities::{EntityCaches, actions::PutAction, encryption::Keyring},
 };
 
 /// Patience with what has to happen.
@@ -154,7 +161,7 @@ async fn invoker(dir: &Path, options: Options, backend: &SimulatedBackend, conta
     let timers = GroupTimers { meta: Timers::META, shards: Timers::SHARD };
     let groups = Groups::alone(store, 1, timers, Arc::new(Caches(Arc::clone(&caches)))).await;
     let groups = groups.expect("the groups start");
-    session::open(&groups, "one").await.expect("a session");
+    lifecycle::open(&groups, "one").await.expect("a session");
     let kinds = Kinds::new(&Manifest::upstream(), &["nodejs:20".to_owned()]);
     let blobs = SharedBlobs::alone(Blobs::open(dir.join("blobs")).expect("a folder for code"));
     let entities = Entities::new(groups.clone(), caches, kinds, SystemLimits::default(), blobs, Keyring::default());
@@ -375,7 +382,7 @@ async fn a_call_whose_record_would_find_no_room_is_refused_before_it_runs() {
     store_activations(None).await;
     assert!(call().await.is_err(), "it would leave one");
 
-    session::open(groups, "one").await.expect("the next session");
+    lifecycle::open(groups, "one").await.expect("the next session");
     let sending = tokio::spawn(rig.parts().records.clone().send_kept());
     rig.until("calls to go on", async |_| call().await.is_ok()).await;
     rig.until("a record of each", async |rig| rig.records().await.len() == answered + 1).await;
@@ -473,7 +480,7 @@ async fn what_an_ended_session_had_accepted_is_left_to_who_gets_it() {
     assert_eq!(fenced, ShardReply::Fenced { taken_back: 1, lost: 0 });
     let next = async {
         tokio::time::sleep(Duration::from_millis(100)).await;
-        session::open(groups, "one").await.expect("the next session");
+        lifecycle::open(groups, "one").await.expect("the next session");
     };
     let id = work.activation_id;
     let (told, ()) = tokio::join!(rig.invoker.clone().accept(work, action, None), next);

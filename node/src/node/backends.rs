@@ -5,19 +5,20 @@ use std::{net::SocketAddr, sync::Arc};
 use prometheus_client::registry::Registry;
 use protocol::ByteSize;
 use tokio::runtime::Runtime;
-
-use super::{NodeError, threads::on};
-use crate::{
-    config::{BackendChoice, Config},
-    containers::backend::{
-        Backend,
-        docker::{self, DockerBackend, DockerConfig, DockerMetrics, ImageConfig},
+use whisp_containers::{
+    backend::{
+        Backend, docker,
+        docker::{DockerBackend, DockerConfig, DockerMetrics, ImageConfig},
         process::{ProcessBackend, ProcessConfig},
-        sandbox::SandboxConfig,
         simulated::{SimulatedBackend, SimulatedConfig},
     },
-    entities::{kinds::Kinds, manifest::Manifest},
+    kinds::Kinds,
+    manifest::Manifest,
 };
+use whisp_sandbox::SandboxConfig;
+
+use super::{NodeError, threads::on};
+use crate::config::{BackendChoice, Config};
 
 pub(super) async fn start(
     config: &Config,

@@ -17,22 +17,27 @@ use raft_store::{
     mistakes::{Mistake, makes},
 };
 use tokio::runtime::{Handle, Runtime};
+use whisp_cluster::{
+    blobs,
+    blobs::SharedBlobs,
+    membership::{
+        bootstrap,
+        bootstrap::{Candidate, Entered},
+        reconciler, shard_placement,
+    },
+    raft::{GroupTimers, Groups, Setup},
+    read_lease::timers,
+    sessions::{lifecycle, recovery, recovery::Inbox},
+};
+use whisp_transport::{
+    liveness::{Members, Myself},
+    peers::{Peers, Runtimes},
+};
 
 use super::{NodeError, listen, threads::on};
 use crate::{
     activations::store::Records,
     auth::{DataKey, Directory},
-    cluster::{
-        self,
-        blobs::{self, SharedBlobs},
-        bootstrap::{self, Candidate, Entered},
-        keeper::{self, Inbox},
-        members::{Members, Myself},
-        membership,
-        peers::{Peers, Runtimes},
-        raft::{GroupTimers, Groups, Setup},
-        session, shards, timers,
-    },
     config::Config,
     entities::EntityCaches,
 };
@@ -128,7 +133,7 @@ pub(super) async fn join(
         let (own_code, others) = (Arc::clone(&own_code), members.clone());
         async move {
             // From the first moment of its session on: who is silent is given up for lost.
-            tokio::spawn(cluster::keep_lease(groups.clone()));
+            tokio::spawn(whisp_cluster::read_lease::keep_lease(groups.clone()));
             let lost = open_session(&groups, &records, &config, &others).await?;
             // Again: nobody may have been within reach at first, and now a majority is.
             timers::agree(groups.peers(), groups.store(), groups.node(), &[], config.raft.meta, true).await?;
@@ -138,18 +143,18 @@ pub(super) async fn join(
             groups.peers().serve(&Handle::current(), move |_, call: Drain| {
                 let (groups, draining) = (drained.clone(), Arc::clone(&draining));
                 async move {
-                    if let Err(error) = membership::drain(&groups, &draining, call.on).await {
+                    if let Err(error) = reconciler::drain(&groups, &draining, call.on).await {
                         tracing::error!(%error, "the next start of this node will not know whether it is drained");
                     }
                 }
             });
-            tokio::spawn(keeper::run(groups.clone(), inbox, works.clone()));
-            tokio::spawn(shards::host(groups.clone()));
+            tokio::spawn(recovery::run(groups.clone(), inbox, works.clone()));
+            tokio::spawn(shard_placement::host(groups.clone()));
             let prepare = {
                 let groups = groups.clone();
                 move |node| blobs::prepare(groups.clone(), Arc::clone(&own_code), node)
             };
-            tokio::spawn(membership::run(groups, config.cluster.evict_after, works, prepare));
+            tokio::spawn(reconciler::run(groups, config.cluster.evict_after, works, prepare));
             Ok::<_, NodeError>(lost)
         }
     };
@@ -235,13 +240,13 @@ async fn open_session(
         tokio::select! {
             sent = records.send_accepted() => sent?,
             // The rest follows when its shard has a leader.
-            () = session::shards_are_late(groups) => {}
+            () = lifecycle::shards_are_late(groups) => {}
         }
         // From here on nothing counts that an earlier process of this node still had under way.
-        let mut session = session::open(groups, node_name).await?;
+        let mut session = lifecycle::open(groups, node_name).await?;
         loop {
             let ready = async {
-                let lost = session::fence_earlier(groups, session, node_name).await?;
+                let lost = lifecycle::fence_earlier(groups, session, node_name).await?;
                 groups.register(node_name).await?;
                 Ok(lost)
             };
@@ -249,7 +254,7 @@ async fn open_session(
                 biased;
                 lost = ready => return lost,
                 // That took too long.
-                () = session::expired(groups) => session = session::next(groups, node_name).await?,
+                () = lifecycle::expired(groups) => session = lifecycle::next(groups, node_name).await?,
             }
         }
     };

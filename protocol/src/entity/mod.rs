@@ -11,9 +11,8 @@ pub use action::{Action, ActionLimits, CodeRef, Exec};
 pub use exec::{ExecBody, Kinds};
 pub use package::{Binding, Package};
 pub use parameters::{Parameter, Parameters};
-pub use version::SemVer;
-
 use serde::{Deserialize, Serialize};
+pub use version::SemVer;
 
 /// The collections that list entities. Stored numbers: never reuse one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

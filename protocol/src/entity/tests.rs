@@ -224,7 +224,7 @@ fn stored_entities_keep_their_bytes() {
         (Entity::Action(action()), include_str!("fixtures/action.hex")),
         (Entity::Package(binding()), include_str!("fixtures/binding.hex")),
     ] {
-        let hex: String = codec::encode(&entity).iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = hex::encode(codec::encode(&entity));
         let frozen: String = frozen.split_whitespace().collect();
         assert_eq!(hex, frozen);
         let bytes: Vec<u8> = frozen

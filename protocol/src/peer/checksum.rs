@@ -73,7 +73,7 @@ mod tests {
 
     fn check<T: Serialize + serde::de::DeserializeOwned + PartialEq + Debug>(value: &T, frozen: &str) {
         let bytes = codec::encode(value);
-        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = hex::encode(&bytes);
         assert_eq!(hex, frozen, "{value:?}");
         assert_eq!(codec::decode::<T>(&bytes).unwrap(), *value);
     }

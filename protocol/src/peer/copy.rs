@@ -59,7 +59,7 @@ mod tests {
 
     fn frozen<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: T, hex: &str) {
         let bytes = codec::encode(&value);
-        assert_eq!(bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>(), hex, "{value:?}");
+        assert_eq!(hex::encode(&bytes), hex, "{value:?}");
         assert_eq!(codec::decode::<T>(&bytes).unwrap(), value);
     }
 

@@ -128,7 +128,7 @@ mod tests {
                 disk_short: false,
             },
         };
-        let hex: String = codec::encode(&news).iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = hex::encode(codec::encode(&news));
         let frozen = [
             "01",
             "0100000000000000",

@@ -74,15 +74,11 @@ mod tests {
     use super::*;
     use crate::codec;
 
-    fn hex(bytes: &[u8]) -> String {
-        bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-    }
-
     #[test]
     fn leases_have_their_frozen_bytes() {
         let renew = Renew { session: SessionId { node: NodeId(2), incarnation: 5 }, applied: 0x0102 };
         let bytes = codec::encode(&renew);
-        assert_eq!(hex(&bytes), "01020000000000000005000000000000000201000000000000");
+        assert_eq!(hex::encode(&bytes), "01020000000000000005000000000000000201000000000000");
         assert_eq!(codec::decode::<Renew>(&bytes).unwrap(), renew);
 
         let leader = Leader { term: 3, node: NodeId(1) };
@@ -97,17 +93,17 @@ mod tests {
         ];
         for (answer, frozen) in answers {
             let bytes = codec::encode(&answer);
-            assert_eq!(hex(&bytes), frozen, "{answer:?}");
+            assert_eq!(hex::encode(&bytes), frozen, "{answer:?}");
             assert_eq!(codec::decode::<Renewed>(&bytes).unwrap(), answer);
         }
     }
 
     #[test]
     fn timers_have_their_frozen_bytes() {
-        assert_eq!(hex(&codec::encode(&GetTimers)), "01");
+        assert_eq!(hex::encode(codec::encode(&GetTimers)), "01");
         let timers = MetaTimers { heartbeat_us: 1, election_min_us: 2, election_max_us: 3 };
         let bytes = codec::encode(&timers);
-        assert_eq!(hex(&bytes), "01010000000000000002000000000000000300000000000000");
+        assert_eq!(hex::encode(&bytes), "01010000000000000002000000000000000300000000000000");
         assert_eq!(codec::decode::<MetaTimers>(&bytes).unwrap(), timers);
     }
 }

@@ -14,10 +14,6 @@ use crate::{NodeId, codec};
 /// `name hex` per line.
 const FROZEN: &str = include_str!("fixtures/peer.hex");
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 #[derive(Default)]
 struct Check {
     lines: Vec<String>,
@@ -25,7 +21,7 @@ struct Check {
 
 impl Check {
     fn bytes(&mut self, name: &str, bytes: &[u8]) {
-        self.lines.push(format!("{name} {}", hex(bytes)));
+        self.lines.push(format!("{name} {}", hex::encode(bytes)));
     }
 
     fn value<T: Serialize + DeserializeOwned + PartialEq + Debug>(&mut self, name: &str, value: &T) {

@@ -1,13 +1,13 @@
 //! `whisp cluster verify`.
 
-use std::{collections::BTreeMap, fmt::Write, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use protocol::peer::checksum::Checksum;
+use whisp_cluster::raft::consistency::{Compared, Replica, Verdict};
 
 use crate::{
     admin::CompareReplicas,
     cli::{CliError, Target, client, print},
-    cluster::replicas::{Compared, Replica, Verdict},
     config::HumanDuration,
 };
 
@@ -47,7 +47,7 @@ fn verdict(groups: &[Compared]) -> Result<(), CliError> {
 
 /// A line for each group if all is well, else one for each of its different copies and each node without an answer.
 fn table(groups: &[Compared]) -> String {
-    let mut text = String::new();
+    let mut rows = Vec::new();
     for group in groups {
         let verdict = match group.verdict {
             Verdict::Equal => "equal",
@@ -70,12 +70,11 @@ fn table(groups: &[Compared]) -> String {
         let errors = errors.map(|(name, error)| format!("{name}: {error}"));
         let (mut name, mut verdict) = (group.group.as_str(), verdict);
         for line in group.error.iter().cloned().chain(sums).chain(errors) {
-            // Writing to a String cannot fail.
-            let _ = writeln!(text, "{name:<9} {verdict:<9}  {line}");
+            rows.push([name.to_owned(), verdict.to_owned(), line]);
             (name, verdict) = ("", "");
         }
     }
-    text
+    crate::cli::table::render(rows, &[])
 }
 
 #[cfg(test)]
@@ -103,12 +102,12 @@ mod tests {
             no_leader,
         ];
         let expected = "\
-meta      equal      n1, n2, n3: 5 entries, 70 bytes, checksum 0000000a
-shard 0   DIFFERENT  n2, n3: 5 entries, 70 bytes, checksum 0000000a
-                     n1: 5 entries, 70 bytes, checksum 00000009
-shard 1   unknown    n1, n2: 5 entries, 70 bytes, checksum 0000000a
-                     n3: no answer
-shard 2   unknown    no leader
+meta     equal      n1, n2, n3: 5 entries, 70 bytes, checksum 0000000a
+shard 0  DIFFERENT  n2, n3: 5 entries, 70 bytes, checksum 0000000a
+                    n1: 5 entries, 70 bytes, checksum 00000009
+shard 1  unknown    n1, n2: 5 entries, 70 bytes, checksum 0000000a
+                    n3: no answer
+shard 2  unknown    no leader
 ";
         assert_eq!(table(&groups), expected);
         let told = |groups: &[Compared]| verdict(groups).map_err(|error| (error.exit_code(), error.to_string()));

@@ -14,11 +14,10 @@ use protocol::{
     limits::{EffectiveLimits, SystemLimits, check_instances},
     messages,
 };
+use whisp_base::clock;
+use whisp_cluster::blobs::files;
 
-use crate::{
-    clock,
-    entities::{Entities, EntityError, code},
-};
+use crate::entities::{Entities, EntityError};
 
 /// What remains of an entry for code beside its action: an entry has more than these two.
 const ENTRY_FOR_DATA: usize = MAX_ENTRY - (16 << 10);
@@ -148,7 +147,7 @@ impl Entities {
 fn stored_exec(exec: ExecBody) -> Result<(Exec, Option<Vec<u8>>), EntityError> {
     let named = |code: CodeBody| {
         let size = code.bytes.len() as u64;
-        let sha256 = code::sha256(&code.bytes);
+        let sha256 = files::sha256(&code.bytes);
         (CodeRef { sha256, size, binary: code.binary, inline: size <= INLINE_CODE.bytes() }, code.bytes)
     };
     Ok(match exec {

@@ -31,7 +31,8 @@ fn parameters(entries: &[(&'static str, &str)]) -> Parameters {
 impl Stored {
     fn action(mut self, text: &str) -> Self {
         let fqn = name(text);
-        let code = CodeRef { sha256: super::super::code::sha256(b"code"), size: 4, binary: false, inline: true };
+        let code =
+            CodeRef { sha256: whisp_cluster::blobs::files::sha256(b"code"), size: 4, binary: false, inline: true };
         let action = Action {
             path: fqn.path,
             name: fqn.name,

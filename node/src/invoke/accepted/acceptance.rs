@@ -10,15 +10,15 @@ use protocol::{
     messages,
 };
 use tokio::sync::OwnedSemaphorePermit;
+use whisp_cluster::{
+    raft::{PROPOSE_TIMEOUT, ProposeError},
+    sessions::lifecycle::Waiting,
+};
 
 use super::{Mine, Session};
 use crate::{
-    cluster::{
-        raft::{PROPOSE_TIMEOUT, ProposeError},
-        session::Waiting,
-    },
     entities::resolved::ResolvedAction,
-    invoke::{FULL_PAUSE, InvokeError, Invoked, Invoker, failure, in_hand::Hold, never_ran, pool_key},
+    invoke::{FULL_PAUSE, InvokeError, Invoked, Invoker, failure, in_flight::Hold, never_ran, pool_key},
     telemetry::in_this_transaction,
 };
 

@@ -1,0 +1,6 @@
+//! Small utilities that several layers of the node share. Depends on `protocol` only.
+
+pub mod clock;
+pub mod http1;
+pub mod metrics;
+pub mod units;

@@ -1,0 +1,17 @@
+//! Metric definitions and their text encoding.
+
+pub mod list;
+
+use std::fmt;
+
+use prometheus_client::{encoding::text, registry::Registry};
+
+/// The text that Prometheus reads.
+///
+/// # Errors
+/// Never, unless a collector is broken.
+pub fn render(registry: &Registry) -> Result<String, fmt::Error> {
+    let mut text = String::new();
+    text::encode(&mut text, registry)?;
+    Ok(text)
+}

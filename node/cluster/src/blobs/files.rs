@@ -1,0 +1,468 @@
+//! Action code that is too large for the log: files named by their SHA-256, under `blobs` in the data directory. Which nodes
+//! of a cluster have which of them is `cluster/blobs.rs`.
+//!
+//! A file is there in full or not at all: it is written under another name, fsynced and renamed, and the directory is
+//! fsynced, *before* the action that names it is proposed. Nobody deletes a file with its action, as another may name
+//! the same; [`Blobs::collect`] removes what no action has named for 24 hours. Each upload renews those.
+
+use std::{
+    collections::HashMap,
+    fs::{self, File, FileTimes, Metadata},
+    io::{self, Read, Write},
+    os::unix::fs::{DirBuilderExt, FileExt},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use parking_lot::Mutex;
+use raft_store::mistakes::{Mistake, makes};
+use sha2::{Digest, Sha256};
+
+const LOG_TARGET: &str = "node::entities::code";
+
+/// How long a file stays that no action names.
+pub const UNREFERENCED_FOR: Duration = Duration::from_secs(24 * 3600);
+/// How long the rest of an upload stays that came to no end.
+const UNFINISHED_FOR: Duration = Duration::from_secs(3600);
+/// Names of files that are not complete begin so.
+const UNFINISHED: &str = "new-";
+
+/// The code files that actions name, with their sizes in bytes.
+pub type NamedCode = HashMap<[u8; 32], u64>;
+
+/// The hash that names code.
+pub fn sha256(bytes: &[u8]) -> [u8; 32] {
+    Sha256::digest(bytes).into()
+}
+
+/// `bytes` in hexadecimal digits, as in the names of files.
+pub fn hex(bytes: &[u8]) -> String {
+    hex::encode(bytes)
+}
+
+/// Why code cannot be stored or read.
+#[derive(Debug, thiserror::Error)]
+pub enum BlobError {
+    #[error("cannot {doing} {}: {source}", path.display())]
+    Io { doing: &'static str, path: PathBuf, source: io::Error },
+    #[error("{} does not hold what its name says", .0.display())]
+    Corrupted(PathBuf),
+    /// An upload brought other bytes than it said.
+    #[error("what came is not the code {}", hex(.0))]
+    Mistaken([u8; 32]),
+}
+
+impl BlobError {
+    /// Is the file just not there?
+    pub fn is_missing(&self) -> bool {
+        matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
+    }
+}
+
+/// The code files of this node. Cheap to clone; all methods may wait for the disk.
+#[derive(Debug, Clone)]
+pub struct Blobs(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    dir: PathBuf,
+    /// False: nothing is fsynced, so a crash may take or tear files.
+    durable: bool,
+    /// Held while the age of a file begins anew or decides about it, so that an upload never relies on a file that is
+    /// being removed.
+    renewing: Mutex<()>,
+}
+
+/// A file as it lies there.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Listed {
+    pub modified: SystemTime,
+    pub size: u64,
+    pub sha256: [u8; 32],
+}
+
+/// Nobody else reads the code of actions.
+fn make_private(dir: &Path) -> Result<(), BlobError> {
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(failed("create", dir))
+}
+
+impl Blobs {
+    /// Files under `dir`, which is made if it is not there.
+    ///
+    /// # Errors
+    /// If it cannot be made.
+    pub fn open(dir: PathBuf) -> Result<Self, BlobError> {
+        make_private(&dir)?;
+        if let Some(parent) = dir.parent() {
+            sync_dir(parent)?;
+        }
+        Ok(Self(Arc::new(Inner { dir, durable: true, renewing: Mutex::new(()) })))
+    }
+
+    /// The same for copies of what others have: they need not outlive a crash.
+    pub(crate) fn open_copies(dir: PathBuf) -> Result<Self, BlobError> {
+        make_private(&dir)?;
+        Ok(Self(Arc::new(Inner { dir, durable: false, renewing: Mutex::new(()) })))
+    }
+
+    /// Stores `bytes`, whose hash is `sha256`, durably.
+    ///
+    /// # Errors
+    /// If the disk refuses.
+    pub fn store(&self, sha256: &[u8; 32], bytes: &[u8]) -> Result<(), BlobError> {
+        if self.renew(sha256)? {
+            return Ok(());
+        }
+        let unfinished = self.unfinished(uuid::Uuid::new_v4().as_bytes());
+        let written = (|| {
+            let mut file = File::create_new(&unfinished).map_err(failed("create", &unfinished))?;
+            file.write_all(bytes).map_err(failed("write", &unfinished))?;
+            self.place(&file, &unfinished, sha256)
+        })();
+        if written.is_err() {
+            // Whatever went wrong before, the rest of a file that may fill the disk should not stay.
+            let _ = fs::remove_file(&unfinished);
+        }
+        written
+    }
+
+    /// Writes a part of an upload, at `offset` bytes from its beginning.
+    ///
+    /// # Errors
+    /// If the disk refuses.
+    pub fn write_part(&self, upload: &[u8; 16], offset: u64, chunk: &[u8]) -> Result<(), BlobError> {
+        let path = self.unfinished(upload);
+        let file = File::options().write(true).create(true).truncate(false).open(&path);
+        file.and_then(|file| file.write_all_at(chunk, offset)).map_err(failed("write", &path))
+    }
+
+    /// Ends an upload: its parts are the code `sha256`, which is stored durably when this returns.
+    ///
+    /// # Errors
+    /// They are other code, or the disk refuses. Nothing is left of the upload then.
+    pub fn finish(&self, upload: &[u8; 16], sha256: &[u8; 32]) -> Result<(), BlobError> {
+        let path = self.unfinished(upload);
+        let finished = (|| {
+            let mut file = File::open(&path).map_err(failed("open", &path))?;
+            if hash_of_file(&mut file).map_err(failed("read", &path))? != *sha256 {
+                return Err(BlobError::Mistaken(*sha256));
+            }
+            self.place(&file, &path, sha256)
+        })();
+        if finished.is_err() {
+            let _ = fs::remove_file(&path);
+        }
+        finished
+    }
+
+    /// The bytes named `sha256`.
+    ///
+    /// # Errors
+    /// If they are not there, or are others.
+    pub fn read(&self, sha256: &[u8; 32]) -> Result<Vec<u8>, BlobError> {
+        let path = self.path(sha256);
+        let bytes = fs::read(&path).map_err(failed("read", &path))?;
+        if self::sha256(&bytes) == *sha256 { Ok(bytes) } else { Err(BlobError::Corrupted(path)) }
+    }
+
+    /// Up to `most` bytes of the file behind `offset`, unchecked. `None`: there is no such file.
+    ///
+    /// # Errors
+    /// If it cannot be read.
+    pub fn read_part(&self, sha256: &[u8; 32], offset: u64, most: usize) -> Result<Option<Vec<u8>>, BlobError> {
+        let path = self.path(sha256);
+        let read: io::Result<Vec<u8>> = (|| {
+            let file = File::open(&path)?;
+            let left = file.metadata()?.len().saturating_sub(offset);
+            let mut chunk = vec![0; usize::try_from(left).map_or(most, |left| left.min(most))];
+            file.read_exact_at(&mut chunk, offset)?;
+            Ok(chunk)
+        })();
+        match read {
+            Ok(chunk) => Ok(Some(chunk)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(failed("read", &path)(error)),
+        }
+    }
+
+    /// Length and time of the file, if it is there.
+    pub(crate) fn look(&self, sha256: &[u8; 32]) -> Option<Listed> {
+        let file = fs::metadata(self.path(sha256)).ok()?;
+        Some(Listed { modified: file.modified().ok()?, size: file.len(), sha256: *sha256 })
+    }
+
+    /// Checks the file and starts its 24 hours anew. False if it is not there, or is damaged.
+    ///
+    /// # Errors
+    /// If it cannot be opened or synced.
+    pub fn renew(&self, sha256: &[u8; 32]) -> Result<bool, BlobError> {
+        // Its time first: from then on nobody removes it while it is read.
+        let Some(mut file) = self.touch(sha256)? else { return Ok(false) };
+        let path = self.path(sha256);
+        // Some file systems say so of damage.
+        let unreadable = |error: &io::Error| tracing::warn!(target: LOG_TARGET, file = %path.display(), %error, "a code file cannot be read");
+        if !hash_of_file(&mut file).inspect_err(unreadable).is_ok_and(|found| found == *sha256) {
+            // Its time says when it was whole.
+            file.set_modified(SystemTime::UNIX_EPOCH).map_err(failed("renew", &path))?;
+            return Ok(false);
+        }
+        // The time must last as long as the promise, and the file may be there only since a rename that nobody synced.
+        self.sync(&file, &path)?;
+        Ok(true)
+    }
+
+    /// Makes the file the youngest of all. `None`: there is none.
+    pub(crate) fn touch(&self, sha256: &[u8; 32]) -> Result<Option<File>, BlobError> {
+        let path = self.path(sha256);
+        let _renewing = self.0.renewing.lock();
+        let file = match File::options().read(true).write(true).open(&path) {
+            Ok(file) => file,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(failed("open", &path)(error)),
+        };
+        file.set_modified(whisp_base::clock::now()).map_err(failed("renew", &path))?;
+        Ok(Some(file))
+    }
+
+    /// Removes files that are not in `named`, and were neither in it at an earlier look nor stored since
+    /// [`UNREFERENCED_FOR`] before `now`; answers how many. Idempotent. `named`: all that actions name, read after this
+    /// node applied every write it answered.
+    ///
+    /// # Errors
+    /// If the directory cannot be read. A file that cannot be removed is logged and left for the next time.
+    pub fn collect(&self, named: &NamedCode, now: SystemTime) -> Result<u64, BlobError> {
+        self.each(|path, hash, file| {
+            let Some(hash) = hash else { return remove_if(is_older(file.modified()?, now, UNFINISHED_FOR), path) };
+            if named.contains_key(hash) && !makes(Mistake::CollectsNamedCode) {
+                // The time of the last access says when an action was last seen to name it.
+                File::open(path)?.set_times(FileTimes::new().set_accessed(now))?;
+                return Ok(false);
+            }
+            remove_if(is_older(file.modified()?.max(file.accessed()?), now, UNREFERENCED_FOR), path)
+        })
+    }
+
+    /// Moves all files that were last stored more than [`UNREFERENCED_FOR`] before `now` to `other`, on the same disk, and
+    /// answers how many.
+    ///
+    /// # Errors
+    /// As for [`Blobs::collect`].
+    pub(crate) fn hand_over(&self, other: &Self, now: SystemTime) -> Result<u64, BlobError> {
+        self.each(|path, hash, file| match hash {
+            Some(hash) if is_older(file.modified()?, now, UNREFERENCED_FOR) => {
+                fs::rename(path, other.path(hash)).map(|()| true)
+            }
+            _ => Ok(false),
+        })
+    }
+
+    /// Does `act` to every file, those of unfinished uploads included, and counts those for which it answers true.
+    fn each(
+        &self,
+        mut act: impl FnMut(&Path, Option<&[u8; 32]>, &Metadata) -> io::Result<bool>,
+    ) -> Result<u64, BlobError> {
+        let dir = &self.0.dir;
+        let mut done = 0;
+        for entry in fs::read_dir(dir).map_err(failed("list", dir))? {
+            let entry = entry.map_err(failed("list", dir))?;
+            let name = entry.file_name();
+            let Some(name) = name.to_str() else { continue };
+            let hash = hash_of(name);
+            if hash.is_none() && !name.starts_with(UNFINISHED) {
+                // Not ours.
+                continue;
+            }
+            let _renewing = self.0.renewing.lock();
+            match entry.metadata().and_then(|file| act(&entry.path(), hash.as_ref(), &file)) {
+                Ok(acted) => done += u64::from(acted),
+                // It was renamed or removed meanwhile.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => {
+                    tracing::warn!(target: LOG_TARGET, file = name, %error, "an old code file cannot be removed")
+                }
+            }
+        }
+        Ok(done)
+    }
+
+    /// All complete files, in no order.
+    pub(crate) fn list(&self) -> Result<Vec<Listed>, BlobError> {
+        let dir = &self.0.dir;
+        let mut files = Vec::new();
+        for entry in fs::read_dir(dir).map_err(failed("list", dir))? {
+            let entry = entry.map_err(failed("list", dir))?;
+            let Some(sha256) = entry.file_name().to_str().and_then(hash_of) else { continue };
+            // Who is gone by now is not there.
+            let Ok(file) = entry.metadata() else { continue };
+            files.push(Listed { modified: file.modified().map_err(failed("list", dir))?, size: file.len(), sha256 });
+        }
+        Ok(files)
+    }
+
+    pub(crate) fn remove(&self, sha256: &[u8; 32]) -> Result<(), BlobError> {
+        let path = self.path(sha256);
+        fs::remove_file(&path).map_err(failed("remove", &path))
+    }
+
+    /// Gives the complete file `unfinished` its name.
+    fn place(&self, file: &File, unfinished: &Path, sha256: &[u8; 32]) -> Result<(), BlobError> {
+        if self.0.durable {
+            file.sync_all().map_err(failed("sync", unfinished))?;
+        }
+        let path = self.path(sha256);
+        {
+            // An old damaged file of that name may be looked at for removal.
+            let _renewing = self.0.renewing.lock();
+            fs::rename(unfinished, &path).map_err(failed("rename to", &path))?;
+        }
+        if self.0.durable { sync_dir(&self.0.dir) } else { Ok(()) }
+    }
+
+    fn sync(&self, file: &File, path: &Path) -> Result<(), BlobError> {
+        if self.0.durable {
+            file.sync_all().map_err(failed("sync", path))?;
+            sync_dir(&self.0.dir)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn path(&self, sha256: &[u8; 32]) -> PathBuf {
+        self.0.dir.join(hex(sha256))
+    }
+
+    fn unfinished(&self, upload: &[u8; 16]) -> PathBuf {
+        self.0.dir.join(format!("{UNFINISHED}{}", hex(upload)))
+    }
+}
+
+fn hash_of_file(file: &mut File) -> io::Result<[u8; 32]> {
+    let mut hasher = Sha256::new();
+    let mut chunk = vec![0; 64 << 10];
+    loop {
+        match file.read(&mut chunk)? {
+            0 => return Ok(hasher.finalize().into()),
+            n => hasher.update(&chunk[..n]),
+        }
+    }
+}
+
+fn hash_of(name: &str) -> Option<[u8; 32]> {
+    hex::FromHex::from_hex(name).ok()
+}
+
+/// A name is durable once its directory is.
+fn sync_dir(dir: &Path) -> Result<(), BlobError> {
+    let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
+    File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed("sync", dir))
+}
+
+fn is_older(time: SystemTime, now: SystemTime, than: Duration) -> bool {
+    // One from the future is young.
+    now.duration_since(time).is_ok_and(|age| age > than)
+}
+
+fn remove_if(is_over: bool, path: &Path) -> io::Result<bool> {
+    if is_over {
+        fs::remove_file(path)?;
+    }
+    Ok(is_over)
+}
+
+fn failed(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> BlobError + use<> {
+    let path = path.to_owned();
+    move |source| BlobError::Io { doing, path, source }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn blobs() -> (tempfile::TempDir, Blobs) {
+        let dir = tempfile::tempdir().unwrap();
+        let blobs = Blobs::open(dir.path().join("blobs")).unwrap();
+        (dir, blobs)
+    }
+
+    fn store(blobs: &Blobs, code: &[u8]) -> [u8; 32] {
+        let hash = sha256(code);
+        blobs.store(&hash, code).unwrap();
+        hash
+    }
+
+    fn age(blobs: &Blobs, hash: &[u8; 32], by: Duration) {
+        let file = File::options().write(true).open(blobs.path(hash)).unwrap();
+        let then = whisp_base::clock::now() - by;
+        file.set_times(FileTimes::new().set_modified(then).set_accessed(then)).unwrap();
+    }
+
+    const LONG: Duration = Duration::from_secs(25 * 3600);
+
+    #[test]
+    fn stored_code_reads_back_and_leaves_nothing_else() {
+        let (_dir, blobs) = blobs();
+        let hash = store(&blobs, b"code");
+        assert_eq!(store(&blobs, b"code"), hash);
+        assert_eq!(blobs.read(&hash).unwrap(), b"code");
+        assert_eq!(fs::read_dir(&blobs.0.dir).unwrap().count(), 1);
+        assert!(matches!(blobs.read(&[0; 32]), Err(BlobError::Io { .. })));
+    }
+
+    #[test]
+    fn code_comes_and_goes_in_parts() {
+        let (_dir, blobs) = blobs();
+        let hash = sha256(b"a long text");
+        let upload = [7; 16];
+        blobs.write_part(&upload, 0, b"a long").unwrap();
+        assert_eq!(blobs.read_part(&hash, 0, 100).unwrap(), None, "it is not there before its end");
+        blobs.write_part(&upload, 6, b" text").unwrap();
+        blobs.finish(&upload, &hash).unwrap();
+        assert_eq!(blobs.read(&hash).unwrap(), b"a long text");
+        for (offset, part) in [(0, "a lo"), (4, "ng t"), (8, "ext"), (11, ""), (12, "")] {
+            assert_eq!(blobs.read_part(&hash, offset, 4).unwrap().unwrap(), part.as_bytes(), "behind {offset}");
+        }
+        blobs.write_part(&upload, 0, b"another text").unwrap();
+        assert!(matches!(blobs.finish(&upload, &hash), Err(BlobError::Mistaken(named)) if named == hash));
+        assert!(matches!(blobs.finish(&[8; 16], &hash), Err(error) if error.is_missing()));
+        assert_eq!(fs::read_dir(&blobs.0.dir).unwrap().count(), 1, "nothing is left of what was refused");
+    }
+
+    #[test]
+    fn damage_is_noticed_and_repaired_by_an_upload() {
+        let (_dir, blobs) = blobs();
+        let hash = store(&blobs, b"code");
+        fs::write(blobs.path(&hash), b"c0de").unwrap();
+        assert!(matches!(blobs.read(&hash), Err(BlobError::Corrupted(_))));
+        store(&blobs, b"code");
+        assert_eq!(blobs.read(&hash).unwrap(), b"code");
+    }
+
+    #[test]
+    fn only_what_nobody_has_named_for_a_day_is_collected() {
+        let (_dir, blobs) = blobs();
+        let [named, young, old, renewed] = ["named", "young", "old", "renewed"].map(|code| {
+            let hash = store(&blobs, code.as_bytes());
+            if code != "young" {
+                age(&blobs, &hash, LONG);
+            }
+            hash
+        });
+        store(&blobs, b"renewed");
+        let torn = blobs.0.dir.join("new-torn");
+        File::create(&torn).unwrap().set_modified(whisp_base::clock::now() - LONG).unwrap();
+        let foreign = blobs.0.dir.join("README");
+        File::create(&foreign).unwrap().set_modified(whisp_base::clock::now() - LONG).unwrap();
+
+        let referenced = HashMap::from([(named, 5)]);
+        assert_eq!(blobs.collect(&referenced, whisp_base::clock::now()).unwrap(), 2, "the old one and the torn one");
+        assert_eq!(blobs.collect(&referenced, whisp_base::clock::now()).unwrap(), 0);
+        assert!([named, young, renewed].iter().all(|hash| blobs.read(hash).is_ok()));
+        assert!(blobs.read(&old).is_err() && !torn.exists() && foreign.exists());
+
+        // However long ago it was stored, its day begins when nobody names it any more.
+        let later = |hours: u64| whisp_base::clock::now() + Duration::from_secs(hours * 3600);
+        assert_eq!(blobs.collect(&HashMap::new(), later(23)).unwrap(), 0);
+        assert!(blobs.read(&named).is_ok());
+        assert_eq!(blobs.collect(&HashMap::new(), later(25)).unwrap(), 3);
+    }
+}

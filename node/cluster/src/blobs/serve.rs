@@ -1,0 +1,104 @@
+//! What a node does for others that have code, or want it.
+
+use std::{sync::Arc, time::Duration};
+
+use protocol::peer::{
+    PeerCall,
+    blobs::{BlobPart, CompleteBlobs, PART, ReadBlobPart, RenewBlob, StoreBlobPart},
+};
+use tokio::time::{Instant, sleep};
+
+use super::{Cluster, blocking, repair::Look};
+
+const LOG_TARGET: &str = "node::cluster::blobs::serve";
+
+/// How long this node may take to apply what another one has.
+const CATCH_UP: Duration = Duration::from_secs(10);
+const LOOK_AGAIN: Duration = Duration::from_millis(10);
+
+pub(super) fn serve(cluster: &Arc<Cluster>) {
+    answer(cluster, || false, renew);
+    answer(cluster, stopping, store_part);
+    answer(cluster, || None, read_part);
+    answer(cluster, stopping, complete);
+}
+
+/// Answers calls of type `C` by `work`, or by `ended` once the node has stopped sharing code.
+fn answer<C: PeerCall, A: Future<Output = C::Answer> + Send + 'static>(
+    cluster: &Arc<Cluster>,
+    ended: fn() -> C::Answer,
+    work: fn(Arc<Cluster>, C) -> A,
+) {
+    // The peers are part of the cluster: neither may keep the other.
+    let weak = Arc::downgrade(cluster);
+    cluster.peers.serve(&cluster.on, move |_caller, call: C| {
+        let cluster = weak.upgrade();
+        async move {
+            match cluster {
+                Some(cluster) => work(cluster, call).await,
+                None => ended(),
+            }
+        }
+    });
+}
+
+fn stopping<T>() -> Result<T, String> {
+    Err("the node is stopping".to_owned())
+}
+
+async fn renew(cluster: Arc<Cluster>, call: RenewBlob) -> bool {
+    match blocking(move || cluster.local.renew(&call.sha256)).await {
+        Ok(Ok(renewed)) => renewed,
+        Ok(Err(error)) => {
+            tracing::warn!(target: LOG_TARGET, %error, "a code file cannot be renewed");
+            false
+        }
+        Err(_) => false,
+    }
+}
+
+async fn store_part(cluster: Arc<Cluster>, part: StoreBlobPart) -> Result<(), String> {
+    let stored = blocking(move || {
+        if cluster.catalog.is_short() {
+            return Err("its disk is almost full".to_owned());
+        }
+        let written = cluster.local.write_part(&part.upload, part.offset, &part.chunk);
+        let finished = written.and_then(|()| match &part.sha256 {
+            Some(sha256) => cluster.local.finish(&part.upload, sha256),
+            None => Ok(()),
+        });
+        finished.map_err(|error| error.to_string())
+    });
+    stored.await.unwrap_or_else(|error| Err(error.to_string()))
+}
+
+async fn read_part(cluster: Arc<Cluster>, call: ReadBlobPart) -> Option<BlobPart> {
+    let ReadBlobPart { sha256, offset } = call;
+    let read = blocking(move || match cluster.local.read_part(&sha256, offset, PART) {
+        Ok(None) => cluster.cache.read_part(&sha256, offset, PART),
+        read => read,
+    });
+    match read.await.ok()? {
+        Ok(chunk) => chunk.map(|chunk| BlobPart { chunk }),
+        Err(error) => {
+            tracing::warn!(target: LOG_TARGET, %error, "another node cannot be given code");
+            None
+        }
+    }
+}
+
+async fn complete(cluster: Arc<Cluster>, call: CompleteBlobs) -> Result<u64, String> {
+    // Who gave up waiting for an earlier call asks again and again.
+    if cluster.completing.try_lock().is_err() {
+        return Err("it is still fetching code".to_owned());
+    }
+    let deadline = Instant::now() + CATCH_UP;
+    while cluster.catalog.applied() < call.applied {
+        if Instant::now() >= deadline {
+            let applied = cluster.catalog.applied();
+            return Err(format!("it has applied {applied} entries of {} within {CATCH_UP:?}", call.applied));
+        }
+        sleep(LOOK_AGAIN).await;
+    }
+    cluster.complete(Look::Whole).await.map_err(|error| error.to_string())
+}

@@ -1,0 +1,50 @@
+//! Reads stored entities. Blob repair and collection use this to find the code that actions reference.
+
+mod error;
+
+use std::ops::ControlFlow;
+
+use protocol::{
+    FullyQualifiedName, codec,
+    entity::{Entity, action::CodeRef},
+};
+use raft_store::MetaReader;
+
+pub use self::error::EntityError;
+use crate::blobs::files::NamedCode;
+
+/// The code files that the actions of all namespaces name. Reads all entities.
+///
+/// # Errors
+/// If one cannot be read: its code might seem to be nobody's.
+pub fn named_code(meta: &MetaReader) -> Result<NamedCode, EntityError> {
+    let mut named = NamedCode::new();
+    let mut failed = Ok(());
+    meta.visit_entities(&mut |name, stored| {
+        match code_file(&name, &stored.value) {
+            Ok(file) => named.extend(file.map(|code| (code.sha256, code.size))),
+            Err(error) => failed = Err(error),
+        }
+        if failed.is_err() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    })?;
+    failed.map(|()| named)
+}
+
+/// The code file that the entity with the stored bytes `value` names, if it is an action with one.
+///
+/// # Errors
+/// If the bytes cannot be read.
+pub fn code_file(name: &FullyQualifiedName, value: &[u8]) -> Result<Option<CodeRef>, EntityError> {
+    Ok(match decode(name, value)? {
+        Entity::Action(action) => action.exec.code().filter(|code| !code.inline).cloned(),
+        Entity::Package(_) => None,
+    })
+}
+
+/// Decodes the stored bytes of the entity `name`.
+///
+/// # Errors
+/// [`EntityError::Corrupted`].
+pub fn decode(name: &FullyQualifiedName, value: &[u8]) -> Result<Entity, EntityError> {
+    codec::decode(value).map_err(|error| EntityError::Corrupted(format!("{name}: {error}")))
+}

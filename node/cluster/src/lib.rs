@@ -1,0 +1,21 @@
+//! The replicated state of a cluster and the background work that maintains it.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | [`raft`] | the Raft groups of this node: proposals, reads, replication |
+//! | [`membership`] | bootstrap, the node registry, voters and shard placement |
+//! | [`sessions`] | detecting lost nodes and recovering their work |
+//! | [`read_lease`] | linearizable reads of `meta` from the local replica |
+//! | [`blobs`] | action code that is too large for the log |
+//! | [`entities`] | decoding stored entities to find the blobs they reference |
+//! | [`data_key`] | the key that protects stored credentials |
+
+pub mod blobs;
+pub mod config;
+pub mod data_key;
+pub mod entities;
+pub mod membership;
+pub mod metrics;
+pub mod raft;
+pub mod read_lease;
+pub mod sessions;

@@ -1,0 +1,332 @@
+//! How a node comes into its cluster: it is in one since its last start, founds one, or is let in by a member.
+//!
+//! Several new nodes found a cluster together if each has heard of as many as are expected: the one with the least address
+//! asks the others to follow it, and founds only if all do. Who follows one founder follows no other, so there is one cluster
+//! at the end.
+
+use std::{
+    collections::BTreeSet,
+    path::Path,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use parking_lot::Mutex;
+use protocol::{
+    NodeId,
+    cluster::{ClusterSettings, NodeTable},
+    peer::join::{Follow, Greet, Greeted, Join},
+};
+use raft_store::{Identity, Member, Store, Timers};
+use whisp_transport::peers::{Introduction, PeerError, Peers};
+
+use crate::{
+    config::Cluster,
+    data_key::{DataKey, DataKeyError},
+    raft::group,
+    read_lease::{timers, timers::TimersError},
+};
+
+const LOG_TARGET: &str = "node::cluster::bootstrap";
+
+/// Time for one answer of another node.
+const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+/// A member that lets a node in writes that down first.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
+const ASK_AGAIN: Duration = Duration::from_millis(100);
+/// It is said what is waited for after the first, and then so often.
+const SAY: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
+
+/// Why a node has no cluster.
+#[derive(Debug, thiserror::Error)]
+pub enum EnterError {
+    #[error(transparent)]
+    Store(#[from] raft_store::StoreError),
+    #[error(transparent)]
+    DataKey(#[from] DataKeyError),
+    #[error(transparent)]
+    Timers(#[from] TimersError),
+    /// By all that are there.
+    #[error("{0}")]
+    Refused(String),
+    #[error(
+        "this node's cluster has another token: start it with that one, which `whisp token` prints on any of its nodes"
+    )]
+    OtherToken,
+}
+
+/// What a node is from now on.
+pub struct Entered {
+    pub member: Member,
+    pub key: DataKey,
+    /// Peers that it heard of when it joined.
+    pub known: Vec<(NodeId, String)>,
+}
+
+impl Entered {
+    /// What it founds, if it does.
+    pub fn founding(&self, shards: u16) -> Option<ClusterSettings> {
+        let cluster_id = self.member.cluster_id.clone();
+        self.member.founding.then_some(ClusterSettings { cluster_id, shards })
+    }
+}
+
+/// The identity in `store`; makes one for a new node, and for one that was alone before nodes had any. Blocks.
+///
+/// # Errors
+/// [`EnterError`], among others if `token` is not that of its cluster.
+pub fn identity(store: &Store, token: Option<&str>) -> Result<Identity, EnterError> {
+    if let Some(mut identity) = store.identity()? {
+        if let Some(token) = token.filter(|token| *token != identity.token) {
+            // Until its cluster is founded nobody has joined with the other one.
+            if identity.member.as_ref().is_some_and(|member| !member.founding) {
+                return Err(EnterError::OtherToken);
+            }
+            token.clone_into(&mut identity.token);
+            store.set_identity(&identity)?;
+        }
+        return Ok(identity);
+    }
+    let before = group::setting::<ClusterSettings>(store, ClusterSettings::SETTING)?;
+    // Its groups are there; what was written since is added to them.
+    let identity = new_identity(token, before.map(|settings| founder(settings.value.cluster_id)));
+    store.set_identity(&identity)?;
+    Ok(identity)
+}
+
+/// That of a node which starts for the first time. `token`: `None` makes one up.
+pub fn new_identity(token: Option<&str>, member: Option<Member>) -> Identity {
+    let random = || uuid::Uuid::new_v4().simple().to_string();
+    let token = token.map_or_else(|| format!("{}{}", random(), random()), str::to_owned);
+    Identity { ticket: random(), token, member }
+}
+
+/// The first node of a cluster that does not stand yet.
+pub fn founder(cluster_id: String) -> Member {
+    Member { cluster_id, node: NodeId(1), founding: true }
+}
+
+/// A node on its way into a cluster.
+pub struct Candidate<'a> {
+    pub config: &'a Cluster,
+    /// Of `meta`.
+    pub timers: Timers,
+    pub name: &'a str,
+    /// Where others reach it.
+    pub address: String,
+    /// Where the data key lies, or will.
+    pub data_dir: &'a Path,
+    /// There is data that was written with one.
+    pub has_data: bool,
+}
+
+/// Finds this node's cluster, however long that takes.
+///
+/// # Errors
+/// [`EnterError`] if time will not mend it.
+pub async fn enter(
+    candidate: Candidate<'_>,
+    store: &Store,
+    identity: Identity,
+    peers: &Peers,
+) -> Result<Entered, EnterError> {
+    let Candidate { config, timers, name, address, data_dir, has_data } = candidate;
+    if let Some(member) = identity.member {
+        if !member.founding && group::setting::<NodeTable>(store, NodeTable::SETTING)?.is_none() {
+            join_again(peers, &config.join, &Join { ticket: identity.ticket, name: name.to_owned(), address }).await;
+        }
+        return Ok(Entered { member, key: DataKey::open(data_dir, has_data)?, known: vec![] });
+    }
+    let entered = if config.join.is_empty() {
+        found(data_dir)?
+    } else {
+        Newcomer::new(config, timers, name, &identity.ticket, address, peers).enter(data_dir).await?
+    };
+    store.set_identity(&Identity { member: Some(entered.member.clone()), ..identity })?;
+    Ok(entered)
+}
+
+/// Tells one of the nodes at `addresses` where this one is, which was let in and never reached: it may have given a wrong address.
+async fn join_again(peers: &Peers, addresses: &[String], join: &Join) {
+    for address in addresses.iter().filter(|address| **address != join.address) {
+        let answer = peers.call_address(address, join, JOIN_TIMEOUT).await;
+        match answer.unwrap_or_else(|error| Err(error.to_string())) {
+            Ok(_) => return,
+            Err(cause) => {
+                tracing::warn!(target: LOG_TARGET, address, cause, "a member was not told where this node is")
+            }
+        }
+    }
+}
+
+/// Writes down that the cluster which `member` founded stands. Blocks for a moment.
+///
+/// # Errors
+/// If the disk refuses.
+pub fn entered(store: &Store, member: &Member) -> Result<(), raft_store::StoreError> {
+    if let Some(identity) = store.identity()?.filter(|_| member.founding) {
+        let member = Some(Member { founding: false, ..member.clone() });
+        store.set_identity(&Identity { member, ..identity })?;
+    }
+    Ok(())
+}
+
+fn found(data_dir: &Path) -> Result<Entered, EnterError> {
+    let member = founder(uuid::Uuid::new_v4().to_string());
+    Ok(Entered { member, key: DataKey::open(data_dir, false)?, known: vec![] })
+}
+
+/// Tells a node that is in no cluster that this one is, and hears from members where they are.
+pub fn welcome(peers: &Peers) {
+    let (runtime, directory) = (tokio::runtime::Handle::current(), peers.clone());
+    peers.serve(&runtime, move |caller, greet: Greet| {
+        if let Some(node) = caller.node {
+            directory.learn(node, &greet.address);
+        }
+        async { Greeted::Member }
+    });
+    peers.serve(&runtime, |_, _: Follow| async { false });
+}
+
+/// Says which nodes at `join` are of another cluster: two never become one, whatever their nodes are told.
+pub async fn name_strangers(peers: Peers, store: Store, address: String, join: Vec<String>) {
+    let table = group::setting::<NodeTable>(&store, NodeTable::SETTING).ok().flatten();
+    // Whoever still has it keeps it open.
+    drop(store);
+    let mut unknown = join;
+    unknown.retain(|other| *other != address);
+    for entry in table.iter().flat_map(|table| table.value.members()) {
+        unknown.retain(|other| *other != entry.address);
+    }
+    let greet = Greet { address };
+    for other in unknown {
+        if let Err(PeerError::Refused(cause)) = peers.call_address(&other, &greet, ASK_TIMEOUT).await {
+            tracing::warn!(target: LOG_TARGET, address = other, cause, "this node stays in its cluster, and does not join that one");
+        }
+    }
+}
+
+/// A node without a cluster.
+struct Newcomer<'a> {
+    config: &'a Cluster,
+    timers: Timers,
+    join: Join,
+    peers: &'a Peers,
+    /// Whom it follows; then it founds nothing itself.
+    follows: Arc<Mutex<Option<String>>>,
+}
+
+impl<'a> Newcomer<'a> {
+    fn new(config: &'a Cluster, timers: Timers, name: &str, ticket: &str, address: String, peers: &'a Peers) -> Self {
+        let follows = Arc::new(Mutex::new(None::<String>));
+        let runtime = tokio::runtime::Handle::current();
+        let me = address.clone();
+        peers.serve(&runtime, move |_, _: Greet| {
+            let address = me.clone();
+            async move { Greeted::Waiting { address } }
+        });
+        let promise = Arc::clone(&follows);
+        peers.serve(&runtime, move |_, follow: Follow| {
+            let mut follows = promise.lock();
+            let yes = *follows.get_or_insert_with(|| follow.founder.clone()) == follow.founder;
+            if yes && follow.gives_up {
+                *follows = None;
+            }
+            async move { yes }
+        });
+        let join = Join { ticket: ticket.to_owned(), name: name.to_owned(), address };
+        Self { config, timers, join, peers, follows }
+    }
+
+    async fn enter(&self, data_dir: &Path) -> Result<Entered, EnterError> {
+        let mut say = Instant::now() + SAY.0;
+        loop {
+            let mut waiting = BTreeSet::from([self.join.address.clone()]);
+            let (mut refused, mut may_help, mut stands) = (None, false, false);
+            for address in &self.config.join {
+                let greet = Greet { address: self.join.address.clone() };
+                match self.peers.call_address(address, &greet, ASK_TIMEOUT).await {
+                    Ok(Greeted::Member) => {
+                        if let Some(entered) = self.join(address, data_dir).await? {
+                            return Ok(entered);
+                        }
+                        // It will let this node in soon.
+                        (may_help, stands) = (true, true);
+                    }
+                    Ok(Greeted::Waiting { address }) => may_help |= waiting.insert(address),
+                    Err(PeerError::Refused(cause)) => refused = Some(cause),
+                    Err(_) => may_help = true,
+                }
+            }
+            if let Some(cause) = refused.take_if(|_| !may_help) {
+                return Err(EnterError::Refused(cause));
+            }
+            let expected = self.config.bootstrap_expect;
+            let is_first = waiting.first() == Some(&self.join.address);
+            if !stands && expected > 0 && waiting.len() >= expected && is_first {
+                let founders = waiting.iter().take(expected).cloned().collect();
+                if self.is_followed_by(&founders).await {
+                    return found(data_dir);
+                }
+            }
+            if Instant::now() > say {
+                say = Instant::now() + SAY.1;
+                let follows = self.follows.lock().clone();
+                tracing::info!(target: LOG_TARGET, nodes = ?self.config.join, new = ?waiting, expected, follows, refused,
+                    "waiting for a member of the cluster, or for enough new nodes to found one");
+            }
+            tokio::time::sleep(ASK_AGAIN).await;
+        }
+    }
+
+    /// Do all of `others` follow this node, which follows nobody else? If not, it gives up for now.
+    async fn is_followed_by(&self, others: &BTreeSet<String>) -> bool {
+        let me = &self.join.address;
+        if self.follows.lock().get_or_insert_with(|| me.clone()) != me {
+            return false;
+        }
+        let mut asked = Vec::new();
+        for address in others.iter().filter(|address| *address != me) {
+            asked.push(address);
+            let follow = Follow { founder: me.clone(), gives_up: false };
+            if self.peers.call_address(address, &follow, ASK_TIMEOUT).await != Ok(true) {
+                for address in asked {
+                    let follow = Follow { founder: me.clone(), gives_up: true };
+                    // Who does not hear it is asked by the same founder again.
+                    let _ = self.peers.call_address(address, &follow, ASK_TIMEOUT).await;
+                }
+                *self.follows.lock() = None;
+                return false;
+            }
+        }
+        true
+    }
+
+    async fn join(&self, address: &str, data_dir: &Path) -> Result<Option<Entered>, EnterError> {
+        timers::agree_with(self.peers, address, self.timers).await?;
+        match self.peers.call_address(address, &self.join, JOIN_TIMEOUT).await {
+            Ok(Ok(joined)) => {
+                let key = DataKey::adopt(data_dir, &joined.data_key)?;
+                let member = Member { cluster_id: joined.cluster_id, node: joined.node, founding: false };
+                Ok(Some(Entered { member, key, known: joined.members }))
+            }
+            Ok(Err(cause)) => {
+                tracing::warn!(target: LOG_TARGET, address, cause, "a member did not let this node in yet");
+                Ok(None)
+            }
+            Err(error) => {
+                tracing::debug!(target: LOG_TARGET, address, %error, "a member does not let nodes in yet");
+                Ok(None)
+            }
+        }
+    }
+}
+
+/// What peers are told of this node.
+pub fn introduction(member: Option<&Member>, name: &str) -> Introduction {
+    Introduction {
+        cluster: member.map(|member| member.cluster_id.clone()),
+        node: member.map(|member| member.node),
+        name: name.to_owned(),
+    }
+}

@@ -1,0 +1,257 @@
+//! The table of nodes: who is a member, and where it is reached. Written through `meta`, followed by every node.
+
+use std::{
+    collections::HashSet,
+    convert::Infallible,
+    time::{Duration, Instant},
+};
+
+use futures_util::future::join_all;
+use openraft::async_runtime::WatchReceiver;
+use protocol::{
+    NodeId,
+    cluster::{NodeEntry, NodeTable},
+    peer::join::{Greet, Join, Joined},
+};
+use whisp_transport::{liveness::Members, peers::PeerError};
+
+use super::shard_placement;
+use crate::{
+    data_key::DataKey,
+    raft::{Groups, PROPOSE_TIMEOUT, ProposeError, Setting},
+};
+
+const LOG_TARGET: &str = "node::cluster::table";
+
+/// How long it is tried again to change the table while nobody knows whether that was done.
+const PATIENCE: Duration = Duration::from_secs(10);
+const TRY_AGAIN: Duration = Duration::from_millis(100);
+/// Time for a peer to say whether this node is a member still.
+const GREET_TIMEOUT: Duration = Duration::from_millis(500);
+/// A node without a lease asks so often whether it was removed.
+const ASK_EVERY: Duration = Duration::from_secs(1);
+
+/// Why the table does not say what it should.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum TableError {
+    #[error("there is no node {0}")]
+    Unknown(NodeId),
+    #[error("node {0} was removed from the cluster")]
+    Removed(NodeId),
+    #[error("a cluster needs one node")]
+    Last,
+    #[error(transparent)]
+    Propose(#[from] ProposeError),
+    #[error("the table of nodes cannot be read: {0}")]
+    Unreadable(String),
+}
+
+impl Groups {
+    /// The table as applied here.
+    ///
+    /// # Errors
+    /// [`TableError::Unreadable`].
+    pub fn node_table(&self) -> Result<Setting<NodeTable>, TableError> {
+        match self.setting(NodeTable::SETTING) {
+            Ok(Some(table)) => Ok(table),
+            Ok(None) => Err(TableError::Unreadable("it is not there".to_owned())),
+            Err(error) => Err(TableError::Unreadable(error.to_string())),
+        }
+    }
+
+    /// Changes the table by `change`, which may be called several times, also after it was done; nothing is written if it leaves
+    /// all as it is.
+    async fn change_table<T>(&self, change: impl Fn(&mut NodeTable) -> Result<T, TableError>) -> Result<T, TableError> {
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            let before = self.node_table()?;
+            let mut table = before.value.clone();
+            let outcome = change(&mut table)?;
+            if table == before.value {
+                return Ok(outcome);
+            }
+            let heard = match self.change_setting(NodeTable::SETTING, Some(before.revision), &table).await {
+                Ok(true) => return Ok(outcome),
+                // Somebody was faster: this node has to hear of it.
+                Ok(false) => self.up_to_date(PROPOSE_TIMEOUT).await,
+                Err(error) => Err(error),
+            };
+            match heard {
+                Ok(()) => {}
+                // A node whose session has ended is refused at once, until it has another.
+                Err(error) if error.may_pass() && Instant::now() < deadline => tokio::time::sleep(TRY_AGAIN).await,
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    /// Tells the cluster what this node is called and where it is reached. Waits as long as there is no leader.
+    ///
+    /// # Errors
+    /// [`TableError`].
+    pub async fn register(&self, name: &str) -> Result<(), TableError> {
+        let (me, address) = (self.node(), self.address());
+        while let Err(error) = self.up_to_date(PROPOSE_TIMEOUT).await {
+            if !error.may_pass() {
+                return Err(error.into());
+            }
+            // It hears of nothing until there is room, and serves as far as it can meanwhile.
+            let is_told = |table: &NodeTable| table.get(me).is_some_and(|it| it.name == name && it.address == address);
+            if self.store().space().is_full() && is_told(&self.node_table()?.value) {
+                return Ok(());
+            }
+        }
+        self.change_table(|table| {
+            // One that was removed hears of it soon, and leaves in order.
+            let entry = table.0.iter_mut().find(|entry| entry.node == me).ok_or(TableError::Unknown(me))?;
+            name.clone_into(&mut entry.name);
+            address.clone_into(&mut entry.address);
+            Ok(())
+        })
+        .await
+    }
+
+    /// Lets new nodes in, from now on.
+    pub fn let_in(&self, key: &DataKey) {
+        let (groups, key) = (self.clone(), key.clone());
+        self.peers().serve(&tokio::runtime::Handle::current(), move |_, join: Join| {
+            let (groups, key) = (groups.clone(), key.clone());
+            async move {
+                let joined = groups.admit(&join, &key).await;
+                joined
+                    .inspect(|joined| tracing::info!(target: LOG_TARGET, node = %joined.node, name = join.name, "a node joins"))
+                    .map_err(|error| error.to_string())
+            }
+        });
+    }
+
+    /// Lets a new node in, and tells it what it has to know. Asked twice with one ticket, it gives one number.
+    ///
+    /// # Errors
+    /// [`TableError`].
+    async fn admit(&self, join: &Join, key: &DataKey) -> Result<Joined, TableError> {
+        let node = self
+            .change_table(|table| {
+                if let Some(entry) = table.0.iter_mut().find(|entry| entry.ticket == join.ticket) {
+                    join.address.clone_into(&mut entry.address);
+                    return if entry.removed { Err(TableError::Removed(entry.node)) } else { Ok(entry.node) };
+                }
+                let node = table.next();
+                table.0.push(NodeEntry {
+                    node,
+                    name: join.name.clone(),
+                    address: join.address.clone(),
+                    ticket: join.ticket.clone(),
+                    removed: false,
+                });
+                Ok(node)
+            })
+            .await?;
+        let members = self.node_table()?.value;
+        let members = members.members().map(|entry| (entry.node, entry.address.clone())).collect();
+        Ok(Joined { node, cluster_id: self.settings().cluster_id.clone(), data_key: key.bytes(), members })
+    }
+
+    /// Removes a node for good, dead or alive. What it held is elsewhere soon; until then it goes on if it lives.
+    ///
+    /// # Errors
+    /// [`TableError`].
+    pub async fn remove_node(&self, node: NodeId) -> Result<(), TableError> {
+        self.change_table(|table| {
+            if table.members().all(|entry| entry.node == node) {
+                return Err(TableError::Last);
+            }
+            let entry = table.0.iter_mut().find(|entry| entry.node == node).ok_or(TableError::Unknown(node))?;
+            entry.removed = true;
+            Ok(())
+        })
+        .await
+    }
+
+    /// Tells the others where this node is, who may have another address than before its start, for ever. `join`: where they may
+    /// be, if they have others, too. `members` may have heard where.
+    pub async fn announce(&self, join: &[String], members: &Members) -> Infallible {
+        let greet = Greet { address: self.address().to_owned() };
+        loop {
+            // Mostly nothing has changed, and it is a member again before that.
+            tokio::time::sleep(ASK_EVERY).await;
+            members.live().iter().for_each(|member| self.peers().learn(member.node, &member.cluster_addr));
+            let table = self.node_table().map(|table| table.value).unwrap_or_default();
+            let others: Vec<&NodeEntry> = table.members().filter(|entry| entry.node != self.node()).collect();
+            let is_known = |address: &&String| others.iter().any(|entry| entry.address == **address);
+            let unknown = join.iter().filter(|address| **address != greet.address && !is_known(address));
+            // Whoever hears it learns the address; the answer says nothing new.
+            let told = others.iter().map(|entry| self.peers().call(entry.node, &greet, GREET_TIMEOUT));
+            join_all(told).await;
+            join_all(unknown.map(|address| self.peers().call_address(address, &greet, GREET_TIMEOUT))).await;
+        }
+    }
+
+    /// Learns the addresses of all peers whenever the table changes, until this node is removed.
+    pub async fn follow_table(&self) {
+        let mut news = self.news().of_cluster();
+        let (mut learned, mut forgotten) = (None, HashSet::new());
+        loop {
+            news.mark_unchanged();
+            if let Ok(table) = self.node_table() {
+                // Between two changes a node may have said itself that it is elsewhere.
+                let is_new = learned.replace(table.revision) != Some(table.revision);
+                let is_peer = |entry: &&NodeEntry| entry.node != self.node() && !forgotten.contains(&entry.node);
+                let peers: Vec<&NodeEntry> = table.value.0.iter().filter(is_peer).collect();
+                for entry in peers.iter().filter(|entry| is_new && !entry.address.is_empty()) {
+                    self.peers().learn(entry.node, &entry.address);
+                }
+                if table.value.get(self.node()).is_some_and(|entry| entry.removed) {
+                    return;
+                }
+                let removed = peers.iter().filter(|entry| entry.removed).map(|entry| entry.node);
+                let unneeded = removed.filter(|node| !self.is_member(*node)).collect();
+                for node in shard_placement::released(self, unneeded).await {
+                    self.peers().forget(node);
+                    forgotten.insert(node);
+                }
+            }
+            tokio::select! {
+                _ = news.changed() => {}
+                // Who was removed while it was away does not hear of it by itself.
+                () = tokio::time::sleep(ASK_EVERY) => {
+                    if !self.reads().valid() && self.is_forgotten().await {
+                        return;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Does a group that is here count on `node`? It may have no majority without it.
+    fn is_member(&self, node: NodeId) -> bool {
+        self.hosted_groups().iter().any(|(_, raft)| {
+            let metrics = raft.metrics();
+            let now = metrics.borrow_watched();
+            now.membership_config.membership().nodes().any(|(member, _)| *member == node.0)
+        })
+    }
+
+    /// Waits until this node was removed and no other needs it any more.
+    pub async fn forgotten(&self) {
+        while !self.is_forgotten().await {
+            tokio::time::sleep(ASK_EVERY).await;
+        }
+    }
+
+    /// Do all others that answer say that this node was removed?
+    async fn is_forgotten(&self) -> bool {
+        let Ok(table) = self.node_table() else { return false };
+        let greet = Greet { address: self.address().to_owned() };
+        let removed = TableError::Removed(self.node()).to_string();
+        let mut told = false;
+        for entry in table.value.members().filter(|entry| entry.node != self.node()) {
+            match self.peers().call(entry.node, &greet, GREET_TIMEOUT).await {
+                Ok(_) => return false,
+                Err(PeerError::Refused(cause)) => told |= cause.ends_with(&removed),
+                Err(_) => {}
+            }
+        }
+        told
+    }
+}

@@ -1,0 +1,294 @@
+//! Which nodes hold which shard. The leader of `meta` decides, each node opens and closes what concerns it, and the leader of
+//! each shard brings its membership there (`membership.rs`).
+
+use std::{collections::BTreeMap, time::Duration};
+
+use openraft::async_runtime::WatchReceiver;
+use protocol::{
+    NodeId, ShardId,
+    cluster::{NodeTable, ShardMap},
+    peer::{
+        PeerCall,
+        leader::{MembersOf, NotDone},
+    },
+};
+use raft_store::{GroupId, Raft};
+
+use crate::raft::{Groups, group, leader::LeaderCall};
+
+const LOG_TARGET: &str = "node::cluster::shards";
+
+/// Copies of each shard, where there are as many nodes.
+const REPLICAS: usize = 3;
+/// Between two looks whether a shard that is to leave this node has left.
+const LOOK_AGAIN: Duration = Duration::from_secs(2);
+/// Patience with the leader of a shard that is asked for its members.
+const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Where each shard should be: as it is, apart from nodes that are gone; every shard on [`REPLICAS`] nodes, every node with
+/// as many shards as the others, and as many to lead. Moves no more than that takes.
+fn balanced(now: &ShardMap, nodes: &[NodeId]) -> ShardMap {
+    let copies = REPLICAS.min(nodes.len());
+    if copies == 0 {
+        return now.clone();
+    }
+    let mut map: Vec<Vec<NodeId>> =
+        now.0.iter().map(|replicas| replicas.iter().copied().filter(|node| nodes.contains(node)).collect()).collect();
+    let mut held: BTreeMap<NodeId, usize> = nodes.iter().map(|node| (*node, 0)).collect();
+    for replicas in &mut map {
+        replicas.truncate(copies);
+        replicas.iter().for_each(|node| *held.entry(*node).or_default() += 1);
+    }
+    // The node with the fewest that does not hold this one.
+    let emptiest = |held: &BTreeMap<NodeId, usize>, replicas: &[NodeId]| {
+        held.iter().filter(|(node, _)| !replicas.contains(node)).min_by_key(|(_, count)| **count).map(|(node, _)| *node)
+    };
+    for replicas in &mut map {
+        while replicas.len() < copies
+            && let Some(node) = emptiest(&held, replicas)
+        {
+            replicas.push(node);
+            *held.entry(node).or_default() += 1;
+        }
+    }
+    // From the fullest nodes to the emptiest, while that makes a difference.
+    loop {
+        let moves = map.iter().enumerate().filter_map(|(shard, replicas)| {
+            let to = emptiest(&held, replicas)?;
+            let place = (0..replicas.len()).max_by_key(|place| held[&replicas[*place]])?;
+            (held[&replicas[place]] > held[&to] + 1).then_some((shard, place, to))
+        });
+        let Some((shard, place, to)) = moves.max_by_key(|(shard, place, _)| held[&map[*shard][*place]]) else { break };
+        *held.entry(map[shard][place]).or_default() -= 1;
+        *held.entry(to).or_default() += 1;
+        map[shard][place] = to;
+    }
+    // The first leads: each in turn, again without moving more than needed.
+    let mut leads: BTreeMap<NodeId, usize> = nodes.iter().map(|node| (*node, 0)).collect();
+    let most = map.len().div_ceil(nodes.len());
+    for replicas in &mut map {
+        if leads[&replicas[0]] >= most
+            && let Some(place) = (0..replicas.len()).min_by_key(|place| leads[&replicas[*place]])
+        {
+            replicas.swap(0, place);
+        }
+        *leads.entry(replicas[0]).or_default() += 1;
+    }
+    ShardMap(map)
+}
+
+/// Who is to hold shards: everybody but who is gone, and those of the `lost` who hold none `now`. With fewer than [`REPLICAS`] left,
+/// some of those, too: a copy that comes back later is worth more than none.
+fn holders(table: &NodeTable, now: &ShardMap, lost: &[NodeId], is_gone: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
+    let members = table.members().map(|entry| entry.node);
+    let (mut gone, mut holders): (Vec<_>, Vec<_>) =
+        members.partition(|node| is_gone(*node) || lost.contains(node) && !now.names(*node));
+    gone.sort_by_key(|node| !now.names(*node));
+    let missing = REPLICAS.saturating_sub(holders.len());
+    holders.extend(gone.into_iter().take(missing));
+    holders
+}
+
+/// Writes down where the shards should be from now on, if that has changed. For the leader of `meta`.
+///
+/// # Errors
+/// For a person.
+pub(crate) async fn place(groups: &Groups, table: &NodeTable, is_gone: impl Fn(NodeId) -> bool) -> Result<(), String> {
+    let now = groups.setting::<ShardMap>(ShardMap::SETTING).map_err(|error| error.to_string())?;
+    let Some(now) = now else { return Ok(()) };
+    let nodes = holders(table, &now.value, &groups.lost(), is_gone);
+    let next = balanced(&now.value, &nodes);
+    if next == now.value {
+        return Ok(());
+    }
+    tracing::info!(target: LOG_TARGET, nodes = nodes.len(), "shards are placed anew");
+    // If it changed meanwhile, the next look decides.
+    let written = groups.change_setting(ShardMap::SETTING, Some(now.revision), &next).await;
+    written.map(drop).map_err(|error| error.to_string())
+}
+
+impl LeaderCall for MembersOf {
+    type Done = (Vec<NodeId>, u64);
+
+    fn group(&self) -> GroupId {
+        GroupId::Shard(self.shard)
+    }
+
+    async fn lead(&self, _groups: &Groups, raft: Raft) -> <Self as PeerCall>::Answer {
+        let (now, committed) = {
+            let metrics = raft.metrics();
+            let now = metrics.borrow_watched();
+            (now.membership_config.clone(), now.committed_membership_config.clone())
+        };
+        if now != committed {
+            return Err(NotDone::NotLeader(None));
+        }
+        let since = now.log_id().map_or(0, |id| id.index);
+        Ok((now.membership().nodes().map(|(node, _)| NodeId(*node)).collect(), since))
+    }
+}
+
+/// Those of `nodes` that have left all shards, wherever these are. None while the leader of any does not say so: one of them may
+/// have its only copy.
+pub(crate) async fn released(groups: &Groups, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
+    for shard in groups.shards() {
+        nodes.retain(|node| group::is_held_by(groups.store(), shard, *node).is_ok_and(|is_held| !is_held));
+        if nodes.is_empty() {
+            break;
+        }
+        let answer = groups.ask(&MembersOf { shard }, ASK_TIMEOUT).await;
+        nodes.retain(|node| answer.as_ref().is_ok_and(|(members, _)| !members.contains(node)));
+    }
+    nodes
+}
+
+/// Opens the shards that this node is to hold, and closes those that it does not hold any more, until the groups stop.
+pub async fn host(groups: Groups) {
+    groups.answer::<MembersOf>();
+    let stopped = groups.stopped();
+    let forever = async {
+        let mut news = groups.news().of_cluster();
+        loop {
+            news.mark_unchanged();
+            let leaving = match round(&groups).await {
+                Ok(leaving) => leaving,
+                Err(error) => {
+                    tracing::warn!(target: LOG_TARGET, error, "the shards of this node are not as they should be yet");
+                    true
+                }
+            };
+            let pause =
+                async { if leaving { tokio::time::sleep(LOOK_AGAIN).await } else { std::future::pending().await } };
+            tokio::select! {
+                () = pause => {}
+                _ = news.changed() => {}
+            }
+        }
+    };
+    stopped.run_until_cancelled(forever).await;
+}
+
+/// True: a shard is still on its way from here.
+async fn round(groups: &Groups) -> Result<bool, String> {
+    let map = groups.setting::<ShardMap>(ShardMap::SETTING).map_err(|error| error.to_string())?;
+    let Some(map) = map else { return Ok(false) };
+    let mut leaving = false;
+    for shard in groups.shards() {
+        let (wanted, hosted) = (is_wanted(&map.value, shard, groups.node()), groups.hosted(GroupId::Shard(shard)));
+        match hosted {
+            None if wanted => {
+                tracing::info!(target: LOG_TARGET, %shard, "this node is to hold a shard");
+                groups.host().open(GroupId::Shard(shard)).await.map_err(|error| error.to_string())?;
+            }
+            Some(raft) if !wanted => leaving |= !leave(groups, shard, &raft).await?,
+            _ => {}
+        }
+    }
+    Ok(leaving)
+}
+
+fn is_wanted(map: &ShardMap, shard: ShardId, node: NodeId) -> bool {
+    map.replicas(shard).contains(&node)
+}
+
+/// Closes and deletes a shard once its leader says that this node is no member any more. False: it is one still, or nobody
+/// said.
+async fn leave(groups: &Groups, shard: ShardId, raft: &Raft) -> Result<bool, String> {
+    let Ok((members, since)) = groups.ask(&MembersOf { shard }, ASK_TIMEOUT).await else { return Ok(false) };
+    if members.contains(&groups.node()) {
+        return Ok(false);
+    }
+    tracing::info!(target: LOG_TARGET, %shard, "this node holds a shard no more");
+    let group = GroupId::Shard(shard);
+    groups.close(group);
+    raft.shutdown().await.map_err(|error| error.to_string())?;
+    let store = groups.store().clone();
+    let forgotten = tokio::task::spawn_blocking(move || store.forget(group, since)).await;
+    forgotten.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+    Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::cluster::NodeEntry;
+
+    use super::*;
+
+    fn nodes(ids: impl IntoIterator<Item = u64>) -> Vec<NodeId> {
+        ids.into_iter().map(NodeId).collect()
+    }
+
+    fn moves(before: &ShardMap, after: &ShardMap) -> usize {
+        let added =
+            |(before, after): (&Vec<NodeId>, &Vec<NodeId>)| after.iter().filter(|node| !before.contains(node)).count();
+        before.0.iter().zip(&after.0).map(added).sum()
+    }
+
+    fn check(map: &ShardMap, nodes: &[NodeId]) {
+        let copies = REPLICAS.min(nodes.len());
+        let count = |node: &NodeId| map.0.iter().filter(|replicas| replicas.contains(node)).count();
+        let leads = |node: &NodeId| map.0.iter().filter(|replicas| replicas[0] == *node).count();
+        for replicas in &map.0 {
+            assert_eq!(replicas.len(), copies);
+            assert!(replicas.iter().all(|node| nodes.contains(node)));
+            assert!((1..copies).all(|place| !replicas[..place].contains(&replicas[place])), "{replicas:?}");
+        }
+        let held: Vec<usize> = nodes.iter().map(count).collect();
+        assert!(held.iter().max().unwrap() - held.iter().min().unwrap() <= 1, "{held:?}");
+        let most = map.0.len().div_ceil(nodes.len());
+        assert!(nodes.iter().all(|node| leads(node) <= most + 1), "{map:?}");
+        assert_eq!(balanced(map, nodes), *map, "it is settled");
+    }
+
+    /// Nodes 2 to 5, and 1, which was removed.
+    fn table() -> NodeTable {
+        let entry = |node: u64| NodeEntry {
+            node: NodeId(node),
+            name: String::new(),
+            address: String::new(),
+            ticket: String::new(),
+            removed: node == 1,
+        };
+        NodeTable((1..=5).map(entry).collect())
+    }
+
+    #[test]
+    fn who_is_gone_keeps_its_shards_while_nobody_can_have_them() {
+        let now = ShardMap(vec![nodes([2, 4, 5])]);
+        let gone = |gone: &'static [u64]| holders(&table(), &now, &[], |node| gone.contains(&node.0));
+        assert_eq!(gone(&[]), nodes([2, 3, 4, 5]));
+        assert_eq!(gone(&[4]), nodes([2, 3, 5]));
+        assert_eq!(gone(&[3, 4]), nodes([2, 5, 4]));
+    }
+
+    /// A leader that has just started does not know for how long anybody has been away.
+    #[test]
+    fn who_was_replaced_gets_no_shard_before_it_is_back() {
+        let now = ShardMap(vec![nodes([2, 4, 5])]);
+        assert_eq!(holders(&table(), &now, &nodes([3, 4]), |_| false), nodes([2, 4, 5]));
+    }
+
+    #[test]
+    fn shards_follow_the_nodes_that_come_and_go() {
+        for shards in [1, 8, 64] {
+            let mut map = ShardMap(vec![nodes([1]); shards]);
+            check(&map, &nodes([1]));
+            for last in 2..=9 {
+                let now = nodes(1..=last);
+                let next = balanced(&map, &now);
+                check(&next, &now);
+                // One node more takes its share, and nothing else moves.
+                let share = (shards * REPLICAS.min(now.len())).div_ceil(now.len());
+                if last > 3 {
+                    assert!(moves(&map, &next) <= share, "{} moves of {share}", moves(&map, &next));
+                }
+                map = next;
+            }
+            for first in 2..=9 {
+                let now = nodes(first..=9);
+                map = balanced(&map, &now);
+                check(&map, &now);
+            }
+        }
+    }
+}

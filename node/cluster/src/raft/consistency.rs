@@ -1,0 +1,248 @@
+//! Are the replicas of each group equal? A command in its log has them sum up what they hold at that index, each in its own time;
+//! then all are asked, and the sums compared, on whatever node a person wants to know it.
+
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use openraft::async_runtime::WatchReceiver;
+use protocol::{
+    NodeId, ShardId,
+    cluster::NodeTable,
+    command::{CommandBody, MetaCommand, ShardOp},
+    peer::{
+        checksum::{BeginChecksum, Checksum, ChecksumAt, ChecksumBegun, GetChecksum},
+        leader::NotDone,
+    },
+};
+use raft_store::{GroupId, Raft};
+use serde::{Deserialize, Serialize};
+use whisp_transport::peers::PeerError;
+
+use super::{
+    Groups, ProposeError,
+    leader::{LeaderCall, write},
+};
+use crate::membership::TableError;
+
+/// Patience with a group's leader, once and in all: a machine that is so busy is worth a look, too. Nobody else is asked
+/// earlier, as each who leads has every node read everything.
+const LEADER: Duration = Duration::from_secs(5);
+const BEGIN: Duration = Duration::from_secs(10);
+/// Patience with one answer: each is there at once.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// A node that for so long neither answers nor has the group is not waited for.
+const GIVE_UP: Duration = Duration::from_secs(3);
+/// Pauses between questions for a sum that is not there yet.
+const FIRST_PAUSE: Duration = Duration::from_millis(10);
+const LAST_PAUSE: Duration = Duration::from_millis(500);
+
+/// One group, in `whisp cluster verify`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Compared {
+    /// `meta` or `shard N`.
+    pub group: String,
+    pub verdict: Verdict,
+    /// Where in its log; `None`: nothing was begun.
+    pub index: Option<u64>,
+    pub replicas: Vec<Replica>,
+    /// Why nothing was begun.
+    pub error: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Verdict {
+    /// All replicas have answered, and are.
+    Equal,
+    /// Some of those that have answered differ.
+    Different,
+    /// Those that have answered are equal, and some have not.
+    Unknown,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replica {
+    pub node: u64,
+    /// Of the node.
+    pub name: String,
+    pub sum: Option<Checksum>,
+    /// Why there is no sum.
+    pub error: Option<String>,
+}
+
+/// Why nothing was compared.
+#[derive(Debug, thiserror::Error)]
+pub enum CompareError {
+    #[error(transparent)]
+    Table(#[from] TableError),
+    /// Its groups would stop at a command that it does not know.
+    #[error("node {0} cannot sum up what it holds: it is just starting, or of an older version. Nothing was begun")]
+    Unserved(String),
+}
+
+impl Verdict {
+    fn of(replicas: &[Replica]) -> Self {
+        let mut sums = replicas.iter().filter_map(|replica| replica.sum);
+        let first = sums.next();
+        if sums.any(|sum| Some(sum) != first) {
+            Self::Different
+        } else if first.is_some() && replicas.iter().all(|replica| replica.sum.is_some()) {
+            Self::Equal
+        } else {
+            Self::Unknown
+        }
+    }
+}
+
+impl LeaderCall for BeginChecksum {
+    type Done = ChecksumBegun;
+
+    fn group(&self) -> GroupId {
+        group_of(self.shard)
+    }
+
+    fn patience(&self) -> Duration {
+        LEADER
+    }
+
+    async fn lead(&self, _groups: &Groups, raft: Raft) -> Result<ChecksumBegun, NotDone> {
+        let body = match self.shard {
+            None => CommandBody::Meta { origin: None, command: MetaCommand::Checksum },
+            Some(_) => CommandBody::Shard(vec![ShardOp::Checksum]),
+        };
+        let (_, index) = write(&raft, body).await?;
+        let metrics = raft.metrics();
+        let now = metrics.borrow_watched();
+        let replicas = now.membership_config.membership().nodes().map(|(node, _)| NodeId(*node)).collect();
+        Ok(ChecksumBegun { index, replicas })
+    }
+}
+
+fn group_of(shard: Option<ShardId>) -> GroupId {
+    shard.map_or(GroupId::Meta, GroupId::Shard)
+}
+
+impl Groups {
+    /// Answers those who compare replicas.
+    pub(crate) fn tell_checksums(&self) {
+        self.answer::<BeginChecksum>();
+        let groups = self.clone();
+        self.peers().serve(&tokio::runtime::Handle::current(), move |_, call: GetChecksum| {
+            let sum = groups.checksum_here(&call);
+            async { sum }
+        });
+    }
+
+    fn checksum_here(&self, call: &GetChecksum) -> ChecksumAt {
+        let group = group_of(call.shard);
+        match self.hosted(group) {
+            Some(_) => self.store().checksum_at(group, call.index),
+            None => ChecksumAt::Elsewhere,
+        }
+    }
+
+    /// Compares the replicas of all groups. Each node reads all that it holds, one group after the other; who has not done so
+    /// `within` that time counts as not answering.
+    ///
+    /// # Errors
+    /// [`CompareError`].
+    pub async fn compare_replicas(&self, within: Duration) -> Result<Vec<Compared>, CompareError> {
+        let table = self.node_table()?.value;
+        self.expect_known(&table).await?;
+        let deadline = Instant::now() + within;
+        let groups = std::iter::once(None).chain(self.shards().map(Some));
+        Ok(join_all(groups.map(|shard| self.compare(shard, &table, deadline))).await)
+    }
+
+    /// Does every node that can be reached know the command? One that is away is started again in the version of the others.
+    async fn expect_known(&self, table: &NodeTable) -> Result<(), CompareError> {
+        let question = GetChecksum { shard: None, index: 0 };
+        let others = table.members().filter(|entry| entry.node != self.node());
+        let asked = others.map(|entry| async {
+            match self.peers().call(entry.node, &question, ANSWER_TIMEOUT).await {
+                Err(PeerError::Unserved(_)) => Err(CompareError::Unserved(entry.name.clone())),
+                _ => Ok(()),
+            }
+        });
+        join_all(asked).await.into_iter().collect()
+    }
+
+    async fn compare(&self, shard: Option<ShardId>, table: &NodeTable, deadline: Instant) -> Compared {
+        let group = group_of(shard).to_string();
+        let ChecksumBegun { index, replicas } = match self.ask(&BeginChecksum { shard }, BEGIN).await {
+            Ok(begun) => begun,
+            Err(error) => {
+                let error = match error {
+                    ProposeError::Timeout => format!("its leader does not answer within {BEGIN:?}"),
+                    other => other.to_string(),
+                };
+                let (verdict, error) = (Verdict::Unknown, Some(error));
+                return Compared { group, verdict, index: None, replicas: Vec::new(), error };
+            }
+        };
+        let question = GetChecksum { shard, index };
+        let replicas = replicas.into_iter().map(|node| async move {
+            let (sum, error) = match self.sum_of(node, &question, deadline).await {
+                Ok(sum) => (Some(sum), None),
+                Err(error) => (None, Some(error)),
+            };
+            let name = table.get(node).map_or_else(|| node.to_string(), |entry| entry.name.clone());
+            Replica { node: node.0, name, sum, error }
+        });
+        let replicas = join_all(replicas).await;
+        Compared { group, verdict: Verdict::of(&replicas), index: Some(index), replicas, error: None }
+    }
+
+    /// What `node` held, as soon as it knows.
+    async fn sum_of(&self, node: NodeId, question: &GetChecksum, deadline: Instant) -> Result<Checksum, String> {
+        let (mut pause, mut worked) = (FIRST_PAUSE, Instant::now());
+        loop {
+            let answer = match node == self.node() {
+                true => Ok(self.checksum_here(question)),
+                false => self.peers().call(node, question, ANSWER_TIMEOUT).await,
+            };
+            let cause = match answer {
+                Ok(ChecksumAt::Known(sum)) => return Ok(sum),
+                Ok(ChecksumAt::Failed(cause)) => return Err(cause),
+                Ok(ChecksumAt::Missed) => {
+                    return Err("it was just started, or had to catch up: try again".to_owned());
+                }
+                Ok(ChecksumAt::Pending) => {
+                    worked = Instant::now();
+                    "it has not read all of it in time".to_owned()
+                }
+                // It was made a member a moment ago.
+                Ok(ChecksumAt::Elsewhere) => "it does not hold the group yet".to_owned(),
+                Err(error) => format!("no answer: {error}"),
+            };
+            if worked.elapsed() >= GIVE_UP || Instant::now() >= deadline {
+                return Err(cause);
+            }
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(LAST_PAUSE);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replicas_are_equal_only_if_all_say_so() {
+        let replica = |crc32: Option<u32>| Replica {
+            node: 1,
+            name: "n".to_owned(),
+            sum: crc32.map(|crc32| Checksum { crc32, entries: 1, bytes: 1 }),
+            error: None,
+        };
+        let verdict = |sums: &[Option<u32>]| Verdict::of(&sums.iter().copied().map(replica).collect::<Vec<_>>());
+        assert_eq!(verdict(&[Some(1)]), Verdict::Equal);
+        assert_eq!(verdict(&[Some(1), Some(1), Some(1)]), Verdict::Equal);
+        assert_eq!(verdict(&[Some(1), Some(1), Some(2)]), Verdict::Different);
+        assert_eq!(verdict(&[Some(1), None, Some(2)]), Verdict::Different);
+        assert_eq!(verdict(&[Some(1), None, Some(1)]), Verdict::Unknown);
+        assert_eq!(verdict(&[None]), Verdict::Unknown);
+        assert_eq!(verdict(&[]), Verdict::Unknown);
+    }
+}

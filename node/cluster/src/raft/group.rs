@@ -1,0 +1,163 @@
+//! Opening one Raft group on this node: alone, as its founder, or as one of several members.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use openraft::{
+    BasicNode, ServerState,
+    errors::{InitializeError, RaftError},
+};
+use protocol::{
+    NodeId, ShardId,
+    cluster::{ClusterSettings, NodeEntry, NodeTable, ShardMap},
+    codec,
+    command::{CommandBody, Condition, MetaCommand, MetaKey, MetaOp, MetaTxn},
+};
+use raft_store::{GroupId, Observer, Raft, Store, StoreError};
+use serde::{Serialize, de::DeserializeOwned};
+use whisp_transport::peers::Peers;
+
+use super::{
+    GroupTimers, Setting, StartError, leader,
+    network::{Hosted, Network},
+    notifications::News,
+};
+
+const LOG_TARGET: &str = "node::cluster::group";
+
+/// Patience with groups that recover their state at start.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// What opening a group takes.
+pub(crate) struct Host {
+    pub node: NodeId,
+    pub store: Store,
+    pub peers: Peers,
+    /// Where others reach this node; empty: nowhere.
+    pub address: Arc<str>,
+    pub timers: GroupTimers,
+    pub hosted: Hosted,
+    pub news: Arc<News>,
+    /// Groups that are not there yet are created, with this node as their only member.
+    pub founding: bool,
+}
+
+/// How long a process that has just started neither votes nor leads where others are members: the one before it may have
+/// promised so.
+pub(crate) fn silence(host: &Host) -> Duration {
+    host.timers.meta.election_max.max(host.timers.shards.election_max)
+}
+
+impl Host {
+    pub fn runtime(&self) -> tokio::runtime::Handle {
+        tokio::runtime::Handle::current()
+    }
+
+    /// Runs `group` on this node. If it is alone in it, and has been since it began, it leads when this returns.
+    pub async fn open(&self, group: GroupId) -> Result<Raft, StartError> {
+        let failed = |reason: String| StartError::Group { group, reason };
+        // Ticks are off at first: the only member needs none, as nothing ever times out.
+        let config =
+            raft_store::config(group, self.timers.of(group), true).map_err(|error| failed(error.to_string()))?;
+        let observer: Arc<dyn Observer> = Arc::clone(&self.news) as _;
+        let state_machine = self.store.state_machine(group, observer);
+        let network = Network { peers: self.peers.clone(), group };
+        let raft = Raft::new(self.node.0, Arc::new(config), network, self.store.log(group), state_machine)
+            .await
+            .map_err(|error| failed(error.to_string()))?;
+        let mut is_new = false;
+        if self.founding {
+            match raft.initialize(BTreeMap::from([(self.node.0, BasicNode::new(&*self.address))])).await {
+                // It elects its first leader at once.
+                Ok(()) => is_new = true,
+                // It was, before this process.
+                Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
+                Err(error) => return Err(failed(error.to_string())),
+            }
+        }
+        self.hosted.write().insert(group, raft.clone());
+        tokio::spawn(raft_store::keep_log_short(self.store.clone(), group, raft.clone()));
+        // Asked of Raft itself: what it publishes may come a moment later.
+        let (node, left) = (self.node.0, self.store.left(group)?);
+        let alone = raft.with_raft_state(move |state| {
+            let members = state.membership_state.effective().membership().nodes();
+            // One that has come back takes its time.
+            left.is_none() && members.map(|(member, _)| *member).eq([node])
+        });
+        if alone.await.map_err(|error| failed(error.to_string()))? {
+            if !is_new {
+                // With its ticks off it must be told to.
+                raft.trigger().elect(false).await.map_err(|error| failed(error.to_string()))?;
+            }
+            let wait = raft.wait(Some(START_TIMEOUT)).state(ServerState::Leader, "the only member leads").await;
+            wait.map_err(|error| failed(error.to_string()))?;
+            // Its first entry commits everything before it, so state is what it was when the earlier process ended.
+            raft.wait_for_recovery(Some(START_TIMEOUT)).await.map_err(|error| failed(error.to_string()))?;
+        } else {
+            tokio::spawn(take_part(raft.clone(), silence(self), left));
+        }
+        Ok(raft)
+    }
+}
+
+/// Lets elections happen after the silence of a new process, and not before all is known again that was when the group `left`: what
+/// comes first is of a time when others were members, or nobody else.
+async fn take_part(raft: Raft, silence: Duration, left: Option<u64>) {
+    tokio::time::sleep(silence).await;
+    if raft.wait(None).applied_index_at_least(left, "it knows what it knew").await.is_err() {
+        return;
+    }
+    raft.runtime_config().tick(true);
+    let alone_votes = raft.voter_ids().eq([*raft.node_id()]);
+    if alone_votes && let Err(error) = raft.trigger().elect(false).await {
+        tracing::debug!(target: LOG_TARGET, %error, "the group ended before its election");
+    }
+}
+
+/// The setting `name` as applied on this node.
+pub(crate) fn setting<T: DeserializeOwned>(store: &Store, name: &str) -> Result<Option<Setting<T>>, StoreError> {
+    let Some(stored) = store.meta().get(&MetaKey::Setting(name.to_owned()))? else { return Ok(None) };
+    let value = codec::decode(&stored.value)
+        .map_err(|error| StoreError::Unreadable { what: format!("the setting {name}"), cause: error.to_string() })?;
+    Ok(Some(Setting { revision: stored.revision, value }))
+}
+
+/// Is `node` to hold `shard`?
+pub(crate) fn is_held_by(store: &Store, shard: ShardId, node: NodeId) -> Result<bool, StoreError> {
+    let map = setting::<ShardMap>(store, ShardMap::SETTING)?;
+    Ok(map.is_some_and(|map| map.value.replicas(shard).contains(&node)))
+}
+
+/// Writes down what a new cluster is, unless that was done before, and returns what holds.
+pub(crate) async fn found(meta: &Raft, host: &Host, wanted: &ClusterSettings) -> Result<ClusterSettings, StartError> {
+    let me = NodeEntry {
+        node: host.node,
+        name: String::new(),
+        address: host.address.to_string(),
+        ticket: String::new(),
+        removed: false,
+    };
+    write_once(meta, ClusterSettings::SETTING, wanted).await?;
+    let settings: ClusterSettings = written(&host.store, ClusterSettings::SETTING)?;
+    write_once(meta, NodeTable::SETTING, &NodeTable(vec![me])).await?;
+    let map = ShardMap(vec![vec![host.node]; settings.shards.into()]);
+    write_once(meta, ShardMap::SETTING, &map).await?;
+    Ok(settings)
+}
+
+/// Refused if it is there; then that holds.
+async fn write_once(meta: &Raft, name: &str, value: &impl Serialize) -> Result<(), StartError> {
+    let key = MetaKey::Setting(name.to_owned());
+    let txn = MetaTxn {
+        conditions: vec![Condition::Absent(key.clone())],
+        ops: vec![MetaOp::Put { key, value: codec::encode(value), list: None }],
+    };
+    let written = leader::write(meta, CommandBody::Meta { origin: None, command: MetaCommand::Write(txn) }).await;
+    written.map(drop).map_err(|error| StartError::Settings(format!("{error:?}")))
+}
+
+fn written<T: DeserializeOwned>(store: &Store, name: &str) -> Result<T, StartError> {
+    let stored = setting(store, name)?;
+    stored
+        .map(|stored| stored.value)
+        .ok_or_else(|| StartError::Settings(format!("{name} is not there after it was written")))
+}

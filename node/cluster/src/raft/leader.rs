@@ -1,0 +1,247 @@
+//! What only a group's leader can do, asked of it wherever it is: the same code answers this node and its peers.
+
+use std::time::{Duration, Instant};
+
+use openraft::{
+    ReadPolicy,
+    async_runtime::WatchReceiver,
+    errors::{ClientWriteError, LinearizableReadError, RaftError},
+    raft::linearizable_read::Linearizer,
+};
+use protocol::{
+    NodeId,
+    command::{Command, CommandBody, MetaReply, Reply, ShardReply},
+    peer::{
+        PeerCall,
+        leader::{NotDone, ProposeMeta, ProposeOps, ReadIndex},
+    },
+};
+use raft_store::{GroupId, Raft};
+use whisp_base::clock;
+
+use super::{Groups, PROPOSE_TIMEOUT, ProposeError};
+use crate::read_lease::renewal::Reads;
+
+/// Pause before it is looked again who leads.
+const LOOK_AGAIN: Duration = Duration::from_millis(10);
+/// Patience with one node. A leader that stands still loses its place sooner.
+const ONE_NODE: Duration = Duration::from_millis(500);
+
+/// Where a group is led, as far as this node knows.
+pub(crate) enum Leader {
+    Here(Raft),
+    There(NodeId),
+    Unknown,
+}
+
+/// A question to a group's leader.
+pub(crate) trait LeaderCall: PeerCall<Answer = Result<Self::Done, NotDone>> {
+    type Done: Send;
+
+    fn group(&self) -> GroupId;
+
+    /// With one node that is taken for the leader.
+    fn patience(&self) -> Duration {
+        ONE_NODE
+    }
+
+    /// Done on the node that led a moment ago. May be done twice.
+    fn lead(&self, groups: &Groups, raft: Raft) -> impl Future<Output = Self::Answer> + Send;
+}
+
+impl Groups {
+    /// Asks the leader of the group, whoever it is by then, until it has answered. Every call may be done twice.
+    ///
+    /// # Errors
+    /// [`ProposeError::Timeout`] if it may have been done, [`ProposeError::NotLeader`] if certainly not.
+    pub(crate) async fn ask<C: LeaderCall>(&self, call: &C, within: Duration) -> Result<C::Done, ProposeError> {
+        let (group, deadline) = (call.group(), Instant::now() + within);
+        let mut unsure = false;
+        loop {
+            let left = deadline.saturating_duration_since(Instant::now());
+            if left.is_zero() {
+                return Err(if unsure { ProposeError::Timeout } else { ProposeError::NotLeader(group.to_string()) });
+            }
+            let answer = match self.leader(group) {
+                Leader::Unknown => Err(NotDone::NotLeader(None)),
+                Leader::Here(raft) => match tokio::time::timeout(left, call.lead(self, raft)).await {
+                    Ok(answer) => answer,
+                    Err(_elapsed) => Err(NotDone::Unknown),
+                },
+                Leader::There(node) => match self.peers().call(node, call, left.min(call.patience())).await {
+                    Ok(answer) => answer,
+                    Err(error) => {
+                        unsure |= !error.nothing_done();
+                        self.led_by(group, None);
+                        Err(NotDone::NotLeader(None))
+                    }
+                },
+            };
+            match answer {
+                Ok(done) => return Ok(done),
+                Err(NotDone::Failed(cause)) => return Err(ProposeError::Fatal(cause)),
+                Err(NotDone::Unknown) => unsure = true,
+                Err(NotDone::NotLeader(leader)) => self.led_by(group, leader),
+            }
+            if self.is_stopping() {
+                return Err(ProposeError::Stopped);
+            }
+            tokio::time::sleep(LOOK_AGAIN.min(left)).await;
+        }
+    }
+
+    /// Answers calls of type `C` that other nodes send.
+    pub(crate) fn answer<C: LeaderCall>(&self) {
+        let groups = self.clone();
+        self.peers().serve(&tokio::runtime::Handle::current(), move |_, call: C| {
+            let groups = groups.clone();
+            async move {
+                match groups.leader(call.group()) {
+                    // It has failed, and this node ends soon. Others elect another.
+                    Leader::Here(raft) if has_failed(&raft) => Err(NotDone::NotLeader(None)),
+                    Leader::Here(raft) => match call.lead(&groups, raft.clone()).await {
+                        Err(NotDone::Failed(_)) if has_failed(&raft) => Err(NotDone::Unknown),
+                        answer => answer,
+                    },
+                    Leader::There(leader) => Err(NotDone::NotLeader(Some(leader))),
+                    Leader::Unknown => Err(NotDone::NotLeader(None)),
+                }
+            }
+        });
+    }
+}
+
+fn has_failed(raft: &Raft) -> bool {
+    raft.metrics().borrow_watched().running_state.is_err()
+}
+
+/// Entries that may wait for a majority. Members with a full disk take none, and follow all the same.
+const MOST_WAITING: u64 = 1024;
+
+/// Writes an entry and waits until it is applied here. Returns its index, too.
+pub(crate) async fn write(raft: &Raft, body: CommandBody) -> Result<(Reply, u64), NotDone> {
+    let waiting = {
+        let metrics = raft.metrics();
+        let now = metrics.borrow_watched();
+        now.last_log_index.unwrap_or(0).saturating_sub(now.last_applied.map_or(0, |applied| applied.index))
+    };
+    if waiting > MOST_WAITING {
+        return Err(NotDone::NotLeader(None));
+    }
+    let command = Command { now_ms: clock::unix_ms(), body };
+    match raft.client_write(command).await {
+        Ok(written) => Ok((written.data, written.log_id.index)),
+        Err(RaftError::APIError(refused)) => Err(not_written(&refused)),
+        Err(RaftError::Fatal(fatal)) => Err(NotDone::Failed(fatal.to_string())),
+    }
+}
+
+/// What a refused write means for who wanted it.
+pub(crate) fn not_written(refused: &ClientWriteError<raft_store::TypeConfig>) -> NotDone {
+    match refused {
+        ClientWriteError::ForwardToLeader(forward) => NotDone::NotLeader(forward.leader_id.map(NodeId)),
+        // Another leader may have it, too, and commit it.
+        ClientWriteError::LogEntryDiscarded(_) => NotDone::Unknown,
+        other => NotDone::Failed(other.to_string()),
+    }
+}
+
+impl LeaderCall for ProposeMeta {
+    type Done = MetaReply;
+
+    fn group(&self) -> GroupId {
+        GroupId::Meta
+    }
+
+    /// Without an origin, as that of a session, it is done as often as it is asked for.
+    fn patience(&self) -> Duration {
+        if self.origin.is_some() { ONE_NODE } else { PROPOSE_TIMEOUT }
+    }
+
+    async fn lead(&self, groups: &Groups, raft: Raft) -> Result<MetaReply, NotDone> {
+        let body = CommandBody::Meta { origin: self.origin, command: self.command.clone() };
+        let (reply, index) = write(&raft, body).await?;
+        groups.reads().applied_by_all(index).await;
+        match reply {
+            Reply::Meta(reply) => Ok(reply),
+            other => Err(NotDone::Failed(format!("a meta command was answered with {other:?}"))),
+        }
+    }
+}
+
+impl LeaderCall for ReadIndex {
+    type Done = u64;
+
+    fn group(&self) -> GroupId {
+        GroupId::Meta
+    }
+
+    async fn lead(&self, groups: &Groups, raft: Raft) -> Result<u64, NotDone> {
+        read_index(groups.reads(), &raft).await
+    }
+}
+
+/// The index up to which a read must see, if this node leads for sure.
+pub(crate) async fn read_index(reads: &Reads, raft: &Raft) -> Result<u64, NotDone> {
+    linearizer(reads, raft).await.map(|linearizer| linearizer.read_log_id().index())
+}
+
+/// Waits until what is read here has everything that was answered before, if this node leads for sure.
+pub(crate) async fn linearizable(reads: &Reads, raft: &Raft) -> Result<(), NotDone> {
+    if is_alone(raft) {
+        return Ok(());
+    }
+    let ready = linearizer(reads, raft).await?.await_ready(raft).await;
+    ready.map(drop).map_err(|fatal| NotDone::Failed(fatal.to_string()))
+}
+
+async fn linearizer(reads: &Reads, raft: &Raft) -> Result<Linearizer<raft_store::TypeConfig>, NotDone> {
+    let leased = raft.get_read_linearizer(ReadPolicy::LeaseRead).await.map_err(not_read)?;
+    // Raft's own lease does not count the time in which the machine slept, and another may lead since.
+    if reads.quorum(raft).is_some() {
+        return Ok(leased);
+    }
+    raft.get_read_linearizer(ReadPolicy::ReadIndex).await.map_err(not_read)
+}
+
+fn not_read(refused: RaftError<raft_store::TypeConfig, LinearizableReadError<raft_store::TypeConfig>>) -> NotDone {
+    match refused {
+        RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)) => {
+            NotDone::NotLeader(forward.leader_id.map(NodeId))
+        }
+        RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)) => NotDone::NotLeader(None),
+        RaftError::Fatal(fatal) => NotDone::Failed(fatal.to_string()),
+    }
+}
+
+impl LeaderCall for ProposeOps {
+    type Done = Vec<ShardReply>;
+
+    fn group(&self) -> GroupId {
+        GroupId::Shard(self.shard)
+    }
+
+    async fn lead(&self, _groups: &Groups, raft: Raft) -> Result<Vec<ShardReply>, NotDone> {
+        match write(&raft, CommandBody::Shard(self.ops.clone())).await? {
+            (Reply::Shard(replies), _) if replies.len() == self.ops.len() => Ok(replies),
+            (other, _) => Err(NotDone::Failed(format!("{} ops were answered with {other:?}", self.ops.len()))),
+        }
+    }
+}
+
+/// Waits until everything up to `index` is applied here. False: it is not `within` that time.
+///
+/// `raft.wait()` would look again with whatever changes about the group, which is a dozen times for each entry.
+pub(crate) async fn has_applied(raft: &Raft, index: u64, within: Duration) -> bool {
+    let mut progress = raft.watch_apply_progress();
+    let reached = progress.wait_until(|applied| applied.is_some_and(|id| id.index >= index));
+    matches!(tokio::time::timeout(within, reached).await, Ok(Ok(_)))
+}
+
+/// Does this node hold the group alone? Then it leads, and nobody has to be asked.
+pub(crate) fn is_alone(raft: &Raft) -> bool {
+    let metrics = raft.metrics();
+    let now = metrics.borrow_watched();
+    // Who has just begun to learn may know of its founder only.
+    now.membership_config.membership().nodes().map(|(node, _)| *node).eq([now.id])
+}

@@ -1,0 +1,529 @@
+//! The Raft groups of this node, and the one way to write to them and to read what they hold.
+
+pub mod backup_snapshots;
+pub mod consistency;
+pub(crate) mod group;
+pub(crate) mod leader;
+pub(crate) mod network;
+pub(crate) mod notifications;
+pub mod proposer;
+mod query;
+mod requests;
+pub(crate) mod shared_index;
+
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use openraft::{async_runtime::WatchReceiver, errors::Fatal};
+use parking_lot::RwLock;
+use protocol::{
+    EntityName, ErrorCode, NodeId, SessionId, ShardId,
+    cluster::{ClusterSettings, NodeTable, ShardMap},
+    command::MAX_ENTRY,
+    messages,
+    peer::{
+        copy::OpenCopy,
+        leader::{ProposeMeta, ProposeOps, QueryShard, ReadIndex},
+    },
+};
+use raft_store::{GroupId, Observer, Raft, Store, Timers};
+use rand::seq::IteratorRandom;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use tokio_util::sync::CancellationToken;
+use whisp_transport::peers::Peers;
+
+use self::{
+    backup_snapshots::Copies,
+    leader::{Leader, is_alone},
+    network::Hosted,
+    notifications::News,
+    proposer::Proposer,
+    shared_index::SharedIndex,
+};
+use crate::{metrics::Counts, read_lease::renewal::Reads};
+
+const LOG_TARGET: &str = "node::cluster::raft";
+
+/// Largest command or op, bytes as encoded: its entry has something around it.
+pub const MAX_COMMAND: usize = MAX_ENTRY - 1024;
+/// A write that is not answered by then is refused with 503; its outcome is unknown.
+pub const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often it is looked whether a group has failed.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// Raft timers of the groups.
+#[derive(Debug, Clone, Copy)]
+pub struct GroupTimers {
+    pub meta: Timers,
+    pub shards: Timers,
+}
+
+impl GroupTimers {
+    pub(crate) fn of(&self, group: GroupId) -> Timers {
+        match group {
+            GroupId::Meta => self.meta,
+            GroupId::Shard(_) => self.shards,
+        }
+    }
+}
+
+/// Why a proposal has no reply.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum ProposeError {
+    #[error("{what} ({0})", what = messages::NO_LEADER)]
+    NotLeader(String),
+    #[error("not committed within {PROPOSE_TIMEOUT:?}; the outcome is unknown")]
+    Timeout,
+    /// The disk is slower than what is written: the op did not leave the queue.
+    #[error("too much is to be written before it; nothing was proposed")]
+    Busy,
+    #[error("{bytes} bytes do not fit into one log entry")]
+    TooLarge { bytes: usize },
+    #[error("the group has failed: {0}")]
+    Fatal(String),
+    #[error("the node is stopping")]
+    Stopped,
+}
+
+impl ProposeError {
+    /// May the same proposal have an answer later? Then nobody knows whether it was written.
+    pub fn may_pass(&self) -> bool {
+        matches!(self, Self::Timeout | Self::Busy | Self::NotLeader(_))
+    }
+
+    /// What the client of a management request is told.
+    pub fn text(&self) -> &'static str {
+        match self {
+            Self::NotLeader(_) => messages::NO_LEADER,
+            Self::Timeout => messages::NOT_CONFIRMED,
+            Self::Busy => messages::WRITES_QUEUE,
+            Self::TooLarge { .. } => messages::default_text(ErrorCode::TooLarge),
+            Self::Stopped => messages::NODE_STOPS,
+            Self::Fatal(_) => messages::default_text(ErrorCode::Unavailable),
+        }
+    }
+}
+
+/// Why the groups did not start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error(transparent)]
+    Open(#[from] raft_store::OpenError),
+    #[error(transparent)]
+    Store(#[from] raft_store::StoreError),
+    #[error("group {group} did not start: {reason}")]
+    Group { group: GroupId, reason: String },
+    #[error("the cluster's settings: {0}")]
+    Settings(String),
+}
+
+/// What the groups of a node are made of.
+pub struct Setup {
+    pub node: NodeId,
+    pub store: Store,
+    pub peers: Peers,
+    /// `host:port` at which others reach this node; empty: nowhere.
+    pub address: String,
+    pub timers: GroupTimers,
+    pub observer: Arc<dyn Observer>,
+    /// This node founds a cluster, or has begun to: with these settings. `None`: others do, or did.
+    pub founding: Option<ClusterSettings>,
+}
+
+/// What a node knows that is asked to run something.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Freshness {
+    UpToDate,
+    /// No leader can be asked.
+    Stale,
+}
+
+/// All groups of this node. Cheap to clone.
+#[derive(Clone)]
+pub struct Groups(Arc<Inner>);
+
+struct Inner {
+    node: NodeId,
+    store: Store,
+    peers: Peers,
+    address: Arc<str>,
+    timers: GroupTimers,
+    settings: ClusterSettings,
+    hosted: Hosted,
+    news: Arc<News>,
+    reads: Arc<Reads>,
+    /// Of `meta`, as its leader says.
+    read_index: SharedIndex,
+    copies: Copies,
+    proposers: OnceLock<Vec<Proposer>>,
+    /// Who leads the groups that are not here, by their number, as last heard; 0: nobody knows.
+    leaders: Vec<AtomicU64>,
+    /// The incarnation of this process; 0 before it has one.
+    incarnation: AtomicU64,
+    sequence: AtomicU64,
+    /// Since when no leader has said what is up to date, in milliseconds of the boot clock; 0: one has.
+    cut_off: AtomicU64,
+    counts: Counts,
+    stopping: CancellationToken,
+}
+
+/// The shard of all activations of `namespace`. Stable for the life of the cluster: taken from SHA-256.
+pub fn shard_of(namespace: &EntityName, shards: u16) -> ShardId {
+    let digest = Sha256::digest(namespace.as_str());
+    let hash = digest.iter().take(8).fold(0_u64, |hash, byte| hash << 8 | u64::from(*byte));
+    ShardId((hash % u64::from(shards)) as u16)
+}
+
+impl Groups {
+    /// Opens the groups that this node holds. Who founds a cluster creates them, and goes on with a foundation that was cut
+    /// off; everybody else returns once it has heard the cluster's settings, from its disk or from the leader.
+    ///
+    /// Runs on the Raft runtime.
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub async fn start(setup: Setup) -> Result<Self, StartError> {
+        let Setup { node, store, peers, address, timers, observer, founding } = setup;
+        let address: Arc<str> = address.into();
+        // As of this node's last look; the leader tells what has changed.
+        let table = group::setting::<NodeTable>(&store, NodeTable::SETTING)?;
+        let alone = table.as_ref().map_or(founding.is_some(), |table| table.value.0.len() <= 1);
+        if let Some(table) = table {
+            for entry in table.value.members().filter(|entry| entry.node != node && !entry.address.is_empty()) {
+                peers.learn(entry.node, &entry.address);
+            }
+        }
+        let news = Arc::new(News::new(observer));
+        let hosted: Hosted = Arc::new(RwLock::new(HashMap::new()));
+        let mut host = group::Host { node, store, peers, address, timers, hosted, news, founding: founding.is_some() };
+        let reads = Arc::new(Reads::new(node, host.store.meta(), timers.meta.election_max, alone));
+        network::serve(&host.peers, &host.hosted, &host.store, &reads, group::silence(&host), &host.runtime());
+        let meta = host.open(GroupId::Meta).await?;
+        let settings = match founding {
+            Some(wanted) => group::found(&meta, &host, &wanted).await?,
+            None => {
+                if group::setting::<ClusterSettings>(&host.store, ClusterSettings::SETTING)?.is_none() {
+                    let address = &host.address;
+                    tracing::info!(target: LOG_TARGET,
+                        "this node has nothing of its cluster yet: a leader sends it to {address} (--advertise-addr)"
+                    );
+                }
+                host.news.heard(&host.store, ClusterSettings::SETTING).await?
+            }
+        };
+        for shard in (0..settings.shards).map(|shard| GroupId::Shard(ShardId(shard))) {
+            // Also those that are to leave this node: it votes in them until others can.
+            if host.founding || host.store.holds(shard)? {
+                host.open(shard).await?;
+            }
+        }
+        host.founding = false;
+        let group::Host { node, store, peers, address, timers, hosted, news, .. } = host;
+        let groups = Self(Arc::new(Inner {
+            leaders: (0..=settings.shards).map(|_| AtomicU64::new(0)).collect(),
+            node,
+            store,
+            peers,
+            address,
+            timers,
+            settings,
+            hosted,
+            news,
+            reads,
+            read_index: SharedIndex::default(),
+            copies: Copies::default(),
+            proposers: OnceLock::new(),
+            incarnation: AtomicU64::new(0),
+            sequence: AtomicU64::new(0),
+            cut_off: AtomicU64::new(0),
+            counts: Counts::default(),
+            stopping: CancellationToken::new(),
+        }));
+        let proposers = groups.shards().map(|shard| Proposer::start(&groups, shard)).collect();
+        // Set nowhere else.
+        let _ = groups.0.proposers.set(proposers);
+        groups.answer::<ProposeMeta>();
+        groups.answer::<ReadIndex>();
+        groups.answer::<ProposeOps>();
+        groups.answer::<QueryShard>();
+        groups.answer::<OpenCopy>();
+        groups.copies().serve(&groups);
+        groups.tell_checksums();
+        Ok(groups)
+    }
+
+    /// The groups of a node that is a cluster of its own, with `shards` activations groups if it is new.
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub async fn alone(
+        store: Store,
+        shards: u16,
+        timers: GroupTimers,
+        observer: Arc<dyn Observer>,
+    ) -> Result<Self, StartError> {
+        let founding = Some(ClusterSettings { cluster_id: uuid::Uuid::new_v4().to_string(), shards });
+        let (node, peers, address) = (NodeId(1), Peers::none(), String::new());
+        Self::start(Setup { node, store, peers, address, timers, observer, founding }).await
+    }
+
+    pub fn node(&self) -> NodeId {
+        self.0.node
+    }
+
+    pub fn store(&self) -> &Store {
+        &self.0.store
+    }
+
+    pub fn peers(&self) -> &Peers {
+        &self.0.peers
+    }
+
+    /// Where others reach this node; empty: nowhere.
+    pub fn address(&self) -> &str {
+        &self.0.address
+    }
+
+    pub fn settings(&self) -> &ClusterSettings {
+        &self.0.settings
+    }
+
+    pub(crate) fn news(&self) -> &News {
+        &self.0.news
+    }
+
+    pub(crate) fn reads(&self) -> &Arc<Reads> {
+        &self.0.reads
+    }
+
+    pub(crate) fn copies(&self) -> &Copies {
+        &self.0.copies
+    }
+
+    pub(crate) fn counts(&self) -> &Counts {
+        &self.0.counts
+    }
+
+    /// The shard of all activations of `namespace`.
+    pub fn shard_of(&self, namespace: &EntityName) -> ShardId {
+        shard_of(namespace, self.0.settings.shards)
+    }
+
+    pub fn shards(&self) -> impl Iterator<Item = ShardId> + use<> {
+        (0..self.0.settings.shards).map(ShardId)
+    }
+
+    /// The session of this process. It changes when the cluster gave this node up for lost and it came back.
+    pub fn session(&self) -> Option<SessionId> {
+        let incarnation = self.0.incarnation.load(Ordering::Acquire);
+        (incarnation > 0).then_some(SessionId { node: self.0.node, incarnation })
+    }
+
+    /// From now on proposals carry this session, so that a repeated one is not done twice.
+    pub(crate) fn opened(&self, session: SessionId) {
+        self.0.incarnation.store(session.incarnation, Ordering::Release);
+    }
+
+    /// From now on this process has no session. If it could not close it, the cluster misses it soon.
+    pub fn end_session(&self) {
+        self.0.incarnation.store(0, Ordering::Release);
+    }
+
+    /// Does this node lead the shard? What is done once in a while for all of it is done there.
+    pub fn leads(&self, shard: ShardId) -> bool {
+        matches!(self.leader(GroupId::Shard(shard)), Leader::Here(_))
+    }
+
+    /// The group, if this node holds it.
+    pub(crate) fn hosted(&self, group: GroupId) -> Option<Raft> {
+        self.0.hosted.read().get(&group).cloned()
+    }
+
+    pub(crate) fn hosted_groups(&self) -> Vec<(GroupId, Raft)> {
+        let mut groups: Vec<_> = self.0.hosted.read().iter().map(|(group, raft)| (*group, raft.clone())).collect();
+        groups.sort_by_key(|(group, _)| *group);
+        groups
+    }
+
+    /// Has no group here another member? A node that has left `meta` may be one of a shard for long.
+    pub(crate) fn are_alone(&self) -> bool {
+        self.0.hosted.read().values().all(is_alone)
+    }
+
+    /// The group runs here no more.
+    pub(crate) fn close(&self, group: GroupId) {
+        self.0.hosted.write().remove(&group);
+    }
+
+    pub(crate) fn host(&self) -> group::Host {
+        let Inner { node, store, peers, address, timers, hosted, news, .. } = &*self.0;
+        group::Host {
+            node: *node,
+            store: store.clone(),
+            peers: peers.clone(),
+            address: Arc::clone(address),
+            timers: *timers,
+            hosted: Arc::clone(hosted),
+            news: Arc::clone(news),
+            founding: false,
+        }
+    }
+
+    /// Who leads `group`, as far as this node knows.
+    pub(crate) fn leader(&self, group: GroupId) -> Leader {
+        if let Some(raft) = self.hosted(group) {
+            let leader = raft.metrics().borrow_watched().current_leader;
+            if leader == Some(self.0.node.0) {
+                return Leader::Here(raft);
+            }
+            // Who is no member yet, or none any more, hears nothing of elections.
+            let has_joined = leader.is_some() || raft.voter_ids().any(|voter| voter == self.0.node.0);
+            if has_joined && self.should_hold(group) {
+                return leader.map_or(Leader::Unknown, |leader| Leader::There(NodeId(leader)));
+            }
+        }
+        match self.0.leaders[group.number() as usize].load(Ordering::Relaxed) {
+            0 => self.some_replica(group).map_or(Leader::Unknown, Leader::There),
+            leader => Leader::There(NodeId(leader)),
+        }
+    }
+
+    fn should_hold(&self, group: GroupId) -> bool {
+        let GroupId::Shard(shard) = group else { return true };
+        // If the disk cannot be read, this node is of no use anyway.
+        group::is_held_by(&self.0.store, shard, self.0.node).unwrap_or(true)
+    }
+
+    /// Any other node that should hold `group`: it knows who leads.
+    fn some_replica(&self, group: GroupId) -> Option<NodeId> {
+        let GroupId::Shard(shard) = group else { return None };
+        let map = self.setting::<ShardMap>(ShardMap::SETTING).ok()??;
+        let (others, lost) =
+            (map.value.replicas(shard).iter().copied().filter(|node| *node != self.0.node), self.lost());
+        // Not always the same one, in case it is gone.
+        let living = others.clone().filter(|node| !lost.contains(node)).choose(&mut rand::rng());
+        living.or_else(|| others.choose(&mut rand::rng()))
+    }
+
+    /// The last session of each node that has none any more.
+    pub(crate) fn ended_sessions(&self) -> Vec<SessionId> {
+        // If the disk cannot be read, this node is of no use anyway.
+        let sessions = self.0.store.meta().sessions().unwrap_or_default();
+        sessions.iter().filter(|newest| !newest.open).map(|newest| newest.session).collect()
+    }
+
+    /// These nodes: whoever asks them may wait in vain.
+    pub(crate) fn lost(&self) -> Vec<NodeId> {
+        self.ended_sessions().iter().map(|session| session.node).collect()
+    }
+
+    /// Nobody is taken for a leader any more who is lost.
+    pub(crate) fn forget_lost_leaders(&self) {
+        let lost = self.lost();
+        for leader in &self.0.leaders {
+            if lost.contains(&NodeId(leader.load(Ordering::Relaxed))) {
+                leader.store(0, Ordering::Relaxed);
+            }
+        }
+    }
+
+    /// Somebody said who leads `group`.
+    pub(crate) fn led_by(&self, group: GroupId, leader: Option<NodeId>) {
+        let leader = leader.filter(|leader| *leader != self.0.node).map_or(0, |leader| leader.0);
+        self.0.leaders[group.number() as usize].store(leader, Ordering::Relaxed);
+    }
+
+    /// State of each group that is here, for status and metrics.
+    pub fn report(&self) -> Vec<GroupReport> {
+        self.hosted_groups().iter().map(|(group, raft)| GroupReport::of(*group, raft)).collect()
+    }
+
+    /// Waits until a group has failed, and says which and why: the disk, or an entry that cannot be applied. None
+    /// recovers while the process lives. Looks once a second.
+    pub async fn failed(&self) -> String {
+        loop {
+            for (group, raft) in self.hosted_groups() {
+                match &raft.metrics().borrow_watched().running_state {
+                    Ok(()) | Err(Fatal::Stopped) => {}
+                    Err(fatal) => return format!("{group}: {fatal}"),
+                }
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.0.stopping.is_cancelled()
+    }
+
+    /// Ends when the groups do: background work stops then.
+    pub fn stopped(&self) -> CancellationToken {
+        self.0.stopping.clone()
+    }
+
+    /// Ends all groups. What was acknowledged is on disk already.
+    pub async fn shutdown(&self) {
+        self.0.stopping.cancel();
+        self.0.peers.stop().await;
+        for (_, raft) in self.hosted_groups() {
+            if let Err(error) = raft.shutdown().await {
+                tracing::warn!(target: LOG_TARGET, %error, "a Raft group did not end cleanly");
+            }
+        }
+        self.0.hosted.write().clear();
+    }
+}
+
+/// A setting of the cluster.
+#[derive(Debug, Clone)]
+pub struct Setting<T> {
+    pub revision: protocol::Revision,
+    pub value: T,
+}
+
+/// What `whisp status` shows of a group.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct GroupReport {
+    /// `meta` or `shard N`.
+    pub group: String,
+    pub leader: Option<u64>,
+    pub term: u64,
+    pub last_log: u64,
+    pub applied: u64,
+    pub voters: Vec<u64>,
+    pub learners: Vec<u64>,
+    /// On the leader: the entries that each other member lacks.
+    pub lags: Vec<(u64, u64)>,
+}
+
+impl GroupReport {
+    fn of(group: GroupId, raft: &Raft) -> Self {
+        let metrics = raft.metrics().borrow_watched().clone();
+        let last_log = metrics.last_log_index.unwrap_or(0);
+        let membership = metrics.membership_config.membership();
+        let lags = metrics.replication.iter().flatten();
+        let lags = lags
+            .filter(|(node, _)| **node != metrics.id)
+            .map(|(node, matched)| (*node, last_log.saturating_sub(matched.as_ref().map_or(0, |id| id.index))));
+        Self {
+            group: group.to_string(),
+            leader: metrics.current_leader,
+            term: metrics.current_term,
+            last_log,
+            applied: metrics.last_applied.map_or(0, |id| id.index),
+            voters: membership.voter_ids().collect(),
+            learners: membership.learner_ids().collect(),
+            lags: lags.collect(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

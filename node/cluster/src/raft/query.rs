@@ -1,0 +1,50 @@
+//! Reads of a shard at its leader.
+
+use std::ops::ControlFlow;
+
+use protocol::peer::leader::{Found, NotDone, Query, QueryShard, Which};
+use raft_store::{ActivationQuery, GroupId, Raft, ShardReader, StoreError};
+
+use super::{
+    Groups,
+    leader::{LeaderCall, linearizable},
+};
+
+impl LeaderCall for QueryShard {
+    type Done = Found;
+
+    fn group(&self) -> GroupId {
+        GroupId::Shard(self.shard)
+    }
+
+    async fn lead(&self, groups: &Groups, raft: Raft) -> Result<Found, NotDone> {
+        linearizable(groups.reads(), &raft).await?;
+        let (reader, query) = (groups.store().shard(self.shard), self.query.clone());
+        match tokio::task::spawn_blocking(move || read(&reader, query)).await {
+            Ok(read) => read.map_err(|error| NotDone::Failed(error.to_string())),
+            Err(error) => Err(NotDone::Failed(error.to_string())),
+        }
+    }
+}
+
+fn read(reader: &ShardReader, query: Query) -> Result<Found, StoreError> {
+    Ok(match query {
+        Query::Record { namespace, id } => Found::Record(reader.activation(&namespace, &id)?.map(Box::new)),
+        Query::Summaries { namespace, which, skip, limit } => {
+            let mut found = Vec::new();
+            if limit > 0 {
+                reader.visit_summaries(&namespace, &matching(which), skip as usize, &mut |activation| {
+                    found.push(activation);
+                    if found.len() as u64 == limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+                })?;
+            }
+            Found::Summaries(found)
+        }
+        Query::Count { namespace, which } => Found::Count(reader.count(&namespace, &matching(which))?),
+        Query::Work { id } => Found::Work(reader.unfinished_one(&id)?.map(|unfinished| unfinished.work)),
+    })
+}
+
+fn matching(which: Which) -> ActivationQuery {
+    ActivationQuery { name: which.name, since_ms: which.since_ms, upto_ms: which.upto_ms }
+}

@@ -1,0 +1,228 @@
+//! What the rest of the node asks of the groups: writes and reads, done by whoever leads.
+
+use std::{
+    sync::atomic::Ordering,
+    time::{Duration, Instant},
+};
+
+use protocol::{
+    ActivationId, Revision, ShardId, codec,
+    command::{Condition, MetaCommand, MetaKey, MetaOp, MetaReply, MetaTxn, Origin, ShardOp, ShardReply},
+    peer::leader::{Found, ProposeMeta, Query, QueryShard, ReadIndex},
+};
+use raft_store::{GroupId, StoreError};
+use serde::{Serialize, de::DeserializeOwned};
+use whisp_base::clock;
+
+use super::{Freshness, Groups, MAX_COMMAND, PROPOSE_TIMEOUT, ProposeError, Setting};
+use crate::raft::{
+    group,
+    leader::{has_applied, is_alone},
+    proposer::{Outcome, Proposer},
+};
+
+const LOG_TARGET: &str = "node::cluster::raft::requests";
+
+/// An invocation waits so long for a leader to say what is up to date.
+const LEADER_PATIENCE: Duration = Duration::from_millis(50);
+/// Pauses between proposals of an op that has to be answered.
+const FIRST_RETRY: Duration = Duration::from_millis(50);
+const LAST_RETRY: Duration = Duration::from_secs(2);
+
+impl Groups {
+    /// Writes to `meta`, wherever it is led. Once it is answered, every invocation that begins sees it, on whatever node.
+    ///
+    /// # Errors
+    /// [`ProposeError`]; after [`ProposeError::Timeout`] the outcome is unknown.
+    pub async fn propose_meta(&self, command: MetaCommand) -> Result<MetaReply, ProposeError> {
+        let bytes = codec::encoded_len(&command) as usize;
+        if bytes > MAX_COMMAND {
+            return Err(ProposeError::TooLarge { bytes });
+        }
+        // Who opens a session has none yet that counts.
+        let session = self.session().filter(|_| !matches!(command, MetaCommand::OpenSession { .. }));
+        let origin =
+            session.map(|session| Origin { session, sequence: self.0.sequence.fetch_add(1, Ordering::Relaxed) });
+        match self.ask(&ProposeMeta { origin, command }, PROPOSE_TIMEOUT).await? {
+            // The node was given up for lost meanwhile, or writes much else. An earlier attempt may have been written before that.
+            MetaReply::SessionClosed | MetaReply::SequenceForgotten => Err(ProposeError::Timeout),
+            reply => Ok(reply),
+        }
+    }
+
+    /// The setting `name` of the cluster as applied here, with its revision.
+    ///
+    /// # Errors
+    /// If the store cannot be read.
+    pub fn setting<T: DeserializeOwned>(&self, name: &str) -> Result<Option<Setting<T>>, StoreError> {
+        group::setting(&self.0.store, name)
+    }
+
+    /// Writes the setting `name`, if it still is what `before` was read as. False: it is not.
+    ///
+    /// # Errors
+    /// [`ProposeError`].
+    pub async fn change_setting<T: Serialize>(
+        &self,
+        name: &str,
+        before: Option<Revision>,
+        value: &T,
+    ) -> Result<bool, ProposeError> {
+        let key = MetaKey::Setting(name.to_owned());
+        let condition = match before {
+            Some(revision) => Condition::At(key.clone(), revision),
+            None => Condition::Absent(key.clone()),
+        };
+        let ops = vec![MetaOp::Put { key, value: codec::encode(value), list: None }];
+        let written = self.propose_meta(MetaCommand::Write(MetaTxn { conditions: vec![condition], ops })).await?;
+        Ok(matches!(written, MetaReply::Written { .. }))
+    }
+
+    /// Waits until this node has applied every write to `meta` that was answered before this call: what is read then is up
+    /// to date. Costs nothing while this node is alone.
+    ///
+    /// # Errors
+    /// [`ProposeError`] if no leader says so in time.
+    pub async fn up_to_date(&self, within: Duration) -> Result<(), ProposeError> {
+        let Some(meta) = self.hosted(GroupId::Meta) else { return Err(ProposeError::Stopped) };
+        if is_alone(&meta) {
+            return Ok(());
+        }
+        let deadline = Instant::now() + within;
+        let asked = self.0.read_index.after(self.0.read_index.begun(), || self.ask(&ReadIndex, within));
+        let index = tokio::time::timeout(within, asked).await;
+        let index = index.map_err(|_| ProposeError::NotLeader("nobody says what is up to date".to_owned()))??;
+        self.applied(index, deadline.saturating_duration_since(Instant::now())).await
+    }
+
+    /// Waits until this node has applied `meta` up to `index`.
+    ///
+    /// # Errors
+    /// [`ProposeError::NotLeader`] if that takes longer than `within`.
+    pub async fn applied(&self, index: u64, within: Duration) -> Result<(), ProposeError> {
+        if self.0.store.meta().applied() >= index {
+            return Ok(());
+        }
+        let Some(meta) = self.hosted(GroupId::Meta) else { return Err(ProposeError::Stopped) };
+        if has_applied(&meta, index, within).await {
+            return Ok(());
+        }
+        Err(ProposeError::NotLeader("this node lags behind".to_owned()))
+    }
+
+    /// Writes to a shard, wherever it is led, and waits until that is committed.
+    ///
+    /// # Errors
+    /// [`ProposeError`]; after [`ProposeError::Timeout`] the outcome is unknown, after [`ProposeError::Busy`] nothing was
+    /// proposed. The op may be proposed again.
+    pub async fn propose_shard(&self, shard: ShardId, op: ShardOp) -> Result<ShardReply, ProposeError> {
+        self.proposer(shard)?.propose(op).await
+    }
+
+    /// The same, proposed again until its outcome is known: for all that must come to its end, since a repeated op does
+    /// nothing.
+    ///
+    /// # Errors
+    /// [`ProposeError`], but none that another attempt may get over.
+    pub async fn insist_shard(&self, shard: ShardId, op: ShardOp) -> Result<ShardReply, ProposeError> {
+        let mut pause = FIRST_RETRY;
+        loop {
+            match self.propose_shard(shard, op.clone()).await {
+                Err(error) if error.may_pass() => {
+                    tracing::debug!(target: LOG_TARGET, %shard, %error, "an op is not committed yet, proposing it again");
+                    tokio::time::sleep(pause).await;
+                    pause = (pause * 2).min(LAST_RETRY);
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// Writes to a shard without waiting: `tell` hears of the outcome when it is known, however long that takes. Not here:
+    /// on the Raft runtime, or at once if there is nothing to wait for.
+    pub fn submit_shard(&self, shard: ShardId, op: ShardOp, tell: impl FnOnce(Outcome) + Send + 'static) {
+        match self.proposer(shard) {
+            Ok(proposer) => proposer.submit(op, tell),
+            Err(error) => tell(Err(error)),
+        }
+    }
+
+    /// Reads a shard at its leader: everything that was answered before is seen.
+    ///
+    /// # Errors
+    /// [`ProposeError`] if no leader answers in time, or it cannot read its disk.
+    pub async fn query(&self, shard: ShardId, query: Query) -> Result<Found, ProposeError> {
+        self.ask(&QueryShard { shard, query }, PROPOSE_TIMEOUT).await
+    }
+
+    /// What the accepted activation `id` runs: the bytes of its payload. `None`: it has ended.
+    ///
+    /// # Errors
+    /// [`ProposeError`] if neither this node nor the leader can say so in time.
+    pub async fn accepted_work(&self, shard: ShardId, id: ActivationId) -> Result<Option<Vec<u8>>, ProposeError> {
+        if let Some(raft) = self.hosted(GroupId::Shard(shard)) {
+            let reader = self.0.store.shard(shard);
+            let read = tokio::task::spawn_blocking(move || reader.unfinished_one(&id)).await;
+            let here =
+                read.map_err(|_| ProposeError::Stopped)?.map_err(|error| ProposeError::Fatal(error.to_string()))?;
+            // What is here may be behind.
+            if here.is_some() || is_alone(&raft) {
+                return Ok(here.map(|unfinished| unfinished.work));
+            }
+        }
+        match self.query(shard, Query::Work { id }).await? {
+            Found::Work(work) => Ok(work),
+            other => Err(ProposeError::Fatal(format!("a question for work was answered with {other:?}"))),
+        }
+    }
+
+    /// Sees to it that an invocation that begins now uses no older version than was answered for. Without a leader it goes on
+    /// with what this node knows.
+    ///
+    /// # Errors
+    /// [`ProposeError`] if this node has been cut off for longer than `isolated`.
+    pub async fn fresh(&self, isolated: Duration) -> Result<Freshness, ProposeError> {
+        if self.knows_all(LEADER_PATIENCE).await {
+            self.not_cut_off();
+            return Ok(Freshness::UpToDate);
+        }
+        if self.cut_off_for() < isolated {
+            self.0.counts.stale_request();
+            return Ok(Freshness::Stale);
+        }
+        Err(ProposeError::NotLeader("this node is cut off from its cluster".to_owned()))
+    }
+
+    /// Is every write to `meta` here that was answered before this call? Others may have seen some that are not answered yet.
+    pub fn has_lease(&self) -> bool {
+        self.0.reads.valid()
+    }
+
+    /// True once `meta` is here as it was when this was called; false if that is not certain `within` that time.
+    pub async fn knows_all(&self, within: Duration) -> bool {
+        self.has_lease() || self.up_to_date(within).await.is_ok()
+    }
+
+    /// For how long this node has been without a leader: it counts from the first time that this is called.
+    pub(crate) fn cut_off_for(&self) -> Duration {
+        let now = clock::boot_now().as_millis() as u64;
+        let since = match self.0.cut_off.compare_exchange(0, now, Ordering::Relaxed, Ordering::Relaxed) {
+            Ok(_) => now,
+            Err(since) => since,
+        };
+        Duration::from_millis(now.saturating_sub(since))
+    }
+
+    /// From now on it counts anew.
+    pub(crate) fn not_cut_off(&self) {
+        // Looked at first: this is every invocation's way.
+        if self.0.cut_off.load(Ordering::Relaxed) != 0 {
+            self.0.cut_off.store(0, Ordering::Relaxed);
+        }
+    }
+
+    fn proposer(&self, shard: ShardId) -> Result<&Proposer, ProposeError> {
+        let proposers = self.0.proposers.get().ok_or(ProposeError::Stopped)?;
+        proposers.get(usize::from(shard.0)).ok_or_else(|| ProposeError::Fatal(format!("there is no shard {shard}")))
+    }
+}

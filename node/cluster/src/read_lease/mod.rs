@@ -1,0 +1,108 @@
+//! Read leases of `meta`: why an invocation may trust the copy of entities on its own node.
+//!
+//! Every node sends the leader [`Renew`](protocol::peer::lease::Renew) every [`RENEW_EVERY`] and after each apply, at most one
+//! at a time, and is granted the right to read its own copy for a fraction of a second. A write is answered once every node with
+//! such a right has applied it, or has lost the right. So who begins an invocation after the answer, on whatever node, never
+//! runs an older version.
+//!
+//! Map: [`Grants`] is the leader's side and [`Holder`] the node's, both without clock and I/O; [`Leases`] is `Grants` with a
+//! lock and somebody to wait for; [`Naps`] carries Raft's instants over to the clock of leases; `simulation` plays thousands
+//! of short histories with both sides and openraft's rules of election, and breaks each of the rules below to see that it is
+//! needed. `decisions/0011-read-leases.md` has the reasons.
+//!
+//! All times are durations since the machine was started, as [`clock::boot_now`](whisp_base::clock::boot_now) reads them.
+//!
+//! # What is called when
+//!
+//! **Process start.** [`Grants::new`] after the store is open, when the earlier process is certainly gone. A restarted process
+//! has forgotten what it promised, so it is quiet for one refusal ([`Lengths`]).
+//!
+//! **A node asks**, the leader's own included (a function call):
+//! 1. `let sent_at = boot_now()`, *then* read how far it has applied, caches included, *then* send. The time is kept, not sent.
+//! 2. [`Holder::renewed`] with that `sent_at` and what was granted.
+//! 3. A request reads the local copy only if [`Holder::valid`] says so *after* it has arrived.
+//!
+//! **The leader answers** ([`Leases::renew`] does it in this order):
+//! 1. [`Grants::record`]: from now on writes wait for this node. While its last lease [is young](Grants::is_young) it gets no other,
+//!    and that is all: what it has applied is known.
+//! 2. Raft's read index: `get_read_linearizer(ReadPolicy::LeaseRead)`, asked after 1. One call serves all that were recorded before it.
+//! 3. [`Grants::answer`] with that index, or with `None` if there was no answer, for whatever reason.
+//!
+//! **A write** is answered when it is applied here and [`Grants::settled`] ([`Leases::settle`] waits for it). That holds also
+//! for who has lost the leadership since.
+//!
+//! **Leadership.** [`Grants::lead`] once the node leads and has applied an entry of its own leadership: only then does its
+//! `meta` know all open sessions. [`Grants::step_down`] when it leads no more; that may come late. [`Grants::opened`] and
+//! [`Grants::closed`] follow what is applied, [`Grants::silent`] is asked every second at least.
+//!
+//! **Votes.** Every `Vote` and `PreVote` of another node is dropped, as if lost, while [`Grants::may_vote`] says no. It is asked
+//! before the call is given to openraft, and again before a granted vote is sent back: a lease may have been recorded between.
+//!
+//! **Handing leadership over.** [`Leases::end_all`], and only then `trigger().transfer_leader()`. What `end_all` returns is kept
+//! until another node leads or nobody could be found. Once openraft was told, voters refuse nobody for the rest of this
+//! leadership, whether the transfer succeeds or not; nor does it give a read index then, so that nothing is granted.
+//!
+//! # What Raft has to do for this
+//!
+//! Read in openraft 0.10.0-alpha.37; to be read again with each new version.
+//! - A voter that hears a leader refuses votes and pre-votes to others for `election_timeout_max`, from when it *received* the
+//!   heartbeat (`engine/engine_config.rs`, `engine_impl.rs`). That is [`Lengths::refusal`]. It must be the same on all voters.
+//! - `last_quorum_acked` is when the heartbeat was *sent* that a quorum has answered (`proposer/leader.rs`). It is right only
+//!   while a follower gets one append at a time, as `stream_append_sequential` sees to: answers are matched by log id, so with
+//!   several under way one counts for a later append that the follower has not seen.
+//! - `removed_leader_step_down = Never`, as it transfers leadership by itself; `enable_leader_restore = false`;
+//!   `trigger().elect()` only for a sole voter, because a node that is told to elect itself forgets what it promised.
+//! - Voters change through joint configurations (`change_membership`), so each new majority has heard this leader lately.
+//!
+//! With heartbeats every 40 ms (49 ms at worst, as ticks are coarse) and elections after 100 to 200 ms, voters refuse for 200 ms
+//! and leases are 180 ms less the age of the heartbeat: 130 to 180 ms, asked for every 50 ms.
+
+mod grants;
+mod holder;
+mod raft_clock;
+pub(crate) mod renewal;
+mod shared_grants;
+#[cfg(test)]
+mod simulation;
+pub mod timers;
+
+use std::time::Duration;
+
+pub(crate) use grants::Grants;
+#[cfg(test)]
+use grants::Recorded;
+pub(crate) use holder::Holder;
+pub(crate) use raft_clock::Naps;
+pub use renewal::run as keep_lease;
+pub(crate) use shared_grants::{Ended, Leases};
+
+/// How often a node asks for its lease, beside after each apply.
+pub(crate) const RENEW_EVERY: Duration = Duration::from_millis(50);
+
+/// For so long a lease is not renewed. Who asks meanwhile, as after each apply of a busy cluster, costs Raft no question.
+const YOUNG: Duration = Duration::from_millis(25);
+
+/// How long leases are. Clocks may run at different rates, but none more than a tenth faster than another.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Lengths {
+    /// For how long after a heartbeat a voter refuses to elect another leader: `election_timeout_max` of `meta`.
+    pub refusal: Duration,
+}
+
+impl Lengths {
+    /// From when a heartbeat was sent that a quorum answered, until the leases that rest on it end: whoever counts them,
+    /// they end before the first voter changes its mind.
+    pub fn lease(self) -> Duration {
+        self.refusal * 9 / 10
+    }
+
+    /// When the lease `length` of a slow clock has ended on any other.
+    fn on_any_clock(length: Duration) -> Duration {
+        length + length / 10
+    }
+
+    /// A node that has not applied within this time what it was told to is too slow to be waited for.
+    fn patience(self) -> Duration {
+        self.lease() / 2
+    }
+}

@@ -1,0 +1,288 @@
+//! This node's part in the read leases of `meta` ([`crate::read_lease`]): it asks the leader for its own, and grants those of all
+//! while it leads. Hearing from nodes is also how the leader knows which sessions live.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use openraft::{Instant as _, async_runtime::WatchReceiver};
+use parking_lot::Mutex;
+use protocol::{
+    NodeId, SessionId,
+    command::{CommandBody, MetaCommand, MetaReply, Reply},
+    peer::{
+        leader::NotDone,
+        lease::{Leader, Renew, Renewed},
+    },
+};
+use raft_store::{GroupId, LogId, MetaReader, Raft};
+use whisp_base::clock::boot_now;
+
+use super::{Ended, Holder, Leases, Lengths, Naps, RENEW_EVERY};
+use crate::raft::{
+    Groups, PROPOSE_TIMEOUT,
+    leader::{has_applied, is_alone, read_index, write},
+};
+
+const LOG_TARGET: &str = "node::cluster::reads";
+
+/// A session that is silent for so long is lost.
+const SILENT_FOR: Duration = Duration::from_secs(3);
+/// Whoever led before has so long at least to say that it lives.
+const SPEAKS_WITHIN: Duration = Duration::from_secs(1);
+/// A leader that its quorum has not answered for so long may be the one that is lost.
+const UNHEARD_FOR: Duration = Duration::from_secs(1);
+/// Patience with a leader that is asked for a lease.
+const RENEW_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// The leases that this node has and grants.
+pub(crate) struct Reads {
+    node: NodeId,
+    meta: MetaReader,
+    leases: Leases,
+    holder: Holder,
+    naps: Mutex<Naps>,
+    /// The leader that last answered this node.
+    former: Mutex<Option<Former>>,
+    /// What instants are counted from.
+    began: Instant,
+    /// Somebody sees to it that silent sessions are closed.
+    expiring: AtomicBool,
+}
+
+/// On the boot clock.
+#[derive(Debug, Clone, Copy)]
+struct Former {
+    node: NodeId,
+    answered: Duration,
+    /// When a leader was last asked for, whoever it is.
+    asked: Duration,
+}
+
+impl Reads {
+    /// `alone`: no other node was ever a member. `refusal`: how long voters refuse others after a heartbeat.
+    pub fn new(node: NodeId, meta: MetaReader, refusal: Duration, alone: bool) -> Self {
+        let (boot, began) = (boot_now(), Instant::now());
+        Self {
+            node,
+            meta,
+            leases: Leases::new(Lengths { refusal }, alone),
+            holder: Holder::new(),
+            naps: Mutex::new(Naps::new(boot, Duration::ZERO)),
+            former: Mutex::default(),
+            began,
+            expiring: AtomicBool::new(false),
+        }
+    }
+
+    /// May a request that has arrived read `meta` here?
+    pub fn valid(&self) -> bool {
+        self.holder.valid(boot_now(), self.meta.applied())
+    }
+
+    /// May this node help to elect a leader of `meta`?
+    pub fn may_vote(&self) -> bool {
+        self.leases.with(|grants| grants.may_vote(boot_now()))
+    }
+
+    /// Waits until the write at `index` is applied wherever `meta` is read under a lease.
+    pub async fn applied_by_all(&self, index: u64) {
+        self.leases.settle(index).await;
+    }
+
+    /// To be called before another node is named by the membership.
+    pub fn grow(&self) {
+        self.holder.expect_company();
+    }
+
+    /// Waits until every lease has ended; none is granted while the result is there.
+    pub async fn end_all(&self) -> Ended<'_> {
+        self.leases.end_all().await
+    }
+
+    /// When the last heartbeat of a group was sent that a quorum has answered. `None`: never, or the machine slept since.
+    pub fn quorum(&self, group: &Raft) -> Option<Duration> {
+        // The time first: whatever holds this thread up then makes the answer look older than it is, never younger.
+        let (boot, instant) = (boot_now(), self.began.elapsed());
+        if group.voter_ids().eq([self.node.0]) {
+            return Some(boot);
+        }
+        let acked = group.metrics().borrow_watched().last_quorum_acked?.elapsed();
+        self.naps.lock().boot_time(instant.saturating_sub(acked), boot, instant)
+    }
+
+    async fn grant(&self, meta: &Raft, renew: &Renew) -> Renewed {
+        let quorum = self.quorum(meta);
+        self.leases.renew(renew, quorum, || async { read_index(self, meta).await.ok() }).await
+    }
+
+    /// Follows who leads, and which sessions there are.
+    fn follow(&self, meta: &Raft, sessions_changed: bool) {
+        let led = {
+            let metrics = meta.metrics();
+            let now = metrics.borrow_watched();
+            let term = now.current_term;
+            // Its `meta` knows all sessions once it has applied an entry of its own.
+            let own = |applied: LogId| applied.leader_id.term == term && applied.leader_id.node_id == self.node.0;
+            let in_office = now.last_applied.is_some_and(own);
+            (now.current_leader == Some(self.node.0)).then_some((Leader { term, node: self.node }, in_office))
+        };
+        let leads = self.leases.with(|grants| grants.leads());
+        match led {
+            None if leads.is_some() => self.leases.with(|grants| grants.step_down()),
+            None => {}
+            Some((leader, true)) if leads != Some(leader) => {
+                let applied = self.meta.applied();
+                let open = self.sessions().into_iter().filter(|(_, open)| *open).map(|(session, _)| session);
+                let now = boot_now();
+                self.leases.with(|grants| {
+                    grants.lead(leader, applied, open.collect::<Vec<_>>(), now);
+                    if let Some(former) = *self.former.lock() {
+                        let earliest = (now + SPEAKS_WITHIN).saturating_sub(SILENT_FOR);
+                        grants.heard_before(former.node, former.answered.max(earliest));
+                    }
+                });
+            }
+            Some(_) if sessions_changed => {
+                for (session, open) in self.sessions() {
+                    self.leases.with(
+                        |grants| {
+                            if open { grants.opened(session, boot_now()) } else { grants.closed(session) }
+                        },
+                    );
+                }
+            }
+            Some(_) => {}
+        }
+    }
+
+    /// Remembers who leads, and whether it has just answered.
+    fn note_leader(&self, leader: Option<NodeId>, has_answered: bool) {
+        let (now, mut former) = (boot_now(), self.former.lock());
+        if let Some(node) = leader.filter(|_| has_answered) {
+            *former = Some(Former { node, answered: now, asked: now });
+        } else if leader.is_some_and(|leader| former.is_some_and(|former| former.node != leader)) {
+            // Of who led before that one nothing is known.
+            *former = None;
+        } else if let Some(former) = &mut *former {
+            // Who stood still has not heard who spoke meanwhile.
+            if now.saturating_sub(former.asked) > UNHEARD_FOR {
+                former.answered = now;
+            }
+            former.asked = now;
+        }
+    }
+
+    /// The newest session of each node, and those before them, which are closed.
+    fn sessions(&self) -> Vec<(SessionId, bool)> {
+        let newest = self.meta.sessions().unwrap_or_else(|error| {
+            tracing::error!(target: LOG_TARGET, %error, "the sessions cannot be read");
+            Vec::new()
+        });
+        let with_former = newest.into_iter().flat_map(|newest| {
+            let former = SessionId { incarnation: newest.session.incarnation - 1, ..newest.session };
+            [(former, false), (newest.session, newest.open)]
+        });
+        with_former.filter(|(session, _)| session.incarnation > 0).collect()
+    }
+}
+
+/// Keeps this node's lease, and grants those of others while it leads, until the groups stop.
+pub async fn run(groups: Groups) {
+    let (reads, stopped) = (Arc::clone(groups.reads()), groups.stopped());
+    let Some(meta) = groups.hosted(GroupId::Meta) else { return };
+    let (grants, raft) = (Arc::clone(&reads), meta.clone());
+    groups.peers().serve(&tokio::runtime::Handle::current(), move |_, renew: Renew| {
+        let (grants, raft) = (Arc::clone(&grants), raft.clone());
+        async move { grants.grant(&raft, &renew).await }
+    });
+    let forever = async {
+        let mut news = groups.news().of_cluster();
+        let mut looked = boot_now();
+        loop {
+            let sessions_changed = news.has_changed().unwrap_or(false);
+            news.mark_unchanged();
+            if is_alone(&meta) && reads.holder.keep_for_ever() {
+                // Nothing changes by itself.
+                let _ = news.changed().await;
+                looked = boot_now();
+                continue;
+            }
+            let now = boot_now();
+            if reads.valid() {
+                groups.not_cut_off();
+            } else {
+                groups.counts().was_without_lease(now.saturating_sub(looked));
+                // It counts also while nobody invokes anything.
+                groups.cut_off_for();
+            }
+            looked = now;
+            reads.follow(&meta, sessions_changed);
+            expire_silent(&groups, &reads, &meta);
+            let applied = ask(&groups, &reads, &meta).await;
+            // Whether there is news or the time is over: it asks again.
+            has_applied(&meta, applied + 1, RENEW_EVERY).await;
+        }
+    };
+    stopped.run_until_cancelled(forever).await;
+}
+
+/// One question for a lease. Returns what was applied here before.
+async fn ask(groups: &Groups, reads: &Reads, meta: &Raft) -> u64 {
+    let sent_at = boot_now();
+    let applied = reads.meta.applied();
+    let Some(session) = groups.session() else { return applied };
+    let renew = Renew { session, applied };
+    let leader = meta.metrics().borrow_watched().current_leader;
+    let answer = match leader {
+        Some(leader) if leader == reads.node.0 => Some(reads.grant(meta, &renew).await),
+        Some(leader) => groups.peers().call(NodeId(leader), &renew, RENEW_TIMEOUT).await.ok(),
+        None => None,
+    };
+    reads.note_leader(leader.map(NodeId), answer.is_some());
+    // Who has a lease and is only heard has said what it has applied.
+    if !(answer == Some(Renewed::Heard) && reads.holder.valid(boot_now(), u64::MAX)) {
+        groups.counts().asked_for_lease(answer.as_ref());
+    }
+    match answer {
+        Some(Renewed::Granted(lease)) => reads.holder.renewed(sent_at, &lease),
+        Some(Renewed::Ended) => reads.holder.give_up(),
+        Some(Renewed::Heard | Renewed::NotLeading) | None => {}
+    }
+    applied
+}
+
+/// The only decision that a node is gone.
+fn expire_silent(groups: &Groups, reads: &Arc<Reads>, meta: &Raft) {
+    // Who is not asked for silent sessions for a while counts afresh.
+    if reads.quorum(meta).is_none_or(|answered| boot_now().saturating_sub(answered) > UNHEARD_FOR) {
+        return;
+    }
+    let silent = reads.leases.with(|grants| grants.silent(SILENT_FOR, boot_now()));
+    if silent.is_empty() || reads.expiring.swap(true, Ordering::SeqCst) {
+        return;
+    }
+    let (groups, reads, meta) = (groups.clone(), Arc::clone(reads), meta.clone());
+    tokio::spawn(async move {
+        for session in silent {
+            tracing::warn!(target: LOG_TARGET, %session, "nothing was heard of a node for {SILENT_FOR:?}: it is given up for lost");
+            // Here or not at all: whoever leads after this node hears for itself who lives.
+            let body = CommandBody::Meta { origin: None, command: MetaCommand::ExpireSession { session } };
+            let written = tokio::time::timeout(PROPOSE_TIMEOUT, write(&meta, body)).await;
+            match written.unwrap_or(Err(NotDone::Unknown)) {
+                Ok((Reply::Meta(MetaReply::SessionExpired(true)), _)) => groups.counts().session_expired(),
+                // It had ended before, and its node has opened several since, faster than they are followed here.
+                Ok((Reply::Meta(MetaReply::SessionExpired(false)), _)) => {
+                    reads.leases.with(|grants| grants.closed(session))
+                }
+                Ok(_) => {}
+                Err(error) => tracing::warn!(target: LOG_TARGET, %session, ?error, "a lost session is not closed yet"),
+            }
+        }
+        reads.expiring.store(false, Ordering::SeqCst);
+    });
+}

@@ -1,0 +1,145 @@
+//! Datagrams that only who has the cluster's token can make and read.
+//!
+//! | bytes | |
+//! | --- | --- |
+//! | 1 | form of the message: [`PLAIN`] or [`DEFLATED`] |
+//! | 1 | id of the key |
+//! | 24 | nonce, random |
+//! | … | the message, encrypted with XChaCha20-Poly1305 |
+//! | 16 | its tag, over the first two bytes, too |
+//!
+//! A datagram can be recorded and sent again. That tells nothing new: versions and heartbeats of chitchat only grow. Who
+//! started since may take a node of the recording for a living one while it is played; calls to it fail and go elsewhere.
+
+use std::io::Read;
+
+use chacha20poly1305::{AeadInPlace, KeyInit, XChaCha20Poly1305};
+use flate2::{
+    Compression,
+    read::{DeflateDecoder, DeflateEncoder},
+};
+use rand::RngCore;
+use sha2::{Digest, Sha256};
+
+const PLAIN: u8 = 1;
+const DEFLATED: u8 = 2;
+
+const NONCE: usize = 24;
+const TAG: usize = 16;
+
+/// Longer messages are compressed: they would be cut into several packets, and lost with any of them. Digests shrink to a third.
+const ONE_PACKET: usize = 1200;
+
+/// No message is longer.
+const MAX_MESSAGE: u64 = 1 << 17;
+
+/// The cluster's key.
+pub struct Seal {
+    /// Tells keys apart while the token is being changed.
+    id: u8,
+    cipher: XChaCha20Poly1305,
+}
+
+impl Seal {
+    pub fn new(token: &str) -> Self {
+        let derive = |label: &str| Sha256::new().chain_update(label).chain_update(token).finalize();
+        Self { id: derive("whisp gossip key id: ")[0], cipher: XChaCha20Poly1305::new(&derive("whisp gossip key: ")) }
+    }
+
+    pub fn seal(&self, message: &[u8]) -> Vec<u8> {
+        let deflated = if message.len() > ONE_PACKET { deflate(message) } else { None };
+        let (form, message) = deflated.as_deref().map_or((PLAIN, message), |deflated| (DEFLATED, deflated));
+        let mut nonce = [0; NONCE];
+        rand::rng().fill_bytes(&mut nonce);
+
+        let head = [form, self.id];
+        let mut datagram = Vec::with_capacity(head.len() + NONCE + message.len() + TAG);
+        datagram.extend(head);
+        datagram.extend(nonce);
+        datagram.extend(message);
+        let tag = self
+            .cipher
+            .encrypt_in_place_detached(&nonce.into(), &head, &mut datagram[head.len() + NONCE..])
+            .expect("only messages beyond 256 GiB are refused");
+        datagram.extend(tag);
+        datagram
+    }
+
+    /// Turns a datagram into its message. `false`: it was made with another key, or changed; what is left of it means nothing.
+    pub fn open(&self, datagram: &mut Vec<u8>) -> bool {
+        let Some((head, rest)) = datagram.split_first_chunk_mut::<2>() else { return false };
+        let Some((nonce, rest)) = rest.split_first_chunk_mut::<NONCE>() else { return false };
+        let Some((message, tag)) = rest.split_last_chunk_mut::<TAG>() else { return false };
+        let [form, id] = *head;
+        let (nonce, tag) = ((*nonce).into(), (*tag).into());
+        if id != self.id || self.cipher.decrypt_in_place_detached(&nonce, head, message, &tag).is_err() {
+            return false;
+        }
+        datagram.truncate(datagram.len() - TAG);
+        datagram.drain(..2 + NONCE);
+        match form {
+            PLAIN => true,
+            DEFLATED => inflate(datagram),
+            _ => false,
+        }
+    }
+}
+
+/// `None`: it would not be shorter.
+fn deflate(message: &[u8]) -> Option<Vec<u8>> {
+    let mut deflated = Vec::with_capacity(message.len() / 2);
+    DeflateEncoder::new(message, Compression::fast()).read_to_end(&mut deflated).ok()?;
+    (deflated.len() < message.len()).then_some(deflated)
+}
+
+fn inflate(message: &mut Vec<u8>) -> bool {
+    let deflated = std::mem::take(message);
+    DeflateDecoder::new(&deflated[..]).take(MAX_MESSAGE).read_to_end(message).is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn opened(seal: &Seal, datagram: &[u8]) -> Option<Vec<u8>> {
+        let mut datagram = datagram.to_vec();
+        seal.open(&mut datagram).then_some(datagram)
+    }
+
+    #[test]
+    fn what_is_sealed_opens_with_the_same_token_only() {
+        let seal = Seal::new("secret");
+        // The same id by chance: the key differs still.
+        let namesake = Seal { id: seal.id, ..Seal::new("another") };
+        for message in [&b""[..], b"news", &[7; 60_000]] {
+            let datagram = seal.seal(message);
+            assert_eq!(opened(&seal, &datagram).as_deref(), Some(message));
+            assert_eq!(opened(&Seal::new("another"), &datagram), None);
+            assert_eq!(opened(&namesake, &datagram), None);
+        }
+        assert_ne!(seal.seal(b"news"), seal.seal(b"news"));
+    }
+
+    #[test]
+    fn a_changed_or_cut_datagram_does_not_open() {
+        let seal = Seal::new("secret");
+        let datagram = seal.seal(b"news");
+        for at in 0..datagram.len() {
+            let mut changed = datagram.clone();
+            changed[at] ^= 1;
+            assert_eq!(opened(&seal, &changed), None, "byte {at}");
+            assert_eq!(opened(&seal, &datagram[..at]), None, "{at} bytes");
+        }
+    }
+
+    #[test]
+    fn a_long_message_becomes_shorter_and_one_that_cannot_stays() {
+        let seal = Seal::new("secret");
+        assert!(seal.seal(&[7; 60_000]).len() < 1000);
+        let mut noise = vec![0; 60_000];
+        rand::rng().fill_bytes(&mut noise);
+        let datagram = seal.seal(&noise);
+        assert_eq!(datagram.len(), noise.len() + 2 + NONCE + TAG);
+        assert_eq!(opened(&seal, &datagram), Some(noise));
+    }
+}

@@ -1,0 +1,76 @@
+//! A wire that only the cluster's nodes can write to and read.
+
+use std::{
+    io,
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::{seal::Seal, wire::Wire};
+
+const LOG_TARGET: &str = "node::cluster::gossip::sealed";
+
+/// A person is told of datagrams that cannot be read once in this time.
+const WARN_EVERY: Duration = Duration::from_secs(60);
+
+/// What became of datagrams so far.
+#[derive(Debug, Default)]
+pub struct Datagrams {
+    pub sent: AtomicU64,
+    /// The system refused them.
+    pub unsent: AtomicU64,
+    pub received: AtomicU64,
+    /// They came and are none of this cluster's: dropped.
+    pub unreadable: AtomicU64,
+}
+
+pub struct Sealed<W> {
+    wire: W,
+    seal: Seal,
+    datagrams: Arc<Datagrams>,
+    warned: Mutex<Option<Instant>>,
+}
+
+impl<W> Sealed<W> {
+    pub fn new(wire: W, token: &str, datagrams: Arc<Datagrams>) -> Self {
+        Self { wire, seal: Seal::new(token), datagrams, warned: Mutex::default() }
+    }
+
+    fn dropped(&self, from: SocketAddr) {
+        let unreadable = self.datagrams.unreadable.fetch_add(1, Relaxed) + 1;
+        let mut warned = self.warned.lock();
+        if warned.is_none_or(|warned| warned.elapsed() >= WARN_EVERY) {
+            *warned = Some(Instant::now());
+            tracing::warn!(target: LOG_TARGET, %from, unreadable, "gossip that cannot be read: its sender has another token, or is no node");
+        }
+    }
+}
+
+#[async_trait]
+impl<W: Wire> Wire for Sealed<W> {
+    async fn send(&self, message: &[u8], to: SocketAddr) -> io::Result<()> {
+        let sent = self.wire.send(&self.seal.seal(message), to).await;
+        let count = if sent.is_ok() { &self.datagrams.sent } else { &self.datagrams.unsent };
+        count.fetch_add(1, Relaxed);
+        sent
+    }
+
+    async fn recv(&self, message: &mut Vec<u8>) -> io::Result<SocketAddr> {
+        loop {
+            let from = self.wire.recv(message).await?;
+            if self.seal.open(message) {
+                self.datagrams.received.fetch_add(1, Relaxed);
+                return Ok(from);
+            }
+            self.dropped(from);
+        }
+    }
+}

@@ -1,0 +1,11 @@
+//! Communication between nodes. Knows nothing of Raft or storage.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | [`peers`] | authenticated, encrypted calls over TCP |
+//! | [`gossip`] | chitchat over encrypted UDP datagrams |
+//! | [`liveness`] | which nodes are alive, their addresses and their load |
+
+pub mod gossip;
+pub mod liveness;
+pub mod peers;
