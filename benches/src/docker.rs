@@ -7,16 +7,12 @@ use std::{
 
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
+pub use whisp_testkit::images::{Engine, Image, SOCKET};
 
-pub use self::images::{Engine, Image, SOCKET};
 use crate::{
     floor::{Runtime, direct_call},
     http::{self, Address, Client},
 };
-
-#[allow(dead_code, reason = "also used by the tests of the back end")]
-#[path = "../../node/tests/images/mod.rs"]
-mod images;
 
 /// How long a container may take until it answers.
 const START_LIMIT: Duration = Duration::from_secs(30);

@@ -8,7 +8,7 @@
 //! - [`machine`], [`process`]: facts about the machine, its fsync, and processes that end with us
 //! - [`report`]: tables with ratios and budgets, and the same as JSON
 //!
-//! `README.md` says how to read the numbers. Everything runs on one thread of the program, so that a second core is
+//! `docs/performance.md` says how to read the numbers. Everything runs on one thread of the program, so that a second core is
 //! left to what is measured; systems that are compared take turns within each round, floor first.
 
 pub mod docker;

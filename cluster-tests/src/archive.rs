@@ -83,7 +83,7 @@ pub fn compile(compiler: &str, arguments: &[&str], source: &Path) -> Result<Vec<
     let output = Command::new(compiler)
         .args(arguments)
         .args([Path::new("-o"), &program, source])
-        .env("GOCACHE", crate::packages::cache().join("go"))
+        .env("GOCACHE", whisp_testkit::cache::root().join("go"))
         .env("GOFLAGS", "-mod=mod")
         .env("GOTOOLCHAIN", "local")
         .env("CGO_ENABLED", "0")

@@ -69,14 +69,14 @@ pub struct ActionOptions {
 impl Api {
     /// `address`: `127.0.0.1:3233`; `key`: `uuid:key`.
     pub fn new(address: std::net::SocketAddr, key: &str) -> Self {
-        Self::with_patience(address, key, Duration::from_secs(120))
+        Self::with_timeout(address, key, Duration::from_secs(120))
     }
 
     /// The same with another limit for a whole call.
-    pub fn with_patience(address: std::net::SocketAddr, key: &str, patience: Duration) -> Self {
+    pub fn with_timeout(address: std::net::SocketAddr, key: &str, timeout: Duration) -> Self {
         let config = ureq::Agent::config_builder()
             .http_status_as_error(false)
-            .timeout_global(Some(patience))
+            .timeout_global(Some(timeout))
             .max_idle_connections(256)
             .max_idle_connections_per_host(256)
             .build();

@@ -1,7 +1,6 @@
 //! Several nodes, each a process of its own, on loopback or on hosts of their own.
 
 use std::{
-    fs::File,
     net::SocketAddr,
     path::{Path, PathBuf},
     thread,
@@ -43,15 +42,9 @@ shard = { heartbeat = "120ms", election_min = "300ms", election_max = "600ms" }
 "#;
 const CLUSTER_PORT: u16 = 7233;
 
-/// So many clusters exist on this machine at once, of all tests that run: with more, nodes wait for the processor instead of for each
-/// other, and miss every deadline.
-const AT_ONCE: usize = 2;
-
 /// Nodes that know each other. They end with it.
 pub struct Cluster {
     pub nodes: Vec<TestNode>,
-    /// Its place among all clusters, given up after the nodes have ended. `None`: it follows on another of its test.
-    _place: Option<File>,
     program: PathBuf,
     like: Options,
     places: Vec<Place>,
@@ -111,7 +104,6 @@ impl Cluster {
     }
 
     fn found(program: PathBuf, like: Options, places: Vec<Place>) -> Self {
-        let turn = turn();
         let size = places.len();
         let starting: Vec<_> = (0..size)
             .map(|number| {
@@ -120,7 +112,7 @@ impl Cluster {
             })
             .collect();
         let nodes = starting.into_iter().map(|node| node.join().expect("the node starts")).collect();
-        let mut cluster = Self { nodes, _place: Some(turn), program, like, places };
+        let mut cluster = Self { nodes, program, like, places };
         let key = cluster.nodes[0].create_user("tester");
         cluster.nodes.iter_mut().for_each(|node| node.use_key(&key));
         cluster.settle();
@@ -136,7 +128,7 @@ impl Cluster {
         let (like, places) = (with_config(RELAXED), vec![Place::on_loopback()]);
         let mut node = TestNode::start_on(program.clone(), options(&like, 0, &places, 1), fill);
         node.use_key(key);
-        Self { nodes: vec![node], _place: None, program, like, places }
+        Self { nodes: vec![node], program, like, places }
     }
 
     /// Starts one more node on loopback, which joins through the others.
@@ -213,21 +205,6 @@ impl Cluster {
             let all = groups.len() == nodes.len() + SHARDS * replicas;
             if all && groups.iter().all(ready) { Ok(()) } else { Err(format!("{groups:?}")) }
         });
-    }
-}
-
-/// Waits until there is a place for one more cluster, whoever has the others.
-fn turn() -> File {
-    let place = |number| {
-        let path = std::env::temp_dir().join(format!("whisp-test-cluster-{number}"));
-        File::options().create(true).truncate(false).write(true).open(path).expect("a file in the temporary folder")
-    };
-    let places: Vec<File> = (0..AT_ONCE).map(place).collect();
-    loop {
-        if let Some(free) = places.iter().position(|place| place.try_lock().is_ok()) {
-            return places.into_iter().nth(free).expect("it was just found");
-        }
-        thread::sleep(Duration::from_millis(100));
     }
 }
 

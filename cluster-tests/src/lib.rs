@@ -10,6 +10,7 @@
 //! | [`placement`] | a cluster in simulation, to see how well activations are placed |
 //! | [`machine`] | network and file system of the test's own, where it may listen and mount as it likes |
 //! | [`collector`] | what running actions report to, and wait at |
+//! | [`gate`] | holds activations in their containers until the test releases them |
 //! | [`packages`] | npm and Python packages, from the registries, once |
 //! | [`archive`] | zips as users make them, compiled programs among them |
 //! | [`proc`] | processes, sockets and memory, seen in `/proc` |
@@ -22,6 +23,7 @@ pub mod chaos;
 pub mod client;
 pub mod cluster;
 pub mod collector;
+pub mod gate;
 pub mod machine;
 pub mod network;
 pub mod node;
@@ -30,21 +32,7 @@ pub mod placement;
 pub mod proc;
 pub mod wait;
 
-/// Says why a test cannot run on this machine. `./dev test` collects these lines, and refuses them as root.
-pub fn skip(test: &str, why: &str) {
-    eprintln!("skipped: {test}: {why}");
-}
-
 /// May this process do what root does?
 pub fn is_root() -> bool {
     rustix::process::geteuid().is_root()
-}
-
-/// As `assert!`, for what no slowness of a machine excuses: something is lost, doubled or out of order. `./dev test` gives a test
-/// that missed a deadline a second run, and none to one that ends with these words.
-#[macro_export]
-macro_rules! assert_safe {
-    ($holds:expr, $($text:tt)+) => {
-        assert!($holds, "safety violation: {}", format_args!($($text)+))
-    };
 }

@@ -2,18 +2,17 @@
 
 use std::{
     fs::{self, File},
-    net::{Ipv4Addr, SocketAddr, TcpListener},
-    ops::Range,
+    net::SocketAddr,
     os::unix::process::{CommandExt, ExitStatusExt},
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Output, Stdio},
-    sync::{Arc, Mutex, PoisonError, Weak},
     time::{Duration, Instant},
 };
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
+pub use whisp_testkit::free_address;
 
 use crate::{
     client::Api,
@@ -27,7 +26,7 @@ const READY: Duration = Duration::from_secs(60);
 /// The port of a node that has a host of its own.
 const API_PORT: u16 = 3233;
 /// How long a node may take to stop while nothing runs on it.
-const STOP: Duration = Duration::from_secs(30);
+const STOP: Duration = Duration::from_secs(60);
 
 /// The program under test: `WHISP_BIN`, else what Cargo built beside the test.
 pub fn program(built: &str) -> PathBuf {
@@ -233,14 +232,14 @@ impl TestNode {
             .current_dir(self.folder.path())
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("a descriptor can be copied"))
-            .stderr(log)
-            .process_group(0);
+            .stderr(log);
         if self.options.user.is_none_or(|user| user == 0) {
             command.env("HOME", std::env::var_os("HOME").unwrap_or_else(|| "/".into()));
         }
         if let Some(user) = self.options.user {
             command.uid(user).gid(user).env("HOME", self.folder.path());
         }
+        // The node stays in the process group of the test, which nextest signals on a timeout or Ctrl-C.
         self.child = Some(command.spawn().unwrap_or_else(|error| panic!("{}: {error}", self.program.display())));
     }
 
@@ -486,30 +485,6 @@ fn path_variable(other_user: bool) -> std::ffi::OsString {
     let own = std::env::var_os("PATH").unwrap_or_default();
     // Interpreters in root's home are of no use to others.
     if other_user { "/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin".into() } else { own }
-}
-
-/// Ports that the system gives to no connection by itself: one could have it before its node listens.
-const PORTS: Range<u16> = 10_000..32_000;
-
-/// An address of loopback on which nobody listens.
-///
-/// # Panics
-/// If there is none.
-pub fn free_address() -> SocketAddr {
-    let mut addresses = (0..1000).map(|_| (Ipv4Addr::LOCALHOST, rand::random_range(PORTS)).into());
-    addresses.find(|address: &SocketAddr| TcpListener::bind(address).is_ok()).expect("loopback has a free port")
-}
-
-/// One node for all tests of a program that need nothing special of it. It ends with the last test that holds it.
-pub fn shared(place: &Mutex<Weak<TestNode>>, start: impl FnOnce() -> TestNode) -> Arc<TestNode> {
-    // A test that failed to start it leaves nothing half-done here.
-    let mut place = place.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(node) = place.upgrade() {
-        return node;
-    }
-    let node = Arc::new(start());
-    *place = Arc::downgrade(&node);
-    node
 }
 
 /// The folder of this crate, with its inputs.

@@ -2,25 +2,13 @@
 //! `$WHISP_CACHE` (`~/.cache/whisp`), outside the clone.
 
 use std::{
-    env,
     ffi::OsStr,
     fs,
     path::{Path, PathBuf},
     process::Command,
 };
 
-use sha2::{Digest, Sha256};
-
-/// The folder with what is fetched or built once, that of `./dev`.
-///
-/// # Panics
-/// If there is neither `WHISP_CACHE` nor a home.
-pub fn cache() -> PathBuf {
-    let given = |name| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    given("WHISP_CACHE")
-        .or_else(|| Some(given("XDG_CACHE_HOME").or_else(|| Some(given("HOME")?.join(".cache")))?.join("whisp")))
-        .expect("WHISP_CACHE, XDG_CACHE_HOME or HOME is set")
-}
+use whisp_testkit::cache;
 
 fn locks() -> &'static Path {
     Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/packages"))
@@ -62,25 +50,11 @@ pub fn python() -> Result<PathBuf, String> {
 
 /// A folder below the cache, named by the content of `files`, filled by `fill` if it is not there.
 fn install(what: &str, files: &[&str], fill: impl FnOnce(&Path) -> Result<(), String>) -> Result<PathBuf, String> {
-    let mut hash = Sha256::new();
+    let mut inputs = Vec::new();
     for file in files {
-        hash.update(fs::read(locks().join(file)).map_err(|error| format!("{file}: {error}"))?);
+        inputs.extend(fs::read(locks().join(file)).map_err(|error| format!("{file}: {error}"))?);
     }
-    let name: String = hash.finalize().iter().take(8).map(|byte| format!("{byte:02x}")).collect();
-    let folder = cache().join("test-packages").join(format!("{what}-{name}"));
-    // Two tests, and two clones, want it at once; whoever comes second waits. The lock ends with its descriptor.
-    fs::create_dir_all(cache().join("test-packages")).map_err(|error| error.to_string())?;
-    let lock = fs::File::create(folder.with_extension("lock")).map_err(|error| error.to_string())?;
-    lock.lock().map_err(|error| error.to_string())?;
-    let complete = folder.join(".complete");
-    if !complete.exists() {
-        // A virtual environment contains its own path, so it is filled in place.
-        let _ = fs::remove_dir_all(&folder);
-        fs::create_dir_all(&folder).map_err(|error| error.to_string())?;
-        fill(&folder).map_err(|error| format!("{what}: {error}"))?;
-        fs::write(&complete, "").map_err(|error| error.to_string())?;
-    }
-    Ok(folder)
+    cache::directory(what, &inputs, fill)
 }
 
 fn run<A: AsRef<OsStr>>(

@@ -8,7 +8,7 @@ use std::{
 
 use clap::Parser;
 use cluster_tests::{
-    chaos::{self, Plan, etcd::Etcd, failover, faults, rolling, takeover},
+    chaos::{self, Plan, backlog, etcd::Etcd, failover, faults, overload, quorum, rolling, takeover},
     cluster::{Cluster, USUAL, with_config},
     machine,
     network::Network,
@@ -18,6 +18,10 @@ use cluster_tests::{
 const NO_LEADER: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(1)];
 /// How long after a fault accepted work has its record at the latest, beside its run.
 const RECORDED_WITHIN: Duration = Duration::from_secs(5);
+/// A node without a quorum refuses writes within 2 s. The rest allows for the round trip.
+const REFUSED_WITHIN: Duration = Duration::from_millis(2500);
+/// From the restart of a single node to the last record of its backlog.
+const RECOVERED_WITHIN: Duration = Duration::from_secs(30);
 
 /// Troubles clusters of real processes on hosts of their own, and checks that nothing is lost, doubled or out of order.
 ///
@@ -40,6 +44,12 @@ struct Arguments {
     /// How often nodes are lost with accepted work
     #[arg(long, default_value_t = 2 * takeover::CASES)]
     losses: usize,
+    /// Skip the loss of a majority
+    #[arg(long)]
+    without_quorum_loss: bool,
+    /// Skip the overload and the crash recovery of a single node
+    #[arg(long)]
+    without_single_node: bool,
     /// Compare with nothing
     #[arg(long)]
     without_etcd: bool,
@@ -57,7 +67,7 @@ struct Arguments {
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     if !cluster_tests::is_root() {
-        eprintln!("chaos: network namespaces take root");
+        eprintln!("chaos: network namespaces require root");
         return ExitCode::FAILURE;
     }
     let program = arguments.whisp.clone().unwrap_or_else(|| {
@@ -79,7 +89,8 @@ const STALE: f64 = 0.01;
 
 /// True: nothing was wrong.
 fn run(arguments: &Arguments, program: &Path) -> bool {
-    arguments.nodes.iter().fold(true, |is_well, nodes| {
+    let is_well = arguments.without_single_node || single_node(program);
+    arguments.nodes.iter().fold(is_well, |is_well, nodes| {
         println!("{nodes} nodes");
         let nodes = usize::from(*nodes);
         // Each tells more, whatever the other said.
@@ -87,9 +98,26 @@ fn run(arguments: &Arguments, program: &Path) -> bool {
     })
 }
 
+/// Overload, then a crash with a backlog.
+fn single_node(program: &Path) -> bool {
+    println!("1 node\n  ten times its capacity is offered");
+    let mut is_well = true;
+    for backend in ["process", "simulated"] {
+        let wrong = overload::run(program.to_owned(), backend);
+        println!("  {wrong}");
+        is_well &= wrong.is_empty();
+    }
+    let took = backlog::recovery_time(program.to_owned());
+    println!("  from a restart to the last record of {} queued activations: {} ms", backlog::QUEUED, took.as_millis());
+    if took > RECOVERED_WITHIN {
+        println!("  TOO LATE: the limit is {RECOVERED_WITHIN:?}");
+    }
+    is_well && took <= RECOVERED_WITHIN
+}
+
 /// Restarts in order, then kills, each with what clients saw.
 fn leaders_go(arguments: &Arguments, program: &Path, nodes: usize) -> bool {
-    if arguments.kills == 0 && arguments.requests == 0 && arguments.losses == 0 {
+    if arguments.kills == 0 && arguments.requests == 0 && arguments.losses == 0 && arguments.without_quorum_loss {
         return true;
     }
     let mut is_well = true;
@@ -110,6 +138,9 @@ fn leaders_go(arguments: &Arguments, program: &Path, nodes: usize) -> bool {
         println!("{seen}");
         is_well &= seen.wrong.is_empty();
     }
+    if !arguments.without_quorum_loss {
+        is_well &= refuses_in_time(&mut cluster);
+    }
     if !is_well {
         println!("  the logs of the nodes are in {}", chaos::keep_logs(&cluster, rand::random()).display());
     }
@@ -118,6 +149,17 @@ fn leaders_go(arguments: &Arguments, program: &Path, nodes: usize) -> bool {
         is_well &= arguments.without_etcd || can_be_compared(&network, arguments.kills.min(20));
     }
     is_well
+}
+
+/// Kills a majority.
+fn refuses_in_time(cluster: &mut Cluster) -> bool {
+    let times = quorum::lose_majority(cluster);
+    println!("  writes refused without a majority: {times}");
+    let in_time = times.are_within(REFUSED_WITHIN, REFUSED_WITHIN);
+    if !in_time {
+        println!("  TOO LATE: the limit is {REFUSED_WITHIN:?}");
+    }
+    in_time
 }
 
 /// Kills leaders.

@@ -12,7 +12,7 @@ use std::{
 use serde_json::Value;
 
 use super::{
-    Clients, Findings, PATIENCE,
+    Clients, Findings,
     failover::Times,
     faults::{Fault, Hit},
     lost_with,
@@ -21,7 +21,7 @@ use crate::client::Api;
 
 /// Between two looks for records.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// Patience with records after the run.
+/// Timeout for records after the run.
 const RECORDED: Duration = Duration::from_secs(60);
 /// So long after its fault a node may yet be given up for lost: its connections are made anew first.
 const GIVEN_UP: Duration = Duration::from_secs(3);
@@ -56,17 +56,19 @@ impl Accepted {
         self.all().insert(id, work);
     }
 
-    /// Looks for records until the run is over and all are there.
-    pub fn watch(&self, clients: &Clients) {
+    /// Polls for records until all callers have finished and all their work has a record.
+    pub fn watch(&self, clients: &Clients, callers_finished: impl Fn() -> bool) {
         let mut asked = 0;
-        while clients.began.elapsed() < clients.time + RECORDED {
+        let mut deadline = None;
+        while deadline.is_none_or(|deadline| Instant::now() < deadline) {
+            deadline = deadline.or_else(|| callers_finished().then(|| Instant::now() + RECORDED));
             let oldest = self.all().values().filter(|work| work.record.is_none()).map(|work| work.asked_ms).min();
             match oldest {
                 // Whoever does not answer now is not the next to be asked.
                 Some(since) if !self.look(&clients.hurried[asked % clients.hurried.len()], since) => asked += 1,
                 Some(_) => sleep(LOOK_EVERY),
                 // The last calls may be accepted yet.
-                None if clients.began.elapsed() < clients.time + PATIENCE => sleep(LOOK_EVERY),
+                None if deadline.is_none() => sleep(LOOK_EVERY),
                 None => return,
             }
         }
@@ -122,7 +124,7 @@ impl Accepted {
                 times.0.push(took);
             }
             if took > within {
-                wrong.misses.push(format!("{id} was accepted by n{} and has its record after {took:?}", work.by + 1));
+                wrong.timing.push(format!("{id} was accepted by n{} and has its record after {took:?}", work.by + 1));
             }
         }
         times

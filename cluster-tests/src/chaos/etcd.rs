@@ -13,8 +13,8 @@ use tempfile::TempDir;
 use super::failover::{Times, first_write};
 use crate::{client::Api, network::Host, wait};
 
-/// Patience of a client with one request, as with Whisp.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// Timeout for a client with one request, as with Whisp.
+const TIMEOUT: Duration = Duration::from_secs(5);
 const START: Duration = Duration::from_secs(30);
 
 /// Members with etcd's own settings. They end with it.
@@ -56,7 +56,7 @@ impl Etcd {
 
     /// A client of the member's HTTP API.
     pub fn api(&self, number: usize) -> Api {
-        Api::with_patience((self.hosts[number].address, 2379).into(), "", PATIENCE)
+        Api::with_timeout((self.hosts[number].address, 2379).into(), "", TIMEOUT)
     }
 
     fn leader(&self) -> Option<usize> {

@@ -29,11 +29,11 @@ const BEFORE: Duration = Duration::from_millis(300);
 const AFTER: Duration = Duration::from_millis(200);
 /// In so many kills some calls are lost, or nothing was under way on any leader.
 const SEVERAL: usize = 5;
-/// Patience of a client that writes. Nodes refuse what they cannot do within 2 s.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// Timeout for a client that writes. Nodes refuse what they cannot do within 2 s.
+const TIMEOUT: Duration = Duration::from_secs(5);
 const TRY_EVERY: Duration = Duration::from_millis(25);
 const NO_WRITE: Duration = Duration::from_secs(20);
-/// Patience with the record of a call that was lost.
+/// Timeout for the record of a call that was lost.
 const RECORDED: Duration = Duration::from_secs(30);
 /// A node that has started again neither votes nor leads for a while.
 const RETURNED: Duration = Duration::from_secs(1);
@@ -130,7 +130,7 @@ fn kill_one(
     write: impl Fn(&Api) -> Result<Reply, ureq::Error> + Sync,
 ) -> Duration {
     let survivors = cluster.nodes.iter().enumerate().filter(|(place, _)| *place != victim);
-    let survivors: Vec<Api> = survivors.map(|(_, node)| with_patience(node)).collect();
+    let survivors: Vec<Api> = survivors.map(|(_, node)| with_timeout(node)).collect();
     let clients = CROWD * thread::available_parallelism().map_or(1, |cores| cores.get());
     thread::scope(|scope| {
         let _over = SetOnDrop(&calls.over);
@@ -149,7 +149,7 @@ fn kill_one(
 }
 
 /// How long it takes after `killed` until one of `survivors` takes a write, asked in turn. No attempt waits for the one before:
-/// what etcd has forwarded to its dead leader is not answered, and the time would be that of the client's patience.
+/// what etcd has forwarded to its dead leader is not answered, and the time would be that of the client's timeout.
 ///
 /// # Panics
 /// If none does for long.
@@ -187,8 +187,8 @@ fn is_recorded(api: &Api, id: &str) -> bool {
     }
 }
 
-fn with_patience(node: &TestNode) -> Api {
-    Api::with_patience(node.address(), node.key(), PATIENCE)
+fn with_timeout(node: &TestNode) -> Api {
+    Api::with_timeout(node.address(), node.key(), TIMEOUT)
 }
 
 /// Blocking calls during one failover.

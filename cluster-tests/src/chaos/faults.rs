@@ -79,7 +79,7 @@ const FIRST: &[(Fault, Duration)] = &[
     (Fault::Pause, Duration::from_millis(100)),
     (Fault::Pause, Duration::from_millis(1500)),
 ];
-/// A run of so long has had all its faults, also on a slow machine.
+/// A run of at least this duration must include every planned fault.
 const ALL_WITHIN: Duration = Duration::from_secs(110);
 
 /// How long a fault lasts, in milliseconds: shorter than a lease (180 ms), longer, and longer than a session (3 s).
@@ -129,8 +129,8 @@ struct Trouble {
     links: [Link; 2],
 }
 
-/// Troubles a minority of the nodes, each in its own way, again and again, until the time of `clients` is over. Then all run
-/// and hear each other.
+/// Injects faults into a minority of the nodes until the time of `clients` is over and all required faults have happened.
+/// Returns with all nodes running and all links healed.
 pub(super) fn trouble(
     cluster: &mut Cluster,
     network: &Network,
@@ -146,7 +146,7 @@ pub(super) fn trouble(
     // With those the first turn is whole.
     let mut left: Vec<Fault> = faults.iter().copied().filter(|fault| !is_first(*fault)).collect();
     left.shuffle(rng);
-    while clients.go_on() {
+    while clients.began.elapsed() < clients.time || done.lack(faults, clients.time).next().is_some() {
         let leader = effects.look(cluster);
         let mut troubles: Vec<Trouble> = match leader.and_then(|leader| Some((leader, first.next()?))) {
             Some((victim, (fault, lasts))) => vec![Trouble { lasts: *lasts, ..Trouble::new(victim, *fault, rng) }],
@@ -180,6 +180,9 @@ pub(super) fn trouble(
             sleep(peace.saturating_sub(healed.elapsed()));
         }
     }
+    sleep(MENDING);
+    clients.faults.end();
+    clients.partitions.end();
     done
 }
 

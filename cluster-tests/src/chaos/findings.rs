@@ -2,38 +2,46 @@
 
 use std::fmt;
 
-use crate::assert_safe;
-
-/// Either kind fails a run.
+/// Any finding fails `./dev chaos`. Tests share the machine and run a debug build, so they do not judge `timing`.
 #[derive(Debug, Default)]
 pub struct Findings {
-    /// What must never be, however slow the machine is: something was lost, doubled or out of order.
+    /// Safety violations: something was lost, duplicated or reordered.
     pub violations: Vec<String>,
-    /// What came late or was refused, and what had to happen in the run and did not.
+    /// Requests that failed without cause, and events that the run should have provoked but did not.
     pub misses: Vec<String>,
+    /// Missed latency and throughput targets.
+    pub timing: Vec<String>,
 }
 
 impl Findings {
     pub fn is_empty(&self) -> bool {
+        self.is_correct() && self.timing.is_empty()
+    }
+
+    /// Whether nothing but timing was wrong.
+    pub fn is_correct(&self) -> bool {
         self.violations.is_empty() && self.misses.is_empty()
     }
 
     /// # Panics
-    /// If there are any.
+    /// If anything but timing was wrong.
     #[track_caller]
-    pub fn assert_none(&self) {
-        assert_safe!(self.violations.is_empty(), "{}", self.violations[0]);
-        assert!(self.misses.is_empty(), "{}", self.misses[0]);
+    pub fn assert_correct(&self) {
+        assert!(self.is_correct(), "{self}");
     }
 }
 
 impl fmt::Display for Findings {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { violations, misses } = self;
         if self.is_empty() {
             return formatter.write_str("nothing was wrong");
         }
-        write!(formatter, "{} VIOLATIONS OF SAFETY, {} THINGS LATE OR MISSING:", violations.len(), misses.len())?;
-        violations.iter().chain(misses).try_for_each(|finding| write!(formatter, "\n{finding}"))
+        formatter.write_str("FINDINGS:")?;
+        for (kind, findings) in
+            [("safety violation", &self.violations), ("failure", &self.misses), ("timing", &self.timing)]
+        {
+            findings.iter().try_for_each(|finding| write!(formatter, "\n{kind}: {finding}"))?;
+        }
+        Ok(())
     }
 }

@@ -35,7 +35,7 @@ const RESTS: u32 = 60;
 const PAUSE: Duration = Duration::from_millis(10);
 /// Only the loss of a node so soon after its answer may take the record of a blocking call along.
 const UNSAVED: Duration = Duration::from_secs(1);
-/// Patience with records of answered calls.
+/// Timeout for records of answered calls.
 const RECORDED: Duration = Duration::from_secs(60);
 
 /// All that was seen.
@@ -133,6 +133,10 @@ impl Invocations {
 
     fn seen(&self) -> std::sync::MutexGuard<'_, Seen> {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn counts(&self) -> Counts {
+        self.seen().counts.clone()
     }
 
     fn put(&self, api: &Api) -> bool {

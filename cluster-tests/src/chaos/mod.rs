@@ -12,17 +12,23 @@
 //! | [`failover`] | leaders are killed, and it is measured how long nobody takes a write |
 //! | [`takeover`] | nodes are lost with accepted work, and it is measured when that has its records |
 //! | [`rolling`] | all nodes are restarted under load |
+//! | [`quorum`] | a majority is killed, and the remaining node must refuse writes |
+//! | [`overload`] | a single node is offered ten times its capacity |
+//! | [`backlog`] | a single node is killed with a backlog of accepted work |
 //! | [`etcd`] | the same kills, for comparison |
 //!
 //! A run that did not bring about what it is for is a failure, too: see [`Report::wrong`].
 
 mod accepted;
+pub mod backlog;
 pub mod effects;
 pub mod etcd;
 pub mod failover;
 pub mod faults;
 mod findings;
 pub mod invocations;
+pub mod overload;
+pub mod quorum;
 mod records;
 mod registers;
 pub mod rolling;
@@ -45,6 +51,7 @@ use crate::{
     cluster::Cluster,
     network::Network,
     node::{Options, TestNode},
+    wait,
 };
 use effects::Effects;
 use failover::Times;
@@ -57,8 +64,8 @@ pub use starts::Starts;
 /// The disk of each node, in megabytes, of which so much is to stay free.
 const DISK: u32 = 1024;
 const FREE: &str = "min_free_disk = \"64MB\"\n";
-/// Patience of a client with one call. Nodes refuse what they cannot do within 2 s.
-const PATIENCE: Duration = Duration::from_secs(8);
+/// Timeout for a client with one call. Nodes refuse what they cannot do within 2 s.
+const TIMEOUT: Duration = Duration::from_secs(8);
 /// The same of who asks another node then.
 const HURRY: Duration = Duration::from_secs(2);
 /// What a run is about, at least: seconds without a lease …
@@ -68,6 +75,10 @@ const OPERATIONS: f64 = 5.0;
 const ANSWERED: f64 = 3.0;
 const ACCEPTED: f64 = 3.0;
 const UPDATES: f64 = 0.5;
+/// However slow the machine is, clients continue until they have done as much as these rates yield in this time.
+const MIN_LOAD: Duration = Duration::from_secs(10);
+/// Timeout for that, from the last fault.
+const MIN_LOAD_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One run.
 #[derive(Debug, Clone)]
@@ -79,7 +90,7 @@ pub struct Plan {
     pub like: Options,
     /// What may happen.
     pub faults: &'static [Fault],
-    /// How long nodes are troubled.
+    /// Minimum duration. The run continues until the required faults have happened.
     pub time: Duration,
     /// The share of answers that may be marked stale outside partitions, and of failures while nothing is the matter. 0.01
     /// where nodes get the processor in time.
@@ -125,6 +136,7 @@ pub(crate) struct Clients {
     hurried: Vec<Api>,
     began: Instant,
     time: Duration,
+    is_over: AtomicBool,
     /// Of any kind.
     faults: Spells,
     /// Faults that keep a node that serves from the log of the others.
@@ -166,7 +178,7 @@ struct During {
 
 impl Clients {
     fn go_on(&self) -> bool {
-        self.began.elapsed() < self.time
+        !self.is_over.load(Ordering::SeqCst)
     }
 
     fn any(&self, rng: &mut impl Rng) -> &Api {
@@ -197,15 +209,16 @@ pub fn run(plan: &Plan) -> Report {
     let network = Network::with_seed(plan.nodes, plan.seed);
     let like = Options { config: format!("{FREE}{}", plan.like.config), ..plan.like.clone() };
     let mut cluster = Cluster::start_on_disks(&network, plan.program.clone(), plan.nodes, like, DISK);
-    let apis = |patience| {
-        let with_patience = |node: &TestNode| Api::with_patience(node.address(), node.key(), patience);
-        cluster.nodes.iter().map(with_patience).collect::<Vec<_>>()
+    let apis = |timeout| {
+        let with_timeout = |node: &TestNode| Api::with_timeout(node.address(), node.key(), timeout);
+        cluster.nodes.iter().map(with_timeout).collect::<Vec<_>>()
     };
     let clients = Clients {
-        apis: apis(PATIENCE),
+        apis: apis(TIMEOUT),
         hurried: apis(HURRY),
         began: Instant::now(),
         time: plan.time,
+        is_over: AtomicBool::new(false),
         faults: Spells::default(),
         partitions: Spells::default(),
     };
@@ -215,20 +228,27 @@ pub fn run(plan: &Plan) -> Report {
     let mut rng = StdRng::seed_from_u64(plan.seed);
     let done = thread::scope(|scope| {
         let (clients, registers, invocations) = (&clients, &registers, &invocations);
+        let mut callers = Vec::new();
         let mut another = || StdRng::from_rng(&mut rng);
         for rng in [another(), another(), another(), another()] {
             scope.spawn(move || registers.use_them(clients, rng));
         }
         for rng in [another(), another(), another()] {
-            scope.spawn(move || invocations.call(clients, rng));
+            callers.push(scope.spawn(move || invocations.call(clients, rng)));
         }
         for rng in [another(), another(), another()] {
-            scope.spawn(move || invocations.fire(clients, rng));
+            callers.push(scope.spawn(move || invocations.fire(clients, rng)));
         }
         let updates = another();
         scope.spawn(move || invocations.update(clients, updates));
-        scope.spawn(move || invocations.accepted.watch(clients));
-        faults::trouble(&mut cluster, &network, clients, plan.faults, &mut effects, &mut rng)
+        scope.spawn(move || invocations.accepted.watch(clients, || callers.iter().all(|caller| caller.is_finished())));
+        let _over = SetOnDrop(&clients.is_over);
+        let done = faults::trouble(&mut cluster, &network, clients, plan.faults, &mut effects, &mut rng);
+        wait::eventually(MIN_LOAD_TIMEOUT, "the minimum load", || {
+            let lacking = too_few_calls(MIN_LOAD, &invocations.counts());
+            if lacking.is_empty() { Ok(()) } else { Err(lacking.join(", ")) }
+        });
+        done
     });
     cluster.settle();
     effects.look(&cluster);
@@ -238,20 +258,22 @@ pub fn run(plan: &Plan) -> Report {
     let (calls, found) = invocations.check(&api, clients.began, &done.0);
     violations.extend(found);
     violations.extend(cluster.nodes[0].different_copies().iter().map(|group| format!("copies differ: {group}")));
-    let mut wrong = Findings { violations, misses: Vec::new() };
+    let mut wrong = Findings { violations, ..Findings::default() };
     let recorded = invocations.accepted.check(&api, &done.0, plan.recorded_within, &mut wrong);
     let Counts { stale_connected, answered_connected, answered_in_peace, failed_in_peace, .. } = calls;
     if stale_connected as f64 > plan.stale * answered_connected as f64 {
         wrong
-            .misses
+            .timing
             .push(format!("{stale_connected} of {answered_connected} answers outside partitions were marked stale"));
     }
     if failed_in_peace as f64 > plan.stale * answered_in_peace as f64 {
         wrong
-            .misses
+            .timing
             .push(format!("{failed_in_peace} calls failed in peace beside {answered_in_peace} that were answered"));
     }
     wrong.misses.extend(missing(plan, &done, &effects, operations, &calls));
+    wrong.timing.extend(too_few_operations(plan.time, operations));
+    wrong.timing.extend(too_few_calls(plan.time, &calls));
     if !wrong.is_empty() {
         println!("    the logs of the nodes are in {}", keep_logs(&cluster, plan.seed).display());
     }
@@ -260,21 +282,33 @@ pub fn run(plan: &Plan) -> Report {
 
 /// What did not happen, so that the run says little.
 fn missing(plan: &Plan, done: &Done, effects: &Effects, operations: usize, calls: &Counts) -> Vec<String> {
-    let few = |count: usize, least: f64| (count as f64) < least * plan.time.as_secs_f64();
-    let Counts { answered, accepted, updates, answered_in_peace, .. } = *calls;
     let missing = [
         (effects.without_lease() < WITHOUT_LEASE, "no node lost its lease".to_owned()),
         (effects.leaders == 0, "meta had one leader all the time".to_owned()),
         (effects.lost() == 0.0 || effects.fences() == 0.0, "no node was given up for lost and fenced".to_owned()),
-        (few(operations, OPERATIONS), format!("only {operations} management operations were checked")),
-        (few(answered, ANSWERED), format!("only {answered} calls were answered")),
-        (few(accepted, ACCEPTED), format!("only {accepted} activations were accepted")),
-        (few(updates, UPDATES), format!("only {updates} updates of the action were acknowledged")),
-        (answered_in_peace == 0, "no call was answered in peace".to_owned()),
     ];
     let missing = missing.into_iter().filter(|(is_missing, _)| *is_missing).map(|(_, what)| what);
     let never = done.lack(plan.faults, plan.time).map(|fault| format!("{fault:?} never happened"));
-    missing.chain(never).collect()
+    missing.chain(too_few_operations(MIN_LOAD, operations)).chain(too_few_calls(MIN_LOAD, calls)).chain(never).collect()
+}
+
+fn too_few_operations(time: Duration, operations: usize) -> Option<String> {
+    shortfall(operations, OPERATIONS * time.as_secs_f64(), "management operations were checked")
+}
+
+fn too_few_calls(time: Duration, calls: &Counts) -> Vec<String> {
+    let seconds = time.as_secs_f64();
+    let shortfalls = [
+        shortfall(calls.answered, ANSWERED * seconds, "calls were answered"),
+        shortfall(calls.accepted, ACCEPTED * seconds, "activations were accepted"),
+        shortfall(calls.updates, UPDATES * seconds, "updates of the action were acknowledged"),
+        shortfall(calls.answered_in_peace, 1.0, "calls were answered between faults"),
+    ];
+    shortfalls.into_iter().flatten().collect()
+}
+
+fn shortfall(count: usize, required: f64, what: &str) -> Option<String> {
+    ((count as f64) < required).then(|| format!("only {count} {what}"))
 }
 
 /// Copies the logs of all nodes to a folder that stays, named after `run`.

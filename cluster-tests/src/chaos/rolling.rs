@@ -28,7 +28,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 const PAUSE: Duration = Duration::from_secs(2);
 /// So many times as many requests come as have to: the last may be late.
 const MORE: f64 = 1.02;
-/// Patience with records after the last request.
+/// Timeout for records after the last request.
 const RECORDED: Duration = Duration::from_secs(30);
 /// After so many requests their kinds come again.
 const TURN: usize = 20;
@@ -195,10 +195,10 @@ pub fn restart_all(cluster: &mut Cluster, rate: usize, least: usize, stale: f64)
     seen.wrong.violations.extend(found);
     let failed = records.iter().filter(|record| record["statusCode"] != 0);
     seen.wrong.misses.extend(failed.map(|record| format!("an activation failed: {record}")));
-    seen.wrong.misses.extend(seen.missing(rate, apis.len()));
+    seen.wrong.timing.extend(seen.missing(rate, apis.len()));
     seen.wrong.misses.extend(kept_leadership(cluster));
     if seen.stale as f64 > stale * seen.activations.len() as f64 {
-        seen.wrong.misses.push(format!(
+        seen.wrong.timing.push(format!(
             "{} of {} activations were perhaps out of date",
             seen.stale,
             seen.activations.len()

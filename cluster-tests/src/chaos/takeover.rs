@@ -16,7 +16,7 @@ const ACTION: &str = "during-take-over";
 /// Pieces of work for each node: more than it has memory for.
 const PIECES: usize = 10;
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// Patience with what is late.
+/// Timeout for what is late.
 const EVER: Duration = Duration::from_secs(60);
 
 /// What a node leads when it is lost.
@@ -154,7 +154,7 @@ impl TakeOver {
         if let Some(id) = pieces.last() {
             self.wrong.violations.push(format!("{case:?}: {id} was accepted and has no record"));
         } else if took > within {
-            self.wrong.misses.push(format!("{case:?}: the last record came after {took:?}"));
+            self.wrong.timing.push(format!("{case:?}: the last record came after {took:?}"));
         }
         records
     }

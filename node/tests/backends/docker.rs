@@ -1,6 +1,6 @@
 //! The Docker back end on this machine's engine, with small images that the tests make.
 //!
-//! Where there is no engine each test says so on a line that begins with `skipped:`, which `./dev test` counts.
+//! Without an engine each test reports a skip.
 
 mod engine;
 mod lifecycle;
@@ -19,10 +19,10 @@ use node::containers::backend::{
 };
 use protocol::ByteSize;
 use serde_json::{Value, json};
+use whisp_testkit::images::{Engine, Image, SOCKET};
 
 use self::engine::Proxy;
 use crate::{
-    images::{Engine, Image, SOCKET},
     nodejs, python,
     suite::{ABNORMAL_INIT, ABNORMAL_RUN, Program, Subject, run_all},
 };
@@ -151,7 +151,7 @@ fn subject<'a>(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_contract_holds_for_a_nodejs_image() {
-    let Some(engine) = Engine::find("the_contract_holds_for_a_nodejs_image") else { return };
+    let Some(engine) = Engine::find() else { return };
     let image = Image::nodejs(engine);
     let fixture = Fixture::start(engine, &[("nodejs:20", &image)]).await;
     assert_eq!(fixture.backend.kinds(), ["nodejs:20", "blackbox"]);
@@ -163,7 +163,7 @@ async fn the_contract_holds_for_a_nodejs_image() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_contract_holds_for_a_python_image() {
-    let Some(engine) = Engine::find("the_contract_holds_for_a_python_image") else { return };
+    let Some(engine) = Engine::find() else { return };
     let image = Image::python(engine);
     let fixture = Fixture::start(engine, &[("python:3.11", &image)]).await;
     run_all(&subject(&fixture, "python:3.11", &python::code)).await;
@@ -172,7 +172,7 @@ async fn the_contract_holds_for_a_python_image() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_contract_holds_for_a_compiled_image() {
-    let Some(engine) = Engine::find("the_contract_holds_for_a_compiled_image") else { return };
+    let Some(engine) = Engine::find() else { return };
     let image = Image::compiled(engine, &contract_server());
     // The others read the engine's files; here its answers have to do.
     let folder = tempfile::tempdir().expect("a folder");

@@ -5,11 +5,9 @@ mod executables;
 mod nodejs;
 mod packages;
 mod python;
+#[path = "../sandbox/mod.rs"]
+mod sandbox;
 mod simulated;
+mod suite;
 mod support;
 mod unprivileged;
-
-#[path = "../images/mod.rs"]
-mod images;
-#[path = "../../src/containers/backend/suite.rs"]
-mod suite;

@@ -5,6 +5,7 @@ use std::{path::Path, process::Command, time::Duration};
 use node::runtime::InitVerdict;
 use protocol::ByteSize;
 use serde_json::{Value, json};
+use whisp_testkit::{cache, skip};
 
 use crate::{
     suite::{ABNORMAL_INIT, ABNORMAL_RUN, Running, Subject},
@@ -31,15 +32,17 @@ fn files(folder: &Path) -> Vec<(String, Vec<u8>)> {
     found
 }
 
-fn archive(folder: &Path) -> (String, bool) {
-    let files = files(folder);
-    let entries: Vec<_> = files.iter().map(|(name, content)| (name.as_str(), content.as_slice())).collect();
+/// A zip of the installed `packages` and the action's `own` files.
+fn archive(packages: &Path, own: &[(&str, &[u8])]) -> (String, bool) {
+    let files = files(packages);
+    let mut entries: Vec<_> = files.iter().map(|(name, content)| (name.as_str(), content.as_slice())).collect();
+    entries.extend(own);
     binary(zip(&entries))
 }
 
-fn install(command: &mut Command) {
-    let done = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    assert!(done.status.success(), "{command:?}: {}", String::from_utf8_lossy(&done.stderr));
+fn install(command: &mut Command) -> Result<(), String> {
+    let done = command.output().map_err(|error| format!("{command:?}: {error}"))?;
+    if done.status.success() { Ok(()) } else { Err(format!("{command:?}: {}", String::from_utf8_lossy(&done.stderr))) }
 }
 
 async fn run(kind: impl Fn(&Fixture) -> &str, code: &(String, bool), arguments: Value) -> Value {
@@ -66,23 +69,24 @@ async fn run(kind: impl Fn(&Fixture) -> &str, code: &(String, bool), arguments: 
 
 #[tokio::test]
 async fn npm_packages_render_a_document_and_calculate() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let write = |name: &str, content: &str| std::fs::write(folder.path().join(name), content).expect("a file");
-    write("package.json", r#"{"name": "report", "version": "1.0.0", "main": "report.js"}"#);
-    write(
-        "report.js",
-        "const { marked } = require('marked'); const { evaluate } = require('mathjs');
-         exports.main = ({ text, formula }) => ({ html: marked.parse(text), value: evaluate(formula) })",
-    );
-    install(
-        Command::new("npm")
-            .args(["install", "--no-audit", "--no-fund", "--silent", "marked@12", "mathjs@12"])
-            .current_dir(&folder),
-    );
+    const MANIFEST: &str = r#"{"name": "report", "version": "1.0.0", "main": "report.js",
+        "dependencies": {"marked": "12", "mathjs": "12"}}"#;
+    let installed = cache::directory("npm-report", MANIFEST.as_bytes(), |folder| {
+        std::fs::write(folder.join("package.json"), MANIFEST).expect("a file");
+        install(
+            Command::new("npm").args(["install", "--ignore-scripts", "--no-audit", "--no-fund"]).current_dir(folder),
+        )
+    });
+    let packages = match installed {
+        Ok(folder) => folder,
+        Err(reason) => return skip(reason),
+    };
+    let code = "const { marked } = require('marked'); const { evaluate } = require('mathjs');
+         exports.main = ({ text, formula }) => ({ html: marked.parse(text), value: evaluate(formula) })";
+    let code = archive(&packages, &[("report.js", code.as_bytes())]);
     let document = include_str!("../../../LICENSE");
     let text = format!("# The licence\n\n{document}\n\n- one\n- **two**\n");
-    let result =
-        run(Fixture::nodejs, &archive(folder.path()), json!({"text": text, "formula": "sqrt(3^2 + 4^2)"})).await;
+    let result = run(Fixture::nodejs, &code, json!({"text": text, "formula": "sqrt(3^2 + 4^2)"})).await;
     assert_eq!(result["value"], json!(5));
     let html = result["html"].as_str().expect("HTML");
     assert!(html.starts_with("<h1>The licence</h1>"), "{html}");
@@ -91,23 +95,29 @@ async fn npm_packages_render_a_document_and_calculate() {
 
 #[tokio::test]
 async fn vendored_python_packages_render_a_template() {
-    let folder = tempfile::tempdir().expect("a folder");
+    const REQUIREMENT: &str = "jinja2==3.1.4";
     let code = "from jinja2 import Environment\n\
         def main(args):\n    \
             page = Environment(autoescape=True).from_string(args['template'])\n    \
             return {'page': page.render(items=args['items'])}\n";
-    std::fs::write(folder.path().join("__main__.py"), code).expect("a file");
-    // Debian's Python has no pip of its own.
-    let tools = tempfile::tempdir().expect("a folder");
-    install(Command::new("/usr/bin/python3").args(["-m", "venv"]).arg(tools.path()));
-    install(
-        Command::new(tools.path().join("bin/pip"))
-            .args(["install", "--quiet", "--disable-pip-version-check", "--no-compile", "--target"])
-            .arg(folder.path())
-            .arg("jinja2==3.1.4"),
-    );
+    let installed = cache::directory("python-vendored", REQUIREMENT.as_bytes(), |folder| {
+        // Debian's Python has no pip of its own.
+        let tools = tempfile::tempdir().expect("a folder");
+        install(Command::new("/usr/bin/python3").args(["-m", "venv"]).arg(tools.path()))?;
+        install(
+            Command::new(tools.path().join("bin/pip"))
+                .args(["install", "--quiet", "--disable-pip-version-check", "--no-compile", "--target"])
+                .arg(folder)
+                .arg(REQUIREMENT),
+        )
+    });
+    let packages = match installed {
+        Ok(folder) => folder,
+        Err(reason) => return skip(reason),
+    };
+    let code = archive(&packages, &[("__main__.py", code.as_bytes())]);
     let template = "{% for item in items %}<li>{{ loop.index }} {{ item }}</li>{% endfor %}";
     let arguments = json!({"template": template, "items": ["é", "<b>"]});
-    let result = run(|_| "python:3.11", &archive(folder.path()), arguments).await;
+    let result = run(|_| "python:3.11", &code, arguments).await;
     assert_eq!(result, json!({"page": "<li>1 é</li><li>2 &lt;b&gt;</li>"}));
 }

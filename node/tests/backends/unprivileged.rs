@@ -13,7 +13,7 @@ const TESTS: [&str; 3] =
 #[test]
 fn the_contract_holds_for_another_user() {
     if !rustix::process::geteuid().is_root() {
-        return; // then every test here is this one
+        return whisp_testkit::skip("switching to another user requires root");
     }
     // Neither the binaries nor root's temporary folder are for others to read.
     let folder = tempfile::Builder::new().prefix("whisp-nobody").tempdir_in("/tmp").expect("a folder");

@@ -1,6 +1,6 @@
 //! Every limit: exactly at it a request is served, one beyond it is refused with the reference's status and text.
 //!
-//! Source: reference `rest-api.md` 1.6, 5.2, 7.3, 24. Heads and the depth of JSON have limits of our own.
+//! The limits are OpenWhisk's. Heads and the depth of JSON have limits of our own.
 
 use std::{fmt::Write, time::Instant};
 

@@ -121,11 +121,13 @@ impl Client {
     /// Sends bytes as they are and reads to the end.
     pub fn exchange(&self, request: &[u8]) -> Answer {
         let mut stream = TcpStream::connect(self.addr).expect("the node listens");
-        stream.set_read_timeout(Some(Duration::from_secs(70))).expect("a timeout");
+        stream.set_read_timeout(Some(Duration::from_secs(50))).expect("a timeout");
         // A refusal may come before all was sent; then the rest cannot be written, and the answer counts.
         let _ = stream.write_all(request);
         let mut bytes = Vec::new();
         let read = stream.read_to_end(&mut bytes);
+        let timed_out = read.as_ref().is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock);
+        assert!(!timed_out, "the node did not close the connection");
         let text = String::from_utf8(bytes).expect("UTF-8");
         let (head, body) = text.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no answer: {read:?}, {text:?}"));
         let mut lines = head.lines();
@@ -153,7 +155,7 @@ impl Client {
     /// Waits until the metrics have `line`.
     #[track_caller]
     pub fn until_metrics_have(&self, line: &str) {
-        let deadline = Instant::now() + Duration::from_secs(20);
+        let deadline = Instant::now() + Duration::from_secs(60);
         loop {
             let metrics = self.get("/metrics").body;
             if metrics.lines().any(|told| told == line) {
@@ -167,7 +169,7 @@ impl Client {
     /// What `path` answers once it is there.
     #[track_caller]
     pub fn stored(&self, path: &str) -> String {
-        let deadline = Instant::now() + Duration::from_secs(20);
+        let deadline = Instant::now() + Duration::from_secs(60);
         loop {
             let answer = self.get(path);
             if answer.status == 200 {

@@ -102,11 +102,14 @@ fn parameters_final_and_init() {
 #[test]
 fn a_wait_that_is_over_ends_in_an_id_and_later_in_a_record() {
     let user = user("it-waits");
-    script(&user, "slow", json!({"after_ms": 300}));
+    let folder = tempfile::tempdir().expect("a folder");
+    let gate = folder.path().join("gate");
+    script(&user, "slow", json!({"until": gate}));
     let answer = user.post("actions/slow?blocking=true&timeout=20", &json!({"n": 1}));
     assert_eq!(answer.status, 202, "{answer:?}");
     let id = answer.json()["activationId"].as_str().unwrap().to_owned();
     assert_eq!(answer.header("x-openwhisk-activation-id").as_deref(), Some(id.as_str()));
+    std::fs::write(&gate, "").expect("a file");
     assert_eq!(user.record(&id)["response"]["result"], json!({"n": 1}));
 }
 
@@ -157,7 +160,8 @@ fn accepted_work_runs_what_is_there_when_its_turn_comes() {
     });
     let user = node.user("it-turns");
     let plain = json!({"exec": {"kind": "nodejs:20", "code": "x"}});
-    let seen = super::data_dir().join("it-turns-all-is-done");
+    let folder = tempfile::tempdir().expect("a folder");
+    let seen = folder.path().join("it-turns-all-is-done");
     script(&user, "slow", json!({"until": seen}));
     for name in ["changed", "deleted", "replaced"] {
         user.action(name, &plain);

@@ -1,7 +1,7 @@
 //! Three nodes in this process, whose links are cut and healed.
 
 use std::{
-    net::{SocketAddr, TcpListener},
+    net::SocketAddr,
     thread,
     time::{Duration, Instant},
 };
@@ -15,7 +15,7 @@ use raft_store::Timers;
 use super::TestNode;
 
 /// More than anything here takes, however busy the machine is.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const HEARTBEAT: Duration = Duration::from_millis(100);
 /// Who hears no leader for so long wants to lead, at the latest.
 const ELECTION: Duration = Duration::from_millis(1000);
@@ -31,8 +31,7 @@ struct Cluster {
 impl Cluster {
     /// Three voters of `meta`.
     fn start(name: &str) -> Self {
-        let free = || TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
-        let addresses: Vec<SocketAddr> = (0..3).map(|_| free().expect("a free port")).collect();
+        let addresses: Vec<SocketAddr> = (0..3).map(|_| whisp_testkit::free_address()).collect();
         let nodes = thread::scope(|scope| {
             let start = |(at, address): (usize, &SocketAddr)| {
                 let (name, address, addresses) = (format!("{name}-{at}"), *address, &addresses);
@@ -98,7 +97,7 @@ fn voters(groups: &Groups) -> usize {
 
 #[track_caller]
 fn until(what: &str, is_so: impl Fn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !is_so() {
         assert!(Instant::now() < deadline, "never: {what}");
         thread::sleep(Duration::from_millis(20));

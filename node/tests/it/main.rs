@@ -1,24 +1,27 @@
-//! The HTTP API of a whole node whose containers are simulated: one file per collection.
+//! The HTTP API of a whole node whose containers are simulated: one file per collection. `cli` tests the command line.
 //!
-//! Tests share a node, unless they need other settings, and each has namespaces of its own. Bodies are compared with `golden/*.json`, in which what
-//! differs from run to run is replaced; `UPDATE_GOLDEN=1 cargo test --test it` writes them anew, to be read in the diff.
+//! Bodies are compared with `golden/*.json`, in which values that differ from run to run are replaced. With
+//! `UPDATE_GOLDEN=1` the tests rewrite those files, to be reviewed in the diff.
 
 mod actions;
 mod activations;
 mod bounds;
+mod cli;
 mod client;
 mod http;
 mod invoke;
 mod limits;
 mod links;
+mod log_targets;
 mod metrics;
 mod openapi;
 mod packages;
+mod public_paths;
 mod store_levels;
 
 use std::{
     net::SocketAddr,
-    path::{Path, PathBuf},
+    path::Path,
     sync::{Arc, Mutex, PoisonError, Weak, mpsc},
     thread::JoinHandle,
     time::Duration,
@@ -43,6 +46,7 @@ struct TestNode {
     runtime: tokio::runtime::Runtime,
     /// Behind all that holds the database open.
     _running: Running,
+    _folder: tempfile::TempDir,
 }
 
 /// Until it is dropped. It then waits for the end.
@@ -58,7 +62,7 @@ impl Drop for Running {
     }
 }
 
-/// The node that tests share unless they need settings of their own. It ends with the last client: a process that ends
+/// The node with default settings, shared by the clients of this process. It ends with the last client: a process that ends
 /// while a database is open may be aborted by it.
 static NODE: Mutex<Weak<TestNode>> = Mutex::new(Weak::new());
 
@@ -72,12 +76,13 @@ fn node() -> Arc<TestNode> {
 }
 
 impl TestNode {
-    /// `name`: no other node of this process has it. `configure` changes the defaults.
+    /// `configure` changes the defaults.
     fn start(name: &str, configure: impl FnOnce(&mut Config)) -> Self {
         // Shown with a test that fails.
         let _ = tracing_subscriber::fmt().with_test_writer().with_ansi(false).try_init();
+        let folder = tempfile::tempdir().expect("a folder");
         let overrides = Overrides {
-            data_dir: Some(data_dir().join(name)),
+            data_dir: Some(folder.path().join(name)),
             node_name: Some(name.into()),
             api_addr: Some(([127, 0, 0, 1], 0).into()),
             backend: Some(BackendChoice::Simulated),
@@ -110,7 +115,7 @@ impl TestNode {
         });
         let (addr, users, groups) = start.recv().expect("the node starts");
         let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-        Self { addr, users, groups, runtime, _running: Running(Some((running, thread))) }
+        Self { addr, users, groups, runtime, _running: Running(Some((running, thread))), _folder: folder }
     }
 
     /// A client that owns the namespace `name`, which nobody had before.
@@ -123,20 +128,6 @@ impl TestNode {
     fn set_limits(&self, namespace: &str, limits: &LimitsUpdate) {
         self.runtime.block_on(self.users.set_limits(namespace, limits)).expect("limits are set");
     }
-}
-
-/// A directory of this process; those of processes that are gone are removed.
-fn data_dir() -> PathBuf {
-    let base = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    for entry in std::fs::read_dir(base).into_iter().flatten().flatten() {
-        let name = entry.file_name();
-        if let Some(pid) = name.to_str().and_then(|name| name.strip_prefix("it-"))
-            && !Path::new("/proc").join(pid).exists()
-        {
-            let _ = std::fs::remove_dir_all(entry.path());
-        }
-    }
-    base.join(format!("it-{}", std::process::id()))
 }
 
 /// See [`TestNode::user`].

@@ -12,13 +12,16 @@ use std::{
 };
 
 use protocol::ByteSize;
+use rustix::mount::{UnmountFlags, mount_bind, unmount};
 use serde_json::{Value, json};
 
-use super::support::{API_PORT, PYTHON, World, in_own_network, python, tool};
+use super::support::{API_PORT, PYTHON, World, isolated, python, tool};
 
 pub const ESCAPES: &str = include_str!("escapes.py");
 const SECRET: &str = "the-secret-of-the-node-7d1c";
 const SIBLING_PORT: u16 = 4711;
+/// The files that `escapes.py` opens for writing. It writes nothing.
+const SYSTEM_FILES: [&str; 2] = ["/usr/lib/os-release", "/proc/sys/kernel/core_pattern"];
 
 /// Attempts that need root without a sandbox, or that root alone could make.
 const WHAT_ROOT_MAY: [&str; 6] =
@@ -122,7 +125,7 @@ impl NextDoor {
     pub fn make() -> Self {
         let child = Command::new("unshare").args(["-n", "sleep", "1000"]).stdin(Stdio::null()).spawn().unwrap();
         let pid = child.id().to_string();
-        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(10);
+        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
         let own = fs::read_link("/proc/thread-self/ns/net").unwrap();
         while fs::read_link(format!("/proc/{pid}/ns/net")).unwrap() == own {
             assert!(std::time::Instant::now() < deadline);
@@ -227,12 +230,17 @@ pub fn without_root() -> &'static [&'static str] {
 
 #[test]
 fn what_succeeds_without_a_sandbox_fails_in_one() {
-    in_own_network(|| async {
+    isolated(|| async {
         let next_door = NextDoor::make();
         for unsafe_no_sandbox in [true, false] {
             let world = World::start(|config| config.unsafe_no_sandbox = unsafe_no_sandbox).await;
             let around = Surroundings::make(world.data.path());
+            // Unconfined root would open the machine's own files for writing, so it gets stand-ins.
+            let covered = if unsafe_no_sandbox { SYSTEM_FILES.as_slice() } else { &[] };
+            let stand_in = tempfile::NamedTempFile::new().unwrap();
+            covered.iter().for_each(|file| mount_bind(stand_in.path(), *file).unwrap());
             let results = attempt_all(&world, &around).await;
+            covered.iter().for_each(|file| unmount(*file, UnmountFlags::DETACH).unwrap());
             eprintln!("sandbox: {}\n{}", !unsafe_no_sandbox, serde_json::to_string_pretty(&results).unwrap());
             if unsafe_no_sandbox {
                 assert!(world.host.warnings().iter().any(|warning| warning.contains("no sandbox")));
@@ -261,7 +269,7 @@ print(json.dumps(result))
 
 #[test]
 fn the_api_and_the_internet_are_reached_and_the_rest_of_the_gateway_is_not() {
-    in_own_network(|| async {
+    isolated(|| async {
         let next_door = NextDoor::make();
         let world = World::start(|config| config.denied_networks.push("203.0.113.77/32".parse().unwrap())).await;
         let gateway = world.host.gateway().unwrap();

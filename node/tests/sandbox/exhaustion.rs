@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use protocol::ByteSize;
 
-use super::support::{World, eventually, in_own_network, processes_with, python};
+use super::support::{World, eventually, isolated, processes_with, python};
 
 const FORKS: &str = "
 import os, signal
@@ -69,7 +69,7 @@ time.sleep(1000)
 
 #[test]
 fn a_fork_bomb_ends_at_its_limit_and_with_its_container() {
-    in_own_network(|| async {
+    isolated(|| async {
         let world = World::start(|_| {}).await;
         let mut sandbox = world.create("bomb", ByteSize::mib(512)).await;
         let marker = world.data.path().display().to_string();
@@ -91,7 +91,7 @@ fn a_fork_bomb_ends_at_its_limit_and_with_its_container() {
 
 #[test]
 fn a_full_folder_is_an_error_and_bounded_by_the_memory() {
-    in_own_network(|| async {
+    isolated(|| async {
         let world = World::start(|_| {}).await;
         let mut sandbox = world.create("fills", ByteSize::mib(128)).await;
         let output = python(&mut sandbox, FILL, &[], &[]).await.output().await;
@@ -115,7 +115,7 @@ fn a_full_folder_is_an_error_and_bounded_by_the_memory() {
 
 #[test]
 fn too_much_memory_ends_the_container_alone_and_is_told() {
-    in_own_network(|| async {
+    isolated(|| async {
         for unsafe_no_sandbox in [false, true] {
             let world = World::start(|config| config.unsafe_no_sandbox = unsafe_no_sandbox).await;
             let mut sandbox = world.create("eats", ByteSize::mib(64)).await;
@@ -129,7 +129,7 @@ fn too_much_memory_ends_the_container_alone_and_is_told() {
             .await;
             assert_eq!(still.line().await, "here");
             let running = python(&mut sandbox, EAT, &[], &[]).await;
-            tokio::time::timeout(Duration::from_secs(30), sandbox.exited()).await.expect("it is killed");
+            tokio::time::timeout(Duration::from_secs(60), sandbox.exited()).await.expect("it is killed");
             eventually("the reason is known", || sandbox.killed_for_memory()).await;
             assert!(bystander.is_alive() && !bystander.killed_for_memory());
             drop((running, still));
@@ -142,7 +142,7 @@ fn too_much_memory_ends_the_container_alone_and_is_told() {
 
 #[test]
 fn nothing_outlives_its_container() {
-    in_own_network(|| async {
+    isolated(|| async {
         for unsafe_no_sandbox in [false, true] {
             for how in ["run", "stop"] {
                 let world = World::start(|config| config.unsafe_no_sandbox = unsafe_no_sandbox).await;
@@ -150,7 +150,7 @@ fn nothing_outlives_its_container() {
                 let mut sandbox = world.create("outlives", ByteSize::mib(256)).await;
                 let mut running = python(&mut sandbox, OUTLIVE, &[how], &[("MARKER", &marker)]).await;
                 assert_eq!(running.line().await, "done");
-                assert_eq!(processes_with(&marker).len(), 6);
+                eventually("five daemons run beside the payload", || processes_with(&marker).len() == 6).await;
                 drop(running);
                 sandbox.destroy().await;
                 eventually("all are gone", || processes_with(&marker).is_empty()).await;

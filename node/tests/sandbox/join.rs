@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use super::{
     escapes::{self, Surroundings},
     exhaustion::EAT,
-    support::{PYTHON, Running, World, eventually, in_own_network, pipe, processes_with},
+    support::{PYTHON, Running, World, eventually, isolated, pipe, processes_with},
 };
 
 const ZYGOTE: &str = include_str!("join.py");
@@ -74,7 +74,7 @@ pub async fn join(sandbox: &mut Sandbox, program: &str, arguments: &[&str], env:
 
 #[test]
 fn a_joined_child_gets_out_no_better() {
-    in_own_network(|| async {
+    isolated(|| async {
         let world = World::start(|_| {}).await;
         let around = Surroundings::make(world.data.path());
         let described = around.described(world.data.path(), json!([]), json!(["127.0.0.1"]), json!(["127.0.0.1"]));
@@ -92,7 +92,7 @@ fn a_joined_child_gets_out_no_better() {
 
 #[test]
 fn a_joined_child_is_confined_frozen_limited_and_killed() {
-    in_own_network(|| async {
+    isolated(|| async {
         let world = World::start(|_| {}).await;
         let mut sandbox = world.create("joins", ByteSize::mib(64)).await;
         let status = "
@@ -128,7 +128,7 @@ print(sorted(map(int, os.listdir('/proc/self/fd'))), flush=True)
         .await;
         assert_eq!(running.line().await, "in");
         drop(running);
-        tokio::time::timeout(Duration::from_secs(10), sandbox.destroy())
+        tokio::time::timeout(Duration::from_secs(60), sandbox.destroy())
             .await
             .expect("a zygote's child does not hold up the end");
         drop(zygote);

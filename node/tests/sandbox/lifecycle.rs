@@ -1,14 +1,17 @@
 //! Life and end of a sandbox: what a payload finds, freezing, death of the node, refusals.
 
 use std::{
+    collections::HashSet,
+    fs,
     io::{Read, Write},
-    time::{Duration, Instant},
+    path::PathBuf,
+    time::Duration,
 };
 
 use node::containers::backend::sandbox::{SandboxConfig, SandboxError, SandboxHost};
 use protocol::ByteSize;
 
-use super::support::{World, eventually, in_own_network, processes_with, python, start};
+use super::support::{World, eventually, isolated, processes_with, python, start};
 
 const HELLO: &str = r#"
 import os, socket, json
@@ -27,7 +30,7 @@ s.recv(1)
 
 #[test]
 fn a_payload_finds_its_world_and_nothing_else() {
-    in_own_network(|| async {
+    isolated(|| async {
         let world = World::start(|_| {}).await;
         let mut sandbox = world.create("wsk_1_hello", ByteSize::mib(128)).await;
         let mut running = python(&mut sandbox, HELLO, &[], &[("GREETING", "hello")]).await;
@@ -54,7 +57,7 @@ fn a_payload_finds_its_world_and_nothing_else() {
         assert!(found["uid"].as_u64().unwrap() >= 0x7000_0000);
         assert!(sandbox.is_alive());
         running.connection.write_all(b".").unwrap();
-        tokio::time::timeout(Duration::from_secs(10), sandbox.exited()).await.expect("process 1 ends with its payload");
+        tokio::time::timeout(Duration::from_secs(60), sandbox.exited()).await.expect("process 1 ends with its payload");
         assert!(!sandbox.is_alive());
         assert!(!sandbox.killed_for_memory());
         sandbox.destroy().await;
@@ -64,7 +67,7 @@ fn a_payload_finds_its_world_and_nothing_else() {
 
 #[test]
 fn freezing_stops_and_thawing_continues() {
-    in_own_network(|| async {
+    isolated(|| async {
         for unsafe_no_sandbox in [false, true] {
             let world = World::start(|config| config.unsafe_no_sandbox = unsafe_no_sandbox).await;
             let mut sandbox = world.create("freezes", ByteSize::mib(128)).await;
@@ -79,7 +82,7 @@ fn freezing_stops_and_thawing_continues() {
             connection.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
             assert_eq!(connection.read_exact(&mut byte).unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
             sandbox.thaw().await.unwrap();
-            connection.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+            connection.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
             connection.read_exact(&mut byte).unwrap();
             assert_eq!(&byte, b"2");
             // A frozen one can be destroyed, and one that is only dropped goes as well.
@@ -92,7 +95,7 @@ fn freezing_stops_and_thawing_continues() {
 
 #[test]
 fn a_program_that_cannot_run_is_an_error_and_leaves_nothing() {
-    in_own_network(|| async {
+    isolated(|| async {
         let world = World::start(|_| {}).await;
         let mut sandbox = world.create("broken", ByteSize::mib(64)).await;
         let error = start(&mut sandbox, vec!["/no/such/program".to_owned()], &[]).await.map(drop).unwrap_err();
@@ -106,7 +109,7 @@ fn a_program_that_cannot_run_is_an_error_and_leaves_nothing() {
 
 #[test]
 fn a_killed_node_leaves_no_process_and_the_next_start_removes_the_rest() {
-    in_own_network(|| async {
+    isolated(|| async {
         let world = World::start(|_| {}).await;
         let mut sandbox = world.create("orphan", ByteSize::mib(64)).await;
         let marker = world.data.path().display().to_string();
@@ -134,28 +137,31 @@ fn a_killed_node_leaves_no_process_and_the_next_start_removes_the_rest() {
     });
 }
 
+/// The cold start benchmark checks the start time that this buys.
 #[test]
-fn creation_is_fast_when_prepared() {
-    in_own_network(|| async {
-        let world = World::start(|config| config.ready = 4).await;
-        let mut times = Vec::new();
-        for round in 0..12 {
-            // The pool is refilled off the request path; a full one is what is measured.
-            tokio::time::sleep(Duration::from_millis(400)).await;
-            let begin = Instant::now();
-            let mut sandbox = world.create(&format!("fast_{round}"), ByteSize::mib(64)).await;
-            let created = begin.elapsed();
-            let running = start(&mut sandbox, vec!["/bin/true".to_owned()], &[]).await.unwrap();
-            let spawned = begin.elapsed();
-            running.output().await;
-            let ended = begin.elapsed();
+fn creation_takes_a_prepared_sandbox_and_the_pool_is_refilled() {
+    isolated(|| async {
+        let world = World::start(|config| config.ready = 2).await;
+        for round in 0..4 {
+            // Sandboxes are prepared one at a time, so the first is complete once the second exists.
+            eventually("the pool is refilled", || sandbox_namespaces().len() == 2).await;
+            let prepared = sandbox_namespaces();
+            let mut sandbox = world.create(&format!("prepared_{round}"), ByteSize::mib(64)).await;
+            let program = "import os; print(os.readlink('/proc/self/ns/pid'), end='')";
+            let used = PathBuf::from(python(&mut sandbox, program, &[], &[]).await.output().await);
+            assert!(prepared.contains(&used), "{used:?} is not among {prepared:?}");
             sandbox.destroy().await;
-            times.push((created, spawned, ended, begin.elapsed() - ended));
         }
-        times.sort();
-        eprintln!("created, spawned, ended, destroyed: median {:?}, all {times:?}", times[6]);
-        // Far above what is measured on an idle machine, so that it fails for a reason only.
-        assert!(times[6].0 < Duration::from_millis(100), "{times:?}");
         world.end().await;
     });
+}
+
+/// The PID namespaces nested in that of the test.
+fn sandbox_namespaces() -> HashSet<PathBuf> {
+    let own = fs::read_link("/proc/self/ns/pid").unwrap();
+    let processes = fs::read_dir("/proc").unwrap().flatten();
+    processes
+        .filter_map(|process| fs::read_link(process.path().join("ns/pid")).ok())
+        .filter(|namespace| *namespace != own)
+        .collect()
 }

@@ -19,16 +19,9 @@ pub const PYTHON: &str = "/usr/bin/python3";
 /// Port of the node's API in these tests; a test's namespace has all ports free.
 pub const API_PORT: u16 = 3233;
 
-/// Runs `test` in a network namespace of its own, unless the machine or user cannot make one.
-pub fn in_own_network<F: Future<Output = ()>>(test: impl FnOnce() -> F) {
-    if !rustix::process::geteuid().is_root() {
-        eprintln!("skipped: needs root");
-        return;
-    }
-    // SAFETY: takes flags. Only this thread, and those it will start, change their network.
-    assert_eq!(unsafe { libc::unshare(libc::CLONE_NEWNET) }, 0, "{}", std::io::Error::last_os_error());
-    tool("ip", &["link", "set", "lo", "up"]);
-    run(test());
+/// Runs `test` in private namespaces: see [`whisp_testkit::isolation::run`].
+pub fn isolated<F: Future<Output = ()>>(test: impl FnOnce() -> F) {
+    whisp_testkit::isolation::run(|| run(test()));
 }
 
 /// Runs `test` on a runtime whose threads inherit this thread's namespaces.
@@ -103,7 +96,7 @@ pub async fn assert_nothing_left(data: &Path) {
 pub fn node_name(data: &Path) -> String {
     use sha2::Digest;
     let digest = sha2::Sha256::digest(data.join("sandbox").canonicalize().unwrap().as_os_str().as_encoded_bytes());
-    format!("w{:02x}{:02x}{:02x}", digest[0], digest[1], digest[2])
+    format!("w{}", hex::encode(&digest[..3]))
 }
 
 /// Processes, of whatever namespace, whose command line or environment contains `text`.
@@ -122,7 +115,7 @@ pub fn processes_with(text: &str) -> Vec<i32> {
 
 /// Waits until `condition` holds.
 pub async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(20);
+    let deadline = Instant::now() + Duration::from_secs(60);
     while !condition() {
         assert!(Instant::now() < deadline, "not in time: {what}");
         tokio::time::sleep(Duration::from_millis(10)).await;

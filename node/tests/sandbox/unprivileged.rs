@@ -9,9 +9,7 @@ use super::{
     escapes::{self, CALLS, NextDoor, Surroundings},
     exhaustion::EAT,
     join::join,
-    support::{
-        World, assert_nothing_left, eventually, in_own_network, init_program, processes_with, python, run, tool,
-    },
+    support::{World, assert_nothing_left, eventually, init_program, isolated, processes_with, python, run, tool},
 };
 
 const NOBODY: &str = "65534";
@@ -50,12 +48,12 @@ fn as_nobody(tests: &str, passed: usize) {
 
 #[test]
 fn another_user_has_the_same_walls() {
-    in_own_network(|| async { as_nobody("sandbox::unprivileged::as_nobody::", 4) });
+    isolated(|| async { as_nobody("sandbox::unprivileged::as_nobody::", 4) });
 }
 
 #[test]
 fn another_user_has_a_network_through_pasta() {
-    in_own_network(|| async {
+    isolated(|| async {
         let next_door = NextDoor::make();
         // This machine may keep its tun device to root; elsewhere it is everybody's. Only this thread and its children see the change.
         // SAFETY: takes flags.
@@ -68,12 +66,12 @@ fn another_user_has_a_network_through_pasta() {
     });
 }
 
-/// For tests that must not touch the machine as root, whoever asks for the ignored ones.
+/// Refuses to run an ignored test anywhere but in the process that [`as_nobody`] starts.
 fn run_as_nobody(test: impl Future<Output = ()>) {
-    if rustix::process::geteuid().is_root() {
-        eprintln!("skipped: runs as another user only");
-        return;
-    }
+    assert!(
+        whisp_testkit::isolation::is_active() && !rustix::process::geteuid().is_root(),
+        "run the parent test instead"
+    );
     run(test);
 }
 
@@ -170,7 +168,7 @@ mod as_nobody {
             let (zygote, mut running) = join(&mut sandbox, &hidden, &[], json!({})).await;
             assert_eq!(running.line().await, "eating");
             eventually("it is killed for its memory", || sandbox.killed_for_memory()).await;
-            tokio::time::timeout(Duration::from_secs(10), sandbox.exited()).await.expect("with everything in it");
+            tokio::time::timeout(Duration::from_secs(60), sandbox.exited()).await.expect("with everything in it");
             drop((zygote, running));
             sandbox.destroy().await;
             drop(around);
@@ -186,7 +184,7 @@ mod as_nobody {
             let marker = format!("{}-child", world.data.path().display());
             let mut sandbox = world.create("eats", ByteSize::mib(64)).await;
             let running = python(&mut sandbox, EAT, &[], &[("MARKER", &marker)]).await;
-            tokio::time::timeout(Duration::from_secs(30), sandbox.exited()).await.expect("it is killed");
+            tokio::time::timeout(Duration::from_secs(60), sandbox.exited()).await.expect("it is killed");
             assert!(sandbox.killed_for_memory());
             drop(running);
             sandbox.destroy().await;

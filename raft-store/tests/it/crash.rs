@@ -8,7 +8,6 @@ use std::{
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     sync::{Arc, Mutex},
-    time::Duration,
 };
 
 use protocol::{
@@ -26,7 +25,6 @@ const DIR: &str = "WHISP_CRASH_DIR";
 const ROUND: &str = "WHISP_CRASH_ROUND";
 const NO_SYNC: &str = "WHISP_CRASH_NO_SYNC";
 
-const KILLS: u64 = 50;
 const ACKNOWLEDGED: usize = 500;
 const WRITERS: u64 = 16;
 
@@ -42,8 +40,9 @@ fn options(no_sync: bool) -> Options {
 /// Not a test: what the tests here run and kill. Writes from many tasks to all groups, and prints a line for each write that
 /// was acknowledged, after it was.
 #[test]
+#[ignore = "run by `run_and_kill`"]
 fn child_process() {
-    let Some(dir) = std::env::var_os(DIR) else { return };
+    let dir = std::env::var_os(DIR).expect("set by the parent");
     let round: u64 = std::env::var(ROUND).expect("set by the parent").parse().expect("a number");
     let no_sync = std::env::var_os(NO_SYNC).is_some();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
@@ -132,7 +131,7 @@ impl Acknowledged {
 /// Runs the child until it acknowledged enough, kills it, and answers what it acknowledged.
 fn run_and_kill(dir: &Path, round: u64, environment: &[(&str, &Path)]) -> anyhow::Result<Acknowledged> {
     let mut command = Command::new(std::env::current_exe()?);
-    command.args(["--exact", "crash::child_process", "--nocapture", "--test-threads=1"]);
+    command.args(["--ignored", "--exact", "crash::child_process", "--nocapture", "--test-threads=1"]);
     command.env(DIR, dir).env(ROUND, round.to_string()).envs(environment.iter().copied());
     let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
     let mut child = Killed(child);
@@ -164,10 +163,21 @@ impl Drop for Killed {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_acknowledged_write_is_lost_to_a_kill() -> anyhow::Result<()> {
+async fn no_acknowledged_write_is_lost_to_a_few_kills() -> anyhow::Result<()> {
+    kills(5).await
+}
+
+mod slow {
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn no_acknowledged_write_is_lost_to_a_kill() -> anyhow::Result<()> {
+        super::kills(50).await
+    }
+}
+
+async fn kills(rounds: u64) -> anyhow::Result<()> {
     let dir = tempfile::tempdir()?;
     let mut all = Acknowledged::default();
-    for round in 0..KILLS {
+    for round in 0..rounds {
         let acknowledged = run_and_kill(dir.path(), round, &[])?;
         assert!(acknowledged.len() >= ACKNOWLEDGED);
         assert_eq!(acknowledged.lost(dir.path()).await?, 0, "in round {round}");
@@ -231,7 +241,6 @@ async fn power_losses(rounds: u64, no_sync: bool) -> anyhow::Result<usize> {
         anyhow::ensure!(fs::read_dir(&lengths)?.next().is_some(), "the shim saw no sync of any log");
         cut += lose_power(&dir, &lengths)?;
         lost += acknowledged.lost(&dir).await?;
-        tokio::time::sleep(Duration::ZERO).await;
     }
     anyhow::ensure!(cut > 0, "no power loss took anything: the test shows nothing");
     Ok(lost)

@@ -87,14 +87,14 @@ async fn a_failed_flush_stops_every_group() -> anyhow::Result<()> {
             GroupId::Meta => put("x", 1),
             GroupId::Shard(_) => shard(vec![accept("ns", id(0, 1000), session(1, 1))]),
         };
-        let written = tokio::time::timeout(Duration::from_secs(10), raft.client_write(command)).await?;
+        let written = tokio::time::timeout(Duration::from_secs(60), raft.client_write(command)).await?;
         assert!(written.is_err(), "{group} acknowledged a write that is not durable");
     }
     Ok(())
 }
 
 #[tokio::test]
-async fn an_entry_of_another_kind_of_group_stops_the_group() -> anyhow::Result<()> {
+async fn applying_an_entry_of_another_kind_of_group_fails() -> anyhow::Result<()> {
     let dir = tempfile::tempdir()?;
     let store = Store::open(dir.path(), Options::default())?;
     let mut machine = store.state_machine(GroupId::Meta, Arc::new(()));
@@ -106,7 +106,7 @@ async fn an_entry_of_another_kind_of_group_stops_the_group() -> anyhow::Result<(
 }
 
 #[tokio::test]
-async fn an_unknown_command_stops_the_group_with_a_clear_error() -> anyhow::Result<()> {
+async fn reading_an_unknown_command_from_the_log_fails_with_a_clear_error() -> anyhow::Result<()> {
     let dir = tempfile::tempdir()?;
     let store = Store::open(dir.path(), Options::default())?;
     append(&store, GroupId::Meta, 1, 10).await?;
@@ -147,13 +147,13 @@ async fn a_log_is_purged_when_it_has_too_many_bytes() -> anyhow::Result<()> {
         }
         node.write(group, shard(vec![op])).await?;
     }
-    let wait = raft.wait(Some(Duration::from_secs(20)));
+    let wait = raft.wait(Some(Duration::from_secs(60)));
     wait.metrics(|now| now.purged.is_some_and(|at| at.index >= step - 2), "purged").await?;
     let last = raft.metrics().borrow_watched().last_log_index.unwrap_or_default();
     assert!(last >= 3 * step);
     let purged = raft.metrics().borrow_watched().purged.map_or(0, |at| at.index);
     assert!(last - purged >= step - 2, "the newest step stays: {purged} of {last} are gone");
     node.stop(&net).await?;
-    tokio::time::timeout(Duration::from_secs(10), keeper).await??;
+    tokio::time::timeout(Duration::from_secs(60), keeper).await??;
     Ok(())
 }

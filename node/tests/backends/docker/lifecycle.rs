@@ -11,18 +11,16 @@ use node::{
     runtime::InitVerdict,
 };
 use serde_json::{Value, json};
+use whisp_testkit::images::{Engine, FOLDER, Image};
 
 use super::{Fixture, config, eventually, is_labelled, label, spec};
-use crate::{
-    images::{Engine, FOLDER, Image},
-    suite::Running,
-};
+use crate::suite::Running;
 
 const LONG: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_container_is_created_with_openwhisks_arguments() {
-    let Some(engine) = Engine::find("a_container_is_created_with_openwhisks_arguments") else { return };
+    let Some(engine) = Engine::find() else { return };
     let image = Image::nodejs(engine);
     let fixture = Fixture::with(engine, &[("nodejs:20", &image)], |config| {
         config.cpus = Some(1.0);
@@ -55,7 +53,7 @@ async fn a_container_is_created_with_openwhisks_arguments() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_operators_arguments_reach_the_engine() {
-    let Some(engine) = Engine::find("the_operators_arguments_reach_the_engine") else { return };
+    let Some(engine) = Engine::find() else { return };
     let image = Image::nodejs(engine);
     let fixture = Fixture::with(engine, &[("nodejs:20", &image)], |config| {
         for (flag, value) in [
@@ -91,7 +89,7 @@ async fn the_operators_arguments_reach_the_engine() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stem_cell_waits_frozen() {
-    let Some(engine) = Engine::find("a_stem_cell_waits_frozen") else { return };
+    let Some(engine) = Engine::find() else { return };
     let image = Image::nodejs(engine);
     let fixture = Fixture::start(engine, &[("nodejs:20", &image)]).await;
     let mut container = fixture.create("nodejs:20", None).await.expect("a container");
@@ -110,19 +108,16 @@ async fn a_stem_cell_waits_frozen() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn containers_of_a_crashed_node_are_removed_and_no_others() {
-    let Some(engine) = Engine::find("containers_of_a_crashed_node_are_removed_and_no_others") else { return };
+    let Some(engine) = Engine::find() else { return };
     let image = Image::nodejs(engine);
     let fixture = Fixture::start(engine, &[("nodejs:20", &image)]).await;
     let neighbour = Fixture::start(engine, &[("nodejs:20", &image)]).await;
     let kept = neighbour.create("nodejs:20", None).await.expect("a container");
     let running = fixture.create("nodejs:20", None).await.expect("a container");
     let mut paused = fixture.create("nodejs:20", None).await.expect("a container");
-    // On a busy machine an engine with cgroups of version 1 may fail to freeze one in time.
-    let mut attempts = 0;
-    while let Err(error) = paused.pause().await {
-        attempts += 1;
-        assert!(attempts < 10, "{error}");
-    }
+    // Waits until the server listens and then pauses it: the cgroup v1 freezer can fail on a process that is starting.
+    paused.rest().await.expect("it is paused");
+    assert_eq!(fixture.state(&*paused)["State"]["Paused"], true);
     let mut exited = fixture.create("nodejs:20", None).await.expect("a container");
     engine.must("POST", &format!("/containers/{}/kill", exited.name()), &Value::Null);
     while !has_ended(&exited.connect().await.expect_err("it was killed")) {}
@@ -142,7 +137,7 @@ async fn containers_of_a_crashed_node_are_removed_and_no_others() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_container_that_nobody_waits_for_any_more_is_removed() {
-    let Some(engine) = Engine::find("a_container_that_nobody_waits_for_any_more_is_removed") else { return };
+    let Some(engine) = Engine::find() else { return };
     let image = Image::nodejs(engine);
     let fixture = Fixture::start(engine, &[("nodejs:20", &image)]).await;
     let creation = fixture.create("nodejs:20", None);
@@ -156,7 +151,7 @@ async fn a_container_that_nobody_waits_for_any_more_is_removed() {
 /// The address of a container that ended belongs to the next one, perhaps of another user.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_inherited_address_is_not_connected_to() {
-    let Some(engine) = Engine::find("an_inherited_address_is_not_connected_to") else { return };
+    let Some(engine) = Engine::find() else { return };
     let image = Image::nodejs(engine);
     let Network(name) = &Network::for_one(engine);
     let fixture = Fixture::with(engine, &[("nodejs:20", &image)], |config| config.network = Some(name.clone())).await;
@@ -198,7 +193,7 @@ impl Drop for Network {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn containers_reach_the_gateway_and_not_each_other() {
-    let Some(engine) = Engine::find("containers_reach_the_gateway_and_not_each_other") else { return };
+    let Some(engine) = Engine::find() else { return };
     let image = Image::nodejs(engine);
     let fixture = Fixture::start(engine, &[("nodejs:20", &image)]).await;
     assert_eq!(fixture.backend.warnings(), Vec::<String>::new());
@@ -240,7 +235,7 @@ async fn containers_reach_the_gateway_and_not_each_other() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_network_that_somebody_removed_is_made_anew() {
-    let Some(engine) = Engine::find("a_network_that_somebody_removed_is_made_anew") else { return };
+    let Some(engine) = Engine::find() else { return };
     let image = Image::nodejs(engine);
     let fixture = Fixture::start(engine, &[("nodejs:20", &image)]).await;
     let networks = engine.must("GET", "/networks", &Value::Null);
@@ -254,7 +249,7 @@ async fn a_network_that_somebody_removed_is_made_anew() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_cannot_start_is_the_users_fault_or_ours() {
-    let Some(engine) = Engine::find("what_cannot_start_is_the_users_fault_or_ours") else { return };
+    let Some(engine) = Engine::find() else { return };
     let image = Image::import(engine, &empty_tar(), &[r#"CMD ["/no-such-program"]"#]);
     let silent = Image::import(engine, &empty_tar(), &[]);
     let fixture = Fixture::start(engine, &[("nodejs:20", &image), ("go:1.20", &silent)]).await;

@@ -8,12 +8,10 @@ use node::{
 };
 use protocol::{ActivationStatus, ByteSize};
 use serde_json::{Value, json};
+use whisp_testkit::images::{Engine, Image};
 
 use super::{Fixture, error, lines};
-use crate::{
-    images::{Engine, Image},
-    suite::{ABNORMAL_INIT, ABNORMAL_RUN, Finished, Running},
-};
+use crate::suite::{ABNORMAL_INIT, ABNORMAL_RUN, Finished, Running};
 
 const LONG: Duration = Duration::from_secs(60);
 const WARNING: &str = "stderr: The action did not initialize or run as expected. Log data might be missing.";
@@ -37,7 +35,7 @@ async fn run(fixture: &Fixture, image: &Image) -> (Running, Finished) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_image_that_keeps_the_contract_needs_no_sentinels() {
-    let Some(engine) = Engine::find("an_image_that_keeps_the_contract_needs_no_sentinels") else { return };
+    let Some(engine) = Engine::find() else { return };
     let good = Image::nodejs(engine);
     let image = good.behaving(engine, "writes_no_sentinel");
     let fixture = Fixture::start(engine, &[("nodejs:20", &image)]).await;
@@ -79,7 +77,7 @@ async fn an_image_that_keeps_the_contract_needs_no_sentinels() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_that_never_listens_is_waited_for() {
-    let Some(engine) = Engine::find("one_that_never_listens_is_waited_for") else { return };
+    let Some(engine) = Engine::find() else { return };
     let good = Image::nodejs(engine);
     let image = good.behaving(engine, "never_listens");
     let fixture = Fixture::start(engine, &[]).await;
@@ -95,7 +93,7 @@ async fn one_that_never_listens_is_waited_for() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_that_ends_at_once_is_not_waited_for() {
-    let Some(engine) = Engine::find("one_that_ends_at_once_is_not_waited_for") else { return };
+    let Some(engine) = Engine::find() else { return };
     let good = Image::nodejs(engine);
     let image = good.behaving(engine, "exits_at_once");
     let fixture = Fixture::start(engine, &[]).await;
@@ -120,7 +118,7 @@ async fn one_that_ends_at_once_is_not_waited_for() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn broken_ends_of_init_and_run() {
-    let Some(engine) = Engine::find("broken_ends_of_init_and_run") else { return };
+    let Some(engine) = Engine::find() else { return };
     let good = Image::nodejs(engine);
     let fixture = Fixture::start(engine, &[]).await;
     for behave in ["answers_garbage", "exits_in_init"] {
@@ -157,7 +155,7 @@ async fn broken_ends_of_init_and_run() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unusual_ends_of_a_run() {
-    let Some(engine) = Engine::find("unusual_ends_of_a_run") else { return };
+    let Some(engine) = Engine::find() else { return };
     let good = Image::nodejs(engine);
     let fixture = Fixture::start(engine, &[]).await;
     let image = good.behaving(engine, "answers_in_chunks");

@@ -12,9 +12,9 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use node::containers::backend::{CreateError, docker::DockerBackend};
 use serde_json::json;
 use sha2::{Digest, Sha256};
+use whisp_testkit::images::{Engine, Image, program_files};
 
 use super::{Fixture, config, contract_server};
-use crate::images::{Engine, Image, program_files};
 
 /// Serves one image, `test/image`, under the tags that it is told.
 struct Registry {
@@ -93,7 +93,7 @@ impl Registry {
 }
 
 fn digest(bytes: &[u8]) -> String {
-    Sha256::digest(bytes).iter().fold("sha256:".to_owned(), |text, byte| text + &format!("{byte:02x}"))
+    format!("sha256:{}", hex::encode(Sha256::digest(bytes)))
 }
 
 fn serve(mut connection: TcpStream, shared: &Mutex<Shared>) -> std::io::Result<()> {
@@ -161,7 +161,7 @@ fn serve(mut connection: TcpStream, shared: &Mutex<Shared>) -> std::io::Result<(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn images_of_users_are_pulled_before_each_container() {
-    let Some(engine) = Engine::find("images_of_users_are_pulled_before_each_container") else { return };
+    let Some(engine) = Engine::find() else { return };
     let registry = Registry::start(&program_files(&contract_server()));
     let fixture = Fixture::start(engine, &[]).await;
     let (latest, tagged) = (registry.image(""), registry.image(":1"));
@@ -210,7 +210,7 @@ async fn images_of_users_are_pulled_before_each_container() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn runtime_images_are_pulled_once() {
-    let Some(engine) = Engine::find("runtime_images_are_pulled_once") else { return };
+    let Some(engine) = Engine::find() else { return };
     let registry = Registry::start(&program_files(&contract_server()));
     let image = Image { name: "test/image:nightly".to_owned() };
     let pulled = registry.image(":nightly");
@@ -234,7 +234,7 @@ async fn runtime_images_are_pulled_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn registries_are_told_the_credentials_that_are_in_the_file_now() {
-    let Some(engine) = Engine::find("registries_are_told_the_credentials_that_are_in_the_file_now") else { return };
+    let Some(engine) = Engine::find() else { return };
     let registry = Registry::start(&program_files(&contract_server()));
     // In base64 it has both characters that are not those of URLs.
     let pair = STANDARD.encode("user:>>>???~~~ \u{ff}\u{fe}");

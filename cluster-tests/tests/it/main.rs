@@ -1,0 +1,23 @@
+//! Tests of whole nodes and clusters, linked as one program. Run them with cargo-nextest: `.config/nextest.toml` says
+//! which may run together. Tests in a module named `slow` run only in `./dev test --full`.
+
+mod backup;
+mod chaos;
+mod cluster;
+mod connections;
+mod crash;
+mod disk;
+mod docker;
+mod escapes;
+mod hostile;
+mod leases;
+mod load;
+mod members;
+mod npm_client;
+mod overlap;
+mod overload;
+mod placement;
+mod power;
+mod real_functions;
+mod records;
+mod secrets;

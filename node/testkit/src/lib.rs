@@ -1,0 +1,23 @@
+//! Support code shared by the tests of the workspace. Depends on no other crate of the workspace.
+//!
+//! cargo-nextest runs each test in its own process, so what tests share is coordinated between processes.
+//!
+//! | item | purpose |
+//! | --- | --- |
+//! | [`skip`] | reports a test that cannot run on this machine |
+//! | [`seed`] | the seed of randomized tests |
+//! | [`free_address`] | a loopback port that no other test gets |
+//! | [`isolation`] | private namespaces for tests that attempt sandbox escapes |
+//! | [`cache`] | fixtures built once per machine |
+//! | [`images`] | Docker images built from local files, and a minimal engine client |
+
+pub mod cache;
+pub mod images;
+pub mod isolation;
+mod ports;
+mod seed;
+mod skip;
+
+pub use ports::free_address;
+pub use seed::seed;
+pub use skip::skip;

@@ -1,0 +1,11 @@
+//! The sandbox of the process back end, with real processes. Requires root; the unprivileged half runs again as `nobody`.
+//!
+//! Each test runs in private namespaces that stand in for the host, so it reaches neither the network nor the processes of
+//! this machine.
+
+mod escapes;
+mod exhaustion;
+mod join;
+mod lifecycle;
+mod support;
+mod unprivileged;
