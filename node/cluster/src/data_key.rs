@@ -37,12 +37,12 @@ pub struct DataKey {
 pub enum DataKeyError {
     #[error("data key {}: {source}", path.display())]
     Io { path: PathBuf, source: io::Error },
-    #[error("{} is no data key of Whisp", .0.display())]
+    #[error("{} is not a Whisp data key", .0.display())]
     Malformed(PathBuf),
-    #[error("{} can be read by others than its owner (mode {mode:o}); set it to 600", path.display())]
+    #[error("{} is accessible to other users (mode {mode:o}); set its mode to 600", path.display())]
     Exposed { path: PathBuf, mode: u32 },
     #[error(
-        "{} is gone, but there is data that was written with it; no stored credential can be verified. Restore it from a backup",
+        "{} is missing but data written with it exists, so stored credentials cannot be verified; restore it from a backup",
         .0.display()
     )]
     Gone(PathBuf),

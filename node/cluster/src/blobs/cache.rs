@@ -42,7 +42,7 @@ impl CodeCache {
             Err(_) => self.files.remove(sha256),
         };
         if let Err(error) = used {
-            tracing::debug!(target: LOG_TARGET, %error, "a copy of code was removed while it was used");
+            tracing::debug!(target: LOG_TARGET, %error, "failed to update cached code blob; it may have been evicted");
         }
         bytes.ok()
     }

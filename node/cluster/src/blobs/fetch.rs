@@ -35,7 +35,7 @@ const WITHIN: Duration = Duration::from_secs(5);
 
 /// No other node gave code that is not here.
 #[derive(Debug, Clone, thiserror::Error)]
-#[error("no node gives the code {}: {causes}", hex(sha256))]
+#[error("failed to fetch code blob {} from any node: {causes}", hex(sha256))]
 pub struct NotGiven {
     pub sha256: [u8; 32],
     pub causes: String,
@@ -86,7 +86,7 @@ impl Cluster {
             Err(error) => error,
         };
         if !error.is_missing() {
-            tracing::warn!(target: LOG_TARGET, %error, "a code file of this node cannot be used: another node is asked for it");
+            tracing::warn!(target: LOG_TARGET, %error, "failed to read local code blob; fetching it from a peer");
         }
         Ok(self.fetch(sha256, size).await?)
     }
@@ -144,7 +144,7 @@ impl Cluster {
             }
         });
         if let Ok(Err(error)) = kept.await {
-            tracing::warn!(target: LOG_TARGET, %error, "code from another node is used, but cannot be kept");
+            tracing::warn!(target: LOG_TARGET, %error, "failed to store fetched code blob; using it from memory");
         }
         Ok(code)
     }
@@ -175,7 +175,7 @@ impl Cluster {
                 () = tokio::time::sleep(PATIENCE), if sources.len() > 0 => continue,
             };
             let refused = match answer {
-                Ok(None) => Refused::without("it does not have it"),
+                Ok(None) => Refused::without("blob not found"),
                 Ok(Some(part)) => match self.rest(source, sha256, size, part.chunk).await {
                     Ok(code) => {
                         self.fetched.fetch_add(1, Ordering::Relaxed);
@@ -183,7 +183,7 @@ impl Cluster {
                     }
                     Err(refused) => {
                         let cause = &refused.cause;
-                        tracing::warn!(target: LOG_TARGET, node = %source, code = hex(&sha256), cause, "a node did not give code that it has");
+                        tracing::warn!(target: LOG_TARGET, node = %source, code = hex(&sha256), cause, "failed to download code blob from peer");
                         refused
                     }
                 },
@@ -213,12 +213,12 @@ impl Cluster {
             let next = ReadBlobPart { sha256, offset: code.len() as u64 };
             match self.peers.call(source, &next, WITHIN).await.map_err(|error| Refused::for_now(&error))? {
                 Some(part) if !part.chunk.is_empty() => code.extend_from_slice(&part.chunk),
-                _ => return Err(Refused::without(&format!("it has {} bytes of {size}", code.len()))),
+                _ => return Err(Refused::without(&format!("blob is truncated: {} of {size} bytes", code.len()))),
             }
         }
         match blocking(move || (files::sha256(&code) == sha256).then_some(code)).await {
             Ok(Some(code)) => Ok(code.into()),
-            Ok(None) => Err(Refused::without("what it has is damaged")),
+            Ok(None) => Err(Refused::without("blob is damaged: checksum mismatch")),
             Err(error) => Err(Refused::for_now(&error)),
         }
     }

@@ -46,10 +46,10 @@ pub fn hex(bytes: &[u8]) -> String {
 pub enum BlobError {
     #[error("cannot {doing} {}: {source}", path.display())]
     Io { doing: &'static str, path: PathBuf, source: io::Error },
-    #[error("{} does not hold what its name says", .0.display())]
+    #[error("checksum mismatch in code blob {}", .0.display())]
     Corrupted(PathBuf),
     /// An upload brought other bytes than it said.
-    #[error("what came is not the code {}", hex(.0))]
+    #[error("uploaded code does not match checksum {}", hex(.0))]
     Mistaken([u8; 32]),
 }
 
@@ -201,7 +201,7 @@ impl Blobs {
         let Some(mut file) = self.touch(sha256)? else { return Ok(false) };
         let path = self.path(sha256);
         // Some file systems say so of damage.
-        let unreadable = |error: &io::Error| tracing::warn!(target: LOG_TARGET, file = %path.display(), %error, "a code file cannot be read");
+        let unreadable = |error: &io::Error| tracing::warn!(target: LOG_TARGET, file = %path.display(), %error, "failed to read code blob");
         if !hash_of_file(&mut file).inspect_err(unreadable).is_ok_and(|found| found == *sha256) {
             // Its time says when it was whole.
             file.set_modified(SystemTime::UNIX_EPOCH).map_err(failed("renew", &path))?;
@@ -279,7 +279,7 @@ impl Blobs {
                 // It was renamed or removed meanwhile.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => {
-                    tracing::warn!(target: LOG_TARGET, file = name, %error, "an old code file cannot be removed")
+                    tracing::warn!(target: LOG_TARGET, file = name, %error, "failed to remove expired code blob")
                 }
             }
         }

@@ -106,7 +106,7 @@ pub enum ShareError {
     #[error(transparent)]
     Local(#[from] BlobError),
     /// Nothing was proposed; time may mend it.
-    #[error("{have} of {of} voters have stored the code, which is no majority: {causes}")]
+    #[error("failed to replicate code to a majority ({have} of {of} voters stored it): {causes}")]
     NoMajority { have: usize, of: usize, causes: String },
     #[error(transparent)]
     NotGiven(#[from] NotGiven),
@@ -346,6 +346,6 @@ impl Room {
         // More than there is would be waited for in vain.
         let permits = bytes.min(ROOM).div_ceil(PERMIT);
         let permits = Arc::clone(&self.0).acquire_many_owned(permits as u32).await;
-        permits.expect("nobody closes the semaphore")
+        permits.expect("the semaphore is never closed")
     }
 }

@@ -45,10 +45,10 @@ pub(super) enum Look {
 /// Why this node does not have all code that actions name.
 #[derive(Debug, thiserror::Error)]
 pub enum Incomplete {
-    #[error("what code actions name is not known: {0}")]
+    #[error("failed to list referenced code blobs: {0}")]
     Unknown(#[from] EntityError),
     /// Others may have them. `cause`: why one of them is missing.
-    #[error("{missing} code files are missing, {fetched} were fetched: {cause}")]
+    #[error("{missing} code blobs are missing, {fetched} were fetched: {cause}")]
     Missing { missing: u64, fetched: u64, cause: ShareError },
 }
 
@@ -77,14 +77,14 @@ pub(super) async fn run(cluster: Weak<Cluster>) {
         match cluster.complete(look).await {
             Ok(fetched) => {
                 if fetched > 0 {
-                    tracing::info!(target: LOG_TARGET, fetched, "code files that were missing here came from other nodes");
+                    tracing::info!(target: LOG_TARGET, fetched, "fetched missing code blobs from peers");
                 }
                 if look == Look::Whole {
                     whole = Instant::now() + WHOLE;
                 }
             }
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, %error, "this node does not have all code that it has to have; trying again later");
+                tracing::warn!(target: LOG_TARGET, %error, "code blob repair is incomplete; retrying later");
                 due = Instant::now() + AGAIN;
             }
         }
@@ -98,17 +98,17 @@ pub async fn prepare(groups: Groups, own: Arc<OnceLock<SharedBlobs>>, node: Node
     let answer = match own.get() {
         _ if node != groups.node() => groups.peers().call(node, &complete, PREPARED).await,
         Some(own) => Ok(own.complete().await.map_err(|error| error.to_string())),
-        None => Ok(Err("this node does not share code yet".to_owned())),
+        None => Ok(Err("blob replication has not started on this node".to_owned())),
     };
     let cause = match answer {
         Ok(Ok(fetched)) => {
-            tracing::info!(target: LOG_TARGET, %node, fetched, "a node has all code and may vote");
+            tracing::info!(target: LOG_TARGET, %node, fetched, "node has all code blobs and is eligible to vote");
             return true;
         }
         Ok(Err(cause)) => cause,
         Err(error) => error.to_string(),
     };
-    tracing::debug!(target: LOG_TARGET, %node, cause, "a node does not have all code yet");
+    tracing::debug!(target: LOG_TARGET, %node, cause, "node does not have all code blobs yet");
     false
 }
 
@@ -128,7 +128,7 @@ impl Cluster {
             match outcome {
                 Ok(came) => fetched += u64::from(came),
                 Err(ShareError::NotGiven(error)) if error.lost => {
-                    tracing::error!(target: LOG_TARGET, %error, "code of an action is lost: it has to be uploaded again");
+                    tracing::error!(target: LOG_TARGET, %error, "action code is lost; upload the action again");
                 }
                 Err(error) => {
                     missing += 1;
@@ -173,7 +173,7 @@ impl Cluster {
         }
         let code = match self.has_others() {
             true => self.download(sha256, size, &self.repairs).await?,
-            false => return Err(NotGiven { sha256, causes: "there is no other".to_owned(), lost: true }.into()),
+            false => return Err(NotGiven { sha256, causes: "the cluster has no other node".to_owned(), lost: true }.into()),
         };
         store_in(&self.local, sha256, code).await?;
         self.repaired.fetch_add(1, Ordering::Relaxed);
@@ -189,7 +189,7 @@ impl Cluster {
         let cluster = Arc::clone(self);
         let released = blocking(move || cluster.cache.take_over(&cluster.local, clock::now()));
         if let Ok(Err(error)) = released.await {
-            tracing::warn!(target: LOG_TARGET, %error, "code that this node need not keep any more cannot be put among its copies");
+            tracing::warn!(target: LOG_TARGET, %error, "failed to move code blobs of a former voter to the cache");
         }
     }
 }

@@ -50,7 +50,7 @@ async fn renew(cluster: Arc<Cluster>, call: RenewBlob) -> bool {
     match blocking(move || cluster.local.renew(&call.sha256)).await {
         Ok(Ok(renewed)) => renewed,
         Ok(Err(error)) => {
-            tracing::warn!(target: LOG_TARGET, %error, "a code file cannot be renewed");
+            tracing::warn!(target: LOG_TARGET, %error, "failed to renew code blob");
             false
         }
         Err(_) => false,
@@ -60,7 +60,7 @@ async fn renew(cluster: Arc<Cluster>, call: RenewBlob) -> bool {
 async fn store_part(cluster: Arc<Cluster>, part: StoreBlobPart) -> Result<(), String> {
     let stored = blocking(move || {
         if cluster.catalog.is_short() {
-            return Err("its disk is almost full".to_owned());
+            return Err("the disk is almost full".to_owned());
         }
         let written = cluster.local.write_part(&part.upload, part.offset, &part.chunk);
         let finished = written.and_then(|()| match &part.sha256 {
@@ -81,7 +81,7 @@ async fn read_part(cluster: Arc<Cluster>, call: ReadBlobPart) -> Option<BlobPart
     match read.await.ok()? {
         Ok(chunk) => chunk.map(|chunk| BlobPart { chunk }),
         Err(error) => {
-            tracing::warn!(target: LOG_TARGET, %error, "another node cannot be given code");
+            tracing::warn!(target: LOG_TARGET, %error, "failed to read code blob for a peer");
             None
         }
     }
@@ -90,13 +90,13 @@ async fn read_part(cluster: Arc<Cluster>, call: ReadBlobPart) -> Option<BlobPart
 async fn complete(cluster: Arc<Cluster>, call: CompleteBlobs) -> Result<u64, String> {
     // Who gave up waiting for an earlier call asks again and again.
     if cluster.completing.try_lock().is_err() {
-        return Err("it is still fetching code".to_owned());
+        return Err("code blob repair is already in progress".to_owned());
     }
     let deadline = Instant::now() + CATCH_UP;
     while cluster.catalog.applied() < call.applied {
         if Instant::now() >= deadline {
             let applied = cluster.catalog.applied();
-            return Err(format!("it has applied {applied} entries of {} within {CATCH_UP:?}", call.applied));
+            return Err(format!("node applied only {applied} of {} entries within {CATCH_UP:?}", call.applied));
         }
         sleep(LOOK_AGAIN).await;
     }

@@ -51,7 +51,7 @@ impl Cluster {
         let parts = 2 * voters.len() * code.len().min(PART);
         let deadline = Instant::now() + WITHIN;
         let Ok(room) = timeout_at(deadline, self.uploads.reserve(code.len() + parts)).await else {
-            let causes = format!("there was no memory to send it within {WITHIN:?}");
+            let causes = format!("timed out after {WITHIN:?} waiting for upload memory");
             return Err(ShareError::NoMajority { have: 0, of: voters.len(), causes });
         };
         let began = Instant::now();
@@ -66,11 +66,11 @@ impl Cluster {
                 };
                 let outcome = tokio::select! {
                     outcome = cluster.send(&upload, voter) => outcome,
-                    () = late => Err("it takes too long".to_owned()),
+                    () = late => Err("upload timed out".to_owned()),
                 };
                 drop(upload);
                 if let Err(SendError((_, Err(cause)))) = told.send((voter, outcome)).await {
-                    tracing::warn!(target: LOG_TARGET, node = %voter, %cause, "a voter did not get code; it fetches it if an action names it");
+                    tracing::warn!(target: LOG_TARGET, node = %voter, %cause, "failed to upload code blob to voter; it will fetch the blob if an action references it");
                 }
             });
         }
@@ -86,7 +86,7 @@ impl Cluster {
                 // The runtime ends.
                 Ok(None) => return Err(ShareError::Stopping),
                 Err(_elapsed) => {
-                    causes.push(format!("the others take longer than {WITHIN:?}"));
+                    causes.push(format!("remaining voters timed out after {WITHIN:?}"));
                     break;
                 }
             }

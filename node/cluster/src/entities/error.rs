@@ -16,9 +16,9 @@ pub enum EntityError {
     /// The caller's doing. The text is upstream's.
     #[error("{1}")]
     Refused(ErrorCode, String),
-    #[error("the store cannot be read: {0}")]
+    #[error("failed to read the store: {0}")]
     Store(#[from] StoreError),
-    #[error("the write was not done: {0}")]
+    #[error("write failed: {0}")]
     Propose(#[from] ProposeError),
     #[error("action code: {0}")]
     Blob(ShareError),

@@ -50,7 +50,7 @@ pub enum EnterError {
     #[error("{0}")]
     Refused(String),
     #[error(
-        "this node's cluster has another token: start it with that one, which `whisp token` prints on any of its nodes"
+        "token does not match this node's cluster; use the token that `whisp token` prints on any cluster member"
     )]
     OtherToken,
 }
@@ -153,7 +153,7 @@ async fn join_again(peers: &Peers, addresses: &[String], join: &Join) {
         match answer.unwrap_or_else(|error| Err(error.to_string())) {
             Ok(_) => return,
             Err(cause) => {
-                tracing::warn!(target: LOG_TARGET, address, cause, "a member was not told where this node is")
+                tracing::warn!(target: LOG_TARGET, address, cause, "failed to send this node's address to a member")
             }
         }
     }
@@ -201,7 +201,7 @@ pub async fn name_strangers(peers: Peers, store: Store, address: String, join: V
     let greet = Greet { address };
     for other in unknown {
         if let Err(PeerError::Refused(cause)) = peers.call_address(&other, &greet, ASK_TIMEOUT).await {
-            tracing::warn!(target: LOG_TARGET, address = other, cause, "this node stays in its cluster, and does not join that one");
+            tracing::warn!(target: LOG_TARGET, address = other, cause, "join address refused this node; staying in the current cluster");
         }
     }
 }
@@ -273,7 +273,7 @@ impl<'a> Newcomer<'a> {
                 say = Instant::now() + SAY.1;
                 let follows = self.follows.lock().clone();
                 tracing::info!(target: LOG_TARGET, nodes = ?self.config.join, new = ?waiting, expected, follows, refused,
-                    "waiting for a member of the cluster, or for enough new nodes to found one");
+                    "waiting for a cluster member, or for enough new nodes to bootstrap a cluster");
             }
             tokio::time::sleep(ASK_AGAIN).await;
         }
@@ -311,11 +311,11 @@ impl<'a> Newcomer<'a> {
                 Ok(Some(Entered { member, key, known: joined.members }))
             }
             Ok(Err(cause)) => {
-                tracing::warn!(target: LOG_TARGET, address, cause, "a member did not let this node in yet");
+                tracing::warn!(target: LOG_TARGET, address, cause, "member rejected the join request; retrying");
                 Ok(None)
             }
             Err(error) => {
-                tracing::debug!(target: LOG_TARGET, address, %error, "a member does not let nodes in yet");
+                tracing::debug!(target: LOG_TARGET, address, %error, "join request failed; retrying");
                 Ok(None)
             }
         }

@@ -223,7 +223,7 @@ impl Reconciler {
             match tokio::time::timeout(STEP_TIMEOUT, step).await {
                 Ok(Ok(more)) => busy |= more,
                 Ok(Err(error)) => {
-                    tracing::warn!(target: LOG_TARGET, %group, error, "the members of a group could not be changed yet");
+                    tracing::warn!(target: LOG_TARGET, %group, error, "failed to change group membership; retrying");
                     busy = true;
                 }
                 Err(_elapsed) => busy = true,
@@ -292,7 +292,7 @@ impl Reconciler {
                 self.groups.reads().grow();
             }
             let address = table.value.get(NodeId(*node)).map_or_else(String::new, |entry| entry.address.clone());
-            tracing::info!(target: LOG_TARGET, %group, node, address, "a node begins to learn");
+            tracing::info!(target: LOG_TARGET, %group, node, address, "adding learner");
             let added = raft.add_learner(*node, BasicNode::new(address), false).await;
             return added.map(|_| true).map_err(|error| text(&error));
         }
@@ -326,14 +326,14 @@ impl Reconciler {
             if !is_joint && answering <= goal.len() / 2 {
                 return Ok(true);
             }
-            tracing::info!(target: LOG_TARGET, %group, voters = ?goal, "the voters of a group change");
+            tracing::info!(target: LOG_TARGET, %group, voters = ?goal, "changing voters");
             let changed = raft.change_membership(goal, true).await;
             return changed.map(|_| true).map_err(|error| text(&error));
         }
 
         let extra: BTreeSet<u64> = nodes.into_iter().filter(|node| !wanted.includes(*node)).collect();
         if !extra.is_empty() {
-            tracing::info!(target: LOG_TARGET, %group, nodes = ?extra, "nodes leave a group");
+            tracing::info!(target: LOG_TARGET, %group, nodes = ?extra, "removing nodes from group");
             let changed = raft.change_membership(ChangeMembers::<u64, BasicNode>::RemoveNodes(extra), true).await;
             return changed.map(|_| true).map_err(|error| text(&error));
         }
@@ -391,7 +391,7 @@ pub async fn step_down(groups: &Groups, may_lead: impl Fn(NodeId) -> bool) {
         let heirs = raft.voter_ids().filter(|node| *node != standing.here && standing.has_caught_up(*node));
         let Some(heir) = heirs.min_by_key(|node| !may_lead(NodeId(*node))) else { continue };
         if let Err(error) = transfer(groups, group, &raft, NodeId(heir)).await {
-            tracing::warn!(target: LOG_TARGET, %group, error, "leadership was not handed over; others take it when this node is gone");
+            tracing::warn!(target: LOG_TARGET, %group, error, "failed to transfer leadership; the group will elect a leader after this node stops");
         }
     }
 }
@@ -401,15 +401,15 @@ pub async fn step_down(groups: &Groups, may_lead: impl Fn(NodeId) -> bool) {
 /// # Errors
 /// For a person.
 pub(crate) async fn transfer(groups: &Groups, group: GroupId, raft: &Raft, heir: NodeId) -> Result<(), String> {
-    tracing::info!(target: LOG_TARGET, %group, to = %heir, "leadership is handed over");
+    tracing::info!(target: LOG_TARGET, %group, to = %heir, "transferring leadership");
     // Kept until another leads, or nobody could be found.
     let has_leases = group == GroupId::Meta && !makes(Mistake::HandsOverDuringLeases);
     let _leases = if has_leases { Some(groups.reads().end_all().await) } else { None };
     raft.trigger().transfer_leader(heir.0).await.map_err(|error| error.to_string())?;
     let here = groups.node().0;
     let wait = raft.wait(Some(Duration::from_secs(1)));
-    let moved = wait.metrics(|now| now.current_leader.is_some_and(|leader| leader != here), "another leads").await;
-    moved.map(drop).map_err(|_| format!("node {heir} did not take over"))
+    let moved = wait.metrics(|now| now.current_leader.is_some_and(|leader| leader != here), "leadership transfer").await;
+    moved.map(drop).map_err(|_| format!("node {heir} did not take over leadership"))
 }
 
 #[cfg(test)]

@@ -38,11 +38,11 @@ pub enum TableError {
     Unknown(NodeId),
     #[error("node {0} was removed from the cluster")]
     Removed(NodeId),
-    #[error("a cluster needs one node")]
+    #[error("cannot remove the last node of the cluster")]
     Last,
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    #[error("the table of nodes cannot be read: {0}")]
+    #[error("failed to read the node registry: {0}")]
     Unreadable(String),
 }
 
@@ -54,7 +54,7 @@ impl Groups {
     pub fn node_table(&self) -> Result<Setting<NodeTable>, TableError> {
         match self.setting(NodeTable::SETTING) {
             Ok(Some(table)) => Ok(table),
-            Ok(None) => Err(TableError::Unreadable("it is not there".to_owned())),
+            Ok(None) => Err(TableError::Unreadable("registry not found".to_owned())),
             Err(error) => Err(TableError::Unreadable(error.to_string())),
         }
     }
@@ -119,7 +119,7 @@ impl Groups {
             async move {
                 let joined = groups.admit(&join, &key).await;
                 joined
-                    .inspect(|joined| tracing::info!(target: LOG_TARGET, node = %joined.node, name = join.name, "a node joins"))
+                    .inspect(|joined| tracing::info!(target: LOG_TARGET, node = %joined.node, name = join.name, "node joined the cluster"))
                     .map_err(|error| error.to_string())
             }
         });

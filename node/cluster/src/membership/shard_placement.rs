@@ -101,7 +101,7 @@ pub(crate) async fn place(groups: &Groups, table: &NodeTable, is_gone: impl Fn(N
     if next == now.value {
         return Ok(());
     }
-    tracing::info!(target: LOG_TARGET, nodes = nodes.len(), "shards are placed anew");
+    tracing::info!(target: LOG_TARGET, nodes = nodes.len(), "rebalancing shards");
     // If it changed meanwhile, the next look decides.
     let written = groups.change_setting(ShardMap::SETTING, Some(now.revision), &next).await;
     written.map(drop).map_err(|error| error.to_string())
@@ -153,7 +153,7 @@ pub async fn host(groups: Groups) {
             let leaving = match round(&groups).await {
                 Ok(leaving) => leaving,
                 Err(error) => {
-                    tracing::warn!(target: LOG_TARGET, error, "the shards of this node are not as they should be yet");
+                    tracing::warn!(target: LOG_TARGET, error, "failed to reconcile local shard replicas; retrying");
                     true
                 }
             };
@@ -177,7 +177,7 @@ async fn round(groups: &Groups) -> Result<bool, String> {
         let (wanted, hosted) = (is_wanted(&map.value, shard, groups.node()), groups.hosted(GroupId::Shard(shard)));
         match hosted {
             None if wanted => {
-                tracing::info!(target: LOG_TARGET, %shard, "this node is to hold a shard");
+                tracing::info!(target: LOG_TARGET, %shard, "opening shard replica");
                 groups.host().open(GroupId::Shard(shard)).await.map_err(|error| error.to_string())?;
             }
             Some(raft) if !wanted => leaving |= !leave(groups, shard, &raft).await?,
@@ -198,7 +198,7 @@ async fn leave(groups: &Groups, shard: ShardId, raft: &Raft) -> Result<bool, Str
     if members.contains(&groups.node()) {
         return Ok(false);
     }
-    tracing::info!(target: LOG_TARGET, %shard, "this node holds a shard no more");
+    tracing::info!(target: LOG_TARGET, %shard, "removing shard replica");
     let group = GroupId::Shard(shard);
     groups.close(group);
     raft.shutdown().await.map_err(|error| error.to_string())?;

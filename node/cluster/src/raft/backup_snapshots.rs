@@ -22,7 +22,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why a copy has no more to read.
 #[derive(Debug, thiserror::Error)]
-#[error("the state of {group} cannot be read on: {cause}")]
+#[error("failed to read the backup snapshot of {group}: {cause}")]
 pub struct CopyError {
     group: GroupId,
     cause: String,
@@ -100,7 +100,7 @@ impl Copies {
     }
 
     async fn read(&self, copy: u64) -> Result<Option<CopyChunk>, String> {
-        let kept = self.0.lock().get(&copy).cloned().ok_or("it was not read for too long")?;
+        let kept = self.0.lock().get(&copy).cloned().ok_or("snapshot expired after being idle")?;
         let read = tokio::task::spawn_blocking(move || {
             let mut kept = kept.lock();
             let chunk = kept.data.next_chunk();

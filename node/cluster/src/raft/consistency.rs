@@ -76,7 +76,7 @@ pub enum CompareError {
     #[error(transparent)]
     Table(#[from] TableError),
     /// Its groups would stop at a command that it does not know.
-    #[error("node {0} cannot sum up what it holds: it is just starting, or of an older version. Nothing was begun")]
+    #[error("verification not started: node {0} cannot compute checksums; it is starting or runs an older version")]
     Unserved(String),
 }
 
@@ -173,7 +173,7 @@ impl Groups {
             Ok(begun) => begun,
             Err(error) => {
                 let error = match error {
-                    ProposeError::Timeout => format!("its leader does not answer within {BEGIN:?}"),
+                    ProposeError::Timeout => format!("leader did not respond within {BEGIN:?}"),
                     other => other.to_string(),
                 };
                 let (verdict, error) = (Verdict::Unknown, Some(error));
@@ -205,14 +205,14 @@ impl Groups {
                 Ok(ChecksumAt::Known(sum)) => return Ok(sum),
                 Ok(ChecksumAt::Failed(cause)) => return Err(cause),
                 Ok(ChecksumAt::Missed) => {
-                    return Err("it was just started, or had to catch up: try again".to_owned());
+                    return Err("replica has just restarted or caught up; try again".to_owned());
                 }
                 Ok(ChecksumAt::Pending) => {
                     worked = Instant::now();
-                    "it has not read all of it in time".to_owned()
+                    "checksum computation timed out".to_owned()
                 }
                 // It was made a member a moment ago.
-                Ok(ChecksumAt::Elsewhere) => "it does not hold the group yet".to_owned(),
+                Ok(ChecksumAt::Elsewhere) => "node does not host the group yet".to_owned(),
                 Err(error) => format!("no answer: {error}"),
             };
             if worked.elapsed() >= GIVE_UP || Instant::now() >= deadline {

@@ -88,7 +88,7 @@ impl Host {
                 // With its ticks off it must be told to.
                 raft.trigger().elect(false).await.map_err(|error| failed(error.to_string()))?;
             }
-            let wait = raft.wait(Some(START_TIMEOUT)).state(ServerState::Leader, "the only member leads").await;
+            let wait = raft.wait(Some(START_TIMEOUT)).state(ServerState::Leader, "single-member election").await;
             wait.map_err(|error| failed(error.to_string()))?;
             // Its first entry commits everything before it, so state is what it was when the earlier process ended.
             raft.wait_for_recovery(Some(START_TIMEOUT)).await.map_err(|error| failed(error.to_string()))?;
@@ -103,13 +103,13 @@ impl Host {
 /// comes first is of a time when others were members, or nobody else.
 async fn take_part(raft: Raft, silence: Duration, left: Option<u64>) {
     tokio::time::sleep(silence).await;
-    if raft.wait(None).applied_index_at_least(left, "it knows what it knew").await.is_err() {
+    if raft.wait(None).applied_index_at_least(left, "catch-up to the removal index").await.is_err() {
         return;
     }
     raft.runtime_config().tick(true);
     let alone_votes = raft.voter_ids().eq([*raft.node_id()]);
     if alone_votes && let Err(error) = raft.trigger().elect(false).await {
-        tracing::debug!(target: LOG_TARGET, %error, "the group ended before its election");
+        tracing::debug!(target: LOG_TARGET, %error, "group stopped before its election");
     }
 }
 
@@ -159,5 +159,5 @@ fn written<T: DeserializeOwned>(store: &Store, name: &str) -> Result<T, StartErr
     let stored = setting(store, name)?;
     stored
         .map(|stored| stored.value)
-        .ok_or_else(|| StartError::Settings(format!("{name} is not there after it was written")))
+        .ok_or_else(|| StartError::Settings(format!("setting {name} is missing after it was written")))
 }

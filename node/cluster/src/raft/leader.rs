@@ -164,7 +164,7 @@ impl LeaderCall for ProposeMeta {
         groups.reads().applied_by_all(index).await;
         match reply {
             Reply::Meta(reply) => Ok(reply),
-            other => Err(NotDone::Failed(format!("a meta command was answered with {other:?}"))),
+            other => Err(NotDone::Failed(format!("unexpected reply to a meta command: {other:?}"))),
         }
     }
 }
@@ -224,7 +224,7 @@ impl LeaderCall for ProposeOps {
     async fn lead(&self, _groups: &Groups, raft: Raft) -> Result<Vec<ShardReply>, NotDone> {
         match write(&raft, CommandBody::Shard(self.ops.clone())).await? {
             (Reply::Shard(replies), _) if replies.len() == self.ops.len() => Ok(replies),
-            (other, _) => Err(NotDone::Failed(format!("{} ops were answered with {other:?}", self.ops.len()))),
+            (other, _) => Err(NotDone::Failed(format!("unexpected reply to a batch of {} ops: {other:?}", self.ops.len()))),
         }
     }
 }

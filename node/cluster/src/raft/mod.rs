@@ -82,11 +82,11 @@ pub enum ProposeError {
     #[error("not committed within {PROPOSE_TIMEOUT:?}; the outcome is unknown")]
     Timeout,
     /// The disk is slower than what is written: the op did not leave the queue.
-    #[error("too much is to be written before it; nothing was proposed")]
+    #[error("proposal queue is full; nothing was proposed")]
     Busy,
     #[error("{bytes} bytes do not fit into one log entry")]
     TooLarge { bytes: usize },
-    #[error("the group has failed: {0}")]
+    #[error("Raft group failed: {0}")]
     Fatal(String),
     #[error("the node is stopping")]
     Stopped,
@@ -118,9 +118,9 @@ pub enum StartError {
     Open(#[from] raft_store::OpenError),
     #[error(transparent)]
     Store(#[from] raft_store::StoreError),
-    #[error("group {group} did not start: {reason}")]
+    #[error("failed to start group {group}: {reason}")]
     Group { group: GroupId, reason: String },
-    #[error("the cluster's settings: {0}")]
+    #[error("failed to initialize cluster settings: {0}")]
     Settings(String),
 }
 
@@ -212,7 +212,7 @@ impl Groups {
                 if group::setting::<ClusterSettings>(&host.store, ClusterSettings::SETTING)?.is_none() {
                     let address = &host.address;
                     tracing::info!(target: LOG_TARGET,
-                        "this node has nothing of its cluster yet: a leader sends it to {address} (--advertise-addr)"
+                        "waiting for the leader to replicate the cluster state to {address} (--advertise-addr)"
                     );
                 }
                 host.news.heard(&host.store, ClusterSettings::SETTING).await?
@@ -474,7 +474,7 @@ impl Groups {
         self.0.peers.stop().await;
         for (_, raft) in self.hosted_groups() {
             if let Err(error) = raft.shutdown().await {
-                tracing::warn!(target: LOG_TARGET, %error, "a Raft group did not end cleanly");
+                tracing::warn!(target: LOG_TARGET, %error, "failed to shut down Raft group cleanly");
             }
         }
         self.0.hosted.write().clear();

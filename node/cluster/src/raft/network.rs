@@ -220,7 +220,7 @@ impl Link {
             let ahead = Duration::from_secs_f64(bytes / SNAPSHOT_RATE).saturating_sub(began.elapsed());
             tokio::time::sleep(ahead).await;
         }
-        Err("the last part of a snapshot was not answered as such".to_owned())
+        Err("follower did not acknowledge the final snapshot part".to_owned())
     }
 }
 
@@ -266,14 +266,14 @@ impl Votes {
             return Ok(());
         }
         if is_new || (is_meta && !self.reads.may_vote()) {
-            return Err("it gives no votes now".to_owned());
+            return Err("vote refused: node has just started or has granted unexpired read leases".to_owned());
         }
         let left = match GroupId::of_number(call.group) {
             Some(group) => store.left(group).map_err(|error| error.to_string())?,
             None => None,
         };
         if raft.metrics().borrow_watched().last_applied.map(|applied| applied.index) < left {
-            return Err("it does not know yet what it knew when the group left it".to_owned());
+            return Err("vote refused: replica is behind the index at which it was removed".to_owned());
         }
         Ok(())
     }
@@ -296,7 +296,7 @@ async fn answer(raft: Result<Raft, String>, votes: Votes, store: Store, call: Ra
             // It hears who leads, lags, and goes on once there is room. A database that meets a full disk would end the node.
             if !call.entries.is_empty() && store.space().is_full() {
                 wait_for_room(&store).await;
-                return Err("its disk is full".to_owned());
+                return Err("append refused: follower's disk is full".to_owned());
             }
             Ok(raft.append_entries(call).await.map_err(|error| text(&error))?.to_bytes())
         }
@@ -341,7 +341,7 @@ impl Incoming {
             // What has come is deleted; asked again, it writes nothing.
             drop(self.parts.lock().remove(&part.group));
             wait_for_room(&self.store).await;
-            return Err("its disk has no room for a snapshot".to_owned());
+            return Err("snapshot refused: follower is low on disk space".to_owned());
         }
         let mut receiving = match self.parts.lock().remove(&part.group) {
             Some(receiving) if receiving.transfer == part.transfer => receiving,
@@ -350,7 +350,7 @@ impl Incoming {
                 tracing::info!(target: LOG_TARGET, %group, from = caller.name, "receiving a snapshot");
                 Receiving { transfer: part.transfer, receiver: self.store.receive_snapshot(group) }
             }
-            _ => return Err("parts before this one are missing".to_owned()),
+            _ => return Err("earlier snapshot parts are missing".to_owned()),
         };
         let SnapshotPart { chunk, install, .. } = part;
         let written = tokio::task::spawn_blocking(move || {

@@ -260,7 +260,7 @@ async fn finish(groups: &Groups, shard: ShardId, begun: Begun, count: usize) -> 
         Begun::Here { written, kept } => match written.await {
             Ok(Ok(response)) => match response.data {
                 Reply::Shard(answers) if answers.len() == count => return Ok(answers),
-                other => return Err(ProposeError::Fatal(format!("{count} ops were answered with {other:?}"))),
+                other => return Err(ProposeError::Fatal(format!("unexpected reply to a batch of {count} ops: {other:?}"))),
             },
             Ok(Err(refused)) => match (not_written(&refused), kept) {
                 (NotDone::Failed(cause), _) => return Err(ProposeError::Fatal(cause)),

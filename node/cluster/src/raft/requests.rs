@@ -91,7 +91,7 @@ impl Groups {
         let deadline = Instant::now() + within;
         let asked = self.0.read_index.after(self.0.read_index.begun(), || self.ask(&ReadIndex, within));
         let index = tokio::time::timeout(within, asked).await;
-        let index = index.map_err(|_| ProposeError::NotLeader("nobody says what is up to date".to_owned()))??;
+        let index = index.map_err(|_| ProposeError::NotLeader("read index request timed out".to_owned()))??;
         self.applied(index, deadline.saturating_duration_since(Instant::now())).await
     }
 
@@ -129,7 +129,7 @@ impl Groups {
         loop {
             match self.propose_shard(shard, op.clone()).await {
                 Err(error) if error.may_pass() => {
-                    tracing::debug!(target: LOG_TARGET, %shard, %error, "an op is not committed yet, proposing it again");
+                    tracing::debug!(target: LOG_TARGET, %shard, %error, "shard op not committed; retrying");
                     tokio::time::sleep(pause).await;
                     pause = (pause * 2).min(LAST_RETRY);
                 }
@@ -172,7 +172,7 @@ impl Groups {
         }
         match self.query(shard, Query::Work { id }).await? {
             Found::Work(work) => Ok(work),
-            other => Err(ProposeError::Fatal(format!("a question for work was answered with {other:?}"))),
+            other => Err(ProposeError::Fatal(format!("unexpected reply to a work query: {other:?}"))),
         }
     }
 

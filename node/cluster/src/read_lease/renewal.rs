@@ -180,7 +180,7 @@ impl Reads {
     /// The newest session of each node, and those before them, which are closed.
     fn sessions(&self) -> Vec<(SessionId, bool)> {
         let newest = self.meta.sessions().unwrap_or_else(|error| {
-            tracing::error!(target: LOG_TARGET, %error, "the sessions cannot be read");
+            tracing::error!(target: LOG_TARGET, %error, "failed to read sessions");
             Vec::new()
         });
         let with_former = newest.into_iter().flat_map(|newest| {
@@ -269,7 +269,7 @@ fn expire_silent(groups: &Groups, reads: &Arc<Reads>, meta: &Raft) {
     let (groups, reads, meta) = (groups.clone(), Arc::clone(reads), meta.clone());
     tokio::spawn(async move {
         for session in silent {
-            tracing::warn!(target: LOG_TARGET, %session, "nothing was heard of a node for {SILENT_FOR:?}: it is given up for lost");
+            tracing::warn!(target: LOG_TARGET, %session, "no heartbeat from node for {SILENT_FOR:?}; expiring its session");
             // Here or not at all: whoever leads after this node hears for itself who lives.
             let body = CommandBody::Meta { origin: None, command: MetaCommand::ExpireSession { session } };
             let written = tokio::time::timeout(PROPOSE_TIMEOUT, write(&meta, body)).await;
@@ -280,7 +280,7 @@ fn expire_silent(groups: &Groups, reads: &Arc<Reads>, meta: &Raft) {
                     reads.leases.with(|grants| grants.closed(session))
                 }
                 Ok(_) => {}
-                Err(error) => tracing::warn!(target: LOG_TARGET, %session, ?error, "a lost session is not closed yet"),
+                Err(error) => tracing::warn!(target: LOG_TARGET, %session, ?error, "failed to expire session"),
             }
         }
         reads.expiring.store(false, Ordering::SeqCst);

@@ -68,7 +68,7 @@ pub async fn agree(
                 differ.push(TimersError::Differ { here: text(mine), there: text(theirs), address });
             }
             Ok(_) => alike += 1,
-            Err(error) => tracing::debug!(target: LOG_TARGET, address, %error, "a node does not tell its timers"),
+            Err(error) => tracing::debug!(target: LOG_TARGET, address, %error, "failed to get Raft timers from peer"),
         }
     }
     let must_end = !in_session || differ.len() >= alike;

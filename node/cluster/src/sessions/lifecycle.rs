@@ -26,7 +26,7 @@ const SHARD_PATIENCE: Duration = Duration::from_secs(10);
 pub enum SessionError {
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    #[error("{command} was answered with {reply}")]
+    #[error("unexpected reply to {command}: {reply}")]
     UnexpectedReply { command: &'static str, reply: String },
 }
 
@@ -50,7 +50,7 @@ pub async fn open(groups: &Groups, node_name: &str) -> Result<SessionId, Session
             Err(error) if error.may_pass() => {
                 asked += 1;
                 if asked % SAY_AFTER == 0 {
-                    tracing::warn!(target: LOG_TARGET, %error, "waiting for a leader of the cluster: a majority of its voters must run");
+                    tracing::warn!(target: LOG_TARGET, %error, "waiting for a leader of the cluster; a majority of voters must be running");
                 }
                 tokio::time::sleep(ASK_AGAIN).await;
             }
@@ -103,7 +103,7 @@ pub async fn fence_earlier(groups: &Groups, session: SessionId, node_name: &str)
         tokio::select! {
             lost = fence(groups, shard, before, node_name) => lost,
             () = shards_are_late(groups) => {
-                tracing::warn!(target: LOG_TARGET, %shard, "a shard has no leader: its namespaces accept nothing until two of its three nodes run");
+                tracing::warn!(target: LOG_TARGET, %shard, "shard has no leader; its namespaces accept no work until two of its three replicas are running");
                 Ok(0)
             }
         }
@@ -123,7 +123,7 @@ pub async fn shards_are_late(groups: &Groups) {
 pub async fn close(groups: &Groups) {
     let Some(session) = groups.session() else { return };
     if let Err(error) = groups.propose_meta(MetaCommand::ExpireSession { session }).await {
-        tracing::warn!(target: LOG_TARGET, %error, "the session was not closed; the cluster will miss this node after a while");
+        tracing::warn!(target: LOG_TARGET, %error, "failed to close session; it will expire after a timeout");
     }
 }
 

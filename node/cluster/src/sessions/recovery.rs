@@ -75,9 +75,9 @@ enum KeepError {
     Store(#[from] StoreError),
     #[error(transparent)]
     Session(#[from] SessionError),
-    #[error("nobody says yet what was committed, or who owns all that waits")]
+    #[error("commit index or ownership of pending work is not confirmed yet")]
     Unsure,
-    #[error("the owners of accepted work could not all be told")]
+    #[error("failed to notify some owners of their assigned work")]
     Untold,
 }
 
@@ -170,7 +170,7 @@ impl Keeper {
                 // As each new leader for a moment.
                 Ok(()) | Err(KeepError::Unsure) => {}
                 Err(error) => {
-                    tracing::warn!(target: LOG_TARGET, shard = %self.shard, %error, "a shard is not in order yet")
+                    tracing::warn!(target: LOG_TARGET, shard = %self.shard, %error, "shard recovery failed; retrying")
                 }
             }
             tokio::select! {
@@ -201,7 +201,7 @@ impl Keeper {
                 let ended = SessionId { node: session.node, incarnation: ended };
                 let lost = lifecycle::fence(&self.groups, shard, ended, node_name).await?;
                 if lost > 0 {
-                    tracing::info!(target: LOG_TARGET, %shard, session = %ended, lost, "activations of a lost node have their records");
+                    tracing::info!(target: LOG_TARGET, %shard, session = %ended, lost, "recorded the interrupted activations of a lost node");
                 }
             }
         }
@@ -276,7 +276,7 @@ impl Keeper {
                     answer.is_ok_and(|taken| taken)
                 };
                 if !taken {
-                    tracing::debug!(target: LOG_TARGET, shard = %self.shard, %owner, "an owner was not told of its work");
+                    tracing::debug!(target: LOG_TARGET, shard = %self.shard, %owner, "failed to notify owner of assigned work");
                     return false;
                 }
             }
