@@ -135,7 +135,7 @@ impl Actors {
             let _ = sender.send((System::current(), Arbiter::current()));
             runner.run()
         })?;
-        let (system, arbiter) = receiver.recv().map_err(|_| io::Error::other("the thread of the actors ended"))?;
+        let (system, arbiter) = receiver.recv().map_err(|_| io::Error::other("action actor thread exited during startup"))?;
         Ok(Self { system, arbiter, bound, entries: Mutex::new(HashMap::new()) })
     }
 

@@ -53,7 +53,7 @@ impl Live {
     pub async fn create_at_rest(backend: Arc<dyn Backend>, spec: ContainerSpec) -> Result<Self, CreateError> {
         let mut live = Self::create(backend, spec).await?;
         let rests = live.container.rest().await;
-        rests.map(|()| live).map_err(|error| CreateError::Platform(format!("it may be frozen: {error}")))
+        rests.map(|()| live).map_err(|error| CreateError::Platform(format!("pause state of prewarmed container is unknown: {error}")))
     }
 
     /// Several activations may use it.

@@ -86,7 +86,7 @@ impl Pools {
                 if let Some(error) = news {
                     warn!(target: LOG_TARGET,
                         error,
-                        "a prewarmed container could not be created; this is tried again, and said again if it changes"
+                        "failed to create prewarmed container; retrying without logging repeats of this error"
                     );
                 }
                 let pools = self.clone();
@@ -97,7 +97,7 @@ impl Pools {
             }
             Effect::CellDoesNotFit { config } => {
                 let memory_mb = config.memory.as_mib();
-                warn!(target: LOG_TARGET, kind = config.kind, memory_mb, "no memory for a prewarmed container, it is not created");
+                warn!(target: LOG_TARGET, kind = config.kind, memory_mb, "skipping prewarmed container: not enough of `containers.memory` is free");
             }
             Effect::ActionGone { need } => self.inner.actors.nothing_left(&need.key),
         }
@@ -144,7 +144,7 @@ impl Pools {
             }
             Outcome::Started { action, id, result: Err(error) } => {
                 // The activation's record holds the text; whether it is the user's fault or ours is known there.
-                debug!(target: LOG_TARGET, %error, "container not created");
+                debug!(target: LOG_TARGET, %error, "failed to create container");
                 self.inner.metrics.start_failures.inc();
                 self.decide(|state| state.start_failed(action, id, error));
             }
@@ -152,14 +152,14 @@ impl Pools {
                 self.decide(|state| state.paused(action, idle, now));
             }
             Outcome::Paused { action, idle, result: Err(error) } => {
-                warn!(target: LOG_TARGET, container = idle.held.container.container.name(), %error, "container not paused, destroying it");
+                warn!(target: LOG_TARGET, container = idle.held.container.container.name(), %error, "failed to pause container; destroying it");
                 self.decide(|state| state.pause_failed(action, Some(idle.held)));
             }
             Outcome::Resumed { action, idle, result: Ok(()) } => {
                 self.decide(|state| state.resumed(action, idle, now));
             }
             Outcome::Resumed { action, idle, result: Err(error) } => {
-                warn!(target: LOG_TARGET, container = idle.held.container.container.name(), %error, "container not resumed, destroying it");
+                warn!(target: LOG_TARGET, container = idle.held.container.container.name(), %error, "failed to resume container; destroying it");
                 self.decide(|state| state.resume_failed(action, Some(idle.held)));
             }
             Outcome::PauseLost { action } => self.decide(|state| state.pause_failed(action, None)),

@@ -100,7 +100,7 @@ pub struct Reactive {
 pub enum ManifestError {
     #[error("the runtimes manifest {path} cannot be read: {source}")]
     Unreadable { path: PathBuf, source: std::io::Error },
-    #[error("the runtimes manifest {path}: {source}")]
+    #[error("invalid runtimes manifest {path}: {source}")]
     Invalid { path: PathBuf, source: Box<ManifestError> },
     #[error(transparent)]
     Malformed(#[from] serde_json::Error),
@@ -108,7 +108,7 @@ pub enum ManifestError {
     NoDefault(String),
     #[error("Found more than one default for {family}: {}", kinds.join(", "))]
     SeveralDefaults { family: String, kinds: Vec<String> },
-    #[error("{0} is there more than once")]
+    #[error("{0} is listed more than once")]
     Twice(String),
     /// Numbers that contradict each other.
     #[error("stem cells of {kind}: {reason}")]
@@ -167,7 +167,7 @@ impl Manifest {
     /// # Panics
     /// Never: a test parses it.
     pub fn upstream() -> Self {
-        Self::parse(UPSTREAM).expect("the built-in manifest is held by a test")
+        Self::parse(UPSTREAM).expect("the built-in manifest is valid")
     }
 
     /// All stem cells, with their kinds.
@@ -242,10 +242,10 @@ fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::E
         "ms" | "milli" | "millis" | "millisecond" | "milliseconds" => 1_000_000,
         "µs" | "micro" | "micros" | "microsecond" | "microseconds" => 1_000,
         "ns" | "nano" | "nanos" | "nanosecond" | "nanoseconds" => 1,
-        _ => return Err(D::Error::custom(format!("{text:?} is no duration such as \"2 minutes\""))),
+        _ => return Err(D::Error::custom(format!("{text:?} is not a duration such as \"2 minutes\""))),
     };
     let total = count.parse().ok().and_then(|count: u64| count.checked_mul(nanoseconds));
-    total.map(Duration::from_nanos).ok_or_else(|| D::Error::custom(format!("{text:?} is no duration")))
+    total.map(Duration::from_nanos).ok_or_else(|| D::Error::custom(format!("{text:?} is not a valid duration")))
 }
 
 #[cfg(test)]

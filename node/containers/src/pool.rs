@@ -78,7 +78,7 @@ pub enum AcquireError {
     Full,
     #[error("no container became free before the deadline")]
     Deadline,
-    #[error("a container of {} MB cannot run on this node, which has {} MB at most for one", needed.as_mib(), largest.as_mib())]
+    #[error("a container of {} MB cannot run on this node: the maximum is {} MB", needed.as_mib(), largest.as_mib())]
     TooLarge { needed: ByteSize, largest: ByteSize },
     #[error(transparent)]
     Create(#[from] CreateError),

@@ -60,7 +60,7 @@ impl StemCell {
                 true
             }
             None => {
-                tracing::warn!(target: LOG_TARGET, kind = cell.kind, "kind not available here, none of it is prewarmed");
+                tracing::warn!(target: LOG_TARGET, kind = cell.kind, "skipping prewarm: kind is not available on this node");
                 false
             }
         });

@@ -100,11 +100,11 @@ pub enum StartError {
     Engine(#[from] EngineError),
     #[error("the Docker network '{name}' cannot be used: {reason}")]
     Network { name: String, reason: String },
-    #[error("extra arguments of containers: {0}")]
+    #[error("invalid extra Docker argument: {0}")]
     ExtraArguments(#[from] ExtraError),
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
-    #[error("{path}: {source}")]
+    #[error("cannot access data directory {path}: {source}")]
     DataDir { path: PathBuf, source: io::Error },
 }
 
@@ -141,7 +141,7 @@ impl DockerBackend {
         };
         let engine = Engine::new(config.socket, Handle::current(), config.metrics);
         let version = engine.version().await?;
-        tracing::info!(target: LOG_TARGET, engine = version.engine, api = version.api, "Docker answers");
+        tracing::info!(target: LOG_TARGET, engine = version.engine, api = version.api, "connected to the Docker engine");
         let (removal, sweeper) = Removal::start(engine.clone(), (OWNER, owner.clone())).await;
         let name = format!("whisp-{}", &hex::encode(Sha256::digest(&owner))[..8]);
         let network = Network::start(engine.clone(), config.network, name, (OWNER, owner.clone())).await?;
@@ -176,7 +176,7 @@ impl Shared {
         match &pulled {
             Err(error) if !error.is_refusal() => return Err(CreateError::Platform(error.to_string())),
             Err(error) if image.must_be_pulled() => {
-                tracing::info!(target: LOG_TARGET, image = image.name, %error, "image not pulled");
+                tracing::info!(target: LOG_TARGET, image = image.name, %error, "failed to pull image");
                 return Err(CreateError::Developer(messages::image_pull_error(&image.name)));
             }
             _ => {}
@@ -192,7 +192,7 @@ impl Shared {
         };
         // Else who asked for it says so. Of the user's own fault the user is told less than is known.
         if image.is_users {
-            tracing::info!(target: LOG_TARGET, container = claim.name(), image = image.name, %error, "container not created");
+            tracing::info!(target: LOG_TARGET, container = claim.name(), image = image.name, %error, "failed to create container");
         }
         if error.is_refusal() {
             claim.remove().await
@@ -293,7 +293,7 @@ impl Backend for DockerBackend {
     async fn shutdown(&self) {
         self.shared.removal.end().await;
         if let Err(error) = self.shared.network.remove().await {
-            tracing::warn!(target: LOG_TARGET, %error, "the containers' network is left for the next start");
+            tracing::warn!(target: LOG_TARGET, %error, "failed to remove the Docker network; the next start will reuse it");
         }
     }
 }

@@ -225,7 +225,7 @@ impl ProcessBackend {
                 Ok(zygote) => zygotes::fork(zygote, &mut sandbox, payload(Vec::new())).await,
                 // A zygote is a shortcut, not a condition.
                 Err(error) => {
-                    tracing::warn!(target: LOG_TARGET, kind = spec.kind, %error, "no zygote; the interpreter starts anew");
+                    tracing::warn!(target: LOG_TARGET, kind = spec.kind, %error, "failed to start Python zygote; spawning a new interpreter instead");
                     let mut argv = vec![text(&python.program)?];
                     argv.extend(PYTHON_OPTIONS.map(str::to_owned));
                     argv.extend([text(&self.launchers.python)?, text(&self.launchers.program)?]);

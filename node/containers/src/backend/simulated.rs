@@ -163,7 +163,7 @@ impl Backend for SimulatedBackend {
     }
 
     fn warnings(&self) -> Vec<String> {
-        vec!["containers are simulated: no code of any action runs".to_owned()]
+        vec!["containers are simulated: action code is not executed".to_owned()]
     }
 
     async fn create(&self, spec: ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
@@ -172,7 +172,7 @@ impl Backend for SimulatedBackend {
             return Err(error);
         }
         let container = SimulatedContainer::start(spec.name, &self.config, self.shared.clone())
-            .map_err(|error| CreateError::Platform(format!("cannot make a socket pair: {error}")))?;
+            .map_err(|error| CreateError::Platform(format!("failed to create socket pair: {error}")))?;
         Ok(Box::new(container))
     }
 
@@ -437,7 +437,7 @@ fn parse_request(bytes: &[u8]) -> std::io::Result<Option<(String, usize, usize)>
         .iter()
         .find(|header| header.name.eq_ignore_ascii_case("content-length"))
         .and_then(|header| std::str::from_utf8(header.value).ok()?.parse().ok())
-        .ok_or_else(|| std::io::Error::other("a request without Content-Length"))?;
+        .ok_or_else(|| std::io::Error::other("request has no Content-Length header"))?;
     Ok(Some((request.path.unwrap_or_default().to_owned(), start, length)))
 }
 

@@ -273,7 +273,7 @@ impl<C, W> Actions<C, W> {
         let (generation, slot) = &mut self.slots[id.index as usize];
         match slot {
             Some(action) if *generation == id.generation => action,
-            _ => panic!("action {id:?} was removed while something of it was left"),
+            _ => panic!("action {id:?} was removed while still referenced"),
         }
     }
 

@@ -62,7 +62,7 @@ pub enum UnpackError {
     Special(String),
     #[error("the archive unpacks to more than {0}")]
     TooMuch(&'static str),
-    #[error("the archive is broken: {0}")]
+    #[error("the archive is corrupt: {0}")]
     Broken(String),
     #[error("cannot write `{path}`: {source}")]
     Write { path: String, source: io::Error },

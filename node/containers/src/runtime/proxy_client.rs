@@ -142,12 +142,12 @@ impl ProxyConnection {
                 Ok(Err(error)) if progress.sent == 0 => Observed::NotSent(error),
                 Ok(Err(error)) => Observed::Lost(error),
                 Err(_) if progress.sent == 0 => {
-                    Observed::NotSent(io::Error::new(io::ErrorKind::TimedOut, "the container took no bytes"))
+                    Observed::NotSent(io::Error::new(io::ErrorKind::TimedOut, "timed out before sending the request"))
                 }
                 Err(_) => Observed::TimedOut,
             }
         } else {
-            Observed::NotSent(io::Error::new(io::ErrorKind::NotConnected, "the connection was given up"))
+            Observed::NotSent(io::Error::new(io::ErrorKind::NotConnected, "connection is no longer usable"))
         };
         self.usable = progress.clean;
         let elapsed = began.elapsed();
@@ -196,7 +196,7 @@ impl ProxyConnection {
         let body = match head.framing {
             Framing::Length(length) => read_sized(registered, buffer, length, limits, unread).await?,
             Framing::Chunked => read_chunked(registered, buffer, limits).await?,
-            Framing::Absent => return Err(broken("an answer without a body")),
+            Framing::Absent => return Err(broken("response has no body")),
         };
         // What follows an answer unasked would be taken for the next one's.
         progress.clean = head.keep_alive && !answered_early && buffer.is_empty();
@@ -291,7 +291,7 @@ async fn read_sized(
 ) -> io::Result<AnswerBody> {
     let too_long = length > limits.limit.bytes();
     let wanted = if too_long { length.min(limits.truncation.bytes()) } else { length };
-    let wanted = usize::try_from(wanted).map_err(|_| broken("a body longer than memory"))?;
+    let wanted = usize::try_from(wanted).map_err(|_| broken("response body exceeds the address space"))?;
     let at_hand = wanted.min(buffer.len());
     let mut body = Vec::with_capacity(wanted.min(1 << 20));
     body.extend(buffer.drain(..at_hand));

@@ -125,7 +125,7 @@ pub(super) fn expect_silence(socket: &impl AsFd) -> io::Result<()> {
     match rustix::net::recv(socket, &mut byte[..], RecvFlags::PEEK | RecvFlags::DONTWAIT) {
         Err(rustix::io::Errno::AGAIN) => Ok(()),
         Ok((_, 0)) => Err(io::Error::new(io::ErrorKind::ConnectionReset, "the container closed the connection")),
-        Ok(_) => Err(io::Error::new(io::ErrorKind::InvalidData, "the container spoke without being asked")),
+        Ok(_) => Err(io::Error::new(io::ErrorKind::InvalidData, "the container sent unsolicited data")),
         Err(error) => Err(error.into()),
     }
 }

@@ -113,7 +113,7 @@ impl Zygote {
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_FDS))];
         let mut ancillary = SendAncillaryBuffer::new(&mut space);
         if !ancillary.push(SendAncillaryMessage::ScmRights(&fds)) {
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, "too many descriptors for one order").into());
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, "too many descriptors in fork request").into());
         }
         let sent =
             rustix::net::sendmsg(self.control.as_fd(), &[IoSlice::new(&message)], &mut ancillary, SendFlags::NOSIGNAL);
@@ -129,7 +129,7 @@ impl Zygote {
         let mut buffer = vec![0; 64 << 10];
         let (_, read) = rustix::net::recv(&self.control, &mut buffer[..], RecvFlags::empty())?;
         if read == 0 {
-            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the zygote ended"));
+            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "zygote exited"));
         }
         Ok(serde_json::from_slice(&buffer[..read.min(buffer.len())])?)
     }
@@ -138,7 +138,7 @@ impl Zygote {
 impl Drop for Zygote {
     fn drop(&mut self) {
         if let Err(error) = self.child.kill().and_then(|()| self.child.wait()) {
-            warn!(target: LOG_TARGET, pid = self.child.id(), %error, "cannot end a zygote");
+            warn!(target: LOG_TARGET, pid = self.child.id(), %error, "failed to stop Python zygote");
         }
     }
 }

@@ -117,8 +117,8 @@ impl DockerContainer {
             Err(error) => return Err((container.claim, error)),
         };
         if state.running && state.incarnation.is_none() {
-            let message = format!("it has none on the network '{}'", container.network);
-            return Err((container.claim, EngineError::Refused { what: "give an address", status: 0, message }));
+            let message = format!("container has no address on network '{}'", container.network);
+            return Err((container.claim, EngineError::Refused { what: "assign an address", status: 0, message }));
         }
         container.is_over = !state.running;
         container.incarnation = state.incarnation;
@@ -153,7 +153,7 @@ impl DockerContainer {
     /// It lives no more, by its own doing if its image is a user's.
     fn ended(&self) -> io::Error {
         let kind = if self.is_users { io::ErrorKind::ConnectionAborted } else { io::ErrorKind::NotConnected };
-        io::Error::new(kind, "the container has ended")
+        io::Error::new(kind, "container has exited")
     }
 
     async fn freeze(&mut self) -> Result<(), EngineError> {
@@ -257,7 +257,7 @@ impl Container for DockerContainer {
                 }
                 Ok(_) => {}
                 Err(error) => {
-                    tracing::warn!(target: LOG_TARGET, container = self.name(), %error, "why its connection was lost is not known");
+                    tracing::warn!(target: LOG_TARGET, container = self.name(), %error, "failed to inspect container after losing its connection");
                     return Loss::Unexplained;
                 }
             }
@@ -289,7 +289,7 @@ impl Container for DockerContainer {
         match self.freeze().await {
             Ok(()) => self.resting = true,
             Err(error) if error.is_refusal() => {
-                tracing::warn!(target: LOG_TARGET, container = self.name(), %error, "a prewarmed container waits unfrozen");
+                tracing::warn!(target: LOG_TARGET, container = self.name(), %error, "failed to pause prewarmed container; leaving it running");
             }
             Err(error) => return Err(io::Error::other(error)),
         }

@@ -30,9 +30,9 @@ pub(super) struct Credentials {
 /// Why a file with credentials is of no use. What is in it is not repeated.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
-    #[error("the registries' credentials in {path} cannot be read: {source}")]
+    #[error("registry credentials file {path} cannot be read: {source}")]
     Unreadable { path: PathBuf, source: std::io::Error },
-    #[error("the registries' credentials in {path} are not those of a Docker client: {reason}")]
+    #[error("registry credentials file {path} is not a valid Docker config.json: {reason}")]
     Malformed { path: PathBuf, reason: String },
 }
 
@@ -69,7 +69,7 @@ impl Credentials {
         let File { creds_store, cred_helpers, .. } = credentials.read().await?;
         if !creds_store.is_empty() || !cred_helpers.is_empty() {
             let path = credentials.path.display();
-            tracing::warn!(target: LOG_TARGET, %path, "credentials that Docker's helpers keep are not asked for, only those in the file itself");
+            tracing::warn!(target: LOG_TARGET, %path, "Docker credential helpers are not supported; using only the `auths` entries of the file");
         }
         Ok(credentials)
     }

@@ -66,7 +66,7 @@ impl Call {
     /// What an engine that does not do it could not do.
     pub fn what(self) -> &'static str {
         match self {
-            Self::Version => "tell its version",
+            Self::Version => "report its version",
             Self::Pull => "pull the image",
             Self::Create => "create a container",
             Self::Start => "start a container",
@@ -77,7 +77,7 @@ impl Call {
             Self::List => "list containers",
             Self::Logs => "read logs",
             Self::InspectNetwork => "inspect the network",
-            Self::MakeNetwork => "make a network",
+            Self::MakeNetwork => "create a network",
             Self::RemoveNetwork => "remove the network",
         }
     }
@@ -212,7 +212,7 @@ impl Engine {
             }
             Error::DockerStreamError { error: message } => EngineError::Refused { what, status: 0, message },
             error @ (Error::JsonDataError { .. } | Error::JsonSerdeError { .. }) => {
-                EngineError::Refused { what, status: 0, message: format!("its answer is not known here: {error}") }
+                EngineError::Refused { what, status: 0, message: format!("unrecognized response: {error}") }
             }
             error => self.silent(with_causes(&error)),
         })
@@ -228,7 +228,7 @@ impl Engine {
             .map_err(|error| self.silent(with_causes(&error)))?;
         let negotiated = time::timeout(PATIENCE, docker.negotiate_version()).await;
         let docker = negotiated
-            .map_err(|_| self.silent(format!("not even its version within {PATIENCE:?}")))?
+            .map_err(|_| self.silent(format!("version negotiation timed out after {PATIENCE:?}")))?
             .map_err(|error| self.silent(with_causes(&error)))?;
         let version = docker.client_version();
         let docker = docker.with_request_modifier(move |request| mended(&version, request));
@@ -251,11 +251,11 @@ impl Engine {
         match (outcome, *answers) {
             (Err(error), Some(true)) if gone => {
                 *answers = Some(false);
-                tracing::error!(target: LOG_TARGET, %error, "until it answers no container can be started or removed");
+                tracing::error!(target: LOG_TARGET, %error, "Docker engine is unavailable; containers cannot be started or removed until it recovers");
             }
             (_, Some(false)) if !gone => {
                 *answers = Some(true);
-                tracing::info!(target: LOG_TARGET, socket = self.0.socket, "the Docker engine answers again");
+                tracing::info!(target: LOG_TARGET, socket = self.0.socket, "Docker engine is available again");
             }
             (_, None) if !gone => *answers = Some(true),
             _ => {}
@@ -295,7 +295,7 @@ async fn silence(docker: &Docker) -> String {
         match time::timeout(PATIENCE, docker.ping()).await {
             Ok(Ok(_)) => {}
             Ok(Err(error)) => return with_causes(&error),
-            Err(_) => return format!("not even a ping within {PATIENCE:?}"),
+            Err(_) => return format!("ping timed out after {PATIENCE:?}"),
         }
     }
 }

@@ -13,7 +13,7 @@ pub type ExtraArguments = BTreeMap<String, Vec<String>>;
 /// Why a flag cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ExtraError {
-    #[error("--{0} is none of those that can be given: {known}", known = KNOWN.join(", "))]
+    #[error("--{0} is not supported; supported flags: {known}", known = KNOWN.join(", "))]
     Unknown(String),
     #[error("--{flag} {value}: {reason}")]
     Invalid { flag: String, value: String, reason: String },
@@ -104,7 +104,7 @@ impl Extra {
             "ulimit" => host.ulimits.get_or_insert_default().push(ulimit(value)?),
             "user" => self.user = Some(value.to_owned()),
             "volume" => push(&mut host.binds, value.to_owned()),
-            _ => return Err("it is not known how".to_owned()),
+            _ => return Err("unsupported flag".to_owned()),
         }
         Ok(())
     }
@@ -119,7 +119,7 @@ fn insert(map: &mut Option<HashMap<String, String>>, (key, value): (&str, &str))
 }
 
 fn pair(value: &str) -> Result<(&str, &str), String> {
-    value.split_once('=').ok_or_else(|| "it must be NAME=VALUE".to_owned())
+    value.split_once('=').ok_or_else(|| "value must be NAME=VALUE".to_owned())
 }
 
 /// A flag without value is on.
@@ -127,12 +127,12 @@ fn boolean(value: &str) -> Result<bool, String> {
     match value {
         "" | "true" | "1" => Ok(true),
         "false" | "0" => Ok(false),
-        _ => Err("it must be true or false".to_owned()),
+        _ => Err("value must be true or false".to_owned()),
     }
 }
 
 fn number(value: &str) -> Result<i64, String> {
-    value.parse().map_err(|_| "it must be a number".to_owned())
+    value.parse().map_err(|_| "value must be a number".to_owned())
 }
 
 /// `64m`: bytes with a unit of Docker's.
@@ -143,9 +143,9 @@ fn size(value: &str) -> Result<i64, String> {
         "k" | "kb" => 1 << 10,
         "m" | "mb" => 1 << 20,
         "g" | "gb" => 1 << 30,
-        _ => return Err("it must be a size such as 64m".to_owned()),
+        _ => return Err("value must be a size such as 64m".to_owned()),
     };
-    number(&value[..digits])?.checked_mul(unit).ok_or_else(|| "it is too large".to_owned())
+    number(&value[..digits])?.checked_mul(unit).ok_or_else(|| "value is too large".to_owned())
 }
 
 /// `HOST[:CONTAINER[:rwm]]`, where the second may be the third.
@@ -156,7 +156,7 @@ fn device(value: &str) -> Result<DeviceMapping, String> {
         [host, permissions] if is_permissions(permissions) => (host, host, permissions),
         [host, container] => (host, container, "rwm"),
         [host, container, permissions] if is_permissions(permissions) => (host, container, permissions),
-        _ => return Err("it must be HOST[:CONTAINER[:rwm]]".to_owned()),
+        _ => return Err("value must be HOST[:CONTAINER[:rwm]]".to_owned()),
     };
     Ok(DeviceMapping {
         path_on_host: Some(host.to_owned()),
@@ -266,14 +266,14 @@ mod tests {
     #[test]
     fn what_cannot_be_used_is_named() {
         for (flag, value, text) in [
-            ("network", "host", "--network is none of those that can be given: add-host, cap-add"),
-            ("sysctl", "x", "--sysctl x: it must be NAME=VALUE"),
-            ("init", "perhaps", "--init perhaps: it must be true or false"),
-            ("oom-score-adj", "x", "--oom-score-adj x: it must be a number"),
-            ("shm-size", "64 chairs", "--shm-size 64 chairs: it must be a size such as 64m"),
-            ("shm-size", "9223372036854775807g", "it is too large"),
-            ("device", "a:b:c:d", "--device a:b:c:d: it must be HOST[:CONTAINER[:rwm]]"),
-            ("ulimit", "nofile=many", "--ulimit nofile=many: it must be a number"),
+            ("network", "host", "--network is not supported; supported flags: add-host, cap-add"),
+            ("sysctl", "x", "--sysctl x: value must be NAME=VALUE"),
+            ("init", "perhaps", "--init perhaps: value must be true or false"),
+            ("oom-score-adj", "x", "--oom-score-adj x: value must be a number"),
+            ("shm-size", "64 chairs", "--shm-size 64 chairs: value must be a size such as 64m"),
+            ("shm-size", "9223372036854775807g", "value is too large"),
+            ("device", "a:b:c:d", "--device a:b:c:d: value must be HOST[:CONTAINER[:rwm]]"),
+            ("ulimit", "nofile=many", "--ulimit nofile=many: value must be a number"),
             ("security-opt", "seccomp=/nonexistent", "No such file"),
         ] {
             let error = extra(&[(flag, &[value])]).unwrap_err();

@@ -229,7 +229,7 @@ async fn next_of(file: &mut LogFile, is_over: bool) -> Option<Result<Entry, Brok
             Ok(None) if !is_over => time::sleep(pause).await,
             Ok(next) => return next.map(Ok),
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, %error, "a container's log breaks off");
+                tracing::warn!(target: LOG_TARGET, %error, "failed to read container log file");
                 return Some(Err(Broken));
             }
         }
@@ -248,7 +248,7 @@ fn follow(engine: &Engine, container: String) -> mpsc::Receiver<Result<Entry, Br
             () = sender.closed() => None,
         };
         if let Some(reason) = reason {
-            tracing::debug!(target: LOG_TARGET, container, reason, "logs break off");
+            tracing::debug!(target: LOG_TARGET, container, reason, "container log stream failed");
             // Whoever left needs no reason.
             drop(sender.send(Err(Broken)).await);
         }
@@ -267,7 +267,7 @@ async fn forward(engine: &Engine, container: &str, to: &mpsc::Sender<Result<Entr
     while let Some(output) = outputs.next().await {
         match output.map(Entry::parse) {
             Ok(Some(entry)) => to.send(Ok(entry)).await.ok()?,
-            Ok(None) => return Some("the engine sent them in a form that is not known".to_owned()),
+            Ok(None) => return Some("the Docker engine sent logs in an unrecognized format".to_owned()),
             Err(error) => return Some(error.to_string()),
         }
     }

@@ -42,7 +42,7 @@ impl Network {
         if ["host", "none"].contains(&name.as_str()) || name.starts_with("container:") {
             return Err(StartError::Network {
                 name,
-                reason: "containers need addresses of their own there".to_owned(),
+                reason: "each container needs its own IP address; use a bridge network".to_owned(),
             });
         }
         let network = Self { engine, name, own, place: Mutex::default(), neighbours: false };
@@ -56,7 +56,7 @@ impl Network {
         if let Some((key, value)) = &network.own
             && found.labels.as_ref().and_then(|labels| labels.get(*key)) != Some(value)
         {
-            let reason = format!("it is not this node's: its label {key} is not {value}");
+            let reason = format!("network is not owned by this node: label {key} is not {value}");
             return Err(StartError::Network { name: network.name, reason });
         }
         let neighbours =
@@ -91,7 +91,7 @@ impl Network {
     pub async fn repair(&self) -> Result<(), EngineError> {
         match self.inspect().await {
             Err(error) if error.is_not_found() && self.own.is_some() => {
-                tracing::warn!(target: LOG_TARGET, network = self.name, "the containers' network was gone; making it anew");
+                tracing::warn!(target: LOG_TARGET, network = self.name, "Docker network is missing; recreating it");
                 self.create().await
             }
             found => found.map(drop),

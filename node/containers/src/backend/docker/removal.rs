@@ -66,9 +66,9 @@ impl Removal {
         let removal = Self(Arc::new(Inner { engine, label, held: Mutex::default(), due: Notify::new() }));
         match removal.sweep().await {
             Ok(0) => {}
-            Ok(count) => tracing::info!(target: LOG_TARGET, count, "removed containers that an earlier process left"),
+            Ok(count) => tracing::info!(target: LOG_TARGET, count, "removed orphaned containers of a previous run"),
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, %error, "containers of an earlier process are left; trying again");
+                tracing::warn!(target: LOG_TARGET, %error, "failed to remove orphaned containers of a previous run; retrying");
                 removal.0.due.notify_one();
             }
         }
@@ -92,14 +92,14 @@ impl Removal {
                     // Somebody may still be about one of them.
                     Ok(_) => time::sleep(GOING).await,
                     Err(error) => {
-                        tracing::warn!(target: LOG_TARGET, %error, "containers could not be removed yet");
+                        tracing::warn!(target: LOG_TARGET, %error, "failed to remove containers during shutdown; retrying");
                         time::sleep(RETRY.0).await;
                     }
                 }
             }
         };
         if time::timeout(SHUTDOWN_PATIENCE, all_gone).await.is_err() {
-            tracing::error!(target: LOG_TARGET, "containers are left behind; the next start on this data directory removes them");
+            tracing::error!(target: LOG_TARGET, "timed out removing containers; the next start with this data directory will remove them");
         }
     }
 
@@ -108,7 +108,7 @@ impl Removal {
             self.0.due.notified().await;
             let mut pause = RETRY.0;
             while let Err(error) = self.sweep().await {
-                tracing::debug!(target: LOG_TARGET, %error, "containers are still left");
+                tracing::debug!(target: LOG_TARGET, %error, "failed to remove orphaned containers; retrying");
                 time::sleep(pause).await;
                 pause = (pause * 2).min(RETRY.1);
             }
@@ -136,7 +136,7 @@ impl Removal {
     async fn remove(&self, name: String, paused: bool) -> Result<(), EngineError> {
         let removed = self.0.engine.call(Call::Remove, move |docker| async move {
             if paused && let Err(error) = docker.unpause_container(&name).await {
-                tracing::debug!(target: LOG_TARGET, container = name, %error, "not thawed before it is removed");
+                tracing::debug!(target: LOG_TARGET, container = name, %error, "failed to unpause container before removal");
             }
             let options = RemoveContainerOptionsBuilder::new().force(true).v(true).build();
             docker.remove_container(&name, Some(options)).await
@@ -153,7 +153,7 @@ impl Removal {
         if let Err(error) = self.remove(name.clone(), paused).await {
             // That the engine is silent is known.
             if !matches!(error, EngineError::Silent { .. }) {
-                tracing::warn!(target: LOG_TARGET, container = name, %error, "container not removed yet");
+                tracing::warn!(target: LOG_TARGET, container = name, %error, "failed to remove container; retrying");
             }
             self.0.due.notify_one();
         }

@@ -110,7 +110,7 @@ impl Container for ProcessContainer {
         let Self { name, sandbox, paused, .. } = *self;
         // A frozen process takes note of its end only when it runs.
         if paused && let Err(error) = sandbox.thaw().await {
-            tracing::warn!(target: LOG_TARGET, container = name, %error, "cannot thaw a container that is being removed");
+            tracing::warn!(target: LOG_TARGET, container = name, %error, "failed to unpause container before removal");
         }
         sandbox.destroy().await;
     }

@@ -117,6 +117,6 @@ fn connect(path: &Path) -> io::Result<UnixStream> {
 
 fn remove(path: &Path) {
     if let Err(error) = fs::remove_file(path) {
-        tracing::warn!(target: LOG_TARGET, %error, "the socket of a container cannot be removed");
+        tracing::warn!(target: LOG_TARGET, %error, "failed to remove launcher socket");
     }
 }

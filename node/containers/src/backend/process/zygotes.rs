@@ -34,7 +34,7 @@ impl Zygotes {
         let zygotes = self.clone();
         tokio::spawn(async move {
             if let Err(error) = zygotes.get(&interpreter).await {
-                warn!(target: LOG_TARGET, kind = interpreter.kind, %error, "cannot warm an interpreter");
+                warn!(target: LOG_TARGET, kind = interpreter.kind, %error, "failed to start Python zygote");
             }
         });
     }
@@ -51,7 +51,7 @@ impl Zygotes {
             let mut zygote = slot.lock();
             if zygote.is_none() {
                 let started = Zygote::start(&python, &program, &unpacker)?;
-                info!(target: LOG_TARGET, kind, pid = started.id(), "interpreter warmed");
+                info!(target: LOG_TARGET, kind, pid = started.id(), "Python zygote started");
                 *zygote = Some(started);
             }
             drop(zygote);
@@ -65,7 +65,7 @@ impl Zygotes {
         let slots = std::mem::take(&mut *self.slots.lock());
         let ended = tokio::task::spawn_blocking(move || slots.values().for_each(|slot| *slot.lock() = None));
         if let Err(error) = ended.await {
-            warn!(target: LOG_TARGET, %error, "cannot end the zygotes");
+            warn!(target: LOG_TARGET, %error, "failed to stop Python zygotes");
         }
     }
 }
@@ -81,11 +81,11 @@ pub(super) async fn fork(slot: Slot, sandbox: &mut Sandbox, payload: Payload) ->
         let order = Order { env, steps: &join.steps, step_fds: &step_fds, stdio };
         let forked = match zygote.as_mut() {
             Some(zygote) => zygote.fork(&order),
-            None => Err(io::Error::new(io::ErrorKind::NotFound, "the zygote was ended").into()),
+            None => Err(io::Error::new(io::ErrorKind::NotFound, "zygote was stopped").into()),
         };
         if let Err(ForkError::Zygote(error)) = &forked {
             // The next container starts another one.
-            warn!(target: LOG_TARGET, %error, "giving up a zygote");
+            warn!(target: LOG_TARGET, %error, "Python zygote failed; it will be restarted on next use");
             *zygote = None;
         }
         forked

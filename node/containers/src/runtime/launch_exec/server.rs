@@ -81,13 +81,13 @@ fn parse(bytes: &[u8]) -> io::Result<Option<(String, usize, usize)>> {
     let start = match request.parse(bytes).map_err(io::Error::other)? {
         httparse::Status::Complete(start) => start,
         httparse::Status::Partial if bytes.len() < MAX_HEAD => return Ok(None),
-        httparse::Status::Partial => return Err(io::Error::other("the head of a request is too long")),
+        httparse::Status::Partial => return Err(io::Error::other("request headers are too large")),
     };
     let length = request
         .headers
         .iter()
         .find(|header| header.name.eq_ignore_ascii_case("content-length"))
         .and_then(|header| std::str::from_utf8(header.value).ok()?.trim().parse().ok())
-        .ok_or_else(|| io::Error::other("a request without Content-Length"))?;
+        .ok_or_else(|| io::Error::other("request has no Content-Length header"))?;
     Ok(Some((request.path.unwrap_or_default().to_owned(), start, length)))
 }
