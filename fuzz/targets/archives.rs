@@ -145,12 +145,12 @@ fn zip(entries: &[Entry<'_>]) -> Vec<u8> {
             }
             _ => {
                 if writer.start_file(name, options).is_ok() {
-                    writer.write_all(&content(entry)).expect("memory takes all");
+                    writer.write_all(&content(entry)).expect("in-memory write succeeds");
                 }
             }
         }
     }
-    let mut bytes = writer.finish().expect("memory takes all").into_inner();
+    let mut bytes = writer.finish().expect("in-memory write succeeds").into_inner();
     // The writer makes no devices: the file type in the central directory is set afterwards.
     for (index, entry) in entries.iter().take(16).enumerate() {
         let kind = match entry.kind {
@@ -192,15 +192,15 @@ fn tar(entries: &[Entry<'_>]) -> Vec<u8> {
         header.set_mode(u32::from(entry.mode));
         header.set_size(content.len() as u64);
         header.set_cksum();
-        builder.append(&header, content.as_slice()).expect("memory takes all");
+        builder.append(&header, content.as_slice()).expect("in-memory write succeeds");
     }
-    builder.into_inner().expect("memory takes all")
+    builder.into_inner().expect("in-memory write succeeds")
 }
 
 fn gzip(bytes: &[u8]) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-    encoder.write_all(bytes).expect("memory takes all");
-    encoder.finish().expect("memory takes all")
+    encoder.write_all(bytes).expect("in-memory write succeeds");
+    encoder.finish().expect("in-memory write succeeds")
 }
 
 fn damaged(mut bytes: Vec<u8>, place: u16, value: u8) -> Vec<u8> {

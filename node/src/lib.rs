@@ -1,4 +1,4 @@
-//! The Whisp node: HTTP API, invocation, containers, cluster membership, administration.
+//! The Whisp node: HTTP API, invocation, administration and CLI, on top of the cluster and container crates.
 //!
 //! Start reading at `docs/architecture.md`.
 

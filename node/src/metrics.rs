@@ -1,5 +1,5 @@
-//! `GET /metrics`: one registry, to which each module adds what it measures; here is what concerns the whole process. What
-//! there is, and what it is called, is in [`list`].
+//! `GET /metrics`: the registry and the process-wide collectors. Other modules register their own metrics; [`list`]
+//! defines them all.
 
 use std::fmt;
 
@@ -33,7 +33,7 @@ pub fn register_store(registry: &mut Registry, store: Store) {
     registry.register_collector(Box::new(Stored(store)));
 }
 
-/// Adds what is under way at the moment of each look.
+/// Adds container and activation gauges, sampled at each scrape.
 pub fn register_work(registry: &mut Registry, pools: Pools, invoker: Invoker) {
     registry.register_collector(Box::new(Work { pools, invoker }));
 }

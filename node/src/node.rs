@@ -1,4 +1,4 @@
-//! The whole node, put together in one place: what is started, in which order, and how it ends.
+//! Assembles a node: startup order, draining and shutdown.
 
 mod backends;
 mod joining;
@@ -58,20 +58,21 @@ use crate::{
 };
 
 /// Containers that are still leased when a node stops are given this long before they are killed.
-const LEASES_END: Duration = Duration::from_secs(2);
-/// Tasks of a stopped node let go of its database within milliseconds.
-const CLOSED_WITHIN: Duration = Duration::from_secs(5);
-/// Connections that may wait until they are taken.
-const CONNECTING: i32 = 1024;
-/// A node that leaves others serves for so long after it has said so: whoever distributes requests asks once a second or so.
+const LEASE_GRACE: Duration = Duration::from_secs(2);
+/// Timeout for closing the store. Tasks normally release it within milliseconds of shutdown.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Length of the TCP accept queue.
+const LISTEN_BACKLOG: i32 = 1024;
+/// How long a cluster node keeps serving after it announces that it is draining. Load balancers poll about once a
+/// second.
 const LINGER: Duration = Duration::from_secs(2);
 
-/// Why a node does not start or ended.
+/// Why a node failed to start or stopped.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
     #[error("cannot create the data directory {path}: {source}")]
     DataDir { path: String, source: std::io::Error },
-    #[error("{0} holds a part of a backup: `whisp cluster restore` is at work there, or has to be run again")]
+    #[error("{0} contains an incomplete restore; wait for `whisp cluster restore` to finish, or run it again")]
     HalfRestored(String),
     #[error("cannot listen on {address}: {source}")]
     Listen { address: SocketAddr, source: std::io::Error },
@@ -97,9 +98,9 @@ pub enum NodeError {
     Process(#[from] process::StartError),
     #[error(transparent)]
     Docker(#[from] docker::StartError),
-    #[error("the sample user: {0}")]
+    #[error("failed to update the guest user: {0}")]
     Guest(#[from] auth::UserError),
-    #[error("a group of the store failed: {0}; once its cause is gone the node can be started again")]
+    #[error("a Raft group failed: {0}; fix the cause and restart the node")]
     Failed(String),
     #[error("node {0} was removed from the cluster; it can join as a new node with an empty data directory")]
     Removed(NodeId),
@@ -123,26 +124,26 @@ pub struct Node {
     backend: Arc<dyn Backend>,
     groups: Groups,
     members: Members,
-    /// It takes no new work and leads nothing.
+    /// Set while the node takes no new work and leads no group.
     draining: Arc<AtomicBool>,
-    /// Cancelled when it leaves for good.
-    staying: CancellationToken,
+    /// Cancelled at shutdown to stop session renewal.
+    session_renewal: CancellationToken,
     servers: Vec<ServerHandle>,
     admin: Admin,
     /// Dropped last: openraft and the proposers, which must never wait behind requests.
     raft: Threads,
-    /// Accepted work, and all that containers need.
+    /// Runs accepted activations and container tasks.
     work: Threads,
 }
 
 impl Node {
-    /// Runs a node until SIGINT or SIGTERM, then drains it. One whose disk fails stops by itself: it can write nothing until
-    /// it is started again, and must not go on answering as if it could.
+    /// Runs a node until SIGINT or SIGTERM, then drains it. After a disk failure the node stops on its own, because it
+    /// cannot write again until it restarts.
     ///
     /// # Errors
     /// [`NodeError`] if it does not start, or its disk failed.
     pub fn run(config: Config) -> Result<(), NodeError> {
-        system::small_pages();
+        system::disable_huge_pages();
         system::raise_file_limit();
         let system = actix_web::rt::System::new();
         let (outcome, store) = system.block_on(async {
@@ -157,18 +158,20 @@ impl Node {
             match &outcome {
                 Ok(()) => {}
                 Err(NodeError::Removed(_)) => {
-                    tracing::warn!("this node was removed: it and its data are needed until it ends by itself");
+                    tracing::warn!("this node was removed; keep it running and keep its data until it exits");
                 }
-                Err(error) => tracing::error!(%error, "the node cannot go on"),
+                Err(error) => tracing::error!(%error, "fatal node error"),
             }
-            tracing::info!("stopping: running activations end first; a second signal stops at once");
+            tracing::info!("stopping: waiting for running activations; a second signal stops immediately");
             if matches!(outcome, Err(NodeError::Failed(_))) {
                 node.serving.drain();
             }
             let leave = async {
                 node.drain().await;
                 if matches!(outcome, Err(NodeError::Removed(_))) {
-                    tracing::info!("its groups move to other nodes: they may have no majority without it until then");
+                    tracing::info!(
+                        "waiting for replicas to move to other nodes; their groups may need this node for a quorum"
+                    );
                     node.groups.end_session();
                     node.groups.forgotten().await;
                 }
@@ -177,7 +180,7 @@ impl Node {
                 () = leave => true,
                 signal = system::stop_signal() => {
                     signal.map_err(NodeError::io("cannot listen for signals"))?;
-                    tracing::warn!("stopped at once");
+                    tracing::warn!("stopping immediately");
                     false
                 }
             };
@@ -185,9 +188,9 @@ impl Node {
             Ok::<_, NodeError>((outcome, store))
         })?;
         drop(system);
-        // A process that ends while its database is open may be aborted by it.
-        if let Err(error) = store.close(CLOSED_WITHIN) {
-            tracing::warn!(%error, "the database was not closed");
+        // RocksDB may abort a process that exits with the database open.
+        if let Err(error) = store.close(CLOSE_TIMEOUT) {
+            tracing::warn!(%error, "failed to close the database");
         }
         outcome
     }
@@ -207,17 +210,17 @@ impl Node {
         std::fs::create_dir_all(data_dir)
             .map_err(|source| NodeError::DataDir { path: data_dir.display().to_string(), source })?;
         if data_dir.join(backup::UNFINISHED).exists() {
-            // It would found an empty cluster beside it.
+            // Starting would bootstrap an empty cluster next to the partial restore.
             return Err(NodeError::HalfRestored(data_dir.display().to_string()));
         }
-        // The address first: whether it is free should be known before anything is changed.
+        // Bind first, so that an address conflict is found before any state changes.
         let bound = bind(config.http.api_addr)?;
         let api_addr = net::getsockname(&bound).and_then(SocketAddr::try_from);
-        let api_addr = api_addr.map_err(|error| NodeError::io("the API's address")(error.into()))?;
-        let raft = threads::start("raft", threads::of_raft())?;
+        let api_addr = api_addr.map_err(|error| NodeError::io("cannot get the API address")(error.into()))?;
+        let raft = threads::start("raft", threads::raft_thread_count())?;
         let work = threads::start("work", 2)?;
 
-        // Its part in the cluster.
+        // Cluster membership.
         let Joined {
             token,
             key,
@@ -234,7 +237,7 @@ impl Node {
             lost,
         } = joining::join(&config, api_addr, &raft, &work).await?;
 
-        // What runs actions.
+        // Container backend and pools.
         let mut registry = metrics::registry(&config.node_name, started_ms);
         metrics::register_store(&mut registry, store);
         let backend = backends::start(&config, &manifest, api_addr, &work, &mut registry).await?;
@@ -242,7 +245,7 @@ impl Node {
         backends::warn_of_missing(&manifest, &kinds);
         let usable_kinds = kinds.usable(backend.kinds());
         let blobs = SharedBlobs::of(&groups, data_dir, work.handle())?;
-        // Nobody else tells it.
+        // Cannot fail: the cell is set only here.
         let _ = own_code.set(blobs.clone());
         whisp_cluster::metrics::register(&mut registry, groups.clone(), members.clone(), blobs.clone());
         let (limits, keyring) = (config.limits.clone(), config.parameter_storage.clone());
@@ -281,19 +284,19 @@ impl Node {
             background: work.handle().clone(),
         });
         if lost > 0 {
-            tracing::info!(lost, "activations that ran in the process before are recorded as lost");
+            tracing::info!(lost, "activations interrupted by the restart were recorded as lost");
         }
         work.spawn(invoker.clone().take_over(inbox));
         if !address.is_empty() {
             invoker.run_for_others();
             work.spawn(invoker.clone().tell_load());
         }
-        let staying = groups.stopped().child_token();
-        raft.spawn(stay(groups.clone(), invoker.clone(), config.node_name.clone(), staying.clone()));
+        let session_renewal = groups.stopped().child_token();
+        raft.spawn(renew_session(groups.clone(), invoker.clone(), config.node_name.clone(), session_renewal.clone()));
         work.spawn(retention::run(groups.clone(), config.activations.retention));
         work.spawn(collect::run(entities.clone()));
 
-        // Administration, then the world.
+        // The admin socket, then the public API.
         let users = Users::new(groups.clone(), key);
         if config.dev {
             auth::create_guest(&users).await?;
@@ -323,7 +326,7 @@ impl Node {
         };
         let admin = Admin { users, nodes, backup, status: Arc::new(status), registry: Arc::clone(&registry) };
         let admin_server =
-            admin::serve(data_dir, admin.clone()).map_err(NodeError::io("cannot make the admin socket"))?;
+            admin::serve(data_dir, admin.clone()).map_err(NodeError::io("cannot create the admin socket"))?;
         let serving = Serving::default();
         let state = AppState {
             entities,
@@ -338,11 +341,14 @@ impl Node {
         };
         let mut listeners = vec![open(bound, api_addr)?];
         if api_host.ip() != api_addr.ip() && !api_addr.ip().is_unspecified() {
-            // The only door of this machine that containers find open.
+            // The only address on this host that containers can reach.
             match listen(api_host) {
                 Ok(listener) => listeners.push(listener),
                 Err(error) if api_host.ip().is_loopback() => {
-                    tracing::warn!(%error, "actions reach whoever listens there instead of this node's API");
+                    tracing::warn!(
+                        %error,
+                        "failed to listen on the API address for actions; they may reach another process there"
+                    );
                 }
                 Err(error) => return Err(error),
             }
@@ -362,7 +368,7 @@ impl Node {
             groups,
             members,
             draining,
-            staying,
+            session_renewal,
             servers,
             admin,
             raft,
@@ -375,7 +381,7 @@ impl Node {
         self.api_addr
     }
 
-    /// What administration does, for whoever runs the node in its own process.
+    /// The admin operations, for programs that embed a node.
     pub fn admin(&self) -> &Admin {
         &self.admin
     }
@@ -401,13 +407,13 @@ impl Node {
         }
     }
 
-    /// Begins nothing new and waits until what is under way has ended, at most the configured time. What was accepted and has
-    /// not started is run by others, or stays in its shard for the next process. With company, invocations are taken and
-    /// passed on for as long as something runs here.
+    /// Stops starting work and waits up to `drain_timeout` for running activations. Accepted activations that have not
+    /// started move to other nodes, or stay in their shard until the restart. With live peers, the node keeps accepting
+    /// and forwarding invocations for as long as any activation runs locally.
     pub async fn drain(&self) {
-        let has_company = !self.members.live().is_empty();
-        if has_company {
-            // Others go on with everything: first they lead, then they are asked.
+        let has_peers = !self.members.live().is_empty();
+        if has_peers {
+            // Transfer leadership first, then give traffic time to move to the peers.
             self.draining.store(true, Ordering::SeqCst);
             let (groups, members) = (self.groups.clone(), self.members.clone());
             on(&self.raft, async move { reconciler::step_down(&groups, |node| members.takes_work(node)).await }).await;
@@ -415,7 +421,7 @@ impl Node {
         }
         self.invoker.stop_placing();
         let ended = async {
-            if has_company {
+            if has_peers {
                 // Actions call the API of the node that runs them.
                 self.invoker.containers_idle().await;
             }
@@ -425,21 +431,21 @@ impl Node {
         let ended = async {
             tokio::select! {
                 () = ended => {}
-                never = self.invoker.release_waiting(), if has_company => match never {},
+                never = self.invoker.release_waiting(), if has_peers => match never {},
             }
         };
         if tokio::time::timeout(self.config.drain_timeout, ended).await.is_err() {
             self.serving.drain();
-            tracing::warn!(running = self.invoker.running(), "activations were still running and are lost");
+            tracing::warn!(running = self.invoker.running(), "drain timed out; running activations are lost");
         }
         let groups = self.groups.clone();
-        // From here on it means to be given up.
-        self.staying.cancel();
+        // The session is about to be closed on purpose, so stop renewing it.
+        self.session_renewal.cancel();
         on(&self.raft, async move { lifecycle::close(&groups).await }).await;
     }
 
-    /// Stops everything, in reverse order. [`Node::drain`] comes first if nothing is to be lost; else nothing that runs is
-    /// waited for.
+    /// Stops all components in reverse order without waiting for activations. Call [`Node::drain`] first to let them
+    /// finish.
     pub async fn stop(self, drained: bool) {
         self.serving.drain();
         for server in &self.servers {
@@ -447,7 +453,7 @@ impl Node {
         }
         admin::remove_socket(&self.config.data_dir);
         let Self { pools, groups, members, raft, work, .. } = self;
-        let left = pools.shutdown(if drained { LEASES_END } else { Duration::ZERO }).await;
+        let left = pools.shutdown(if drained { LEASE_GRACE } else { Duration::ZERO }).await;
         if drained && left > 0 {
             tracing::warn!(bytes = left, "containers were still in use and were killed");
         }
@@ -458,29 +464,29 @@ impl Node {
     }
 }
 
-/// Opens a new session whenever the cluster has given this process up for lost, as it does if it stands still for seconds. What had
-/// begun in the one before is fenced by the leaders of the shards.
-async fn stay(groups: Groups, invoker: Invoker, name: String, staying: CancellationToken) {
+/// Opens a new session whenever the current one expires, as it does when the process stalls for seconds. Shard leaders
+/// fence the work started in the expired session.
+async fn renew_session(groups: Groups, invoker: Invoker, name: String, session_renewal: CancellationToken) {
     let forever = async {
         loop {
             lifecycle::expired(&groups).await;
-            tracing::warn!("the cluster had given this node up for lost: others go on with what it had accepted");
+            tracing::warn!("session expired; other nodes take over the activations accepted by this node");
             invoker.end_session();
             while let Err(error) = lifecycle::next(&groups, &name).await {
-                tracing::error!(%error, "no new session; nothing is accepted here");
+                tracing::error!(%error, "failed to open a session; accepting no activations until a retry succeeds");
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
             invoker.begin_session();
         }
     };
-    staying.run_until_cancelled(forever).await;
+    session_renewal.run_until_cancelled(forever).await;
 }
 
 fn listen(address: SocketAddr) -> Result<TcpListener, NodeError> {
     open(bind(address)?, address)
 }
 
-/// Nobody else listens at `address` then, and nobody can connect before [`open`]: who would answer?
+/// Binds `address` without listening, so that connections are refused until [`open`].
 fn bind(address: SocketAddr) -> Result<OwnedFd, NodeError> {
     let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let bound = net::socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC, None).and_then(|socket| {
@@ -492,7 +498,7 @@ fn bind(address: SocketAddr) -> Result<OwnedFd, NodeError> {
 }
 
 fn open(bound: OwnedFd, address: SocketAddr) -> Result<TcpListener, NodeError> {
-    let opened = net::listen(&bound, CONNECTING);
+    let opened = net::listen(&bound, LISTEN_BACKLOG);
     opened.map_err(|error| NodeError::Listen { address, source: error.into() })?;
     Ok(bound.into())
 }

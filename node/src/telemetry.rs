@@ -1,4 +1,4 @@
-//! Logs: where they go, how they look, and the transaction that ties the lines of one request together.
+//! Logging: output, format, and the transaction ID that correlates the lines of a request.
 //!
 //! Messages are constant text with fields. Parameters, results and keys are never logged.
 
@@ -27,13 +27,12 @@ use crate::config::LogFormat;
 
 /// Environment variable that chooses what is logged, such as `debug` or `info,node::containers=trace`.
 pub const FILTER_VARIABLE: &str = "WHISP_LOG";
-/// openraft tells of every election at `info`; on one node they mean nothing. actix calls it an error when a client sends
-/// what is no HTTP.
+/// Silences noise: openraft logs every election at `info`, and actix logs malformed requests as errors.
 const DEFAULT_FILTER: &str = "info,openraft=error,actix_server=warn,actix_http::h1=off";
 
-/// [`FILTER_VARIABLE`] holds no filter.
+/// [`FILTER_VARIABLE`] is not a valid filter.
 #[derive(Debug, thiserror::Error)]
-#[error("{FILTER_VARIABLE}={value:?} is no log filter: {reason}")]
+#[error("{FILTER_VARIABLE}={value:?} is not a valid log filter: {reason}")]
 pub struct FilterError {
     value: String,
     reason: String,
@@ -61,7 +60,7 @@ fn filter(value: Option<String>) -> Result<EnvFilter, FilterError> {
     EnvFilter::try_new(&value).map_err(|error| FilterError { value, reason: error.to_string() })
 }
 
-/// What one request began.
+/// The logging context of one request.
 #[derive(Debug, Clone)]
 pub struct Transaction {
     pub id: TransactionId,
@@ -70,44 +69,44 @@ pub struct Transaction {
 }
 
 tokio::task_local! {
-    // Not a span: that is made, formatted and closed for every request, and hardly any request logs. Only a line that
-    // is written looks at this, or one at `debug` that may be.
+    // A span would be created, formatted and closed for every request, although few requests log. A task-local is read
+    // only when a line is written or a `debug` event is filtered.
     static TRANSACTION: Option<Transaction>;
 }
 
-/// Log lines of `future` name `transaction`, those of tasks that it spawns only with [`in_this_transaction`].
+/// Tags the log lines of `future` with `transaction`. Spawned tasks need [`in_this_transaction`].
 pub fn in_transaction<F: Future>(transaction: Transaction, future: F) -> TaskLocalFuture<Option<Transaction>, F> {
     TRANSACTION.scope(Some(transaction), future)
 }
 
-/// For a task of its own that goes on with what its spawner does: its log lines name the same transaction.
+/// Propagates the current transaction to `future`, for spawning it as a task.
 pub fn in_this_transaction<F: Future>(future: F) -> TaskLocalFuture<Option<Transaction>, F> {
     TRANSACTION.scope(this_transaction(), future)
 }
 
 fn this_transaction() -> Option<Transaction> {
-    // An error: nobody has set one.
+    // `try_with` fails outside a transaction scope.
     TRANSACTION.try_with(Clone::clone).ok().flatten()
 }
 
-/// A filter, beside which whatever this program says at `debug` of a transaction with extra logging is let through.
+/// An [`EnvFilter`] that also passes Whisp's `debug` events in transactions with extra logging.
 ///
 /// Source: apache/openwhisk `Logging.scala`, `debug`.
 struct WithExtra(EnvFilter);
 
 impl WithExtra {
     fn may_be_extra(metadata: &Metadata<'_>) -> bool {
-        *metadata.level() == Level::DEBUG && metadata.target().starts_with(OURS)
+        *metadata.level() == Level::DEBUG && metadata.target().starts_with(TARGET_PREFIX)
     }
 }
 
 /// Targets of this program.
-const OURS: &str = "node::";
+const TARGET_PREFIX: &str = "node::";
 
 impl<S: Subscriber> Layer<S> for WithExtra {
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
         let interest = Layer::<S>::register_callsite(&self.0, metadata);
-        // To be asked each time.
+        // `sometimes` makes tracing call `enabled` for each event.
         if interest.is_never() && Self::may_be_extra(metadata) { Interest::sometimes() } else { interest }
     }
 
@@ -141,7 +140,7 @@ impl<S: Subscriber> Layer<S> for WithExtra {
     }
 }
 
-/// What writes the log's lines.
+/// Builds the formatting layer.
 fn lines<S, W>(format: LogFormat, writer: W, colours: bool) -> Box<dyn Layer<S> + Send + Sync>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
@@ -161,10 +160,10 @@ where
     }
 }
 
-/// Lines as `one` writes them, and where there is a transaction, with its name at the end.
+/// Formats an event with `one` and appends the transaction ID, if any.
 struct Lines<F> {
     one: F,
-    /// The name as it follows the rest of a line. It is the caller's choice, so it is quoted.
+    /// Appends the ID to a line. The client can choose the ID, so it is quoted.
     name: fn(&str, &TransactionId) -> String,
 }
 
@@ -303,6 +302,6 @@ mod tests {
         assert_eq!(filter(Some(" ".into())).unwrap().to_string().len(), DEFAULT_FILTER.len());
         assert_eq!(filter(Some("debug".into())).unwrap().to_string(), "debug");
         let error = filter(Some("node=loudly".into())).unwrap_err().to_string();
-        assert!(error.starts_with("WHISP_LOG=\"node=loudly\" is no log filter: "), "{error}");
+        assert!(error.starts_with("WHISP_LOG=\"node=loudly\" is not a valid log filter: "), "{error}");
     }
 }

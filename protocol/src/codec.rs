@@ -15,7 +15,7 @@ pub const VERSION: u8 = 1;
 pub enum DecodeError {
     #[error("no bytes to decode")]
     Empty,
-    #[error("encoding version {0} is not known to this build, which knows {VERSION}")]
+    #[error("unsupported encoding version {0}; this build supports {VERSION}")]
     Version(u8),
     #[error("malformed bytes: {0}")]
     Malformed(#[source] bincode::Error),

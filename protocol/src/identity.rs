@@ -34,7 +34,7 @@ pub struct Identity {
 
 /// Limits of a namespace that differ from the defaults; `None` = default.
 ///
-/// Source: reference `rest-api.md` 17 and 21.2.
+/// Source: apache/openwhisk `Identity.scala` (`UserLimits`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamespaceLimits {
     pub invocations_per_minute: Option<u32>,

@@ -1,7 +1,6 @@
 //! What may be how large: the system's bounds, a namespace's share of them, and the limits in an action's body.
 //!
-//! Source: apache/openwhisk `Limits.scala`, `ActionLimits.scala`, `Identity.scala` (`UserLimits`); reference
-//! `rest-api.md` 7.3, 17 and 24.
+//! Source: apache/openwhisk `Limits.scala`, `ActionLimits.scala`, `Identity.scala` (`UserLimits`).
 
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -219,7 +218,7 @@ pub struct LimitsBody {
 
 impl LimitsBody {
     /// # Errors
-    /// The texts of reference `rest-api.md` 7.3.
+    /// [`Malformed`], with OpenWhisk's text for the invalid limit.
     pub fn from_json(value: &RawValue) -> Result<Self, Malformed> {
         let members = Members::parse(value.get()).map_err(|error| Malformed(error.to_string()))?;
         let whole = |key: &str, name: &str, short: &str| match members.optional(key) {

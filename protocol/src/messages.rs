@@ -1,7 +1,7 @@
 //! Every text that a user can see, worded as OpenWhisk words it: clients and test suites compare them.
 //!
 //! Source: apache/openwhisk `common/scala/.../core/http/ErrorResponse.scala` (object `Messages`),
-//! `ActivationResult.scala`; reference `rest-api.md`.
+//! `ActivationResult.scala`.
 
 use std::fmt::Display;
 
@@ -56,7 +56,7 @@ pub fn malformed_query(name: &str, reason: impl Display) -> String {
 }
 
 /// Ours: upstream has no bound on the memory of bodies.
-pub const NO_ROOM_FOR_BODY: &str = "The server has no memory for large requests now: too many came at once.";
+pub const NO_ROOM_FOR_BODY: &str = "The server is handling too many large requests at once. Try again later.";
 
 /// Ours: upstream gives a request 65 s in all, and then the status alone.
 pub const BODY_TOO_SLOW: &str = "The body of the request took too long to arrive.";
@@ -108,17 +108,16 @@ pub fn named_resource_does_not_exist(name: impl Display) -> String {
 
 /// Ours: upstream's database is another machine.
 pub const DISK_FULL: &str =
-    "The disk of this node is full: nothing can be written or accepted until there is room again.";
+    "The disk of this node is full: writes and non-blocking invocations are refused until space is freed.";
 
 // Ours: upstream has no cluster of its own that could refuse.
-pub const NO_LEADER: &str =
-    "The cluster has no leader now: too few of its nodes can be reached, or it is not elected yet.";
+pub const NO_LEADER: &str = "The cluster has no leader: too few nodes are reachable, or an election is in progress.";
 pub const NOT_CONFIRMED: &str = "The write was not confirmed in time. It may still take place.";
-pub const WRITES_QUEUE: &str = "More is written than the disk takes, try again later.";
+pub const WRITES_QUEUE: &str = "The write queue is full because the disk cannot keep up. Try again later.";
 pub const NOT_RECORDED: &str =
-    "The activation could not be recorded in time. It does not run, unless this node is lost right now.";
+    "The activation could not be recorded in time. It will not run, unless this node fails right now.";
 pub const RECORDS_WAIT: &str =
-    "Too many activation records wait for a leader of the cluster: nothing is invoked until there is one.";
+    "Too many activation records are waiting for a leader: invocations are refused until one is elected.";
 pub const NODE_STOPS: &str = "The node is stopping.";
 
 /// `names`: without a leading slash, sorted, joined by `, `.

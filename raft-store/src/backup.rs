@@ -52,17 +52,17 @@ pub enum Part {
 /// Why a backup cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    #[error("it is no backup of Whisp")]
+    #[error("not a Whisp backup")]
     Foreign,
-    #[error("it is a backup of version {0}, and this whisp reads version {known}", known = data_version::CURRENT)]
+    #[error("unsupported backup version {0}; this build reads version {known}", known = data_version::CURRENT)]
     Version(u32),
-    #[error("it is cut off after {0} bytes")]
+    #[error("backup is truncated after {0} bytes")]
     CutOff(u64),
-    #[error("it is damaged before byte {0}")]
+    #[error("backup is damaged before byte {0}")]
     Damaged(u64),
-    #[error("it has a part that this whisp does not know: {0}")]
+    #[error("backup contains a part that this build cannot decode: {0}")]
     Unknown(#[from] DecodeError),
-    #[error("it was broken off: {0}")]
+    #[error("backup was aborted: {0}")]
     BrokenOff(String),
     #[error(transparent)]
     Io(io::Error),
@@ -222,7 +222,7 @@ mod tests {
         let whole = whole();
         for length in 0..whole.len() {
             let error = read(&whole[..length]).unwrap_err();
-            let expected = if length < MAGIC.len() { "no backup" } else { "cut off" };
+            let expected = if length < MAGIC.len() { "not a Whisp backup" } else { "truncated" };
             assert!(error.to_string().contains(expected), "{length}: {error}");
         }
         assert!(matches!(read(&[&whole[..], &[0]].concat()), Err(BackupError::Damaged(_))), "something follows");

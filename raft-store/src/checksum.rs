@@ -78,7 +78,7 @@ pub(crate) fn begin(inner: &Arc<Inner>, group: GroupId, index: u64, prefix: [u8;
     match thread::Builder::new().name("checksum".to_owned()).spawn(move || work(&worker)) {
         Ok(_) => state.has_thread = true,
         Err(error) => {
-            tracing::warn!(%group, %error, "no thread for a checksum");
+            tracing::warn!(%group, %error, "failed to spawn the checksum thread");
             state.waiting.clear();
             state.tell(group, index, ChecksumAt::Failed(error.to_string()));
         }
@@ -102,7 +102,7 @@ fn work(inner: &Inner) {
             Ok(sum) => ChecksumAt::Known(sum),
             Err(error) => ChecksumAt::Failed(error.to_string()),
         };
-        tracing::debug!(group = %moment.group, index = moment.index, ?sum, "summed up what this node holds");
+        tracing::debug!(group = %moment.group, index = moment.index, ?sum, "computed replica checksum");
         inner.checksums.state.lock().tell(moment.group, moment.index, sum);
     }
 }

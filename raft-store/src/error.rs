@@ -20,7 +20,7 @@ pub enum OpenError {
         dir = dir.display()
     )]
     NewerVersion { dir: PathBuf, found: u32, known: u32 },
-    #[error("data directory {dir} has a database without a data version: it is not whisp's", dir = dir.display())]
+    #[error("data directory {dir} has a database without a data version: not a Whisp store", dir = dir.display())]
     NoVersion { dir: PathBuf },
     /// Data that was durable is damaged. Starting would mean to forget acknowledged writes.
     #[error(
@@ -44,13 +44,13 @@ pub enum StoreError {
     #[error("{what} cannot be read: {cause}")]
     Unreadable { what: String, cause: String },
     /// It lies on the disk, or is long, and was asked for where nobody may be held up.
-    #[error("it is not at hand")]
+    #[error("read would block: value is not cached or is too large")]
     NotAtHand,
     /// Writing to disk failed once. What is durable is unknown since, so nothing is written any more.
     #[error("an earlier write to disk failed: {0}; the process must be restarted")]
     Failed(String),
     /// A command that this group cannot have.
-    #[error("log entry {index} of {group}: {cause}; the group stops here")]
+    #[error("log entry {index} of {group}: {cause}; stopping the group")]
     Command { group: String, index: u64, cause: String },
     /// A received snapshot is incomplete or damaged.
     #[error("snapshot: {0}")]

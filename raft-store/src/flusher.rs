@@ -153,7 +153,7 @@ impl Drop for Flusher {
 impl Shared {
     fn fail(&self, cause: &str) {
         if self.failed.set(cause.to_owned()).is_ok() {
-            tracing::error!(cause, "writing to disk failed; no group on this node writes any more");
+            tracing::error!(cause, "disk write failed; all Raft groups on this node have stopped writing");
         }
     }
 }
@@ -186,7 +186,7 @@ fn run(db: &DB, receiver: &mpsc::Receiver<Waiter>, shared: &Shared, faults: &Fau
     if shared.failed.get().is_none()
         && let Err(error) = db.flush_wal(!faults.no_sync)
     {
-        tracing::error!(%error, "the last flush of the write-ahead log failed");
+        tracing::error!(%error, "final flush of the write-ahead log failed");
     }
 }
 

@@ -169,7 +169,7 @@ impl EntryRecord<'_> {
 /// Why the bytes of an entry are refused.
 #[derive(Debug, thiserror::Error)]
 pub enum EntryError {
-    #[error("shorter than its checksum")]
+    #[error("value is shorter than its checksum")]
     Short,
     #[error("checksum mismatch")]
     Checksum,

@@ -78,7 +78,9 @@ impl Store {
     /// [`StoreError`] if it cannot be read.
     pub fn left(&self, group: GroupId) -> Result<Option<u64>, StoreError> {
         let Some(bytes) = self.inner.db.get(left_key(group))? else { return Ok(None) };
-        codec::decode(&bytes).map(Some).map_err(|error| StoreError::unreadable(format!("when {group} left"), &error))
+        codec::decode(&bytes)
+            .map(Some)
+            .map_err(|error| StoreError::unreadable(format!("the removal index of {group}"), &error))
     }
 
     /// `None`: the directory is new, or of a version that knew clusters of one node only.
@@ -109,7 +111,7 @@ impl Store {
     /// [`StoreError`] if it cannot be read.
     pub fn is_drained(&self) -> Result<bool, StoreError> {
         let Some(bytes) = self.inner.db.get(DRAINED_KEY)? else { return Ok(false) };
-        codec::decode(&bytes).map_err(|error| StoreError::unreadable("whether the node is drained", &error))
+        codec::decode(&bytes).map_err(|error| StoreError::unreadable("the node's drain state", &error))
     }
 
     /// Writes it down, durably.

@@ -34,7 +34,7 @@ pub async fn keep_log_short(store: Store, group: GroupId, raft: Raft) {
     // Up to which index each step goes; the oldest first.
     let mut steps = VecDeque::new();
     if left >= LOG_STEP_BYTES {
-        let Ok(now) = raft.wait(None).metrics(|now| now.last_applied.is_some(), "what it has applied").await else {
+        let Ok(now) = raft.wait(None).metrics(|now| now.last_applied.is_some(), "first applied entry").await else {
             return;
         };
         let last = now.last_applied.map_or(first, |id| id.index.max(first));
@@ -68,7 +68,7 @@ pub async fn keep_log_short(store: Store, group: GroupId, raft: Raft) {
                 }
                 let wait = raft.wait(Some(NOTED_WITHIN));
                 if let Err(error) = wait.metrics(|now| now.snapshot.map(|id| id.index) >= Some(end), "snapshot").await {
-                    tracing::warn!(%group, %error, "the log is long and stays so: no snapshot was noted");
+                    tracing::warn!(%group, %error, "log compaction skipped: snapshot did not complete");
                     continue;
                 }
                 if raft.trigger().purge_log(end).await.is_err() {

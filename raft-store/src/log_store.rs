@@ -41,7 +41,7 @@ pub const READ_BYTES: usize = 4 << 20;
 
 /// A command is too large for an entry: the caller has to split it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the command has {size} bytes, more than the {MAX_ENTRY} of an entry")]
+#[error("command of {size} bytes exceeds the log entry limit of {MAX_ENTRY}")]
 pub struct EntryTooLarge {
     pub size: u64,
 }
@@ -125,12 +125,12 @@ impl LogStore {
             let index = index_of(key);
             let entry = decode_entry(value).map_err(|error| self.unreadable(index, &error.to_string()))?;
             if entry.log_id.index != index {
-                return Err(self.unreadable(index, &format!("it holds entry {}", entry.log_id.index)));
+                return Err(self.unreadable(index, &format!("found entry {} instead", entry.log_id.index)));
             }
             if let Some(last) = entries.last()
                 && last.log_id.index + 1 != index
             {
-                return Err(self.unreadable(last.log_id.index + 1, "it is missing"));
+                return Err(self.unreadable(last.log_id.index + 1, "entry is missing"));
             }
             bytes += value.len();
             if bytes > limit && !entries.is_empty() {

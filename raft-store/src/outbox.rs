@@ -55,7 +55,10 @@ impl Store {
     pub fn kept_for_later(&self, shard: ShardId, accepted: bool, limit: usize) -> Result<Vec<Finish>, StoreError> {
         let (mut kept, mut bytes) = (Vec::new(), 0);
         self.visit_kept(&prefix(shard, accepted), &mut |value| {
-            kept.push(codec::decode(value).map_err(|error| StoreError::unreadable("a record that waits", &error))?);
+            kept.push(
+                codec::decode(value)
+                    .map_err(|error| StoreError::unreadable("an activation record in the outbox", &error))?,
+            );
             bytes += value.len();
             let is_enough = kept.len() == limit || bytes >= READ_BYTES;
             Ok(if is_enough { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })

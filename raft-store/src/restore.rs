@@ -52,8 +52,8 @@ impl Restoring {
     /// # Errors
     /// [`StoreError`]; the store is of no use then.
     pub fn write(&mut self, group: u32, index: u64, chunk: &[u8]) -> Result<(), StoreError> {
-        let group = GroupId::of_number(group)
-            .ok_or_else(|| StoreError::Snapshot(format!("there is no group with the number {group}")))?;
+        let group =
+            GroupId::of_number(group).ok_or_else(|| StoreError::Snapshot(format!("unknown group number {group}")))?;
         let mut receiver = self.receiving.take().unwrap_or_else(|| self.store.receive_snapshot(group));
         receiver.write(chunk)?;
         if receiver.is_complete() {
@@ -93,7 +93,7 @@ impl Restoring {
         }
         // This one is, since the number of shards stays.
         let key = setting(ClusterSettings::SETTING);
-        let missing = || StoreError::Snapshot("it is not of a cluster".to_owned());
+        let missing = || StoreError::Snapshot("cluster settings are missing".to_owned());
         let stored = apply::get::<Values>(state, &key)?.ok_or_else(missing)?;
         let ClusterSettings { shards, .. } = codec::decode(&stored.value)
             .map_err(|error| StoreError::unreadable("the settings of the cluster", &error))?;

@@ -62,10 +62,10 @@ type Pair<'a> = (&'a [u8], &'a [u8]);
 impl Chunk {
     fn read(bytes: &[u8]) -> Result<Self, StoreError> {
         let Some((checksum, body)) = bytes.split_first_chunk::<4>() else {
-            return Err(refused("a chunk without checksum"));
+            return Err(refused("chunk has no checksum"));
         };
         if crc32fast::hash(body) != u32::from_le_bytes(*checksum) {
-            return Err(refused("a chunk does not have its checksum"));
+            return Err(refused("chunk checksum mismatch"));
         }
         codec::decode(body).map_err(|error| StoreError::unreadable("a chunk", &error))
     }
@@ -74,7 +74,7 @@ impl Chunk {
         let (mut pairs, mut rest) = (Vec::new(), self.pairs.as_slice());
         while !rest.is_empty() {
             let (Some(key), Some(value)) = (part(&mut rest), part(&mut rest)) else {
-                return Err(refused("a chunk ends inside a pair"));
+                return Err(refused("chunk ends inside a key-value pair"));
             };
             pairs.push((key, value));
         }
@@ -200,7 +200,7 @@ impl Drop for NewGeneration {
             && let Err(error) = self.inner.delete_generation(self.group.number(), self.number)
         {
             // The next start collects it.
-            tracing::warn!(group = %self.group, %error, "a snapshot that was not installed is still on disk");
+            tracing::warn!(group = %self.group, %error, "failed to delete an uninstalled snapshot");
         }
     }
 }
@@ -227,11 +227,11 @@ impl SnapshotReceiver {
     /// [`StoreError::Snapshot`] if it is damaged or not the next one: the snapshot has to be sent again.
     pub fn write(&mut self, chunk: &[u8]) -> Result<(), StoreError> {
         if self.complete {
-            return Err(refused("a chunk after the last one"));
+            return Err(refused("unexpected chunk after the last one"));
         }
         let chunk = Chunk::read(chunk)?;
         if chunk.number != self.chunks {
-            return Err(refused("a chunk is missing or comes twice"));
+            return Err(refused("a chunk is missing or duplicated"));
         }
         self.chunks += 1;
 
@@ -241,7 +241,7 @@ impl SnapshotReceiver {
         let mut batch = WriteBatch::default();
         for (key, value) in chunk.pairs()? {
             if key.first().is_none_or(|space| *space < FIRST_DATA_SPACE) {
-                return Err(refused("a chunk has a key that is not data"));
+                return Err(refused("chunk contains a key outside the data key spaces"));
             }
             batch.put_cf(inner.state(), [&prefix, key].concat(), value);
             self.pairs += 1;
@@ -250,7 +250,7 @@ impl SnapshotReceiver {
 
         if let Some(total) = chunk.total {
             if total != self.pairs {
-                return Err(refused("it does not have as many pairs as it says"));
+                return Err(refused("key-value pair count mismatch"));
             }
             self.complete = true;
         }
@@ -287,7 +287,7 @@ pub(crate) fn install(machine: &StateMachine, meta: &SnapshotMeta, snapshot: Sna
     let inner = &machine.inner;
     let mut new = match snapshot.0 {
         Data::Received(ReceivedSnapshot(generation)) if generation.group == machine.id => generation,
-        Data::Received(_) => return Err(StoreError::Snapshot("it was received for another group".to_owned())),
+        Data::Received(_) => return Err(StoreError::Snapshot("snapshot belongs to another group".to_owned())),
         Data::Local(mut local) => copy(machine, &mut local)?,
     };
     machine.die_at(InstallStage::BeforeSwitch, &mut new)?;
@@ -329,7 +329,7 @@ fn copy(machine: &StateMachine, local: &mut LocalSnapshot) -> Result<NewGenerati
     }
     match receiver.finish()?.0 {
         Data::Received(ReceivedSnapshot(generation)) => Ok(generation),
-        Data::Local(_) => Err(StoreError::Snapshot("a receiver made no received snapshot".to_owned())),
+        Data::Local(_) => Err(StoreError::Snapshot("receiver returned a local snapshot".to_owned())),
     }
 }
 
@@ -341,7 +341,7 @@ impl StateMachine {
         }
         new.installed = true;
         self.inner.flusher.sync_blocking()?;
-        Err(StoreError::Snapshot(format!("died at {stage:?}, as a test asked")))
+        Err(StoreError::Snapshot(format!("injected crash at {stage:?}")))
     }
 }
 

@@ -145,7 +145,7 @@ impl Drop for Space {
         if let Some(watcher) = self.watcher.take()
             && watcher.join().is_err()
         {
-            tracing::error!("the thread that watches the disk panicked");
+            tracing::error!("disk monitor thread panicked");
         }
     }
 }
@@ -177,10 +177,10 @@ impl Disk {
                 tracing::warn!(
                     free_bytes = free,
                     needed,
-                    "the disk is almost full: no writes and no 202s until there is room"
+                    "the disk is almost full: refusing writes and non-blocking invocations until space is freed"
                 );
             } else if changed {
-                tracing::info!(free_bytes = free, "there is room on the disk again: writes go on");
+                tracing::info!(free_bytes = free, "disk space recovered: accepting writes again");
             }
             changed
         });
@@ -222,11 +222,11 @@ impl Disk {
         }
         match fs::remove_file(self.reserve_file()) {
             Ok(()) => {
-                tracing::info!("the reserve of disk space is given up");
+                tracing::info!("released reserved disk space");
                 self.now(Reserve::Given)
             }
             Err(error) => {
-                tracing::error!(%error, "the reserve of disk space cannot be given up");
+                tracing::error!(%error, "failed to release reserved disk space");
                 self.now(Reserve::Impossible)
             }
         }
@@ -241,7 +241,7 @@ impl Disk {
         if error.kind() == io::ErrorKind::StorageFull {
             return Reserve::Given;
         }
-        tracing::warn!(%error, "no disk space can be reserved here: a node that is started on a full disk may not start");
+        tracing::warn!(%error, "failed to reserve disk space; the node may be unable to restart on a full disk");
         self.now(Reserve::Impossible)
     }
 

@@ -139,7 +139,7 @@ impl StateMachine {
             _ => Err(StoreError::Command {
                 group: self.id.to_string(),
                 index,
-                cause: "it is of another kind of group".to_owned(),
+                cause: "command is for another kind of group".to_owned(),
             }),
         }
     }
@@ -254,7 +254,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 blocking(move || this.apply_batch(&batch)).await
             };
             let replies = replies.inspect_err(|error| {
-                tracing::error!(group = %self.id, %error, "the group stops: an entry cannot be applied");
+                tracing::error!(group = %self.id, %error, "failed to apply a log entry; stopping the group");
             })?;
             for (responder, reply) in responders.into_iter().zip(replies) {
                 if let Some(responder) = responder {

@@ -90,7 +90,7 @@ pub(crate) const GONE: u32 = 0;
 
 /// Why nothing is written for a group that is [`GONE`].
 pub(crate) fn left() -> StoreError {
-    StoreError::Failed("the group has left this node".to_owned())
+    StoreError::Failed("the group's replica was removed from this node".to_owned())
 }
 
 /// What all handles of a group share.
@@ -265,7 +265,7 @@ impl Inner {
     }
 
     fn family(&self, name: &str) -> &ColumnFamily {
-        self.db.cf_handle(name).expect("opened with all its column families")
+        self.db.cf_handle(name).expect("the database is opened with all column families")
     }
 
     /// Deletes all keys of a generation.
@@ -288,7 +288,7 @@ impl Inner {
             if generation == 0 {
                 // It sorts before the generations that it decides about.
                 let number = codec::decode(iterator.value().unwrap_or_default())
-                    .map_err(|error| StoreError::unreadable("the number of a current generation", &error))?;
+                    .map_err(|error| StoreError::unreadable("the current generation number", &error))?;
                 current.insert(group, number);
             } else if *current.entry(group).or_insert(FIRST_GENERATION) != generation {
                 leftovers.push((group, generation));
@@ -299,7 +299,7 @@ impl Inner {
         drop(iterator);
 
         for (group, generation) in leftovers {
-            tracing::info!(group, generation, "deleting what an interrupted installation of a snapshot left");
+            tracing::info!(group, generation, "deleting data left by an interrupted snapshot installation");
             self.delete_generation(group, generation)?;
         }
         for (group, generation) in current {
@@ -314,7 +314,7 @@ impl Inner {
 fn split_prefix(key: &[u8]) -> Result<(u32, u32), StoreError> {
     let mut reader = KeyReader::new(key);
     reader.u32().zip(reader.u32()).ok_or_else(|| StoreError::Unreadable {
-        what: "a key of the state".to_owned(),
+        what: "a state machine key".to_owned(),
         cause: "shorter than its prefix".to_owned(),
     })
 }

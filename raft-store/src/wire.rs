@@ -18,7 +18,7 @@ use crate::{
 pub enum WireError {
     #[error("not readable by this build: {0}")]
     Decode(#[from] DecodeError),
-    #[error("an invalid membership: {0}")]
+    #[error("invalid membership: {0}")]
     Membership(String),
 }
 

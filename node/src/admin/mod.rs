@@ -1,22 +1,22 @@
-//! Administration on the node itself, over the Unix socket `admin.sock` of the data directory: who can open it may do
-//! everything. The `whisp` commands are its client ([`crate::cli`]).
+//! The admin API, served on the Unix socket `admin.sock` in the data directory. Anyone who can open the socket has full
+//! access. Its client is [`crate::cli`].
 //!
-//! | request | answers with |
+//! | request | response |
 //! | --- | --- |
 //! | `GET /status` | [`Status`] |
-//! | `GET /metrics` | the text that Prometheus reads |
+//! | `GET /metrics` | OpenMetrics text |
 //! | `POST /users/create` [`NewUser`] | [`NamespaceCredentials`] |
 //! | `POST /users/get` [`GetUser`] | list of [`NamespaceCredentials`] |
 //! | `POST /users/whois` [`Whois`], `POST /users/list` [`ListUsers`] | [`IdentityEntry`], list of them |
 //! | `POST /users/delete` [`DeleteUser`], `POST /users/block` [`BlockUser`] | `{}` |
 //! | `GET /nodes`, `GET /token` | list of [`NodeInfo`], [`Token`] |
 //! | `POST /nodes/drain` [`DrainNode`], `POST /nodes/remove` [`WhichNode`] | `{}` |
-//! | `POST /backup` [`TakeBackup`] | the bytes of a backup ([`crate::backup`]), which say where they end |
+//! | `POST /backup` [`TakeBackup`] | a self-delimiting backup stream ([`crate::backup`]) |
 //! | `POST /cluster/verify` [`CompareReplicas`] | list of [`Compared`] |
 //! | `POST /limits/get` [`OfNamespace`] | [`LimitsUpdate`] |
 //! | `POST /limits/set` [`SetLimits`], `POST /limits/delete` [`OfNamespace`] | `{}` |
 //!
-//! A refusal is `{"error": text}` with 400 if the asker must do something about it, 503 if not.
+//! Errors are `{"error": text}`, with status 400 for client errors and 503 otherwise.
 
 mod nodes;
 mod socket;
@@ -46,7 +46,7 @@ use crate::{
     backup, metrics,
 };
 
-/// What administration is about.
+/// State shared by the admin handlers.
 #[derive(Clone)]
 pub struct Admin {
     pub users: Users,
@@ -60,7 +60,7 @@ pub struct Admin {
 #[serde(deny_unknown_fields)]
 pub struct GetUser {
     pub subject: String,
-    /// Default: that of the subject's name.
+    /// Default: the subject's name.
     pub namespace: Option<String>,
     /// All namespaces of the subject.
     #[serde(default)]
@@ -77,7 +77,7 @@ pub struct Whois {
 #[serde(deny_unknown_fields)]
 pub struct ListUsers {
     pub namespace: String,
-    /// At most so many; `None`: all.
+    /// Maximum number of entries; `None` returns all.
     pub pick: Option<usize>,
 }
 
@@ -85,7 +85,7 @@ pub struct ListUsers {
 #[serde(deny_unknown_fields)]
 pub struct DeleteUser {
     pub subject: String,
-    /// Only this one; else the subject with all of them.
+    /// The namespace to delete; `None` deletes the subject with all its namespaces.
     pub namespace: Option<String>,
 }
 
@@ -116,11 +116,11 @@ pub struct TakeBackup {
     pub without_shards: Vec<u16>,
 }
 
-/// Answer of what has nothing to tell.
+/// An empty success response.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Done {}
 
-/// Body of a refusal.
+/// Body of an error response.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Refusal {
     pub error: String,
@@ -129,7 +129,7 @@ pub struct Refusal {
 /// Removes the socket in `data_dir` when its server has stopped.
 pub fn remove_socket(data_dir: &Path) {
     if let Err(error) = socket::remove(data_dir) {
-        tracing::warn!(%error, "the admin socket could not be removed");
+        tracing::warn!(%error, "failed to remove the admin socket");
     }
 }
 
@@ -231,7 +231,7 @@ async fn take_backup(admin: Data<Admin>, what: Json<TakeBackup>) -> HttpResponse
         Some((Ok::<_, Infallible>(bytes), taken))
     });
     let mut answer = HttpResponse::Ok().streaming(bytes);
-    // As they are, up to the end of the connection.
+    // Send the bytes unframed; closing the connection ends the body.
     answer.head_mut().no_chunking(true);
     answer
 }

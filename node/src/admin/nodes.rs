@@ -1,4 +1,4 @@
-//! The nodes of the cluster, as one of them knows them, and what can be done to them.
+//! Node administration: list, drain, remove, and compare replicas.
 
 use std::{
     sync::{
@@ -22,9 +22,9 @@ use whisp_transport::liveness::Members;
 
 use crate::invoke::Invoker;
 
-/// Patience with a node that is told to drain.
+/// Timeout of the drain request to a peer.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// Times beyond it may not fit a clock.
+/// Caps the timeout so that the deadline cannot overflow.
 const LONGEST_COMPARISON: Duration = Duration::from_secs(24 * 3600);
 
 /// One node, in `whisp node list`.
@@ -32,31 +32,31 @@ const LONGEST_COMPARISON: Duration = Duration::from_secs(24 * 3600);
 pub struct NodeInfo {
     pub id: u64,
     pub name: String,
-    /// `host:port` at which the others reach it; empty: nowhere.
+    /// Advertised cluster address as `host:port`; empty if the node has none.
     pub address: String,
     pub state: NodeState,
-    /// `host:port` of its API and its version; empty while nothing is heard of it.
+    /// API address as `host:port`. Like `version`, empty while gossip does not report the node as live.
     pub api_addr: String,
     pub version: String,
     pub running: u32,
     pub queued: u32,
-    /// What its containers may take, and what of it is free or would be freed.
+    /// Container memory that is free or reclaimable.
     pub memory_free_mb: u32,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NodeState {
-    /// It was asked.
+    /// The node that served this request.
     Here,
     Live,
     /// It takes no new work.
     Draining,
-    /// Nothing is heard of it.
+    /// Gossip does not report the node as live.
     Silent,
 }
 
-/// Which node; its name or its number.
+/// Selects a node by name or ID.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct WhichNode {
@@ -66,7 +66,7 @@ pub struct WhichNode {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DrainNode {
-    /// `None`: the one that is asked.
+    /// Node name or ID; `None` selects the local node.
     pub node: Option<String>,
     pub on: bool,
 }
@@ -74,7 +74,7 @@ pub struct DrainNode {
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CompareReplicas {
-    /// Patience with nodes that hold much.
+    /// Time to wait for the replicas' checksums.
     pub timeout_ms: u64,
 }
 
@@ -83,14 +83,14 @@ pub struct Token {
     pub token: String,
 }
 
-/// Why nothing was done to a node.
+/// Why a node operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum NodesError {
-    #[error("there is no node {0}; `whisp node list` names them")]
+    #[error("there is no node {0}; see `whisp node list`")]
     Unknown(String),
-    #[error("several nodes are called {0}: give the number, {1}")]
+    #[error("several nodes are named {0}; specify the ID: {1}")]
     Ambiguous(String, String),
-    #[error("node {0} cannot be told: {1}")]
+    #[error("failed to reach node {0}: {1}")]
     Unreachable(NodeId, String),
     #[error(transparent)]
     Table(#[from] TableError),
@@ -101,7 +101,7 @@ pub enum NodesError {
 }
 
 impl NodesError {
-    /// Must the asker do something about it?
+    /// Whether this is a client error.
     pub fn is_askers(&self) -> bool {
         match self {
             Self::Unknown(_) | Self::Ambiguous(..) => true,
@@ -111,7 +111,7 @@ impl NodesError {
     }
 }
 
-/// The nodes as this one knows them.
+/// This node's view of the cluster's nodes.
 #[derive(Clone)]
 pub struct Nodes {
     pub groups: Groups,
@@ -134,7 +134,7 @@ impl Nodes {
             let member = live.iter().find(|member| member.node == entry.node);
             let here = entry.node == self.groups.node();
             let load = match member {
-                // Of itself a node hears nothing.
+                // The liveness view does not include the local node.
                 _ if here => self.invoker.load(),
                 member => member.map(|member| member.load.clone()).unwrap_or_default(),
             };
@@ -167,7 +167,7 @@ impl Nodes {
         Ok(info.collect())
     }
 
-    /// Lets a node take no new work and lead nothing, or does so no more. It stays so when it is started again.
+    /// Drains or undrains a node. A drained node takes no new work and leads no group, even after a restart.
     ///
     /// # Errors
     /// [`NodesError`].
@@ -183,7 +183,7 @@ impl Nodes {
         told.map_err(|error| NodesError::Unreachable(node, error.to_string()))
     }
 
-    /// Removes a node for good.
+    /// Removes a node permanently.
     ///
     /// # Errors
     /// [`NodesError`].
@@ -191,7 +191,7 @@ impl Nodes {
         Ok(self.groups.remove_node(self.find(&which.node)?).await?)
     }
 
-    /// Says of every group whether all its replicas are equal.
+    /// Compares the replicas of every group.
     ///
     /// # Errors
     /// [`NodesError::Compare`] if nothing was compared.

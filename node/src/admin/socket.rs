@@ -1,4 +1,4 @@
-//! The admin socket: both ends.
+//! Binding and connecting to the admin socket.
 
 use std::{
     fs::{File, Permissions},
@@ -17,8 +17,8 @@ use std::{
 pub const SOCKET: &str = "admin.sock";
 const UNFINISHED: &str = "admin.sock.new";
 
-/// Listens on the socket of `data_dir`, replacing what a killed process left there. It gets its name only when nobody
-/// but its owner can open it.
+/// Listens on the socket in `data_dir`, replacing a stale one. The socket is renamed into place only after its
+/// permissions are restricted to the owner.
 pub(super) fn listen(data_dir: &Path) -> io::Result<UnixListener> {
     let dir = File::open(data_dir)?;
     let unfinished = short(&dir).join(UNFINISHED);
@@ -33,10 +33,10 @@ pub(super) fn listen(data_dir: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-/// Removes the socket of a node that stops, as nobody would answer there.
+/// Removes the socket at shutdown.
 ///
 /// # Errors
-/// If it cannot be removed; that it is gone is none.
+/// If removal fails. A missing socket is not an error.
 pub(super) fn remove(data_dir: &Path) -> io::Result<()> {
     match std::fs::remove_file(data_dir.join(SOCKET)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -53,7 +53,7 @@ pub fn connect(data_dir: &Path) -> io::Result<UnixStream> {
     UnixStream::connect(short(&dir).join(SOCKET))
 }
 
-/// Another path to `dir`: that of a socket must have less than 108 bytes.
+/// A short alias of `dir`, because a socket path must be shorter than 108 bytes.
 fn short(dir: &File) -> PathBuf {
     format!("/proc/self/fd/{}", dir.as_raw_fd()).into()
 }

@@ -16,7 +16,7 @@ use whisp_containers::{backend::Backend, pool::Pools, report::PoolReport};
 
 use crate::{config::Config, metrics};
 
-/// A node at one moment.
+/// A snapshot of a node's state.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Status {
     pub version: String,
@@ -43,9 +43,9 @@ pub struct Status {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct DiskStatus {
     pub free_bytes: u64,
-    /// With less nothing new is written or accepted.
+    /// Below this threshold, writes and non-blocking invocations are refused.
     pub min_free_bytes: u64,
-    /// There is less, or was a moment ago.
+    /// Free space was low at the last check.
     pub is_short: bool,
 }
 
@@ -53,11 +53,11 @@ pub struct DiskStatus {
 pub struct BackendStatus {
     pub name: String,
     pub kinds: Vec<String>,
-    /// What a person should know, such as a missing layer of the sandbox.
+    /// Warnings for the operator, such as a missing sandbox layer.
     pub warnings: Vec<String>,
 }
 
-/// A process of a node, as `meta` knows it.
+/// A node's open session, as recorded in `meta`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct SessionStatus {
     pub node: u64,
@@ -94,7 +94,7 @@ impl StatusSource {
             incarnation: open.session.incarnation,
         });
         let mut containers = self.pools.report();
-        // They hear of it only when the node stops.
+        // The pools' own flag is set only at shutdown.
         containers.draining |= self.draining.load(Ordering::SeqCst);
         Ok(Status {
             version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -1,4 +1,4 @@
-//! The `Authorization` header to an identity.
+//! Resolves the `Authorization` header to an identity.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -39,7 +39,7 @@ pub struct Authenticator {
     decoy: [u8; 32],
 }
 
-/// Why nobody is logged in.
+/// Why authentication failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AuthError {
     /// No header, or not of the scheme `Basic`.
@@ -80,7 +80,7 @@ impl std::fmt::Display for AuthError {
 impl std::error::Error for AuthError {}
 
 impl Authenticator {
-    /// `failed_logins_per_minute`: of one source address; 0: no bound.
+    /// `failed_logins_per_minute` applies per source address; 0 disables the limit.
     pub fn new(directory: Arc<Directory>, key: DataKey, failed_logins_per_minute: u32) -> Self {
         let decoy = key.mac("");
         Self { directory, key, failures: FailedLogins::new(failed_logins_per_minute), decoy }
@@ -112,7 +112,7 @@ impl Authenticator {
         let credential = self.directory.credential(uuid).ok().flatten()?;
         let key = self.key.unseal(uuid, &credential.sealed);
         if key.is_none() {
-            tracing::error!(uuid, "a stored key was sealed with another data key");
+            tracing::error!(uuid, "failed to decrypt a stored key: it was encrypted with a different data key");
         }
         key.map(|key| format!("{uuid}:{key}"))
     }

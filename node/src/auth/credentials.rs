@@ -1,4 +1,4 @@
-//! `uuid:key`, as a person sees it.
+//! Plaintext `uuid:key` credentials.
 
 use rand::{Rng, distr::Alphanumeric};
 use serde::{Deserialize, Serialize};
@@ -13,7 +13,7 @@ pub struct Credentials {
     pub key: String,
 }
 
-/// The text of a name or key that cannot be.
+/// Why credentials are malformed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CredentialsError {
     #[error("authorization id is not a valid UUID")]

@@ -14,8 +14,8 @@ use protocol::{
 };
 use raft_store::{MetaChange, MetaReader, StoreError};
 
-/// What `meta` says of subjects, as of the last applied entry: fed by [`Directory::meta_applied`] before a
-/// write is answered, so a key that was deleted or blocked fails from the answer on.
+/// The subjects in `meta` as of the last applied entry. [`Directory::meta_applied`] runs before a write is
+/// acknowledged, so a deleted or blocked key is rejected from then on.
 pub struct Directory {
     reader: MetaReader,
     state: RwLock<State>,
@@ -25,7 +25,7 @@ pub struct Directory {
 struct State {
     /// By uuid; those of blocked subjects are not here.
     credentials: HashMap<Arc<str>, Credential>,
-    /// Subjects: what was accepted may have come with a key that is no more.
+    /// Blocked subjects, by name: an accepted activation may carry a key that no longer exists.
     blocked: HashSet<Arc<str>>,
     /// The uuids of each subject in `credentials`.
     uuids: HashMap<Arc<str>, Vec<Arc<str>>>,
@@ -41,9 +41,9 @@ pub(super) struct Credential {
     pub sealed: Arc<[u8]>,
 }
 
-/// The directory could not be read from the store; it says nothing about anybody.
+/// The directory failed to load, so no credentials can be verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the users cannot be read from the store")]
+#[error("failed to read users from the store")]
 pub struct DirectoryError;
 
 impl Directory {
@@ -76,7 +76,7 @@ impl Directory {
                 MetaChange::Reset => match read(&self.reader) {
                     Ok(read) => *state = read,
                     Err(error) => {
-                        tracing::error!(%error, "users cannot be read from the store; nobody can log in");
+                        tracing::error!(%error, "failed to read users from the store; all logins will fail");
                         *state = State { unusable: true, ..State::default() };
                     }
                 },
@@ -101,7 +101,7 @@ impl State {
         match codec::decode::<Subject>(value) {
             Ok(subject) => self.add_subject(subject),
             // Written by a newer version, or damaged: that subject cannot log in, the others can.
-            Err(error) => tracing::error!(subject = name, %error, "a stored subject cannot be read"),
+            Err(error) => tracing::error!(subject = name, %error, "failed to decode a stored subject"),
         }
     }
 

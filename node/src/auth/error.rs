@@ -1,4 +1,4 @@
-//! Why a command about users or limits was not done.
+//! Errors of the user and limits commands.
 
 use raft_store::StoreError;
 use whisp_cluster::raft::ProposeError;
@@ -38,9 +38,9 @@ pub enum UserError {
     #[error("{0}")]
     BadLimits(String),
     /// Sealed with another data key.
-    #[error("the key of {0:?} was not written with this node's data key")]
+    #[error("the key of {0:?} was not encrypted with this node's data key")]
     Sealed(String),
-    #[error("others keep changing the same subject; try again")]
+    #[error("too many concurrent updates to the same subject; try again")]
     Contended,
     #[error(transparent)]
     Propose(#[from] ProposeError),
@@ -49,7 +49,7 @@ pub enum UserError {
 }
 
 impl UserError {
-    /// True if the asker, not the node, must do something about it.
+    /// Whether this is a client error.
     pub fn is_askers(&self) -> bool {
         !matches!(self, Self::Sealed(_) | Self::Contended | Self::Propose(_) | Self::Store(_))
     }

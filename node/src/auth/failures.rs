@@ -9,25 +9,24 @@ use std::{
 
 use parking_lot::Mutex;
 
-/// Addresses watched at once; beyond that no further failure is answered in detail.
+/// Maximum number of tracked addresses. Failures from further addresses count as over the limit.
 const MAX_ADDRESSES: usize = 4096;
 /// Counters of one address that its credentials' uuids are spread over, in each of [`ROWS`].
 const BUCKETS: usize = 64;
-/// A uuid has a counter in each row, and what all of them have come to is the most it can have failed (a count-min
-/// sketch): one that never failed shares both counters with one that did once in 4096 times.
+/// Rows of the count-min sketch. A UUID has one counter per row, and their minimum is an upper bound on its failures.
+/// Two UUIDs collide in both rows with probability 1/4096.
 const ROWS: usize = 2;
 
 /// Counts failures per wall-clock minute, in bounded memory (4096 addresses of 512 bytes).
 ///
-/// Guessing the key of one uuid is cut off after the bound, even if the next guess is right; so is trying many uuids,
-/// as every further failure gets the same refusal. A caller behind the same address whose own credentials did not fail
-/// is let in all the same.
+/// A UUID that reaches the limit is refused even with the correct key. Once an address reaches the limit, all its
+/// further failures get the same response. Valid credentials from that address that have not failed still work.
 pub(super) struct FailedLogins {
     /// Per minute; 0: no bound.
     bound: u32,
     hasher: RandomState,
     table: Mutex<HashMap<IpAddr, Failures>>,
-    /// Addresses in `table`, so that nobody takes the lock while nobody fails.
+    /// Size of `table`, used to skip the lock while it is empty.
     watched: AtomicUsize,
 }
 

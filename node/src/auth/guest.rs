@@ -11,7 +11,7 @@ pub const GUEST_KEY: &str =
 /// # Errors
 /// [`UserError`] if the write fails.
 pub async fn create_guest(users: &Users) -> Result<(), UserError> {
-    let credentials = Credentials::parse(GUEST_KEY).expect("the constant is well-formed");
+    let credentials = Credentials::parse(GUEST_KEY).expect("GUEST_KEY is well-formed");
     match users.get("guest", None).await {
         Ok(found) if found.credentials == credentials => return Ok(()),
         Ok(_) | Err(UserError::NoSubject(_) | UserError::NamespaceNotFound { .. }) => {}
@@ -26,8 +26,8 @@ pub async fn create_guest(users: &Users) -> Result<(), UserError> {
 /// # Errors
 /// [`UserError`] if the write fails.
 pub async fn remove_guest(users: &Users) -> Result<(), UserError> {
-    let credentials = Credentials::parse(GUEST_KEY).expect("the constant is well-formed");
-    // Without asking others: a node starts also while nobody leads.
+    let credentials = Credentials::parse(GUEST_KEY).expect("GUEST_KEY is well-formed");
+    // Read locally, so that a node can start without a leader.
     if !users.has_key(&credentials.uuid)? {
         return Ok(());
     }
@@ -35,7 +35,7 @@ pub async fn remove_guest(users: &Users) -> Result<(), UserError> {
         Err(UserError::NotRecognized) => Ok(()),
         Err(error) => Err(error),
         Ok(found) => {
-            tracing::warn!("the guest key of an earlier start with --dev is removed");
+            tracing::warn!("removing the guest key left by an earlier start with --dev");
             users.delete(&found.subject, Some(found.namespace.as_str())).await
         }
     }

@@ -1,6 +1,6 @@
-//! The commands of `whisp limits`: a namespace's share of the system's limits.
+//! The `whisp limits` commands: per-namespace overrides of the system limits.
 //!
-//! Source: apache/openwhisk `tools/admin/wskadmin`, `LimitsCommand.scala`; reference `rest-api.md` 17 and 21.2.
+//! Source: apache/openwhisk `tools/admin/wskadmin`, `LimitsCommand.scala`.
 
 use protocol::{
     command::{Condition, MetaKey, MetaOp, MetaTxn},

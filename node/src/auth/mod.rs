@@ -1,4 +1,4 @@
-//! Who calls: credentials are verified here, and users and their limits are administered.
+//! Authentication, and administration of users and their limits.
 //!
 //! - [`Authenticator`]: the `Authorization` header to an [`protocol::identity::Identity`].
 //! - [`Directory`]: all credentials in memory, kept current by what `meta` applies.

@@ -1,8 +1,8 @@
 //! The commands of `whisp user`, as OpenWhisk's `wskadmin` has them.
 //!
-//! Every change is one conditional write to `meta`; one that lost a race is decided anew.
+//! Every change is one conditional write to `meta`, retried on conflict.
 //!
-//! Source: apache/openwhisk `tools/admin/wskadmin`, `UserCommand.scala`; reference `rest-api.md` 21.1.
+//! Source: apache/openwhisk `tools/admin/wskadmin`, `UserCommand.scala`.
 
 use std::ops::ControlFlow;
 
@@ -20,7 +20,7 @@ use super::{
     error::{MAX_SUBJECT, MIN_SUBJECT, UserError},
 };
 
-/// Attempts of a change that others get in the way of.
+/// Maximum attempts of a conflicting write.
 const ATTEMPTS: u32 = 8;
 /// Administers users and namespace limits. Cheap to clone.
 #[derive(Clone)]
@@ -50,7 +50,7 @@ pub struct NamespaceCredentials {
     pub credentials: Credentials,
 }
 
-/// One who can use a namespace.
+/// A subject with access to a namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdentityEntry {
     pub subject: String,
@@ -229,7 +229,7 @@ impl Users {
         .await
     }
 
-    /// Writes what `decide` makes of the present state, again while conditions fail.
+    /// Commits the transaction that `decide` builds from the current state, retrying if a condition fails.
     pub(super) async fn change<T>(
         &self,
         decide: impl AsyncFn() -> Result<(MetaTxn, T), UserError>,
@@ -239,7 +239,7 @@ impl Users {
             match self.groups.propose_meta(MetaCommand::Write(txn)).await? {
                 MetaReply::ConditionFailed { .. } => {}
                 MetaReply::Written { .. } => return Ok(result),
-                other => return Err(ProposeError::Fatal(format!("a write was answered with {other:?}")).into()),
+                other => return Err(ProposeError::Fatal(format!("unexpected reply to a write: {other:?}")).into()),
             }
         }
         Err(UserError::Contended)
@@ -256,7 +256,7 @@ impl Users {
         Ok(Some((read("subject", &stored.value)?, Condition::At(key, stored.revision))))
     }
 
-    /// Was there a key `uuid`, as far as this node has heard?
+    /// Whether the local replica, which may be stale, has a key with this `uuid`.
     pub(super) fn has_key(&self, uuid: &str) -> Result<bool, UserError> {
         Ok(self.groups.store().meta().get(&MetaKey::AuthKey(uuid.to_owned()))?.is_some())
     }
@@ -273,10 +273,10 @@ impl Users {
         // This node may lag behind what others have written.
         Box::pin(self.groups.up_to_date(PROPOSE_TIMEOUT)).await?;
         let reader = self.groups.store().meta();
-        // Fails only if `work` panics, or the runtime ends, which nobody sees.
+        // Fails only if `work` panics or the runtime shuts down.
         tokio::task::spawn_blocking(move || work(reader))
             .await
-            .unwrap_or_else(|error| Err(StoreError::Failed(format!("reading was cut off: {error}")).into()))
+            .unwrap_or_else(|error| Err(StoreError::Failed(format!("read task failed: {error}")).into()))
     }
 
     fn unsealed(&self, entry: &NamespaceKey) -> Result<Credentials, UserError> {

@@ -1,5 +1,5 @@
-//! A whole cluster in one file, and a new cluster from it. What the file is made of: `raft-store/src/backup.rs`; why it is so:
-//! `decisions/0015-backup.md`.
+//! Backs up a cluster to one file and restores it as a new cluster. See [`raft_store::backup`] for the file format and
+//! decision 0015 for the design.
 
 mod restore;
 mod take;

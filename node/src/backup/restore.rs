@@ -1,4 +1,4 @@
-//! The data directory of a new cluster's first node, made from a backup. Nothing runs meanwhile.
+//! Offline restore: builds the data directory of a new cluster's first node from a backup.
 
 use std::{
     fs::{self, File, TryLockError},
@@ -18,19 +18,19 @@ use whisp_cluster::{
 
 use crate::auth::{DataKey, DataKeyError};
 
-/// The store has this name in the data directory until it is whole. What else is there by then harms nobody.
+/// Name of the store directory until the restore completes. Other files of a partial restore are harmless.
 pub const UNFINISHED: &str = "store.part";
-/// For the last tasks of the database.
-const CLOSE: Duration = Duration::from_secs(30);
+/// Timeout for closing the store.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why nothing was restored.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     #[error("{}: {source}", file.display())]
     Backup { file: PathBuf, source: BackupError },
-    #[error("{} is not empty: a new cluster begins in an empty directory, or in one that is not there", .0.display())]
+    #[error("{} is not empty; restore into an empty or new directory", .0.display())]
     NotEmpty(PathBuf),
-    #[error("another restore is at work in {}", .0.display())]
+    #[error("another restore is in progress in {}", .0.display())]
     Busy(PathBuf),
     #[error("{}: {source}", path.display())]
     Io { path: PathBuf, source: io::Error },
@@ -50,9 +50,9 @@ fn failed(path: &Path) -> impl Fn(io::Error) -> RestoreError {
     move |source| RestoreError::Io { path: path.to_owned(), source }
 }
 
-/// Makes `data_dir`, which must be empty or absent, that of a new cluster's first node, with all that the backup `file` holds.
-/// The file is read twice: nothing is changed before it is known to be whole. `tell` hears what is done, and after how many
-/// bytes. One that is broken off can be begun again. Blocks.
+/// Restores `file` into `data_dir`, which must be empty or absent, as the first node of a new cluster. The file is
+/// verified in a first pass before anything is written. `tell` receives the phase and the bytes processed. An
+/// interrupted restore can be run again. Blocking.
 ///
 /// # Errors
 /// [`RestoreError`].
@@ -68,7 +68,7 @@ pub fn restore(file: &Path, data_dir: &Path, tell: &mut dyn FnMut(&str, u64)) ->
         tell("checked", reader.bytes());
     }
 
-    let (unfinished, _alone) = claim(data_dir)?;
+    let (unfinished, _lock) = claim(data_dir)?;
     let store = Store::open(&unfinished, Options::default())?;
     DataKey::adopt(data_dir, &about.data_key)?;
     let blobs = Blobs::open(data_dir.join("blobs"))?;
@@ -84,23 +84,23 @@ pub fn restore(file: &Path, data_dir: &Path, tell: &mut dyn FnMut(&str, u64)) ->
                     blobs.finish(&part.upload, sha256)?;
                 }
             }
-            // The reader keeps these to itself.
+            // The reader never returns these.
             Part::End | Part::BrokenOff(_) => {}
         }
         tell("restored", reader.bytes());
     }
     drop(restoring);
     store.set_identity(&bootstrap::new_identity(None, Some(founder)))?;
-    store.close(CLOSE)?;
-    // From here on it is a node's.
+    store.close(CLOSE_TIMEOUT)?;
+    // The rename commits the restore.
     fs::rename(&unfinished, data_dir.join("store")).map_err(failed(&unfinished))?;
     File::open(data_dir).and_then(|dir| dir.sync_all()).map_err(failed(data_dir))
 }
 
-/// Refuses a directory that has anything, unless a restore that was broken off left it.
+/// Rejects a non-empty directory, unless it holds an interrupted restore.
 fn check_empty(data_dir: &Path) -> Result<(), RestoreError> {
     let is_empty = match fs::read_dir(data_dir) {
-        // A new disk has that.
+        // A fresh file system has only `lost+found`.
         Ok(mut found) => found.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found")),
         Err(error) if error.kind() == io::ErrorKind::NotFound => true,
         Err(error) => return Err(failed(data_dir)(error)),
@@ -111,7 +111,7 @@ fn check_empty(data_dir: &Path) -> Result<(), RestoreError> {
     Err(RestoreError::NotEmpty(data_dir.to_owned()))
 }
 
-/// Where the store is made, and a lock that nobody else has meanwhile. What is left of an earlier one is removed.
+/// Locks `data_dir` and removes any partial store. Returns the path for the new store and the lock.
 fn claim(data_dir: &Path) -> Result<(PathBuf, File), RestoreError> {
     let failed = failed(data_dir);
     fs::create_dir_all(data_dir).map_err(&failed)?;
@@ -121,7 +121,7 @@ fn claim(data_dir: &Path) -> Result<(PathBuf, File), RestoreError> {
         Err(TryLockError::WouldBlock) => return Err(RestoreError::Busy(data_dir.to_owned())),
         Err(TryLockError::Error(source)) => return Err(failed(source)),
     }
-    // Once more, now that nobody changes it.
+    // Check again under the lock.
     check_empty(data_dir)?;
     let unfinished = data_dir.join(UNFINISHED);
     if unfinished.exists() {

@@ -1,4 +1,4 @@
-//! Taking a backup while the cluster serves: group after group, each as it is at one moment.
+//! Online backup: streams a point-in-time snapshot of each group in turn.
 
 use std::{
     collections::HashMap,
@@ -30,9 +30,9 @@ use crate::{
     entities::{EntityError, collect::code_file},
 };
 
-/// Parts that wait for who takes them.
-const AHEAD: usize = 4;
-/// Bytes per second, so that a backup takes nobody's disk and network.
+/// Number of parts buffered for the client.
+const BUFFERED_PARTS: usize = 4;
+/// Rate limit in bytes per second, so that a backup does not saturate disk or network.
 const RATE: f64 = (64 << 20) as f64;
 
 /// What a backup is taken from.
@@ -43,49 +43,49 @@ pub struct Source {
     pub key: DataKey,
 }
 
-/// Why a backup came to no end.
+/// Why a backup was aborted.
 #[derive(Debug, thiserror::Error)]
 enum TakeError {
-    #[error("shard {0} does not answer (`--without-shards` leaves out what is lost for good): {1}")]
+    #[error("shard {0} does not answer (if it is permanently lost, skip it with `--without-shards`): {1}")]
     Shard(ShardId, ProposeError),
     #[error(transparent)]
     Copy(#[from] CopyError),
     #[error(transparent)]
     Entity(#[from] EntityError),
-    #[error("the code of {action} cannot be read, give it other code or delete it: {cause}")]
+    #[error("failed to read the code of {action} (update or delete the action): {cause}")]
     Code { action: FullyQualifiedName, cause: ShareError },
-    #[error("nobody takes it any more")]
-    Left,
+    #[error("client disconnected")]
+    Disconnected,
 }
 
 impl Source {
-    /// Begins a backup with all that was answered before. Its bytes come as they are taken; the last part says whether it is
-    /// whole. Once nobody takes them it ends. It is `without` these shards, which are empty after a restore.
+    /// Starts streaming a backup that includes all acknowledged writes. The last part says whether it is complete.
+    /// Dropping the receiver aborts it. The shards in `without` are skipped and are empty after a restore.
     ///
     /// # Errors
     /// [`ProposeError`] if the cluster has no leader.
     pub async fn backup(&self, without: Vec<ShardId>) -> Result<mpsc::Receiver<Bytes>, ProposeError> {
         let taken_ms = clock::unix_ms();
         let meta = self.groups.copy(GroupId::Meta).await?;
-        let (out, taken) = mpsc::channel(AHEAD);
+        let (out, taken) = mpsc::channel(BUFFERED_PARTS);
         let (writer, first) = Writer::begin(&About { taken_ms, data_key: self.key.bytes() });
-        let mut taking = Taking { source: self.clone(), writer, out, began: Instant::now(), bytes: 0.0 };
+        let mut task = BackupTask { source: self.clone(), writer, out, began: Instant::now(), bytes: 0.0 };
         tokio::spawn(async move {
-            let last = match taking.all(first, &meta, &without).await {
+            let last = match task.all(first, &meta, &without).await {
                 Ok(()) => Part::End,
                 Err(error) => {
-                    tracing::warn!(%error, "a backup was broken off");
+                    tracing::warn!(%error, "backup aborted");
                     Part::BrokenOff(error.to_string())
                 }
             };
-            // Who has left need not know.
-            let _ = taking.part(&last).await;
+            // Fails only if the client has disconnected.
+            let _ = task.part(&last).await;
         });
         Ok(taken)
     }
 }
 
-struct Taking {
+struct BackupTask {
     source: Source,
     writer: Writer,
     out: mpsc::Sender<Bytes>,
@@ -93,10 +93,10 @@ struct Taking {
     bytes: f64,
 }
 
-impl Taking {
+impl BackupTask {
     async fn all(&mut self, first: Vec<u8>, meta: &GroupCopy, without: &[ShardId]) -> Result<(), TakeError> {
         self.send(first).await?;
-        // Each with an action that names it.
+        // Each code blob, with one action that references it.
         let mut files: HashMap<[u8; 32], (CodeRef, FullyQualifiedName)> = HashMap::new();
         while let Some(chunk) = meta.next_chunk().await? {
             for (name, entity) in raft_store::entities_in(&chunk).map_err(EntityError::from)? {
@@ -104,12 +104,12 @@ impl Taking {
             }
             self.state(meta, chunk).await?;
         }
-        // Soon: a file stays for a day after the last action that named it.
+        // Copy blobs early: an unreferenced blob is kept for only a day.
         for (code, action) in files.values() {
             let read = self.source.blobs.read_once(code).await;
             self.code(code, read.map_err(|cause| TakeError::Code { action: action.clone(), cause })?).await?;
         }
-        // One after the other, because what is kept to be read takes room on the disk of its node.
+        // One shard at a time, because an open snapshot pins disk space on its node.
         for shard in self.source.groups.shards().filter(|shard| !without.contains(shard)) {
             let copy = self.source.groups.copy(GroupId::Shard(shard)).await;
             let copy = copy.map_err(|cause| TakeError::Shard(shard, cause))?;
@@ -145,7 +145,7 @@ impl Taking {
 
     async fn send(&mut self, bytes: Vec<u8>) -> Result<(), TakeError> {
         self.bytes += bytes.len() as f64;
-        self.out.send(bytes.into()).await.map_err(|_| TakeError::Left)?;
+        self.out.send(bytes.into()).await.map_err(|_| TakeError::Disconnected)?;
         let ahead = Duration::from_secs_f64(self.bytes / RATE).saturating_sub(self.began.elapsed());
         tokio::time::sleep(ahead).await;
         Ok(())

@@ -1,4 +1,4 @@
-//! Asks the node over its admin socket: one request per connection.
+//! HTTP client for the admin socket. Uses one connection per request.
 
 use std::{
     io::{BufRead, BufReader, ErrorKind, Read, Write},
@@ -13,10 +13,10 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::CliError;
 use crate::admin::{self, Refusal};
 
-/// Writes answer within 2 s or are refused; the rest is for a busy machine.
+/// Writes complete or fail within 2 s; the rest is margin for a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// A longer answer is not the node's.
-const MAX_ANSWER: u64 = 256 << 20;
+/// Maximum response size.
+const MAX_RESPONSE: u64 = 256 << 20;
 
 /// `GET path`.
 pub fn get<T: DeserializeOwned>(data_dir: &Path, path: &str) -> Result<T, CliError> {
@@ -28,15 +28,15 @@ pub fn post<T: DeserializeOwned>(data_dir: &Path, path: &str, body: &impl Serial
     post_within(data_dir, path, body, TIMEOUT)
 }
 
-/// The same, for what may take long.
+/// Like [`post`], with a custom timeout.
 pub fn post_within<T: DeserializeOwned>(
     data_dir: &Path,
     path: &str,
     body: &impl Serialize,
-    within: Duration,
+    timeout: Duration,
 ) -> Result<T, CliError> {
     let (head, body) = post_request(path, body)?;
-    call(data_dir, &head, &body, within)
+    call(data_dir, &head, &body, timeout)
 }
 
 fn post_request(path: &str, body: &impl Serialize) -> Result<(String, Vec<u8>), CliError> {
@@ -45,94 +45,94 @@ fn post_request(path: &str, body: &impl Serialize) -> Result<(String, Vec<u8>), 
     Ok((head, body))
 }
 
-/// As [`post`], for an answer that says itself where it ends.
+/// Like [`post`], for a streamed response whose body is self-delimiting.
 pub fn stream(data_dir: &Path, path: &str, body: &impl Serialize) -> Result<BufReader<UnixStream>, CliError> {
     let (head, body) = post_request(path, body)?;
     let mut socket = BufReader::new(send(data_dir, &head, &body, TIMEOUT)?);
     let mut answer = Vec::new();
     while !answer.ends_with(b"\r\n\r\n") {
-        if socket.read_until(b'\n', &mut answer).map_err(|error| silent(data_dir, &error))? == 0 {
+        if socket.read_until(b'\n', &mut answer).map_err(|error| no_response(data_dir, &error))? == 0 {
             break;
         }
     }
     if answer.starts_with(b"HTTP/1.1 200 ") {
         return Ok(socket);
     }
-    socket.read_to_end(&mut answer).map_err(|error| silent(data_dir, &error))?;
+    socket.read_to_end(&mut answer).map_err(|error| no_response(data_dir, &error))?;
     let (status, body) = parse(&answer).map_err(CliError::Failed)?;
     Err(refusal(status, &body))
 }
 
-fn call<T: DeserializeOwned>(data_dir: &Path, head: &str, body: &[u8], within: Duration) -> Result<T, CliError> {
+fn call<T: DeserializeOwned>(data_dir: &Path, head: &str, body: &[u8], timeout: Duration) -> Result<T, CliError> {
     let mut answer = Vec::new();
-    let socket = send(data_dir, head, body, within)?;
-    socket.take(MAX_ANSWER).read_to_end(&mut answer).map_err(|error| silent(data_dir, &error))?;
+    let socket = send(data_dir, head, body, timeout)?;
+    socket.take(MAX_RESPONSE).read_to_end(&mut answer).map_err(|error| no_response(data_dir, &error))?;
     let (status, body) = parse(&answer).map_err(CliError::Failed)?;
     if status == 200 {
         return serde_json::from_slice(&body)
-            .context("the node's answer cannot be read: does it run the same version?")
+            .context("failed to parse the node's response; check that it runs the same version")
             .map_err(CliError::Failed);
     }
     Err(refusal(status, &body))
 }
 
-/// Each read of the answer may take as long as `within`.
-fn send(data_dir: &Path, head: &str, body: &[u8], within: Duration) -> Result<UnixStream, CliError> {
+/// Sends a request. `timeout` applies to each read of the response.
+fn send(data_dir: &Path, head: &str, body: &[u8], timeout: Duration) -> Result<UnixStream, CliError> {
     let mut socket = admin::connect(data_dir).map_err(|error| unreachable(data_dir, error.kind(), &error))?;
     let sent = (|| {
-        socket.set_read_timeout(Some(within))?;
+        socket.set_read_timeout(Some(timeout))?;
         socket.set_write_timeout(Some(TIMEOUT))?;
         write!(socket, "{head}Host: whisp\r\nConnection: close\r\n\r\n")?;
         socket.write_all(body)
     })();
-    sent.map(|()| socket).map_err(|error| silent(data_dir, &error))
+    sent.map(|()| socket).map_err(|error| no_response(data_dir, &error))
 }
 
-fn silent(data_dir: &Path, error: &std::io::Error) -> CliError {
+fn no_response(data_dir: &Path, error: &std::io::Error) -> CliError {
     CliError::NoNode(format!("the node on {} did not answer: {error}", data_dir.display()))
 }
 
 fn refusal(status: u16, body: &[u8]) -> CliError {
     match serde_json::from_slice::<Refusal>(body) {
         Ok(refusal) => CliError::Refused(refusal.error),
-        Err(_) => CliError::Failed(anyhow!("the node answers with status {status}: is it of the same version?")),
+        Err(_) => CliError::Failed(anyhow!("node responded with status {status}; check that it runs the same version")),
     }
 }
 
 fn unreachable(data_dir: &Path, kind: ErrorKind, error: &std::io::Error) -> CliError {
     let dir = data_dir.display();
     CliError::NoNode(match kind {
-        _ if !data_dir.is_dir() => format!("{dir} is no data directory of a node: --data-dir names another"),
+        _ if !data_dir.is_dir() => format!("data directory {dir} not found; specify it with --data-dir"),
         ErrorKind::NotFound | ErrorKind::ConnectionRefused => {
             format!(
-                "no node runs on {dir}, or it still waits for its cluster (then its log says so): `whisp start \
-                 --data-dir {dir}` starts one, --data-dir names another"
+                "no node runs on {dir}, or it is still waiting for its cluster (see its log); start one with \
+                 `whisp start --data-dir {dir}`, or specify another --data-dir"
             )
         }
         ErrorKind::PermissionDenied => {
             let owner =
                 data_dir.metadata().map_or_else(|_| "another user".to_owned(), |it| format!("uid {}", it.uid()));
-            format!("the node on {dir} belongs to {owner}, who alone may administer it")
+            format!("permission denied: the node on {dir} belongs to {owner}; run this command as that user")
         }
-        _ => format!("the node on {dir} cannot be asked: {error}"),
+        _ => format!("failed to connect to the node on {dir}: {error}"),
     })
 }
 
-/// Status and body of a whole answer.
+/// Returns the status and body of a complete response.
 fn parse(answer: &[u8]) -> anyhow::Result<(u16, Vec<u8>)> {
     let mut headers = [httparse::EMPTY_HEADER; 32];
     let mut head = httparse::Response::new(&mut headers);
-    let httparse::Status::Complete(length) = head.parse(answer).context("the node's answer is no HTTP")? else {
-        return Err(anyhow!("the node's answer is cut off: its log may say why"));
+    let httparse::Status::Complete(length) = head.parse(answer).context("invalid HTTP response from node")? else {
+        return Err(anyhow!("truncated response from node; see its log"));
     };
     let header = |name: &str| head.headers.iter().find(|header| header.name.eq_ignore_ascii_case(name));
     let body = &answer[length..];
-    // The server sends what it knows the length of, and our bodies are all of that kind.
+    // Every admin response that is not streamed has a Content-Length.
     let expected: usize = header("content-length")
         .and_then(|header| std::str::from_utf8(header.value).ok()?.parse().ok())
-        .context("the node's answer has no length")?;
+        .context("response from node has no Content-Length")?;
     if body.len() != expected {
-        return Err(anyhow!("the node's answer is cut off: {} of {expected} bytes", body.len()));
+        return Err(anyhow!("truncated response from node: {} of {expected} bytes", body.len()));
     }
     Ok((head.code.unwrap_or(0), body.to_vec()))
 }

@@ -13,23 +13,24 @@ use super::CliError;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Write all that the cluster holds into one file, while it serves
+    /// Back up a running cluster to one file
     ///
-    /// Users and their keys, limits, packages, actions with their code, activation records, and accepted activations that have
-    /// not ended. Any node can be asked.
+    /// The backup contains users and their keys, limits, packages, actions with their code, activation records, and
+    /// accepted activations that have not finished. Run this command on any node.
     ///
-    /// THE FILE HOLDS SECRETS: whoever reads it has all keys, parameters and results. It is made readable by you alone. Not in it
-    /// are the keys of [parameter_storage]: keep the configuration file, too.
+    /// THE FILE CONTAINS SECRETS: all keys, parameters and results. It is created readable only by its owner. It does
+    /// not contain the [parameter_storage] keys, so back up the configuration file too.
     Backup(Backup),
-    /// Found a new cluster that has all that is in a backup
+    /// Create a new cluster from a backup
     ///
-    /// Makes the data directory of its first node, as the user who will run that. `whisp start` then starts it, and other nodes
-    /// join it with empty data directories. Accepted activations that had not started when the backup was taken run in the new
-    /// cluster, even if the old one has run them since; those that were running are recorded as lost.
+    /// Creates the data directory of the first node; run it as the user that will run the node. Then start the node
+    /// with `whisp start`, and join other nodes with empty data directories. Accepted activations that had not started
+    /// at backup time run in the new cluster, even if the old cluster has run them since. Those that were running are
+    /// recorded as lost.
     Restore(Restore),
-    /// Check that all copies of the cluster's data are equal; ends with 1 if not, or if a node does not answer
+    /// Check that all replicas are consistent; exits with 1 if they differ or a node does not respond
     ///
-    /// Every node reads all that it holds, beside its work.
+    /// Every node reads and checksums all of its data while it continues to serve.
     Verify(Verify),
 }
 

@@ -1,4 +1,4 @@
-//! `whisp limits`: the commands and lines of OpenWhisk's `wskadmin limits`.
+//! `whisp limits`: mirrors the commands and output of OpenWhisk's `wskadmin limits`.
 
 use clap::Subcommand;
 use serde_json::json;
@@ -11,16 +11,16 @@ use crate::{
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Set limits of a namespace; the others stay as they are
+    /// Set limits for a namespace; limits that are not given stay unchanged
     Set(Box<Set>),
-    /// Print the limits that a namespace has of its own
+    /// Print the limits set for a namespace
     Get {
         /// The namespace
         namespace: String,
         #[command(flatten)]
         target: Target,
     },
-    /// Delete the limits of a namespace: the system's hold again
+    /// Delete the limits of a namespace, reverting to the system limits
     Delete {
         /// The namespace
         namespace: String,
@@ -35,52 +35,52 @@ pub enum Command {
 pub struct Set {
     /// The namespace
     namespace: String,
-    /// Invocations of actions in a minute; stored, not enforced yet
+    /// Action invocations per minute; stored, not enforced yet
     #[arg(long, value_name = "N")]
     invocations_per_minute: Option<u32>,
-    /// Fires of triggers in a minute; stored, not enforced yet
+    /// Trigger fires per minute; stored, not enforced yet
     #[arg(long, value_name = "N")]
     fires_per_minute: Option<u32>,
-    /// Invocations at once; stored, not enforced yet
+    /// Concurrent invocations; stored, not enforced yet
     #[arg(long, value_name = "N")]
     concurrent_invocations: Option<u32>,
-    /// Kinds that actions may have, such as nodejs:20
+    /// Allowed action kinds, such as nodejs:20
     #[arg(long, value_name = "KIND", num_args = 1..)]
     allowed_kinds: Option<Vec<String>>,
     /// Whether activation records are stored
     #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set)]
     store_activations: Option<bool>,
-    /// Least memory of an action
+    /// Minimum memory limit of an action
     #[arg(long, value_name = "MB")]
     min_action_memory: Option<u32>,
-    /// Most memory of an action
+    /// Maximum memory limit of an action
     #[arg(long, value_name = "MB")]
     max_action_memory: Option<u32>,
-    /// Least log size of an action
+    /// Minimum log size limit of an action
     #[arg(long, value_name = "MB")]
     min_action_logs: Option<u32>,
-    /// Most log size of an action
+    /// Maximum log size limit of an action
     #[arg(long, value_name = "MB")]
     max_action_logs: Option<u32>,
-    /// Least time limit of an action
+    /// Minimum timeout of an action
     #[arg(long, value_name = "MS")]
     min_action_timeout: Option<u32>,
-    /// Most time limit of an action
+    /// Maximum timeout of an action
     #[arg(long, value_name = "MS")]
     max_action_timeout: Option<u32>,
-    /// Least number of activations at once in one container
+    /// Minimum limit on concurrent activations per container
     #[arg(long, value_name = "N")]
     min_action_concurrency: Option<u32>,
-    /// Most number of activations at once in one container
+    /// Maximum limit on concurrent activations per container
     #[arg(long, value_name = "N")]
     max_action_concurrency: Option<u32>,
-    /// Size of an entity's parameters, such as "1 MB"
+    /// Maximum size of an entity's parameters, such as "1 MB"
     #[arg(long, value_name = "SIZE")]
     max_parameter_size: Option<String>,
-    /// Size of an invocation's arguments, such as "1 MB"
+    /// Maximum size of an invocation's arguments, such as "1 MB"
     #[arg(long, value_name = "SIZE")]
     max_payload_size: Option<String>,
-    /// What is kept of a result that is too large, such as "1 MB"
+    /// Size to which an oversized result is truncated, such as "1 MB"
     #[arg(long, value_name = "SIZE")]
     truncation_size: Option<String>,
     #[command(flatten)]

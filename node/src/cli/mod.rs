@@ -1,7 +1,7 @@
-//! The command line: `whisp start` runs a node, the other commands ask one over its admin socket; `whisp cluster restore` needs
-//! none.
+//! The command line. `whisp start` runs a node and `whisp cluster restore` works offline; the other commands call a
+//! running node over its admin socket.
 //!
-//! Exit codes: 0 done, 1 refused or failed, 2 wrong usage, 3 no node answers, 4 the node was removed.
+//! Exit codes: 0 success, 1 refused or failed, 2 usage error, 3 node unreachable, 4 node removed.
 
 mod client;
 mod cluster;
@@ -18,7 +18,7 @@ use clap::{Parser, Subcommand};
 
 use crate::config::DEFAULT_DATA_DIR;
 
-/// A clustered serverless platform that speaks OpenWhisk.
+/// A clustered, OpenWhisk-compatible serverless platform.
 #[derive(Debug, Parser)]
 #[command(name = "whisp", version, about, propagate_version = true, max_term_width = 100, after_help = EXIT_CODES)]
 struct Cli {
@@ -27,13 +27,13 @@ struct Cli {
 }
 
 const EXIT_CODES: &str =
-    "Exit codes: 0 done, 1 refused or failed, 2 wrong usage, 3 no node answers, 4 the node was removed.";
+    "Exit codes: 0 success, 1 refused or failed, 2 usage error, 3 node unreachable, 4 node removed.";
 
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run a node until it is stopped by Ctrl-C or SIGTERM
     Start(Box<start::Arguments>),
-    /// Show how the node is doing
+    /// Show the status of a running node
     Status(Target),
     /// Create, show, block and delete users and their keys
     #[command(subcommand)]
@@ -41,23 +41,23 @@ enum Command {
     /// Set, show and delete the limits of a namespace
     #[command(subcommand)]
     Limits(limits::Command),
-    /// Show, drain and remove the nodes of the cluster
+    /// List, drain and remove cluster nodes
     #[command(subcommand)]
     Node(nodes::Command),
-    /// Back up the whole cluster, make a new one of that, and compare all copies of its data
+    /// Back up, restore and verify the cluster's data
     #[command(subcommand)]
     Cluster(cluster::Command),
-    /// Print the secret with which further nodes join the cluster
+    /// Print the secret token that nodes need to join the cluster
     Token(Target),
 }
 
-/// Which node to ask, and how to answer.
+/// The node to contact and the output format.
 #[derive(Debug, clap::Args)]
 struct Target {
     /// Data directory of the node, which must run on this machine
     #[arg(long, value_name = "DIR", env = "WHISP_DATA_DIR", default_value = DEFAULT_DATA_DIR)]
     data_dir: PathBuf,
-    /// Print JSON, for programs
+    /// Print the output as JSON
     #[arg(long)]
     json: bool,
 }
@@ -65,24 +65,24 @@ struct Target {
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 enum CliError {
-    /// The node says no.
+    /// The request was rejected.
     #[error("{0}")]
     Refused(String),
-    /// There is nobody to ask.
+    /// The node is unreachable.
     #[error("{0}")]
     NoNode(String),
-    #[error("{}", told(.0))]
+    #[error("{}", error_chain(.0))]
     Failed(#[from] anyhow::Error),
-    /// The arguments fit the grammar and still make no sense.
+    /// The arguments parse but are invalid.
     #[error("{0}")]
     Usage(String),
-    /// The node is no member any more: to start it again is of no use.
+    /// The node was removed from the cluster, so restarting it will not help.
     #[error("{0}")]
     Removed(String),
 }
 
-/// The error and its causes on one line. Our own errors tell their cause already, others do not.
-fn told(error: &anyhow::Error) -> String {
+/// Formats the error and its causes on one line, skipping causes that the message already includes.
+fn error_chain(error: &anyhow::Error) -> String {
     let mut text = error.to_string();
     for cause in error.chain().skip(1).map(ToString::to_string) {
         if !text.contains(&cause) {
@@ -109,7 +109,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let cli = match Cli::try_parse_from(arguments) {
         Ok(cli) => cli,
         Err(error) => {
-            // To stdout with 0 for --help, to stderr with 2 for mistakes. A closed pipe changes nothing.
+            // --help goes to stdout with exit code 0, usage errors to stderr with 2. A closed pipe is ignored.
             let _ = error.print();
             return ExitCode::from(error.exit_code() as u8);
         }
@@ -132,22 +132,22 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         }
     };
     if had_a_store {
-        leave(code);
+        exit_immediately(code);
     }
     code.into()
 }
 
-/// Ends a process that had a store at once. An orderly exit would destroy RocksDB's static locks under those of its threads that
-/// compact just now, and such a thread aborts the process. What matters is on the disk by then.
-fn leave(code: u8) -> ! {
+/// Exits without running static destructors. A normal exit would destroy RocksDB's static mutexes while compaction
+/// threads use them, which aborts the process. All durable state is already on disk.
+fn exit_immediately(code: u8) -> ! {
     use std::io::Write;
-    // Nobody is left to hear of a failure.
+    // There is nowhere left to report a failure.
     let _ = std::io::stdout().flush();
-    // SAFETY: it ends the process and touches nothing of it.
+    // SAFETY: `_exit` terminates the process without accessing its memory.
     unsafe { libc::_exit(code.into()) }
 }
 
-/// Prints lines for people, or `json`. A reader that went away (`| head`) is no failure.
+/// Prints `lines`, or `json` with `--json`. A broken pipe (`| head`) is not an error.
 fn print(target: &Target, lines: &str, json: &impl serde::Serialize) -> Result<(), CliError> {
     let text = if target.json {
         serde_json::to_string_pretty(json).map_err(|error| CliError::Failed(error.into()))?

@@ -7,19 +7,19 @@ use crate::admin::{Done, DrainNode, NodeInfo, NodeState, Token, WhichNode};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Show all nodes of the cluster
+    /// List all nodes of the cluster
     List(Target),
-    /// Let a node take no new work and lead nothing until `undrain`, however often it is started meanwhile
+    /// Stop a node from taking new work or leading Raft groups until `undrain`; persists across restarts
     Drain(One),
-    /// Let a drained node work again
+    /// Return a drained node to service
     Undrain(One),
-    /// Remove a node for good, dead or alive; what it held is on others soon
+    /// Permanently remove a node, running or not; its replicas move to other nodes
     Remove(Removed),
 }
 
 #[derive(Debug, clap::Args)]
 pub struct One {
-    /// Its name or number [default: the node that is asked]
+    /// Node name or ID [default: the local node]
     node: Option<String>,
     #[command(flatten)]
     target: Target,
@@ -27,7 +27,7 @@ pub struct One {
 
 #[derive(Debug, clap::Args)]
 pub struct Removed {
-    /// Its name or number
+    /// Node name or ID
     node: String,
     #[command(flatten)]
     target: Target,
@@ -53,7 +53,7 @@ fn drain(One { node, target }: One, on: bool) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Prints the secret with which further nodes join.
+/// Prints the cluster token.
 pub fn token(target: &Target) -> Result<(), CliError> {
     let token: Token = client::get(&target.data_dir, "/token")?;
     print(target, &token.token, &token)

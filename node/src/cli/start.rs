@@ -9,50 +9,50 @@ use crate::{
     telemetry,
 };
 
-/// A flag wins over its environment variable, which wins over the configuration file.
+/// Flags override environment variables, which override the configuration file.
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
-    /// Configuration file (TOML); a key for every flag and more is in whisp.example.toml
+    /// Configuration file (TOML); whisp.example.toml lists all keys
     #[arg(long, value_name = "FILE", env = "WHISP_CONFIG")]
     config: Option<PathBuf>,
-    /// Where the node keeps everything [default: whisp-data]
+    /// Directory for all of the node's data [default: whisp-data]
     #[arg(long, value_name = "DIR", env = "WHISP_DATA_DIR")]
     data_dir: Option<PathBuf>,
-    /// What this node is called [default: the host name]
+    /// Name of this node [default: the host name]
     #[arg(long, value_name = "NAME", env = "WHISP_NODE_NAME")]
     node_name: Option<String>,
-    /// For trying out: the well-known guest key works. Only with a loopback API address
+    /// Development mode: enable the well-known guest key. Requires a loopback API address
     #[arg(long, env = "WHISP_DEV", num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
     dev: Option<bool>,
-    /// Address of the API [default: 127.0.0.1:3233]
+    /// Listen address of the HTTP API [default: 127.0.0.1:3233]
     #[arg(long, value_name = "IP:PORT", env = "WHISP_API_ADDR")]
     api_addr: Option<SocketAddr>,
-    /// What runs actions [default: process]
+    /// Container backend that runs actions [default: process]
     #[arg(long, value_enum, env = "WHISP_BACKEND")]
     backend: Option<BackendChoice>,
-    /// Run actions even if a layer of the sandbox is missing here: they may then read what the node reads
+    /// Run actions even if a sandbox layer is unavailable; they may then read anything the node can
     #[arg(long, env = "WHISP_UNSAFE_NO_SANDBOX", num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
     unsafe_no_sandbox: Option<bool>,
-    /// Sum of the memory limits of all containers [default: 2GB]
+    /// Memory budget for containers, counted as the sum of their limits [default: 2GB]
     #[arg(long, value_name = "SIZE", env = "WHISP_MEMORY")]
     memory: Option<HumanSize>,
-    /// How log lines look; WHISP_LOG=debug shows more of them [default: text]
+    /// Log format; set the level with WHISP_LOG, such as WHISP_LOG=debug [default: text]
     #[arg(long, value_enum, env = "WHISP_LOG_FORMAT")]
     log_format: Option<LogFormat>,
 
-    /// Where other nodes reach this one, TCP and UDP [default: nowhere, it is alone; 127.0.0.1:7233 with --join]
+    /// Listen address for cluster traffic, TCP and UDP [default: none (single node); 127.0.0.1:7233 with --join]
     #[arg(long, value_name = "IP:PORT", env = "WHISP_CLUSTER_ADDR")]
     cluster_addr: Option<SocketAddr>,
-    /// What this node tells others instead, if --cluster-addr is 0.0.0.0 or behind a NAT
+    /// Address advertised to other nodes; needed if --cluster-addr is 0.0.0.0 or behind NAT
     #[arg(long, value_name = "HOST:PORT", env = "WHISP_ADVERTISE_ADDR")]
     advertise_addr: Option<String>,
-    /// Nodes of the cluster, separated by commas; any that is up lets this one in
+    /// Comma-separated cluster addresses of nodes to join; one reachable member is enough
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', env = "WHISP_JOIN")]
     join: Option<Vec<String>>,
-    /// So many new nodes, each with the others in --join, found a cluster together
+    /// Number of new nodes that bootstrap a cluster together; each lists the others in --join
     #[arg(long, value_name = "N", env = "WHISP_BOOTSTRAP_EXPECT")]
     bootstrap_expect: Option<usize>,
-    /// The cluster's secret, the same on all nodes; `whisp token` prints it
+    /// Cluster secret, identical on all nodes; `whisp token` prints it
     #[arg(long, value_name = "TOKEN", env = "WHISP_TOKEN", hide_env_values = true)]
     token: Option<String>,
 }
@@ -146,7 +146,7 @@ mod tests {
         assert!(config(&["--dev", "--api-addr", "0.0.0.0:3233"]).unwrap_err().contains("loopback"));
         assert!(config(&["--join", "localhost:1"]).unwrap_err().contains("cluster.token: is needed"));
         assert!(config(&["--join", "a:1"]).unwrap_err().contains("a:1 cannot reach this node at 127.0.0.1:7233"));
-        assert!(config(&["--join", "a", "--token", "0123456789abcdef"]).unwrap_err().contains("no host:port"));
+        assert!(config(&["--join", "a", "--token", "0123456789abcdef"]).unwrap_err().contains("not a valid host:port"));
         assert!(config(&["--bootstrap-expect", "3"]).unwrap_err().contains("cluster.join"));
         assert!(config(&["--cluster-addr", "0.0.0.0:7233"]).unwrap_err().contains("advertise_addr"));
         assert!(config(&["--memory", "2"]).unwrap_err().contains("is not a size"));

@@ -12,7 +12,7 @@ pub fn run(target: &Target) -> Result<(), CliError> {
 
 fn render(status: &Status) -> String {
     let mut lines = Lines(String::new());
-    let dev = if status.dev { ", dev: everybody knows the guest key" } else { "" };
+    let dev = if status.dev { ", dev mode: public guest key enabled" } else { "" };
     let name = &status.node_name;
     lines.add("node", format!("{name} (id {}), whisp {}, process {}{dev}", status.node, status.version, status.pid));
     let drains = if status.containers.draining { ", draining: takes no new work" } else { "" };
@@ -21,16 +21,17 @@ fn render(status: &Status) -> String {
     let disk = &status.disk;
     lines.add("data", format!("{}, {} free", status.data_dir.display(), mib(disk.free_bytes)));
     if disk.is_short {
-        let wanted = format!("{} and what is reserved for a start", mib(disk.min_free_bytes));
-        let text = "the disk is almost full: nothing new is written or accepted until more than";
-        lines.add("WARNING", format!("{text} {wanted} are free"));
+        let wanted = format!("{} plus the startup reserve", mib(disk.min_free_bytes));
+        let text = "the disk is almost full: writes and non-blocking invocations are refused until more than";
+        lines.add("WARNING", format!("{text} {wanted} is free"));
     }
     lines.add("cluster", status.cluster_id.clone());
     if let Some(bytes) = status.resident_bytes {
-        lines.add("memory", format!("{} for the node itself", mib(bytes)));
+        lines.add("memory", format!("{} resident, excluding containers", mib(bytes)));
     }
 
-    let kinds = if status.backend.kinds.is_empty() { "no kind".to_owned() } else { status.backend.kinds.join(" ") };
+    let kinds =
+        if status.backend.kinds.is_empty() { "no kinds available".to_owned() } else { status.backend.kinds.join(" ") };
     lines.add("back end", format!("{}: {kinds}", status.backend.name));
     for warning in &status.backend.warnings {
         lines.add("WARNING", warning.clone());
@@ -56,18 +57,18 @@ fn render(status: &Status) -> String {
     for cells in &containers.prewarmed {
         lines.add(
             "",
-            format!("{} of {} ready for {} with {} MB", cells.ready, cells.wanted, cells.kind, cells.memory_mb),
+            format!("{} of {} prewarmed for {} with {} MB", cells.ready, cells.wanted, cells.kind, cells.memory_mb),
         );
     }
-    lines.add("waiting", format!("{} activations for a container", sum(|action| action.waiters)));
+    lines.add("waiting", format!("{} activations queued for a container", sum(|action| action.waiters)));
 
     let mut groups = String::new();
     for group in &status.groups {
         let leader = group.leader.map_or_else(|| "no leader".to_owned(), |leader| format!("leader {leader}"));
         let lag = group.last_log.saturating_sub(group.applied);
-        let lag = if lag == 0 { String::new() } else { format!(", {lag} entries behind") };
-        let behind = group.lags.iter().filter(|(_, entries)| *entries > BEHIND);
-        let behind: String = behind.map(|(node, entries)| format!(", node {node} lacks {entries} entries")).collect();
+        let lag = if lag == 0 { String::new() } else { format!(", {lag} entries not yet applied") };
+        let behind = group.lags.iter().filter(|(_, entries)| *entries > LAG_THRESHOLD);
+        let behind: String = behind.map(|(node, entries)| format!(", node {node} lags by {entries} entries")).collect();
         let _ =
             writeln!(groups, "{}: {leader}, term {}, applied {}{lag}{behind}", group.group, group.term, group.applied);
     }
@@ -75,15 +76,15 @@ fn render(status: &Status) -> String {
     let sessions = status
         .sessions
         .iter()
-        .map(|session| format!("{} (id {}), start {}\n", session.node_name, session.node, session.incarnation));
+        .map(|session| format!("{} (id {}), incarnation {}\n", session.node_name, session.node, session.incarnation));
     lines.add("sessions", sessions.collect());
     lines.0
 }
 
-/// Fewer missing entries are on their way.
-const BEHIND: u64 = 100;
+/// Replication lag up to this many entries is normal and is not shown.
+const LAG_THRESHOLD: u64 = 100;
 
-/// A label, then text whose further lines stand below its first.
+/// Two-column output: a label, then text whose continuation lines are indented.
 struct Lines(String);
 
 impl Lines {
@@ -172,21 +173,21 @@ mod tests {
             sessions: vec![SessionStatus { node: 1, node_name: "here".to_owned(), incarnation: 4 }],
         };
         let expected = "\
-node        here (id 1), whisp 0.1.0, process 7, dev: everybody knows the guest key
+node        here (id 1), whisp 0.1.0, process 7, dev mode: public guest key enabled
 up          1 h 2 min
 API         http://127.0.0.1:3233/api/v1
 data        whisp-data, 100 MB free
-WARNING     the disk is almost full: nothing new is written or accepted until more than 256 MB and what is reserved for a start are free
+WARNING     the disk is almost full: writes and non-blocking invocations are refused until more than 256 MB plus the startup reserve is free
 cluster     c
-memory      50 MB for the node itself
+memory      50 MB resident, excluding containers
 back end    process: nodejs:20 python:3.11
 WARNING     no sandbox
 containers  2 busy, 1 idle, 0 paused, 0 starting, for 1 actions; 512 MB of 2048 MB used
-            1 of 1 ready for nodejs:20 with 256 MB
-waiting     3 activations for a container
-groups      meta: leader 1, term 2, applied 9, node 3 lacks 1000 entries
-            shard 0: no leader, term 2, applied 7, 2 entries behind
-sessions    here (id 1), start 4
+            1 of 1 prewarmed for nodejs:20 with 256 MB
+waiting     3 activations queued for a container
+groups      meta: leader 1, term 2, applied 9, node 3 lags by 1000 entries
+            shard 0: no leader, term 2, applied 7, 2 entries not yet applied
+sessions    here (id 1), incarnation 4
 ";
         assert_eq!(render(&status), expected);
     }

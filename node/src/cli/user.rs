@@ -1,4 +1,4 @@
-//! `whisp user`: the commands and lines of OpenWhisk's `wskadmin user`.
+//! `whisp user`: mirrors the commands and output of OpenWhisk's `wskadmin user`.
 
 use clap::Subcommand;
 use serde_json::json;
@@ -11,17 +11,17 @@ use crate::{
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Create a subject, or another namespace for one, and print its key
+    /// Create a subject, or add a namespace to an existing one, and print the key
     Create {
-        /// The person or system, at least 5 characters
+        /// Name of the user or service, at least 5 characters
         subject: String,
         /// Key to use, instead of a new random one
         #[arg(short = 'u', long = "auth", value_name = "UUID:KEY", value_parser = Credentials::parse)]
         credentials: Option<Credentials>,
-        /// Namespace to create [default: named like the subject]
+        /// Namespace to create [default: the subject's name]
         #[arg(short, long, value_name = "NAMESPACE")]
         namespace: Option<String>,
-        /// Replace the key of a namespace that exists already
+        /// Replace the key of an existing namespace
         #[arg(short, long)]
         revoke: bool,
         /// Only print a new key; create nothing
@@ -37,7 +37,7 @@ pub enum Command {
     Get {
         /// The subject
         subject: String,
-        /// The namespace to print the key of [default: named like the subject]
+        /// Namespace whose key to print [default: the subject's name]
         #[arg(short, long, value_name = "NAMESPACE")]
         namespace: Option<String>,
         /// Print all namespaces of the subject
@@ -46,7 +46,7 @@ pub enum Command {
         #[command(flatten)]
         target: Target,
     },
-    /// Tell whose key this is
+    /// Print the subject and namespace that a key belongs to
     Whois {
         /// The key
         #[arg(value_name = "UUID:KEY", value_parser = Credentials::parse)]
@@ -54,14 +54,14 @@ pub enum Command {
         #[command(flatten)]
         target: Target,
     },
-    /// List who can use a namespace
+    /// List the keys and subjects with access to a namespace
     List {
         /// The namespace
         namespace: String,
-        /// Print at most so many
+        /// Print at most N entries
         #[arg(short, long, value_name = "N", default_value_t = 1)]
         pick: usize,
-        /// Print all
+        /// Print all entries
         #[arg(short, long, conflicts_with = "pick")]
         all: bool,
         /// Print keys without subjects
@@ -70,17 +70,17 @@ pub enum Command {
         #[command(flatten)]
         target: Target,
     },
-    /// Delete a subject, or one of its namespaces; entities stay
+    /// Delete a subject or one of its namespaces; entities are kept
     Delete {
         /// The subject
         subject: String,
-        /// Delete only this namespace of it
+        /// Delete only this namespace of the subject
         #[arg(short, long, value_name = "NAMESPACE")]
         namespace: Option<String>,
         #[command(flatten)]
         target: Target,
     },
-    /// Block subjects: their keys fail until they are unblocked
+    /// Block subjects: their keys are rejected until they are unblocked
     Block {
         /// The subjects
         #[arg(required = true)]
@@ -105,7 +105,7 @@ pub fn run(command: Command) -> Result<(), CliError> {
             print(&target, &new.to_string(), &json!({ "credentials": new }))
         }
         Command::Create { generate: true, .. } => {
-            Err(CliError::Usage("--generate makes a new key: --auth cannot be given too".to_owned()))
+            Err(CliError::Usage("--generate cannot be combined with --auth".to_owned()))
         }
         Command::Create { subject, credentials, namespace, revoke, silent, target, .. } => {
             let new = NewUser { subject, namespace, credentials, revoke };
@@ -151,7 +151,7 @@ pub fn run(command: Command) -> Result<(), CliError> {
     }
 }
 
-/// Every subject gets its line, also after one failed; then the command as a whole has failed.
+/// Prints one line per subject, continuing after a failure. Fails if any subject failed.
 fn block(target: &Target, subjects: &[String], blocked: bool) -> Result<(), CliError> {
     let verb = if blocked { "block" } else { "unblock" };
     let mut results = Vec::new();

@@ -17,13 +17,13 @@ pub struct Activations {
     pub store_blocking_result_level: StoreLevel,
     /// Which accepted activations (202) are recorded. Default: all.
     pub store_non_blocking_result_level: StoreLevel,
-    /// Tell the log of activations that are not recorded. Default off.
+    /// Log activations that are not recorded. Default off.
     pub log_unstored: bool,
 }
 
-/// Which outcomes are worth a record. A request with `X-OW-EXTRA-LOGGING: on` has one in any case.
+/// Which outcomes are recorded. A request with `X-OW-EXTRA-LOGGING: on` is always recorded.
 ///
-/// Source: apache/openwhisk `application.conf`, `whisk.activation`; reference `execution.md` 5.6.
+/// Source: apache/openwhisk `application.conf`, `whisk.activation`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum StoreLevel {
@@ -47,7 +47,7 @@ impl StoreLevel {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub(super) struct Written {
+pub(super) struct Raw {
     retention: Option<HumanDuration>,
     backlog: Option<u32>,
     store_blocking_result_level: StoreLevel,
@@ -57,7 +57,7 @@ pub(super) struct Written {
 
 const DAY: Duration = Duration::from_secs(86_400);
 
-impl Written {
+impl Raw {
     pub fn checked(self) -> Result<Activations, ConfigError> {
         let retention = self.retention.map_or(7 * DAY, Duration::from);
         if retention < DAY {

@@ -4,20 +4,19 @@ use serde::Deserialize;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Auth {
-    /// Failed logins that one source address may have in a minute (IPv6: one /64 network). Beyond that its failures are
-    /// answered with 429 instead of 401, and a uuid that failed so often from there is refused until the minute ends,
-    /// even with the right key. Callers with other, right credentials behind the same address are not affected.
-    /// 0: no bound. Default 120.
+    /// Failed logins allowed per minute and source address (IPv6: per /64). Further failures get 429 instead of 401. A
+    /// UUID that reaches the limit is refused from that address until the minute ends, even with the correct key; other
+    /// valid credentials are not affected. 0 disables the limit. Default 120.
     pub failed_logins_per_minute: u32,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub(super) struct Written {
+pub(super) struct Raw {
     failed_logins_per_minute: Option<u32>,
 }
 
-impl Written {
+impl Raw {
     pub fn checked(self) -> Auth {
         Auth { failed_logins_per_minute: self.failed_logins_per_minute.unwrap_or(120) }
     }

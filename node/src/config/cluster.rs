@@ -10,14 +10,14 @@ use whisp_cluster::config::Cluster;
 
 use super::{ConfigError, HumanDuration};
 
-/// Where nodes listen for each other unless someone says otherwise.
+/// Default cluster address when `join` is set.
 const DEFAULT_ADDR: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7233);
 /// A shorter token could be guessed.
 const SHORTEST_TOKEN: usize = 16;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub(super) struct Written {
+pub(super) struct Raw {
     pub addr: Option<SocketAddr>,
     pub advertise_addr: Option<String>,
     pub join: Option<Vec<String>>,
@@ -27,7 +27,7 @@ pub(super) struct Written {
     isolated_serving: Option<HumanDuration>,
 }
 
-impl Written {
+impl Raw {
     pub fn checked(self) -> Result<Cluster, ConfigError> {
         let join = self.join.unwrap_or_default();
         let addr = self.addr.or((!join.is_empty()).then_some(DEFAULT_ADDR));
@@ -47,31 +47,32 @@ impl Written {
                 .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0))
         };
         if let Some(address) = cluster.join.iter().find(|address| !is_address(address)) {
-            return Err(ConfigError::invalid("cluster.join", format!("{address:?} is no host:port")));
+            return Err(ConfigError::invalid("cluster.join", format!("{address:?} is not a valid host:port")));
         }
         if let Some(addr) = cluster.addr {
             if addr.ip().is_unspecified() && cluster.advertise_addr == addr.to_string() {
                 return Err(ConfigError::invalid(
                     "cluster.advertise_addr",
-                    format!("is needed with {addr}: others must know at which of its addresses they reach this node"),
+                    format!("is required when listening on {addr}; set it to an address that peers can reach"),
                 ));
             }
-            // Port 0 is a free one, for tests.
+            // Port 0 selects a free port, for tests.
             if addr.port() > 0 && !is_address(&cluster.advertise_addr) {
                 let address = &cluster.advertise_addr;
-                return Err(ConfigError::invalid("cluster.advertise_addr", format!("{address:?} is no host:port")));
+                return Err(ConfigError::invalid(
+                    "cluster.advertise_addr",
+                    format!("{address:?} is not a valid host:port"),
+                ));
             }
         }
-        if let Some(other) = cluster.join.iter().find(|other| !is_here(other))
+        if let Some(other) = cluster.join.iter().find(|other| !is_loopback(other))
             && cluster.addr.is_some()
-            && is_here(&cluster.advertise_addr)
+            && is_loopback(&cluster.advertise_addr)
         {
             let address = &cluster.advertise_addr;
             return Err(ConfigError::invalid(
                 "cluster.advertise_addr",
-                format!(
-                    "{other} cannot reach this node at {address}: name an address of this machine by --cluster-addr"
-                ),
+                format!("{other} cannot reach this node at {address}; set --cluster-addr to a non-loopback address"),
             ));
         }
         if cluster.bootstrap_expect > 1 && cluster.join.is_empty() {
@@ -82,7 +83,8 @@ impl Written {
                 Err(ConfigError::invalid("cluster.token", format!("must have at least {SHORTEST_TOKEN} characters")))
             }
             None if !cluster.join.is_empty() => {
-                let reason = "is needed to join others: `whisp token` prints that of a cluster, and new nodes need one in common";
+                let reason = "is needed to join a cluster; get it with `whisp token`, or give all nodes of a new \
+                              cluster the same one";
                 Err(ConfigError::invalid("cluster.token", reason))
             }
             _ => Ok(cluster),
@@ -90,8 +92,8 @@ impl Written {
     }
 }
 
-/// Does only this machine reach `address`, a `host:port`?
-fn is_here(address: &str) -> bool {
+/// Whether `address`, a `host:port`, is a loopback address.
+fn is_loopback(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
     host == "localhost" || ip.is_ok_and(|ip| ip.is_loopback())

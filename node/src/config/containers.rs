@@ -1,4 +1,4 @@
-//! `[containers]`: what runs actions, and how many.
+//! `[containers]`: the backend and pool sizes.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -10,7 +10,7 @@ use super::{ConfigError, HumanDuration, HumanSize, docker, http::cores};
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub(super) struct Written {
+pub(super) struct Raw {
     pub backend: Option<BackendChoice>,
     pub unsafe_no_sandbox: Option<bool>,
     pub memory: Option<HumanSize>,
@@ -19,26 +19,26 @@ pub(super) struct Written {
     pause_grace: Option<HumanDuration>,
     idle_timeout: Option<HumanDuration>,
     runtimes_manifest: Option<PathBuf>,
-    prewarm: Option<Vec<WrittenPrewarm>>,
+    prewarm: Option<Vec<RawPrewarm>>,
     prewarm_interval: Option<HumanDuration>,
     denied_networks: Vec<String>,
-    docker: docker::Written,
+    docker: docker::Raw,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct WrittenPrewarm {
+struct RawPrewarm {
     kind: String,
     memory: Option<HumanSize>,
     count: Option<usize>,
 }
 
-impl Written {
+impl Raw {
     pub fn checked(self) -> Result<Containers, ConfigError> {
         let memory = self.memory.map_or(ByteSize::mib(2048), ByteSize::from);
         let prewarm = match self.prewarm {
             None => None,
-            Some(written) => Some(written.into_iter().map(WrittenPrewarm::checked).collect::<Result<Vec<_>, _>>()?),
+            Some(written) => Some(written.into_iter().map(RawPrewarm::checked).collect::<Result<Vec<_>, _>>()?),
         };
         let denied = self.denied_networks.iter().map(|network| network.parse()).collect::<Result<_, String>>();
         let containers = Containers {
@@ -66,20 +66,20 @@ impl Written {
         let cells = containers.prewarm.iter().flatten();
         let prewarmed: u128 = cells.map(|cells| u128::from(cells.memory.bytes()) * cells.count as u128).sum();
         if prewarmed > u128::from(containers.memory.bytes()) {
-            return Err(ConfigError::invalid("containers.prewarm", "needs more than containers.memory"));
+            return Err(ConfigError::invalid("containers.prewarm", "total memory exceeds containers.memory"));
         }
         Ok(containers)
     }
 }
 
-impl WrittenPrewarm {
+impl RawPrewarm {
     fn checked(self) -> Result<Prewarm, ConfigError> {
         let memory = self.memory.map_or(ByteSize::mib(256), ByteSize::from);
         if memory.as_mib() == 0 {
             return Err(ConfigError::invalid("containers.prewarm", "memory must be at least 1 MB"));
         }
         if !self.kind.contains(':') {
-            return Err(ConfigError::invalid("containers.prewarm", "kind must be such as nodejs:20 or nodejs:default"));
+            return Err(ConfigError::invalid("containers.prewarm", "kind must look like nodejs:20 or nodejs:default"));
         }
         Ok(Prewarm { kind: self.kind, memory, count: self.count.unwrap_or(1) })
     }

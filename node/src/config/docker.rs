@@ -7,12 +7,12 @@ use whisp_containers::config::Docker;
 
 use super::ConfigError;
 
-/// Where Debian and others put it.
+/// Default path of the Docker socket.
 const SOCKET: &str = "/var/run/docker.sock";
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub(super) struct Written {
+pub(super) struct Raw {
     socket: Option<String>,
     network: Option<String>,
     dns: Vec<String>,
@@ -33,7 +33,7 @@ enum OneOrMore {
     More(Vec<String>),
 }
 
-impl Written {
+impl Raw {
     pub fn checked(self) -> Result<Docker, ConfigError> {
         if self.cpus.is_some_and(|cpus| !(0.01..=1e6).contains(&cpus)) {
             return Err(ConfigError::invalid("containers.docker.cpus", "must be at least 0.01"));

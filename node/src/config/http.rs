@@ -22,13 +22,13 @@ pub struct Http {
     pub keep_alive: Duration,
     /// How long a client may take to send the head of a request, before it is answered with 408. Default 10 s.
     pub head_timeout: Duration,
-    /// How long a client may take to send the body of a request, and to take any more of an answer. Default 60 s.
+    /// Timeout for receiving a request body, and for a client that stops reading its response. Default 60 s.
     pub body_timeout: Duration,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub(super) struct Written {
+pub(super) struct Raw {
     pub api_addr: Option<SocketAddr>,
     workers: Option<usize>,
     connections_per_worker: Option<usize>,
@@ -37,7 +37,7 @@ pub(super) struct Written {
     body_timeout: Option<HumanDuration>,
 }
 
-impl Written {
+impl Raw {
     pub fn checked(self) -> Result<Http, ConfigError> {
         let http = Http {
             api_addr: self.api_addr.unwrap_or((Ipv4Addr::LOCALHOST, 3233).into()),
@@ -55,7 +55,7 @@ impl Written {
         }
         for (key, time) in [("http.head_timeout", http.head_timeout), ("http.body_timeout", http.body_timeout)] {
             if time.is_zero() {
-                return Err(ConfigError::invalid(key, "must not be 0: nobody is that fast"));
+                return Err(ConfigError::invalid(key, "must be positive"));
             }
         }
         Ok(http)

@@ -1,4 +1,4 @@
-//! `[limits]`: the bounds that no namespace exceeds. Source of the defaults: reference `rest-api.md` 24.
+//! `[limits]`: system limits, which no namespace can exceed. The defaults are those of [`SystemLimits`].
 
 use std::time::Duration;
 
@@ -10,15 +10,15 @@ use serde::Deserialize;
 
 use super::{ConfigError, HumanDuration, HumanSize};
 
-/// What a person may write; each key as in [`SystemLimits`], durations and sizes with their unit.
+/// The unvalidated section. Keys follow [`SystemLimits`]; durations and sizes carry a unit.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub(super) struct Written {
+pub(super) struct Raw {
     allowed_kinds: Vec<String>,
-    timeout: WrittenBounds<HumanDuration>,
-    memory: WrittenBounds<HumanSize>,
-    logs: WrittenBounds<HumanSize>,
-    concurrency: WrittenBounds<u32>,
+    timeout: RawBounds<HumanDuration>,
+    memory: RawBounds<HumanSize>,
+    logs: RawBounds<HumanSize>,
+    concurrency: RawBounds<u32>,
     code_size: Option<HumanSize>,
     parameter_size: Option<HumanSize>,
     payload_size: Option<HumanSize>,
@@ -30,13 +30,13 @@ pub(super) struct Written {
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct WrittenBounds<T> {
+struct RawBounds<T> {
     min: Option<T>,
     standard: Option<T>,
     max: Option<T>,
 }
 
-impl<T> Default for WrittenBounds<T> {
+impl<T> Default for RawBounds<T> {
     fn default() -> Self {
         Self { min: None, standard: None, max: None }
     }
@@ -44,10 +44,10 @@ impl<T> Default for WrittenBounds<T> {
 
 /// No body is larger than this, whatever is configured: the API reads bodies into memory.
 const LARGEST: ByteSize = ByteSize::mib(48);
-/// Arguments, results and stored parameters are entries of a log, which are bounded.
+/// Arguments, results and stored parameters must fit in a Raft log entry.
 const LARGEST_VALUE: ByteSize = ByteSize::mib(1);
 
-impl Written {
+impl Raw {
     pub fn checked(self) -> Result<SystemLimits, ConfigError> {
         let default = SystemLimits::default();
         let size = |key, written: Option<HumanSize>, default: ByteSize, largest: ByteSize| {
@@ -62,7 +62,7 @@ impl Written {
             timeout_ms: self.timeout.checked("limits.timeout", default.timeout_ms, whole_ms)?,
             memory_mb: self.memory.checked("limits.memory", default.memory_mb, whole_mb)?,
             logs_mb: self.logs.checked("limits.logs", default.logs_mb, whole_mb)?,
-            concurrency: self.concurrency.checked("limits.concurrency", default.concurrency, in_a_container)?,
+            concurrency: self.concurrency.checked("limits.concurrency", default.concurrency, valid_concurrency)?,
             exec: size("limits.code_size", self.code_size, default.exec, LARGEST)?,
             parameters: size("limits.parameter_size", self.parameter_size, default.parameters, LARGEST_VALUE)?,
             payload: size("limits.payload_size", self.payload_size, default.payload, LARGEST_VALUE)?,
@@ -75,7 +75,7 @@ impl Written {
     }
 }
 
-impl<T> WrittenBounds<T> {
+impl<T> RawBounds<T> {
     fn checked(
         self,
         key: &'static str,
@@ -84,8 +84,9 @@ impl<T> WrittenBounds<T> {
     ) -> Result<Bounds, ConfigError> {
         let read = |written: Option<T>, default| match written {
             None => Ok(default),
-            Some(value) => number(value)
-                .ok_or_else(|| ConfigError::invalid(key, "must be whole milliseconds or megabytes, or 1 to 500")),
+            Some(value) => number(value).ok_or_else(|| {
+                ConfigError::invalid(key, "must be whole milliseconds or megabytes (concurrency: 1 to 500)")
+            }),
         };
         let bounds = Bounds {
             min: read(self.min, default.min)?,
@@ -99,8 +100,8 @@ impl<T> WrittenBounds<T> {
     }
 }
 
-/// Each activation has a connection; a container may have a thousand files open.
-fn in_a_container(activations: u32) -> Option<u32> {
+/// Each activation needs a connection, and a container is limited to about 1,000 open files.
+fn valid_concurrency(activations: u32) -> Option<u32> {
     Some(activations).filter(|activations| (1..=500).contains(activations))
 }
 

@@ -1,9 +1,8 @@
-//! Configuration, in two types: what a person may write ([`Written`]: every field optional, unknown keys refused), and
-//! the checked [`Config`] that the node uses.
+//! Configuration, in two types: `Raw` is the parsed file (every field optional, unknown keys rejected), and [`Config`]
+//! is the validated form that the node uses.
 //!
-//! Each value is a default, or from the TOML file, or from the environment (`WHISP_…`), or from a flag: the later wins.
-//! The command line ([`crate::cli`]) hands environment and flags over as [`Overrides`]. `node/whisp.example.toml` shows
-//! every key with its default.
+//! In increasing precedence, a value comes from its default, the TOML file, the environment (`WHISP_…`) or a flag.
+//! [`crate::cli`] passes the last two as [`Overrides`]. `node/whisp.example.toml` lists every key with its default.
 
 mod activations;
 mod auth;
@@ -41,17 +40,16 @@ pub struct Config {
     /// Everything that the node keeps: the store, action code, its data key, the admin socket. One process at a time
     /// owns it. Default `whisp-data` in the working directory.
     pub data_dir: PathBuf,
-    /// With less than this free on the disk of the data directory, nothing new is written or accepted; 0: nobody looks, and
-    /// a full disk ends the node. Default `256MB`.
+    /// Below this much free disk space, writes and non-blocking invocations are refused. 0 disables the check, and a
+    /// full disk then stops the node. Default `256MB`.
     pub min_free_disk: ByteSize,
-    /// What logs, `whisp status` and lost activations call this node. Default: the machine's host name.
+    /// The node's name in logs, `whisp status` and records of lost activations. Default: the host name.
     pub node_name: String,
-    /// For trying things out on one's own machine: the well-known `guest` key works. Only with a loopback
-    /// `http.api_addr`. Default off.
+    /// Development mode: enables the well-known `guest` key. Requires a loopback `http.api_addr`. Default off.
     pub dev: bool,
     /// Default `text`.
     pub log_format: LogFormat,
-    /// How long a stopping node waits for what it runs. Default 310 s: longer than the longest action.
+    /// How long shutdown waits for running activations. Default 310 s, which exceeds the maximum action timeout.
     pub drain_timeout: Duration,
     pub http: Http,
     pub cluster: Cluster,
@@ -63,25 +61,25 @@ pub struct Config {
     pub auth: Auth,
 }
 
-/// How log lines look.
+/// Log output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// One object per line, for programs.
+    /// One JSON object per line.
     Json,
 }
 
-/// Why there is no [`Config`].
+/// Why the configuration failed to load.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     #[error("cannot read the configuration file {}: {source}", path.display())]
     Unreadable { path: PathBuf, source: std::io::Error },
     #[error("configuration file {}: {source}", path.display())]
     Malformed { path: PathBuf, source: Box<toml::de::Error> },
-    /// A value that makes no sense. `key` as in the file.
+    /// An invalid value. `key` is spelled as in the file.
     #[error("{key}: {reason}")]
     Invalid { key: &'static str, reason: String },
 }
@@ -92,24 +90,24 @@ impl ConfigError {
     }
 }
 
-/// What the file may hold.
+/// The configuration file before validation.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-struct Written {
+struct Raw {
     data_dir: Option<PathBuf>,
     min_free_disk: Option<HumanSize>,
     node_name: Option<String>,
     dev: Option<bool>,
     log_format: Option<LogFormat>,
     drain_timeout: Option<HumanDuration>,
-    http: http::Written,
-    cluster: cluster::Written,
-    raft: raft::Written,
-    containers: containers::Written,
-    limits: limits::Written,
-    activations: activations::Written,
-    parameter_storage: parameter_storage::Written,
-    auth: auth::Written,
+    http: http::Raw,
+    cluster: cluster::Raw,
+    raft: raft::Raw,
+    containers: containers::Raw,
+    limits: limits::Raw,
+    activations: activations::Raw,
+    parameter_storage: parameter_storage::Raw,
+    auth: auth::Raw,
 }
 
 /// What flags or the environment set.
@@ -130,10 +128,10 @@ pub struct Overrides {
     pub memory: Option<HumanSize>,
 }
 
-/// With less the store could not even end what it has begun: it writes tables of up to 16 MB beside its log.
+/// The store needs this much to finish writes in progress: it flushes tables of up to 16 MB in addition to its log.
 const LEAST_FREE_DISK: ByteSize = ByteSize::mib(32);
 
-/// Where the data lies unless someone says otherwise.
+/// Default data directory, relative to the working directory.
 pub const DEFAULT_DATA_DIR: &str = "whisp-data";
 
 impl Config {
@@ -143,7 +141,7 @@ impl Config {
     /// [`ConfigError`] names the file or the key.
     pub fn load(file: Option<&Path>, overrides: Overrides) -> Result<Self, ConfigError> {
         let written = match file {
-            None => Written::default(),
+            None => Raw::default(),
             Some(path) => {
                 let text = std::fs::read_to_string(path)
                     .map_err(|source| ConfigError::Unreadable { path: path.to_owned(), source })?;
@@ -155,7 +153,7 @@ impl Config {
     }
 }
 
-impl Written {
+impl Raw {
     fn overridden(mut self, over: Overrides) -> Self {
         fn put<T>(place: &mut Option<T>, value: Option<T>) {
             if value.is_some() {
@@ -202,7 +200,7 @@ impl Written {
             let least = LEAST_FREE_DISK.as_mib();
             return Err(ConfigError::invalid(
                 "min_free_disk",
-                format!("must be at least {least} MB, or 0MB for no bound"),
+                format!("must be at least {least} MB, or 0MB to disable the check"),
             ));
         }
         // The guest key is public: whoever reaches the API with it may run code here.
@@ -210,7 +208,7 @@ impl Written {
             return Err(ConfigError::invalid(
                 "dev",
                 format!(
-                    "needs an API address on loopback, as everybody knows the guest key, and http.api_addr is {}",
+                    "requires a loopback API address because the guest key is public, but http.api_addr is {}",
                     config.http.api_addr
                 ),
             ));
@@ -220,7 +218,7 @@ impl Written {
             return Err(ConfigError::invalid(
                 "containers.memory",
                 format!(
-                    "{} MB hold no action of the standard size, {} MB",
+                    "{} MB is less than the default memory of one action, {} MB (limits.memory.standard)",
                     config.containers.memory.as_mib(),
                     needed.as_mib()
                 ),

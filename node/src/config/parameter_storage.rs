@@ -1,5 +1,5 @@
-//! `[parameter_storage]`: what values of parameters are encrypted with, at rest. OpenWhisk's `whisk.parameter-storage`, with
-//! as many keys as wanted.
+//! `[parameter_storage]`: encryption of parameter values at rest. Like OpenWhisk's `whisk.parameter-storage`, but with
+//! any number of keys.
 
 use std::collections::BTreeMap;
 
@@ -10,20 +10,20 @@ use crate::entities::encryption::{Keyring, KeyringError};
 
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub(super) struct Written {
+pub(super) struct Raw {
     /// The id of the key that new values are encrypted with; `off` or `noop`: none. Default `off`.
     current: Option<String>,
     /// Base64 by id. A key stays here for as long as a value may be stored that was encrypted with it.
     keys: BTreeMap<String, String>,
 }
 
-impl std::fmt::Debug for Written {
+impl std::fmt::Debug for Raw {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Written").field("current", &self.current).finish_non_exhaustive()
+        f.debug_struct("Raw").field("current", &self.current).finish_non_exhaustive()
     }
 }
 
-impl Written {
+impl Raw {
     pub fn checked(self) -> Result<Keyring, ConfigError> {
         Keyring::new(self.current.as_deref(), &self.keys).map_err(|error| {
             let key = match error {

@@ -7,11 +7,11 @@ use super::{ConfigError, HumanDuration};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Raft {
-    /// Groups that hold activations, 1 to 64. Fixed when the cluster is founded: a node that is configured otherwise
-    /// says so. Default 8.
+    /// Number of groups that store activations, 1 to 64. Fixed at bootstrap; a node configured with another value logs
+    /// a warning. Default 8.
     pub shards: u16,
-    /// Timers of the group that holds entities. Default heartbeat 40 ms, election 100 to 200 ms. The same on all nodes: read
-    /// leases rest on how long the others wait for a leader (`cluster/lease`).
+    /// Timers of the group that stores entities. Default heartbeat 40 ms, election 100 to 200 ms. Must be identical on
+    /// all nodes, because read leases depend on the election timeout ([`whisp_cluster::read_lease`]).
     pub meta: Timers,
     /// Timers of the shards. Default heartbeat 80 ms, election 120 to 240 ms.
     pub shard: Timers,
@@ -19,21 +19,21 @@ pub struct Raft {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub(super) struct Written {
+pub(super) struct Raw {
     shards: Option<u16>,
-    meta: WrittenTimers,
-    shard: WrittenTimers,
+    meta: RawTimers,
+    shard: RawTimers,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-struct WrittenTimers {
+struct RawTimers {
     heartbeat: Option<HumanDuration>,
     election_min: Option<HumanDuration>,
     election_max: Option<HumanDuration>,
 }
 
-impl Written {
+impl Raw {
     pub fn checked(self) -> Result<Raft, ConfigError> {
         let shards = self.shards.unwrap_or(8);
         if !(1..=64).contains(&shards) {
@@ -47,7 +47,7 @@ impl Written {
     }
 }
 
-impl WrittenTimers {
+impl RawTimers {
     fn checked(self, key: &'static str, default: Timers) -> Result<Timers, ConfigError> {
         let timers = Timers {
             heartbeat: self.heartbeat.map_or(default.heartbeat, Into::into),

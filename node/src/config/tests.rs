@@ -3,7 +3,7 @@ use super::*;
 const EXAMPLE: &str = include_str!("../../whisp.example.toml");
 
 pub(crate) fn parse(text: &str) -> Result<Config, String> {
-    let written: Written = toml::from_str(text).map_err(|error| error.to_string())?;
+    let written: Raw = toml::from_str(text).map_err(|error| error.to_string())?;
     written.checked().map_err(|error| error.to_string())
 }
 
@@ -29,7 +29,7 @@ fn the_example_names_every_key() {
         if prefix == "containers.docker.extra_args" {
             return; // its keys are flags of another program
         }
-        let unknown = toml::from_str::<Written>(&if prefix.is_empty() {
+        let unknown = toml::from_str::<Raw>(&if prefix.is_empty() {
             "nonsense = 1".to_owned()
         } else {
             format!("[{prefix}]\nnonsense = 1")
@@ -50,7 +50,7 @@ fn the_example_names_every_key() {
 
 #[test]
 fn flags_and_environment_win_over_the_file() {
-    let written: Written =
+    let written: Raw =
         toml::from_str("data_dir = \"a\"\nlog_format = \"json\"\n[containers]\nmemory = \"1GB\"").unwrap();
     let over = Overrides {
         data_dir: Some("b".into()),

@@ -1,4 +1,4 @@
-//! What runs the actions of a node, as configured.
+//! Starts the configured container backend.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -41,10 +41,10 @@ pub(super) async fn start(
         BackendChoice::Auto => match docker().await {
             Ok(backend) => Ok(Arc::new(backend)),
             Err(docker::StartError::Engine(error)) if !error.is_refusal() => {
-                tracing::info!(%error, "no Docker here: actions run as processes");
+                tracing::info!(%error, "Docker is unavailable; using the process backend");
                 process_backend(config, api_addr, work).await
             }
-            // One that answers and cannot be used as configured is not passed over.
+            // A reachable but misconfigured engine is an error, not a reason to fall back.
             Err(error) => Err(error.into()),
         },
     }
@@ -55,7 +55,7 @@ async fn process_backend(config: &Config, api_addr: SocketAddr, work: &Runtime) 
     sandbox.unsafe_no_sandbox = config.containers.unsafe_no_sandbox;
     sandbox.denied_networks.clone_from(&config.containers.denied_networks);
     let mut process = ProcessConfig::from_environment(sandbox, config.data_dir.join("containers"))
-        .map_err(NodeError::io("the path of this program"))?;
+        .map_err(NodeError::io("cannot find the path of the whisp executable"))?;
     process.log_capacity = ByteSize::mib(config.limits.logs_mb.max.into());
     process.overlap = config.limits.concurrency.max > 1;
     let backend = on(work, ProcessBackend::start(process)).await?;
@@ -86,7 +86,7 @@ fn docker_config(config: &Config, manifest: &Manifest) -> DockerConfig {
     }
 }
 
-/// An operator who lists kinds expects them to run.
+/// Warns about kinds in a custom manifest that the backend cannot run.
 pub(super) fn warn_of_missing(manifest: &Manifest, kinds: &Kinds) {
     let listed = manifest.runtimes.values().flatten().filter(|_| manifest.is_own);
     let missing: Vec<&str> =

@@ -1,4 +1,4 @@
-//! From a data directory to a member of a cluster, which holds its groups and has a session.
+//! Opens the store, joins or bootstraps the cluster, starts the Raft groups and opens a session.
 
 use std::{
     net::SocketAddr,
@@ -46,28 +46,28 @@ use crate::{
 pub(super) struct Joined {
     /// The cluster's secret.
     pub token: String,
-    /// What lies encrypted on the disk is encrypted with it.
+    /// Encrypts secrets at rest.
     pub key: DataKey,
-    /// Where others reach this node; empty: nowhere.
+    /// Advertised cluster address; empty if the node has none.
     pub address: String,
     pub store: Store,
     pub groups: Groups,
     pub members: Members,
-    /// Both hear of all that is applied.
+    /// Like `entity_caches`, updated as `meta` entries are applied.
     pub directory: Arc<Directory>,
     pub entity_caches: Arc<EntityCaches>,
     pub records: Records,
-    /// Accepted work that is this node's to place.
+    /// Accepted activations that this node must schedule.
     pub inbox: Inbox,
-    /// It takes no new work and leads nothing.
+    /// Set while the node takes no new work and leads no group.
     pub draining: Arc<AtomicBool>,
-    /// To be told how this node shares code, once it does.
+    /// Set by the caller once the blob store has started.
     pub own_code: Arc<OnceLock<SharedBlobs>>,
-    /// Activations that ran in the process before.
+    /// Number of activations that were running when the previous process ended.
     pub lost: u64,
 }
 
-/// Tells the caches what is applied, before it is answered.
+/// Updates the caches with each applied change before the write is acknowledged.
 struct Caches {
     entities: Arc<EntityCaches>,
     directory: Arc<Directory>,
@@ -83,17 +83,17 @@ impl Observer for Caches {
     fn shard_applied(&self, _shard: ShardId, _changes: &[ShardChange]) {}
 }
 
-/// Joins or founds a cluster, or goes on in that of the data directory. Returns once this node has a session.
+/// Joins or bootstraps a cluster, or rejoins the one in the data directory. Returns once this node has a session.
 pub(super) async fn join(
     config: &Arc<Config>,
     api_addr: SocketAddr,
     raft: &Runtime,
     work: &Runtime,
 ) -> Result<Joined, NodeError> {
-    let Way { store, peers, address, token, entered } = enter(config, raft, work).await?;
+    let Admitted { store, peers, address, token, entered } = enter(config, raft, work).await?;
     let (node, key) = (entered.member.node, entered.key.clone());
 
-    // State, and the caches that hear of all changes from the first entry on.
+    // Create the caches before the groups start, so that they miss no change.
     let directory = Arc::new(Directory::load(store.meta())?);
     let entity_caches = Arc::new(EntityCaches::default());
     let setup = Setup {
@@ -109,8 +109,8 @@ pub(super) async fn join(
     let (shards, configured) = (groups.settings().shards, config.raft.shards);
     if shards != configured {
         tracing::warn!(
-            "`raft.shards` is {configured} in this node's configuration, which has no effect: the cluster was \
-             founded with {shards}"
+            "ignoring `raft.shards` = {configured} in this node's configuration: the cluster was founded with \
+             {shards}"
         );
     }
     let members = members(config, &groups, &token, &address, api_addr, raft).await?;
@@ -132,10 +132,10 @@ pub(super) async fn join(
         let (key, inbox, draining) = (key.clone(), inbox.clone(), Arc::clone(&draining));
         let (own_code, others) = (Arc::clone(&own_code), members.clone());
         async move {
-            // From the first moment of its session on: who is silent is given up for lost.
+            // Renew the lease from the start: a session without renewals expires.
             tokio::spawn(whisp_cluster::read_lease::keep_lease(groups.clone()));
             let lost = open_session(&groups, &records, &config, &others).await?;
-            // Again: nobody may have been within reach at first, and now a majority is.
+            // Check the timers again: peers may have been unreachable earlier, and now a majority is up.
             timers::agree(groups.peers(), groups.store(), groups.node(), &[], config.raft.meta, true).await?;
             bootstrap::entered(groups.store(), &entered.member)?;
             groups.let_in(&key);
@@ -144,7 +144,7 @@ pub(super) async fn join(
                 let (groups, draining) = (drained.clone(), Arc::clone(&draining));
                 async move {
                     if let Err(error) = reconciler::drain(&groups, &draining, call.on).await {
-                        tracing::error!(%error, "the next start of this node will not know whether it is drained");
+                        tracing::error!(%error, "failed to persist the drain state; it will not survive a restart");
                     }
                 }
             });
@@ -176,8 +176,8 @@ pub(super) async fn join(
     })
 }
 
-/// What a node has once it knows which one it is.
-struct Way {
+/// The node's state once its identity in the cluster is established.
+struct Admitted {
     store: Store,
     peers: Peers,
     address: String,
@@ -185,7 +185,7 @@ struct Way {
     entered: Entered,
 }
 
-async fn enter(config: &Arc<Config>, raft: &Runtime, work: &Runtime) -> Result<Way, NodeError> {
+async fn enter(config: &Arc<Config>, raft: &Runtime, work: &Runtime) -> Result<Admitted, NodeError> {
     let store_dir = config.data_dir.join("store");
     let has_data = store_dir.exists();
     let options = raft_store::Options {
@@ -208,7 +208,7 @@ async fn enter(config: &Arc<Config>, raft: &Runtime, work: &Runtime) -> Result<W
         .await?
     };
     peers.introduce(bootstrap::introduction(Some(&entered.member), &config.node_name));
-    // Before it serves: nobody may found another cluster with it any more.
+    // From now on, no peer may bootstrap another cluster with this node. Must happen before it serves.
     on(raft, {
         let peers = peers.clone();
         async move { bootstrap::welcome(&peers) }
@@ -220,15 +220,15 @@ async fn enter(config: &Arc<Config>, raft: &Runtime, work: &Runtime) -> Result<W
         async move { timers::agree(&peers, &store, me, &known, timers, false).await }
     })
     .await?;
-    // Who is new has just asked all of them.
+    // A new node has just contacted every join address, so only a restarted one needs this check.
     if entered.known.is_empty() && !entered.member.founding {
         let join = config.cluster.join.clone();
         raft.spawn(bootstrap::name_strangers(peers.clone(), store.clone(), address.clone(), join));
     }
-    Ok(Way { store, peers, address, token, entered })
+    Ok(Admitted { store, peers, address, token, entered })
 }
 
-/// Returns how many activations of the process before are lost.
+/// Opens a session and returns the number of activations lost with the previous process.
 async fn open_session(
     groups: &Groups,
     records: &Records,
@@ -242,7 +242,7 @@ async fn open_session(
             // The rest follows when its shard has a leader.
             () = lifecycle::shards_are_late(groups) => {}
         }
-        // From here on nothing counts that an earlier process of this node still had under way.
+        // The new session supersedes all in-flight work of this node's earlier processes.
         let mut session = lifecycle::open(groups, node_name).await?;
         loop {
             let ready = async {
@@ -253,35 +253,36 @@ async fn open_session(
             tokio::select! {
                 biased;
                 lost = ready => return lost,
-                // That took too long.
+                // The session expired during fencing or registration.
                 () = lifecycle::expired(groups) => session = lifecycle::next(groups, node_name).await?,
             }
         }
     };
     tokio::select! {
         opened = open => opened,
-        // It would wait for a leader for ever.
+        // A removed node would otherwise wait for a leader forever.
         () = groups.forgotten() => Err(NodeError::Removed(groups.node())),
         never = groups.announce(&config.cluster.join, members) => match never {},
     }
 }
 
-/// The ways to other nodes, and where they reach this one; empty: nowhere.
+/// Starts the peer transport. Also returns the advertised address, which is empty without `cluster.addr`.
 fn peers(config: &Config, identity: &Identity, raft: &Runtime, work: &Runtime) -> Result<(Peers, String), NodeError> {
     let Some(address) = config.cluster.addr else { return Ok((Peers::none(), String::new())) };
     let listener = listen(address)?;
-    let bound = listener.local_addr().map_err(NodeError::io("the cluster address"))?;
-    // Port 0 was a free one.
+    let bound = listener.local_addr().map_err(NodeError::io("cannot get the cluster address"))?;
+    // With port 0, advertise the port that the kernel chose.
     let advertised = if address.port() == 0 { bound.to_string() } else { config.cluster.advertise_addr.clone() };
-    listener.set_nonblocking(true).map_err(NodeError::io("the cluster's listener"))?;
+    listener.set_nonblocking(true).map_err(NodeError::io("cannot set up the cluster listener"))?;
     let _on = raft.enter();
-    let listener = tokio::net::TcpListener::from_std(listener).map_err(NodeError::io("the cluster's listener"))?;
+    let listener =
+        tokio::net::TcpListener::from_std(listener).map_err(NodeError::io("cannot set up the cluster listener"))?;
     let me = bootstrap::introduction(identity.member.as_ref(), &config.node_name);
     let runtimes = Runtimes { control: raft.handle().clone(), others: work.handle().clone() };
     Ok((Peers::start(listener, &identity.token, me, runtimes), advertised))
 }
 
-/// What is known of the other nodes, from now on.
+/// Starts gossip and returns the liveness view.
 async fn members(
     config: &Config,
     groups: &Groups,
@@ -291,7 +292,7 @@ async fn members(
     runtime: &Runtime,
 ) -> Result<Members, NodeError> {
     let Some(listen) = config.cluster.addr else { return Ok(Members::alone()) };
-    // With port 0, that of the listener for calls.
+    // With port 0, use the port of the TCP listener.
     let port = address.rsplit_once(':').and_then(|(_, port)| port.parse().ok()).filter(|_| listen.port() == 0);
     let me = Myself {
         cluster_id: groups.settings().cluster_id.clone(),
@@ -302,7 +303,7 @@ async fn members(
         listen: SocketAddr::new(listen.ip(), port.unwrap_or(listen.port())),
         version: env!("CARGO_PKG_VERSION").to_owned(),
     };
-    // One that has just joined may not know the table yet.
+    // A node that has just joined may not have the node registry yet.
     let table = groups.node_table().map(|table| table.value).unwrap_or_default();
     let known = table.members().filter(|entry| entry.node != groups.node()).map(|entry| entry.address.clone());
     let mut seeds: Vec<String> = known.chain(config.cluster.join.clone()).collect();

@@ -1,20 +1,20 @@
-//! What a node asks of the system it runs on.
+//! Process-level setup: huge pages, the open file limit and signals.
 
-/// Where the system gives huge pages unasked, the first bytes of each arena become two megabytes: an idle node takes three
-/// times its memory, and so do containers, which inherit this and whose limits are small.
-pub(super) fn small_pages() {
+/// Disables transparent huge pages. With them each allocator arena takes at least 2 MB, which triples the memory of an
+/// idle node. Containers, whose limits are small, inherit the setting.
+pub(super) fn disable_huge_pages() {
     if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
-        tracing::warn!(%error, "the node takes more memory than it needs: huge pages cannot be turned off for it");
+        tracing::warn!(%error, "failed to disable transparent huge pages; memory use will be higher");
     }
 }
 
-/// Connections and containers (about six each) take descriptors; the soft limit that a login gives, often 1024, would end
-/// both early. Containers get a limit of their own.
+/// Raises the soft limit on open files to the hard limit. The usual 1024 is too low for connections and containers
+/// (about six descriptors each). Containers get their own limit.
 pub(super) fn raise_file_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum }) {
-        tracing::warn!(%error, "the limit of open files could not be raised");
+        tracing::warn!(%error, "failed to raise the open file limit");
     }
 }
 

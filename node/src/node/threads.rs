@@ -1,4 +1,4 @@
-//! The runtimes of a node.
+//! The node's Tokio runtimes.
 
 use tokio::runtime::{Builder, Runtime};
 
@@ -8,19 +8,19 @@ use super::NodeError;
 pub(super) async fn on<T: Send + 'static>(runtime: &Runtime, future: impl Future<Output = T> + Send + 'static) -> T {
     match runtime.spawn(future).await {
         Ok(value) => value,
-        // Nobody aborts it, so it panicked: pass that on.
+        // The task is never aborted, so it panicked.
         Err(error) => std::panic::resume_unwind(error.into_panic()),
     }
 }
 
-/// A runtime that ends without waiting, as it is dropped where others wait: also when a start fails halfway.
+/// A runtime that shuts down without blocking, so that async code can drop it, as a failed startup does.
 pub(super) struct Threads(Option<Runtime>);
 
 impl std::ops::Deref for Threads {
     type Target = Runtime;
 
     fn deref(&self) -> &Runtime {
-        self.0.as_ref().expect("it is taken only when dropped")
+        self.0.as_ref().expect("the runtime is only taken on drop")
     }
 }
 
@@ -32,9 +32,9 @@ impl Drop for Threads {
     }
 }
 
-/// Threads of openraft and the proposers: their tasks wake each other all the time, which is cheapest on one thread; more
-/// of them only where there are cores to spare. What takes long leaves them on its own.
-pub(super) fn of_raft() -> usize {
+/// Thread count for openraft and the proposers. Their tasks wake each other constantly, which is cheapest on one
+/// thread, so more are used only with spare cores. Slow work is offloaded.
+pub(super) fn raft_thread_count() -> usize {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     (cores / 2).clamp(1, 4)
 }

@@ -85,7 +85,7 @@ fn decode_base64(text: &str) -> Option<Vec<u8>> {
 
 impl ExecBody {
     /// # Errors
-    /// The texts of reference `rest-api.md` 7.2.
+    /// [`Malformed`], with the texts of apache/openwhisk `Exec.scala`.
     pub fn from_json(value: &RawValue, kinds: &dyn Kinds) -> Result<Self, Malformed> {
         let members = Members::parse(value.get()).map_err(|_| Malformed::new(messages::KIND_NOT_A_STRING))?;
         let kind = members.get("kind").and_then(text).ok_or_else(|| Malformed::new(messages::KIND_NOT_A_STRING))?;

@@ -51,11 +51,11 @@ pub struct Header {
 /// Why bytes are no frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    #[error("frames of version {0} are not known to this build, which knows {VERSION}")]
+    #[error("unsupported frame version {0}; this build supports {VERSION}")]
     Version(u8),
-    #[error("there is no message of kind {0}")]
+    #[error("unknown message kind {0}")]
     Kind(u8),
-    #[error("a message of {0} bytes is larger than {MAX_MESSAGE}")]
+    #[error("message of {0} bytes exceeds the limit of {MAX_MESSAGE}")]
     TooLarge(u32),
 }
 
@@ -107,8 +107,8 @@ impl fmt::Display for Kind {
             Self::Answer => "an answer",
             Self::Unserved => "a refusal",
             Self::Failed => "a failure",
-            Self::Withdrawn => "a withdrawal",
-            Self::Alive => "a sign of life",
+            Self::Withdrawn => "a cancellation",
+            Self::Alive => "a keepalive",
         })
     }
 }

@@ -223,7 +223,7 @@ fn whole(view: &StateView<'_>, id: &ActivationId) -> Result<Option<Activation>, 
 fn indexed_only(day: u32, id: &ActivationId) -> StoreError {
     StoreError::Unreadable {
         what: format!("the record of activation {id} of day {day}"),
-        cause: "it is listed but not there".to_owned(),
+        cause: "record is indexed but missing".to_owned(),
     }
 }
 
@@ -234,7 +234,10 @@ fn days(view: &StateView<'_>) -> Result<Vec<u32>, StoreError> {
     while let Some(key) = iterator.key() {
         let mut reader = KeyReader::new(view.tail(key));
         let Some(day) = reader.u8().and_then(|_| reader.u32()) else {
-            return Err(StoreError::Unreadable { what: "a key of a day".to_owned(), cause: "too short".to_owned() });
+            return Err(StoreError::Unreadable {
+                what: "a day partition key".to_owned(),
+                cause: "too short".to_owned(),
+            });
         };
         days.push(day);
         iterator.seek(view.full_key(&apply::after_prefix(&day_prefix(day))));

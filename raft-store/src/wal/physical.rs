@@ -45,11 +45,11 @@ pub fn read(file: &[u8], at: usize) -> Physical<'_> {
     if block_end - at < HEADER {
         let padding = &file[at..block_end.min(file.len())];
         if padding.iter().any(|byte| *byte != 0) {
-            return Physical::Bad("the end of a block is not padding");
+            return Physical::Bad("invalid padding at the end of a block");
         }
         return Physical::Padding { next: block_end };
     }
-    let Some(header) = file.get(at..at + HEADER) else { return Physical::Bad("it is cut short in a header") };
+    let Some(header) = file.get(at..at + HEADER) else { return Physical::Bad("truncated record header") };
     let checksum = u32::from_le_bytes([header[0], header[1], header[2], header[3]]);
     let length = usize::from(u16::from_le_bytes([header[4], header[5]]));
     let number = header[6];
@@ -61,7 +61,7 @@ pub fn read(file: &[u8], at: usize) -> Physical<'_> {
         return Physical::Bad("a record is longer than its block");
     }
     // The checksum covers the type and the data.
-    let Some(covered) = file.get(at + HEADER - 1..next) else { return Physical::Bad("it is cut short in a record") };
+    let Some(covered) = file.get(at + HEADER - 1..next) else { return Physical::Bad("truncated record") };
     if mask(crc32c::crc32c(covered)) != checksum {
         return Physical::Bad("checksum mismatch");
     }
@@ -72,7 +72,7 @@ pub fn read(file: &[u8], at: usize) -> Physical<'_> {
         4 => Kind::Last,
         // Compression, timestamp sizes, the predecessor's name, and all that readers may skip.
         9 | 10 | 128.. => Kind::Other,
-        _ => return Physical::Bad("a record of unknown type"),
+        _ => return Physical::Bad("unknown record type"),
     };
     Physical::Fragment { kind, data: &covered[1..], next }
 }

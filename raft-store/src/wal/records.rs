@@ -34,7 +34,7 @@ pub fn first_bad(files: &[Vec<u8>]) -> Option<Bad> {
         loop {
             match (read(bytes, at), &mut record) {
                 (Physical::End, None) => break,
-                (Physical::End, Some((offset, _))) => return bad(*offset, at, sequence, "it ends inside a record"),
+                (Physical::End, Some((offset, _))) => return bad(*offset, at, sequence, "log ends inside a record"),
                 (Physical::Bad(cause), open) => {
                     let offset = open.as_ref().map_or(at, |(offset, _)| *offset);
                     return bad(offset, at, sequence, cause);
@@ -67,7 +67,7 @@ pub fn first_bad(files: &[Vec<u8>]) -> Option<Bad> {
                 }
                 (Physical::Fragment { .. }, open) => {
                     let offset = open.as_ref().map_or(at, |(offset, _)| *offset);
-                    return bad(offset, at, sequence, "fragments of records are mixed up");
+                    return bad(offset, at, sequence, "record fragments are out of order");
                 }
             }
         }
@@ -126,12 +126,12 @@ fn claims_from(bytes: &[u8], from: usize) -> Option<u64> {
 /// The sequence number after a batch that should begin at `expected`.
 fn follow(batch: &[u8], expected: Option<u64>) -> Result<u64, &'static str> {
     let (Some(sequence), Some(count)) = (batch.first_chunk::<8>(), batch.get(8..12)) else {
-        return Err("a record is no batch of writes");
+        return Err("record is not a write batch");
     };
     let sequence = u64::from_le_bytes(*sequence);
     let count = u32::from_le_bytes([count[0], count[1], count[2], count[3]]);
     if expected.is_some_and(|expected| sequence > expected) {
-        return Err("records before it are missing");
+        return Err("preceding records are missing");
     }
     Ok(sequence + u64::from(count))
 }

@@ -19,15 +19,15 @@ use crate::{
     config::DEFAULT_DATA_DIR,
 };
 
-/// It is said so often how far a long command is.
-const TELL_EVERY: Duration = Duration::from_secs(5);
-const NOTHING: &str = "no backup was written";
+/// Interval between progress messages.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+const NOT_WRITTEN: &str = "no backup was written";
 
 #[derive(Debug, clap::Args)]
 pub struct Backup {
-    /// The file to write; there must be none of that name
+    /// Backup file to create; must not exist
     file: PathBuf,
-    /// Leave out these shards, which have lost two of their three nodes for good: their activations are not restored
+    /// Skip shards that have permanently lost two of their three replicas; their activations are not backed up
     #[arg(long, value_name = "N,...", value_delimiter = ',')]
     without_shards: Vec<u16>,
     #[command(flatten)]
@@ -36,7 +36,7 @@ pub struct Backup {
 
 #[derive(Debug, clap::Args)]
 pub struct Restore {
-    /// What `whisp cluster backup` has written
+    /// File written by `whisp cluster backup`
     file: PathBuf,
     /// Data directory of the new cluster's first node; it must be empty or absent
     #[arg(long, value_name = "DIR", env = "WHISP_DATA_DIR", default_value = DEFAULT_DATA_DIR)]
@@ -47,7 +47,7 @@ impl Backup {
     pub fn run(self) -> Result<(), CliError> {
         let Self { file, without_shards, target } = self;
         let bytes = take(&file, &target.data_dir, &TakeBackup { without_shards })?;
-        let text = format!("{}: {}, with secrets", file.display(), mb(bytes));
+        let text = format!("{}: {}, contains secrets", file.display(), mb(bytes));
         print(&target, &text, &json!({ "file": file, "bytes": bytes }))
     }
 }
@@ -55,15 +55,15 @@ impl Backup {
 impl Restore {
     pub fn run(self) -> Result<(), CliError> {
         let mut progress = Progress::begin();
-        let tell = &mut |done: &str, bytes| progress.tell(|| format!("{} {done}", mb(bytes)));
-        backup::restore(&self.file, &self.data_dir, tell).map_err(|error| CliError::Failed(error.into()))
+        let report = &mut |done: &str, bytes| progress.report(|| format!("{} {done}", mb(bytes)));
+        backup::restore(&self.file, &self.data_dir, report).map_err(|error| CliError::Failed(error.into()))
     }
 }
 
-/// Writes a backup under another name, and gives it its own once it is whole and on the disk. Returns its size.
+/// Writes the backup to a temporary file and renames it once it is complete and synced. Returns its size.
 fn take(file: &Path, data_dir: &Path, what: &TakeBackup) -> Result<u64, CliError> {
     if file.exists() {
-        return Err(CliError::Refused(format!("{} is there already, and is not replaced", file.display())));
+        return Err(CliError::Refused(format!("{} already exists; refusing to overwrite it", file.display())));
     }
     let mut unfinished = file.as_os_str().to_owned();
     unfinished.push(".part");
@@ -72,10 +72,10 @@ fn take(file: &Path, data_dir: &Path, what: &TakeBackup) -> Result<u64, CliError
     let out = File::options().write(true).create(true).truncate(false).mode(0o600).open(&unfinished);
     let out = out.with_context(named)?;
     if out.try_lock().is_err() {
-        return Err(CliError::Refused(format!("another backup writes {}", unfinished.display())));
+        return Err(CliError::Refused(format!("another backup is writing to {}", unfinished.display())));
     }
     let written = (|| {
-        // What a broken-off one left is written over.
+        // Overwrite whatever an interrupted backup left.
         out.set_len(0).and_then(|()| out.set_permissions(Permissions::from_mode(0o600))).with_context(named)?;
         let bytes = receive(client::stream(data_dir, "/backup", what)?, &out)?;
         out.sync_all().and_then(|()| fs::rename(&unfinished, file)).with_context(named)?;
@@ -84,23 +84,23 @@ fn take(file: &Path, data_dir: &Path, what: &TakeBackup) -> Result<u64, CliError
         Ok(bytes)
     })();
     if written.is_err() {
-        // It may be large, and is of no use.
+        // A partial backup is useless and may be large.
         let _ = fs::remove_file(&unfinished);
     }
     written
 }
 
-/// Copies a backup, and looks at each part on its way. Returns its size.
+/// Copies a backup, verifying each part. Returns its size.
 fn receive(from: impl Read, to: &File) -> anyhow::Result<u64> {
     let mut progress = Progress::begin();
-    let (_, mut reader) = Reader::open(Tee { from, to }).context(NOTHING)?;
-    while reader.next_part().context(NOTHING)?.is_some() {
-        progress.tell(|| format!("{} written", mb(reader.bytes())));
+    let (_, mut reader) = Reader::open(Tee { from, to }).context(NOT_WRITTEN)?;
+    while reader.next_part().context(NOT_WRITTEN)?.is_some() {
+        progress.report(|| format!("{} written", mb(reader.bytes())));
     }
     Ok(reader.bytes())
 }
 
-/// Writes what is read.
+/// A reader that copies everything it reads to a writer.
 struct Tee<R, W> {
     from: R,
     to: W,
@@ -114,7 +114,7 @@ impl<R: Read, W: Write> Read for Tee<R, W> {
     }
 }
 
-/// What is said on stderr while a command takes long.
+/// Rate-limited progress messages on stderr.
 struct Progress(Instant);
 
 impl Progress {
@@ -122,8 +122,8 @@ impl Progress {
         Self(Instant::now())
     }
 
-    fn tell(&mut self, text: impl FnOnce() -> String) {
-        if self.0.elapsed() >= TELL_EVERY {
+    fn report(&mut self, text: impl FnOnce() -> String) {
+        if self.0.elapsed() >= PROGRESS_INTERVAL {
             self.0 = Instant::now();
             eprintln!("whisp: {}", text());
         }

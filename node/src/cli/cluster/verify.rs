@@ -11,12 +11,12 @@ use crate::{
     config::HumanDuration,
 };
 
-/// What the node may take beyond the time it was given: it asks who is there, and for leaders.
-const BEYOND: Duration = Duration::from_secs(30);
+/// Added to the client's timeout, because the node also has to look up members and leaders.
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(30);
 
 #[derive(Debug, clap::Args)]
 pub struct Verify {
-    /// Patience with nodes that hold much
+    /// Time to wait for checksums; increase it for nodes with a lot of data
     #[arg(long, value_name = "TIME", default_value = "5m")]
     timeout: HumanDuration,
     #[command(flatten)]
@@ -26,26 +26,26 @@ pub struct Verify {
 impl Verify {
     pub fn run(self) -> Result<(), CliError> {
         let Self { timeout: HumanDuration(within), target } = self;
-        let question = CompareReplicas { timeout_ms: u64::try_from(within.as_millis()).unwrap_or(u64::MAX) };
-        let patience = within.saturating_add(BEYOND);
-        let groups: Vec<Compared> = client::post_within(&target.data_dir, "/cluster/verify", &question, patience)?;
+        let request = CompareReplicas { timeout_ms: u64::try_from(within.as_millis()).unwrap_or(u64::MAX) };
+        let timeout = within.saturating_add(TIMEOUT_MARGIN);
+        let groups: Vec<Compared> = client::post_within(&target.data_dir, "/cluster/verify", &request, timeout)?;
         print(&target, &table(&groups), &groups)?;
         verdict(&groups)
     }
 }
 
-/// The command's own: done, or what is wrong.
+/// Combines the groups' verdicts into the command's result.
 fn verdict(groups: &[Compared]) -> Result<(), CliError> {
     let count = |verdict: Verdict| groups.iter().filter(|group| group.verdict == verdict).count();
     let (different, unknown, all) = (count(Verdict::Different), count(Verdict::Unknown), groups.len());
     match (different, unknown) {
         (0, 0) => Ok(()),
         (0, _) => Err(CliError::Refused(format!("{unknown} of {all} groups could not be compared on all nodes"))),
-        _ => Err(CliError::Refused(format!("the copies of {different} of {all} groups differ"))),
+        _ => Err(CliError::Refused(format!("the replicas of {different} of {all} groups differ"))),
     }
 }
 
-/// A line for each group if all is well, else one for each of its different copies and each node without an answer.
+/// Renders, for each group, one row per distinct checksum and one per error.
 fn table(groups: &[Compared]) -> String {
     let mut rows = Vec::new();
     for group in groups {
@@ -61,7 +61,7 @@ fn table(groups: &[Compared]) -> String {
             }
         }
         let mut sums: Vec<_> = sums.into_iter().collect();
-        // What most have is most likely right.
+        // The most common checksum comes first: it is most likely the correct one.
         sums.sort_by_key(|(_, nodes)| std::cmp::Reverse(nodes.len()));
         let sums = sums.iter().map(|(Checksum { crc32, entries, bytes }, nodes)| {
             format!("{}: {entries} entries, {bytes} bytes, checksum {crc32:08x}", nodes.join(", "))
@@ -112,7 +112,7 @@ shard 2  unknown    no leader
         assert_eq!(table(&groups), expected);
         let told = |groups: &[Compared]| verdict(groups).map_err(|error| (error.exit_code(), error.to_string()));
         assert_eq!(told(&groups[..1]), Ok(()));
-        assert_eq!(told(&groups), Err((1, "the copies of 1 of 4 groups differ".to_owned())));
+        assert_eq!(told(&groups), Err((1, "the replicas of 1 of 4 groups differ".to_owned())));
         assert_eq!(told(&groups[2..]), Err((1, "2 of 2 groups could not be compared on all nodes".to_owned())));
     }
 }
