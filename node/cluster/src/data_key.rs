@@ -1,4 +1,4 @@
-//! The cluster's data key: what credentials are verified and sealed with.
+//! The cluster's data key, which verifies and encrypts credentials.
 
 use std::{
     fs::{File, OpenOptions},
@@ -42,7 +42,8 @@ pub enum DataKeyError {
     #[error("{} is accessible to other users (mode {mode:o}); set its mode to 600", path.display())]
     Exposed { path: PathBuf, mode: u32 },
     #[error(
-        "{} is missing but data written with it exists, so stored credentials cannot be verified; restore it from a backup",
+        "{} is missing but data written with it exists, so stored credentials cannot be verified; \
+         restore it from a backup",
         .0.display()
     )]
     Gone(PathBuf),
@@ -72,22 +73,22 @@ impl DataKey {
             return Err(DataKeyError::Exposed { path, mode });
         }
         let mut text = String::new();
-        // A longer file is another file.
+        // A valid key file is shorter than this limit.
         file.take(256).read_to_string(&mut text).map_err(failed)?;
         let key = text.strip_prefix(HEADER).and_then(|digits| <[u8; 32]>::from_hex(digits.trim_end()).ok());
         key.map(|key| Self::of(&key)).ok_or(DataKeyError::Malformed(path))
     }
 
-    /// Writes down the key of the cluster that this node joins; it is on the disk when this returns.
+    /// Durably stores the key of the cluster that this node joins.
     ///
     /// # Errors
-    /// [`DataKeyError`] if the disk refuses.
+    /// [`DataKeyError`] on a disk error.
     pub fn adopt(data_dir: &Path, key: &[u8; 32]) -> Result<Self, DataKeyError> {
         let path = data_dir.join(FILE);
         write(data_dir, &path, key).map_err(|source| DataKeyError::Io { path, source })
     }
 
-    /// What a node that joins is given.
+    /// The raw key, sent to joining nodes.
     pub fn bytes(&self) -> [u8; 32] {
         self.bytes
     }
@@ -140,7 +141,7 @@ fn mac(key: &[u8]) -> Hmac<Sha256> {
     <Hmac<Sha256> as Mac>::new_from_slice(key).expect("HMAC takes keys of any length")
 }
 
-/// The file gets its name only when it is whole: a crash leaves no half key behind.
+/// Writes a temporary file and renames it, so that a crash leaves no partial key.
 fn write(data_dir: &Path, path: &Path, key: &[u8; 32]) -> io::Result<DataKey> {
     let hex = hex::encode(key);
 

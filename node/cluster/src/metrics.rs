@@ -1,4 +1,4 @@
-//! Metrics of this node's part in the cluster: counted where things happen, put together when somebody looks.
+//! Cluster metrics of this node, collected on each scrape.
 
 use std::{
     fmt,
@@ -24,7 +24,7 @@ use crate::{
     raft::{GroupReport, Groups},
 };
 
-/// What nothing else remembers, since this process started.
+/// Counters since process start that no other component tracks.
 #[derive(Debug, Default)]
 pub(crate) struct Counts {
     leases_granted: AtomicU64,
@@ -37,7 +37,7 @@ pub(crate) struct Counts {
 }
 
 impl Counts {
-    /// This node asked for a read lease. `None`: nobody answered.
+    /// Counts a read lease request. `None`: no response.
     pub fn asked_for_lease(&self, answer: Option<&Renewed>) {
         let count = match answer {
             Some(Renewed::Granted(_)) => &self.leases_granted,
@@ -47,17 +47,17 @@ impl Counts {
         count.fetch_add(1, Relaxed);
     }
 
-    /// It had none for so long.
+    /// Adds to the time spent without a read lease.
     pub fn was_without_lease(&self, time: Duration) {
         self.without_lease_ns.fetch_add(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX), Relaxed);
     }
 
-    /// A request goes on with what this node knows, as no leader can be asked.
+    /// Counts a request served from local state because no leader was reachable.
     pub fn stale_request(&self) {
         self.stale_requests.fetch_add(1, Relaxed);
     }
 
-    /// This node, leading `meta`, gave another up for lost.
+    /// Counts a session that this node expired as leader of `meta`.
     pub fn session_expired(&self) {
         self.sessions_expired.fetch_add(1, Relaxed);
     }
@@ -117,7 +117,7 @@ impl ClusterMetrics {
         family(encoder, &list::RAFT_LEADER, of_groups(&|group| group.leader.unwrap_or(0)))?;
         family(encoder, &list::RAFT_TERM, of_groups(&|group| group.term))?;
         family(encoder, &list::RAFT_APPLIED, of_groups(&|group| group.applied))?;
-        // Only the leader knows of others.
+        // Only the leader knows the replication lag.
         let lag = |group: &GroupReport| group.lags.iter().map(|(_, entries)| *entries).max().unwrap_or(0);
         family(encoder, &list::RAFT_LAG, of_groups(&lag))
     }
@@ -183,7 +183,7 @@ fn family<'l, const N: usize>(
 fn sample(metric: &Metric, value: u64, encoder: MetricEncoder) -> fmt::Result {
     match metric.kind {
         Kind::Counter => ConstCounter::new(value).encode(encoder),
-        // No index and no number of anything is beyond what a gauge holds.
+        // Indexes and counts fit into an `i64`.
         _ => ConstGauge::new(value as i64).encode(encoder),
     }
 }

@@ -1,5 +1,5 @@
-//! Copies of code that other nodes keep, so that the next container of an action needs none of them. The least recently used
-//! go when there are too many. What this node itself has to keep is never here.
+//! LRU cache of code blobs fetched from peers, so that an action's next container starts without a download. Blobs that
+//! this node must keep are stored separately.
 
 use std::{path::PathBuf, time::SystemTime};
 
@@ -10,14 +10,14 @@ use crate::blobs::files::{BlobError, Blobs, NamedCode};
 
 const LOG_TARGET: &str = "node::cluster::blobs::cache";
 
-/// Room for copies unless someone says otherwise.
+/// Default cache capacity.
 pub const DEFAULT_CACHE: ByteSize = ByteSize::mib(1024);
 
-/// Copies in files; the time of a file is that of its last use. All methods may wait for the disk.
+/// On-disk cache; a file's modification time is its last use. All methods may block on disk I/O.
 pub struct CodeCache {
     files: Blobs,
     limit: u64,
-    /// At most so many bytes are there.
+    /// Upper bound on the bytes in the cache.
     bytes: Mutex<u64>,
 }
 
@@ -27,7 +27,7 @@ impl CodeCache {
     /// # Errors
     /// If it cannot be made.
     pub fn open(dir: PathBuf, limit: ByteSize) -> Result<Self, BlobError> {
-        // Nobody has looked: the first copy has it counted.
+        // The size is unknown, so make the first insert scan the directory.
         let bytes = Mutex::new(u64::MAX);
         Ok(Self { files: Blobs::open_copies(dir)?, limit: limit.bytes(), bytes })
     }
@@ -48,7 +48,7 @@ impl CodeCache {
     }
 
     /// As [`Blobs::read`]; it does not count as a use.
-    pub(super) fn look_into(&self, sha256: &[u8; 32]) -> Result<Vec<u8>, BlobError> {
+    pub(super) fn peek(&self, sha256: &[u8; 32]) -> Result<Vec<u8>, BlobError> {
         self.files.read(sha256)
     }
 
@@ -65,13 +65,13 @@ impl CodeCache {
         self.evict(&mut bytes)
     }
 
-    /// This node keeps the file now.
+    /// Removes a blob that this node now stores durably.
     pub(super) fn forget(&self, sha256: &[u8; 32]) {
-        // It goes with the oldest otherwise.
+        // If this fails, eviction removes the file later.
         let _ = self.files.remove(sha256);
     }
 
-    /// Takes over what `kept` has not had to keep for a day, and answers how many files that were.
+    /// Moves the blobs that `kept` has not renewed for a day into the cache, and returns their number.
     pub(super) fn take_over(&self, kept: &Blobs, now: SystemTime) -> Result<u64, BlobError> {
         let taken = kept.hand_over(&self.files, now)?;
         if taken > 0 {
@@ -87,8 +87,8 @@ impl CodeCache {
         self.files.collect(named, now)
     }
 
-    /// Removes the least recently used while there are too many bytes, and an eighth more, so that not every copy makes us
-    /// look at all.
+    /// Once over the limit, evicts the least recently used blobs down to 7/8 of it, so that not every insert scans the
+    /// directory.
     fn evict(&self, bytes: &mut u64) -> Result<(), BlobError> {
         if *bytes <= self.limit {
             return Ok(());

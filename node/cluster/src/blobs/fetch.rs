@@ -1,4 +1,4 @@
-//! Code that is not here comes from a node that has it: from one that answers soon, whatever the others do.
+//! Fetches missing code blobs from peers. Requests are hedged, so an unresponsive peer does not stall the fetch.
 
 use std::{
     collections::HashMap,
@@ -20,7 +20,7 @@ use protocol::{
 use rand::seq::SliceRandom;
 use tokio::sync::oneshot;
 
-use super::{Cluster, Room, ShareError, blocking};
+use super::{Cluster, MemoryBudget, ShareError, blocking};
 use crate::blobs::{
     files,
     files::{BlobError, hex},
@@ -28,22 +28,22 @@ use crate::blobs::{
 
 const LOG_TARGET: &str = "node::cluster::blobs::fetch";
 
-/// Who has not answered by then is not the only one asked any more.
-const PATIENCE: Duration = Duration::from_millis(200);
-/// For one part.
-const WITHIN: Duration = Duration::from_secs(5);
+/// Delay before the request is also sent to the next peer.
+const HEDGE_DELAY: Duration = Duration::from_millis(200);
+/// Timeout for one part.
+const PART_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// No other node gave code that is not here.
+/// A missing blob could not be fetched from any peer.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("failed to fetch code blob {} from any node: {causes}", hex(sha256))]
 pub struct NotGiven {
     pub sha256: [u8; 32],
     pub causes: String,
-    /// A majority of the voters does not have it: time does not mend that.
+    /// A majority of the voters lacks the blob, so retrying will not help.
     pub lost: bool,
 }
 
-/// What is being fetched for readers: one who comes later waits for the same bytes.
+/// In-flight fetches. Concurrent readers of a blob share one.
 #[derive(Default)]
 pub(super) struct Flights(Mutex<HashMap<[u8; 32], Flight>>);
 
@@ -51,27 +51,27 @@ type Outcome = Result<Bytes, NotGiven>;
 type Flight = Shared<BoxFuture<'static, Outcome>>;
 
 impl Flights {
-    /// The flight that brings this code. One that begins with this also has where its outcome goes.
+    /// Joins or registers the fetch of a blob. The caller that registers it also gets the sender for its outcome.
     fn join(&self, sha256: [u8; 32]) -> (Flight, Option<oneshot::Sender<Outcome>>) {
         let mut flights = self.0.lock();
         if let Some(flight) = flights.get(&sha256) {
             return (flight.clone(), None);
         }
-        let (landed, outcome) = oneshot::channel::<Outcome>();
+        let (sender, outcome) = oneshot::channel::<Outcome>();
         let ended = move |_| Err(NotGiven { sha256, causes: "this node is stopping".to_owned(), lost: false });
         let flight = outcome.map(move |outcome| outcome.unwrap_or_else(ended)).boxed().shared();
         flights.insert(sha256, flight.clone());
-        (flight, Some(landed))
+        (flight, Some(sender))
     }
 }
 
-/// Ends a flight, however its task ends.
-struct Landing {
+/// Unregisters an in-flight fetch, however its task ends.
+struct FlightGuard {
     cluster: Arc<Cluster>,
     sha256: [u8; 32],
 }
 
-impl Drop for Landing {
+impl Drop for FlightGuard {
     fn drop(&mut self) {
         self.cluster.flights.0.lock().remove(&self.sha256);
     }
@@ -91,17 +91,17 @@ impl Cluster {
         Ok(self.fetch(sha256, size).await?)
     }
 
-    /// The same without a trace among the copies.
+    /// Like [`Self::read`], but leaves the cache unchanged.
     pub(super) async fn read_once(self: &Arc<Self>, sha256: [u8; 32], size: u64) -> Result<Bytes, ShareError> {
         let cluster = Arc::clone(self);
-        let here = blocking(move || cluster.local.read(&sha256).or_else(|_| cluster.cache.look_into(&sha256)));
+        let here = blocking(move || cluster.local.read(&sha256).or_else(|_| cluster.cache.peek(&sha256)));
         match here.await? {
             Ok(code) => Ok(code.into()),
             Err(_) => Ok(self.download(sha256, size, &self.fetches).await?),
         }
     }
 
-    /// `Err` inside: what the disk says.
+    /// Reads from the local store or the cache. The inner error is the local store's.
     async fn read_here(self: &Arc<Self>, sha256: [u8; 32]) -> Result<Result<Bytes, BlobError>, ShareError> {
         let cluster = Arc::clone(self);
         let read = blocking(move || {
@@ -110,24 +110,24 @@ impl Cluster {
         read.await
     }
 
-    /// Gets code once for all who want it at the time.
+    /// Fetches a blob once for all concurrent readers.
     async fn fetch(self: &Arc<Self>, sha256: [u8; 32], size: u64) -> Result<Bytes, NotGiven> {
         let (flight, begun) = self.flights.join(sha256);
-        if let Some(landed) = begun {
-            let landing = Landing { cluster: Arc::clone(self), sha256 };
-            // A task of its own: the reader who began it may go away.
+        if let Some(sender) = begun {
+            let guard = FlightGuard { cluster: Arc::clone(self), sha256 };
+            // Spawned, because the first reader may be cancelled.
             self.on.spawn(async move {
-                let code = landing.cluster.fetch_and_keep(sha256, size).await;
-                drop(landing);
-                // Nobody may want it any more.
-                let _ = landed.send(code);
+                let code = guard.cluster.fetch_and_keep(sha256, size).await;
+                drop(guard);
+                // All readers may be gone.
+                let _ = sender.send(code);
             });
         }
         flight.await
     }
 
     async fn fetch_and_keep(self: &Arc<Self>, sha256: [u8; 32], size: u64) -> Result<Bytes, NotGiven> {
-        // An earlier flight may have landed since the reader looked.
+        // An earlier fetch may have completed since the reader's miss.
         if let Ok(Ok(code)) = self.read_here(sha256).await {
             return Ok(code);
         }
@@ -135,7 +135,7 @@ impl Cluster {
         let (cluster, bytes) = (Arc::clone(self), code.clone());
         let kept = blocking(move || {
             if cluster.catalog.is_short() {
-                // What room is left is for what was promised.
+                // The remaining disk space is reserved for accepted work.
                 Ok(())
             } else if cluster.is_voter() {
                 cluster.local.store(&sha256, &bytes)
@@ -149,10 +149,10 @@ impl Cluster {
         Ok(code)
     }
 
-    /// Gets `size` bytes from one of the other nodes and checks them. `room` bounds the memory for them.
-    pub(super) async fn download(&self, sha256: [u8; 32], size: u64, room: &Room) -> Result<Bytes, NotGiven> {
+    /// Gets `size` bytes from one of the other nodes and checks them. `budget` bounds the memory for them.
+    pub(super) async fn download(&self, sha256: [u8; 32], size: u64, budget: &MemoryBudget) -> Result<Bytes, NotGiven> {
         let size = usize::try_from(size).unwrap_or(usize::MAX);
-        let _room = room.reserve(size.saturating_add(2 * PART)).await;
+        let _permit = budget.reserve(size.saturating_add(2 * PART)).await;
         let first = ReadBlobPart { sha256, offset: 0 };
         let mut sources = self.sources().into_iter();
         let mut asked = FuturesUnordered::new();
@@ -161,9 +161,11 @@ impl Cluster {
         // This node would not ask if it had it.
         let mut without = usize::from(voters.contains(&self.voters.here()));
         loop {
-            // One more at each turn: the last one has failed, or lets us wait.
+            // Add one source per iteration: the previous one has failed or is slow.
             match sources.next() {
-                Some(source) => asked.push(async move { (source, self.peers.call(source, &first, WITHIN).await) }),
+                Some(source) => {
+                    asked.push(async move { (source, self.peers.call(source, &first, PART_TIMEOUT).await) })
+                }
                 None if asked.is_empty() => {
                     let lost = without > voters.len() / 2;
                     return Err(NotGiven { sha256, causes: causes.join("; "), lost });
@@ -172,7 +174,7 @@ impl Cluster {
             }
             let (source, answer) = tokio::select! {
                 Some(answered) = asked.next() => answered,
-                () = tokio::time::sleep(PATIENCE), if sources.len() > 0 => continue,
+                () = tokio::time::sleep(HEDGE_DELAY), if sources.len() > 0 => continue,
             };
             let refused = match answer {
                 Ok(None) => Refused::without("blob not found"),
@@ -183,7 +185,13 @@ impl Cluster {
                     }
                     Err(refused) => {
                         let cause = &refused.cause;
-                        tracing::warn!(target: LOG_TARGET, node = %source, code = hex(&sha256), cause, "failed to download code blob from peer");
+                        tracing::warn!(
+                            target: LOG_TARGET,
+                            node = %source,
+                            code = hex(&sha256),
+                            cause,
+                            "failed to download code blob from peer"
+                        );
                         refused
                     }
                 },
@@ -194,7 +202,7 @@ impl Cluster {
         }
     }
 
-    /// Who may have code: the voters, then all others, each in a random order, so that they share the load.
+    /// Peers to try: voters, then learners, each shuffled to spread the load.
     fn sources(&self) -> Vec<NodeId> {
         let (here, voters) = (self.voters.here(), self.voters.voters());
         let others = self.voters.nodes().into_iter().filter(|node| *node != here);
@@ -211,7 +219,7 @@ impl Cluster {
         code.reserve_exact(size.saturating_sub(code.len()));
         while code.len() < size {
             let next = ReadBlobPart { sha256, offset: code.len() as u64 };
-            match self.peers.call(source, &next, WITHIN).await.map_err(|error| Refused::for_now(&error))? {
+            match self.peers.call(source, &next, PART_TIMEOUT).await.map_err(|error| Refused::for_now(&error))? {
                 Some(part) if !part.chunk.is_empty() => code.extend_from_slice(&part.chunk),
                 _ => return Err(Refused::without(&format!("blob is truncated: {} of {size} bytes", code.len()))),
             }
@@ -224,10 +232,10 @@ impl Cluster {
     }
 }
 
-/// Why a node did not give code.
+/// Why a download from one peer failed.
 struct Refused {
     cause: String,
-    /// It does not have it, or not whole.
+    /// The peer's blob is missing or damaged.
     is_without: bool,
 }
 

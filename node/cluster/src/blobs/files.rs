@@ -1,9 +1,9 @@
-//! Action code that is too large for the log: files named by their SHA-256, under `blobs` in the data directory. Which nodes
-//! of a cluster have which of them is `cluster/blobs.rs`.
+//! Action code that is too large for the log: files named by their SHA-256, under `blobs` in the data directory.
+//! [`crate::blobs`] replicates them.
 //!
-//! A file is there in full or not at all: it is written under another name, fsynced and renamed, and the directory is
-//! fsynced, *before* the action that names it is proposed. Nobody deletes a file with its action, as another may name
-//! the same; [`Blobs::collect`] removes what no action has named for 24 hours. Each upload renews those.
+//! Writes are atomic: a temporary file is fsynced and renamed, and the directory fsynced, *before* the action that
+//! references it is proposed. Actions can share a file, so deleting an action leaves it. [`Blobs::collect`] removes
+//! files that have been unreferenced for 24 hours; each upload restarts that period.
 
 use std::{
     collections::HashMap,
@@ -21,14 +21,14 @@ use sha2::{Digest, Sha256};
 
 const LOG_TARGET: &str = "node::entities::code";
 
-/// How long a file stays that no action names.
+/// Retention of unreferenced files.
 pub const UNREFERENCED_FOR: Duration = Duration::from_secs(24 * 3600);
-/// How long the rest of an upload stays that came to no end.
+/// Retention of abandoned uploads.
 const UNFINISHED_FOR: Duration = Duration::from_secs(3600);
-/// Names of files that are not complete begin so.
+/// File name prefix of incomplete uploads.
 const UNFINISHED: &str = "new-";
 
-/// The code files that actions name, with their sizes in bytes.
+/// The code files that actions reference, with their sizes in bytes.
 pub type NamedCode = HashMap<[u8; 32], u64>;
 
 /// The hash that names code.
@@ -48,7 +48,7 @@ pub enum BlobError {
     Io { doing: &'static str, path: PathBuf, source: io::Error },
     #[error("checksum mismatch in code blob {}", .0.display())]
     Corrupted(PathBuf),
-    /// An upload brought other bytes than it said.
+    /// The uploaded bytes do not match the declared hash.
     #[error("uploaded code does not match checksum {}", hex(.0))]
     Mistaken([u8; 32]),
 }
@@ -69,12 +69,11 @@ struct Inner {
     dir: PathBuf,
     /// False: nothing is fsynced, so a crash may take or tear files.
     durable: bool,
-    /// Held while the age of a file begins anew or decides about it, so that an upload never relies on a file that is
-    /// being removed.
+    /// Serializes renewal and removal, so that an upload never relies on a file that is being removed.
     renewing: Mutex<()>,
 }
 
-/// A file as it lies there.
+/// Metadata of a blob file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Listed {
     pub modified: SystemTime,
@@ -82,7 +81,7 @@ pub(crate) struct Listed {
     pub sha256: [u8; 32],
 }
 
-/// Nobody else reads the code of actions.
+/// Creates `dir` with owner-only access, to keep action code private.
 fn make_private(dir: &Path) -> Result<(), BlobError> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(failed("create", dir))
 }
@@ -100,7 +99,7 @@ impl Blobs {
         Ok(Self(Arc::new(Inner { dir, durable: true, renewing: Mutex::new(()) })))
     }
 
-    /// The same for copies of what others have: they need not outlive a crash.
+    /// Like [`Self::open`], without fsync: cached blobs need not survive a crash.
     pub(crate) fn open_copies(dir: PathBuf) -> Result<Self, BlobError> {
         make_private(&dir)?;
         Ok(Self(Arc::new(Inner { dir, durable: false, renewing: Mutex::new(()) })))
@@ -109,7 +108,7 @@ impl Blobs {
     /// Stores `bytes`, whose hash is `sha256`, durably.
     ///
     /// # Errors
-    /// If the disk refuses.
+    /// On a disk error.
     pub fn store(&self, sha256: &[u8; 32], bytes: &[u8]) -> Result<(), BlobError> {
         if self.renew(sha256)? {
             return Ok(());
@@ -121,7 +120,7 @@ impl Blobs {
             self.place(&file, &unfinished, sha256)
         })();
         if written.is_err() {
-            // Whatever went wrong before, the rest of a file that may fill the disk should not stay.
+            // Best effort: a partial file would waste disk space.
             let _ = fs::remove_file(&unfinished);
         }
         written
@@ -130,7 +129,7 @@ impl Blobs {
     /// Writes a part of an upload, at `offset` bytes from its beginning.
     ///
     /// # Errors
-    /// If the disk refuses.
+    /// On a disk error.
     pub fn write_part(&self, upload: &[u8; 16], offset: u64, chunk: &[u8]) -> Result<(), BlobError> {
         let path = self.unfinished(upload);
         let file = File::options().write(true).create(true).truncate(false).open(&path);
@@ -140,7 +139,7 @@ impl Blobs {
     /// Ends an upload: its parts are the code `sha256`, which is stored durably when this returns.
     ///
     /// # Errors
-    /// They are other code, or the disk refuses. Nothing is left of the upload then.
+    /// On a checksum mismatch or an I/O error. The upload is then discarded.
     pub fn finish(&self, upload: &[u8; 16], sha256: &[u8; 32]) -> Result<(), BlobError> {
         let path = self.unfinished(upload);
         let finished = (|| {
@@ -159,14 +158,14 @@ impl Blobs {
     /// The bytes named `sha256`.
     ///
     /// # Errors
-    /// If they are not there, or are others.
+    /// If the file is missing, unreadable or corrupted.
     pub fn read(&self, sha256: &[u8; 32]) -> Result<Vec<u8>, BlobError> {
         let path = self.path(sha256);
         let bytes = fs::read(&path).map_err(failed("read", &path))?;
         if self::sha256(&bytes) == *sha256 { Ok(bytes) } else { Err(BlobError::Corrupted(path)) }
     }
 
-    /// Up to `most` bytes of the file behind `offset`, unchecked. `None`: there is no such file.
+    /// Up to `most` bytes starting at `offset`, unverified. `None`: there is no such file.
     ///
     /// # Errors
     /// If it cannot be read.
@@ -192,27 +191,29 @@ impl Blobs {
         Some(Listed { modified: file.modified().ok()?, size: file.len(), sha256: *sha256 })
     }
 
-    /// Checks the file and starts its 24 hours anew. False if it is not there, or is damaged.
+    /// Verifies the file and restarts its retention period. False if it is missing or damaged.
     ///
     /// # Errors
     /// If it cannot be opened or synced.
     pub fn renew(&self, sha256: &[u8; 32]) -> Result<bool, BlobError> {
-        // Its time first: from then on nobody removes it while it is read.
+        // Touch first, so that the file is not collected while it is verified.
         let Some(mut file) = self.touch(sha256)? else { return Ok(false) };
         let path = self.path(sha256);
-        // Some file systems say so of damage.
-        let unreadable = |error: &io::Error| tracing::warn!(target: LOG_TARGET, file = %path.display(), %error, "failed to read code blob");
+        // Some file systems report corruption as a read error.
+        let unreadable = |error: &io::Error| {
+            tracing::warn!(target: LOG_TARGET, file = %path.display(), %error, "failed to read code blob");
+        };
         if !hash_of_file(&mut file).inspect_err(unreadable).is_ok_and(|found| found == *sha256) {
-            // Its time says when it was whole.
+            // A recent modification time would mark the file as verified.
             file.set_modified(SystemTime::UNIX_EPOCH).map_err(failed("renew", &path))?;
             return Ok(false);
         }
-        // The time must last as long as the promise, and the file may be there only since a rename that nobody synced.
+        // The new time must survive a crash, and the rename that created the file may not be synced yet.
         self.sync(&file, &path)?;
         Ok(true)
     }
 
-    /// Makes the file the youngest of all. `None`: there is none.
+    /// Sets the file's modification time to now. `None`: there is no such file.
     pub(crate) fn touch(&self, sha256: &[u8; 32]) -> Result<Option<File>, BlobError> {
         let path = self.path(sha256);
         let _renewing = self.0.renewing.lock();
@@ -225,9 +226,9 @@ impl Blobs {
         Ok(Some(file))
     }
 
-    /// Removes files that are not in `named`, and were neither in it at an earlier look nor stored since
-    /// [`UNREFERENCED_FOR`] before `now`; answers how many. Idempotent. `named`: all that actions name, read after this
-    /// node applied every write it answered.
+    /// Removes files that were neither stored nor seen in `named` during the [`UNREFERENCED_FOR`] before `now`, and
+    /// returns their number. Idempotent. `named`: all referenced blobs, read after this node applied every write it
+    /// acknowledged.
     ///
     /// # Errors
     /// If the directory cannot be read. A file that cannot be removed is logged and left for the next time.
@@ -235,7 +236,7 @@ impl Blobs {
         self.each(|path, hash, file| {
             let Some(hash) = hash else { return remove_if(is_older(file.modified()?, now, UNFINISHED_FOR), path) };
             if named.contains_key(hash) && !makes(Mistake::CollectsNamedCode) {
-                // The time of the last access says when an action was last seen to name it.
+                // The access time records when the file was last seen referenced.
                 File::open(path)?.set_times(FileTimes::new().set_accessed(now))?;
                 return Ok(false);
             }
@@ -244,7 +245,7 @@ impl Blobs {
     }
 
     /// Moves all files that were last stored more than [`UNREFERENCED_FOR`] before `now` to `other`, on the same disk, and
-    /// answers how many.
+    /// returns their number.
     ///
     /// # Errors
     /// As for [`Blobs::collect`].
@@ -293,7 +294,7 @@ impl Blobs {
         for entry in fs::read_dir(dir).map_err(failed("list", dir))? {
             let entry = entry.map_err(failed("list", dir))?;
             let Some(sha256) = entry.file_name().to_str().and_then(hash_of) else { continue };
-            // Who is gone by now is not there.
+            // The file may have been removed since the listing.
             let Ok(file) = entry.metadata() else { continue };
             files.push(Listed { modified: file.modified().map_err(failed("list", dir))?, size: file.len(), sha256 });
         }
@@ -305,14 +306,14 @@ impl Blobs {
         fs::remove_file(&path).map_err(failed("remove", &path))
     }
 
-    /// Gives the complete file `unfinished` its name.
+    /// Renames the completed temporary file to its final name.
     fn place(&self, file: &File, unfinished: &Path, sha256: &[u8; 32]) -> Result<(), BlobError> {
         if self.0.durable {
             file.sync_all().map_err(failed("sync", unfinished))?;
         }
         let path = self.path(sha256);
         {
-            // An old damaged file of that name may be looked at for removal.
+            // The collector may be about to remove an old, damaged file of that name.
             let _renewing = self.0.renewing.lock();
             fs::rename(unfinished, &path).map_err(failed("rename to", &path))?;
         }
@@ -358,7 +359,7 @@ fn sync_dir(dir: &Path) -> Result<(), BlobError> {
 }
 
 fn is_older(time: SystemTime, now: SystemTime, than: Duration) -> bool {
-    // One from the future is young.
+    // A time in the future counts as recent.
     now.duration_since(time).is_ok_and(|age| age > than)
 }
 

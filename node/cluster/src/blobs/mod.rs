@@ -1,12 +1,12 @@
-//! Action code above 64 KiB in a cluster. On a node it is a file named by its hash ([`Blobs`]); here is which nodes have it.
+//! Replication of action code above 64 KiB. Each node stores such a blob as a file named by its hash ([`Blobs`]).
 //!
-//! - The voters of `meta` keep all code that actions name. [`SharedBlobs::store`] returns once a majority of them has it on
-//!   disk (`upload.rs`); then the action is proposed, on the condition that they still are the voters.
-//! - All others fetch what they run (`fetch.rs`) and keep copies as long as there is room for them (`cache.rs`).
-//! - What a voter misses it fetches as well, and so does a node before it becomes one (`repair.rs`).
+//! - The voters of `meta` keep all referenced blobs. [`SharedBlobs::store`] returns once a majority has the blob on
+//!   disk (`upload.rs`); the action is then proposed on the condition that the voters have not changed.
+//! - Other nodes fetch blobs on demand (`fetch.rs`) and cache them (`cache.rs`).
+//! - Voters, and nodes about to become voters, fetch the blobs that they lack (`repair.rs`).
 //!
-//! `serve.rs` answers the other nodes. Code travels in parts of a megabyte, so that a node has one copy of it in memory and
-//! little beside.
+//! `serve.rs` handles requests from peers. Blobs are sent in 1 MiB parts, so a node holds little more than one copy in
+//! memory.
 
 mod cache;
 mod fetch;
@@ -40,24 +40,24 @@ pub use self::{
     fetch::NotGiven,
     repair::{Incomplete, prepare},
 };
-use self::{fetch::Flights, repair::Look};
+use self::{fetch::Flights, repair::Check};
 use crate::{
     blobs::files::{BlobError, Blobs, NamedCode},
     entities::{EntityError, named_code},
     raft::Groups,
 };
 
-/// Who is in the cluster.
+/// The cluster's membership.
 pub trait Voters: Send + Sync {
     /// The voters of `meta`; while one set replaces another, those of both.
     fn voters(&self) -> Vec<NodeId>;
     /// All nodes, voters and learners.
     fn nodes(&self) -> Vec<NodeId>;
-    /// This one.
+    /// This node.
     fn here(&self) -> NodeId;
 }
 
-/// As in the log here: what is proposed from now on comes after it.
+/// Uses the latest membership in the local log, which precedes any new proposal.
 impl Voters for Groups {
     fn voters(&self) -> Vec<NodeId> {
         self.hosted(GroupId::Meta).iter().flat_map(|meta| meta.voter_ids()).map(NodeId).collect()
@@ -73,16 +73,16 @@ impl Voters for Groups {
     }
 }
 
-/// What the store of this node says.
+/// The local store, as far as blob replication needs it.
 pub trait Catalog: Send + Sync {
     /// Index of the last applied entry of `meta`.
     fn applied(&self) -> u64;
-    /// The code files that actions name. May wait for the disk.
+    /// The code files that actions reference. May wait for the disk.
     ///
     /// # Errors
     /// If the store cannot be read.
     fn named(&self) -> Result<NamedCode, EntityError>;
-    /// Is there too little room on the disk for anything new?
+    /// Whether disk space is too low for new data.
     fn is_short(&self) -> bool;
 }
 
@@ -105,12 +105,12 @@ impl Catalog for Store {
 pub enum ShareError {
     #[error(transparent)]
     Local(#[from] BlobError),
-    /// Nothing was proposed; time may mend it.
+    /// Nothing was proposed; a retry may succeed.
     #[error("failed to replicate code to a majority ({have} of {of} voters stored it): {causes}")]
     NoMajority { have: usize, of: usize, causes: String },
     #[error(transparent)]
     NotGiven(#[from] NotGiven),
-    /// What room is left is for what was promised.
+    /// The remaining disk space is reserved for accepted work.
     #[error("the disk is almost full")]
     NoSpace,
     #[error("the node is stopping")]
@@ -127,7 +127,7 @@ impl ShareError {
     }
 }
 
-/// What a node shares code with.
+/// Dependencies of [`SharedBlobs`].
 pub struct Parts {
     pub blobs: Blobs,
     pub cache: CodeCache,
@@ -140,38 +140,38 @@ pub struct Parts {
 #[derive(Clone)]
 pub struct SharedBlobs {
     local: Blobs,
-    /// `None`: there are no others, and never will be.
+    /// `None`: standalone, without replication.
     cluster: Option<Arc<Cluster>>,
 }
 
 struct Cluster {
-    /// What this node has to keep.
+    /// Blobs that this node must keep.
     local: Blobs,
-    /// What it may forget.
+    /// Blobs that it may evict.
     cache: CodeCache,
     peers: Peers,
     voters: Arc<dyn Voters>,
     catalog: Arc<dyn Catalog>,
-    /// Where code is sent and fetched: not where somebody waits for it, who may go away.
+    /// Runtime for transfers, which must outlive a cancelled caller.
     on: Handle,
-    /// Memory for code on its way: one for each purpose, so that none waits behind another.
-    uploads: Room,
-    fetches: Room,
-    repairs: Room,
+    /// Separate memory budgets, so that one kind of transfer does not block another.
+    uploads: MemoryBudget,
+    fetches: MemoryBudget,
+    repairs: MemoryBudget,
     flights: Flights,
-    /// One after the other: two would fetch the same.
+    /// Serializes repairs, which would otherwise fetch the same blobs.
     completing: tokio::sync::Mutex<()>,
     fetched: AtomicU64,
     repaired: AtomicU64,
 }
 
 impl SharedBlobs {
-    /// Those of a node without others, for tests and tools.
+    /// A blob store without replication, for tests and tools.
     pub fn alone(blobs: Blobs) -> Self {
         Self { local: blobs, cluster: None }
     }
 
-    /// Those of a member of a cluster, in their folders under `data_dir`. `on`: as for [`Self::start`].
+    /// The blob store of a cluster member, under `data_dir`. `on`: as for [`Self::start`].
     ///
     /// # Errors
     /// If the folders cannot be made.
@@ -186,8 +186,7 @@ impl SharedBlobs {
         Ok(Self::start(parts, on))
     }
 
-    /// Answers the peers' calls, and fetches what this node has to have and has not, from now on; on the runtime `on`. Both
-    /// end with the last clone.
+    /// Starts serving peers and repairing missing blobs on the runtime `on`. Both stop when the last clone is dropped.
     pub fn start(parts: Parts, on: &Handle) -> Self {
         let Parts { blobs, cache, peers, voters, catalog } = parts;
         let cluster = Arc::new(Cluster {
@@ -197,9 +196,9 @@ impl SharedBlobs {
             voters,
             catalog,
             on: on.clone(),
-            uploads: Room::new(),
-            fetches: Room::new(),
-            repairs: Room::new(),
+            uploads: MemoryBudget::new(),
+            fetches: MemoryBudget::new(),
+            repairs: MemoryBudget::new(),
             flights: Flights::default(),
             completing: tokio::sync::Mutex::default(),
             fetched: AtomicU64::new(0),
@@ -210,15 +209,15 @@ impl SharedBlobs {
         Self { local: blobs, cluster: Some(cluster) }
     }
 
-    /// Stores `code`, whose hash is `sha256`, on the voters, and returns once a majority of them has it on disk, with all who
-    /// were asked, in ascending order; the others get it meanwhile, unless they are much slower. Code that is there already is
-    /// not sent, and its 24 hours begin anew.
+    /// Stores `code`, whose hash is `sha256`, on the voters. Returns all voters in ascending order once a majority has
+    /// it on disk; the other uploads continue in the background unless they are much slower. A voter that already has
+    /// the blob only restarts its retention period.
     ///
     /// The action that names the code is proposed on the condition that these are the voters
     /// ([`protocol::command::Condition::Voters`]). `None`: on no condition, as there are no others.
     ///
     /// # Errors
-    /// The disk of an only voter refuses, or there is no majority within a minute.
+    /// If the only voter has a disk error, or no majority stores the blob within a minute.
     pub async fn store(&self, sha256: [u8; 32], code: Bytes) -> Result<Option<Vec<NodeId>>, ShareError> {
         match &self.cluster {
             None => store_in(&self.local, sha256, code).await.map(|()| None),
@@ -226,8 +225,8 @@ impl SharedBlobs {
         }
     }
 
-    /// Waits until the voters, as this node knows them, are others than `asked`: a write was refused because they are, and
-    /// that may have been decided elsewhere. False: they are the same for too long.
+    /// Waits until the locally known voters differ from `asked`, after a write was rejected for a membership change
+    /// that may not have been replicated here yet. Returns false on timeout.
     pub async fn voters_other_than(&self, asked: &[NodeId]) -> bool {
         match &self.cluster {
             None => false,
@@ -235,10 +234,10 @@ impl SharedBlobs {
         }
     }
 
-    /// The bytes of `code`, which is a file. A node that has none gets it from another one, and keeps it.
+    /// Reads the blob `code`, fetching and storing it if it is missing locally.
     ///
     /// # Errors
-    /// Nobody has it, or nobody who has it can be reached.
+    /// If no reachable node has the blob.
     pub async fn read(&self, code: &CodeRef) -> Result<Bytes, ShareError> {
         let sha256 = code.sha256;
         match &self.cluster {
@@ -250,28 +249,28 @@ impl SharedBlobs {
         }
     }
 
-    /// The same for a backup, which reads all code once: the copies of a node stay those that its actions use.
+    /// Like [`Self::read`], for backups: reading every blob once must not pollute the cache.
     ///
     /// # Errors
-    /// The same.
+    /// As for [`Self::read`].
     pub async fn read_once(&self, code: &CodeRef) -> Result<Bytes, ShareError> {
         match &self.cluster {
             Some(cluster) if !cluster.is_voter() => cluster.read_once(code.sha256, code.size).await,
-            // It has to keep all code, and mends what it reads.
+            // A voter must keep all blobs, so it repairs on read.
             _ => self.read(code).await,
         }
     }
 
-    /// Fetches all code that actions name, as `meta` is applied here, and that is missing or damaged here, and answers how
-    /// many files that were. They and all others stay for 24 hours at least. May take long; may be repeated. What a majority
-    /// of the voters does not have is lost, and only logged.
+    /// Fetches every blob that the local `meta` references and that is missing or damaged here, and returns their
+    /// number. Also renews the retention of the intact ones. Idempotent; may take long. A blob that a majority of the
+    /// voters lacks is lost, and only logged.
     ///
     /// # Errors
-    /// If others are still missing; all that could be had is there then.
+    /// If other blobs are still missing. All available blobs have been fetched by then.
     pub async fn complete(&self) -> Result<u64, Incomplete> {
         match &self.cluster {
             None => Ok(0),
-            Some(cluster) => cluster.complete(Look::Whole).await,
+            Some(cluster) => cluster.complete(Check::Whole).await,
         }
     }
 
@@ -280,12 +279,12 @@ impl SharedBlobs {
         self.cluster.as_ref().map_or(0, |cluster| cluster.fetched.load(Ordering::Relaxed))
     }
 
-    /// How many of them this node had to keep, and had not, or not whole.
+    /// How many missing or damaged files were repaired.
     pub fn repaired(&self) -> u64 {
         self.cluster.as_ref().map_or(0, |cluster| cluster.repaired.load(Ordering::Relaxed))
     }
 
-    /// Removes files that no action has named for 24 hours; see [`Blobs::collect`].
+    /// Removes files that no action has referenced for 24 hours; see [`Blobs::collect`].
     ///
     /// # Errors
     /// If the files cannot be listed.
@@ -315,7 +314,7 @@ impl Cluster {
     }
 }
 
-/// Runs `work`, which may wait for the disk, where that holds nobody up.
+/// Runs `work` on the blocking thread pool.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ShareError> {
     match tokio::task::spawn_blocking(work).await {
         Ok(done) => Ok(done),
@@ -329,22 +328,22 @@ async fn store_in(blobs: &Blobs, sha256: [u8; 32], code: Bytes) -> Result<(), Sh
     Ok(blocking(move || blobs.store(&sha256, &code)).await??)
 }
 
-/// Memory for code on its way: two of the largest and their parts.
-const ROOM: usize = 128 << 20;
+/// Bytes per memory budget: enough for two of the largest blobs and their parts.
+const MEMORY_BUDGET: usize = 128 << 20;
 /// Bytes that stand for one permit.
 const PERMIT: usize = 1 << 10;
 
-/// Bounds what is in memory at once. Who comes when it is used up waits.
-struct Room(Arc<Semaphore>);
+/// Limits the memory of concurrent transfers. Callers wait when it is exhausted.
+struct MemoryBudget(Arc<Semaphore>);
 
-impl Room {
+impl MemoryBudget {
     fn new() -> Self {
-        Self(Arc::new(Semaphore::new(ROOM / PERMIT)))
+        Self(Arc::new(Semaphore::new(MEMORY_BUDGET / PERMIT)))
     }
 
     async fn reserve(&self, bytes: usize) -> OwnedSemaphorePermit {
-        // More than there is would be waited for in vain.
-        let permits = bytes.min(ROOM).div_ceil(PERMIT);
+        // A request above the capacity would wait forever.
+        let permits = bytes.min(MEMORY_BUDGET).div_ceil(PERMIT);
         let permits = Arc::clone(&self.0).acquire_many_owned(permits as u32).await;
         permits.expect("the semaphore is never closed")
     }

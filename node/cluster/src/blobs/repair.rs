@@ -1,4 +1,4 @@
-//! A voter has all code that actions name: what it misses it fetches, by itself and when it is told.
+//! Blob repair: a voter fetches the referenced blobs that it lacks, periodically and on the leader's request.
 
 use std::{
     sync::{Arc, OnceLock, Weak, atomic::Ordering},
@@ -18,47 +18,47 @@ use crate::{
 
 const LOG_TARGET: &str = "node::cluster::blobs::repair";
 
-/// How often a node asks itself whether it votes.
-const VOTES: Duration = Duration::from_secs(1);
-/// Between two looks at the files of a voter.
+/// Interval between checks whether this node is a voter.
+const VOTER_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between repairs.
 const PERIOD: Duration = Duration::from_secs(3600);
-/// The same after one that found what nobody gave.
-const AGAIN: Duration = Duration::from_secs(60);
-/// Between two that read all files.
-const WHOLE: Duration = Duration::from_secs(24 * 3600);
-/// A file that was read or written so recently is not read again: who has much code is told several times before all is there.
+/// Delay after an incomplete repair.
+const RETRY_DELAY: Duration = Duration::from_secs(60);
+/// Interval between repairs that verify checksums.
+const SCRUB_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+/// Files verified or written this recently are skipped, because the leader repeats its request during a long repair.
 const RECENT: Duration = Duration::from_secs(3600);
-/// The leader of `meta` waits so long for a node that is to vote, then looks at its other work first.
-const PREPARED: Duration = Duration::from_secs(5);
-/// Files looked at or fetched at once.
-const AT_ONCE: usize = 4;
+/// How long the leader of `meta` waits for a future voter's repair before it continues with other work.
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Files checked or fetched concurrently.
+const CONCURRENCY: usize = 4;
 
-/// How a file is looked at.
+/// How thoroughly a file is verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Look {
-    /// It is there and has its length.
+pub(super) enum Check {
+    /// Check its existence and size.
     Length,
-    /// It has its hash, or had it a while ago; then its 24 hours begin anew.
+    /// Verify its checksum and restart its retention period, unless that was done recently.
     Whole,
 }
 
-/// Why this node does not have all code that actions name.
+/// Why this node does not have all code that actions reference.
 #[derive(Debug, thiserror::Error)]
 pub enum Incomplete {
     #[error("failed to list referenced code blobs: {0}")]
     Unknown(#[from] EntityError),
-    /// Others may have them. `cause`: why one of them is missing.
+    /// Peers may still have the blobs. `cause`: the error for one of them.
     #[error("{missing} code blobs are missing, {fetched} were fetched: {cause}")]
     Missing { missing: u64, fetched: u64, cause: ShareError },
 }
 
-/// Has a voter look for what it misses: at start, when it has become one, and every hour. Ends with the cluster.
+/// Repairs a voter's blobs at startup, on promotion and every hour, until `cluster` is dropped.
 pub(super) async fn run(cluster: Weak<Cluster>) {
-    let mut ticks = interval(VOTES);
+    let mut ticks = interval(VOTER_POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut voted = false;
     let mut due = Instant::now();
-    let mut whole = due + WHOLE;
+    let mut whole = due + SCRUB_INTERVAL;
     loop {
         ticks.tick().await;
         let Some(cluster) = cluster.upgrade() else { return };
@@ -73,30 +73,30 @@ pub(super) async fn run(cluster: Weak<Cluster>) {
             cluster.release().await;
             continue;
         }
-        let look = if Instant::now() < whole { Look::Length } else { Look::Whole };
+        let look = if Instant::now() < whole { Check::Length } else { Check::Whole };
         match cluster.complete(look).await {
             Ok(fetched) => {
                 if fetched > 0 {
                     tracing::info!(target: LOG_TARGET, fetched, "fetched missing code blobs from peers");
                 }
-                if look == Look::Whole {
-                    whole = Instant::now() + WHOLE;
+                if look == Check::Whole {
+                    whole = Instant::now() + SCRUB_INTERVAL;
                 }
             }
             Err(error) => {
                 tracing::warn!(target: LOG_TARGET, %error, "code blob repair is incomplete; retrying later");
-                due = Instant::now() + AGAIN;
+                due = Instant::now() + RETRY_DELAY;
             }
         }
     }
 }
 
-/// Has `node` fetch all code that actions name by now: before it becomes a voter, or others cease to be some. This node, which shares
-/// its code by `own`, leads `meta`, so it has applied every write that was answered. False: it has not done so yet.
+/// Makes `node` fetch all referenced blobs, before it is promoted or other voters leave. Runs on the leader of `meta`,
+/// which has applied every acknowledged write; `own` is its blob store. Returns false if `node` is not done yet.
 pub async fn prepare(groups: Groups, own: Arc<OnceLock<SharedBlobs>>, node: NodeId) -> bool {
     let complete = CompleteBlobs { applied: groups.store().meta().applied() };
     let answer = match own.get() {
-        _ if node != groups.node() => groups.peers().call(node, &complete, PREPARED).await,
+        _ if node != groups.node() => groups.peers().call(node, &complete, PREPARE_TIMEOUT).await,
         Some(own) => Ok(own.complete().await.map_err(|error| error.to_string())),
         None => Ok(Err("blob replication has not started on this node".to_owned())),
     };
@@ -113,8 +113,8 @@ pub async fn prepare(groups: Groups, own: Arc<OnceLock<SharedBlobs>>, node: Node
 }
 
 impl Cluster {
-    /// Fetches what actions name and is not here, and answers how many files that were.
-    pub(super) async fn complete(self: &Arc<Self>, look: Look) -> Result<u64, Incomplete> {
+    /// Fetches the referenced blobs that are missing locally, and returns their number.
+    pub(super) async fn complete(self: &Arc<Self>, look: Check) -> Result<u64, Incomplete> {
         let _alone = self.completing.lock().await;
         let catalog = Arc::clone(&self.catalog);
         let named: NamedCode = match blocking(move || catalog.named()).await {
@@ -122,7 +122,7 @@ impl Cluster {
             Err(error) => return Err(EntityError::from(error).into()),
         };
         let looked = stream::iter(named).map(|(sha256, size)| self.have(sha256, size, look));
-        let mut looked = looked.buffer_unordered(AT_ONCE);
+        let mut looked = looked.buffer_unordered(CONCURRENCY);
         let (mut fetched, mut missing, mut cause) = (0, 0, None);
         while let Some(outcome) = looked.next().await {
             match outcome {
@@ -142,18 +142,18 @@ impl Cluster {
         }
     }
 
-    /// Sees to it that this node keeps code that is `size` bytes long. True: it was missing or damaged.
-    async fn have(self: &Arc<Self>, sha256: [u8; 32], size: u64, look: Look) -> Result<bool, ShareError> {
+    /// Ensures that this node stores the blob durably. Returns true if it had to be downloaded.
+    async fn have(self: &Arc<Self>, sha256: [u8; 32], size: u64, look: Check) -> Result<bool, ShareError> {
         let cluster = Arc::clone(self);
         let here = blocking(move || {
             let is_kept = match look {
-                Look::Length => cluster.local.look(&sha256).is_some_and(|file| file.size == size),
-                Look::Whole => {
+                Check::Length => cluster.local.look(&sha256).is_some_and(|file| file.size == size),
+                Check::Whole => {
                     let was_whole = |file: Listed| {
                         let age = clock::now().duration_since(file.modified);
                         file.size == size && age.is_ok_and(|age| age < RECENT)
                     };
-                    // One that cannot be read is as good as none.
+                    // An unreadable file counts as missing.
                     cluster.local.look(&sha256).is_some_and(was_whole) || cluster.local.renew(&sha256).unwrap_or(false)
                 }
             };
@@ -173,14 +173,16 @@ impl Cluster {
         }
         let code = match self.has_others() {
             true => self.download(sha256, size, &self.repairs).await?,
-            false => return Err(NotGiven { sha256, causes: "the cluster has no other node".to_owned(), lost: true }.into()),
+            false => {
+                return Err(NotGiven { sha256, causes: "the cluster has no other node".to_owned(), lost: true }.into());
+            }
         };
         store_in(&self.local, sha256, code).await?;
         self.repaired.fetch_add(1, Ordering::Relaxed);
         Ok(true)
     }
 
-    /// What this node kept as a voter becomes copies that it may forget, a day after it was last told to keep them.
+    /// Moves a former voter's blobs to the cache, a day after their last renewal.
     async fn release(self: &Arc<Self>) {
         // A node that does not know the voters yet may be one.
         if self.voters.voters().is_empty() {

@@ -1,4 +1,4 @@
-//! What a node does for others that have code, or want it.
+//! Handlers for blob requests from peers.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,13 +8,13 @@ use protocol::peer::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::{Cluster, blocking, repair::Look};
+use super::{Cluster, blocking, repair::Check};
 
 const LOG_TARGET: &str = "node::cluster::blobs::serve";
 
-/// How long this node may take to apply what another one has.
+/// Timeout for applying `meta` up to the caller's index.
 const CATCH_UP: Duration = Duration::from_secs(10);
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 pub(super) fn serve(cluster: &Arc<Cluster>) {
     answer(cluster, || false, renew);
@@ -29,7 +29,7 @@ fn answer<C: PeerCall, A: Future<Output = C::Answer> + Send + 'static>(
     ended: fn() -> C::Answer,
     work: fn(Arc<Cluster>, C) -> A,
 ) {
-    // The peers are part of the cluster: neither may keep the other.
+    // `Cluster` owns `Peers`, so a strong reference would form a cycle.
     let weak = Arc::downgrade(cluster);
     cluster.peers.serve(&cluster.on, move |_caller, call: C| {
         let cluster = weak.upgrade();
@@ -88,7 +88,7 @@ async fn read_part(cluster: Arc<Cluster>, call: ReadBlobPart) -> Option<BlobPart
 }
 
 async fn complete(cluster: Arc<Cluster>, call: CompleteBlobs) -> Result<u64, String> {
-    // Who gave up waiting for an earlier call asks again and again.
+    // The leader retries after each timeout; do not queue those calls behind the running repair.
     if cluster.completing.try_lock().is_err() {
         return Err("code blob repair is already in progress".to_owned());
     }
@@ -98,7 +98,7 @@ async fn complete(cluster: Arc<Cluster>, call: CompleteBlobs) -> Result<u64, Str
             let applied = cluster.catalog.applied();
             return Err(format!("node applied only {applied} of {} entries within {CATCH_UP:?}", call.applied));
         }
-        sleep(LOOK_AGAIN).await;
+        sleep(POLL_INTERVAL).await;
     }
-    cluster.complete(Look::Whole).await.map_err(|error| error.to_string())
+    cluster.complete(Check::Whole).await.map_err(|error| error.to_string())
 }

@@ -1,4 +1,4 @@
-//! Nodes that share code over real connections, in one process. What `meta` says is made up.
+//! Blob replication over real connections in one process, with a fake `meta`.
 
 use std::{
     fs::{self, File},
@@ -198,7 +198,7 @@ async fn the_next_upload_does_not_wait_for_a_slow_voter() {
     });
     // There is memory for one at a time.
     let uploads = &rig.node(1).blobs.cluster.as_ref().unwrap().uploads;
-    let _others = uploads.reserve(ROOM - (10 << 20)).await;
+    let _others = uploads.reserve(MEMORY_BUDGET - (10 << 20)).await;
     let asked = Instant::now();
     for seed in [1, 2] {
         rig.store(1, seed, LARGE).await.unwrap();
@@ -209,7 +209,7 @@ async fn the_next_upload_does_not_wait_for_a_slow_voter() {
 #[tokio::test(start_paused = true)]
 async fn an_upload_does_not_wait_for_memory_for_ever() {
     let rig = Rig::start(3, 3).await;
-    let _others = rig.node(1).blobs.cluster.as_ref().unwrap().uploads.reserve(ROOM).await;
+    let _others = rig.node(1).blobs.cluster.as_ref().unwrap().uploads.reserve(MEMORY_BUDGET).await;
     let refused = rig.store(1, 1, SMALL).await.unwrap_err();
     assert!(matches!(refused, ShareError::NoMajority { have: 0, of: 3, .. }), "{refused}");
 }

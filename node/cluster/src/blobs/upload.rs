@@ -1,4 +1,4 @@
-//! Code goes to the voters before the action that names it is proposed.
+//! Uploads a code blob to the voters before the action that references it is proposed.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,62 +19,67 @@ use super::{Cluster, ShareError, store_in};
 
 const LOG_TARGET: &str = "node::cluster::blobs::upload";
 
-/// A voter that has not said by then whether it has the code does not count: a write without a majority is refused within
-/// two seconds.
-const ASK: Duration = Duration::from_millis(1500);
-/// For one part; the last one is answered after a sync of all.
-const SEND: Duration = Duration::from_secs(5);
-/// Who stores code is answered by then: it may take as long as the body that brought it.
-const WITHIN: Duration = Duration::from_secs(60);
-/// Once a majority has the code, the others have as long again as that took, and this: the next code may wait for the memory.
-const REST: Duration = Duration::from_secs(2);
-/// How long this node may take to hear of a change of the voters that refused its write.
-const HEAR: Duration = Duration::from_secs(2);
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
+/// Timeout for asking whether a voter has the blob. A write without a majority must be refused within two seconds.
+const RENEW_TIMEOUT: Duration = Duration::from_millis(1500);
+/// Timeout for one part. The last part includes an fsync of the whole file.
+const PART_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for the whole upload, equal to that for receiving the request body.
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(60);
+/// Once a majority has the blob, the other voters get the elapsed time again plus this. Limited because the next upload
+/// may be waiting for the memory.
+const STRAGGLER_GRACE: Duration = Duration::from_secs(2);
+/// Timeout for learning of the membership change that caused a write to be rejected.
+const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// One copy for all voters.
 struct Upload {
     sha256: [u8; 32],
     code: Bytes,
-    _room: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Cluster {
-    /// Answers the voters once a majority has the code.
+    /// Returns the voters once a majority has stored the blob.
     pub(super) async fn store(self: &Arc<Self>, sha256: [u8; 32], code: Bytes) -> Result<Vec<NodeId>, ShareError> {
         let voters = self.voters();
         if voters == [self.voters.here()] {
             store_in(&self.local, sha256, code).await?;
             return Ok(voters);
         }
-        // Beside the code: what each voter is being sent, as a part and as the bytes of a call.
+        // Each voter's current part is in memory twice: as a chunk and as an encoded call.
         let parts = 2 * voters.len() * code.len().min(PART);
-        let deadline = Instant::now() + WITHIN;
-        let Ok(room) = timeout_at(deadline, self.uploads.reserve(code.len() + parts)).await else {
-            let causes = format!("timed out after {WITHIN:?} waiting for upload memory");
+        let deadline = Instant::now() + UPLOAD_TIMEOUT;
+        let Ok(permit) = timeout_at(deadline, self.uploads.reserve(code.len() + parts)).await else {
+            let causes = format!("timed out after {UPLOAD_TIMEOUT:?} waiting for upload memory");
             return Err(ShareError::NoMajority { have: 0, of: voters.len(), causes });
         };
         let began = Instant::now();
-        let upload = Arc::new(Upload { sha256, code, _room: room });
-        let (told, mut outcomes) = mpsc::channel(voters.len().max(1));
+        let upload = Arc::new(Upload { sha256, code, _permit: permit });
+        let (sender, mut outcomes) = mpsc::channel(voters.len().max(1));
         for voter in voters.iter().copied() {
-            let (cluster, upload, told) = (Arc::clone(self), Arc::clone(&upload), told.clone());
+            let (cluster, upload, sender) = (Arc::clone(self), Arc::clone(&upload), sender.clone());
             self.on.spawn(async move {
                 let late = async {
-                    told.closed().await;
-                    sleep_until(deadline.min(Instant::now() + began.elapsed() + REST)).await;
+                    sender.closed().await;
+                    sleep_until(deadline.min(Instant::now() + began.elapsed() + STRAGGLER_GRACE)).await;
                 };
                 let outcome = tokio::select! {
                     outcome = cluster.send(&upload, voter) => outcome,
                     () = late => Err("upload timed out".to_owned()),
                 };
                 drop(upload);
-                if let Err(SendError((_, Err(cause)))) = told.send((voter, outcome)).await {
-                    tracing::warn!(target: LOG_TARGET, node = %voter, %cause, "failed to upload code blob to voter; it will fetch the blob if an action references it");
+                if let Err(SendError((_, Err(cause)))) = sender.send((voter, outcome)).await {
+                    tracing::warn!(
+                        target: LOG_TARGET,
+                        node = %voter,
+                        %cause,
+                        "failed to upload code blob to voter; it will fetch the blob if an action references it"
+                    );
                 }
             });
         }
-        drop((upload, told));
+        drop((upload, sender));
 
         let majority = voters.len() / 2 + 1;
         let mut have = 0;
@@ -86,7 +91,7 @@ impl Cluster {
                 // The runtime ends.
                 Ok(None) => return Err(ShareError::Stopping),
                 Err(_elapsed) => {
-                    causes.push(format!("remaining voters timed out after {WITHIN:?}"));
+                    causes.push(format!("remaining voters timed out after {UPLOAD_TIMEOUT:?}"));
                     break;
                 }
             }
@@ -98,12 +103,12 @@ impl Cluster {
     }
 
     pub(super) async fn voters_other_than(&self, asked: &[NodeId]) -> bool {
-        let deadline = Instant::now() + HEAR;
+        let deadline = Instant::now() + MEMBERSHIP_TIMEOUT;
         while self.voters() == asked {
             if Instant::now() >= deadline {
                 return false;
             }
-            sleep(LOOK_AGAIN).await;
+            sleep(POLL_INTERVAL).await;
         }
         true
     }
@@ -114,7 +119,7 @@ impl Cluster {
         if voter == self.voters.here() {
             return store_in(&self.local, *sha256, code.clone()).await.map_err(|error| error.to_string());
         }
-        let has_it = self.peers.call(voter, &RenewBlob { sha256: *sha256 }, ASK).await;
+        let has_it = self.peers.call(voter, &RenewBlob { sha256: *sha256 }, RENEW_TIMEOUT).await;
         if has_it.map_err(|error| error.to_string())? {
             return Ok(());
         }
@@ -129,7 +134,7 @@ impl Cluster {
                 chunk: code[sent..end].to_vec(),
                 sha256: is_last.then_some(*sha256),
             };
-            self.peers.call(voter, &part, SEND).await.map_err(|error| error.to_string())??;
+            self.peers.call(voter, &part, PART_TIMEOUT).await.map_err(|error| error.to_string())??;
             if is_last {
                 return Ok(());
             }

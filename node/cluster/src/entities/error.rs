@@ -1,4 +1,4 @@
-//! Why something about entities could not be done.
+//! Errors of entity operations.
 
 use std::io;
 
@@ -10,10 +10,10 @@ use crate::{
     raft::ProposeError,
 };
 
-/// A refusal that the caller is told, or a failure whose detail is for the log.
+/// A client error, reported to the caller, or a server error whose detail is only logged.
 #[derive(Debug, thiserror::Error)]
 pub enum EntityError {
-    /// The caller's doing. The text is upstream's.
+    /// A client error. The text is upstream's.
     #[error("{1}")]
     Refused(ErrorCode, String),
     #[error("failed to read the store: {0}")]
@@ -22,10 +22,10 @@ pub enum EntityError {
     Propose(#[from] ProposeError),
     #[error("action code: {0}")]
     Blob(ShareError),
-    /// A stored value makes no sense; names it.
+    /// The named stored value cannot be decoded.
     #[error("stored value is corrupted: {0}")]
     Corrupted(String),
-    /// Nothing new is written until there is room on the disk.
+    /// Writes are rejected until disk space is freed.
     #[error("the disk is almost full")]
     NoSpace,
     #[error("{0}")]
@@ -47,7 +47,7 @@ impl EntityError {
         Self::refused(ErrorCode::Conflict, text)
     }
 
-    /// Nothing is there.
+    /// The entity does not exist.
     pub fn missing() -> Self {
         Self::refused(ErrorCode::NotFound, messages::RESOURCE_DOES_NOT_EXIST)
     }
@@ -67,7 +67,7 @@ impl EntityError {
         }
     }
 
-    /// What the caller is told.
+    /// The message for the client.
     pub fn text(&self) -> &str {
         match self {
             Self::Refused(_, text) => text,

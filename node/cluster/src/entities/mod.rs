@@ -13,10 +13,10 @@ use raft_store::MetaReader;
 pub use self::error::EntityError;
 use crate::blobs::files::NamedCode;
 
-/// The code files that the actions of all namespaces name. Reads all entities.
+/// The code blobs referenced by any action. Scans all entities.
 ///
 /// # Errors
-/// If one cannot be read: its code might seem to be nobody's.
+/// If any entity is unreadable: skipping it would make its blob look unreferenced.
 pub fn named_code(meta: &MetaReader) -> Result<NamedCode, EntityError> {
     let mut named = NamedCode::new();
     let mut failed = Ok(());

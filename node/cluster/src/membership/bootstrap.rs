@@ -1,8 +1,8 @@
-//! How a node comes into its cluster: it is in one since its last start, founds one, or is let in by a member.
+//! Cluster bootstrap: a node resumes its membership, creates a cluster, or joins one through a member.
 //!
-//! Several new nodes found a cluster together if each has heard of as many as are expected: the one with the least address
-//! asks the others to follow it, and founds only if all do. Who follows one founder follows no other, so there is one cluster
-//! at the end.
+//! New nodes bootstrap together once the expected number is reachable. The node with the lowest address asks the others
+//! to follow it, and creates the cluster only if all agree. A node follows one founder at a time, so only one cluster
+//! results.
 
 use std::{
     collections::BTreeSet,
@@ -29,15 +29,15 @@ use crate::{
 
 const LOG_TARGET: &str = "node::cluster::bootstrap";
 
-/// Time for one answer of another node.
+/// Timeout of one peer request.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
-/// A member that lets a node in writes that down first.
+/// Longer, because the member commits the join before it responds.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
-const ASK_AGAIN: Duration = Duration::from_millis(100);
-/// It is said what is waited for after the first, and then so often.
-const SAY: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Delay before the first "waiting" log message, and the interval between later ones.
+const LOG_DELAYS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
 
-/// Why a node has no cluster.
+/// Why a node could not create or join a cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum EnterError {
     #[error(transparent)]
@@ -46,39 +46,37 @@ pub enum EnterError {
     DataKey(#[from] DataKeyError),
     #[error(transparent)]
     Timers(#[from] TimersError),
-    /// By all that are there.
+    /// Every other seed node refused this node.
     #[error("{0}")]
     Refused(String),
-    #[error(
-        "token does not match this node's cluster; use the token that `whisp token` prints on any cluster member"
-    )]
+    #[error("token does not match this node's cluster; use the token that `whisp token` prints on any cluster member")]
     OtherToken,
 }
 
-/// What a node is from now on.
+/// A node's membership after bootstrap.
 pub struct Entered {
     pub member: Member,
     pub key: DataKey,
-    /// Peers that it heard of when it joined.
+    /// Peers listed in the join response.
     pub known: Vec<(NodeId, String)>,
 }
 
 impl Entered {
-    /// What it founds, if it does.
+    /// The settings of the new cluster, if this node is its founder.
     pub fn founding(&self, shards: u16) -> Option<ClusterSettings> {
         let cluster_id = self.member.cluster_id.clone();
         self.member.founding.then_some(ClusterSettings { cluster_id, shards })
     }
 }
 
-/// The identity in `store`; makes one for a new node, and for one that was alone before nodes had any. Blocks.
+/// Loads the node's identity, or creates one for a new node or a store that predates identities. Blocks.
 ///
 /// # Errors
 /// [`EnterError`], among others if `token` is not that of its cluster.
 pub fn identity(store: &Store, token: Option<&str>) -> Result<Identity, EnterError> {
     if let Some(mut identity) = store.identity()? {
         if let Some(token) = token.filter(|token| *token != identity.token) {
-            // Until its cluster is founded nobody has joined with the other one.
+            // The token may change until bootstrap completes: no node has joined with the old one.
             if identity.member.as_ref().is_some_and(|member| !member.founding) {
                 return Err(EnterError::OtherToken);
             }
@@ -88,42 +86,42 @@ pub fn identity(store: &Store, token: Option<&str>) -> Result<Identity, EnterErr
         return Ok(identity);
     }
     let before = group::setting::<ClusterSettings>(store, ClusterSettings::SETTING)?;
-    // Its groups are there; what was written since is added to them.
+    // A store that predates identities has its groups; bootstrapping again adds the missing settings.
     let identity = new_identity(token, before.map(|settings| founder(settings.value.cluster_id)));
     store.set_identity(&identity)?;
     Ok(identity)
 }
 
-/// That of a node which starts for the first time. `token`: `None` makes one up.
+/// The identity of a new node. Generates a token if `token` is `None`.
 pub fn new_identity(token: Option<&str>, member: Option<Member>) -> Identity {
     let random = || uuid::Uuid::new_v4().simple().to_string();
     let token = token.map_or_else(|| format!("{}{}", random(), random()), str::to_owned);
     Identity { ticket: random(), token, member }
 }
 
-/// The first node of a cluster that does not stand yet.
+/// The first member of a cluster whose bootstrap has not completed.
 pub fn founder(cluster_id: String) -> Member {
     Member { cluster_id, node: NodeId(1), founding: true }
 }
 
-/// A node on its way into a cluster.
+/// A node that is about to create or join a cluster.
 pub struct Candidate<'a> {
     pub config: &'a Cluster,
-    /// Of `meta`.
+    /// Raft timers of `meta`.
     pub timers: Timers,
     pub name: &'a str,
-    /// Where others reach it.
+    /// Advertised address.
     pub address: String,
-    /// Where the data key lies, or will.
+    /// Directory of the data key.
     pub data_dir: &'a Path,
-    /// There is data that was written with one.
+    /// Whether data exists that was written with a data key.
     pub has_data: bool,
 }
 
 /// Finds this node's cluster, however long that takes.
 ///
 /// # Errors
-/// [`EnterError`] if time will not mend it.
+/// [`EnterError`] for permanent failures only.
 pub async fn enter(
     candidate: Candidate<'_>,
     store: &Store,
@@ -146,7 +144,7 @@ pub async fn enter(
     Ok(entered)
 }
 
-/// Tells one of the nodes at `addresses` where this one is, which was let in and never reached: it may have given a wrong address.
+/// Resends the join request of a node that was admitted but never reached: it may have advertised a wrong address.
 async fn join_again(peers: &Peers, addresses: &[String], join: &Join) {
     for address in addresses.iter().filter(|address| **address != join.address) {
         let answer = peers.call_address(address, join, JOIN_TIMEOUT).await;
@@ -159,10 +157,10 @@ async fn join_again(peers: &Peers, addresses: &[String], join: &Join) {
     }
 }
 
-/// Writes down that the cluster which `member` founded stands. Blocks for a moment.
+/// Records that the bootstrap started by `member` has completed. Blocks briefly.
 ///
 /// # Errors
-/// If the disk refuses.
+/// On a disk error.
 pub fn entered(store: &Store, member: &Member) -> Result<(), raft_store::StoreError> {
     if let Some(identity) = store.identity()?.filter(|_| member.founding) {
         let member = Some(Member { founding: false, ..member.clone() });
@@ -176,7 +174,7 @@ fn found(data_dir: &Path) -> Result<Entered, EnterError> {
     Ok(Entered { member, key: DataKey::open(data_dir, false)?, known: vec![] })
 }
 
-/// Tells a node that is in no cluster that this one is, and hears from members where they are.
+/// Answers bootstrap calls as a cluster member, and learns the addresses of members that call.
 pub fn welcome(peers: &Peers) {
     let (runtime, directory) = (tokio::runtime::Handle::current(), peers.clone());
     peers.serve(&runtime, move |caller, greet: Greet| {
@@ -188,10 +186,10 @@ pub fn welcome(peers: &Peers) {
     peers.serve(&runtime, |_, _: Follow| async { false });
 }
 
-/// Says which nodes at `join` are of another cluster: two never become one, whatever their nodes are told.
+/// Warns about `join` addresses that belong to another cluster. Clusters never merge.
 pub async fn name_strangers(peers: Peers, store: Store, address: String, join: Vec<String>) {
     let table = group::setting::<NodeTable>(&store, NodeTable::SETTING).ok().flatten();
-    // Whoever still has it keeps it open.
+    // A live handle would keep the store open.
     drop(store);
     let mut unknown = join;
     unknown.retain(|other| *other != address);
@@ -201,7 +199,12 @@ pub async fn name_strangers(peers: Peers, store: Store, address: String, join: V
     let greet = Greet { address };
     for other in unknown {
         if let Err(PeerError::Refused(cause)) = peers.call_address(&other, &greet, ASK_TIMEOUT).await {
-            tracing::warn!(target: LOG_TARGET, address = other, cause, "join address refused this node; staying in the current cluster");
+            tracing::warn!(
+                target: LOG_TARGET,
+                address = other,
+                cause,
+                "join address refused this node; staying in the current cluster"
+            );
         }
     }
 }
@@ -212,7 +215,7 @@ struct Newcomer<'a> {
     timers: Timers,
     join: Join,
     peers: &'a Peers,
-    /// Whom it follows; then it founds nothing itself.
+    /// The founder that this node has promised to follow.
     follows: Arc<Mutex<Option<String>>>,
 }
 
@@ -239,10 +242,10 @@ impl<'a> Newcomer<'a> {
     }
 
     async fn enter(&self, data_dir: &Path) -> Result<Entered, EnterError> {
-        let mut say = Instant::now() + SAY.0;
+        let mut next_log = Instant::now() + LOG_DELAYS.0;
         loop {
             let mut waiting = BTreeSet::from([self.join.address.clone()]);
-            let (mut refused, mut may_help, mut stands) = (None, false, false);
+            let (mut refused, mut may_help, mut cluster_exists) = (None, false, false);
             for address in &self.config.join {
                 let greet = Greet { address: self.join.address.clone() };
                 match self.peers.call_address(address, &greet, ASK_TIMEOUT).await {
@@ -250,8 +253,8 @@ impl<'a> Newcomer<'a> {
                         if let Some(entered) = self.join(address, data_dir).await? {
                             return Ok(entered);
                         }
-                        // It will let this node in soon.
-                        (may_help, stands) = (true, true);
+                        // A cluster exists and will admit this node on a retry.
+                        (may_help, cluster_exists) = (true, true);
                     }
                     Ok(Greeted::Waiting { address }) => may_help |= waiting.insert(address),
                     Err(PeerError::Refused(cause)) => refused = Some(cause),
@@ -263,23 +266,30 @@ impl<'a> Newcomer<'a> {
             }
             let expected = self.config.bootstrap_expect;
             let is_first = waiting.first() == Some(&self.join.address);
-            if !stands && expected > 0 && waiting.len() >= expected && is_first {
+            if !cluster_exists && expected > 0 && waiting.len() >= expected && is_first {
                 let founders = waiting.iter().take(expected).cloned().collect();
                 if self.is_followed_by(&founders).await {
                     return found(data_dir);
                 }
             }
-            if Instant::now() > say {
-                say = Instant::now() + SAY.1;
+            if Instant::now() > next_log {
+                next_log = Instant::now() + LOG_DELAYS.1;
                 let follows = self.follows.lock().clone();
-                tracing::info!(target: LOG_TARGET, nodes = ?self.config.join, new = ?waiting, expected, follows, refused,
-                    "waiting for a cluster member, or for enough new nodes to bootstrap a cluster");
+                tracing::info!(
+                    target: LOG_TARGET,
+                    nodes = ?self.config.join,
+                    new = ?waiting,
+                    expected,
+                    follows,
+                    refused,
+                    "waiting for a cluster member, or for enough new nodes to bootstrap a cluster"
+                );
             }
-            tokio::time::sleep(ASK_AGAIN).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
-    /// Do all of `others` follow this node, which follows nobody else? If not, it gives up for now.
+    /// Asks all of `others` to follow this node, unless it follows another. Releases their promises on failure.
     async fn is_followed_by(&self, others: &BTreeSet<String>) -> bool {
         let me = &self.join.address;
         if self.follows.lock().get_or_insert_with(|| me.clone()) != me {
@@ -292,7 +302,7 @@ impl<'a> Newcomer<'a> {
             if self.peers.call_address(address, &follow, ASK_TIMEOUT).await != Ok(true) {
                 for address in asked {
                     let follow = Follow { founder: me.clone(), gives_up: true };
-                    // Who does not hear it is asked by the same founder again.
+                    // A node that misses the release is asked by the same founder again.
                     let _ = self.peers.call_address(address, &follow, ASK_TIMEOUT).await;
                 }
                 *self.follows.lock() = None;
@@ -322,7 +332,7 @@ impl<'a> Newcomer<'a> {
     }
 }
 
-/// What peers are told of this node.
+/// This node's identity in the peer handshake.
 pub fn introduction(member: Option<&Member>, name: &str) -> Introduction {
     Introduction {
         cluster: member.map(|member| member.cluster_id.clone()),

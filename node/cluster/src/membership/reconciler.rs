@@ -1,8 +1,7 @@
-//! Who votes in each group, brought about by its leader: new nodes learn first and vote once they have caught up, and who is
-//! gone for long is replaced.
+//! Membership reconciler, run by each group's leader. New nodes join as learners and become voters once they have
+//! caught up; nodes that stay unresponsive are replaced.
 //!
-//! Each step looks at the membership anew and changes one thing, so it does not matter who did the last one, or whether it
-//! ended.
+//! Each step rereads the membership and makes one change, so any leader can continue after an interrupted step.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,20 +24,20 @@ use crate::raft::{Groups, leader::is_alone};
 
 const LOG_TARGET: &str = "node::cluster::membership";
 
-/// Voters of `meta` at most. All other nodes learn.
-const MOST_VOTERS: usize = 5;
-/// Between two looks while something is to be done, and else.
-const SOON: Duration = Duration::from_millis(200);
-const LATER: Duration = Duration::from_secs(1);
-/// Who lacks no more entries than this has caught up.
-const NEAR: u64 = 100;
-/// A change that is not committed by then is looked at again.
+/// Maximum number of `meta` voters. All other nodes are learners.
+const MAX_VOTERS: usize = 5;
+/// Intervals between rounds, with and without pending changes.
+const BUSY_INTERVAL: Duration = Duration::from_millis(200);
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+/// A replica that lags by at most this many entries has caught up.
+const MAX_LAG: u64 = 100;
+/// A change that is not committed within this time is retried.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
-/// Leadership goes back to where it belongs only after so long: a node that has just come is busy.
+/// Time to lead before yielding to the preferred leader: a node that has just started is busy.
 const SETTLED: Duration = Duration::from_secs(5);
 
-/// What the leader of a group knows of its members.
-pub(crate) struct Standing {
+/// The leader's view of each member's replication progress and heartbeats.
+pub(crate) struct Progress {
     here: u64,
     last_log: u64,
     matched: BTreeMap<u64, u64>,
@@ -47,7 +46,7 @@ pub(crate) struct Standing {
     led_for: Duration,
 }
 
-impl Standing {
+impl Progress {
     fn of(raft: &Raft, led_for: Duration) -> Self {
         let metrics = raft.metrics().borrow_watched().clone();
         let matched = metrics.replication.iter().flatten();
@@ -67,17 +66,17 @@ impl Standing {
     }
 
     fn answers(&self, node: u64) -> bool {
-        self.silent_for(node) < LATER
+        self.silent_for(node) < IDLE_INTERVAL
     }
 
-    /// It has all but the last entries, and answers.
+    /// Whether `node` is responsive and lags by at most [`MAX_LAG`] entries.
     fn has_caught_up(&self, node: u64) -> bool {
-        let near = self.matched.get(&node).is_some_and(|matched| matched + NEAR >= self.last_log);
+        let near = self.matched.get(&node).is_some_and(|matched| matched + MAX_LAG >= self.last_log);
         node == self.here || (near && self.answers(node))
     }
 }
 
-/// The members that a group should have. The first voter leads best.
+/// The target membership of a group. The first voter is a shard's preferred leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Wanted {
     pub voters: Vec<u64>,
@@ -90,15 +89,15 @@ impl Wanted {
     }
 }
 
-/// The voters of `meta`: an odd number, at most five. Who votes goes on unless it is gone for good and another is ready.
-/// `members`: the fittest first; they come first, and stay if there are too many.
+/// Chooses the voters of `meta`: an odd number, at most five. A voter stays unless it is gone and a replacement is
+/// ready. `members` is in order of preference, both for promotion and for staying when there are too many voters.
 fn meta_voters(
     members: &[u64],
     now: &BTreeSet<u64>,
     is_gone: impl Fn(u64) -> bool,
     is_ready: impl Fn(u64) -> bool,
 ) -> Vec<u64> {
-    let number = members.len().clamp(1, MOST_VOTERS);
+    let number = members.len().clamp(1, MAX_VOTERS);
     let number = number - usize::from(number.is_multiple_of(2));
     let mut voters: Vec<u64> = members.iter().copied().filter(|node| now.contains(node)).collect();
     let mut ready: Vec<u64> =
@@ -121,21 +120,23 @@ fn meta_voters(
     voters
 }
 
-/// May `goal` vote instead of `now`, though those `without` lack code? Who comes has to have all of it, and so does a majority, as
-/// after an upload: a voter without room for what it lacks keeps no other from voting.
+/// Whether the voters may change from `now` to `goal` while the nodes in `without` lack code blobs. Every new voter and
+/// a majority must have all blobs, as after an upload. One existing voter with a full disk thus does not block the
+/// change.
 fn keep_code(goal: &BTreeSet<u64>, now: &BTreeSet<u64>, without: &BTreeSet<u64>) -> bool {
     without.is_subset(now) && 2 * without.len() < goal.len()
 }
 
-/// Removed nodes that run still: they have to hear of it, and end their work first.
+/// Removed nodes that are still running. They must learn of their removal and finish their work first.
 fn leaving(groups: &Groups, table: &NodeTable) -> Result<Vec<u64>, StoreError> {
     let sessions = groups.store().meta().sessions()?;
     let runs = |node: NodeId| sessions.iter().any(|newest| newest.open && newest.session.node == node);
     Ok(table.0.iter().filter(|entry| entry.removed && runs(entry.node)).map(|entry| entry.node.0).collect())
 }
 
-/// Sees to the groups that this node leads, until they stop. `evict_after`: how long a silent node keeps its votes and shards.
-/// `may_lead`: may this node get leadership now? `prepare`: brings a learner's code up to date before it votes in `meta`.
+/// Reconciles the groups that this node leads, until they stop. `evict_after`: how long an unresponsive node keeps its
+/// votes and shards. `may_lead`: whether a node may take leadership now. `prepare`: syncs a learner's code blobs before
+/// it votes in `meta`.
 pub async fn run<P>(
     groups: Groups,
     evict_after: Duration,
@@ -153,22 +154,22 @@ pub async fn run<P>(
         ended: BTreeMap::new(),
     };
     let forever = async {
-        let mut news = reconciler.groups.news().of_cluster();
+        let mut notifications = reconciler.groups.notifications().of_cluster();
         loop {
-            news.mark_unchanged();
+            notifications.mark_unchanged();
             let busy = reconciler.round(&prepare).await;
             let alone = reconciler.groups.are_alone();
             let pause = async {
                 match (busy, alone) {
-                    (true, _) => tokio::time::sleep(SOON).await,
-                    (false, false) => tokio::time::sleep(LATER).await,
-                    // Nothing changes by itself.
+                    (true, _) => tokio::time::sleep(BUSY_INTERVAL).await,
+                    (false, false) => tokio::time::sleep(IDLE_INTERVAL).await,
+                    // A single node only needs to react to notifications.
                     (false, true) => std::future::pending().await,
                 }
             };
             tokio::select! {
                 () = pause => {}
-                _ = news.changed() => {}
+                _ = notifications.changed() => {}
             }
         }
     };
@@ -181,8 +182,8 @@ struct Reconciler {
     may_lead: Box<dyn Fn(NodeId) -> bool + Send + Sync>,
     /// Since when this node leads each group, and in which term.
     since: BTreeMap<GroupId, (u64, Instant)>,
-    /// Sessions that have ended without a successor, and when this node saw that first. Kept also while another leads: a new leader
-    /// must not give the dead another `evict_after`.
+    /// Sessions that ended without a successor, and when this node first saw that. Tracked on followers too, so that a
+    /// leader change does not restart `evict_after`.
     ended: BTreeMap<SessionId, Instant>,
 }
 
@@ -192,11 +193,11 @@ impl Reconciler {
         self.ended = self.groups.ended_sessions().into_iter().map(first_seen).collect();
     }
 
-    /// Has `node` been silent, or without a session, for so long that others take its place?
-    fn is_gone(&self, standing: &Standing, node: u64) -> bool {
+    /// Whether `node` has been unresponsive or without a session for `evict_after`.
+    fn is_gone(&self, progress: &Progress, node: u64) -> bool {
         let ended = self.ended.iter().find(|(session, _)| session.node.0 == node);
         let without_session = ended.map_or(Duration::ZERO, |(_, since)| since.elapsed());
-        standing.silent_for(node).max(without_session) >= self.evict_after
+        progress.silent_for(node).max(without_session) >= self.evict_after
     }
 
     /// One step in each group. True: there is more to do.
@@ -218,8 +219,8 @@ impl Reconciler {
             if since.0 != term {
                 *since = (term, Instant::now());
             }
-            let standing = Standing::of(&raft, since.1.elapsed());
-            let step = self.step(group, &raft, &standing, prepare);
+            let progress = Progress::of(&raft, since.1.elapsed());
+            let step = self.step(group, &raft, &progress, prepare);
             match tokio::time::timeout(STEP_TIMEOUT, step).await {
                 Ok(Ok(more)) => busy |= more,
                 Ok(Err(error)) => {
@@ -236,7 +237,7 @@ impl Reconciler {
         &self,
         group: GroupId,
         raft: &Raft,
-        standing: &Standing,
+        progress: &Progress,
         prepare: &(impl Fn(NodeId) -> P + Sync),
     ) -> Result<bool, String> {
         let text = |error: &dyn std::fmt::Display| error.to_string();
@@ -245,9 +246,9 @@ impl Reconciler {
         let effective = raft.metrics().borrow_watched().membership_config.membership().clone();
         let (voters, nodes) = (effective.voter_ids().collect::<BTreeSet<_>>(), effective.nodes());
         let nodes: BTreeSet<u64> = nodes.map(|(node, _)| *node).collect();
-        // Without a majority this node is the one that is gone, and judges nobody.
+        // Without a quorum this node may be the partitioned one, so it must not evict others.
         let is_lost = |voters: &BTreeSet<u64>| {
-            let answering = voters.iter().filter(|node| standing.answers(**node)).count();
+            let answering = voters.iter().filter(|node| progress.answers(**node)).count();
             answering <= voters.len() / 2
         };
         if effective.get_joint_config().iter().any(is_lost) {
@@ -256,12 +257,12 @@ impl Reconciler {
         let wanted = match group {
             GroupId::Meta => {
                 let mut members: Vec<u64> = table.value.members().map(|entry| entry.node.0).collect();
-                // Who is silent, drained or has no room on its disk votes if no other can.
+                // Nodes that are unresponsive, drained or low on disk space vote only as a last resort.
                 members.sort_by_cached_key(|node| {
-                    (!standing.has_caught_up(*node), !(self.may_lead)(NodeId(*node)), *node != standing.here)
+                    (!progress.has_caught_up(*node), !(self.may_lead)(NodeId(*node)), *node != progress.here)
                 });
-                let gone = |node| self.is_gone(standing, node);
-                let wanted = meta_voters(&members, &voters, gone, |node| standing.has_caught_up(node) && !gone(node));
+                let gone = |node| self.is_gone(progress, node);
+                let wanted = meta_voters(&members, &voters, gone, |node| progress.has_caught_up(node) && !gone(node));
                 shard_placement::place(&self.groups, &table.value, |node| gone(node.0)).await?;
                 let mut learners = leaving(&self.groups, &table.value).map_err(|error| text(&error))?;
                 learners.extend(members.into_iter().filter(|node| !wanted.contains(node)));
@@ -279,14 +280,14 @@ impl Reconciler {
         };
 
         let mut goal: BTreeSet<u64> = wanted.voters.iter().copied().collect();
-        // At first: who comes may take its time.
-        if !(self.may_lead)(NodeId(standing.here)) && self.hand_over(group, raft, standing, &goal).await? {
+        // Transfer leadership first: new members may take long to catch up.
+        if !(self.may_lead)(NodeId(progress.here)) && self.hand_over(group, raft, progress, &goal).await? {
             return Ok(true);
         }
 
         let new = wanted.voters.iter().chain(&wanted.learners).find(|node| !nodes.contains(node));
         if let Some(node) = new {
-            // While it was alone it needed neither ticks nor a lease.
+            // Ticks and read leases are disabled while a group has a single member.
             raft.runtime_config().tick(true);
             if group == GroupId::Meta {
                 self.groups.reads().grow();
@@ -299,30 +300,30 @@ impl Reconciler {
 
         let is_joint = effective.get_joint_config().len() > 1;
         if voters != goal || is_joint {
-            let late = goal.iter().find(|node| !voters.contains(node) && !standing.has_caught_up(**node));
+            let late = goal.iter().find(|node| !voters.contains(node) && !progress.has_caught_up(**node));
             if !is_joint && late.is_some() {
                 return Ok(true);
             }
-            if !goal.contains(&standing.here) {
+            if !goal.contains(&progress.here) {
                 if !goal.is_disjoint(&voters) {
-                    return self.hand_over(group, raft, standing, &goal).await;
+                    return self.hand_over(group, raft, progress, &goal).await;
                 }
-                // None of them could take over yet: at first they vote beside this node.
-                goal.insert(standing.here);
+                // No target node can lead yet, so this node stays a voter for one more step.
+                goal.insert(progress.here);
             }
-            // Who votes keeps all code. Of what one lacks, those who leave may have the last copies.
+            // Voters must hold all code blobs, and departing voters may hold the last copies.
             let is_lost = !voters.is_subset(&goal);
             let mut without = BTreeSet::new();
             for node in goal.iter().filter(|node| group == GroupId::Meta && (is_lost || !voters.contains(node))) {
-                if !standing.answers(*node) || !prepare(NodeId(*node)).await {
+                if !progress.answers(*node) || !prepare(NodeId(*node)).await {
                     without.insert(*node);
                     if !keep_code(&goal, &voters, &without) {
                         return Ok(true);
                     }
                 }
             }
-            // The change counts from when it is written on: without this majority, too, nothing would be committed any more.
-            let answering = goal.iter().filter(|node| standing.answers(**node)).count();
+            // A membership takes effect when appended: without a quorum of the new voters, commits would stall.
+            let answering = goal.iter().filter(|node| progress.answers(**node)).count();
             if !is_joint && answering <= goal.len() / 2 {
                 return Ok(true);
             }
@@ -338,78 +339,85 @@ impl Reconciler {
             return changed.map(|_| true).map_err(|error| text(&error));
         }
 
-        // Shards are led where the map says, so that the work of leading is shared.
+        // Move leadership to the shard's preferred leader, to spread the load.
         let best = wanted.voters[0];
         let belongs_elsewhere = group != GroupId::Meta
-            && best != standing.here
-            && standing.led_for > SETTLED
-            && standing.has_caught_up(best)
+            && best != progress.here
+            && progress.led_for > SETTLED
+            && progress.has_caught_up(best)
             && (self.may_lead)(NodeId(best));
         if belongs_elsewhere {
-            return self.hand_over(group, raft, standing, &BTreeSet::from([best])).await;
+            return self.hand_over(group, raft, progress, &BTreeSet::from([best])).await;
         }
         Ok(false)
     }
 
-    /// Gives leadership to the first of `heirs` that has caught up and may lead, else to another voter. False: there is none.
+    /// Gives leadership to the first of `successors` that has caught up and may lead, else to another voter. False: there is none.
     async fn hand_over(
         &self,
         group: GroupId,
         raft: &Raft,
-        standing: &Standing,
-        heirs: &BTreeSet<u64>,
+        progress: &Progress,
+        successors: &BTreeSet<u64>,
     ) -> Result<bool, String> {
         let voters: BTreeSet<u64> = raft.voter_ids().collect();
         let fit = |node: &&u64| {
-            **node != standing.here
+            **node != progress.here
                 && voters.contains(node)
-                && standing.has_caught_up(**node)
+                && progress.has_caught_up(**node)
                 && (self.may_lead)(NodeId(**node))
         };
-        let Some(heir) = heirs.iter().find(fit).or_else(|| voters.iter().find(fit)) else { return Ok(false) };
-        transfer(&self.groups, group, raft, NodeId(*heir)).await?;
+        let Some(successor) = successors.iter().find(fit).or_else(|| voters.iter().find(fit)) else { return Ok(false) };
+        transfer(&self.groups, group, raft, NodeId(*successor)).await?;
         Ok(true)
     }
 }
 
-/// Lets this node take no new work and lead nothing, or does so no more. All go by `draining`, and the next process by the disk.
+/// Turns drain mode on or off. A drained node takes no new work and gives up leadership. Sets `draining` for this
+/// process and persists the mode for the next.
 ///
 /// # Errors
-/// If the disk refuses.
+/// On a disk error.
 pub async fn drain(groups: &Groups, draining: &AtomicBool, on: bool) -> Result<(), StoreError> {
     draining.store(on, Ordering::SeqCst);
     groups.store().set_drained(on).await
 }
 
-/// Gives up every leadership that another can take, before this node stops: to one that `may_lead`, if there is any.
+/// Transfers leadership wherever possible before shutdown, preferring nodes that `may_lead`.
 pub async fn step_down(groups: &Groups, may_lead: impl Fn(NodeId) -> bool) {
     for (group, raft) in groups.hosted_groups() {
         if raft.metrics().borrow_watched().current_leader != Some(groups.node().0) || is_alone(&raft) {
             continue;
         }
-        let standing = Standing::of(&raft, Duration::ZERO);
-        let heirs = raft.voter_ids().filter(|node| *node != standing.here && standing.has_caught_up(*node));
-        let Some(heir) = heirs.min_by_key(|node| !may_lead(NodeId(*node))) else { continue };
-        if let Err(error) = transfer(groups, group, &raft, NodeId(heir)).await {
-            tracing::warn!(target: LOG_TARGET, %group, error, "failed to transfer leadership; the group will elect a leader after this node stops");
+        let progress = Progress::of(&raft, Duration::ZERO);
+        let successors = raft.voter_ids().filter(|node| *node != progress.here && progress.has_caught_up(*node));
+        let Some(successor) = successors.min_by_key(|node| !may_lead(NodeId(*node))) else { continue };
+        if let Err(error) = transfer(groups, group, &raft, NodeId(successor)).await {
+            tracing::warn!(
+                target: LOG_TARGET,
+                %group,
+                error,
+                "failed to transfer leadership; the group will elect a leader after this node stops"
+            );
         }
     }
 }
 
-/// Hands the leadership of `group` to `heir`. Of `meta` only after every lease has ended.
+/// Transfers leadership of `group` to `successor`. For `meta`, first waits for all read leases to expire.
 ///
 /// # Errors
-/// For a person.
-pub(crate) async fn transfer(groups: &Groups, group: GroupId, raft: &Raft, heir: NodeId) -> Result<(), String> {
-    tracing::info!(target: LOG_TARGET, %group, to = %heir, "transferring leadership");
-    // Kept until another leads, or nobody could be found.
+/// A message for the log.
+pub(crate) async fn transfer(groups: &Groups, group: GroupId, raft: &Raft, successor: NodeId) -> Result<(), String> {
+    tracing::info!(target: LOG_TARGET, %group, to = %successor, "transferring leadership");
+    // The guard suspends lease grants until the transfer succeeds or fails.
     let has_leases = group == GroupId::Meta && !makes(Mistake::HandsOverDuringLeases);
     let _leases = if has_leases { Some(groups.reads().end_all().await) } else { None };
-    raft.trigger().transfer_leader(heir.0).await.map_err(|error| error.to_string())?;
+    raft.trigger().transfer_leader(successor.0).await.map_err(|error| error.to_string())?;
     let here = groups.node().0;
     let wait = raft.wait(Some(Duration::from_secs(1)));
-    let moved = wait.metrics(|now| now.current_leader.is_some_and(|leader| leader != here), "leadership transfer").await;
-    moved.map(drop).map_err(|_| format!("node {heir} did not take over leadership"))
+    let moved =
+        wait.metrics(|now| now.current_leader.is_some_and(|leader| leader != here), "leadership transfer").await;
+    moved.map(drop).map_err(|_| format!("node {successor} did not take over leadership"))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The table of nodes: who is a member, and where it is reached. Written through `meta`, followed by every node.
+//! The node registry: members and their addresses. Stored in `meta` and watched by every node.
 
 use std::{
     collections::HashSet,
@@ -23,15 +23,15 @@ use crate::{
 
 const LOG_TARGET: &str = "node::cluster::table";
 
-/// How long it is tried again to change the table while nobody knows whether that was done.
-const PATIENCE: Duration = Duration::from_secs(10);
-const TRY_AGAIN: Duration = Duration::from_millis(100);
-/// Time for a peer to say whether this node is a member still.
+/// How long a registry update is retried after transient errors.
+const UPDATE_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Timeout for a peer to confirm that this node is still a member.
 const GREET_TIMEOUT: Duration = Duration::from_millis(500);
-/// A node without a lease asks so often whether it was removed.
-const ASK_EVERY: Duration = Duration::from_secs(1);
+/// Interval between address announcements, and between removal checks of a node without a lease.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Why the table does not say what it should.
+/// Why the node registry could not be read or updated.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum TableError {
     #[error("there is no node {0}")]
@@ -59,10 +59,10 @@ impl Groups {
         }
     }
 
-    /// Changes the table by `change`, which may be called several times, also after it was done; nothing is written if it leaves
-    /// all as it is.
+    /// Updates the registry by compare-and-swap. `change` must be idempotent: it may run again after it was committed.
+    /// Writes nothing if the registry is unchanged.
     async fn change_table<T>(&self, change: impl Fn(&mut NodeTable) -> Result<T, TableError>) -> Result<T, TableError> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + UPDATE_TIMEOUT;
         loop {
             let before = self.node_table()?;
             let mut table = before.value.clone();
@@ -72,20 +72,20 @@ impl Groups {
             }
             let heard = match self.change_setting(NodeTable::SETTING, Some(before.revision), &table).await {
                 Ok(true) => return Ok(outcome),
-                // Somebody was faster: this node has to hear of it.
+                // Lost a race with another update: catch up before retrying.
                 Ok(false) => self.up_to_date(PROPOSE_TIMEOUT).await,
                 Err(error) => Err(error),
             };
             match heard {
                 Ok(()) => {}
                 // A node whose session has ended is refused at once, until it has another.
-                Err(error) if error.may_pass() && Instant::now() < deadline => tokio::time::sleep(TRY_AGAIN).await,
+                Err(error) if error.may_pass() && Instant::now() < deadline => tokio::time::sleep(RETRY_DELAY).await,
                 Err(error) => return Err(error.into()),
             }
         }
     }
 
-    /// Tells the cluster what this node is called and where it is reached. Waits as long as there is no leader.
+    /// Registers this node's name and address. Waits as long as there is no leader.
     ///
     /// # Errors
     /// [`TableError`].
@@ -95,14 +95,15 @@ impl Groups {
             if !error.may_pass() {
                 return Err(error.into());
             }
-            // It hears of nothing until there is room, and serves as far as it can meanwhile.
-            let is_told = |table: &NodeTable| table.get(me).is_some_and(|it| it.name == name && it.address == address);
-            if self.store().space().is_full() && is_told(&self.node_table()?.value) {
+            // A node with a full disk cannot catch up; let it start and serve what it can.
+            let is_registered =
+                |table: &NodeTable| table.get(me).is_some_and(|it| it.name == name && it.address == address);
+            if self.store().space().is_full() && is_registered(&self.node_table()?.value) {
                 return Ok(());
             }
         }
         self.change_table(|table| {
-            // One that was removed hears of it soon, and leaves in order.
+            // Not an error for a removed node: it notices the removal soon and shuts down gracefully.
             let entry = table.0.iter_mut().find(|entry| entry.node == me).ok_or(TableError::Unknown(me))?;
             name.clone_into(&mut entry.name);
             address.clone_into(&mut entry.address);
@@ -111,7 +112,7 @@ impl Groups {
         .await
     }
 
-    /// Lets new nodes in, from now on.
+    /// Starts serving join requests.
     pub fn let_in(&self, key: &DataKey) {
         let (groups, key) = (self.clone(), key.clone());
         self.peers().serve(&tokio::runtime::Handle::current(), move |_, join: Join| {
@@ -119,13 +120,20 @@ impl Groups {
             async move {
                 let joined = groups.admit(&join, &key).await;
                 joined
-                    .inspect(|joined| tracing::info!(target: LOG_TARGET, node = %joined.node, name = join.name, "node joined the cluster"))
+                    .inspect(|joined| {
+                        tracing::info!(
+                            target: LOG_TARGET,
+                            node = %joined.node,
+                            name = join.name,
+                            "node joined the cluster"
+                        );
+                    })
                     .map_err(|error| error.to_string())
             }
         });
     }
 
-    /// Lets a new node in, and tells it what it has to know. Asked twice with one ticket, it gives one number.
+    /// Registers a new node and builds its join response. Idempotent: the same ticket gets the same node id.
     ///
     /// # Errors
     /// [`TableError`].
@@ -152,7 +160,7 @@ impl Groups {
         Ok(Joined { node, cluster_id: self.settings().cluster_id.clone(), data_key: key.bytes(), members })
     }
 
-    /// Removes a node for good, dead or alive. What it held is elsewhere soon; until then it goes on if it lives.
+    /// Permanently removes a node. If it is running, it keeps serving until its replicas have moved.
     ///
     /// # Errors
     /// [`TableError`].
@@ -168,19 +176,19 @@ impl Groups {
         .await
     }
 
-    /// Tells the others where this node is, who may have another address than before its start, for ever. `join`: where they may
-    /// be, if they have others, too. `members` may have heard where.
+    /// Keeps announcing this node's address, which may have changed across a restart. Peers may have moved too, so
+    /// their addresses are also taken from `join` and from gossip (`members`).
     pub async fn announce(&self, join: &[String], members: &Members) -> Infallible {
         let greet = Greet { address: self.address().to_owned() };
         loop {
-            // Mostly nothing has changed, and it is a member again before that.
-            tokio::time::sleep(ASK_EVERY).await;
+            // Sleep first: usually no address has changed, and the node rejoins before this elapses.
+            tokio::time::sleep(POLL_INTERVAL).await;
             members.live().iter().for_each(|member| self.peers().learn(member.node, &member.cluster_addr));
             let table = self.node_table().map(|table| table.value).unwrap_or_default();
             let others: Vec<&NodeEntry> = table.members().filter(|entry| entry.node != self.node()).collect();
             let is_known = |address: &&String| others.iter().any(|entry| entry.address == **address);
             let unknown = join.iter().filter(|address| **address != greet.address && !is_known(address));
-            // Whoever hears it learns the address; the answer says nothing new.
+            // The request carries the address; the response is not needed.
             let told = others.iter().map(|entry| self.peers().call(entry.node, &greet, GREET_TIMEOUT));
             join_all(told).await;
             join_all(unknown.map(|address| self.peers().call_address(address, &greet, GREET_TIMEOUT))).await;
@@ -189,12 +197,12 @@ impl Groups {
 
     /// Learns the addresses of all peers whenever the table changes, until this node is removed.
     pub async fn follow_table(&self) {
-        let mut news = self.news().of_cluster();
+        let mut notifications = self.notifications().of_cluster();
         let (mut learned, mut forgotten) = (None, HashSet::new());
         loop {
-            news.mark_unchanged();
+            notifications.mark_unchanged();
             if let Ok(table) = self.node_table() {
-                // Between two changes a node may have said itself that it is elsewhere.
+                // An unchanged registry must not overwrite an address that a peer has announced since.
                 let is_new = learned.replace(table.revision) != Some(table.revision);
                 let is_peer = |entry: &&NodeEntry| entry.node != self.node() && !forgotten.contains(&entry.node);
                 let peers: Vec<&NodeEntry> = table.value.0.iter().filter(is_peer).collect();
@@ -212,9 +220,9 @@ impl Groups {
                 }
             }
             tokio::select! {
-                _ = news.changed() => {}
-                // Who was removed while it was away does not hear of it by itself.
-                () = tokio::time::sleep(ASK_EVERY) => {
+                _ = notifications.changed() => {}
+                // A node that was removed while offline receives no more entries, so it has to ask.
+                () = tokio::time::sleep(POLL_INTERVAL) => {
                     if !self.reads().valid() && self.is_forgotten().await {
                         return;
                     }
@@ -223,7 +231,7 @@ impl Groups {
         }
     }
 
-    /// Does a group that is here count on `node`? It may have no majority without it.
+    /// Whether `node` is a member of a local group, which may need it for a quorum.
     fn is_member(&self, node: NodeId) -> bool {
         self.hosted_groups().iter().any(|(_, raft)| {
             let metrics = raft.metrics();
@@ -235,7 +243,7 @@ impl Groups {
     /// Waits until this node was removed and no other needs it any more.
     pub async fn forgotten(&self) {
         while !self.is_forgotten().await {
-            tokio::time::sleep(ASK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

@@ -1,5 +1,5 @@
-//! Which nodes hold which shard. The leader of `meta` decides, each node opens and closes what concerns it, and the leader of
-//! each shard brings its membership there (`membership.rs`).
+//! Shard placement. The leader of `meta` computes the shard map, each node opens and closes its replicas to match, and
+//! each shard's leader changes the membership ([`super::reconciler`]).
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -18,15 +18,15 @@ use crate::raft::{Groups, group, leader::LeaderCall};
 
 const LOG_TARGET: &str = "node::cluster::shards";
 
-/// Copies of each shard, where there are as many nodes.
+/// Replication factor, given enough nodes.
 const REPLICAS: usize = 3;
-/// Between two looks whether a shard that is to leave this node has left.
-const LOOK_AGAIN: Duration = Duration::from_secs(2);
-/// Patience with the leader of a shard that is asked for its members.
+/// Interval between checks whether a departing replica can be deleted.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// Timeout for fetching a shard's membership from its leader.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Where each shard should be: as it is, apart from nodes that are gone; every shard on [`REPLICAS`] nodes, every node with
-/// as many shards as the others, and as many to lead. Moves no more than that takes.
+/// Rebalances `now` over `nodes`: [`REPLICAS`] replicas per shard, with replicas and leaders spread evenly. Moves no
+/// more replicas than necessary.
 fn balanced(now: &ShardMap, nodes: &[NodeId]) -> ShardMap {
     let copies = REPLICAS.min(nodes.len());
     if copies == 0 {
@@ -39,7 +39,7 @@ fn balanced(now: &ShardMap, nodes: &[NodeId]) -> ShardMap {
         replicas.truncate(copies);
         replicas.iter().for_each(|node| *held.entry(*node).or_default() += 1);
     }
-    // The node with the fewest that does not hold this one.
+    // The least loaded node without a replica of this shard.
     let emptiest = |held: &BTreeMap<NodeId, usize>, replicas: &[NodeId]| {
         held.iter().filter(|(node, _)| !replicas.contains(node)).min_by_key(|(_, count)| **count).map(|(node, _)| *node)
     };
@@ -63,7 +63,7 @@ fn balanced(now: &ShardMap, nodes: &[NodeId]) -> ShardMap {
         *held.entry(to).or_default() += 1;
         map[shard][place] = to;
     }
-    // The first leads: each in turn, again without moving more than needed.
+    // Balance the preferred leaders (the first replica of each shard), changing no more than necessary.
     let mut leads: BTreeMap<NodeId, usize> = nodes.iter().map(|node| (*node, 0)).collect();
     let most = map.len().div_ceil(nodes.len());
     for replicas in &mut map {
@@ -77,8 +77,8 @@ fn balanced(now: &ShardMap, nodes: &[NodeId]) -> ShardMap {
     ShardMap(map)
 }
 
-/// Who is to hold shards: everybody but who is gone, and those of the `lost` who hold none `now`. With fewer than [`REPLICAS`] left,
-/// some of those, too: a copy that comes back later is worth more than none.
+/// The nodes eligible for replicas: all members except those that are gone, or `lost` and without a replica `now`.
+/// Excluded nodes fill the list up to [`REPLICAS`], since a replica that may return is better than none.
 fn holders(table: &NodeTable, now: &ShardMap, lost: &[NodeId], is_gone: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
     let members = table.members().map(|entry| entry.node);
     let (mut gone, mut holders): (Vec<_>, Vec<_>) =
@@ -89,10 +89,10 @@ fn holders(table: &NodeTable, now: &ShardMap, lost: &[NodeId], is_gone: impl Fn(
     holders
 }
 
-/// Writes down where the shards should be from now on, if that has changed. For the leader of `meta`.
+/// Commits a new shard map if the placement has changed. Runs on the leader of `meta`.
 ///
 /// # Errors
-/// For a person.
+/// A message for the log.
 pub(crate) async fn place(groups: &Groups, table: &NodeTable, is_gone: impl Fn(NodeId) -> bool) -> Result<(), String> {
     let now = groups.setting::<ShardMap>(ShardMap::SETTING).map_err(|error| error.to_string())?;
     let Some(now) = now else { return Ok(()) };
@@ -102,7 +102,7 @@ pub(crate) async fn place(groups: &Groups, table: &NodeTable, is_gone: impl Fn(N
         return Ok(());
     }
     tracing::info!(target: LOG_TARGET, nodes = nodes.len(), "rebalancing shards");
-    // If it changed meanwhile, the next look decides.
+    // After a conflicting update, the next round recomputes the map.
     let written = groups.change_setting(ShardMap::SETTING, Some(now.revision), &next).await;
     written.map(drop).map_err(|error| error.to_string())
 }
@@ -128,8 +128,8 @@ impl LeaderCall for MembersOf {
     }
 }
 
-/// Those of `nodes` that have left all shards, wherever these are. None while the leader of any does not say so: one of them may
-/// have its only copy.
+/// Those of `nodes` that have left every shard in the cluster. Empty if any shard's leader does not respond: one of the
+/// nodes may hold that shard's only replica.
 pub(crate) async fn released(groups: &Groups, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
     for shard in groups.shards() {
         nodes.retain(|node| group::is_held_by(groups.store(), shard, *node).is_ok_and(|is_held| !is_held));
@@ -147,9 +147,9 @@ pub async fn host(groups: Groups) {
     groups.answer::<MembersOf>();
     let stopped = groups.stopped();
     let forever = async {
-        let mut news = groups.news().of_cluster();
+        let mut notifications = groups.notifications().of_cluster();
         loop {
-            news.mark_unchanged();
+            notifications.mark_unchanged();
             let leaving = match round(&groups).await {
                 Ok(leaving) => leaving,
                 Err(error) => {
@@ -158,17 +158,17 @@ pub async fn host(groups: Groups) {
                 }
             };
             let pause =
-                async { if leaving { tokio::time::sleep(LOOK_AGAIN).await } else { std::future::pending().await } };
+                async { if leaving { tokio::time::sleep(POLL_INTERVAL).await } else { std::future::pending().await } };
             tokio::select! {
                 () = pause => {}
-                _ = news.changed() => {}
+                _ = notifications.changed() => {}
             }
         }
     };
     stopped.run_until_cancelled(forever).await;
 }
 
-/// True: a shard is still on its way from here.
+/// Returns true while a local replica is waiting to be removed.
 async fn round(groups: &Groups) -> Result<bool, String> {
     let map = groups.setting::<ShardMap>(ShardMap::SETTING).map_err(|error| error.to_string())?;
     let Some(map) = map else { return Ok(false) };
@@ -191,8 +191,8 @@ fn is_wanted(map: &ShardMap, shard: ShardId, node: NodeId) -> bool {
     map.replicas(shard).contains(&node)
 }
 
-/// Closes and deletes a shard once its leader says that this node is no member any more. False: it is one still, or nobody
-/// said.
+/// Closes and deletes a replica once the shard's leader confirms that this node is no longer a member. Returns false
+/// without that confirmation.
 async fn leave(groups: &Groups, shard: ShardId, raft: &Raft) -> Result<bool, String> {
     let Ok((members, since)) = groups.ask(&MembersOf { shard }, ASK_TIMEOUT).await else { return Ok(false) };
     if members.contains(&groups.node()) {

@@ -1,4 +1,4 @@
-//! Whole groups, read by any node for a backup. A group's leader keeps its state as it was at one moment, while it is read.
+//! Group snapshots for backups. The leader holds a point-in-time snapshot while any node reads it in chunks.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -15,12 +15,12 @@ use super::{
     leader::{LeaderCall, linearizable},
 };
 
-/// Who has not read on for so long has given up. What is kept for readers takes room on the disk, as the state changes.
-const IDLE: Duration = Duration::from_secs(60);
-/// Patience with a node that reads a chunk.
+/// A snapshot that is not read for this long is dropped, because it pins disk space as the state changes.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout for reading one chunk from a peer.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Why a copy has no more to read.
+/// Why a backup snapshot could not be read.
 #[derive(Debug, thiserror::Error)]
 #[error("failed to read the backup snapshot of {group}: {cause}")]
 pub struct CopyError {
@@ -28,7 +28,7 @@ pub struct CopyError {
     cause: String,
 }
 
-/// A group as it was at one moment.
+/// A point-in-time snapshot of a group.
 pub struct GroupCopy {
     groups: Groups,
     group: GroupId,
@@ -48,7 +48,7 @@ impl GroupCopy {
     pub async fn next_chunk(&self) -> Result<Option<Vec<u8>>, CopyError> {
         let CopyPlace { node, copy, .. } = self.place;
         let chunk = if node == self.groups.node() {
-            self.groups.copies().read(copy).await
+            self.groups.backup_snapshots().read(copy).await
         } else {
             let answer = self.groups.peers().call(node, &ReadCopy { copy }, READ_TIMEOUT).await;
             answer.unwrap_or_else(|error| Err(format!("node {node}: {error}")))
@@ -60,10 +60,10 @@ impl GroupCopy {
 }
 
 impl Groups {
-    /// The state of `group`, with everything that was answered before.
+    /// Opens a snapshot of `group` that includes every acknowledged write.
     ///
     /// # Errors
-    /// [`ProposeError`] if nobody leads it for now.
+    /// [`ProposeError`] if the group has no leader.
     pub async fn copy(&self, group: GroupId) -> Result<GroupCopy, ProposeError> {
         let shard = match group {
             GroupId::Meta => None,
@@ -74,28 +74,28 @@ impl Groups {
     }
 }
 
-/// What this node keeps for readers, by the number that each was given.
+/// The backup snapshots open on this node, by id.
 #[derive(Clone, Default)]
-pub(crate) struct Copies(Arc<Mutex<HashMap<u64, Arc<Mutex<Kept>>>>>);
+pub(crate) struct BackupSnapshots(Arc<Mutex<HashMap<u64, Arc<Mutex<OpenSnapshot>>>>>);
 
-struct Kept {
+struct OpenSnapshot {
     data: SnapshotData,
     read: Instant,
 }
 
-impl Copies {
-    /// Answers other nodes that read, from now on.
+impl BackupSnapshots {
+    /// Starts serving chunk reads from peers.
     pub fn serve(&self, groups: &Groups) {
-        let copies = self.clone();
+        let backup_snapshots = self.clone();
         groups.peers().serve(&Handle::current(), move |_, call: ReadCopy| {
-            let copies = copies.clone();
-            async move { copies.read(call.copy).await }
+            let backup_snapshots = backup_snapshots.clone();
+            async move { backup_snapshots.read(call.copy).await }
         });
     }
 
     fn keep(&self, data: SnapshotData) -> u64 {
         let copy = rand::random();
-        self.0.lock().insert(copy, Arc::new(Mutex::new(Kept { data, read: Instant::now() })));
+        self.0.lock().insert(copy, Arc::new(Mutex::new(OpenSnapshot { data, read: Instant::now() })));
         copy
     }
 
@@ -114,15 +114,16 @@ impl Copies {
         Ok(chunk.map(|chunk| CopyChunk { chunk }))
     }
 
-    /// Ends once `copy` is read or given up.
+    /// Drops the snapshot `copy` when it becomes idle. Returns once it is gone.
     async fn forget_idle(self, copy: u64) {
         // One that is locked is being read.
-        let is_idle = |kept: &Arc<Mutex<Kept>>| kept.try_lock().is_some_and(|kept| kept.read.elapsed() >= IDLE);
+        let is_idle =
+            |kept: &Arc<Mutex<OpenSnapshot>>| kept.try_lock().is_some_and(|kept| kept.read.elapsed() >= IDLE_TIMEOUT);
         loop {
-            tokio::time::sleep(IDLE).await;
-            let mut copies = self.0.lock();
-            if copies.get(&copy).is_none_or(is_idle) {
-                copies.remove(&copy);
+            tokio::time::sleep(IDLE_TIMEOUT).await;
+            let mut backup_snapshots = self.0.lock();
+            if backup_snapshots.get(&copy).is_none_or(is_idle) {
+                backup_snapshots.remove(&copy);
                 return;
             }
         }
@@ -139,11 +140,11 @@ impl LeaderCall for OpenCopy {
     async fn lead(&self, groups: &Groups, raft: Raft) -> Result<CopyPlace, NotDone> {
         linearizable(groups.reads(), &raft).await?;
         let snapshot = raft.get_snapshot().await.map_err(|error| NotDone::Failed(error.to_string()))?;
-        // Whoever leads has applied an entry.
+        // A leader has applied an entry, so it should have a snapshot.
         let Some(snapshot) = snapshot else { return Err(NotDone::Unknown) };
-        let copy = groups.copies().keep(snapshot.snapshot);
-        let (copies, stopped) = (groups.copies().clone(), groups.stopped());
-        tokio::spawn(async move { stopped.run_until_cancelled(copies.forget_idle(copy)).await });
+        let copy = groups.backup_snapshots().keep(snapshot.snapshot);
+        let (backup_snapshots, stopped) = (groups.backup_snapshots().clone(), groups.stopped());
+        tokio::spawn(async move { stopped.run_until_cancelled(backup_snapshots.forget_idle(copy)).await });
         let index = snapshot.meta.last_log_id.map_or(0, |id| id.index);
         Ok(CopyPlace { node: groups.node(), copy, index })
     }
@@ -162,13 +163,13 @@ mod tests {
         let store = Store::open(dir.path(), Options::default()).expect("a fresh store");
         let mut machine = store.state_machine(GroupId::Meta, Arc::new(()));
         let snapshot = machine.get_snapshot_builder().await.build_snapshot().await.expect("a snapshot");
-        let (copies, began) = (Copies::default(), Instant::now());
-        let copy = copies.keep(snapshot.snapshot);
-        let forgotten = tokio::spawn(copies.clone().forget_idle(copy));
-        tokio::time::sleep(IDLE / 2).await;
-        assert!(copies.read(copy).await.expect("it is kept").is_some());
+        let (backup_snapshots, began) = (BackupSnapshots::default(), Instant::now());
+        let copy = backup_snapshots.keep(snapshot.snapshot);
+        let forgotten = tokio::spawn(backup_snapshots.clone().forget_idle(copy));
+        tokio::time::sleep(IDLE_TIMEOUT / 2).await;
+        assert!(backup_snapshots.read(copy).await.expect("it is kept").is_some());
         forgotten.await.expect("no panic");
-        assert!(began.elapsed() >= 2 * IDLE, "the first look found it in use");
-        assert!(copies.read(copy).await.is_err());
+        assert!(began.elapsed() >= 2 * IDLE_TIMEOUT, "the first look found it in use");
+        assert!(backup_snapshots.read(copy).await.is_err());
     }
 }

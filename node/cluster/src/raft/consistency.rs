@@ -1,5 +1,5 @@
-//! Are the replicas of each group equal? A command in its log has them sum up what they hold at that index, each in its own time;
-//! then all are asked, and the sums compared, on whatever node a person wants to know it.
+//! Replica consistency check. A log command makes each replica compute a checksum of its state at that index in the
+//! background. The requesting node then collects and compares the checksums.
 
 use std::time::{Duration, Instant};
 
@@ -24,17 +24,17 @@ use super::{
 };
 use crate::membership::TableError;
 
-/// Patience with a group's leader, once and in all: a machine that is so busy is worth a look, too. Nobody else is asked
-/// earlier, as each who leads has every node read everything.
-const LEADER: Duration = Duration::from_secs(5);
-const BEGIN: Duration = Duration::from_secs(10);
-/// Patience with one answer: each is there at once.
+/// Per-attempt and total timeouts for starting a check. They are long so that busy nodes can be checked, and because
+/// each retry makes every replica scan its whole state.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+const BEGIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout of one checksum poll, which peers answer without waiting.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-/// A node that for so long neither answers nor has the group is not waited for.
-const GIVE_UP: Duration = Duration::from_secs(3);
-/// Pauses between questions for a sum that is not there yet.
-const FIRST_PAUSE: Duration = Duration::from_millis(10);
-const LAST_PAUSE: Duration = Duration::from_millis(500);
+/// How long to wait for a node that is unreachable or does not host the group.
+const UNRESPONSIVE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Backoff between polls for a pending checksum.
+const MIN_BACKOFF: Duration = Duration::from_millis(10);
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
 /// One group, in `whisp cluster verify`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,17 +42,17 @@ pub struct Compared {
     /// `meta` or `shard N`.
     pub group: String,
     pub verdict: Verdict,
-    /// Where in its log; `None`: nothing was begun.
+    /// Log index of the checksums; `None` if the check did not start.
     pub index: Option<u64>,
     pub replicas: Vec<Replica>,
-    /// Why nothing was begun.
+    /// Why the check did not start.
     pub error: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Verdict {
-    /// All replicas have answered, and are.
+    /// All replicas responded with the same checksum.
     Equal,
     /// Some of those that have answered differ.
     Different,
@@ -63,10 +63,10 @@ pub enum Verdict {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replica {
     pub node: u64,
-    /// Of the node.
+    /// The node's name.
     pub name: String,
     pub sum: Option<Checksum>,
-    /// Why there is no sum.
+    /// Why the checksum is missing.
     pub error: Option<String>,
 }
 
@@ -75,7 +75,7 @@ pub struct Replica {
 pub enum CompareError {
     #[error(transparent)]
     Table(#[from] TableError),
-    /// Its groups would stop at a command that it does not know.
+    /// The node's groups would halt on the unknown checksum command.
     #[error("verification not started: node {0} cannot compute checksums; it is starting or runs an older version")]
     Unserved(String),
 }
@@ -101,8 +101,8 @@ impl LeaderCall for BeginChecksum {
         group_of(self.shard)
     }
 
-    fn patience(&self) -> Duration {
-        LEADER
+    fn attempt_timeout(&self) -> Duration {
+        ATTEMPT_TIMEOUT
     }
 
     async fn lead(&self, _groups: &Groups, raft: Raft) -> Result<ChecksumBegun, NotDone> {
@@ -123,8 +123,8 @@ fn group_of(shard: Option<ShardId>) -> GroupId {
 }
 
 impl Groups {
-    /// Answers those who compare replicas.
-    pub(crate) fn tell_checksums(&self) {
+    /// Starts serving checksum requests.
+    pub(crate) fn serve_checksums(&self) {
         self.answer::<BeginChecksum>();
         let groups = self.clone();
         self.peers().serve(&tokio::runtime::Handle::current(), move |_, call: GetChecksum| {
@@ -141,8 +141,8 @@ impl Groups {
         }
     }
 
-    /// Compares the replicas of all groups. Each node reads all that it holds, one group after the other; who has not done so
-    /// `within` that time counts as not answering.
+    /// Compares the replicas of all groups. Each node scans its groups one at a time; a replica that does not finish
+    /// `within` that time counts as unresponsive.
     ///
     /// # Errors
     /// [`CompareError`].
@@ -154,7 +154,7 @@ impl Groups {
         Ok(join_all(groups.map(|shard| self.compare(shard, &table, deadline))).await)
     }
 
-    /// Does every node that can be reached know the command? One that is away is started again in the version of the others.
+    /// Checks that every reachable node supports checksums. Offline nodes are assumed to restart with the same version.
     async fn expect_known(&self, table: &NodeTable) -> Result<(), CompareError> {
         let question = GetChecksum { shard: None, index: 0 };
         let others = table.members().filter(|entry| entry.node != self.node());
@@ -169,11 +169,11 @@ impl Groups {
 
     async fn compare(&self, shard: Option<ShardId>, table: &NodeTable, deadline: Instant) -> Compared {
         let group = group_of(shard).to_string();
-        let ChecksumBegun { index, replicas } = match self.ask(&BeginChecksum { shard }, BEGIN).await {
+        let ChecksumBegun { index, replicas } = match self.ask(&BeginChecksum { shard }, BEGIN_TIMEOUT).await {
             Ok(begun) => begun,
             Err(error) => {
                 let error = match error {
-                    ProposeError::Timeout => format!("leader did not respond within {BEGIN:?}"),
+                    ProposeError::Timeout => format!("leader did not respond within {BEGIN_TIMEOUT:?}"),
                     other => other.to_string(),
                 };
                 let (verdict, error) = (Verdict::Unknown, Some(error));
@@ -182,7 +182,7 @@ impl Groups {
         };
         let question = GetChecksum { shard, index };
         let replicas = replicas.into_iter().map(|node| async move {
-            let (sum, error) = match self.sum_of(node, &question, deadline).await {
+            let (sum, error) = match self.checksum_of(node, &question, deadline).await {
                 Ok(sum) => (Some(sum), None),
                 Err(error) => (None, Some(error)),
             };
@@ -193,9 +193,9 @@ impl Groups {
         Compared { group, verdict: Verdict::of(&replicas), index: Some(index), replicas, error: None }
     }
 
-    /// What `node` held, as soon as it knows.
-    async fn sum_of(&self, node: NodeId, question: &GetChecksum, deadline: Instant) -> Result<Checksum, String> {
-        let (mut pause, mut worked) = (FIRST_PAUSE, Instant::now());
+    /// Polls `node` until its checksum is ready.
+    async fn checksum_of(&self, node: NodeId, question: &GetChecksum, deadline: Instant) -> Result<Checksum, String> {
+        let (mut pause, mut worked) = (MIN_BACKOFF, Instant::now());
         loop {
             let answer = match node == self.node() {
                 true => Ok(self.checksum_here(question)),
@@ -215,11 +215,11 @@ impl Groups {
                 Ok(ChecksumAt::Elsewhere) => "node does not host the group yet".to_owned(),
                 Err(error) => format!("no answer: {error}"),
             };
-            if worked.elapsed() >= GIVE_UP || Instant::now() >= deadline {
+            if worked.elapsed() >= UNRESPONSIVE_TIMEOUT || Instant::now() >= deadline {
                 return Err(cause);
             }
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LAST_PAUSE);
+            pause = (pause * 2).min(MAX_BACKOFF);
         }
     }
 }

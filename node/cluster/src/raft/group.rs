@@ -19,30 +19,30 @@ use whisp_transport::peers::Peers;
 use super::{
     GroupTimers, Setting, StartError, leader,
     network::{Hosted, Network},
-    notifications::News,
+    notifications::Notifications,
 };
 
 const LOG_TARGET: &str = "node::cluster::group";
 
-/// Patience with groups that recover their state at start.
+/// Timeout for a group to recover its state at startup.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What opening a group takes.
+/// The resources needed to open a group.
 pub(crate) struct Host {
     pub node: NodeId,
     pub store: Store,
     pub peers: Peers,
-    /// Where others reach this node; empty: nowhere.
+    /// Advertised address; empty if this node does not listen for peers.
     pub address: Arc<str>,
     pub timers: GroupTimers,
     pub hosted: Hosted,
-    pub news: Arc<News>,
+    pub notifications: Arc<Notifications>,
     /// Groups that are not there yet are created, with this node as their only member.
     pub founding: bool,
 }
 
-/// How long a process that has just started neither votes nor leads where others are members: the one before it may have
-/// promised so.
+/// How long a new process neither votes nor campaigns in groups with other members, to honour any promise that the
+/// previous process made to a leader.
 pub(crate) fn silence(host: &Host) -> Duration {
     host.timers.meta.election_max.max(host.timers.shards.election_max)
 }
@@ -58,7 +58,7 @@ impl Host {
         // Ticks are off at first: the only member needs none, as nothing ever times out.
         let config =
             raft_store::config(group, self.timers.of(group), true).map_err(|error| failed(error.to_string()))?;
-        let observer: Arc<dyn Observer> = Arc::clone(&self.news) as _;
+        let observer: Arc<dyn Observer> = Arc::clone(&self.notifications) as _;
         let state_machine = self.store.state_machine(group, observer);
         let network = Network { peers: self.peers.clone(), group };
         let raft = Raft::new(self.node.0, Arc::new(config), network, self.store.log(group), state_machine)
@@ -69,23 +69,23 @@ impl Host {
             match raft.initialize(BTreeMap::from([(self.node.0, BasicNode::new(&*self.address))])).await {
                 // It elects its first leader at once.
                 Ok(()) => is_new = true,
-                // It was, before this process.
+                // An earlier process initialized the group.
                 Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
                 Err(error) => return Err(failed(error.to_string())),
             }
         }
         self.hosted.write().insert(group, raft.clone());
         tokio::spawn(raft_store::keep_log_short(self.store.clone(), group, raft.clone()));
-        // Asked of Raft itself: what it publishes may come a moment later.
+        // Query the Raft state directly: metrics may lag behind it.
         let (node, left) = (self.node.0, self.store.left(group)?);
         let alone = raft.with_raft_state(move |state| {
             let members = state.membership_state.effective().membership().nodes();
-            // One that has come back takes its time.
+            // A rejoining replica must catch up before it trusts its membership.
             left.is_none() && members.map(|(member, _)| *member).eq([node])
         });
         if alone.await.map_err(|error| failed(error.to_string()))? {
             if !is_new {
-                // With its ticks off it must be told to.
+                // With ticks disabled, the election must be triggered explicitly.
                 raft.trigger().elect(false).await.map_err(|error| failed(error.to_string()))?;
             }
             let wait = raft.wait(Some(START_TIMEOUT)).state(ServerState::Leader, "single-member election").await;
@@ -93,15 +93,15 @@ impl Host {
             // Its first entry commits everything before it, so state is what it was when the earlier process ended.
             raft.wait_for_recovery(Some(START_TIMEOUT)).await.map_err(|error| failed(error.to_string()))?;
         } else {
-            tokio::spawn(take_part(raft.clone(), silence(self), left));
+            tokio::spawn(enable_elections(raft.clone(), silence(self), left));
         }
         Ok(raft)
     }
 }
 
-/// Lets elections happen after the silence of a new process, and not before all is known again that was when the group `left`: what
-/// comes first is of a time when others were members, or nobody else.
-async fn take_part(raft: Raft, silence: Duration, left: Option<u64>) {
+/// Enables elections after the startup `silence`, once the replica has applied up to `left`, the index at which it was
+/// last removed. Earlier entries hold outdated memberships, possibly with this node as the only member.
+async fn enable_elections(raft: Raft, silence: Duration, left: Option<u64>) {
     tokio::time::sleep(silence).await;
     if raft.wait(None).applied_index_at_least(left, "catch-up to the removal index").await.is_err() {
         return;
@@ -127,7 +127,7 @@ pub(crate) fn is_held_by(store: &Store, shard: ShardId, node: NodeId) -> Result<
     Ok(map.is_some_and(|map| map.value.replicas(shard).contains(&node)))
 }
 
-/// Writes down what a new cluster is, unless that was done before, and returns what holds.
+/// Writes the initial settings of a new cluster unless they exist, and returns the stored settings.
 pub(crate) async fn found(meta: &Raft, host: &Host, wanted: &ClusterSettings) -> Result<ClusterSettings, StartError> {
     let me = NodeEntry {
         node: host.node,
@@ -144,7 +144,7 @@ pub(crate) async fn found(meta: &Raft, host: &Host, wanted: &ClusterSettings) ->
     Ok(settings)
 }
 
-/// Refused if it is there; then that holds.
+/// Writes a setting only if it is absent.
 async fn write_once(meta: &Raft, name: &str, value: &impl Serialize) -> Result<(), StartError> {
     let key = MetaKey::Setting(name.to_owned());
     let txn = MetaTxn {

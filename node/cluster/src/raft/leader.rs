@@ -1,4 +1,4 @@
-//! What only a group's leader can do, asked of it wherever it is: the same code answers this node and its peers.
+//! Requests to a group's leader, with forwarding and retries. The same handler serves local and remote callers.
 
 use std::time::{Duration, Instant};
 
@@ -22,10 +22,10 @@ use whisp_base::clock;
 use super::{Groups, PROPOSE_TIMEOUT, ProposeError};
 use crate::read_lease::renewal::Reads;
 
-/// Pause before it is looked again who leads.
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
-/// Patience with one node. A leader that stands still loses its place sooner.
-const ONE_NODE: Duration = Duration::from_millis(500);
+/// Delay before looking up the leader again.
+const RETRY_DELAY: Duration = Duration::from_millis(10);
+/// Timeout of one attempt. A stalled leader is replaced sooner than this.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Where a group is led, as far as this node knows.
 pub(crate) enum Leader {
@@ -34,23 +34,23 @@ pub(crate) enum Leader {
     Unknown,
 }
 
-/// A question to a group's leader.
+/// A request that only a group's leader can handle.
 pub(crate) trait LeaderCall: PeerCall<Answer = Result<Self::Done, NotDone>> {
     type Done: Send;
 
     fn group(&self) -> GroupId;
 
-    /// With one node that is taken for the leader.
-    fn patience(&self) -> Duration {
-        ONE_NODE
+    /// Timeout of one attempt on the presumed leader.
+    fn attempt_timeout(&self) -> Duration {
+        ATTEMPT_TIMEOUT
     }
 
-    /// Done on the node that led a moment ago. May be done twice.
+    /// Handles the request on the presumed leader. May run more than once.
     fn lead(&self, groups: &Groups, raft: Raft) -> impl Future<Output = Self::Answer> + Send;
 }
 
 impl Groups {
-    /// Asks the leader of the group, whoever it is by then, until it has answered. Every call may be done twice.
+    /// Sends `call` to the group's leader, retrying across leader changes. The call may execute more than once.
     ///
     /// # Errors
     /// [`ProposeError::Timeout`] if it may have been done, [`ProposeError::NotLeader`] if certainly not.
@@ -68,7 +68,7 @@ impl Groups {
                     Ok(answer) => answer,
                     Err(_elapsed) => Err(NotDone::Unknown),
                 },
-                Leader::There(node) => match self.peers().call(node, call, left.min(call.patience())).await {
+                Leader::There(node) => match self.peers().call(node, call, left.min(call.attempt_timeout())).await {
                     Ok(answer) => answer,
                     Err(error) => {
                         unsure |= !error.nothing_done();
@@ -86,7 +86,7 @@ impl Groups {
             if self.is_stopping() {
                 return Err(ProposeError::Stopped);
             }
-            tokio::time::sleep(LOOK_AGAIN.min(left)).await;
+            tokio::time::sleep(RETRY_DELAY.min(left)).await;
         }
     }
 
@@ -97,7 +97,7 @@ impl Groups {
             let groups = groups.clone();
             async move {
                 match groups.leader(call.group()) {
-                    // It has failed, and this node ends soon. Others elect another.
+                    // The local replica has failed and this node exits soon; the others elect a new leader.
                     Leader::Here(raft) if has_failed(&raft) => Err(NotDone::NotLeader(None)),
                     Leader::Here(raft) => match call.lead(&groups, raft.clone()).await {
                         Err(NotDone::Failed(_)) if has_failed(&raft) => Err(NotDone::Unknown),
@@ -115,8 +115,8 @@ fn has_failed(raft: &Raft) -> bool {
     raft.metrics().borrow_watched().running_state.is_err()
 }
 
-/// Entries that may wait for a majority. Members with a full disk take none, and follow all the same.
-const MOST_WAITING: u64 = 1024;
+/// Limit on unapplied entries. Followers with a full disk reject entries but still acknowledge heartbeats.
+const MAX_UNAPPLIED: u64 = 1024;
 
 /// Writes an entry and waits until it is applied here. Returns its index, too.
 pub(crate) async fn write(raft: &Raft, body: CommandBody) -> Result<(Reply, u64), NotDone> {
@@ -125,7 +125,7 @@ pub(crate) async fn write(raft: &Raft, body: CommandBody) -> Result<(Reply, u64)
         let now = metrics.borrow_watched();
         now.last_log_index.unwrap_or(0).saturating_sub(now.last_applied.map_or(0, |applied| applied.index))
     };
-    if waiting > MOST_WAITING {
+    if waiting > MAX_UNAPPLIED {
         return Err(NotDone::NotLeader(None));
     }
     let command = Command { now_ms: clock::unix_ms(), body };
@@ -136,7 +136,7 @@ pub(crate) async fn write(raft: &Raft, body: CommandBody) -> Result<(Reply, u64)
     }
 }
 
-/// What a refused write means for who wanted it.
+/// Classifies a rejected write for the proposer.
 pub(crate) fn not_written(refused: &ClientWriteError<raft_store::TypeConfig>) -> NotDone {
     match refused {
         ClientWriteError::ForwardToLeader(forward) => NotDone::NotLeader(forward.leader_id.map(NodeId)),
@@ -153,9 +153,9 @@ impl LeaderCall for ProposeMeta {
         GroupId::Meta
     }
 
-    /// Without an origin, as that of a session, it is done as often as it is asked for.
-    fn patience(&self) -> Duration {
-        if self.origin.is_some() { ONE_NODE } else { PROPOSE_TIMEOUT }
+    /// Commands without an origin, such as opening a session, are not deduplicated, so avoid early retries.
+    fn attempt_timeout(&self) -> Duration {
+        if self.origin.is_some() { ATTEMPT_TIMEOUT } else { PROPOSE_TIMEOUT }
     }
 
     async fn lead(&self, groups: &Groups, raft: Raft) -> Result<MetaReply, NotDone> {
@@ -181,12 +181,12 @@ impl LeaderCall for ReadIndex {
     }
 }
 
-/// The index up to which a read must see, if this node leads for sure.
+/// Confirms leadership and returns the read index.
 pub(crate) async fn read_index(reads: &Reads, raft: &Raft) -> Result<u64, NotDone> {
     linearizer(reads, raft).await.map(|linearizer| linearizer.read_log_id().index())
 }
 
-/// Waits until what is read here has everything that was answered before, if this node leads for sure.
+/// Confirms leadership and waits until local reads include every acknowledged write.
 pub(crate) async fn linearizable(reads: &Reads, raft: &Raft) -> Result<(), NotDone> {
     if is_alone(raft) {
         return Ok(());
@@ -197,7 +197,7 @@ pub(crate) async fn linearizable(reads: &Reads, raft: &Raft) -> Result<(), NotDo
 
 async fn linearizer(reads: &Reads, raft: &Raft) -> Result<Linearizer<raft_store::TypeConfig>, NotDone> {
     let leased = raft.get_read_linearizer(ReadPolicy::LeaseRead).await.map_err(not_read)?;
-    // Raft's own lease does not count the time in which the machine slept, and another may lead since.
+    // openraft's lease ignores system suspend, during which another leader may have been elected.
     if reads.quorum(raft).is_some() {
         return Ok(leased);
     }
@@ -224,24 +224,26 @@ impl LeaderCall for ProposeOps {
     async fn lead(&self, _groups: &Groups, raft: Raft) -> Result<Vec<ShardReply>, NotDone> {
         match write(&raft, CommandBody::Shard(self.ops.clone())).await? {
             (Reply::Shard(replies), _) if replies.len() == self.ops.len() => Ok(replies),
-            (other, _) => Err(NotDone::Failed(format!("unexpected reply to a batch of {} ops: {other:?}", self.ops.len()))),
+            (other, _) => {
+                Err(NotDone::Failed(format!("unexpected reply to a batch of {} ops: {other:?}", self.ops.len())))
+            }
         }
     }
 }
 
 /// Waits until everything up to `index` is applied here. False: it is not `within` that time.
 ///
-/// `raft.wait()` would look again with whatever changes about the group, which is a dozen times for each entry.
+/// Avoids `raft.wait()`, which wakes on every metrics change: about a dozen times per entry.
 pub(crate) async fn has_applied(raft: &Raft, index: u64, within: Duration) -> bool {
     let mut progress = raft.watch_apply_progress();
     let reached = progress.wait_until(|applied| applied.is_some_and(|id| id.index >= index));
     matches!(tokio::time::timeout(within, reached).await, Ok(Ok(_)))
 }
 
-/// Does this node hold the group alone? Then it leads, and nobody has to be asked.
+/// Whether this node is the group's only member, and therefore its leader.
 pub(crate) fn is_alone(raft: &Raft) -> bool {
     let metrics = raft.metrics();
     let now = metrics.borrow_watched();
-    // Who has just begun to learn may know of its founder only.
+    // Compare ids, not the count: a new learner may so far know only of the founder.
     now.membership_config.membership().nodes().map(|(node, _)| *node).eq([now.id])
 }

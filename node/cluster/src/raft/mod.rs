@@ -1,4 +1,17 @@
-//! The Raft groups of this node, and the one way to write to them and to read what they hold.
+//! The Raft groups of this node. All proposals and leader reads go through [`Groups`].
+//!
+//! | module | job |
+//! | --- | --- |
+//! | `requests` | the read and write methods of [`Groups`] |
+//! | [`proposer`] | batching shard ops into log entries |
+//! | `leader` | forwarding requests to a group's leader, with retries |
+//! | `query` | shard reads on the leader |
+//! | `shared_index` | coalescing concurrent read index requests |
+//! | `group` | opening and initializing one group |
+//! | `network` | Raft RPCs and snapshot transfer |
+//! | `notifications` | notifying caches and watchers of applied changes |
+//! | [`backup_snapshots`] | point-in-time snapshots for backups |
+//! | [`consistency`] | comparing replicas by checksum |
 
 pub mod backup_snapshots;
 pub mod consistency;
@@ -40,10 +53,10 @@ use tokio_util::sync::CancellationToken;
 use whisp_transport::peers::Peers;
 
 use self::{
-    backup_snapshots::Copies,
+    backup_snapshots::BackupSnapshots,
     leader::{Leader, is_alone},
     network::Hosted,
-    notifications::News,
+    notifications::Notifications,
     proposer::Proposer,
     shared_index::SharedIndex,
 };
@@ -51,12 +64,12 @@ use crate::{metrics::Counts, read_lease::renewal::Reads};
 
 const LOG_TARGET: &str = "node::cluster::raft";
 
-/// Largest command or op, bytes as encoded: its entry has something around it.
+/// Maximum encoded size of a command or op, in bytes. Leaves space for the entry's envelope.
 pub const MAX_COMMAND: usize = MAX_ENTRY - 1024;
 /// A write that is not answered by then is refused with 503; its outcome is unknown.
 pub const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often it is looked whether a group has failed.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Interval between checks for a failed group.
+const FAILURE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Raft timers of the groups.
 #[derive(Debug, Clone, Copy)]
@@ -81,7 +94,7 @@ pub enum ProposeError {
     NotLeader(String),
     #[error("not committed within {PROPOSE_TIMEOUT:?}; the outcome is unknown")]
     Timeout,
-    /// The disk is slower than what is written: the op did not leave the queue.
+    /// Backpressure: writes arrive faster than they commit, and the op was not proposed.
     #[error("proposal queue is full; nothing was proposed")]
     Busy,
     #[error("{bytes} bytes do not fit into one log entry")]
@@ -93,12 +106,12 @@ pub enum ProposeError {
 }
 
 impl ProposeError {
-    /// May the same proposal have an answer later? Then nobody knows whether it was written.
+    /// Whether the error is transient, so that a retry may succeed. The proposal may already have been committed.
     pub fn may_pass(&self) -> bool {
         matches!(self, Self::Timeout | Self::Busy | Self::NotLeader(_))
     }
 
-    /// What the client of a management request is told.
+    /// The message for the client of a management request.
     pub fn text(&self) -> &'static str {
         match self {
             Self::NotLeader(_) => messages::NO_LEADER,
@@ -124,24 +137,24 @@ pub enum StartError {
     Settings(String),
 }
 
-/// What the groups of a node are made of.
+/// Arguments of [`Groups::start`].
 pub struct Setup {
     pub node: NodeId,
     pub store: Store,
     pub peers: Peers,
-    /// `host:port` at which others reach this node; empty: nowhere.
+    /// Advertised `host:port`; empty if this node does not listen for peers.
     pub address: String,
     pub timers: GroupTimers,
     pub observer: Arc<dyn Observer>,
-    /// This node founds a cluster, or has begun to: with these settings. `None`: others do, or did.
+    /// The settings of the new cluster, if this node starts or resumes its bootstrap.
     pub founding: Option<ClusterSettings>,
 }
 
-/// What a node knows that is asked to run something.
+/// Whether the local replica of `meta` is known to be current for an invocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Freshness {
     UpToDate,
-    /// No leader can be asked.
+    /// No leader confirmed it in time.
     Stale,
 }
 
@@ -157,18 +170,18 @@ struct Inner {
     timers: GroupTimers,
     settings: ClusterSettings,
     hosted: Hosted,
-    news: Arc<News>,
+    notifications: Arc<Notifications>,
     reads: Arc<Reads>,
-    /// Of `meta`, as its leader says.
+    /// Coalesces read index requests to the leader of `meta`.
     read_index: SharedIndex,
-    copies: Copies,
+    backup_snapshots: BackupSnapshots,
     proposers: OnceLock<Vec<Proposer>>,
-    /// Who leads the groups that are not here, by their number, as last heard; 0: nobody knows.
+    /// Last known leaders of remote groups, by group number; 0: unknown.
     leaders: Vec<AtomicU64>,
     /// The incarnation of this process; 0 before it has one.
     incarnation: AtomicU64,
     sequence: AtomicU64,
-    /// Since when no leader has said what is up to date, in milliseconds of the boot clock; 0: one has.
+    /// When this node lost contact with the leader, in milliseconds of the boot clock; 0: in contact.
     cut_off: AtomicU64,
     counts: Counts,
     stopping: CancellationToken,
@@ -182,8 +195,8 @@ pub fn shard_of(namespace: &EntityName, shards: u16) -> ShardId {
 }
 
 impl Groups {
-    /// Opens the groups that this node holds. Who founds a cluster creates them, and goes on with a foundation that was cut
-    /// off; everybody else returns once it has heard the cluster's settings, from its disk or from the leader.
+    /// Opens the groups that this node hosts. A founder creates them, or resumes an interrupted bootstrap. Other nodes
+    /// return once they have the cluster settings, from disk or from the leader.
     ///
     /// Runs on the Raft runtime.
     ///
@@ -192,7 +205,7 @@ impl Groups {
     pub async fn start(setup: Setup) -> Result<Self, StartError> {
         let Setup { node, store, peers, address, timers, observer, founding } = setup;
         let address: Arc<str> = address.into();
-        // As of this node's last look; the leader tells what has changed.
+        // The local registry may be stale until replication resumes.
         let table = group::setting::<NodeTable>(&store, NodeTable::SETTING)?;
         let alone = table.as_ref().map_or(founding.is_some(), |table| table.value.0.len() <= 1);
         if let Some(table) = table {
@@ -200,9 +213,10 @@ impl Groups {
                 peers.learn(entry.node, &entry.address);
             }
         }
-        let news = Arc::new(News::new(observer));
+        let notifications = Arc::new(Notifications::new(observer));
         let hosted: Hosted = Arc::new(RwLock::new(HashMap::new()));
-        let mut host = group::Host { node, store, peers, address, timers, hosted, news, founding: founding.is_some() };
+        let mut host =
+            group::Host { node, store, peers, address, timers, hosted, notifications, founding: founding.is_some() };
         let reads = Arc::new(Reads::new(node, host.store.meta(), timers.meta.election_max, alone));
         network::serve(&host.peers, &host.hosted, &host.store, &reads, group::silence(&host), &host.runtime());
         let meta = host.open(GroupId::Meta).await?;
@@ -211,21 +225,22 @@ impl Groups {
             None => {
                 if group::setting::<ClusterSettings>(&host.store, ClusterSettings::SETTING)?.is_none() {
                     let address = &host.address;
-                    tracing::info!(target: LOG_TARGET,
+                    tracing::info!(
+                        target: LOG_TARGET,
                         "waiting for the leader to replicate the cluster state to {address} (--advertise-addr)"
                     );
                 }
-                host.news.heard(&host.store, ClusterSettings::SETTING).await?
+                host.notifications.heard(&host.store, ClusterSettings::SETTING).await?
             }
         };
         for shard in (0..settings.shards).map(|shard| GroupId::Shard(ShardId(shard))) {
-            // Also those that are to leave this node: it votes in them until others can.
+            // Include departing replicas: they vote until their replacements can.
             if host.founding || host.store.holds(shard)? {
                 host.open(shard).await?;
             }
         }
         host.founding = false;
-        let group::Host { node, store, peers, address, timers, hosted, news, .. } = host;
+        let group::Host { node, store, peers, address, timers, hosted, notifications, .. } = host;
         let groups = Self(Arc::new(Inner {
             leaders: (0..=settings.shards).map(|_| AtomicU64::new(0)).collect(),
             node,
@@ -235,10 +250,10 @@ impl Groups {
             timers,
             settings,
             hosted,
-            news,
+            notifications,
             reads,
             read_index: SharedIndex::default(),
-            copies: Copies::default(),
+            backup_snapshots: BackupSnapshots::default(),
             proposers: OnceLock::new(),
             incarnation: AtomicU64::new(0),
             sequence: AtomicU64::new(0),
@@ -254,8 +269,8 @@ impl Groups {
         groups.answer::<ProposeOps>();
         groups.answer::<QueryShard>();
         groups.answer::<OpenCopy>();
-        groups.copies().serve(&groups);
-        groups.tell_checksums();
+        groups.backup_snapshots().serve(&groups);
+        groups.serve_checksums();
         Ok(groups)
     }
 
@@ -286,7 +301,7 @@ impl Groups {
         &self.0.peers
     }
 
-    /// Where others reach this node; empty: nowhere.
+    /// Advertised address; empty if this node does not listen for peers.
     pub fn address(&self) -> &str {
         &self.0.address
     }
@@ -295,16 +310,16 @@ impl Groups {
         &self.0.settings
     }
 
-    pub(crate) fn news(&self) -> &News {
-        &self.0.news
+    pub(crate) fn notifications(&self) -> &Notifications {
+        &self.0.notifications
     }
 
     pub(crate) fn reads(&self) -> &Arc<Reads> {
         &self.0.reads
     }
 
-    pub(crate) fn copies(&self) -> &Copies {
-        &self.0.copies
+    pub(crate) fn backup_snapshots(&self) -> &BackupSnapshots {
+        &self.0.backup_snapshots
     }
 
     pub(crate) fn counts(&self) -> &Counts {
@@ -320,7 +335,7 @@ impl Groups {
         (0..self.0.settings.shards).map(ShardId)
     }
 
-    /// The session of this process. It changes when the cluster gave this node up for lost and it came back.
+    /// The session of this process. It changes when the node reconnects after its session expired.
     pub fn session(&self) -> Option<SessionId> {
         let incarnation = self.0.incarnation.load(Ordering::Acquire);
         (incarnation > 0).then_some(SessionId { node: self.0.node, incarnation })
@@ -331,12 +346,12 @@ impl Groups {
         self.0.incarnation.store(session.incarnation, Ordering::Release);
     }
 
-    /// From now on this process has no session. If it could not close it, the cluster misses it soon.
+    /// Clears the session of this process. If it was not closed, it expires soon.
     pub fn end_session(&self) {
         self.0.incarnation.store(0, Ordering::Release);
     }
 
-    /// Does this node lead the shard? What is done once in a while for all of it is done there.
+    /// Whether this node leads `shard`. Periodic shard maintenance runs on the leader.
     pub fn leads(&self, shard: ShardId) -> bool {
         matches!(self.leader(GroupId::Shard(shard)), Leader::Here(_))
     }
@@ -352,18 +367,18 @@ impl Groups {
         groups
     }
 
-    /// Has no group here another member? A node that has left `meta` may be one of a shard for long.
+    /// Whether no local group has another member. A node that has left `meta` may stay in a shard much longer.
     pub(crate) fn are_alone(&self) -> bool {
         self.0.hosted.read().values().all(is_alone)
     }
 
-    /// The group runs here no more.
+    /// Stops hosting `group`.
     pub(crate) fn close(&self, group: GroupId) {
         self.0.hosted.write().remove(&group);
     }
 
     pub(crate) fn host(&self) -> group::Host {
-        let Inner { node, store, peers, address, timers, hosted, news, .. } = &*self.0;
+        let Inner { node, store, peers, address, timers, hosted, notifications, .. } = &*self.0;
         group::Host {
             node: *node,
             store: store.clone(),
@@ -371,7 +386,7 @@ impl Groups {
             address: Arc::clone(address),
             timers: *timers,
             hosted: Arc::clone(hosted),
-            news: Arc::clone(news),
+            notifications: Arc::clone(notifications),
             founding: false,
         }
     }
@@ -383,7 +398,7 @@ impl Groups {
             if leader == Some(self.0.node.0) {
                 return Leader::Here(raft);
             }
-            // Who is no member yet, or none any more, hears nothing of elections.
+            // A replica outside the membership does not learn of elections.
             let has_joined = leader.is_some() || raft.voter_ids().any(|voter| voter == self.0.node.0);
             if has_joined && self.should_hold(group) {
                 return leader.map_or(Leader::Unknown, |leader| Leader::There(NodeId(leader)));
@@ -419,12 +434,12 @@ impl Groups {
         sessions.iter().filter(|newest| !newest.open).map(|newest| newest.session).collect()
     }
 
-    /// These nodes: whoever asks them may wait in vain.
+    /// Nodes whose last session has ended. Requests to them are likely to time out.
     pub(crate) fn lost(&self) -> Vec<NodeId> {
         self.ended_sessions().iter().map(|session| session.node).collect()
     }
 
-    /// Nobody is taken for a leader any more who is lost.
+    /// Clears leader hints that point to lost nodes.
     pub(crate) fn forget_lost_leaders(&self) {
         let lost = self.lost();
         for leader in &self.0.leaders {
@@ -434,7 +449,7 @@ impl Groups {
         }
     }
 
-    /// Somebody said who leads `group`.
+    /// Updates the leader hint of `group`.
     pub(crate) fn led_by(&self, group: GroupId, leader: Option<NodeId>) {
         let leader = leader.filter(|leader| *leader != self.0.node).map_or(0, |leader| leader.0);
         self.0.leaders[group.number() as usize].store(leader, Ordering::Relaxed);
@@ -445,8 +460,8 @@ impl Groups {
         self.hosted_groups().iter().map(|(group, raft)| GroupReport::of(*group, raft)).collect()
     }
 
-    /// Waits until a group has failed, and says which and why: the disk, or an entry that cannot be applied. None
-    /// recovers while the process lives. Looks once a second.
+    /// Waits until a group fails on a disk error or an entry that cannot be applied, and returns the group and cause. A
+    /// failed group does not recover without a restart. Polls once a second.
     pub async fn failed(&self) -> String {
         loop {
             for (group, raft) in self.hosted_groups() {
@@ -455,7 +470,7 @@ impl Groups {
                     Err(fatal) => return format!("{group}: {fatal}"),
                 }
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(FAILURE_POLL_INTERVAL).await;
         }
     }
 
@@ -463,7 +478,7 @@ impl Groups {
         self.0.stopping.is_cancelled()
     }
 
-    /// Ends when the groups do: background work stops then.
+    /// A token that is cancelled at shutdown, to stop background tasks.
     pub fn stopped(&self) -> CancellationToken {
         self.0.stopping.clone()
     }

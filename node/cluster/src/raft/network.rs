@@ -1,4 +1,4 @@
-//! Raft's calls on their way to other nodes, and where they arrive.
+//! Raft RPCs and snapshot transfer over the peer transport: client and server.
 
 use std::{
     collections::HashMap,
@@ -44,16 +44,16 @@ const LOG_TARGET: &str = "node::cluster::raft_network";
 const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 /// For each part of a snapshot, and for its installation.
 const PART_TIMEOUT: Duration = Duration::from_secs(60);
-/// Bytes of a snapshot per second, so that a node that joins takes nobody's disk and network.
+/// Snapshot rate limit in bytes per second, so that a joining node does not saturate disks or the network.
 const SNAPSHOT_RATE: f64 = (64 << 20) as f64;
-/// A node without room waits for some so long before it says so: it gets the same entries again then.
+/// How long a follower waits for disk space before it rejects a request. This paces the leader's retries.
 const FULL_PAUSE: Duration = Duration::from_secs(1);
 /// Between two tries to send a snapshot.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(1);
 /// Between two tries to reach a follower that is gone.
 const RETRY: Duration = Duration::from_millis(50);
 
-/// Makes the way from one group to each of its members.
+/// Creates a group's RPC client for each member.
 #[derive(Clone)]
 pub struct Network {
     pub peers: Peers,
@@ -65,7 +65,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
     async fn new_client(&mut self, target: u64, node: &BasicNode) -> Link {
         let to = NodeId(target);
-        // Later addresses come by the table of nodes, or by the node itself.
+        // Address changes arrive through the registry or the node's own announcements.
         if self.peers.address(to).is_none() && !node.addr.is_empty() {
             self.peers.learn(to, &node.addr);
         }
@@ -73,7 +73,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
-/// The way to one member.
+/// RPC client for one member.
 pub struct Link {
     peers: Peers,
     group: u32,
@@ -117,8 +117,9 @@ impl RaftNetworkV2<TypeConfig> for Link {
         self.ask(RaftRpc::Append, &call, within).await
     }
 
-    /// One call at a time: read leases rest on that. Raft hears the answer to one before the next is made, which takes along what
-    /// that committed, and what was proposed meanwhile. Made at once, it would leave both to the one after it.
+    /// Sends one append at a time, which read leases depend on. Yields after each response so that Raft processes it
+    /// first: the next append then carries the new commit index and new proposals, instead of delaying them by a round
+    /// trip.
     fn stream_append<'s, S>(
         &'s mut self,
         calls: S,
@@ -130,7 +131,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         let calls = stream::unfold((calls, false), |(mut calls, is_answered)| async move {
             // A heartbeat is alone in its stream.
             if is_answered && calls.size_hint().1 != Some(0) {
-                step_back().await;
+                yield_once().await;
             }
             calls.next().await.map(|call| (call, (calls, true)))
         });
@@ -173,7 +174,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
             sent = async {
                 let sent = self.send_snapshot(vote, snapshot).await;
                 if sent.is_err() {
-                    // Each try reads some of it first.
+                    // Back off, because each attempt reads from disk before it sends anything.
                     tokio::time::sleep(SNAPSHOT_RETRY).await;
                 }
                 sent
@@ -188,8 +189,8 @@ impl RaftNetworkV2<TypeConfig> for Link {
     }
 }
 
-/// Lets those run whom this task has woken. `yield_now` would wait until nobody is ready any more.
-async fn step_back() {
+/// Yields to the tasks that this one has woken. `yield_now` would wait until no other task is ready.
+async fn yield_once() {
     let mut is_back = false;
     poll_fn(|context| {
         if std::mem::replace(&mut is_back, true) {
@@ -229,11 +230,12 @@ async fn chunk(data: &mut SnapshotData) -> Result<Option<Vec<u8>>, String> {
     tokio::task::block_in_place(|| data.next_chunk()).map_err(|error| error.to_string())
 }
 
-/// The groups that run on this node, for those that call them.
+/// The groups that run on this node.
 pub type Hosted = Arc<RwLock<HashMap<GroupId, Raft>>>;
 
-/// Answers Raft's calls for `hosted`, on the runtime `on`. `silent_for`: a process that has just started gives no votes for so
-/// long, since its predecessor may have promised not to. Of `meta` it gives none while its leases run.
+/// Serves Raft RPCs for `hosted` on the runtime `on`. Refuses votes during the first `silent_for`, since the previous
+/// process may have promised not to vote. Also refuses votes in `meta` until the leases that this node granted have
+/// expired.
 pub fn serve(peers: &Peers, hosted: &Hosted, store: &Store, reads: &Arc<Reads>, silent_for: Duration, on: &Handle) {
     let votes = Votes { from: Instant::now() + silent_for, reads: Arc::clone(reads) };
     let groups = Arc::clone(hosted);
@@ -255,7 +257,7 @@ struct Votes {
 }
 
 impl Votes {
-    /// What is refused counts as lost.
+    /// The candidate treats a refusal as a lost message.
     fn check(&self, call: &RaftCall, raft: &Raft, store: &Store) -> Result<(), String> {
         if !matches!(call.rpc, RaftRpc::Vote | RaftRpc::PreVote) {
             return Ok(());
@@ -293,9 +295,9 @@ async fn answer(raft: Result<Raft, String>, votes: Votes, store: Store, call: Ra
     let answer = match call.rpc {
         RaftRpc::Append => {
             let call = AppendEntriesRequest::from_bytes(body).map_err(|error| text(&error))?;
-            // It hears who leads, lags, and goes on once there is room. A database that meets a full disk would end the node.
+            // A write to a full disk would stop the node. Accept only heartbeats and catch up once space is free.
             if !call.entries.is_empty() && store.space().is_full() {
-                wait_for_room(&store).await;
+                wait_for_disk_space(&store).await;
                 return Err("append refused: follower's disk is full".to_owned());
             }
             Ok(raft.append_entries(call).await.map_err(|error| text(&error))?.to_bytes())
@@ -318,12 +320,12 @@ async fn answer(raft: Result<Raft, String>, votes: Votes, store: Store, call: Ra
     answer
 }
 
-async fn wait_for_room(store: &Store) {
-    // Whether there is some is seen when it is asked again.
+async fn wait_for_disk_space(store: &Store) {
+    // The leader's retry checks the free space again.
     let _ = tokio::time::timeout(FULL_PAUSE, store.space().room()).await;
 }
 
-/// Snapshots that arrive: at most one of each group.
+/// Incoming snapshots, at most one per group.
 struct Incoming {
     store: Store,
     parts: Mutex<HashMap<u32, Receiving>>,
@@ -338,14 +340,14 @@ impl Incoming {
     async fn take(&self, caller: Caller, raft: Raft, part: SnapshotPart) -> <SnapshotPart as PeerCall>::Answer {
         let group = GroupId::of_number(part.group).ok_or("no such group")?;
         if self.store.space().is_short() {
-            // What has come is deleted; asked again, it writes nothing.
+            // Delete the partial snapshot. Retries write nothing while space is low.
             drop(self.parts.lock().remove(&part.group));
-            wait_for_room(&self.store).await;
+            wait_for_disk_space(&self.store).await;
             return Err("snapshot refused: follower is low on disk space".to_owned());
         }
         let mut receiving = match self.parts.lock().remove(&part.group) {
             Some(receiving) if receiving.transfer == part.transfer => receiving,
-            // Another transfer began; what the older one left goes with it.
+            // A new transfer discards the previous one.
             _ if part.number == 0 => {
                 tracing::info!(target: LOG_TARGET, %group, from = caller.name, "receiving a snapshot");
                 Receiving { transfer: part.transfer, receiver: self.store.receive_snapshot(group) }

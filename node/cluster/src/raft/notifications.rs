@@ -1,4 +1,4 @@
-//! What the groups apply, told to the node's caches first, and to those who wait for news of the cluster afterwards.
+//! Apply notifications, delivered first to the node's caches and then to watchers.
 
 use std::sync::Arc;
 
@@ -9,8 +9,8 @@ use tokio::sync::watch;
 
 use super::{StartError, group};
 
-/// Passes on what is applied.
-pub(crate) struct News {
+/// Distributes applied changes.
+pub(crate) struct Notifications {
     caches: Arc<dyn Observer>,
     /// Counts changes of settings and sessions.
     cluster: watch::Sender<u64>,
@@ -18,7 +18,7 @@ pub(crate) struct News {
     unowned: watch::Sender<u64>,
 }
 
-impl News {
+impl Notifications {
     pub fn new(caches: Arc<dyn Observer>) -> Self {
         Self { caches, cluster: watch::Sender::new(0), unowned: watch::Sender::new(0) }
     }
@@ -38,19 +38,19 @@ impl News {
     /// # Errors
     /// If the store cannot be read.
     pub async fn heard<T: DeserializeOwned>(&self, store: &Store, name: &str) -> Result<T, StartError> {
-        let mut news = self.of_cluster();
+        let mut notifications = self.of_cluster();
         loop {
-            news.mark_unchanged();
+            notifications.mark_unchanged();
             if let Some(setting) = group::setting(store, name)? {
                 return Ok(setting.value);
             }
             // The sender is in `self`.
-            let _ = news.changed().await;
+            let _ = notifications.changed().await;
         }
     }
 }
 
-impl Observer for News {
+impl Observer for Notifications {
     fn meta_applied(&self, changes: &[MetaChange]) {
         self.caches.meta_applied(changes);
         let of_cluster = |change: &MetaChange| match change {

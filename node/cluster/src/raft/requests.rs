@@ -1,4 +1,4 @@
-//! What the rest of the node asks of the groups: writes and reads, done by whoever leads.
+//! The read and write methods of [`Groups`]. Requests are routed to the group's leader.
 
 use std::{
     sync::atomic::Ordering,
@@ -23,9 +23,9 @@ use crate::raft::{
 
 const LOG_TARGET: &str = "node::cluster::raft::requests";
 
-/// An invocation waits so long for a leader to say what is up to date.
-const LEADER_PATIENCE: Duration = Duration::from_millis(50);
-/// Pauses between proposals of an op that has to be answered.
+/// How long an invocation waits for a read index before it uses local state.
+const READ_INDEX_TIMEOUT: Duration = Duration::from_millis(50);
+/// Backoff of [`Groups::insist_shard`].
 const FIRST_RETRY: Duration = Duration::from_millis(50);
 const LAST_RETRY: Duration = Duration::from_secs(2);
 
@@ -39,12 +39,13 @@ impl Groups {
         if bytes > MAX_COMMAND {
             return Err(ProposeError::TooLarge { bytes });
         }
-        // Who opens a session has none yet that counts.
+        // `OpenSession` has no valid session to use as its origin.
         let session = self.session().filter(|_| !matches!(command, MetaCommand::OpenSession { .. }));
         let origin =
             session.map(|session| Origin { session, sequence: self.0.sequence.fetch_add(1, Ordering::Relaxed) });
         match self.ask(&ProposeMeta { origin, command }, PROPOSE_TIMEOUT).await? {
-            // The node was given up for lost meanwhile, or writes much else. An earlier attempt may have been written before that.
+            // The session expired or the sequence left the deduplication window. An earlier attempt may have been
+            // committed.
             MetaReply::SessionClosed | MetaReply::SequenceForgotten => Err(ProposeError::Timeout),
             reply => Ok(reply),
         }
@@ -58,7 +59,7 @@ impl Groups {
         group::setting(&self.0.store, name)
     }
 
-    /// Writes the setting `name`, if it still is what `before` was read as. False: it is not.
+    /// Writes the setting `name` if its revision is still `before`. Returns false on a conflict.
     ///
     /// # Errors
     /// [`ProposeError`].
@@ -82,7 +83,7 @@ impl Groups {
     /// to date. Costs nothing while this node is alone.
     ///
     /// # Errors
-    /// [`ProposeError`] if no leader says so in time.
+    /// [`ProposeError`] if this node does not get and apply a read index in time.
     pub async fn up_to_date(&self, within: Duration) -> Result<(), ProposeError> {
         let Some(meta) = self.hosted(GroupId::Meta) else { return Err(ProposeError::Stopped) };
         if is_alone(&meta) {
@@ -119,11 +120,10 @@ impl Groups {
         self.proposer(shard)?.propose(op).await
     }
 
-    /// The same, proposed again until its outcome is known: for all that must come to its end, since a repeated op does
-    /// nothing.
+    /// Like [`Self::propose_shard`], but retries until the outcome is known. This is safe because ops are idempotent.
     ///
     /// # Errors
-    /// [`ProposeError`], but none that another attempt may get over.
+    /// [`ProposeError`] for permanent failures only.
     pub async fn insist_shard(&self, shard: ShardId, op: ShardOp) -> Result<ShardReply, ProposeError> {
         let mut pause = FIRST_RETRY;
         loop {
@@ -138,8 +138,8 @@ impl Groups {
         }
     }
 
-    /// Writes to a shard without waiting: `tell` hears of the outcome when it is known, however long that takes. Not here:
-    /// on the Raft runtime, or at once if there is nothing to wait for.
+    /// Writes to a shard without waiting. `tell` is called with the outcome on the Raft runtime, or inline if the op is
+    /// rejected immediately.
     pub fn submit_shard(&self, shard: ShardId, op: ShardOp, tell: impl FnOnce(Outcome) + Send + 'static) {
         match self.proposer(shard) {
             Ok(proposer) => proposer.submit(op, tell),
@@ -165,7 +165,7 @@ impl Groups {
             let read = tokio::task::spawn_blocking(move || reader.unfinished_one(&id)).await;
             let here =
                 read.map_err(|_| ProposeError::Stopped)?.map_err(|error| ProposeError::Fatal(error.to_string()))?;
-            // What is here may be behind.
+            // A miss is not conclusive, as the local replica may lag.
             if here.is_some() || is_alone(&raft) {
                 return Ok(here.map(|unfinished| unfinished.work));
             }
@@ -176,13 +176,13 @@ impl Groups {
         }
     }
 
-    /// Sees to it that an invocation that begins now uses no older version than was answered for. Without a leader it goes on
-    /// with what this node knows.
+    /// Ensures that an invocation starting now sees every acknowledged write. Without a leader, falls back to local
+    /// state and returns [`Freshness::Stale`].
     ///
     /// # Errors
     /// [`ProposeError`] if this node has been cut off for longer than `isolated`.
     pub async fn fresh(&self, isolated: Duration) -> Result<Freshness, ProposeError> {
-        if self.knows_all(LEADER_PATIENCE).await {
+        if self.knows_all(READ_INDEX_TIMEOUT).await {
             self.not_cut_off();
             return Ok(Freshness::UpToDate);
         }
@@ -193,12 +193,13 @@ impl Groups {
         Err(ProposeError::NotLeader("this node is cut off from its cluster".to_owned()))
     }
 
-    /// Is every write to `meta` here that was answered before this call? Others may have seen some that are not answered yet.
+    /// Whether this node holds a read lease, so that local reads of `meta` include every acknowledged write. Other
+    /// nodes may already have seen unacknowledged ones.
     pub fn has_lease(&self) -> bool {
         self.0.reads.valid()
     }
 
-    /// True once `meta` is here as it was when this was called; false if that is not certain `within` that time.
+    /// Whether the local `meta` is confirmed, `within` that time, to include every write acknowledged before this call.
     pub async fn knows_all(&self, within: Duration) -> bool {
         self.has_lease() || self.up_to_date(within).await.is_ok()
     }
@@ -213,9 +214,9 @@ impl Groups {
         Duration::from_millis(now.saturating_sub(since))
     }
 
-    /// From now on it counts anew.
+    /// Resets [`Self::cut_off_for`].
     pub(crate) fn not_cut_off(&self) {
-        // Looked at first: this is every invocation's way.
+        // Load first to avoid a contended store on every invocation.
         if self.0.cut_off.load(Ordering::Relaxed) != 0 {
             self.0.cut_off.store(0, Ordering::Relaxed);
         }

@@ -1,27 +1,27 @@
-//! One answer of a leader for all who wait for it.
+//! Coalesces concurrent read index requests.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::Mutex;
 
-/// An index that is asked for once for everybody who was there before the question.
+/// Shares the result of one request among all callers that arrived before it started.
 #[derive(Debug, Default)]
 pub struct SharedIndex {
-    /// Questions that have begun.
+    /// Number of requests started.
     begun: AtomicU64,
-    /// The number of the last question that had an answer, and that answer.
+    /// Sequence number and result of the last successful request.
     last: Mutex<(u64, u64)>,
 }
 
 impl SharedIndex {
-    /// How many questions have begun. The answer to a later one covers all that has happened by now.
+    /// Number of requests started. The result of any later request covers everything up to now.
     pub fn begun(&self) -> u64 {
         self.begun.load(Ordering::SeqCst)
     }
 
-    /// The answer to a question that began after the first `begun`: somebody else's, or one that `ask` asks.
+    /// The result of a request that started after the first `begun`. Calls `ask` unless another caller got one.
     ///
-    /// Cancel safe: the next who waits asks.
+    /// Cancel safe: the next waiter sends its own request.
     ///
     /// # Errors
     /// Those of `ask`.

@@ -1,4 +1,4 @@
-//! The leader's side: which leases run, what writes wait for, which sessions live.
+//! The leader's side of read leases: active leases, the writes that they delay, and session liveness.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -9,15 +9,15 @@ use protocol::{
 
 use super::{Lengths, YOUNG};
 
-/// What a process has to remember of leases as long as it lives; most of it only while it leads `meta`.
+/// The lease state of a process. Most of it exists only while the node leads `meta`.
 #[derive(Debug)]
 pub struct Grants {
     lengths: Lengths,
-    /// Until then leases may run of which nothing else is known here: of the process before this one, or of an earlier
-    /// leadership. No vote is given, no lease granted and no write answered.
+    /// Until this time, untracked leases of the previous process or an earlier term may be active. No vote is given, no
+    /// lease granted and no write acknowledged.
     quiet_until: Duration,
-    /// How many are about to hand leadership over. Whichever this process has: openraft hands over what it has when it is
-    /// told to.
+    /// Pending leadership transfers. Kept across terms, because openraft transfers whichever leadership it holds when
+    /// triggered.
     pauses: u32,
     leading: Option<Leading>,
 }
@@ -27,7 +27,7 @@ struct Leading {
     leader: Leader,
     /// The highest index that any node has applied.
     newest: u64,
-    /// When somebody last asked for silent sessions.
+    /// When [`Grants::silent`] was last called.
     looked: Duration,
     sessions: BTreeMap<SessionId, Session>,
 }
@@ -40,15 +40,15 @@ struct Session {
     applied: u64,
     /// What the node has to apply to get its next lease, and since when.
     goal: (u64, Duration),
-    /// When the last lease ends that was recorded, on the clock here whatever the node's clock does.
+    /// Local time by which the last recorded lease has expired, allowing for clock drift.
     until: Duration,
-    /// How many were.
+    /// Number of leases recorded.
     recorded: u64,
-    /// When the last one was that was granted.
+    /// When the last granted lease was recorded.
     granted: Duration,
 }
 
-/// A lease that is recorded: it holds writes back already, and is not granted yet. If it is dropped, they wait for its end.
+/// A lease that already delays writes but is not granted yet. If it is dropped, writes wait for it to expire.
 #[derive(Debug)]
 #[must_use = "writes wait for it until it is answered"]
 pub struct Recorded {
@@ -56,28 +56,28 @@ pub struct Recorded {
     leader: Leader,
     length: Duration,
     at: Duration,
-    /// Which of the session's it is, and the end before it.
+    /// The lease's sequence number within the session, and the previous expiry time.
     number: u64,
     before: Duration,
 }
 
 impl Grants {
-    /// `alone`: the membership names no other voter and no learner. Then nobody else was promised anything.
+    /// `alone`: the membership has no other voter or learner, so no earlier lease can be active.
     pub fn new(lengths: Lengths, alone: bool, now: Duration) -> Self {
         let quiet_until = if alone { Duration::ZERO } else { now + lengths.refusal };
         Self { lengths, quiet_until, pauses: 0, leading: None }
     }
 
-    /// This node leads and has applied an entry of its own leadership, in all up to `applied`; `open`: the sessions that
-    /// `meta` has then. It counts afresh for how long they have been silent.
+    /// Starts granting once this node has applied an entry of its own term. `open`: the open sessions at index
+    /// `applied`. Their liveness timers restart.
     pub fn lead(&mut self, leader: Leader, applied: u64, open: impl IntoIterator<Item = SessionId>, now: Duration) {
         self.step_down();
         let sessions = open.into_iter().map(|session| (session, Session::new(applied, now))).collect();
         self.leading = Some(Leading { leader, newest: applied, looked: now, sessions });
     }
 
-    /// `node` led before this one, which last heard from it at `last`: most likely that is why another leads now. Its silence counts
-    /// from then on.
+    /// Backdates the liveness timer of the previous leader `node` to `last`, since its failure probably caused the
+    /// election.
     pub fn heard_before(&mut self, node: NodeId, last: Duration) {
         let sessions = self.leading.iter_mut().flat_map(|leading| &mut leading.sessions);
         sessions.filter(|(id, _)| id.node == node).for_each(|(_, session)| session.heard = session.heard.min(last));
@@ -89,7 +89,7 @@ impl Grants {
         self.leading = None;
     }
 
-    /// What this process leads, as far as it was told.
+    /// The leadership set by [`Grants::lead`], if any.
     pub fn leads(&self) -> Option<Leader> {
         self.leading.as_ref().map(|leading| leading.leader)
     }
@@ -109,14 +109,13 @@ impl Grants {
         }
     }
 
-    /// Has `session` been granted a lease so lately that it needs no other? Then it asks to say what it has applied.
+    /// Whether the lease of `session` is too recent to need renewal. Its request then only reports its applied index.
     pub fn is_young(&self, session: SessionId, now: Duration) -> bool {
         let session = self.leading.as_ref().and_then(|leading| leading.sessions.get(&session));
         session.is_some_and(|session| now < session.granted + YOUNG)
     }
 
-    /// A node asks. If it may have a lease, that is recorded before anything else is done, and [`Grants::answer`] is next;
-    /// else the answer is there.
+    /// Handles a renewal request. If the node is eligible, records the lease; call [`Grants::answer`] next.
     ///
     /// `quorum`: when the last heartbeat was *sent* that a quorum has answered; `now` if this node is the only voter.
     ///
@@ -126,7 +125,7 @@ impl Grants {
         let quiet = now < self.quiet_until;
         let Some(leading) = &mut self.leading else { return Err(Renewed::NotLeading) };
         let Some(session) = leading.sessions.get_mut(&renew.session) else { return Err(Renewed::Ended) };
-        // Also a closed one tells what writes need not wait for.
+        // The applied index of a closed session also unblocks writes.
         session.applied = session.applied.max(renew.applied);
         leading.newest = leading.newest.max(renew.applied);
         if !session.open {
@@ -134,7 +133,7 @@ impl Grants {
         }
         session.heard = now;
 
-        let keeps_up = session.keeps_up(leading.newest, self.lengths.patience(), now);
+        let keeps_up = session.keeps_up(leading.newest, self.lengths.apply_timeout(), now);
         let age = quorum.map(|sent_at| now.saturating_sub(sent_at));
         let length = age.map_or(Duration::ZERO, |age| self.lengths.lease().saturating_sub(age));
         if quiet || self.pauses > 0 || !keeps_up || length.is_zero() {
@@ -182,7 +181,7 @@ impl Grants {
         if until <= now { Ok(()) } else { Err(until) }
     }
 
-    /// Up to which index [`Grants::settled`] says yes.
+    /// The highest index for which [`Grants::settled`] succeeds.
     pub fn settled_index(&self, now: Duration) -> u64 {
         if now < self.quiet_until {
             return 0;
@@ -196,7 +195,7 @@ impl Grants {
         self.all_ended() <= now
     }
 
-    /// Grants no more leases, and says when the last has ended. Sessions are heard as before.
+    /// Suspends grants and returns the expiry time of the last lease. Session heartbeats are still recorded.
     pub fn stop_granting(&mut self) -> Duration {
         self.pauses += 1;
         self.all_ended()
@@ -208,8 +207,8 @@ impl Grants {
         self.pauses = self.pauses.saturating_sub(1);
     }
 
-    /// Open sessions that have not been heard for `limit`, each time until they are closed. To be asked at least three times
-    /// in `limit`: who does not ask for longer stood still, and has not heard those who spoke meanwhile.
+    /// Open sessions without a heartbeat for `limit`, reported until they are closed. Call at least three times per
+    /// `limit`: a long gap is treated as a stall of this process, which may have missed heartbeats.
     pub fn silent(&mut self, limit: Duration, now: Duration) -> Vec<SessionId> {
         let Some(leading) = &mut self.leading else { return Vec::new() };
         leading.sessions.retain(|_, session| session.open || session.until > now);
@@ -238,19 +237,19 @@ impl Session {
         Self { open: true, heard: now, applied: 0, goal: (newest, now), until, recorded: 0, granted }
     }
 
-    /// Writes may have to wait for this node: will it be for long? It has to apply in time what it was told to with its last
-    /// lease. A node without one gets a new goal each time it reaches the old.
-    fn keeps_up(&mut self, newest: u64, patience: Duration, now: Duration) -> bool {
+    /// Whether the node applies entries fast enough for writes to wait for it: it must reach the index of its last
+    /// lease in time. A node without a lease gets a new goal each time it reaches the old one.
+    fn keeps_up(&mut self, newest: u64, apply_timeout: Duration, now: Duration) -> bool {
         let (index, since) = self.goal;
         if self.applied < index {
             return false;
         }
         self.goal = (newest, now);
-        self.applied >= newest || now.saturating_sub(since) <= patience
+        self.applied >= newest || now.saturating_sub(since) <= apply_timeout
     }
 }
 
-/// Mistakes for the simulation to find.
+/// Injected faults that the simulation must detect.
 #[cfg(test)]
 impl Grants {
     fn session_mut(&mut self, session: SessionId) -> Option<&mut Session> {

@@ -1,4 +1,4 @@
-//! The node's side: may a request read the local copy of `meta`?
+//! The holder's side of read leases: decides whether a request may read the local replica of `meta`.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use protocol::peer::lease::{Leader, ReadLease};
 use raft_store::mistakes::{Mistake, makes};
 
-/// The read lease of this node. Asked by every invocation, so asking takes no lock.
+/// The read lease of this node. Every invocation checks it, so the check is lock-free.
 #[derive(Debug, Default)]
 pub struct Holder {
     /// Nanoseconds; `u64::MAX`: for ever.
@@ -20,11 +20,11 @@ pub struct Holder {
 
 #[derive(Debug, Default)]
 struct Last {
-    /// Whose lease this is, and when it was asked for.
+    /// The leader that granted the lease, and when it was requested.
     leader: Leader,
     sent_at: Duration,
     /// Others are members, or about to be.
-    has_company: bool,
+    has_peers: bool,
 }
 
 impl Holder {
@@ -33,12 +33,11 @@ impl Holder {
         Self::default()
     }
 
-    /// May a request that is here already read the local copy, which has `applied`?
+    /// Whether a request may read the local replica, whose applied index is `applied`.
     ///
-    /// `now` is read after the request has arrived. What happens later does no harm: that the lease ends while the request is
-    /// still looking things up.
+    /// `now` must be read after the request arrived. The lease may safely expire while the request is still reading.
     pub fn valid(&self, now: Duration, applied: u64) -> bool {
-        // In this order: who sees a later end sees also what must be applied for it.
+        // Load `until` first: a reader that sees a later expiry then also sees the matching `must_apply`.
         let ends = self.until.load(Ordering::Acquire);
         (nanos(now) < ends || ends > 0 && makes(Mistake::ReadsAfterLease))
             && applied >= self.must_apply.load(Ordering::Relaxed)
@@ -46,7 +45,7 @@ impl Holder {
 
     /// Takes what was granted to the request sent at `sent_at`, a time read *before* it was sent.
     ///
-    /// What an older leader grants, or what answers an older request, changes nothing.
+    /// Grants from an older leader or for an older request are ignored.
     pub fn renewed(&self, sent_at: Duration, lease: &ReadLease) {
         let mut last = self.last.lock();
         if lease.leader < last.leader || sent_at < last.sent_at {
@@ -58,20 +57,20 @@ impl Holder {
         self.until.fetch_max(until, Ordering::Release);
     }
 
-    /// For the leader of a cluster that is this node alone: there is nobody to ask and nobody to wait for. To be called when
-    /// it leads and has applied an entry of its own leadership. Says no, and does nothing, after [`Holder::expect_company`].
+    /// Makes the lease permanent in a single-node cluster. Call once the node leads and has applied an entry of its own
+    /// term. Returns false and does nothing after [`Holder::expect_peers`].
     pub fn keep_for_ever(&self) -> bool {
         let last = self.last.lock();
-        if !last.has_company {
+        if !last.has_peers {
             self.until.store(u64::MAX, Ordering::Release);
         }
-        !last.has_company
+        !last.has_peers
     }
 
-    /// To be called before another node is named by the membership: from now on this node needs leases as all do.
-    pub fn expect_company(&self) {
+    /// Ends the permanent lease. Call before another node is added to the membership.
+    pub fn expect_peers(&self) {
         let mut last = self.last.lock();
-        last.has_company = true;
+        last.has_peers = true;
         self.until.store(0, Ordering::Release);
     }
 
@@ -135,7 +134,7 @@ mod tests {
         let holder = Holder::new();
         assert!(holder.keep_for_ever());
         assert!(holder.valid(ms(1 << 40), 0));
-        holder.expect_company();
+        holder.expect_peers();
         assert!(!holder.valid(ms(1), 0));
         // Who found it alone a moment ago comes too late.
         assert!(!holder.keep_for_ever());

@@ -1,21 +1,21 @@
 //! Read leases of `meta`: why an invocation may trust the copy of entities on its own node.
 //!
-//! Every node sends the leader [`Renew`](protocol::peer::lease::Renew) every [`RENEW_EVERY`] and after each apply, at most one
-//! at a time, and is granted the right to read its own copy for a fraction of a second. A write is answered once every node with
-//! such a right has applied it, or has lost the right. So who begins an invocation after the answer, on whatever node, never
-//! runs an older version.
+//! Every node sends the leader [`Renew`](protocol::peer::lease::Renew) every [`RENEW_EVERY`] and after each apply, one
+//! request at a time, and gets a lease to read its local replica for a fraction of a second. A write is acknowledged
+//! once every lease holder has applied it or its lease has expired. An invocation that starts afterwards, on any node,
+//! therefore never runs an older version.
 //!
-//! Map: [`Grants`] is the leader's side and [`Holder`] the node's, both without clock and I/O; [`Leases`] is `Grants` with a
-//! lock and somebody to wait for; [`Naps`] carries Raft's instants over to the clock of leases; `simulation` plays thousands
-//! of short histories with both sides and openraft's rules of election, and breaks each of the rules below to see that it is
-//! needed. `decisions/0011-read-leases.md` has the reasons.
+//! [`Grants`] is the leader's side and [`Holder`] the node's, both without clock or I/O. [`Leases`] adds locking and
+//! waiting to `Grants`, and `renewal` drives both sides. [`RaftClock`] converts Raft's instants to the lease clock.
+//! [`timers`] checks that all nodes use the same Raft timers. `simulation` runs thousands of short histories under
+//! openraft's election rules, and breaks each rule below to show that it is needed. Decision 0011 has the reasons.
 //!
 //! All times are durations since the machine was started, as [`clock::boot_now`](whisp_base::clock::boot_now) reads them.
 //!
 //! # What is called when
 //!
-//! **Process start.** [`Grants::new`] after the store is open, when the earlier process is certainly gone. A restarted process
-//! has forgotten what it promised, so it is quiet for one refusal ([`Lengths`]).
+//! **Process start.** [`Grants::new`] after the store is open, when the previous process is certainly gone. A restarted
+//! process has forgotten its promises, so it does not vote, grant or acknowledge writes for [`Lengths::refusal`].
 //!
 //! **A node asks**, the leader's own included (a function call):
 //! 1. `let sent_at = boot_now()`, *then* read how far it has applied, caches included, *then* send. The time is kept, not sent.
@@ -28,8 +28,8 @@
 //! 2. Raft's read index: `get_read_linearizer(ReadPolicy::LeaseRead)`, asked after 1. One call serves all that were recorded before it.
 //! 3. [`Grants::answer`] with that index, or with `None` if there was no answer, for whatever reason.
 //!
-//! **A write** is answered when it is applied here and [`Grants::settled`] ([`Leases::settle`] waits for it). That holds also
-//! for who has lost the leadership since.
+//! **A write** is acknowledged when it is applied here and [`Grants::settled`] ([`Leases::settle`] waits for it), even
+//! if this node has lost leadership since.
 //!
 //! **Leadership.** [`Grants::lead`] once the node leads and has applied an entry of its own leadership: only then does its
 //! `meta` know all open sessions. [`Grants::step_down`] when it leads no more; that may come late. [`Grants::opened`] and
@@ -38,9 +38,9 @@
 //! **Votes.** Every `Vote` and `PreVote` of another node is dropped, as if lost, while [`Grants::may_vote`] says no. It is asked
 //! before the call is given to openraft, and again before a granted vote is sent back: a lease may have been recorded between.
 //!
-//! **Handing leadership over.** [`Leases::end_all`], and only then `trigger().transfer_leader()`. What `end_all` returns is kept
-//! until another node leads or nobody could be found. Once openraft was told, voters refuse nobody for the rest of this
-//! leadership, whether the transfer succeeds or not; nor does it give a read index then, so that nothing is granted.
+//! **Leadership transfer.** [`Leases::end_all`], and only then `trigger().transfer_leader()`. The guard from `end_all`
+//! is held until the transfer succeeds or fails. Once a transfer is triggered, whatever its outcome, voters stop
+//! refusing candidates for the rest of the term. openraft also stops giving read indexes, so no lease is granted.
 //!
 //! # What Raft has to do for this
 //!
@@ -72,14 +72,14 @@ pub(crate) use grants::Grants;
 #[cfg(test)]
 use grants::Recorded;
 pub(crate) use holder::Holder;
-pub(crate) use raft_clock::Naps;
+pub(crate) use raft_clock::RaftClock;
 pub use renewal::run as keep_lease;
 pub(crate) use shared_grants::{Ended, Leases};
 
-/// How often a node asks for its lease, beside after each apply.
+/// Interval between lease renewals. A node also renews after each apply.
 pub(crate) const RENEW_EVERY: Duration = Duration::from_millis(50);
 
-/// For so long a lease is not renewed. Who asks meanwhile, as after each apply of a busy cluster, costs Raft no question.
+/// A lease younger than this is not renewed, so the requests after each apply in a busy cluster need no read index.
 const YOUNG: Duration = Duration::from_millis(25);
 
 /// How long leases are. Clocks may run at different rates, but none more than a tenth faster than another.
@@ -90,19 +90,19 @@ pub(crate) struct Lengths {
 }
 
 impl Lengths {
-    /// From when a heartbeat was sent that a quorum answered, until the leases that rest on it end: whoever counts them,
-    /// they end before the first voter changes its mind.
+    /// Lease duration, counted from the sending of a heartbeat that a quorum acknowledged. On any node's clock it ends
+    /// before a voter can vote for another leader.
     pub fn lease(self) -> Duration {
         self.refusal * 9 / 10
     }
 
-    /// When the lease `length` of a slow clock has ended on any other.
+    /// Upper bound on how long a lease of `length` on a slow clock lasts on any other clock.
     fn on_any_clock(length: Duration) -> Duration {
         length + length / 10
     }
 
-    /// A node that has not applied within this time what it was told to is too slow to be waited for.
-    fn patience(self) -> Duration {
+    /// A node that takes longer than this to apply its required index gets no lease.
+    fn apply_timeout(self) -> Duration {
         self.lease() / 2
     }
 }

@@ -1,23 +1,23 @@
-//! Raft's instants on the clock of leases.
+//! Converts Raft's monotonic instants to the boot clock that leases use.
 
 use std::time::Duration;
 
-/// Reading two clocks takes a moment; less than this is no sleep.
+/// Differences below this come from reading two clocks in turn, not from a suspend.
 const NOISE: Duration = Duration::from_millis(1);
 
-/// Remembers when the machine slept, which instants do not count and leases do. A leader that wakes up takes the last answer
-/// of its quorum for a fresh one, though another may lead since.
+/// Detects system suspend, which the boot clock counts and instants do not. Otherwise a resumed leader would treat its
+/// last quorum acknowledgement as fresh, although another leader may have been elected.
 ///
 /// Instants are given as durations since some moment before the first of them.
 #[derive(Debug)]
-pub struct Naps {
-    /// How much further the boot clock was than that of instants.
+pub struct RaftClock {
+    /// Offset of the boot clock from the monotonic clock.
     ahead: Duration,
-    /// An instant.
+    /// The instant at which the last suspend was detected.
     awake_since: Duration,
 }
 
-impl Naps {
+impl RaftClock {
     /// `boot` is read before `instant`, here and below.
     pub fn new(boot: Duration, instant: Duration) -> Self {
         Self { ahead: boot.saturating_sub(instant), awake_since: Duration::ZERO }
@@ -30,8 +30,8 @@ impl Naps {
             self.ahead = ahead;
             self.awake_since = instant;
         }
-        // Not at that very instant: it may have slept once more in it. And a pause between the two readings makes `past` look
-        // older, which does no harm.
+        // Strictly later: the machine may have been suspended again at that instant. A pause between the two clock
+        // readings only makes `past` look older, which is safe.
         (past > self.awake_since).then(|| boot.saturating_sub(instant.saturating_sub(past)))
     }
 }
@@ -46,11 +46,11 @@ mod tests {
 
     #[test]
     fn what_was_before_a_sleep_is_too_old() {
-        let mut naps = Naps::new(s(100), s(0));
-        assert_eq!(naps.boot_time(s(4), s(105), s(5)), Some(s(104)));
+        let mut raft_clock = RaftClock::new(s(100), s(0));
+        assert_eq!(raft_clock.boot_time(s(4), s(105), s(5)), Some(s(104)));
         // Slept for an hour.
-        assert_eq!(naps.boot_time(s(5), s(3706), s(6)), None);
-        assert_eq!(naps.boot_time(s(5), s(3707), s(7)), None);
-        assert_eq!(naps.boot_time(s(7), s(3708), s(8)), Some(s(3707)));
+        assert_eq!(raft_clock.boot_time(s(5), s(3706), s(6)), None);
+        assert_eq!(raft_clock.boot_time(s(5), s(3707), s(7)), None);
+        assert_eq!(raft_clock.boot_time(s(7), s(3708), s(8)), Some(s(3707)));
     }
 }

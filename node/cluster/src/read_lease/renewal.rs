@@ -1,5 +1,5 @@
-//! This node's part in the read leases of `meta` ([`crate::read_lease`]): it asks the leader for its own, and grants those of all
-//! while it leads. Hearing from nodes is also how the leader knows which sessions live.
+//! The renewal loop of [`crate::read_lease`]: renews this node's lease, and grants leases while it leads `meta`.
+//! Renewals also serve as session heartbeats.
 
 use std::{
     sync::{
@@ -22,7 +22,7 @@ use protocol::{
 use raft_store::{GroupId, LogId, MetaReader, Raft};
 use whisp_base::clock::boot_now;
 
-use super::{Ended, Holder, Leases, Lengths, Naps, RENEW_EVERY};
+use super::{Ended, Holder, Leases, Lengths, RENEW_EVERY, RaftClock};
 use crate::raft::{
     Groups, PROPOSE_TIMEOUT,
     leader::{has_applied, is_alone, read_index, write},
@@ -30,13 +30,13 @@ use crate::raft::{
 
 const LOG_TARGET: &str = "node::cluster::reads";
 
-/// A session that is silent for so long is lost.
-const SILENT_FOR: Duration = Duration::from_secs(3);
-/// Whoever led before has so long at least to say that it lives.
-const SPEAKS_WITHIN: Duration = Duration::from_secs(1);
-/// A leader that its quorum has not answered for so long may be the one that is lost.
-const UNHEARD_FOR: Duration = Duration::from_secs(1);
-/// Patience with a leader that is asked for a lease.
+/// A session expires after this long without a heartbeat.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
+/// Minimum time that the previous leader gets to send a heartbeat after an election.
+const FORMER_LEADER_GRACE: Duration = Duration::from_secs(1);
+/// A leader without a quorum acknowledgement for this long may itself be partitioned.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout of one renewal request.
 const RENEW_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The leases that this node has and grants.
@@ -45,21 +45,21 @@ pub(crate) struct Reads {
     meta: MetaReader,
     leases: Leases,
     holder: Holder,
-    naps: Mutex<Naps>,
+    raft_clock: Mutex<RaftClock>,
     /// The leader that last answered this node.
     former: Mutex<Option<Former>>,
     /// What instants are counted from.
     began: Instant,
-    /// Somebody sees to it that silent sessions are closed.
+    /// Set while a task is expiring sessions.
     expiring: AtomicBool,
 }
 
-/// On the boot clock.
+/// The last contact with a leader. Times are on the boot clock.
 #[derive(Debug, Clone, Copy)]
 struct Former {
     node: NodeId,
     answered: Duration,
-    /// When a leader was last asked for, whoever it is.
+    /// The last renewal attempt, to any leader.
     asked: Duration,
 }
 
@@ -72,7 +72,7 @@ impl Reads {
             meta,
             leases: Leases::new(Lengths { refusal }, alone),
             holder: Holder::new(),
-            naps: Mutex::new(Naps::new(boot, Duration::ZERO)),
+            raft_clock: Mutex::new(RaftClock::new(boot, Duration::ZERO)),
             former: Mutex::default(),
             began,
             expiring: AtomicBool::new(false),
@@ -96,23 +96,23 @@ impl Reads {
 
     /// To be called before another node is named by the membership.
     pub fn grow(&self) {
-        self.holder.expect_company();
+        self.holder.expect_peers();
     }
 
-    /// Waits until every lease has ended; none is granted while the result is there.
+    /// Waits until every lease has expired. None is granted while the returned guard lives.
     pub async fn end_all(&self) -> Ended<'_> {
         self.leases.end_all().await
     }
 
     /// When the last heartbeat of a group was sent that a quorum has answered. `None`: never, or the machine slept since.
     pub fn quorum(&self, group: &Raft) -> Option<Duration> {
-        // The time first: whatever holds this thread up then makes the answer look older than it is, never younger.
+        // Read the clocks first, so that a delay makes the acknowledgement look older, never newer.
         let (boot, instant) = (boot_now(), self.began.elapsed());
         if group.voter_ids().eq([self.node.0]) {
             return Some(boot);
         }
         let acked = group.metrics().borrow_watched().last_quorum_acked?.elapsed();
-        self.naps.lock().boot_time(instant.saturating_sub(acked), boot, instant)
+        self.raft_clock.lock().boot_time(instant.saturating_sub(acked), boot, instant)
     }
 
     async fn grant(&self, meta: &Raft, renew: &Renew) -> Renewed {
@@ -120,7 +120,7 @@ impl Reads {
         self.leases.renew(renew, quorum, || async { read_index(self, meta).await.ok() }).await
     }
 
-    /// Follows who leads, and which sessions there are.
+    /// Updates the grants after leadership and session changes.
     fn follow(&self, meta: &Raft, sessions_changed: bool) {
         let led = {
             let metrics = meta.metrics();
@@ -142,7 +142,7 @@ impl Reads {
                 self.leases.with(|grants| {
                     grants.lead(leader, applied, open.collect::<Vec<_>>(), now);
                     if let Some(former) = *self.former.lock() {
-                        let earliest = (now + SPEAKS_WITHIN).saturating_sub(SILENT_FOR);
+                        let earliest = (now + FORMER_LEADER_GRACE).saturating_sub(SESSION_TIMEOUT);
                         grants.heard_before(former.node, former.answered.max(earliest));
                     }
                 });
@@ -166,11 +166,11 @@ impl Reads {
         if let Some(node) = leader.filter(|_| has_answered) {
             *former = Some(Former { node, answered: now, asked: now });
         } else if leader.is_some_and(|leader| former.is_some_and(|former| former.node != leader)) {
-            // Of who led before that one nothing is known.
+            // The leader has changed, so the last contact with the previous one says nothing about its liveness.
             *former = None;
         } else if let Some(former) = &mut *former {
-            // Who stood still has not heard who spoke meanwhile.
-            if now.saturating_sub(former.asked) > UNHEARD_FOR {
+            // This process stalled, so the gap is no evidence against the leader.
+            if now.saturating_sub(former.asked) > QUORUM_TIMEOUT {
                 former.answered = now;
             }
             former.asked = now;
@@ -201,14 +201,14 @@ pub async fn run(groups: Groups) {
         async move { grants.grant(&raft, &renew).await }
     });
     let forever = async {
-        let mut news = groups.news().of_cluster();
+        let mut notifications = groups.notifications().of_cluster();
         let mut looked = boot_now();
         loop {
-            let sessions_changed = news.has_changed().unwrap_or(false);
-            news.mark_unchanged();
+            let sessions_changed = notifications.has_changed().unwrap_or(false);
+            notifications.mark_unchanged();
             if is_alone(&meta) && reads.holder.keep_for_ever() {
-                // Nothing changes by itself.
-                let _ = news.changed().await;
+                // A single node only needs to react to notifications.
+                let _ = notifications.changed().await;
                 looked = boot_now();
                 continue;
             }
@@ -217,21 +217,21 @@ pub async fn run(groups: Groups) {
                 groups.not_cut_off();
             } else {
                 groups.counts().was_without_lease(now.saturating_sub(looked));
-                // It counts also while nobody invokes anything.
+                // Start the isolation timer even if there are no invocations.
                 groups.cut_off_for();
             }
             looked = now;
             reads.follow(&meta, sessions_changed);
             expire_silent(&groups, &reads, &meta);
             let applied = ask(&groups, &reads, &meta).await;
-            // Whether there is news or the time is over: it asks again.
+            // Renew after the next apply or the interval, whichever comes first.
             has_applied(&meta, applied + 1, RENEW_EVERY).await;
         }
     };
     stopped.run_until_cancelled(forever).await;
 }
 
-/// One question for a lease. Returns what was applied here before.
+/// Sends one renewal request. Returns the applied index read before sending.
 async fn ask(groups: &Groups, reads: &Reads, meta: &Raft) -> u64 {
     let sent_at = boot_now();
     let applied = reads.meta.applied();
@@ -244,7 +244,7 @@ async fn ask(groups: &Groups, reads: &Reads, meta: &Raft) -> u64 {
         None => None,
     };
     reads.note_leader(leader.map(NodeId), answer.is_some());
-    // Who has a lease and is only heard has said what it has applied.
+    // `Heard` during a valid lease acknowledges a progress report; do not count it as a refusal.
     if !(answer == Some(Renewed::Heard) && reads.holder.valid(boot_now(), u64::MAX)) {
         groups.counts().asked_for_lease(answer.as_ref());
     }
@@ -256,26 +256,30 @@ async fn ask(groups: &Groups, reads: &Reads, meta: &Raft) -> u64 {
     applied
 }
 
-/// The only decision that a node is gone.
+/// Expires sessions without heartbeats. This is the only place that declares a node lost.
 fn expire_silent(groups: &Groups, reads: &Arc<Reads>, meta: &Raft) {
-    // Who is not asked for silent sessions for a while counts afresh.
-    if reads.quorum(meta).is_none_or(|answered| boot_now().saturating_sub(answered) > UNHEARD_FOR) {
+    // Skip without a recent quorum. `Grants::silent` restarts its timers after a long gap.
+    if reads.quorum(meta).is_none_or(|answered| boot_now().saturating_sub(answered) > QUORUM_TIMEOUT) {
         return;
     }
-    let silent = reads.leases.with(|grants| grants.silent(SILENT_FOR, boot_now()));
+    let silent = reads.leases.with(|grants| grants.silent(SESSION_TIMEOUT, boot_now()));
     if silent.is_empty() || reads.expiring.swap(true, Ordering::SeqCst) {
         return;
     }
     let (groups, reads, meta) = (groups.clone(), Arc::clone(reads), meta.clone());
     tokio::spawn(async move {
         for session in silent {
-            tracing::warn!(target: LOG_TARGET, %session, "no heartbeat from node for {SILENT_FOR:?}; expiring its session");
-            // Here or not at all: whoever leads after this node hears for itself who lives.
+            tracing::warn!(
+                target: LOG_TARGET,
+                %session,
+                "no heartbeat from node for {SESSION_TIMEOUT:?}; expiring its session"
+            );
+            // Never forwarded: the next leader must judge liveness from its own observations.
             let body = CommandBody::Meta { origin: None, command: MetaCommand::ExpireSession { session } };
             let written = tokio::time::timeout(PROPOSE_TIMEOUT, write(&meta, body)).await;
             match written.unwrap_or(Err(NotDone::Unknown)) {
                 Ok((Reply::Meta(MetaReply::SessionExpired(true)), _)) => groups.counts().session_expired(),
-                // It had ended before, and its node has opened several since, faster than they are followed here.
+                // Already ended: its node opened several sessions between two updates of the grants.
                 Ok((Reply::Meta(MetaReply::SessionExpired(false)), _)) => {
                     reads.leases.with(|grants| grants.closed(session))
                 }

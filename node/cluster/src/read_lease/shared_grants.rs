@@ -1,4 +1,4 @@
-//! [`Grants`] for many tasks: a lock, and somebody to wait for.
+//! [`Grants`] shared between tasks: adds a lock and async waiting.
 
 use std::time::Duration;
 
@@ -15,9 +15,9 @@ use crate::raft::shared_index::SharedIndex;
 #[derive(Debug)]
 pub struct Leases {
     grants: Mutex<Grants>,
-    /// What [`Grants::settled_index`] said after the last change, while anybody waits.
+    /// The latest [`Grants::settled_index`], updated only while there are waiters.
     settled: watch::Sender<u64>,
-    /// Up to where a read has to see.
+    /// Coalesces read index requests.
     read: SharedIndex,
 }
 
@@ -28,7 +28,7 @@ impl Leases {
         Self { grants, settled: watch::Sender::new(0), read: SharedIndex::default() }
     }
 
-    /// Looks at the grants or changes them; briefly, as everybody else waits. Writes that may be answered now are told.
+    /// Runs `job` under the lock, so it must be short. Then wakes the writes that may now be acknowledged.
     pub fn with<T>(&self, job: impl FnOnce(&mut Grants) -> T) -> T {
         let mut grants = self.grants.lock();
         let done = job(&mut grants);
@@ -68,8 +68,8 @@ impl Leases {
         }
     }
 
-    /// Waits until the write may be answered that is applied here at `index`: at most for one lease after the last that was
-    /// granted to a node which has not applied it.
+    /// Waits until the write applied at `index` may be acknowledged: at most one lease duration after the last grant to
+    /// a node that has not applied it.
     pub async fn settle(&self, index: u64) {
         let mut settled = self.settled.subscribe();
         while let Err(until) = self.with(|grants| grants.settled(index, boot_now())) {
@@ -93,7 +93,7 @@ impl Leases {
     }
 }
 
-/// While this is there, no lease runs.
+/// Guard during which no lease is active.
 #[must_use = "leases are granted again when it is dropped"]
 pub struct Ended<'a>(&'a Leases);
 
@@ -183,7 +183,7 @@ mod tests {
     #[cfg(feature = "mistakes")]
     #[test]
     fn an_index_that_is_asked_for_too_early_is_found() {
-        let test = "cluster::lease::waiting::tests::writes_while_the_index_is_asked_for_wait_for_the_lease";
+        let test = "read_lease::shared_grants::tests::writes_while_the_index_is_asked_for_wait_for_the_lease";
         let mut command = std::process::Command::new(std::env::current_exe().unwrap());
         let mistake = format!("{:?}", Mistake::ReadsIndexBeforeRecording);
         let output = command.args(["--exact", test]).env(raft_store::mistakes::VARIABLE, mistake).output().unwrap();

@@ -7,8 +7,8 @@
 //!
 //! Each [`Mistake`] leaves out one rule, and must be found.
 //!
-//! Map: `raft` is openraft's part, `world` time and chance; `history` moves events about and looks whether all is well,
-//! `leases` is what the nodes do with [`Grants`](super::Grants) and [`Holder`](super::Holder), `troubles` what happens to them.
+//! `raft` models openraft, and `world` time and randomness. `history` dispatches events and checks the invariants,
+//! `leases` drives [`Grants`](super::Grants) and [`Holder`](super::Holder), and `faults` injects faults.
 
 mod faults;
 mod history;

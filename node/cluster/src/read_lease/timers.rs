@@ -1,5 +1,5 @@
-//! Whether all nodes wait equally long for a leader of `meta`. Read leases rest on that (`lease`), so a node that is configured
-//! otherwise does not start while others run.
+//! Checks that all nodes use the same Raft timers for `meta`. Read leases depend on that, so a node with different
+//! timers does not start while others run.
 
 use std::time::Duration;
 
@@ -20,8 +20,8 @@ use crate::raft::group;
 
 const LOG_TARGET: &str = "node::cluster::timers";
 
-/// Patience with a node that may be gone.
-const PATIENCE: Duration = Duration::from_millis(500);
+/// Short, because the peer may be down.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Why this node must not take part.
 #[derive(Debug, thiserror::Error)]
@@ -29,16 +29,17 @@ pub enum TimersError {
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error(
-        "`raft.meta` is {here} in this node's configuration and {there} on the node at {address}; all nodes must have the same: to \
-         change it, stop them all first"
+        "`raft.meta` is {here} in this node's configuration and {there} on the node at {address}; \
+         all nodes must have the same: to change it, stop them all first"
     )]
     Differ { here: String, there: String, address: String },
 }
 
-/// Asks the members for their timers: those that `store` knows, and those in `known`; tells them `timers` from then on, so that who
-/// does not start keeps nobody else from it. Who does not answer is not waited for.
+/// Compares `timers` with those of the members in `store` and `known`, skipping unresponsive ones. Serves this node's
+/// timers only after the check passes, so that a misconfigured node does not keep others from starting.
 ///
-/// To be asked again `in_session`: a majority is within reach then. Of nodes that started at once those go on that are more.
+/// Call again with `in_session`, when a majority is reachable. Of nodes that started simultaneously with different
+/// timers, the larger group continues.
 ///
 /// # Errors
 /// [`TimersError`].
@@ -53,13 +54,13 @@ pub async fn agree(
     if makes(Mistake::HasOtherTimers) {
         return Ok(());
     }
-    let mine = told(timers);
+    let mine = to_wire(timers);
     let table = group::setting::<NodeTable>(store, NodeTable::SETTING)?.map(|table| table.value).unwrap_or_default();
     let members = table.members().map(|entry| (entry.node, entry.address.clone()));
     let others = members.chain(known.iter().cloned()).filter(|(node, address)| *node != me && !address.is_empty());
     let asked = others.map(|(node, address)| async move {
         peers.learn(node, &address);
-        (peers.call(node, &GetTimers, PATIENCE).await, address)
+        (peers.call(node, &GetTimers, REQUEST_TIMEOUT).await, address)
     });
     let (mut alike, mut differ) = (1, Vec::new());
     for (answer, address) in join_all(asked).await {
@@ -79,13 +80,14 @@ pub async fn agree(
     Ok(())
 }
 
-/// Whether the member at `address` has `timers`, for who is about to join: the cluster would count on a node that does not start.
+/// Compares `timers` with the member at `address` before joining, so that the cluster does not admit a node that cannot
+/// start.
 ///
 /// # Errors
 /// [`TimersError::Differ`].
 pub(crate) async fn agree_with(peers: &Peers, address: &str, timers: Timers) -> Result<(), TimersError> {
-    let mine = told(timers);
-    match peers.call_address(address, &GetTimers, PATIENCE).await {
+    let mine = to_wire(timers);
+    match peers.call_address(address, &GetTimers, REQUEST_TIMEOUT).await {
         Ok(theirs) if theirs != mine => {
             Err(TimersError::Differ { here: text(mine), there: text(theirs), address: address.to_owned() })
         }
@@ -93,7 +95,7 @@ pub(crate) async fn agree_with(peers: &Peers, address: &str, timers: Timers) -> 
     }
 }
 
-fn told(timers: Timers) -> MetaTimers {
+fn to_wire(timers: Timers) -> MetaTimers {
     let us = |time: Duration| time.as_micros() as u64;
     MetaTimers {
         heartbeat_us: us(timers.heartbeat),

@@ -1,5 +1,5 @@
-//! The session of this process: opened at start, and again if the cluster gave the node up for lost. Nothing counts that an
-//! earlier session of this node still has under way.
+//! The session of this process, opened at startup and again after it expires. Fencing invalidates the in-flight work of
+//! the node's earlier sessions.
 
 use std::time::Duration;
 
@@ -14,12 +14,13 @@ use crate::raft::{Groups, PROPOSE_TIMEOUT, ProposeError};
 
 const LOG_TARGET: &str = "node::cluster::session";
 
-/// Pause before a session is asked for again, while nobody leads.
-const ASK_AGAIN: Duration = Duration::from_millis(100);
-/// It is said so often that a node waits for a leader.
-const SAY_AFTER: u32 = 5;
-/// A new process waits so long for shards, once `meta` has a leader: one without a majority must not keep it from serving all others.
-const SHARD_PATIENCE: Duration = Duration::from_secs(10);
+/// Retry delay while there is no leader.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Failed attempts between "waiting for a leader" warnings.
+const WARN_EVERY: u32 = 5;
+/// How long startup waits for shards once `meta` has a leader. One shard without a quorum must not keep the node from
+/// serving the others.
+const SHARD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why there is no session.
 #[derive(Debug, thiserror::Error)]
@@ -30,7 +31,7 @@ pub enum SessionError {
     UnexpectedReply { command: &'static str, reply: String },
 }
 
-/// One accepted activation that is this session's to place. What it runs lies in the shard.
+/// An accepted activation that this session has to schedule. Its payload is stored in the shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Waiting {
     pub id: ActivationId,
@@ -41,7 +42,7 @@ pub struct Waiting {
 /// Opens the next session of this node, which ends the one before. Waits as long as there is no leader.
 ///
 /// # Errors
-/// [`SessionError`], if time does not mend it.
+/// [`SessionError`] for permanent failures only.
 pub async fn open(groups: &Groups, node_name: &str) -> Result<SessionId, SessionError> {
     let mut asked = 0;
     let reply = loop {
@@ -49,17 +50,26 @@ pub async fn open(groups: &Groups, node_name: &str) -> Result<SessionId, Session
         match groups.propose_meta(command).await {
             Err(error) if error.may_pass() => {
                 asked += 1;
-                if asked % SAY_AFTER == 0 {
-                    tracing::warn!(target: LOG_TARGET, %error, "waiting for a leader of the cluster; a majority of voters must be running");
+                if asked % WARN_EVERY == 0 {
+                    tracing::warn!(
+                        target: LOG_TARGET,
+                        %error,
+                        "waiting for a leader of the cluster; a majority of voters must be running"
+                    );
                 }
-                tokio::time::sleep(ASK_AGAIN).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
             outcome => break outcome?,
         }
     };
     let session = match reply {
         MetaReply::SessionOpened { session, closed } => {
-            tracing::info!(target: LOG_TARGET, %session, closed = closed.map(tracing::field::display), "session opened");
+            tracing::info!(
+                target: LOG_TARGET,
+                %session,
+                closed = closed.map(tracing::field::display),
+                "session opened"
+            );
             session
         }
         reply => return Err(unexpected("OpenSession", &reply)),
@@ -68,7 +78,7 @@ pub async fn open(groups: &Groups, node_name: &str) -> Result<SessionId, Session
     Ok(session)
 }
 
-/// The session that follows one that has [`expired`]: one that was opened by the way, else a new one.
+/// The successor of an [`expired`] session: a newer one that a duplicate request has opened, or else a new one.
 ///
 /// # Errors
 /// As [`open`].
@@ -82,18 +92,18 @@ pub async fn next(groups: &Groups, node_name: &str) -> Result<SessionId, Session
     }
 }
 
-/// Of this node, as applied here.
+/// This node's newest session in the local replica.
 fn newest(groups: &Groups) -> Option<NewestSession> {
     let all = groups.store().meta().sessions().unwrap_or_default();
     all.into_iter().find(|newest| newest.session.node == groups.node())
 }
 
-/// Fences the sessions before `session` in every shard, as their leaders do, too. A new process is ready only after this. Returns how
-/// many activations ran when the process before it died; each has its record then. A shard that has no leader for long is left to
-/// its next one.
+/// Fences the sessions before `session` in every shard, as the shard leaders also do. Must complete before the process
+/// is ready. Returns how many activations were running when the previous process died; each now has a record. A shard
+/// that stays leaderless is left to its next leader.
 ///
 /// # Errors
-/// [`SessionError`], if time does not mend it.
+/// [`SessionError`] for permanent failures only.
 pub async fn fence_earlier(groups: &Groups, session: SessionId, node_name: &str) -> Result<u64, SessionError> {
     let before = SessionId { incarnation: session.incarnation - 1, ..session };
     if before.incarnation == 0 {
@@ -103,7 +113,11 @@ pub async fn fence_earlier(groups: &Groups, session: SessionId, node_name: &str)
         tokio::select! {
             lost = fence(groups, shard, before, node_name) => lost,
             () = shards_are_late(groups) => {
-                tracing::warn!(target: LOG_TARGET, %shard, "shard has no leader; its namespaces accept no work until two of its three replicas are running");
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    %shard,
+                    "shard has no leader; its namespaces accept no work until two of its three replicas are running"
+                );
                 Ok(0)
             }
         }
@@ -114,12 +128,12 @@ pub async fn fence_earlier(groups: &Groups, session: SessionId, node_name: &str)
 /// Waits until `meta` has a leader, and shards have had time enough to elect theirs.
 pub async fn shards_are_late(groups: &Groups) {
     while groups.up_to_date(PROPOSE_TIMEOUT).await.is_err() {
-        tokio::time::sleep(ASK_AGAIN).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
-    tokio::time::sleep(SHARD_PATIENCE).await;
+    tokio::time::sleep(SHARD_TIMEOUT).await;
 }
 
-/// Ends this process's session, so that others go on at once with what it had accepted and not started.
+/// Closes this process's session, so that its accepted but unstarted work is reassigned immediately.
 pub async fn close(groups: &Groups) {
     let Some(session) = groups.session() else { return };
     if let Err(error) = groups.propose_meta(MetaCommand::ExpireSession { session }).await {
@@ -127,12 +141,11 @@ pub async fn close(groups: &Groups) {
     }
 }
 
-/// Waits until the session of this process has ended: the cluster has given it up for lost, or did twice what it was asked once,
-/// and opened another.
+/// Waits until this process's session has expired, or a duplicate `OpenSession` has replaced it.
 pub async fn expired(groups: &Groups) {
-    let mut news = groups.news().of_cluster();
+    let mut notifications = groups.notifications().of_cluster();
     loop {
-        news.mark_unchanged();
+        notifications.mark_unchanged();
         let has_ended = |mine: SessionId| {
             newest(groups).is_some_and(|newest| newest.session > mine || newest.session == mine && !newest.open)
         };
@@ -140,12 +153,12 @@ pub async fn expired(groups: &Groups) {
             return;
         }
         // The sender lives as long as the groups.
-        let _ = news.changed().await;
+        let _ = notifications.changed().await;
     }
 }
 
-/// From now on nothing counts in `shard` that `session` or an older one of its node has under way. Returns how many activations
-/// ended thereby, because they ran there.
+/// Invalidates the in-flight work in `shard` of `session` and its node's older sessions. Returns the number of running
+/// activations that this ended.
 pub(crate) async fn fence(
     groups: &Groups,
     shard: ShardId,
@@ -162,8 +175,7 @@ pub(crate) async fn fence(
     }
 }
 
-/// Asks whether attempt `attempt` of `id` may run here, until there is an answer: an unanswered question is asked
-/// again, never decided.
+/// Requests permission to run attempt `attempt` of `id` here. An unknown outcome is retried, never guessed.
 pub async fn may_start(groups: &Groups, shard: ShardId, id: ActivationId, session: SessionId, attempt: u32) -> bool {
     matches!(groups.insist_shard(shard, ShardOp::Start { id, session, attempt }).await, Ok(ShardReply::Granted))
 }

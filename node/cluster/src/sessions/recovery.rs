@@ -1,6 +1,7 @@
-//! What the leader of a shard sees to: sessions that ended are fenced, and accepted work without an owner gets one.
+//! Shard recovery: each shard's leader fences ended sessions and assigns accepted work that has no owner.
 //!
-//! Everything here may be done twice, by two leaders, or in part: it is found again in the shard and in `meta`.
+//! Every step may be repeated, interrupted or run by two leaders: the remaining work is derived from the shard and
+//! `meta`.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -38,15 +39,15 @@ const LOG_TARGET: &str = "node::cluster::keeper";
 /// How many pieces of work are assigned at once: enough to fill entries, few enough to be answered in time.
 const ASSIGNING: usize = 1024;
 /// Ids in one message to their owner.
-const TOLD_AT_ONCE: usize = 4096;
-/// Patience with an owner that is told of its work. One that is lost holds up the news of that.
-const TELL_TIMEOUT: Duration = Duration::from_millis(500);
-/// Something that failed is tried again, and leaders that changed are noticed, so soon.
-const AGAIN: Duration = Duration::from_millis(200);
-/// Else it is looked so often.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const NOTIFY_BATCH: usize = 4096;
+/// Timeout for notifying an owner. Short, because waiting for a lost owner delays handling its session's expiry.
+const NOTIFY_TIMEOUT: Duration = Duration::from_millis(500);
+/// Interval for retries and for detecting leader changes.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// Interval between recovery passes when nothing has changed.
+const SCAN_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Work that was assigned to this process and waits to be placed.
+/// Work that is assigned to this process and waits to be scheduled.
 #[derive(Clone, Default)]
 pub struct Inbox(Arc<(Mutex<VecDeque<Vec<Waiting>>>, Notify)>);
 
@@ -56,7 +57,7 @@ impl Inbox {
         self.0.1.notify_one();
     }
 
-    /// What came next, all of one shard. Work may come twice.
+    /// The next batch of work, all from one shard. Work may be delivered twice.
     pub async fn next(&self) -> Vec<Waiting> {
         loop {
             let work = self.0.0.lock().pop_front();
@@ -68,9 +69,9 @@ impl Inbox {
     }
 }
 
-/// Why a shard is not in order yet.
+/// Why a recovery pass did not complete.
 #[derive(Debug, thiserror::Error)]
-enum KeepError {
+enum RecoveryError {
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error(transparent)]
@@ -78,11 +79,11 @@ enum KeepError {
     #[error("commit index or ownership of pending work is not confirmed yet")]
     Unsure,
     #[error("failed to notify some owners of their assigned work")]
-    Untold,
+    NotifyFailed,
 }
 
-/// Sees to the shards that this node leads, until the groups stop. What is this process's to place comes into `inbox`.
-/// `takes_work`: may this node get accepted work of others now?
+/// Runs recovery for the shards that this node leads, until the groups stop. Work assigned to this process goes to
+/// `inbox`. `takes_work`: whether a node may be assigned work now.
 pub async fn run(groups: Groups, inbox: Inbox, takes_work: impl Fn(NodeId) -> bool + Send + Sync + 'static) {
     let here = (groups.clone(), inbox.clone());
     groups.peers().serve(&tokio::runtime::Handle::current(), move |_, assigned: Assigned| {
@@ -91,38 +92,38 @@ pub async fn run(groups: Groups, inbox: Inbox, takes_work: impl Fn(NodeId) -> bo
     });
     let stopped = groups.stopped();
     let takes_work: TakesWork = Arc::new(takes_work);
-    let (look, looks) = watch::channel(());
+    let (look, wakeups) = watch::channel(());
     let shards = groups.shards().map(|shard| {
-        let keeper = Keeper {
+        let recovery = ShardRecovery {
             groups: groups.clone(),
             inbox: inbox.clone(),
             takes_work: Arc::clone(&takes_work),
             shard,
-            told: None,
+            notified: None,
         };
-        keeper.keep(looks.clone())
+        recovery.keep(wakeups.clone())
     });
     stopped.run_until_cancelled(join(follow(&groups, look), join_all(shards))).await;
 }
 
-/// Has all shards looked at when there may be something to do in them.
+/// Wakes every shard's recovery task when there may be work for it.
 async fn follow(groups: &Groups, look: watch::Sender<()>) {
-    let mut cluster = groups.news().of_cluster();
-    let mut unowned = groups.news().of_unowned();
+    let mut cluster = groups.notifications().of_cluster();
+    let mut unowned = groups.notifications().of_unowned();
     let mut before = leaders(groups);
     loop {
         cluster.mark_unchanged();
         unowned.mark_unchanged();
         groups.forget_lost_leaders();
         look.send_replace(());
-        let pause = tokio::time::sleep(LOOK_EVERY);
+        let pause = tokio::time::sleep(SCAN_INTERVAL);
         tokio::pin!(pause);
         loop {
             tokio::select! {
                 _ = cluster.changed() => break,
                 _ = unowned.changed() => break,
                 () = &mut pause => break,
-                () = tokio::time::sleep(AGAIN), if !groups.are_alone() => {
+                () = tokio::time::sleep(RETRY_DELAY), if !groups.are_alone() => {
                     let now = leaders(groups);
                     if now != before {
                         before = now;
@@ -147,51 +148,52 @@ fn leaders(groups: &Groups) -> Vec<(GroupId, u64)> {
 
 type TakesWork = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
 
-/// Of one shard: one that cannot write now holds up no other.
-struct Keeper {
+/// The recovery task of one shard. Separate tasks keep a stalled shard from blocking the others.
+struct ShardRecovery {
     groups: Groups,
     inbox: Inbox,
     takes_work: TakesWork,
     shard: ShardId,
-    /// The term in which the owners of waiting work were told of it: whoever led before may have died in between.
-    told: Option<u64>,
+    /// The term in which all owners were last notified. The previous leader may have died between assigning and
+    /// notifying.
+    notified: Option<u64>,
 }
 
-impl Keeper {
-    async fn keep(mut self, mut looks: watch::Receiver<()>) {
+impl ShardRecovery {
+    async fn keep(mut self, mut wakeups: watch::Receiver<()>) {
         loop {
-            looks.mark_unchanged();
+            wakeups.mark_unchanged();
             let outcome = match self.groups.leader(GroupId::Shard(self.shard)) {
                 Leader::Here(raft) => self.look(&raft).await,
                 _ => Ok(()),
             };
             let is_well = outcome.is_ok();
             match outcome {
-                // As each new leader for a moment.
-                Ok(()) | Err(KeepError::Unsure) => {}
+                // `Unsure` is normal right after an election.
+                Ok(()) | Err(RecoveryError::Unsure) => {}
                 Err(error) => {
                     tracing::warn!(target: LOG_TARGET, shard = %self.shard, %error, "shard recovery failed; retrying")
                 }
             }
             tokio::select! {
                 // The sender lives as long as this.
-                _ = looks.changed() => {}
-                () = tokio::time::sleep(AGAIN), if !is_well => {}
+                _ = wakeups.changed() => {}
+                () = tokio::time::sleep(RETRY_DELAY), if !is_well => {}
             }
         }
     }
 
-    async fn look(&mut self, raft: &Raft) -> Result<(), KeepError> {
+    async fn look(&mut self, raft: &Raft) -> Result<(), RecoveryError> {
         // A new leader has to have applied what those before it committed.
-        let index = read_index(self.groups.reads(), raft).await.map_err(|_| KeepError::Unsure)?;
-        if !has_applied(raft, index, TELL_TIMEOUT).await {
-            return Err(KeepError::Unsure);
+        let index = read_index(self.groups.reads(), raft).await.map_err(|_| RecoveryError::Unsure)?;
+        if !has_applied(raft, index, NOTIFY_TIMEOUT).await {
+            return Err(RecoveryError::Unsure);
         }
         let term = raft.metrics().borrow_watched().current_term;
-        self.tend(term).await
+        self.recover(term).await
     }
 
-    async fn tend(&mut self, term: u64) -> Result<(), KeepError> {
+    async fn recover(&mut self, term: u64) -> Result<(), RecoveryError> {
         let shard = self.shard;
         let sessions = self.groups.store().meta().sessions()?;
         let reader = self.groups.store().shard(shard);
@@ -201,14 +203,20 @@ impl Keeper {
                 let ended = SessionId { node: session.node, incarnation: ended };
                 let lost = lifecycle::fence(&self.groups, shard, ended, node_name).await?;
                 if lost > 0 {
-                    tracing::info!(target: LOG_TARGET, %shard, session = %ended, lost, "recorded the interrupted activations of a lost node");
+                    tracing::info!(
+                        target: LOG_TARGET,
+                        %shard,
+                        session = %ended,
+                        lost,
+                        "recorded the interrupted activations of a lost node"
+                    );
                 }
             }
         }
 
         let live: Vec<SessionId> = sessions.iter().filter(|session| session.open).map(|open| open.session).collect();
-        // Taken out until this has come to its end: else work that got its owner in vain would never be heard of again.
-        let all_owners = self.told.take() != Some(term);
+        // Cleared until this pass succeeds. Otherwise work whose notification failed would never be announced again.
+        let all_owners = self.notified.take() != Some(term);
         let waiting = tokio::task::spawn_blocking(move || {
             let mut waiting = Vec::new();
             reader.visit_waiting(&mut |id, owner, attempt| {
@@ -221,25 +229,25 @@ impl Keeper {
         });
         let waiting = waiting.await.map_err(|error| StoreError::Failed(error.to_string()))??;
         let (owned, all) = self.give_owners(&live, waiting).await?;
-        if !self.tell(owned).await {
-            return Err(KeepError::Untold);
+        if !self.notify_owners(owned).await {
+            return Err(RecoveryError::NotifyFailed);
         }
         if !all {
-            return Err(KeepError::Unsure);
+            return Err(RecoveryError::Unsure);
         }
-        self.told = Some(term);
+        self.notified = Some(term);
         Ok(())
     }
 
-    /// Every piece of `waiting` with its owner; those without one get one of `live`, in turn. False: some got another meanwhile, as
-    /// an earlier leader wanted, which may not live to tell it.
+    /// Groups `waiting` by owner, assigning unowned work round-robin to `live` sessions. The flag is false if an
+    /// earlier leader assigned some of it concurrently; that leader may die before it notifies the owner.
     async fn give_owners(
         &self,
         live: &[SessionId],
         waiting: Vec<(ActivationId, Option<SessionId>, u32)>,
-    ) -> Result<(HashMap<SessionId, Vec<(ActivationId, u32)>>, bool), KeepError> {
+    ) -> Result<(HashMap<SessionId, Vec<(ActivationId, u32)>>, bool), RecoveryError> {
         let takers: Vec<SessionId> = live.iter().copied().filter(|taker| (self.takes_work)(taker.node)).collect();
-        // Better one that has much to do than none.
+        // A busy owner is better than none.
         let takers = if takers.is_empty() { live } else { &takers };
         let (mut owned, mut all) = (HashMap::<_, Vec<_>>::new(), true);
         if takers.is_empty() {
@@ -250,7 +258,7 @@ impl Keeper {
                 return Ok(Some((owner, id, attempt)));
             }
             let session = takers[number % takers.len()];
-            // Not all at once: a backlog of any size must not outlast the patience for a single answer.
+            // Concurrency is bounded, so that a large backlog does not make individual proposals time out.
             let reply = self.groups.insist_shard(self.shard, ShardOp::Assign { id, session, attempt }).await;
             reply.map(|reply| (reply == ShardReply::Assigned).then_some((session, id, attempt)))
         };
@@ -264,32 +272,37 @@ impl Keeper {
         Ok((owned, all))
     }
 
-    /// False if an owner did not take it. If it is lost, its session ends soon, and its work comes back.
-    async fn tell(&self, owned: HashMap<SessionId, Vec<(ActivationId, u32)>>) -> bool {
-        let told = owned.into_iter().map(|(owner, work)| async move {
-            for work in work.chunks(TOLD_AT_ONCE) {
+    /// Notifies the owners; false if any did not accept. A lost owner's work is reassigned when its session expires.
+    async fn notify_owners(&self, owned: HashMap<SessionId, Vec<(ActivationId, u32)>>) -> bool {
+        let notified = owned.into_iter().map(|(owner, work)| async move {
+            for work in work.chunks(NOTIFY_BATCH) {
                 let assigned = Assigned { shard: self.shard, incarnation: owner.incarnation, work: work.to_vec() };
                 let taken = if owner.node == self.groups.node() {
                     take(&self.groups, &self.inbox, &assigned)
                 } else {
-                    let answer = self.groups.peers().call(owner.node, &assigned, TELL_TIMEOUT).await;
+                    let answer = self.groups.peers().call(owner.node, &assigned, NOTIFY_TIMEOUT).await;
                     answer.is_ok_and(|taken| taken)
                 };
                 if !taken {
-                    tracing::debug!(target: LOG_TARGET, shard = %self.shard, %owner, "failed to notify owner of assigned work");
+                    tracing::debug!(
+                        target: LOG_TARGET,
+                        shard = %self.shard,
+                        %owner,
+                        "failed to notify owner of assigned work"
+                    );
                     return false;
                 }
             }
             true
         });
-        join_all(told).await.into_iter().all(|taken| taken)
+        join_all(notified).await.into_iter().all(|taken| taken)
     }
 }
 
-/// False: that session is about to begin here.
+/// Queues assigned work. Returns false if it is for a session that this process has not adopted yet.
 fn take(groups: &Groups, inbox: &Inbox, assigned: &Assigned) -> bool {
     let (shard, here) = (assigned.shard, groups.session().map_or(0, |session| session.incarnation));
-    // What was an earlier session's is fenced, or will be.
+    // The work of an earlier session is fenced, or will be.
     if here == assigned.incarnation {
         let waiting = assigned.work.iter().map(|(id, attempt)| Waiting { id: *id, shard, attempt: *attempt });
         inbox.put(waiting.collect());

@@ -1,4 +1,4 @@
-//! What happens to nodes, and what is asked of them.
+//! Injected faults and client requests.
 
 use super::{
     Mistake, Wrong,

@@ -1,4 +1,4 @@
-//! One history: nodes, what is on its way between them, and whether all is well.
+//! One history: nodes, in-flight messages and invariant checks.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use super::{
     raft::{Heard, Message, NODES, REFUSAL, Raft, Rank},
     world::{Agenda, Clocks, Dice, us},
 };
-use crate::read_lease::{Grants, Holder, Lengths, Naps, Recorded};
+use crate::read_lease::{Grants, Holder, Lengths, RaftClock, Recorded};
 
 /// How long a history is.
 const LENGTH: u64 = 1_500_000;
@@ -93,7 +93,7 @@ pub struct Node {
     handed_over: u32,
     pub grants: Grants,
     pub holder: Holder,
-    pub naps: Naps,
+    pub raft_clock: RaftClock,
     /// What [`Mistake::LooksBeforeRequest`] has seen.
     pub had_lease: bool,
     pub asked: Option<Asked>,
@@ -356,9 +356,9 @@ impl History {
         let mut raft = this.raft.restarted(this.clocks.instant(self.now), &mut self.dice);
         raft.commit = this.applied;
         let grants = Grants::new(lengths(self.mistake), false, this.clocks.boot_time(self.now));
-        let naps = Naps::new(this.clocks.boot_time(self.now), us(this.clocks.instant(self.now)));
+        let raft_clock = RaftClock::new(this.clocks.boot_time(self.now), us(this.clocks.instant(self.now)));
         let (process, applied, slow) = (this.process + 1, this.applied, this.slow);
-        *this = Node { process, applied, slow, naps, ..Node::new(this.clocks, raft, grants) };
+        *this = Node { process, applied, slow, raft_clock, ..Node::new(this.clocks, raft, grants) };
         self.begin(node);
     }
 
@@ -387,7 +387,7 @@ impl Node {
             handed_over: 0,
             grants,
             holder: Holder::new(),
-            naps: Naps::new(clocks.boot_time(0), us(clocks.instant(0))),
+            raft_clock: RaftClock::new(clocks.boot_time(0), us(clocks.instant(0))),
             had_lease: false,
             asked: None,
             asks_again: false,

@@ -1,4 +1,4 @@
-//! What nodes do with leases, in the order that `lease/mod.rs` tells, and each [`Mistake`] in its place.
+//! What nodes do with leases, in the order that `read_lease/mod.rs` specifies, and each [`Mistake`] in its place.
 
 use std::time::Duration;
 
@@ -88,7 +88,7 @@ impl History {
         if ignores_sleep {
             return Some(us(boot - (instant - sent_at)));
         }
-        this.naps.boot_time(us(sent_at), us(boot), us(instant))
+        this.raft_clock.boot_time(us(sent_at), us(boot), us(instant))
     }
 
     /// The leader is asked for a lease.

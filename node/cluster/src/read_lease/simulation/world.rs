@@ -1,4 +1,4 @@
-//! Time, chance, clocks and what happens next.
+//! Simulated time, randomness, clocks and the event queue.
 
 use std::{cmp::Ordering, collections::BinaryHeap, time::Duration};
 
