@@ -1,9 +1,8 @@
-//! One actor per action and invoking namespace that has containers here: it brings the misses of its action to the
-//! pools' state, does what is decided about the action's containers, and pauses and removes idle ones in time.
+//! One actor per action and invoking namespace. It queues requests that found no warm container, runs the pool's tasks
+//! for the action's containers, and drives their pause and removal timers.
 //!
-//! It decides nothing and does no I/O on its thread: I/O runs on the main runtime, and its end comes back to the actor.
-//! All actors share one arbiter of their own, so that no worker that serves requests runs them. An actor leaves when
-//! nothing of its action is left.
+//! Actors make no decisions and do no I/O: I/O runs on the main runtime and reports back. They share a dedicated
+//! arbiter, so they never run on a request worker. An actor stops when its action has no containers or waiters.
 
 use std::{collections::HashMap, io, sync::mpsc, time::Instant};
 
@@ -15,7 +14,7 @@ use parking_lot::Mutex;
 
 use crate::{AcquireError, Need, PoolKey, Pools, container::Task, pool::Reply, pool_state::WaiterId};
 
-/// A container for `need`, which found no idle one. Answered through `reply`, perhaps much later.
+/// Requests a container after a warm-path miss. Answered through `reply`, possibly much later.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Acquire {
@@ -24,12 +23,12 @@ pub struct Acquire {
     pub reply: Reply,
 }
 
-/// Something to be done with a container of the action.
+/// Starts, pauses or resumes one of the action's containers.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 struct Perform(Task);
 
-/// Nothing of the action was left a moment ago.
+/// The action had no containers or waiters when this message was sent.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 struct NothingLeft;
@@ -38,7 +37,7 @@ struct ActionActor {
     key: PoolKey,
     pools: Pools,
     timer: Option<(Instant, SpawnHandle)>,
-    /// It left the directory, where another actor may have taken its place.
+    /// The actor has deregistered and may already have been replaced.
     left: bool,
 }
 
@@ -110,7 +109,7 @@ impl ActionActor {
 pub struct Actors {
     system: System,
     arbiter: ArbiterHandle,
-    /// How many `Acquire` may be on their way to one actor.
+    /// Maximum number of pending `Acquire` messages per actor.
     bound: usize,
     entries: Mutex<HashMap<PoolKey, Entry>>,
 }
@@ -118,24 +117,25 @@ pub struct Actors {
 #[derive(Debug)]
 struct Entry {
     actor: Addr<ActionActor>,
-    /// `Acquire` sent and not read yet: an actor does not leave before it has read them.
+    /// Pending `Acquire` messages. The actor does not stop until it has handled them.
     unread: usize,
 }
 
 impl Actors {
-    /// Starts the thread. `bound`: how many misses may be on their way to one actor.
+    /// Starts the actor thread. `bound` limits the pending `Acquire` messages per actor.
     ///
     /// # Errors
-    /// If there is no thread to be had.
+    /// If the thread cannot be spawned.
     pub fn start(bound: usize) -> io::Result<Self> {
         let (sender, receiver) = mpsc::channel();
         std::thread::Builder::new().name("action-actors".into()).spawn(move || {
             let runner = System::new();
-            // Nobody hears it if the starting thread is gone; then the system is never stopped but idle.
+            // The send fails only if the spawning thread is gone; the system then idles forever.
             let _ = sender.send((System::current(), Arbiter::current()));
             runner.run()
         })?;
-        let (system, arbiter) = receiver.recv().map_err(|_| io::Error::other("action actor thread exited during startup"))?;
+        let (system, arbiter) =
+            receiver.recv().map_err(|_| io::Error::other("action actor thread exited during startup"))?;
         Ok(Self { system, arbiter, bound, entries: Mutex::new(HashMap::new()) })
     }
 
@@ -151,7 +151,7 @@ impl Actors {
         Ok(())
     }
 
-    /// Has the action's actor do something. Never refused: what is decided has to be told.
+    /// Sends `task` to the action's actor. Never rejected: the pool state needs the outcome of every task.
     pub fn perform(&self, pools: &Pools, key: &PoolKey, task: Task) {
         let mut entries = self.entries.lock();
         self.entry(&mut entries, pools, key).actor.do_send(Perform(task));
@@ -187,7 +187,7 @@ impl Actors {
         }
     }
 
-    /// Removes the actor if nothing of its action is left or on its way. New misses start a new one.
+    /// Deregisters the actor if its action has no state or pending messages. The next miss starts a new actor.
     fn leave(&self, pools: &Pools, key: &PoolKey) -> bool {
         let mut entries = self.entries.lock();
         let wanted = entries.get(key).is_some_and(|entry| entry.unread > 0) || pools.knows(key);

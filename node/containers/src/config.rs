@@ -22,24 +22,23 @@ pub struct Containers {
     pub pause_grace: Option<Duration>,
     /// A container that idles this long is removed. Default 10 min.
     pub idle_timeout: Duration,
-    /// A file in the format of OpenWhisk's `runtimes.json`: the only kinds that may be used, as far as this machine has
-    /// them. Default: OpenWhisk's own list, and whatever else this machine has.
+    /// A file in the format of OpenWhisk's `runtimes.json` that restricts the usable kinds. Default: OpenWhisk's
+    /// manifest plus any other kinds installed on this machine.
     pub runtimes_manifest: Option<PathBuf>,
     /// Containers kept ready without code. Default: the stem cells of `runtimes_manifest`, or without one
     /// [`Containers::default_prewarm`].
     pub prewarm: Option<Vec<Prewarm>>,
-    /// How often the number of stem cells that are `reactive` in `runtimes_manifest` follows the cold starts, and those whose
-    /// `ttl` is over are removed. Default 10 min.
+    /// Interval for resizing `reactive` stem cell pools and removing cells past their `ttl`. Default 10 min.
     pub prewarm_interval: Duration,
-    /// What actions that run as processes cannot reach, beside this machine. Default: nothing.
+    /// Networks that process containers cannot reach, in addition to the host. Default: none.
     pub denied_networks: Vec<Ipv4Subnet>,
-    /// What the Docker back end needs to know.
+    /// Settings of the Docker back end.
     pub docker: Docker,
 }
 
 impl Containers {
-    /// One of 256 MB for `nodejs:default` and `python:default` each, as long as half of the memory is left. A new Python
-    /// is forked from a warm process, but entering its control groups takes the kernel 10 ms and more.
+    /// One 256 MB container each for `nodejs:default` and `python:default`, using at most half of the memory. Python is
+    /// prewarmed despite its zygote because joining cgroups takes 10 ms or more.
     pub fn default_prewarm(&self) -> Vec<Prewarm> {
         let cell = |kind: &str| Prewarm { kind: kind.to_owned(), memory: ByteSize::mib(256), count: 1 };
         let cells = (self.memory.as_mib() / 2 / 256) as usize;
@@ -51,14 +50,14 @@ impl Containers {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum BackendChoice {
-    /// Docker where an engine answers when the node starts, else processes.
+    /// Docker if an engine is reachable at startup, otherwise sandboxed processes.
     Auto,
-    /// OpenWhisk's runtime images, and any other, in a Docker engine on this machine.
+    /// OpenWhisk runtime images and custom images on the local Docker engine.
     Docker,
-    /// Sandboxed processes of this machine's interpreters, and compiled programs.
+    /// Sandboxed processes that run locally installed interpreters or compiled programs.
     #[default]
     Process,
-    /// No containers at all: answers are made up. For tests and benchmarks of the node itself.
+    /// Simulated containers that run no action code, for testing and benchmarking the node.
     Simulated,
 }
 
@@ -77,7 +76,7 @@ pub struct Prewarm {
 pub struct Docker {
     /// Path of the engine's socket; the engine is on this machine. Default `/var/run/docker.sock`.
     pub socket: String,
-    /// A network that is there. Default: one that the node makes for itself, where containers cannot reach each other.
+    /// An existing network. Default: the node creates one that isolates containers from each other.
     pub network: Option<String>,
     /// Name servers of containers, domains to search, and options of the resolver. Default: the engine's.
     pub dns: Vec<String>,
@@ -85,15 +84,15 @@ pub struct Docker {
     pub dns_options: Vec<String>,
     /// Cores that containers share in proportion to their memory. Default: no bound, but weights in that proportion.
     pub cpus: Option<f64>,
-    /// Registry of the runtimes manifest's images that name none. Default: Docker's own.
+    /// Registry for manifest images that name none. Default: Docker Hub.
     pub runtimes_registry: String,
     /// The same for the images of users.
     pub user_images_registry: String,
-    /// Images of users in this folder (`whisk` for `whisk/example`) are used as they lie here and never pulled anew; they
-    /// must write the line that ends an activation's logs. Default: none.
+    /// User images with this prefix (`whisk` for `whisk/example`) are not pulled again if present. They must write the
+    /// log sentinel. Default: none.
     pub local_images_prefix: Option<String>,
-    /// A `config.json` as `docker login` writes it, whose `auths` go with pulls; read again for each. Default: none.
+    /// A `config.json` from `docker login`, whose `auths` are reread for each pull. Default: none.
     pub credentials: Option<PathBuf>,
-    /// Arguments of `docker run` (without `--`) that all containers get beside their own, with their values. Default: none.
+    /// Extra `docker run` flags (without `--`) and their values, for all containers. Default: none.
     pub extra_args: BTreeMap<String, Vec<String>>,
 }

@@ -1,4 +1,4 @@
-//! One container between its creation and its end: what the decisions of `pool_state` mean for it.
+//! A live container, and the start, pause and resume tasks that `pool_state` schedules for it.
 
 use std::{
     fmt, io,
@@ -15,18 +15,18 @@ use crate::{
     shared::{Common, Part},
 };
 
-/// A container that runs (or is frozen), and what belongs to it.
+/// A running or paused container with its connection.
 pub struct Live {
     pub container: Box<dyn Container>,
     /// Open between its first use after start or resume and the next pause.
     pub connection: Option<ProxyConnection>,
     /// `/init` succeeded: it has its code.
     pub initialized: bool,
-    /// How long it took to create it and to give it its code: what is lost with it.
+    /// Time spent on creation and `/init`: the cost of replacing the container.
     pub start_took: Duration,
-    /// Others may hold it, too; `container` is then a part of this.
+    /// Set if the container is shared; `container` is then a handle to it.
     common: Option<Arc<Common>>,
-    /// Where it was created, and what belongs to no user of it runs.
+    /// The runtime that created the container. Runs the owner task if the container becomes shared.
     runtime: Handle,
 }
 
@@ -46,14 +46,16 @@ impl Live {
         Ok(Self { container, connection: None, initialized: false, start_took, common: None, runtime })
     }
 
-    /// One that waits without code until somebody needs it.
+    /// Creates a prewarmed container and parks it.
     ///
     /// # Errors
     /// As [`Backend::create`].
     pub async fn create_at_rest(backend: Arc<dyn Backend>, spec: ContainerSpec) -> Result<Self, CreateError> {
         let mut live = Self::create(backend, spec).await?;
         let rests = live.container.rest().await;
-        rests.map(|()| live).map_err(|error| CreateError::Platform(format!("pause state of prewarmed container is unknown: {error}")))
+        rests
+            .map(|()| live)
+            .map_err(|error| CreateError::Platform(format!("pause state of prewarmed container is unknown: {error}")))
     }
 
     /// Several activations may use it.
@@ -61,7 +63,7 @@ impl Live {
         self.common.is_some()
     }
 
-    /// Freezes it. The connection is closed first: one kept over a pause may be half dead after it.
+    /// Pauses the container. Closes connections first, since they may be half-open after a pause.
     async fn pause(&mut self) -> io::Result<()> {
         self.connection = None;
         if let Some(common) = &self.common {
@@ -104,7 +106,7 @@ impl Share for Live {
     }
 }
 
-/// Something to be done with a container of an action.
+/// An operation on one of an action's containers.
 #[derive(Debug)]
 pub enum Task {
     Start { action: ActionId, id: ContainerId, spec: ContainerSpec },
@@ -112,7 +114,7 @@ pub enum Task {
     Resume { action: ActionId, idle: Idle<Live> },
 }
 
-/// How a [`Task`] ended. Nothing may be left untold, or its container would count for ever.
+/// The result of a [`Task`]. Every task must report one, or the pool accounts for its container forever.
 #[derive(Debug)]
 pub enum Outcome {
     Started {
@@ -156,7 +158,7 @@ impl Task {
         }
     }
 
-    /// What is to be told if the task does not live to tell it.
+    /// The outcome to report if the task panics or is cancelled.
     pub fn if_lost(&self) -> Outcome {
         match self {
             Self::Start { action, id, spec } => {

@@ -1,5 +1,4 @@
-//! Carrying out what [`PoolState`](crate::pool_state::PoolState) decides. Always after the lock was released, so that
-//! the lock is held for the decision alone.
+//! Executes the effects that [`PoolState`](crate::pool_state::PoolState) returns, always after releasing its lock.
 
 use std::{
     collections::VecDeque,
@@ -21,10 +20,10 @@ use crate::{
 
 const LOG_TARGET: &str = "node::containers::effects";
 
-/// A creation that takes longer than this waits for something else than this machine, such as a registry.
-const SLOW: Duration = Duration::from_secs(5);
-/// So long the replacement of a stem cell waits while actions run: whoever took the cell has an answer by then.
-const BEHIND: Duration = Duration::from_millis(100);
+/// A creation slower than this is assumed to be waiting on something remote, such as a registry.
+const SLOW_CREATION: Duration = Duration::from_secs(5);
+/// Delay before replacing a stem cell while actions run, so that the activation that took it can finish first.
+const REFILL_DELAY: Duration = Duration::from_millis(100);
 
 type Step = Effect<Live, Reply, CreateError>;
 type Work = Effects<Live, Reply, CreateError>;
@@ -50,7 +49,8 @@ impl Pools {
         }
     }
 
-    /// What follows from it is added to `work` (no recursion: a container may be passed on by many waiters that left).
+    /// Appends follow-up effects to `work`. Avoids recursion because a container may pass through many cancelled
+    /// waiters.
     fn carry_out(&self, effect: Step, work: &mut VecDeque<Step>) {
         match effect {
             Effect::HandOver { reply, action, held } => {
@@ -67,7 +67,7 @@ impl Pools {
                     Refusal::ShuttingDown => AcquireError::ShuttingDown,
                     Refusal::Create(error) => AcquireError::Create(error),
                 };
-                // Whoever left needs no reason.
+                // The waiter may have been cancelled.
                 drop(reply.send(Err(error)));
             }
             Effect::Start { action, id, need } => {
@@ -84,7 +84,8 @@ impl Pools {
             Effect::CreateCell { cell, id, config } => self.create_cell(cell, id, &config),
             Effect::RetryCell { cell, after, news } => {
                 if let Some(error) = news {
-                    warn!(target: LOG_TARGET,
+                    warn!(
+                        target: LOG_TARGET,
                         error,
                         "failed to create prewarmed container; retrying without logging repeats of this error"
                     );
@@ -97,20 +98,25 @@ impl Pools {
             }
             Effect::CellDoesNotFit { config } => {
                 let memory_mb = config.memory.as_mib();
-                warn!(target: LOG_TARGET, kind = config.kind, memory_mb, "skipping prewarmed container: not enough of `containers.memory` is free");
+                warn!(
+                    target: LOG_TARGET,
+                    kind = config.kind,
+                    memory_mb,
+                    "skipping prewarmed container: not enough of `containers.memory` is free"
+                );
             }
             Effect::ActionGone { need } => self.inner.actors.nothing_left(&need.key),
         }
     }
 
-    /// Does `task` beside the path. The future tells how it ended; pass that to [`Pools::settle`].
+    /// Runs `task` in the background. Pass the outcome to [`Pools::settle`].
     pub(crate) fn perform(&self, task: Task) -> impl Future<Output = Outcome> + use<> {
         let lost = task.if_lost();
         let started = Instant::now();
         let metrics = self.inner.metrics.clone();
         let created = if let Task::Start { id, .. } = &task { Some(*id) } else { None };
         let running = self.inner.runtime.spawn(task.run(self.inner.backend.clone()));
-        let running = self.clone().told_if_slow(created, running);
+        let running = self.clone().report_if_slow(created, running);
         async move {
             let outcome = running.await.unwrap_or_else(|aborted| {
                 error!(target: LOG_TARGET, error = %aborted, "a container task was aborted");
@@ -123,10 +129,10 @@ impl Pools {
         }
     }
 
-    /// Waits for `running`. If that creates a container and takes long, others begin meanwhile.
-    async fn told_if_slow<T>(self, created: Option<ContainerId>, mut running: JoinHandle<T>) -> Result<T, JoinError> {
+    /// Awaits `running`. A slow creation stops counting against the limit on concurrent creations.
+    async fn report_if_slow<T>(self, created: Option<ContainerId>, mut running: JoinHandle<T>) -> Result<T, JoinError> {
         if let Some(id) = created {
-            match tokio::time::timeout(SLOW, &mut running).await {
+            match tokio::time::timeout(SLOW_CREATION, &mut running).await {
                 Ok(done) => return done,
                 Err(_elapsed) => self.decide(|state| state.takes_long(id)),
             }
@@ -134,7 +140,7 @@ impl Pools {
         running.await
     }
 
-    /// Takes in how a task ended.
+    /// Applies a task's outcome to the pool state.
     pub(crate) fn settle(&self, outcome: Outcome) {
         let now = Instant::now();
         match outcome {
@@ -152,14 +158,24 @@ impl Pools {
                 self.decide(|state| state.paused(action, idle, now));
             }
             Outcome::Paused { action, idle, result: Err(error) } => {
-                warn!(target: LOG_TARGET, container = idle.held.container.container.name(), %error, "failed to pause container; destroying it");
+                warn!(
+                    target: LOG_TARGET,
+                    container = idle.held.container.container.name(),
+                    %error,
+                    "failed to pause container; destroying it"
+                );
                 self.decide(|state| state.pause_failed(action, Some(idle.held)));
             }
             Outcome::Resumed { action, idle, result: Ok(()) } => {
                 self.decide(|state| state.resumed(action, idle, now));
             }
             Outcome::Resumed { action, idle, result: Err(error) } => {
-                warn!(target: LOG_TARGET, container = idle.held.container.container.name(), %error, "failed to resume container; destroying it");
+                warn!(
+                    target: LOG_TARGET,
+                    container = idle.held.container.container.name(),
+                    %error,
+                    "failed to resume container; destroying it"
+                );
                 self.decide(|state| state.resume_failed(action, Some(idle.held)));
             }
             Outcome::PauseLost { action } => self.decide(|state| state.pause_failed(action, None)),
@@ -171,12 +187,12 @@ impl Pools {
         if evicted {
             self.inner.metrics.evictions.inc();
         }
-        let gone = Gone { pools: self.clone(), bytes: held.bytes };
+        let memory_guard = MemoryGuard { pools: self.clone(), bytes: held.bytes };
         self.inner.runtime.spawn(async move {
             let name = held.container.container.name().to_owned();
             held.container.destroy().await;
             info!(target: LOG_TARGET, container = name, evicted, "container destroyed");
-            drop(gone);
+            drop(memory_guard);
         });
     }
 
@@ -191,14 +207,14 @@ impl Pools {
         let (pools, bytes) = (self.clone(), config.memory.bytes());
         self.inner.runtime.spawn(async move {
             if pools.leases() > 0 {
-                // Somebody may have got the one before just now, and needs the processor first.
-                tokio::time::sleep(BEHIND).await;
+                // Leave the CPU to the activation that may just have taken the previous cell.
+                tokio::time::sleep(REFILL_DELAY).await;
                 if !pools.inner.state.lock().is_open() {
                     return pools.decide(|state| state.cell_called_off(cell, id, bytes));
                 }
             }
             let creation = pools.inner.runtime.spawn(Live::create_at_rest(pools.inner.backend.clone(), spec));
-            let error = match pools.clone().told_if_slow(Some(id), creation).await {
+            let error = match pools.clone().report_if_slow(Some(id), creation).await {
                 Ok(Ok(live)) => {
                     info!(target: LOG_TARGET, container = live.container.name(), "prewarmed container started");
                     return pools.decide(|state| state.cell_created(cell, id, bytes, live, Instant::now()));
@@ -238,14 +254,14 @@ impl Pools {
     }
 }
 
-/// Frees the memory of a destroyed container when it is dropped: also if its destruction panicked or was cancelled by
-/// the end of the runtime, when the container died by being dropped.
-struct Gone {
+/// Releases a container's memory on drop, even if the destroy task panics or is cancelled at runtime shutdown. In those
+/// cases dropping the container kills it.
+struct MemoryGuard {
     pools: Pools,
     bytes: u64,
 }
 
-impl Drop for Gone {
+impl Drop for MemoryGuard {
     fn drop(&mut self) {
         self.pools.decide(|state| state.destroyed(self.bytes));
     }

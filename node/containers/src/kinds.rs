@@ -40,17 +40,17 @@ impl From<&Runtime> for Kind {
 #[derive(Debug, Clone)]
 pub struct Kinds {
     families: BTreeMap<String, Vec<Kind>>,
-    /// Family and place of each kind, and of the default of each family as `family:default`.
-    places: HashMap<String, (String, usize)>,
+    /// Family and index of each kind and each `family:default` alias.
+    positions: HashMap<String, (String, usize)>,
     any_deprecated: bool,
-    /// Those whose source code nothing compiles.
+    /// Kinds that accept only precompiled executables.
     executables_only: Vec<String>,
 }
 
 impl Kinds {
-    /// The kinds of `manifest` that the back end can run, which are among `offered`, and those that are deprecated, which
-    /// nothing needs to run. If the manifest is not the operator's own, also those which it does not know: they are like
-    /// others of their family. The default of a family is the manifest's if it is here, else the newest that may be used.
+    /// Selects the manifest's kinds that are `offered` by the back end or deprecated. With the built-in manifest,
+    /// unlisted offered kinds are added with their family's settings. A family's default is the manifest's if
+    /// available, otherwise the newest usable version.
     pub fn new(manifest: &Manifest, offered: &[String]) -> Self {
         let mut families: BTreeMap<String, Vec<Kind>> = BTreeMap::new();
         for (family, runtimes) in &manifest.runtimes {
@@ -76,7 +76,7 @@ impl Kinds {
                 });
             }
         }
-        let mut places = HashMap::new();
+        let mut positions = HashMap::new();
         for (family, kinds) in &mut families {
             kinds.sort_by_key(|kind| version(&kind.kind));
             if !kinds.iter().any(|kind| kind.default) {
@@ -84,18 +84,18 @@ impl Kinds {
                 let newest = usable.min_by_key(|kind| Reverse(version(&kind.kind)));
                 newest.into_iter().for_each(|kind| kind.default = true);
             }
-            for (place, kind) in kinds.iter().enumerate() {
-                places.insert(kind.kind.clone(), (family.clone(), place));
+            for (index, kind) in kinds.iter().enumerate() {
+                positions.insert(kind.kind.clone(), (family.clone(), index));
                 if kind.default {
-                    places.insert(format!("{family}:default"), (family.clone(), place));
+                    positions.insert(format!("{family}:default"), (family.clone(), index));
                 }
             }
         }
         let any_deprecated = families.values().flatten().any(|kind| kind.deprecated);
-        Self { any_deprecated, families, places, executables_only: Vec::new() }
+        Self { any_deprecated, families, positions, executables_only: Vec::new() }
     }
 
-    /// The same, where actions of `kinds` must come as executables: the back end has no compiler for their source code.
+    /// Marks `kinds` as accepting only executables, because the back end has no compiler for them.
     pub fn with_executables_only(self, kinds: Vec<String>) -> Self {
         Self { executables_only: kinds, ..self }
     }
@@ -110,13 +110,13 @@ impl Kinds {
         &self.families
     }
 
-    /// Those of `offered`, the kinds of the back end, that actions can have. `blackbox` needs no manifest.
+    /// Filters `offered` to the kinds that actions may use. `blackbox` needs no manifest entry.
     pub fn usable(&self, offered: Vec<String>) -> Vec<String> {
         let is_usable = |kind: &String| kind == "blackbox" || self.find(kind).is_some_and(|kind| !kind.deprecated);
         offered.into_iter().filter(is_usable).collect()
     }
 
-    /// True for a kind that may be read and deleted only. One that is not here any more is not known to be.
+    /// Whether actions of `kind` may only be read and deleted. False for unknown kinds.
     pub fn is_deprecated(&self, kind: &str) -> bool {
         self.any_deprecated && self.find(kind).is_some_and(|kind| kind.deprecated)
     }
@@ -127,8 +127,8 @@ impl Kinds {
     }
 
     fn find(&self, kind: &str) -> Option<&Kind> {
-        let (family, place) = self.places.get(kind)?;
-        self.families.get(family)?.get(*place)
+        let (family, index) = self.positions.get(kind)?;
+        self.families.get(family)?.get(*index)
     }
 }
 

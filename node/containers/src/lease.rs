@@ -13,26 +13,26 @@ use crate::{
     pool_state::{ActionId, ContainerId, Held, Share},
 };
 
-/// How an activation came by its container.
+/// How an activation obtained its container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum StartKind {
-    /// It was created for the activation.
+    /// The container was created for the activation.
     Cold,
-    /// It was there, without code.
+    /// The container existed but was not initialized.
     Prewarmed,
-    /// It was there, with its code.
+    /// The container was already initialized.
     Warm,
 }
 
-/// A container in use, by one activation, or the part of one of them in a container that several use. Dereferences to [`Live`]: for disjoint borrows write
+/// One activation's use of a container, which may be shared. Dereferences to [`Live`]; for disjoint borrows write
 /// `let Live { container, connection, .. } = &mut *lease;`.
 ///
-/// Dropped, it is destroyed, as soon as nobody else uses it: only [`Lease::give_back`] vouches for the container. Neither blocks; both may be called
-/// on any thread.
+/// Dropping a lease destroys the container once its other users finish; [`Lease::give_back`] returns it for reuse.
+/// Neither blocks, and both work on any thread.
 #[derive(Debug)]
 pub struct Lease {
-    /// How it came to this activation.
+    /// Whether this was a cold, prewarmed or warm start.
     pub start: StartKind,
     pools: Pools,
     action: ActionId,
@@ -49,7 +49,7 @@ impl Lease {
         Self { start, pools, action, id, bytes, live: Some(container) }
     }
 
-    /// `/init` succeeded. Where an action allows several activations in one container, others may come in from now on.
+    /// Records that `/init` succeeded. A shared container now accepts other activations.
     pub fn set_initialized(&mut self) {
         self.initialized = true;
         let Some(live) = self.live.take() else { return };
@@ -62,10 +62,10 @@ impl Lease {
         }
     }
 
-    /// The activation is over and the container is as good as before: the next one may have it. One without code
-    /// (`initialized` is false) is destroyed.
+    /// Returns a healthy container for reuse. An uninitialized container is destroyed instead.
     ///
-    /// Source: reference `execution.md` 4.4 says when.
+    /// As in OpenWhisk's `ContainerProxy.scala`, a container may be reused after a success or an application error, but
+    /// not after a developer or platform error.
     pub fn give_back(self) {
         if self.initialized {
             let pools = self.pools.clone();
@@ -74,12 +74,12 @@ impl Lease {
         }
     }
 
-    /// The container must not be used again. It is killed beside the path.
+    /// Destroys the container in the background.
     pub fn destroy(self) {
         drop(self);
     }
 
-    /// Nobody used it.
+    /// Returns a container that was not used.
     pub fn hand_back(self) {
         let pools = self.pools.clone();
         let (action, held) = self.into_parts();

@@ -1,9 +1,16 @@
 //! Containers: pools of warm ones, decisions about starting and evicting, and the back ends that run them.
 //!
-//! Map, from the outside in: [`pool`] is the door: a warm container, or a place in the queue for one. [`lease`] is a
-//! container in use, `shared` one in use by several. [`pool_state`] decides everything, without a clock or I/O; [`memory`] and [`prewarm`] are its
-//! parts. `effects` and
-//! [`container`] carry decisions out on a [`backend`]; `invoke/action_actor.rs` brings misses and timers.
+//! | module | contents |
+//! | --- | --- |
+//! | [`pool`], [`need`] | the entry point: take a warm container or queue for one |
+//! | [`lease`], `shared` | a container in use by one or several activations |
+//! | [`pool_state`], [`memory`], [`prewarm`] | all scheduling decisions, without a clock or I/O |
+//! | `effects`, [`container`] | execution of those decisions |
+//! | [`action_actor`] | warm-path misses and idle timers |
+//! | [`backend`] | process, Docker and simulated containers |
+//! | [`runtime`], [`logs`] | the action-proxy protocol and activation logs |
+//! | [`config`], [`manifest`], [`kinds`] | settings and available runtimes |
+//! | [`metrics`], [`report`] | observability |
 
 pub mod action_actor;
 pub mod backend;

@@ -1,5 +1,4 @@
-//! The log lines of one activation, from a container's raw output to what its record holds. Pure: bytes and times in,
-//! lines out.
+//! Converts a container's raw output into the log lines of an activation record. No I/O or clock.
 //!
 //! Lengths are counted as Docker's `json-file` driver would write the lines, because the limit is defined by them.
 //!
@@ -40,7 +39,7 @@ pub const SENTINEL: &str = "XXX_THE_END_OF_A_WHISK_ACTIVATION_XXX";
 /// Longest message; longer ones are split.
 const MAX_MESSAGE: usize = 16 << 10;
 
-/// No new line for so long: the logs are taken for complete, though a sentinel is missing.
+/// Quiet period after which collection stops waiting for a missing sentinel.
 pub const SILENCE: Duration = Duration::from_secs(2);
 
 /// The longest wait for sentinels, however busy the streams are.
@@ -63,8 +62,7 @@ impl Stream {
     }
 }
 
-/// Output of a container since the last collection. Bounded: what goes beyond the capacity is looked through for
-/// sentinels and forgotten.
+/// A container's output since the last collection. Output beyond the capacity is scanned for sentinels and dropped.
 #[derive(Debug)]
 pub struct LogBuffer {
     /// Driver bytes that may be kept: the largest log limit of any action.
@@ -72,7 +70,7 @@ pub struct LogBuffer {
     lines: VecDeque<Line>,
     /// Driver bytes of `lines`.
     kept: u64,
-    /// A line was dropped for want of capacity, and all after it.
+    /// The capacity was exceeded, so all further lines are dropped.
     overflowed: bool,
     /// The unfinished line of each stream, shorter than [`MAX_MESSAGE`].
     partial: [Vec<u8>; 2],
@@ -105,8 +103,8 @@ impl LogBuffer {
         let mut partial = std::mem::take(&mut self.partial[stream as usize]);
         let mut rest = bytes;
         while !rest.is_empty() {
-            let room = MAX_MESSAGE - partial.len();
-            match memchr(b'\n', &rest[..rest.len().min(room + 1)]) {
+            let remaining = MAX_MESSAGE - partial.len();
+            match memchr(b'\n', &rest[..rest.len().min(remaining + 1)]) {
                 Some(end) if partial.is_empty() => {
                     self.message(stream, &rest[..end], true, &mut stamp);
                     rest = &rest[end + 1..];
@@ -118,7 +116,7 @@ impl LogBuffer {
                     rest = &rest[end + 1..];
                 }
                 None => {
-                    let take = rest.len().min(room);
+                    let take = rest.len().min(remaining);
                     partial.extend_from_slice(&rest[..take]);
                     rest = &rest[take..];
                     if partial.len() == MAX_MESSAGE {
@@ -133,7 +131,7 @@ impl LogBuffer {
         self.partial[stream as usize] = partial;
     }
 
-    /// Takes what a log driver has split into lines and stamped with `time` itself: a line, with its end, or a piece of one.
+    /// Appends a complete or partial line that a log driver has already split and timestamped.
     pub fn push_entry(&mut self, stream: Stream, time: &str, message: &[u8]) {
         let (message, ended) = match message.strip_suffix(b"\n") {
             Some(line) => (line, true),
@@ -148,9 +146,9 @@ impl LogBuffer {
         self.sentinels == [true; 2]
     }
 
-    /// Ends the activation: its lines as `request` wants them, and an empty buffer.
+    /// Returns the activation's lines, limited as in `request`, and resets the buffer.
     ///
-    /// `missing`: the sentinels were waited for in vain.
+    /// `missing`: the sentinels were expected but did not arrive.
     pub fn collect(&mut self, request: LogRequest, missing: bool, now: SystemTime) -> CollectedLogs {
         let mut stamp = Stamp { now, text: None };
         if !self.is_complete() {
@@ -246,7 +244,7 @@ const fn escaped_length(character: char) -> usize {
     }
 }
 
-/// A time, made into text when first needed.
+/// A lazily formatted timestamp.
 struct Stamp {
     now: SystemTime,
     text: Option<String>,

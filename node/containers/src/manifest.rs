@@ -1,7 +1,6 @@
-//! The runtimes manifest in OpenWhisk's format: which kinds there are, whatever runs them.
+//! The runtimes manifest in OpenWhisk's format, which lists kinds independently of the back end.
 //!
-//! Source: apache/openwhisk `ExecManifest.scala`, `ansible/files/runtimes.json`; reference `rest-api.md` 20 and
-//! `execution.md` 3.1.
+//! Source: apache/openwhisk `ExecManifest.scala`, `ansible/files/runtimes.json`.
 
 use std::{
     collections::BTreeMap,
@@ -15,14 +14,14 @@ use serde::{Deserialize, Deserializer, de::Error as _};
 /// The manifest that upstream ships.
 const UPSTREAM: &str = include_str!("runtimes.json");
 
-/// What a manifest says, as far as a node acts on it. Unknown members are ignored, as other tools have their own.
+/// The parts of a manifest that a node uses. Unknown fields are ignored because other tools add their own.
 #[derive(Debug, Clone)]
 pub struct Manifest {
     /// By family.
     pub runtimes: BTreeMap<String, Vec<Runtime>>,
-    /// Images that a back end which pulls images need not pull.
+    /// Blackbox images that are not pulled for each new container.
     pub blackboxes: Vec<Image>,
-    /// The operator's own: no other kinds may be used.
+    /// The operator supplied this manifest, so only its kinds may be used.
     pub is_own: bool,
 }
 
@@ -42,7 +41,7 @@ pub struct Runtime {
     pub is_attached: bool,
     #[serde(default, deserialize_with = "or_false")]
     pub require_main: bool,
-    /// It writes a line by which the end of an activation's logs is known, as all do that do not say otherwise.
+    /// The runtime writes the log sentinel after each activation. Default true.
     #[serde(default = "yes", deserialize_with = "or_yes", rename = "sentinelledLogs")]
     pub is_sentinelled: bool,
     #[serde(default, deserialize_with = "or_default")]
@@ -81,13 +80,13 @@ pub struct StemCells {
     pub reactive: Option<Reactive>,
 }
 
-/// How their number follows the cold starts of the kind.
+/// How the number of stem cells scales with cold starts.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Reactive {
     pub min_count: usize,
     pub max_count: usize,
-    /// Of a container that nobody takes.
+    /// Lifetime of an unused stem cell.
     #[serde(deserialize_with = "duration")]
     pub ttl: Duration,
     /// Cold starts per interval for each `increment`.
@@ -95,7 +94,7 @@ pub struct Reactive {
     pub increment: usize,
 }
 
-/// Why a manifest cannot be used. A node does not start with such a one.
+/// Why a manifest is invalid. The node refuses to start.
 #[derive(Debug, thiserror::Error)]
 pub enum ManifestError {
     #[error("the runtimes manifest {path} cannot be read: {source}")]
@@ -178,7 +177,7 @@ impl Manifest {
 }
 
 impl StemCells {
-    /// What cannot be in these numbers.
+    /// The first violated constraint, if any.
     fn fault(&self) -> Option<&'static str> {
         if self.initial_count == 0 {
             return Some("initialCount must be positive");
@@ -229,7 +228,7 @@ fn size<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ByteSize, D::Error
     Ok(text.size())
 }
 
-/// `2 minutes`, in the words that Scala has for units.
+/// Parses a duration in Scala's syntax, such as `2 minutes`.
 fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
     let text = String::deserialize(deserializer)?;
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();

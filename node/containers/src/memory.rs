@@ -1,11 +1,10 @@
-//! The node's memory for containers, counted in bytes of their limits, and the queue of those that wait for it.
+//! Memory accounting for containers, by their limits, and the queue of activations waiting for memory.
 //!
-//! Two sums are kept, and neither ever exceeds the limit:
-//! - **committed**: every container that is meant to live: idle, paused, leased, prewarmed, starting, and starts that
-//!   were decided but not begun. Admission looks at this one. An evicted container leaves it at once, so that several
-//!   evictions and the starts they make room for overlap.
-//! - **occupied**: what is really there: from the beginning of a creation until the destruction has ended. A decided
-//!   start begins only when this one has room too.
+//! Two totals are kept, and neither exceeds the limit:
+//! - **committed**: idle, paused, leased, prewarmed and starting containers, plus queued starts. Admission checks this
+//!   total. Eviction reduces it immediately, so evictions overlap with the starts that they enable.
+//! - **occupied**: containers from the start of creation to the end of destruction. A queued start begins only when it
+//!   also fits in this total.
 
 use std::{
     collections::BTreeMap,
@@ -43,7 +42,7 @@ impl Memory {
         self.evictable
     }
 
-    /// Whether one more container of `bytes` may be decided.
+    /// Whether another container of `bytes` can be admitted.
     pub fn fits(&self, bytes: u64) -> bool {
         self.committed + bytes <= self.limit
     }
@@ -53,27 +52,27 @@ impl Memory {
         self.committed - self.evictable + bytes <= self.limit
     }
 
-    /// Whether a decided container may be created now.
+    /// Whether an admitted container can be created now.
     pub fn has_room(&self, bytes: u64) -> bool {
         self.occupied + bytes <= self.limit
     }
 
-    /// A container of `bytes` was decided.
+    /// Reserves memory for an admitted container.
     pub fn commit(&mut self, bytes: u64) {
         self.committed += bytes;
     }
 
-    /// A decided container will not be, or a living one is being destroyed.
+    /// Releases the reservation of a cancelled start or of a container being destroyed.
     pub fn uncommit(&mut self, bytes: u64) {
         self.committed -= bytes;
     }
 
-    /// Its creation begins.
+    /// Records that a container's creation has begun.
     pub fn occupy(&mut self, bytes: u64) {
         self.occupied += bytes;
     }
 
-    /// Its destruction ended, or its creation failed.
+    /// Records that a container was destroyed or failed to start.
     pub fn vacate(&mut self, bytes: u64) {
         self.occupied -= bytes;
     }
@@ -89,29 +88,29 @@ impl Memory {
     }
 }
 
-/// Order of arrival of those who wait, over all actions of the node.
+/// A waiter's arrival order across all actions of the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
-/// A line is long once its first has waited for so long.
-const LONG: Duration = Duration::from_secs(1);
+/// The queue counts as long once its oldest entry has waited this long.
+const LONG_QUEUE_WAIT: Duration = Duration::from_secs(1);
 
-/// Who waits for memory, first come first served over all actions. Nothing overtakes: a large need at the head blocks
-/// the small ones behind it, else it would starve.
+/// The queue of activations waiting for memory, FIFO across all actions. A large request at the head blocks smaller
+/// ones, so it cannot starve.
 ///
-/// That holds while waiting is short. Under more load than the node can take, the line is always full, and whoever is
-/// served first come first served has waited for all of it, also long after the load is over. So in a long line every
-/// other place belongs to the newest: who comes now is served soon, and who came first is served in order, if later.
+/// Under overload a FIFO queue stays full and every request waits for all of it, even after the load drops. A long
+/// queue therefore alternates between its newest and oldest entries: new requests are served quickly, and old ones
+/// still advance in order (decision 0009).
 ///
 /// Source: apache/openwhisk `ContainerPool.runBuffer`; "Fail at Scale" (ACM Queue 13/8, 2015), adaptive LIFO.
 #[derive(Debug)]
 pub struct RunBuffer<A> {
-    /// And since when they wait.
+    /// Each waiter's action and arrival time.
     tickets: BTreeMap<Ticket, (A, Instant)>,
     bound: usize,
-    /// The line was long when the newest came.
+    /// The queue was long at the last push.
     is_long: bool,
-    /// In a long line.
+    /// Which end of a long queue is served next.
     newest_is_next: bool,
 }
 
@@ -121,7 +120,7 @@ impl<A: Copy> RunBuffer<A> {
         Self { tickets: BTreeMap::new(), bound, is_long: false, newest_is_next: true }
     }
 
-    /// Who is served next.
+    /// The next waiter to serve.
     pub fn head(&self) -> Option<(Ticket, A)> {
         let newest = self.is_long && self.newest_is_next;
         let next = if newest { self.tickets.last_key_value() } else { self.tickets.first_key_value() };
@@ -136,7 +135,7 @@ impl<A: Copy> RunBuffer<A> {
         self.tickets.len()
     }
 
-    /// More wait than may.
+    /// Whether the queue exceeds its capacity.
     pub fn is_over_full(&self) -> bool {
         self.tickets.len() > self.bound
     }
@@ -145,21 +144,21 @@ impl<A: Copy> RunBuffer<A> {
     pub fn push(&mut self, ticket: Ticket, action: A, now: Instant) {
         self.put_back(ticket, action, now);
         let oldest = self.tickets.first_key_value().map(|(_, (_, since))| *since);
-        self.is_long = oldest.is_some_and(|since| now.duration_since(since) >= LONG);
+        self.is_long = oldest.is_some_and(|since| now.duration_since(since) >= LONG_QUEUE_WAIT);
     }
 
-    /// One that was served in vain comes back to its old place.
+    /// Requeues a waiter at its original position after its reservation failed.
     pub fn put_back(&mut self, ticket: Ticket, action: A, since: Instant) {
         self.tickets.insert(ticket, (action, since));
     }
 
-    /// The head has what it waited for.
+    /// Removes the head after it was served.
     pub fn serve(&mut self, ticket: Ticket) {
         self.remove(ticket);
         self.newest_is_next = !self.newest_is_next;
     }
 
-    /// Who has `ticket` does not wait any more. False: nobody here had it.
+    /// Removes `ticket`. Returns false if it was not queued.
     pub fn remove(&mut self, ticket: Ticket) -> bool {
         self.tickets.remove(&ticket).is_some()
     }
@@ -208,12 +207,12 @@ mod tests {
             n
         };
         assert_eq!(serve(&mut buffer), 1, "in order");
-        buffer.push(Ticket(4), (), start + LONG / 2);
+        buffer.push(Ticket(4), (), start + LONG_QUEUE_WAIT / 2);
         assert_eq!(serve(&mut buffer), 2, "in order");
-        (5..=8).for_each(|n| buffer.push(Ticket(n), (), start + LONG));
+        (5..=8).for_each(|n| buffer.push(Ticket(n), (), start + LONG_QUEUE_WAIT));
         assert_eq!([(); 4].map(|()| serve(&mut buffer)), [8, 3, 7, 4]);
         // Who came when the line was short waits no more: those that are left were there for half a second.
-        buffer.push(Ticket(9), (), start + LONG + LONG / 2);
+        buffer.push(Ticket(9), (), start + LONG_QUEUE_WAIT + LONG_QUEUE_WAIT / 2);
         assert_eq!([(); 3].map(|()| serve(&mut buffer)), [5, 6, 9]);
     }
 }

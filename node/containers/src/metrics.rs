@@ -1,4 +1,4 @@
-//! Metrics of the pools, but for what can be counted when it is asked for (`node::metrics`).
+//! Pool counters and histograms. Values computed at scrape time are in `node::metrics`.
 
 use std::time::Duration;
 

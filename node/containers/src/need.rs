@@ -12,12 +12,12 @@ pub struct PoolKey {
     /// The action as stored, with its provider's path.
     pub action: FullyQualifiedName,
     pub revision: Revision,
-    /// What the environment of its containers is made of: see `ResolvedAction::environment`.
+    /// Identifies the containers' environment; see `ResolvedAction::environment` in the `node` library.
     pub environment: u64,
 }
 
 impl PoolKey {
-    /// A short name for gossip: the same on every node of a version; two actions that share it only cost time.
+    /// A short hash for gossip, equal on all nodes of one version. A collision affects only performance.
     pub fn hash32(&self) -> u32 {
         let mut hasher = DefaultHasher::new();
         (self.namespace.as_str(), self.action.to_string(), self.revision.0, self.environment).hash(&mut hasher);
@@ -35,7 +35,7 @@ pub struct Need {
     pub image: Option<String>,
     /// The action's memory limit: what the container occupies from its creation until it is destroyed.
     pub memory: ByteSize,
-    /// Activations that may be in it at once; at least 1.
+    /// Maximum concurrent activations per container; at least 1.
     pub slots: usize,
 }
 

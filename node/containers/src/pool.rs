@@ -1,4 +1,4 @@
-//! The door to the containers of a node: a warm one at once, or a place in the queue for one.
+//! The entry point to a node's containers: take a warm one immediately, or queue for one.
 //!
 //! [`Pools::take_warm`] and [`Lease::give_back`] are one short lock each, on whatever thread they are called; a container
 //! that comes back while someone waits goes straight to the waiter under the same lock, so that no wake-up can be lost.
@@ -38,7 +38,7 @@ pub struct PoolConfig {
     pub node: NodeId,
     pub limits: Limits,
     pub stem_cells: Vec<StemCell>,
-    /// How often their number follows the cold starts, where it does.
+    /// Interval for resizing reactive stem cell pools.
     pub prewarm_interval: Duration,
     /// Environment of every container from its start, such as `__OW_API_HOST`.
     pub env: Vec<(String, String)>,
@@ -86,7 +86,7 @@ pub enum AcquireError {
     ShuttingDown,
 }
 
-/// Where a waiter is answered.
+/// The channel that delivers a waiter's result.
 pub type Reply = oneshot::Sender<Result<Lease, AcquireError>>;
 
 pub(crate) type State = PoolState<Live, Reply, CreateError>;
@@ -106,9 +106,9 @@ pub(crate) struct Inner {
     pub actors: Actors,
     pub metrics: PoolMetrics,
     next_waiter: AtomicU64,
-    /// How many there are.
+    /// Number of outstanding leases.
     pub leases: AtomicUsize,
-    /// Told of every change once the pools drain.
+    /// Notified on every state change once draining has begun.
     pub changed: Notify,
 }
 
@@ -158,8 +158,8 @@ impl Pools {
         }
     }
 
-    /// An idle container with the code of `key`: the warm path. `None` also if others wait for memory: nobody
-    /// overtakes them.
+    /// The warm path: leases an initialized container for `key`. Returns `None` if there is none, or if activations are
+    /// queued for memory, so that they are not overtaken.
     pub fn take_warm(&self, key: &PoolKey) -> Option<Lease> {
         let (action, held) = self.inner.state.lock().take_warm(key)?;
         self.inner.metrics.handed_out(held.start);
@@ -176,7 +176,7 @@ impl Pools {
         let asked = Instant::now();
         let waiter = WaiterId(self.inner.next_waiter.fetch_add(1, Ordering::Relaxed));
         let (reply, answer) = oneshot::channel();
-        let mut waiting = Waiting { pools: self, key: need.key.clone(), waiter, answer, answered: false };
+        let mut waiting = QueuedRequest { pools: self, key: need.key.clone(), waiter, answer, answered: false };
         let sent = self.inner.actors.acquire(self, Acquire { need, waiter, reply });
         let result = match sent {
             Err(refused) => Err(refused),
@@ -195,8 +195,7 @@ impl Pools {
         result
     }
 
-    /// Refuses new work from now on and waits, at most for `within`, until nobody uses or awaits a container.
-    /// Returns how many still do.
+    /// Rejects new work and waits up to `within` for leases and waiters to finish. Returns how many remain.
     pub async fn drain(&self, within: Duration) -> usize {
         self.inner.state.lock().drain();
         self.wait_until(within, in_use).await
@@ -223,7 +222,7 @@ impl Pools {
             loop {
                 let changed = self.inner.changed.notified();
                 tokio::pin!(changed);
-                // Registered before looking, so that no change slips through in between.
+                // Register before checking, so that no notification is missed.
                 changed.as_mut().enable();
                 if rest(&self.inner.state.lock()) == 0 {
                     return;
@@ -231,7 +230,7 @@ impl Pools {
                 changed.await;
             }
         };
-        // Whether the time was up does not matter: what is left says it all.
+        // The remaining count already shows whether the wait timed out.
         let _ = tokio::time::timeout(within, zero).await;
         rest(&self.inner.state.lock())
     }
@@ -251,12 +250,12 @@ impl Pools {
         in_use(&self.inner.state.lock())
     }
 
-    /// [`PoolState::lacks_memory`].
+    /// See [`PoolState::lacks_memory`].
     pub fn lacks_memory(&self, key: &PoolKey) -> bool {
         self.inner.state.lock().lacks_memory(key)
     }
 
-    /// How busy they are right now: [`PoolState::load`].
+    /// The current load; see [`PoolState::load`].
     pub fn load(&self, cores: u16) -> NodeLoad {
         self.inner.state.lock().load(cores)
     }
@@ -268,11 +267,11 @@ impl Pools {
 
     // For the action's actor.
 
-    /// A miss.
+    /// Queues a request that missed the warm path.
     pub(crate) fn enqueue(&self, message: Acquire) {
         let Acquire { need, waiter, reply } = message;
         self.decide(|state| {
-            // Who closed it before this lock was taken cancelled in vain; who closes it later finds it queued.
+            // Check under the lock: an earlier cancel found nothing to remove, and a later one will find the waiter.
             if reply.is_closed() { Vec::new() } else { state.acquire(need, waiter, reply, Instant::now()) }
         });
     }
@@ -299,8 +298,8 @@ fn in_use(state: &State) -> usize {
     busy + waiting
 }
 
-/// A caller in the queue. Dropped, it leaves the queue.
-struct Waiting<'a> {
+/// A queued request. Dropping it cancels the request.
+struct QueuedRequest<'a> {
     pools: &'a Pools,
     key: PoolKey,
     waiter: WaiterId,
@@ -308,13 +307,13 @@ struct Waiting<'a> {
     answered: bool,
 }
 
-impl Waiting<'_> {
+impl QueuedRequest<'_> {
     async fn wait(&mut self, deadline: Option<Instant>) -> Result<Lease, AcquireError> {
         let answer = match deadline {
             None => (&mut self.answer).await,
             Some(deadline) => match tokio::time::timeout_at(deadline.into(), &mut self.answer).await {
                 Ok(answer) => answer,
-                Err(_elapsed) => return self.last_look().unwrap_or(Err(AcquireError::Deadline)),
+                Err(_elapsed) => return self.close_and_take_reply().unwrap_or(Err(AcquireError::Deadline)),
             },
         };
         self.answered = true;
@@ -322,22 +321,22 @@ impl Waiting<'_> {
         answer.unwrap_or(Err(AcquireError::ShuttingDown))
     }
 
-    /// Closes the door to answers and takes the one that slipped in before.
-    fn last_look(&mut self) -> Option<Result<Lease, AcquireError>> {
+    /// Closes the reply channel and returns any reply already sent.
+    fn close_and_take_reply(&mut self) -> Option<Result<Lease, AcquireError>> {
         self.answer.close();
         self.answer.try_recv().ok()
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for QueuedRequest<'_> {
     fn drop(&mut self) {
         if self.answered {
             return;
         }
-        if let Some(Ok(lease)) = self.last_look() {
+        if let Some(Ok(lease)) = self.close_and_take_reply() {
             lease.hand_back();
         }
-        // Without effect if the waiter was answered. An answer from now on finds the door closed.
+        // No effect if the waiter was already served. Later replies fail on the closed channel.
         self.pools.decide(|state| state.cancel(&self.key, self.waiter));
     }
 }

@@ -1,19 +1,17 @@
-//! Who gets which container, what is started, evicted, paused and removed: all decisions of a node's pools. Plain
-//! state: no clock, no I/O, no actor; what is to be done comes back as [`Effect`]s.
+//! The state machine that assigns, starts, evicts, pauses and removes containers. It has no clock, I/O or actor, and
+//! returns the work to do as [`Effect`]s.
 //!
-//! The rules, in the order in which a waiter meets them:
-//! 1. A container of its action: one that others use and that has room for one more, where the action allows several in
-//!    one, the fullest first; an idle one, the hottest first; then one that is on its way with room to spare, or being
-//!    initialized; a paused one; one being paused.
+//! A waiter gets the first of these that is available:
+//! 1. A container of its action: the fullest shared one with a free slot, the most recently used idle one, a pending or
+//!    initializing one with a spare slot, a paused one, or one being paused.
 //! 2. A stem cell of exactly its kind and memory.
-//! 3. A start, if the memory is there or can be made by evicting idle containers of any action, the least recently
-//!    used first, but only if that is enough.
-//! 4. The run buffer: first come first served over all actions. While anyone waits there nothing overtakes, not even
-//!    on the warm path, so that a large need is not starved by small ones. Only in a long line the newest are served, too:
-//!    see [`RunBuffer`].
+//! 3. A new container, if memory is free or evicting idle containers of any action (least recently used first) would
+//!    free enough.
+//! 4. An entry in the run buffer, which is FIFO across all actions. Not even the warm path overtakes it, so small
+//!    requests cannot starve a large one. A long queue also serves its newest entries; see [`RunBuffer`].
 //!
-//! Whoever was promised a container that is on its way is *admitted*; a container that becomes free goes to the first
-//! admitted waiter of its action, and a start that thereby is in excess is called off if it has not begun.
+//! A waiter with a reserved slot in a pending container is *admitted*. A container that becomes free goes to its
+//! action's first admitted waiter, and a start that this makes unnecessary is cancelled unless it has begun.
 //!
 //! Source: apache/openwhisk `ContainerPool.scala`, `ContainerPoolTests`.
 
@@ -32,7 +30,7 @@ use std::{
 };
 
 pub use action::{ActionId, Idle};
-use action::{Actions, Left, Waiter};
+use action::{Actions, Released, Waiter};
 pub use decision::{ContainerId, Effect, Effects, Held, Limits, Refusal, Share, WaiterId};
 use protocol::{ByteSize, peer::gossip::NodeLoad};
 
@@ -52,7 +50,7 @@ enum Phase {
     Closed,
 }
 
-/// The pools of one node. `C`: a container; `W`: where a waiter is answered; `E`: why a creation failed.
+/// The pools of one node. `C` is the container type, `W` a waiter's reply channel, and `E` the creation error.
 #[derive(Debug)]
 pub struct PoolState<C, W, E> {
     limits: Limits,
@@ -61,9 +59,9 @@ pub struct PoolState<C, W, E> {
     buffer: RunBuffer<ActionId>,
     actions: Actions<C, W>,
     cells: Cells<C>,
-    /// Decided starts, waiting for the memory of what is being destroyed or for other creations to end.
+    /// Queued starts, waiting for memory to be released or for other creations to finish.
     starts: VecDeque<ActionId>,
-    /// What is being created and counts against the limit of creations.
+    /// Creations that count against the concurrency limit.
     creating: BTreeSet<ContainerId>,
     next_container: u64,
     next_ticket: u64,
@@ -87,14 +85,14 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         }
     }
 
-    /// An idle container of `key` in use from now on: the warm path. `None` if there is none, or others wait.
+    /// The warm path: leases a container of `key`. `None` if there is none or the run buffer is not empty.
     pub fn take_warm(&mut self, key: &PoolKey) -> Option<(ActionId, Held<C>)> {
         if !self.buffer.is_empty() || self.phase != Phase::Open {
             return None;
         }
         let id = self.actions.find(key)?;
         let action = self.actions.get(id);
-        let held = match action.join_in() {
+        let held = match action.take_shared_slot() {
             Some(held) => held,
             None => {
                 let held = action.idle.pop()?.held;
@@ -106,7 +104,7 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         Some((id, held))
     }
 
-    /// Someone needs a container and found no idle one.
+    /// Handles a request that missed the warm path.
     pub fn acquire(&mut self, need: Need, waiter: WaiterId, reply: W, now: Instant) -> Effects<C, W, E> {
         let largest = self.memory.limit().saturating_sub(self.cells.bytes_withheld_from(&need));
         if self.phase != Phase::Open {
@@ -121,14 +119,14 @@ impl<C: Share, W, E> PoolState<C, W, E> {
             self.actions.get(id).waiters.push_back(Waiter { id: waiter, ticket, reply, since: now });
             self.buffer.push(ticket, id, now);
             self.serve();
-            // If any is beyond the bound, it is this one, unless it was served at once and others came back to their places.
+            // On overflow reject this request, unless it was already served and requeued waiters caused the overflow.
             if self.buffer.is_over_full() && self.buffer.remove(ticket) {
                 let waiters = &mut self.actions.get(id).waiters;
                 let at = waiters.iter().rposition(|waiter| waiter.ticket == ticket);
                 if let Some(refused) = at.and_then(|at| waiters.remove(at)) {
                     self.effects.push(Effect::Refuse { reply: refused.reply, refusal: Refusal::Full });
                 }
-                // In a long line it was the head; what it could not have may be enough for the next.
+                // In a long queue the rejected request was the head, and the next one may fit.
                 self.serve();
                 self.forget_if_unused(id);
             }
@@ -136,7 +134,7 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         self.take_effects()
     }
 
-    /// A waiter does not wait any more. Nothing happens if it has been answered.
+    /// Cancels a waiter. No effect if it was already served.
     pub fn cancel(&mut self, key: &PoolKey, waiter: WaiterId) -> Effects<C, W, E> {
         let Some(id) = self.actions.find(key) else { return Vec::new() };
         let action = self.actions.get(id);
@@ -148,7 +146,7 @@ impl<C: Share, W, E> PoolState<C, W, E> {
                 self.buffer.remove(gone.ticket);
             }
         }
-        self.call_off_excess(id);
+        self.cancel_excess_starts(id);
         self.serve();
         self.forget_if_unused(id);
         self.take_effects()
@@ -160,40 +158,41 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         self.hand_back(id, held, now)
     }
 
-    /// A container that was handed over is unused: whoever waited for it has gone.
+    /// Returns a container unused because its waiter was cancelled.
     pub fn hand_back(&mut self, id: ActionId, held: Held<C>, now: Instant) -> Effects<C, W, E> {
         let action = self.actions.get(id);
         action.busy -= 1;
         match action.leave(held, false) {
-            Left::Free(held) => self.offer(id, held, now),
-            Left::InUse => self.room_made(id),
-            Left::Condemned(held) => return self.end(id, held),
+            Released::Free(held) => self.offer(id, held, now),
+            Released::InUse => self.slots_freed(id),
+            Released::Condemned(held) => return self.end(id, held),
         }
         self.take_effects()
     }
 
-    /// A container that several may use has its code: `held` is one more handle to it, from who initialized it.
+    /// Opens an initialized shared container to other activations. `held` is an extra handle from the initializing
+    /// lease.
     pub fn opened(&mut self, id: ActionId, mut held: Held<C>) -> Effects<C, W, E> {
         held.start = StartKind::Warm;
         self.actions.get(id).open(held);
-        self.room_made(id);
+        self.slots_freed(id);
         self.take_effects()
     }
 
-    /// A lease ended with a container that must not be used again. Others who use it may end what they do there.
+    /// Ends a lease whose container must not be reused. Other activations in it may finish first.
     pub fn discard(&mut self, id: ActionId, held: Held<C>) -> Effects<C, W, E> {
         let action = self.actions.get(id);
         action.busy -= 1;
         match action.leave(held, true) {
-            Left::Free(held) | Left::Condemned(held) => self.end(id, held),
-            Left::InUse => self.take_effects(),
+            Released::Free(held) | Released::Condemned(held) => self.end(id, held),
+            Released::InUse => self.take_effects(),
         }
     }
 
     fn end(&mut self, id: ActionId, held: Held<C>) -> Effects<C, W, E> {
         self.destroy(held, false);
-        // Others may have been promised room in it, if it was not initialized yet.
-        self.break_promises(id);
+        // Waiters may have reserved slots in an uninitialized container.
+        self.requeue_unreserved(id);
         self.serve();
         self.forget_if_unused(id);
         self.take_effects()
@@ -216,20 +215,20 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         let bytes = action.bytes();
         self.memory.uncommit(bytes);
         self.memory.vacate(bytes);
-        // One that was in excess fails nobody.
-        if action.room_coming() < action.admitted {
+        // The failure of a surplus start fails no waiter.
+        if action.pending_slots() < action.admitted {
             action.admitted -= 1;
             if let Some(first) = action.waiters.pop_front() {
                 self.effects.push(Effect::Refuse { reply: first.reply, refusal: Refusal::Create(error) });
             }
         }
-        self.break_promises(id);
+        self.requeue_unreserved(id);
         self.serve();
         self.forget_if_unused(id);
         self.take_effects()
     }
 
-    /// Its creation waits for something else than this machine, such as a registry: it holds up no others.
+    /// Exempts a slow creation, such as one waiting for a registry, from the concurrency limit.
     pub fn takes_long(&mut self, container: ContainerId) -> Effects<C, W, E> {
         self.creating.remove(&container);
         self.begin_starts();
@@ -263,7 +262,7 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         self.take_effects()
     }
 
-    /// Its creation has not begun and never will.
+    /// Cancels a stem cell whose creation has not begun.
     pub fn cell_called_off(&mut self, cell: CellId, id: ContainerId, bytes: u64) -> Effects<C, W, E> {
         self.creating.remove(&id);
         self.cells.discard(cell);
@@ -273,7 +272,7 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         self.take_effects()
     }
 
-    /// `reason`: for the log.
+    /// Records a failed stem cell creation. `reason` is logged.
     pub fn cell_failed(&mut self, cell: CellId, id: ContainerId, reason: String) -> Effects<C, W, E> {
         self.creating.remove(&id);
         let Failed { bytes, retry, is_news } = self.cells.failed(cell, reason.clone());
@@ -292,7 +291,7 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         self.take_effects()
     }
 
-    /// Makes the number of stem cells follow the cold starts since the last call, and removes those whose time is over.
+    /// Resizes reactive stem cell pools from the cold starts since the last call, and removes expired cells.
     pub fn adjust_cells(&mut self, now: Instant) -> Effects<C, W, E> {
         if self.phase == Phase::Open {
             for held in self.cells.adjust(now) {
@@ -322,12 +321,12 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         self.phase == Phase::Closed
     }
 
-    /// Whether anything of `key` is here.
+    /// Whether `key` has any containers or waiters.
     pub fn knows(&self, key: &PoolKey) -> bool {
         self.actions.find(key).is_some()
     }
 
-    /// Does somebody wait for a container of `key` to whom none is promised?
+    /// Whether `key` has a waiter that is not admitted yet.
     pub fn lacks_memory(&mut self, key: &PoolKey) -> bool {
         let action = self.actions.find(key).map(|id| self.actions.get(id));
         action.is_some_and(|action| action.waiters.len() > action.admitted)
@@ -356,8 +355,8 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         for (_, action) in self.actions.iter() {
             load.running += action.used() as u32;
             load.queued += action.waiters.len() as u32;
-            // To resume one is nothing beside a start.
-            if action.idle.len() + action.paused.len() + action.with_room() > 0 {
+            // Paused containers count as idle: resuming is far cheaper than starting.
+            if action.idle.len() + action.paused.len() + action.with_free_slot() > 0 {
                 load.idle.push(action.hash);
             }
         }

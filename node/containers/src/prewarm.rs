@@ -1,8 +1,8 @@
-//! Stem cells: containers started before anyone needs them, without code. Kept per kind and memory, refilled beside the
-//! request path, counted in the node's memory, and never evicted to make room.
+//! Stem cells: prewarmed containers without code. They are kept per kind and memory size, refilled in the background,
+//! counted against the node's memory, and never evicted.
 //!
-//! Their number is fixed, or follows the cold starts of their kind and memory ([`Reactive`]): as many as there were per
-//! interval, over `threshold`, times `increment`, within bounds. Those beyond that stay until their time is over.
+//! Their number is fixed or [`Reactive`]: cold starts per interval, divided by `threshold`, times `increment`, clamped
+//! to the configured range. Surplus cells stay until their TTL expires.
 //!
 //! Source: apache/openwhisk `ContainerPool.adjustPrewarmedContainer`, `ContainerPoolTests`.
 
@@ -23,12 +23,12 @@ use crate::{
 
 const LOG_TARGET: &str = "node::containers::prewarm";
 
-/// Those that are removed in one go because nobody took them in their time.
+/// Maximum number of expired cells removed per adjustment.
 ///
 /// Source: apache/openwhisk `application.conf`, `prewarm-expiration-limit`.
 const EXPIRED_AT_ONCE: usize = 100;
 
-/// Wait after one could not be created; doubles with each failure up to the second.
+/// Initial and maximum delay of the exponential backoff after a failed creation.
 const RETRY: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(600));
 
 /// How many containers of one kind and memory are kept ready.
@@ -38,14 +38,14 @@ pub struct StemCell {
     pub kind: String,
     /// Only an action with exactly this limit can use it.
     pub memory: ByteSize,
-    /// At first; later too, unless `reactive`.
+    /// Initial count, which stays fixed unless `reactive` is set.
     pub count: usize,
     pub reactive: Option<Reactive>,
 }
 
 impl StemCell {
-    /// Those that the configuration asks for, else those of the operator's own manifest, else the default. Kinds that
-    /// cannot be used here are left out with a warning.
+    /// The stem cells from the configuration, else from the operator's manifest, else the defaults. Unavailable kinds
+    /// are skipped with a warning.
     pub fn configured(config: &config::Containers, manifest: &Manifest, kinds: &Kinds) -> Vec<Self> {
         let fixed = |config::Prewarm { kind, memory, count }| Self { kind, memory, count, reactive: None };
         let mut cells: Vec<Self> = match &config.prewarm {
@@ -60,7 +60,11 @@ impl StemCell {
                 true
             }
             None => {
-                tracing::warn!(target: LOG_TARGET, kind = cell.kind, "skipping prewarm: kind is not available on this node");
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    kind = cell.kind,
+                    "skipping prewarm: kind is not available on this node"
+                );
                 false
             }
         });
@@ -94,37 +98,37 @@ pub struct Cells<C> {
 #[derive(Debug)]
 struct Cell<C> {
     config: StemCell,
-    /// With the time since which each waits. Oldest first: that one is taken next.
+    /// Ready containers with their creation times. The oldest is first and is taken next.
     ready: VecDeque<(Held<C>, Instant)>,
     creating: usize,
-    /// How many there are to be.
+    /// Target count.
     wanted: usize,
-    /// Containers created for want of one of these since the last [`Cells::adjust`].
+    /// Cold starts of this kind and size since the last [`Cells::adjust`].
     cold_starts: usize,
     /// The last creation failed.
-    trouble: Option<Trouble>,
-    /// It was reported that one does not fit; not reported again before one did.
+    backoff: Option<Backoff>,
+    /// A memory shortage was logged. Reset when a cell fits again.
     short: bool,
 }
 
-/// Creations that fail.
+/// Retry state after failed creations.
 #[derive(Debug)]
-struct Trouble {
-    /// In a row.
+struct Backoff {
+    /// Consecutive failures.
     failures: u32,
     reason: String,
     /// Nothing is created until [`Cells::retry`].
-    resting: bool,
+    suspended: bool,
 }
 
 /// What is to be done about a creation that failed.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Failed {
-    /// Bytes of the one that will not be.
+    /// Memory to release.
     pub bytes: u64,
-    /// [`Cells::retry`] is to be called after this; `None`: it is under way.
+    /// Delay before calling [`Cells::retry`]; `None` if a retry is already scheduled.
     pub retry: Option<Duration>,
-    /// It failed for this reason for the first time.
+    /// The error is not a repeat of the previous one.
     pub is_news: bool,
 }
 
@@ -136,26 +140,26 @@ impl<C> Cells<C> {
             ready: VecDeque::new(),
             creating: 0,
             cold_starts: 0,
-            trouble: None,
+            backoff: None,
             short: false,
         };
         Self { cells: config.into_iter().map(cell).collect() }
     }
 
-    /// One that fits `need` exactly.
+    /// Takes a ready cell that matches `need` exactly.
     pub fn take(&mut self, need: &Need) -> Option<Held<C>> {
         let (held, _) =
             self.cells.iter_mut().filter(|cell| cell.matches(need)).find_map(|cell| cell.ready.pop_front())?;
         Some(held)
     }
 
-    /// A container is being created for `need`, which found none of these.
+    /// Records a cold start for `need`.
     pub fn cold_start(&mut self, need: &Need) {
         self.cells.iter_mut().filter(|cell| cell.matches(need)).for_each(|cell| cell.cold_starts += 1);
     }
 
-    /// Makes the numbers follow the cold starts since the last call. Returns those that nobody took in their time, at most
-    /// [`EXPIRED_AT_ONCE`], the oldest first; they are replaced as far as they are wanted.
+    /// Updates the target counts from the cold starts since the last call. Returns up to [`EXPIRED_AT_ONCE`] expired
+    /// cells, oldest first; they are replaced up to the target.
     pub fn adjust(&mut self, now: Instant) -> Vec<Held<C>> {
         let mut expired = Vec::new();
         while expired.len() < EXPIRED_AT_ONCE {
@@ -167,7 +171,7 @@ impl<C> Cells<C> {
             let cold_starts = std::mem::take(&mut cell.cold_starts);
             if let Some(reactive) = &cell.config.reactive {
                 let asked_for = (cold_starts / reactive.threshold).saturating_mul(reactive.increment);
-                // One in excess goes when its time is over, not before, and is replaced if it is taken.
+                // A surplus cell stays until it expires, and is replaced if it is taken.
                 cell.wanted = asked_for.clamp(reactive.min_count, reactive.max_count).max(cell.existing());
             }
         }
@@ -179,21 +183,21 @@ impl<C> Cells<C> {
         self.cells.iter().any(|cell| cell.config.reactive.is_some())
     }
 
-    /// Bytes that those which exist or are being created keep for long from any need but one that uses a cell itself.
+    /// Memory that stem cells hold permanently, less one cell if `need` can use it.
     pub fn bytes_withheld_from(&self, need: &Need) -> u64 {
         let total: u64 = self.cells.iter().map(|cell| cell.config.memory.bytes() * cell.lasting() as u64).sum();
         let usable = self.cells.iter().any(|cell| cell.matches(need) && cell.lasting() > 0);
         if usable { total - need.memory.bytes() } else { total }
     }
 
-    /// Those below their number: which, and the bytes of one.
+    /// The id and container size of each cell type that is below its target count.
     pub fn wanted(&self) -> impl Iterator<Item = (CellId, u64)> {
-        let below = |cell: &Cell<C>| !cell.is_resting() && cell.existing() < cell.wanted;
+        let below = |cell: &Cell<C>| !cell.is_suspended() && cell.existing() < cell.wanted;
         let indexed = self.cells.iter().enumerate();
         indexed.filter(move |(_, cell)| below(cell)).map(|(at, cell)| (CellId(at), cell.config.memory.bytes()))
     }
 
-    /// Creation of one begins.
+    /// Records that a cell's creation has begun.
     pub fn creating(&mut self, id: CellId) -> &StemCell {
         let cell = &mut self.cells[id.0];
         cell.creating += 1;
@@ -201,7 +205,7 @@ impl<C> Cells<C> {
         &cell.config
     }
 
-    /// One does not fit. Returns which it is if that is news.
+    /// Records that a cell does not fit. Returns its configuration unless that was already reported.
     pub fn is_short(&mut self, id: CellId) -> Option<StemCell> {
         let cell = &mut self.cells[id.0];
         let known = std::mem::replace(&mut cell.short, true);
@@ -211,35 +215,34 @@ impl<C> Cells<C> {
     pub fn created(&mut self, id: CellId, held: Held<C>, now: Instant) {
         let cell = &mut self.cells[id.0];
         cell.creating -= 1;
-        cell.trouble = None;
+        cell.backoff = None;
         cell.ready.push_back((held, now));
     }
 
-    /// Creation failed: none is created until [`Cells::retry`]. Of those that follow the cold starts no more than the least
-    /// number are tried again.
+    /// Suspends creation until [`Cells::retry`]. Reactive cells are retried only up to their minimum count.
     pub fn failed(&mut self, id: CellId, reason: String) -> Failed {
         let cell = &mut self.cells[id.0];
         cell.creating -= 1;
         if let Some(reactive) = &cell.config.reactive {
             cell.wanted = cell.wanted.min(cell.existing().max(reactive.min_count));
         }
-        let before = cell.trouble.take();
+        let before = cell.backoff.take();
         let is_news = before.as_ref().is_none_or(|before| before.reason != reason);
-        // Of several that fail together one counts.
-        let was_resting = before.as_ref().is_some_and(|before| before.resting);
-        let failures = before.map_or(0, |before| before.failures) + u32::from(!was_resting);
+        // Concurrent failures count as one.
+        let was_suspended = before.as_ref().is_some_and(|before| before.suspended);
+        let failures = before.map_or(0, |before| before.failures) + u32::from(!was_suspended);
         let pause = RETRY.0 * 2_u32.saturating_pow(failures - 1);
-        cell.trouble = Some(Trouble { failures, reason, resting: true });
-        Failed { bytes: cell.config.memory.bytes(), retry: (!was_resting).then_some(pause.min(RETRY.1)), is_news }
+        cell.backoff = Some(Backoff { failures, reason, suspended: true });
+        Failed { bytes: cell.config.memory.bytes(), retry: (!was_suspended).then_some(pause.min(RETRY.1)), is_news }
     }
 
     pub fn retry(&mut self, id: CellId) {
-        if let Some(trouble) = &mut self.cells[id.0].trouble {
-            trouble.resting = false;
+        if let Some(backoff) = &mut self.cells[id.0].backoff {
+            backoff.suspended = false;
         }
     }
 
-    /// One that was created when it is no longer wanted.
+    /// Forgets a creation that is no longer wanted.
     pub fn discard(&mut self, id: CellId) {
         self.cells[id.0].creating -= 1;
     }
@@ -260,20 +263,20 @@ impl<C> Cell<C> {
         self.ready.len() + self.creating
     }
 
-    /// Those that will still be there when it has been quiet for long.
+    /// Number of cells that remain after a long idle period.
     fn lasting(&self) -> usize {
         let least = self.config.reactive.as_ref().map_or(usize::MAX, |reactive| reactive.min_count);
         self.existing().min(least)
     }
 
-    /// When the time of the oldest is over.
+    /// When the oldest cell expires.
     fn expires(&self) -> Option<Instant> {
         let (_, since) = self.ready.front()?;
         Some(*since + self.config.reactive.as_ref()?.ttl)
     }
 
-    fn is_resting(&self) -> bool {
-        self.trouble.as_ref().is_some_and(|trouble| trouble.resting)
+    fn is_suspended(&self) -> bool {
+        self.backoff.as_ref().is_some_and(|backoff| backoff.suspended)
     }
 
     fn matches(&self, need: &Need) -> bool {

@@ -1,4 +1,4 @@
-//! What the pools look like right now: for `whisp status`, for placement, and for tests.
+//! A snapshot of the pools for `whisp status`, placement and tests.
 
 use serde::{Deserialize, Serialize};
 

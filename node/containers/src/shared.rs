@@ -1,7 +1,7 @@
 //! One container that several activations use at once.
 //!
-//! A task owns it. Every user has a handle, which stands for the container and has a connection of its own; what a user leaves
-//! behind in good order is for the next. The container's output is thrown away: whose a line is, nobody could tell.
+//! A task owns the container. Each activation has a handle and its own connection, and healthy connections are reused.
+//! Output is discarded because it cannot be attributed to an activation.
 //!
 //! Source: apache/openwhisk `docs/intra-concurrency.md`.
 
@@ -19,19 +19,19 @@ use crate::{
     runtime::{Endpoint, proxy_client::ProxyConnection},
 };
 
-/// Orders that may wait to be carried out; whoever has one more waits with it.
-const ORDERS: usize = 16;
+/// Capacity of the command channel. Senders wait when it is full.
+const COMMAND_CAPACITY: usize = 16;
 
 /// What all handles to one container share.
 pub(crate) struct Common {
     name: String,
-    orders: mpsc::Sender<Order>,
-    /// Those that nobody uses. No more than users at one time.
+    commands: mpsc::Sender<Command>,
+    /// Idle connections, at most as many as the peak number of users.
     connections: Mutex<Vec<ProxyConnection>>,
 }
 
-/// What the task is to do with the container; the answer may be awaited by nobody.
-enum Order {
+/// A request to the owner task.
+enum Command {
     Connect(oneshot::Sender<io::Result<Connection>>),
     WhyLost(Endpoint, oneshot::Sender<Loss>),
     Pause(oneshot::Sender<io::Result<()>>),
@@ -42,53 +42,53 @@ enum Order {
 impl Common {
     /// Gives `container` to a task of `runtime`. When the last handle is dropped, so is the container.
     pub fn new(container: Box<dyn Container>, runtime: &Handle) -> Arc<Self> {
-        let (orders, taken) = mpsc::channel(ORDERS);
+        let (commands, taken) = mpsc::channel(COMMAND_CAPACITY);
         let name = container.name().to_owned();
         runtime.spawn(own(container, taken));
-        Arc::new(Self { name, orders, connections: Mutex::default() })
+        Arc::new(Self { name, commands, connections: Mutex::default() })
     }
 
-    /// A connection that an earlier user left.
+    /// Takes an idle connection.
     pub fn take_connection(&self) -> Option<ProxyConnection> {
         self.connections.lock().pop()
     }
 
-    /// For the next user, if it is in order.
+    /// Keeps `connection` for reuse if it is healthy.
     pub fn leave_connection(&self, connection: ProxyConnection) {
         if connection.is_usable() {
             self.connections.lock().push(connection);
         }
     }
 
-    /// One kept over a pause may be half dead after it.
+    /// Closes idle connections, which may be half-open after a pause.
     pub fn close_connections(&self) {
         self.connections.lock().clear();
     }
 
     /// `None`: the task is gone, and the container with it.
-    async fn ask<T>(&self, order: impl FnOnce(oneshot::Sender<T>) -> Order) -> Option<T> {
+    async fn ask<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Option<T> {
         let (reply, answer) = oneshot::channel();
-        self.orders.send(order(reply)).await.ok()?;
+        self.commands.send(command(reply)).await.ok()?;
         answer.await.ok()
     }
 }
 
-/// Obeys until the container is to be destroyed or nobody has a handle any more.
-async fn own(mut container: Box<dyn Container>, mut orders: mpsc::Receiver<Order>) {
+/// Handles commands until the container is destroyed or all handles are dropped.
+async fn own(mut container: Box<dyn Container>, mut commands: mpsc::Receiver<Command>) {
     loop {
-        let order = tokio::select! {
+        let command = tokio::select! {
             biased;
-            order = orders.recv() => order,
+            command = commands.recv() => command,
             never = container.discard_logs() => match never {},
         };
-        // Who asked may have gone.
-        match order {
+        // Ignore send errors: the requester may have been cancelled.
+        match command {
             None => return,
-            Some(Order::Connect(reply)) => drop(reply.send(container.connect_beside().await)),
-            Some(Order::WhyLost(during, reply)) => drop(reply.send(container.why_lost(during).await)),
-            Some(Order::Pause(reply)) => drop(reply.send(container.pause().await)),
-            Some(Order::Resume(reply)) => drop(reply.send(container.resume().await)),
-            Some(Order::Destroy(reply)) => {
+            Some(Command::Connect(reply)) => drop(reply.send(container.connect_beside().await)),
+            Some(Command::WhyLost(during, reply)) => drop(reply.send(container.why_lost(during).await)),
+            Some(Command::Pause(reply)) => drop(reply.send(container.pause().await)),
+            Some(Command::Resume(reply)) => drop(reply.send(container.resume().await)),
+            Some(Command::Destroy(reply)) => {
                 container.destroy().await;
                 let _ = reply.send(());
                 return;
@@ -97,7 +97,7 @@ async fn own(mut container: Box<dyn Container>, mut orders: mpsc::Receiver<Order
     }
 }
 
-/// The container, to one of its users.
+/// One activation's handle to a shared container.
 pub(crate) struct Part(pub Arc<Common>);
 
 fn gone() -> io::Error {
@@ -111,7 +111,7 @@ impl Container for Part {
     }
 
     async fn connect(&mut self) -> io::Result<Connection> {
-        self.0.ask(Order::Connect).await.unwrap_or_else(|| Err(gone()))
+        self.0.ask(Command::Connect).await.unwrap_or_else(|| Err(gone()))
     }
 
     async fn drain_logs(&mut self) -> Infallible {
@@ -123,19 +123,19 @@ impl Container for Part {
     }
 
     async fn why_lost(&mut self, during: Endpoint) -> Loss {
-        self.0.ask(|reply| Order::WhyLost(during, reply)).await.unwrap_or(Loss::Unexplained)
+        self.0.ask(|reply| Command::WhyLost(during, reply)).await.unwrap_or(Loss::Unexplained)
     }
 
     async fn pause(&mut self) -> io::Result<()> {
-        self.0.ask(Order::Pause).await.unwrap_or_else(|| Err(gone()))
+        self.0.ask(Command::Pause).await.unwrap_or_else(|| Err(gone()))
     }
 
     async fn resume(&mut self) -> io::Result<()> {
-        self.0.ask(Order::Resume).await.unwrap_or_else(|| Err(gone()))
+        self.0.ask(Command::Resume).await.unwrap_or_else(|| Err(gone()))
     }
 
     async fn destroy(self: Box<Self>) {
         // `None`: it is gone already.
-        let _ = self.0.ask(Order::Destroy).await;
+        let _ = self.0.ask(Command::Destroy).await;
     }
 }

@@ -1,19 +1,19 @@
-//! Containers of a Docker engine on this machine, with OpenWhisk's arguments: its own runtime images and any other that keeps
-//! the contract.
+//! The Docker back end. Runs OpenWhisk's runtime images, and any other image that implements the action-proxy contract,
+//! on a local Docker engine with OpenWhisk's container arguments.
 //!
-//! | file | what |
+//! | file | contents |
 //! | --- | --- |
-//! | `docker/engine.rs` | the engine: bounds on calls, its version, its absence |
-//! | `docker/images.rs` | which image, and when it is pulled |
-//! | `docker/credentials.rs` | what registries want to be told before |
-//! | `docker/arguments.rs` | what a container is created with |
-//! | `docker/extra.rs` | what the operator adds to that |
-//! | `docker/network.rs` | the network that containers are on |
+//! | `docker/engine.rs` | engine client: timeouts, version negotiation, outages |
+//! | `docker/images.rs` | image resolution and pull policy |
+//! | `docker/credentials.rs` | registry credentials |
+//! | `docker/arguments.rs` | container creation arguments |
+//! | `docker/extra.rs` | the operator's extra arguments |
+//! | `docker/network.rs` | the container network |
 //! | `docker/container.rs` | one container |
-//! | `docker/logs.rs` | the lines of its activations |
-//! | `docker/log_file.rs` | the file that they are in |
-//! | `docker/metrics.rs` | what calls take |
-//! | `docker/removal.rs` | its end, and that of what a crashed node left |
+//! | `docker/logs.rs` | activation log collection |
+//! | `docker/log_file.rs` | reader for the `json-file` log driver |
+//! | `docker/metrics.rs` | call latencies and failures |
+//! | `docker/removal.rs` | removal of containers, including orphans |
 
 mod arguments;
 mod container;
@@ -64,7 +64,7 @@ use super::{Backend, Container, ContainerSpec, CreateError};
 
 const LOG_TARGET: &str = "node::containers::backend::docker";
 
-/// Says whose a container or network is, so that a node removes what its predecessor on the same data directory left.
+/// Ownership label of containers and networks. Identifies orphans of a previous run on the same data directory.
 const OWNER: &str = "whisp.owner";
 
 /// How a Docker engine runs containers for this node.
@@ -72,14 +72,14 @@ const OWNER: &str = "whisp.owner";
 pub struct DockerConfig {
     /// Path of the engine's socket.
     pub socket: String,
-    /// The node's own; exists.
+    /// The node's data directory, which must exist.
     pub data_dir: PathBuf,
-    /// A network that is there; else the node makes one.
+    /// An existing network. If `None`, the node creates one.
     pub network: Option<String>,
     pub dns: Vec<String>,
     pub dns_search: Vec<String>,
     pub dns_options: Vec<String>,
-    /// Cores that all containers share in proportion to their memory; without it only their weights are in proportion.
+    /// Cores divided among containers in proportion to their memory. If `None`, only CPU weights are proportional.
     pub cpus: Option<f64>,
     /// Memory of all containers together.
     pub memory: ByteSize,
@@ -123,15 +123,15 @@ struct Shared {
     removal: Removal,
     common: Common,
     log_capacity: ByteSize,
-    /// Begins the names of containers: unique among all nodes and their starts.
+    /// Container name prefix, unique across nodes and restarts.
     instance: String,
 }
 
 impl DockerBackend {
-    /// Finds the engine, removes what an earlier process of this data directory left, and makes the containers' network.
+    /// Connects to the engine, removes orphans of a previous run, and creates the container network.
     ///
     /// # Errors
-    /// If the engine does not answer, or refuses that.
+    /// If the configuration is invalid, or the engine is unavailable or rejects a request.
     pub async fn start(config: DockerConfig) -> Result<Self, StartError> {
         let owner = owner(&config.data_dir).map_err(|source| StartError::DataDir { path: config.data_dir, source })?;
         let extra = Extra::new(&config.extra_args)?;
@@ -141,7 +141,12 @@ impl DockerBackend {
         };
         let engine = Engine::new(config.socket, Handle::current(), config.metrics);
         let version = engine.version().await?;
-        tracing::info!(target: LOG_TARGET, engine = version.engine, api = version.api, "connected to the Docker engine");
+        tracing::info!(
+            target: LOG_TARGET,
+            engine = version.engine,
+            api = version.api,
+            "connected to the Docker engine"
+        );
         let (removal, sweeper) = Removal::start(engine.clone(), (OWNER, owner.clone())).await;
         let name = format!("whisp-{}", &hex::encode(Sha256::digest(&owner))[..8]);
         let network = Network::start(engine.clone(), config.network, name, (OWNER, owner.clone())).await?;
@@ -190,9 +195,16 @@ impl Shared {
             },
             Err(error) => (claim, error),
         };
-        // Else who asked for it says so. Of the user's own fault the user is told less than is known.
-        if image.is_users {
-            tracing::info!(target: LOG_TARGET, container = claim.name(), image = image.name, %error, "failed to create container");
+        // The caller logs platform errors. Errors of user images are logged here because the user's message omits
+        // details.
+        if image.is_user_image {
+            tracing::info!(
+                target: LOG_TARGET,
+                container = claim.name(),
+                image = image.name,
+                %error,
+                "failed to create container"
+            );
         }
         if error.is_refusal() {
             claim.remove().await
@@ -200,11 +212,11 @@ impl Shared {
             claim.remove_in_doubt().await
         }
         Err(match &error {
-            // The attempt to run what is here was the last resort.
+            // The pull failed, and so did the fallback to a local copy.
             EngineError::Refused { .. } if pulled.is_err() => {
                 CreateError::Developer(messages::image_pull_error(&image.name))
             }
-            EngineError::Refused { message, .. } if image.is_users && lacks_command(message) => {
+            EngineError::Refused { message, .. } if image.is_user_image && lacks_command(message) => {
                 CreateError::Developer(messages::executable_not_found(&image.name))
             }
             _ => CreateError::Platform(error.to_string()),
@@ -213,7 +225,7 @@ impl Shared {
 
     async fn create_and_start(&self, spec: &ContainerSpec, image: &Image, name: &str) -> Result<(), EngineError> {
         match self.create_container(spec, image, name).await {
-            // As `docker run` does: an image that is not here is pulled once, whoever should have seen to it.
+            // Like `docker run`, pull a missing image once, whatever the pull policy.
             Err(error) if error.is_not_found() && !image.always_pulled => {
                 self.pulls.pull(&image.name).await?;
                 self.create_container(spec, image, name).await?;
@@ -251,7 +263,7 @@ impl Shared {
             logs: Logs::new(self.engine.clone(), claim.name().to_owned(), self.log_capacity),
             claim,
             sentinelled: image.sentinelled,
-            is_users: image.is_users,
+            is_user_image: image.is_user_image,
         }
     }
 }
@@ -262,8 +274,7 @@ impl Backend for DockerBackend {
         "docker"
     }
 
-    /// Of OpenWhisk's own runtimes one can do it; the others refuse the second activation. What a user's image makes of it is the
-    /// user's business.
+    /// Among OpenWhisk's runtimes only Node.js accepts concurrent activations. Blackbox images are trusted to.
     fn overlaps(&self, kind: &str) -> bool {
         kind == "blackbox" || kind.starts_with("nodejs:")
     }
@@ -282,7 +293,7 @@ impl Backend for DockerBackend {
 
     async fn create(&self, spec: ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
         let shared = Arc::clone(&self.shared);
-        // A task: if nobody waits any more, the container is dropped, and thus removed, whenever it is there.
+        // Spawned so that, if the caller is cancelled, the container is still dropped and removed once it exists.
         let created = self.shared.engine.runtime().spawn(async move { shared.create(spec).await });
         match created.await {
             Ok(created) => created.map(|container| Box::new(container) as Box<dyn Container>),
@@ -293,19 +304,23 @@ impl Backend for DockerBackend {
     async fn shutdown(&self) {
         self.shared.removal.end().await;
         if let Err(error) = self.shared.network.remove().await {
-            tracing::warn!(target: LOG_TARGET, %error, "failed to remove the Docker network; the next start will reuse it");
+            tracing::warn!(
+                target: LOG_TARGET,
+                %error,
+                "failed to remove the Docker network; the next start will reuse it"
+            );
         }
     }
 }
 
-/// Whose containers those of `data_dir` are. The inode tells apart what only looks alike: folders of the same path in several
-/// containers or mount namespaces that share an engine, and a copy of a data directory from its original.
+/// The ownership label value for `data_dir`. The inode distinguishes equal paths in different mount namespaces that
+/// share an engine, and a copied data directory from its original.
 fn owner(data_dir: &Path) -> io::Result<String> {
     let path = data_dir.canonicalize()?;
     Ok(format!("{}:{}", path.metadata()?.ino(), path.display()))
 }
 
-/// The engine's words when the command of an image is not in it.
+/// Whether the engine's error says that the image's command does not exist.
 ///
 /// Source: docker/cli `cli/command/container/run.go`, `toStatusError`.
 fn lacks_command(message: &str) -> bool {

@@ -1,7 +1,7 @@
-//! Which interpreters this machine has: the kinds of actions that the process back end can run.
+//! Discovers installed interpreters, which determine the kinds that the process back end can run.
 //!
-//! Only real programs count. A version manager's shim is a script that would cost more than the interpreter's own start
-//! (74 ms against 12 for Python), and a sandbox does not show it; its versions are found where it keeps them.
+//! Only ELF binaries count. A version manager's shim script starts slowly (74 ms against 12 ms for Python itself) and
+//! is not visible in the sandbox, so pyenv's versions directory is searched directly.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,7 +23,7 @@ pub struct Interpreter {
     pub language: Language,
     /// `nodejs:20`, `python:3.11`.
     pub kind: String,
-    /// The program itself, no link.
+    /// Path of the binary, with symlinks resolved.
     pub program: PathBuf,
     /// The folder that holds its `bin` and `lib`.
     pub prefix: PathBuf,
@@ -71,7 +71,7 @@ fn node(program: PathBuf) -> Option<Interpreter> {
 
 fn python(path: &Path) -> Option<Interpreter> {
     let program = real_program(path)?;
-    // Installations keep the version in the name of the program that all others link to.
+    // The symlink target has the version in its file name.
     let minor: u32 = program.file_name()?.to_str()?.strip_prefix("python3.")?.parse().ok()?;
     let kind = format!("python:3.{minor}");
     (minor >= OLDEST_PYTHON).then_some(Interpreter {
@@ -82,7 +82,7 @@ fn python(path: &Path) -> Option<Interpreter> {
     })
 }
 
-/// What `path` leads to, if that is a program and no script.
+/// Resolves `path` if it points to an ELF binary.
 fn real_program(path: &Path) -> Option<PathBuf> {
     let program = path.canonicalize().ok()?;
     let mut magic = [0; 4];

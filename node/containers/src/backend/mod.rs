@@ -1,4 +1,4 @@
-//! What a container is, whatever runs it. One test suite (`node/tests/backends/suite.rs`) holds every implementation to this.
+//! The traits that every container back end implements. `node/tests/backends/suite.rs` is their conformance suite.
 
 pub mod docker;
 pub mod interpreters;
@@ -25,12 +25,12 @@ pub trait Backend: Send + Sync + 'static {
     /// Kinds of the manifest that can run here (`nodejs:20`, `python:3.11`, `go:1.20`, …). Read at start.
     fn kinds(&self) -> Vec<String>;
 
-    /// Those of them whose actions must be executables, because nothing here compiles source code.
+    /// Kinds whose actions must be precompiled, because the back end has no compiler.
     fn executables_only(&self) -> Vec<String> {
         Vec::new()
     }
 
-    /// Address of this machine at which its containers find the API, where that is not the API's own.
+    /// Host address at which containers reach the API, if it differs from the API's listen address.
     fn gateway(&self) -> Option<std::net::IpAddr> {
         None
     }
@@ -41,7 +41,7 @@ pub trait Backend: Send + Sync + 'static {
         false
     }
 
-    /// What `whisp status` must repeat, such as a missing sandbox.
+    /// Warnings for `whisp status`, such as a missing sandbox.
     fn warnings(&self) -> Vec<String>;
 
     /// Starts a container for `spec`, without code. It may be returned before its runtime accepts `/init`.
@@ -77,10 +77,10 @@ pub trait Container: Send + Sync {
     /// Opens the connection for `/init` and `/run`. Called once after start and once after each resume.
     ///
     /// # Errors
-    /// If nobody listens (yet): nothing was sent. [`has_ended`] tells if it is of no use to try again.
+    /// If the container is not listening; nothing was sent. [`has_ended`] tells whether the error is permanent.
     async fn connect(&mut self) -> std::io::Result<Connection>;
 
-    /// One more connection, beside others that are open. Only where [`Backend::overlaps`].
+    /// Opens an additional, concurrent connection. Requires [`Backend::overlaps`].
     ///
     /// # Errors
     /// As [`Container::connect`].
@@ -88,13 +88,13 @@ pub trait Container: Send + Sync {
         Err(std::io::ErrorKind::Unsupported.into())
     }
 
-    /// Throws the container's output away as it comes, where several activations use it and nobody could tell whose it is;
-    /// never returns. Cancel safe.
+    /// Discards the output of a shared container, which cannot be attributed to an activation. Never returns. Cancel
+    /// safe.
     async fn discard_logs(&mut self) -> std::convert::Infallible {
         std::future::pending().await
     }
 
-    /// Keeps the container's output flowing into its log buffer; runs beside a call and never returns. Cancel safe.
+    /// Reads the container's output into its log buffer during a call. Never returns. Cancel safe.
     async fn drain_logs(&mut self) -> std::convert::Infallible;
 
     /// The lines since the previous collection, formatted as records hold them.
@@ -103,10 +103,10 @@ pub trait Container: Send + Sync {
     /// Why its connection was lost in a call of `during`. May wait up to 2 s for the answer.
     async fn why_lost(&mut self, during: Endpoint) -> Loss;
 
-    /// It has no code yet and will wait, perhaps for long, until somebody needs it. [`Container::connect`] wakes it up.
+    /// Parks a prewarmed container until [`Container::connect`] wakes it.
     ///
     /// # Errors
-    /// If it is not known whether that could be done: it must not be used.
+    /// If the outcome is unknown. The container must not be used.
     async fn rest(&mut self) -> std::io::Result<()> {
         Ok(())
     }
@@ -121,8 +121,8 @@ pub trait Container: Send + Sync {
     async fn destroy(self: Box<Self>);
 }
 
-/// True if `error`, of [`Container::connect`], means that the container is no more: it was lost (`NotConnected`), or it ended
-/// by the doing of its image, which is a user's (`ConnectionAborted`).
+/// Whether a [`Container::connect`] error means that the container is gone, through a platform failure (`NotConnected`)
+/// or because a user's image exited (`ConnectionAborted`).
 pub fn has_ended(error: &std::io::Error) -> bool {
     matches!(error.kind(), std::io::ErrorKind::NotConnected | std::io::ErrorKind::ConnectionAborted)
 }

@@ -1,14 +1,14 @@
-//! Containers as processes of this machine: an interpreter with our launcher, or a compiled executable behind
-//! `whisp launch-exec`, each in a sandbox. The contract is the stock one, over a socket that the launcher inherits: there is no
-//! path or port that a neighbour could reach.
+//! The process back end. A container is a sandboxed interpreter running a launcher, or a compiled executable behind
+//! `whisp launch-exec`. It serves the standard action-proxy contract on an inherited socket, so it has no path or port
+//! that another container could reach.
 //!
-//! | file | what |
+//! | file | contents |
 //! | --- | --- |
 //! | `process/container.rs` | one container |
-//! | `process/door.rs` | how it is reached |
-//! | `process/output.rs` | its two pipes |
-//! | `process/zygotes.rs` | warmed interpreters, one per version of Python |
-//! | `interpreters.rs` | what this machine can run |
+//! | `process/launcher_socket.rs` | the socket to its launcher |
+//! | `process/output.rs` | its stdout and stderr pipes |
+//! | `process/zygotes.rs` | fork servers, one per Python version |
+//! | `interpreters.rs` | interpreter discovery |
 
 mod container;
 mod launcher_socket;
@@ -30,7 +30,7 @@ use whisp_sandbox::{Payload, ReadOnlyPath, SandboxConfig, SandboxError, SandboxH
 
 use self::{
     container::ProcessContainer,
-    launcher_socket::{Door, Doors},
+    launcher_socket::{LauncherSocket, SocketDir},
     output::Output,
     zygotes::Zygotes,
 };
@@ -42,7 +42,7 @@ use crate::runtime::zygote::PYTHON_OPTIONS;
 
 const LOG_TARGET: &str = "node::containers::backend::process";
 
-/// How processes become containers on this node.
+/// Settings of the process back end.
 #[derive(Debug, Clone)]
 pub struct ProcessConfig {
     pub sandbox: SandboxConfig,
@@ -56,7 +56,7 @@ pub struct ProcessConfig {
     pub pyenv_root: Option<PathBuf>,
     /// The largest log limit of any action: more is never kept.
     pub log_capacity: ByteSize,
-    /// Let several activations run at once in one container, where its launcher can do that: that of Node.js.
+    /// Allow concurrent activations in one container. Only the Node.js launcher supports this.
     pub overlap: bool,
     /// Start the zygote of the default Python with the node; others start when they are first needed.
     pub warm_zygote: bool,
@@ -101,7 +101,7 @@ pub struct ProcessBackend {
     zygotes: Arc<Zygotes>,
     log_capacity: ByteSize,
     /// `None`: one activation at a time.
-    doors: Option<Doors>,
+    socket_dir: Option<SocketDir>,
 }
 
 /// What is started inside containers.
@@ -120,10 +120,10 @@ const COMPILED_KINDS: [&str; 4] = ["go:1.20", "rust:1.34", "swift:5.3", "swift:5
 /// What upstream's manifest has as the default.
 const UPSTREAM_PYTHON: &str = "python:3.10";
 
-/// The only image that needs no image: a process per activation.
+/// The only blackbox image that is emulated without Docker, with one process per activation.
 const SKELETON_IMAGE: &str = "openwhisk/dockerskeleton";
 
-/// Seen inside containers; the interpreter's own folder comes first.
+/// `PATH` inside containers. The interpreter's directory is prepended if missing.
 const SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 impl ProcessBackend {
@@ -139,8 +139,8 @@ impl ProcessBackend {
         let launchers = write_launchers(&config.state_dir, &config.program)?;
         config.sandbox.read_only.extend(visible_files(&launchers, &interpreters));
         let log_capacity = config.log_capacity;
-        let doors = config.overlap.then(|| Doors::open(&config.state_dir)).transpose();
-        let doors = doors.map_err(|source| StartError::Files { path: config.state_dir.clone(), source })?;
+        let socket_dir = config.overlap.then(|| SocketDir::open(&config.state_dir)).transpose();
+        let socket_dir = socket_dir.map_err(|source| StartError::Files { path: config.state_dir.clone(), source })?;
         let host = SandboxHost::start(config.sandbox).await?;
         let inside = Launchers {
             node: host.visible(&launchers.node),
@@ -152,7 +152,7 @@ impl ProcessBackend {
         if let Some(python) = default_python(&interpreters).filter(|_| config.warm_zygote) {
             zygotes.warm(python.clone());
         }
-        Ok(Self { host, interpreters, launchers: inside, zygotes, log_capacity, doors })
+        Ok(Self { host, interpreters, launchers: inside, zygotes, log_capacity, socket_dir })
     }
 
     /// The sandboxes: where containers find the API, and where the node must listen for them.
@@ -183,7 +183,7 @@ impl ProcessBackend {
                 Language::Node => {
                     let paths = [&interpreter.program, &self.launchers.node, &self.launchers.program];
                     let mut argv = paths.into_iter().map(|path| text(path)).collect::<Result<Vec<_>, _>>()?;
-                    argv.extend(self.doors.is_some().then(|| "listen".to_owned()));
+                    argv.extend(self.socket_dir.is_some().then(|| "listen".to_owned()));
                     Ok(Start::Spawn(argv))
                 }
             };
@@ -203,9 +203,9 @@ impl ProcessBackend {
             cpu_shares: Some((spec.memory.as_mib() * 4).clamp(2, 262_144) as u32),
         };
         let mut sandbox = self.host.create(sandbox_spec).await.map_err(platform)?;
-        let (door, theirs) = match &self.doors {
-            Some(doors) if self.overlaps(&spec.kind) => doors.listener(),
-            _ => Door::pair(),
+        let (launcher_socket, theirs) = match &self.socket_dir {
+            Some(socket_dir) if self.overlaps(&spec.kind) => socket_dir.listener(),
+            _ => LauncherSocket::pair(),
         }
         .map_err(platform)?;
         let (output, writers) = Output::new(self.log_capacity).map_err(platform)?;
@@ -223,9 +223,14 @@ impl ProcessBackend {
             Start::Spawn(argv) => sandbox.spawn(payload(argv)).await.map_err(|error| platform(error).into()),
             Start::Fork(python) => match self.zygotes.get(python).await {
                 Ok(zygote) => zygotes::fork(zygote, &mut sandbox, payload(Vec::new())).await,
-                // A zygote is a shortcut, not a condition.
+                // The zygote is only an optimization, so fall back to spawning.
                 Err(error) => {
-                    tracing::warn!(target: LOG_TARGET, kind = spec.kind, %error, "failed to start Python zygote; spawning a new interpreter instead");
+                    tracing::warn!(
+                        target: LOG_TARGET,
+                        kind = spec.kind,
+                        %error,
+                        "failed to start Python zygote; spawning a new interpreter instead"
+                    );
                     let mut argv = vec![text(&python.program)?];
                     argv.extend(PYTHON_OPTIONS.map(str::to_owned));
                     argv.extend([text(&self.launchers.python)?, text(&self.launchers.program)?]);
@@ -237,7 +242,7 @@ impl ProcessBackend {
             sandbox.destroy().await;
             return Err(failure);
         }
-        Ok(Box::new(ProcessContainer::new(spec.name.clone(), sandbox, door, output, is_python)))
+        Ok(Box::new(ProcessContainer::new(spec.name.clone(), sandbox, launcher_socket, output, is_python)))
     }
 
     fn environment(&self, spec: &ContainerSpec) -> Vec<(String, String)> {
@@ -262,7 +267,7 @@ impl ProcessBackend {
 /// Why an attempt to make a container failed.
 enum Failure {
     Final(CreateError),
-    /// Nothing of the container's ran, and the zygote is no more.
+    /// The zygote failed and was discarded before any action code ran.
     ZygoteBroke(io::Error),
 }
 
@@ -298,7 +303,7 @@ impl Backend for ProcessBackend {
 
     fn overlaps(&self, kind: &str) -> bool {
         let is_node = |interpreter: &Interpreter| interpreter.language == Language::Node;
-        self.doors.is_some() && self.interpreters.get(kind).is_some_and(is_node)
+        self.socket_dir.is_some() && self.interpreters.get(kind).is_some_and(is_node)
     }
 
     fn gateway(&self) -> Option<std::net::IpAddr> {
@@ -361,7 +366,7 @@ fn write_launchers(state_dir: &Path, program: &Path) -> Result<Launchers, StartE
     let folder = folder.canonicalize().map_err(failed(&folder))?;
     let write = |name: &str, content: &str| -> Result<PathBuf, StartError> {
         let path = folder.join(name);
-        // Whole or not at all: another container may be starting from it.
+        // Replace atomically: a container may be starting from this file.
         let new = folder.join(format!("{name}.new"));
         std::fs::write(&new, content).and_then(|()| std::fs::rename(&new, &path)).map_err(failed(&path))?;
         Ok(path)
@@ -374,7 +379,7 @@ fn write_launchers(state_dir: &Path, program: &Path) -> Result<Launchers, StartE
     })
 }
 
-/// What containers must see beside the system itself.
+/// Read-only mounts that containers need in addition to the system directories.
 fn visible_files(launchers: &Launchers, interpreters: &BTreeMap<String, Interpreter>) -> Vec<ReadOnlyPath> {
     let at = |host: &Path, inside: &str| ReadOnlyPath { host: host.to_owned(), inside: PathBuf::from(inside) };
     let mut files = vec![
@@ -383,9 +388,9 @@ fn visible_files(launchers: &Launchers, interpreters: &BTreeMap<String, Interpre
         at(&launchers.program, "/whisp/whisp"),
     ];
     for interpreter in interpreters.values().filter(|interpreter| !interpreter.prefix.starts_with("/usr")) {
-        // Not all of the prefix: that may be somebody's home.
+        // Do not mount the whole prefix: it may be a home directory.
         let programs = interpreter.program.parent().map(Path::to_owned);
-        // The last two: where OpenSSL of a Python with its own looks for authorities.
+        // The last two are the CA bundles of a Python that ships its own OpenSSL.
         let others = ["lib", "lib64", "ssl/cert.pem", "ssl/cacert.pem"].map(|name| interpreter.prefix.join(name));
         for path in programs.into_iter().chain(others).filter(|path| path.exists()) {
             let path = ReadOnlyPath::same(path);

@@ -1,8 +1,9 @@
-//! Containers that are tasks in this process: for tests of scheduling and for benchmarks. They keep the whole contract
-//! (one connection, `/init` once, sentinels, crashes, memory), cost microseconds, and obey tokio's paused time.
+//! Containers simulated by in-process tasks, for scheduling tests and benchmarks. They implement the whole contract
+//! (one connection, a single `/init`, sentinels, crashes, OOM kills), cost microseconds, and follow tokio's paused
+//! clock.
 //!
-//! What an action does is said by its code: the JSON of a [`Script`], or anything else for "answer the arguments". One
-//! activation can be told apart by an argument `simulate` that holds a [`Step`].
+//! An action's code is a [`Script`] in JSON; any other code echoes the arguments. A `simulate` argument holding a
+//! [`Step`] overrides the script for one activation.
 
 use std::{
     collections::VecDeque,
@@ -40,16 +41,16 @@ use crate::{
 #[derive(Debug, Clone)]
 pub struct SimulatedConfig {
     pub kinds: Vec<String>,
-    /// From `create` to the container.
+    /// Duration of `create`.
     pub start: Duration,
-    /// Time of `/init` where a script says nothing.
+    /// Default duration of `/init`.
     pub init: Duration,
-    /// Time of `/run` where a script says nothing.
+    /// Default duration of `/run`.
     pub run: Duration,
 }
 
 impl Default for SimulatedConfig {
-    /// All kinds of OpenWhisk's manifest, and no time for anything.
+    /// Common OpenWhisk kinds, with no delays.
     fn default() -> Self {
         let kinds = ["nodejs:18", "nodejs:20", "python:3.10", "python:3.11", "go:1.20", "rust:1.34", "blackbox"];
         Self {
@@ -73,12 +74,12 @@ pub struct Script {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Step {
-    /// Gets a line with the activation's id when the step begins, so that a test knows what has started whatever becomes of
-    /// the node.
+    /// File to which the activation id is appended when the step starts. Lets a test see what ran even if the node
+    /// crashes.
     pub noted_in: Option<PathBuf>,
     /// Instead of the configured time.
     pub after_ms: Option<u64>,
-    /// It goes on until this file is there, too.
+    /// The step also waits until this file exists.
     pub until: Option<PathBuf>,
     /// Lines to write.
     pub stdout: Vec<String>,
@@ -97,9 +98,9 @@ pub enum Then {
         status: u16,
         body: serde_json::Value,
     },
-    /// These bytes, whatever they are, then the end of the connection.
+    /// Sends these raw bytes and closes the connection.
     Raw(String),
-    /// Nothing, for ever.
+    /// Never responds.
     Hang,
     Exit,
     OutOfMemory,
@@ -242,7 +243,7 @@ impl Container for SimulatedContainer {
     }
 
     async fn collect_logs(&mut self, request: LogRequest) -> CollectedLogs {
-        // The script writes before it answers: what is not there now never comes, but a real back end waits for it.
+        // Scripts log before responding, so a missing sentinel never arrives. Wait anyway, as a real back end would.
         let missing = request.wait_for_sentinels && request.limit.bytes() > 0 && !self.state.logs.lock().is_complete();
         if missing {
             tokio::time::sleep(SILENCE).await;
@@ -267,7 +268,7 @@ impl Container for SimulatedContainer {
     async fn destroy(self: Box<Self>) {}
 }
 
-/// The other end: what would be a process.
+/// The task that stands in for the container's process.
 struct Process {
     connection: tokio::net::UnixStream,
     buffer: Vec<u8>,
@@ -378,7 +379,7 @@ impl Process {
             Then::Echo => self.answer(200, echo).await,
             Then::Answer { status, body } => self.answer(status, &body.to_string()).await,
             Then::Raw(bytes) => {
-                // Whether it arrives matters as little as what it is.
+                // The connection closes next, so a write error does not matter.
                 let _ = self.connection.write_all(bytes.as_bytes()).await;
                 false
             }
@@ -421,7 +422,7 @@ impl Process {
     }
 }
 
-/// Adds a line, whole or not at all.
+/// Appends a line atomically.
 fn note(file: &Path, line: &str) -> std::io::Result<()> {
     File::options().append(true).create(true).open(file)?.write_all(format!("{line}\n").as_bytes())
 }
@@ -441,7 +442,7 @@ fn parse_request(bytes: &[u8]) -> std::io::Result<Option<(String, usize, usize)>
     Ok(Some((request.path.unwrap_or_default().to_owned(), start, length)))
 }
 
-/// Sleeps for `time`. No time is none: the timer alone would round it up to a millisecond.
+/// Sleeps for `time`. Skips the timer for zero, which it would round up to a millisecond.
 async fn take(time: Duration) {
     if !time.is_zero() {
         tokio::time::sleep(time).await;

@@ -407,10 +407,7 @@ async fn the_queue_is_bounded_and_needs_beyond_the_node_are_refused() {
     let (fake, a) = (Fake::default(), need("a", 256));
     let pools = start(&fake, Limits { run_buffer: 1, ..limits(256) });
     let too_large = pools.acquire(need("b", 512), None).await.expect_err("it cannot fit");
-    assert_eq!(
-        too_large.to_string(),
-        "a container of 512 MB cannot run on this node: the maximum is 256 MB"
-    );
+    assert_eq!(too_large.to_string(), "a container of 512 MB cannot run on this node: the maximum is 256 MB");
     let lease = acquire(&pools, &a).await;
     let mut waiting = pin!(pools.acquire(a.clone(), None));
     assert!(timeout(Duration::from_millis(1), &mut waiting).await.is_err());

@@ -1,4 +1,4 @@
-//! What the pool knows of one action, and where it keeps all of them.
+//! Per-action pool state, and the table of all actions.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -9,7 +9,7 @@ use std::{
 use super::{ContainerId, Effect, Effects, Held, Share, WaiterId};
 use crate::{Need, PoolKey, StartKind, memory::Ticket};
 
-/// Place of an action's state. A stale id finds nothing.
+/// Generational index of an action's state. A stale id never matches another action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ActionId {
     index: u32,
@@ -23,7 +23,7 @@ pub struct Idle<C> {
     pub last_used: Instant,
 }
 
-/// Who waits for a container.
+/// An activation waiting for a container.
 #[derive(Debug)]
 pub(super) struct Waiter<W> {
     pub id: WaiterId,
@@ -38,43 +38,43 @@ pub(super) struct Shared<C> {
     /// The pool's own handle.
     pub held: Held<C>,
     pub users: usize,
-    pub door: Door,
+    pub admission: Admission,
 }
 
-/// Who may still come into a shared container.
+/// Whether a shared container accepts more activations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Door {
-    /// Its only user initializes it. There will be room for others afterwards.
+pub(super) enum Admission {
+    /// The first user is initializing the container. Others may join afterwards.
     Closed,
     Open,
-    /// One of its users found it unfit: it is destroyed when the last has left.
+    /// A user discarded the container. It is destroyed when the last user finishes.
     Condemned,
 }
 
-/// What a container is that a user has left.
+/// A container's state after one user releases it.
 #[derive(Debug)]
-pub(super) enum Left<C> {
-    /// Others are still in it.
+pub(super) enum Released<C> {
+    /// Other activations still use the container.
     InUse,
     Free(Held<C>),
     Condemned(Held<C>),
 }
 
-/// One action of one invoking namespace. Exists as long as it has anything of the below.
+/// The state of one action and invoking namespace. Exists while it has containers or waiters.
 #[derive(Debug)]
 pub(super) struct Action<C, W> {
     pub need: Arc<Need>,
     /// [`PoolKey::hash32`] of its key.
     pub hash: u32,
-    /// Hottest last. Empty while someone is admitted: a container that becomes free goes to the first waiter.
+    /// Most recently used last. Empty while a waiter is admitted, since a freed container goes to the first waiter.
     pub idle: Vec<Idle<C>>,
-    /// Frozen, hottest last, with the time of freezing.
+    /// Most recently used last, each with the time it was paused.
     pub paused: VecDeque<(Idle<C>, Instant)>,
     /// Activations that have a container.
     pub busy: usize,
-    /// Containers that they share; empty if the action allows one activation in a container.
+    /// Shared containers in use. Empty if the action's concurrency is 1.
     pub shared: Vec<Shared<C>>,
-    /// Being frozen: cannot be stopped, but a waiter may claim one, to be thawed as soon as it is frozen.
+    /// Pauses in progress. They cannot be cancelled, but a waiter may claim one to resume it right afterwards.
     pub pausing: usize,
     pub pausing_claimed: usize,
     pub resuming: usize,
@@ -82,8 +82,8 @@ pub(super) struct Action<C, W> {
     pub queued: usize,
     /// Starts that have begun.
     pub creating: usize,
-    /// In order of arrival, apart from those that a long line let pass. The first `admitted` were promised a part of
-    /// [`Action::room_coming`]; the others have a ticket in the run buffer.
+    /// In arrival order, except for waiters promoted in a long queue. The first `admitted` have reserved slots in
+    /// [`Action::pending_slots`]; the others have a ticket in the run buffer.
     pub waiters: VecDeque<Waiter<W>>,
     pub admitted: usize,
 }
@@ -107,8 +107,8 @@ impl<C, W> Action<C, W> {
         }
     }
 
-    /// Puts who has `ticket` before all who are not admitted.
-    pub fn let_pass(&mut self, ticket: Ticket) {
+    /// Moves the waiter with `ticket` ahead of all other unadmitted waiters.
+    pub fn promote(&mut self, ticket: Ticket) {
         let mut others = self.waiters.iter().skip(self.admitted);
         if let Some(before @ 1..) = others.position(|waiter| waiter.ticket == ticket)
             && let Some(waiter) = self.waiters.remove(self.admitted + before)
@@ -126,10 +126,9 @@ impl<C, W> Action<C, W> {
         self.queued + self.creating + self.resuming + self.pausing_claimed
     }
 
-    /// Activations that there will be room for without anyone giving a container back: in those that are coming, and in
-    /// those that are being initialized. At least `admitted`.
-    pub fn room_coming(&self) -> usize {
-        let closed = self.shared.iter().filter(|shared| shared.door == Door::Closed);
+    /// Slots that will open in pending and initializing containers without any lease ending. At least `admitted`.
+    pub fn pending_slots(&self) -> usize {
+        let closed = self.shared.iter().filter(|shared| shared.admission == Admission::Closed);
         self.coming() * self.need.slots + closed.map(|shared| self.need.slots - shared.users).sum::<usize>()
     }
 
@@ -138,9 +137,9 @@ impl<C, W> Action<C, W> {
         if self.need.slots == 1 { self.busy } else { self.shared.len() }
     }
 
-    /// Decided starts that nobody needs any more.
+    /// Queued starts that are no longer needed.
     pub fn excess(&self) -> usize {
-        let others = self.room_coming() - self.queued * self.need.slots;
+        let others = self.pending_slots() - self.queued * self.need.slots;
         self.queued - self.admitted.saturating_sub(others).div_ceil(self.need.slots)
     }
 
@@ -153,9 +152,9 @@ impl<C, W> Action<C, W> {
         self.paused.remove(at).map(|(idle, _)| idle.held)
     }
 
-    /// Containers in use that have room for one more.
-    pub fn with_room(&self) -> usize {
-        self.shared.iter().filter(|shared| shared.has_room(self.need.slots)).count()
+    /// Number of shared containers with a free slot.
+    pub fn with_free_slot(&self) -> usize {
+        self.shared.iter().filter(|shared| shared.has_free_slot(self.need.slots)).count()
     }
 
     pub fn owns_nothing(&self) -> bool {
@@ -167,14 +166,14 @@ impl<C, W> Action<C, W> {
 }
 
 impl<C: Share, W> Action<C, W> {
-    /// A handle to the fullest container that has room: emptier ones may become idle.
-    pub fn join_in(&mut self) -> Option<Held<C>> {
+    /// Takes a slot in the fullest container that has one, so that emptier containers can become idle.
+    pub fn take_shared_slot(&mut self) -> Option<Held<C>> {
         let slots = self.need.slots;
-        let open = self.shared.iter().enumerate().filter(|(_, shared)| shared.has_room(slots));
+        let open = self.shared.iter().enumerate().filter(|(_, shared)| shared.has_free_slot(slots));
         let (at, _) = open.max_by_key(|(_, shared)| shared.users)?;
-        let Shared { held, users, door } = self.shared.swap_remove(at);
+        let Shared { held, users, admission } = self.shared.swap_remove(at);
         let (kept, given) = held.split();
-        self.shared.push(Shared { held: kept, users: users + 1, door });
+        self.shared.push(Shared { held: kept, users: users + 1, admission });
         Some(given)
     }
 
@@ -183,37 +182,37 @@ impl<C: Share, W> Action<C, W> {
         if self.need.slots == 1 {
             return held;
         }
-        let door = if held.start == StartKind::Warm { Door::Open } else { Door::Closed };
+        let admission = if held.start == StartKind::Warm { Admission::Open } else { Admission::Closed };
         let (kept, given) = held.split();
-        self.shared.push(Shared { held: kept, users: 1, door });
+        self.shared.push(Shared { held: kept, users: 1, admission });
         given
     }
 
-    /// A user of a container has initialized it. `held`: one more handle, which knows that.
+    /// Marks a shared container as initialized and merges the extra handle `held`.
     pub fn open(&mut self, held: Held<C>) {
         if let Some(at) = self.shared.iter().position(|shared| shared.held.id == held.id) {
-            let Shared { held: kept, users, door } = self.shared.swap_remove(at);
-            let door = if door == Door::Closed { Door::Open } else { door };
-            self.shared.push(Shared { held: kept.join(held), users, door });
+            let Shared { held: kept, users, admission } = self.shared.swap_remove(at);
+            let admission = if admission == Admission::Closed { Admission::Open } else { admission };
+            self.shared.push(Shared { held: kept.join(held), users, admission });
         }
     }
 
-    /// A user has left, and found it unfit if `condemned`.
-    pub fn leave(&mut self, held: Held<C>, condemned: bool) -> Left<C> {
+    /// Releases one user's handle. If `condemned`, the container must not be reused.
+    pub fn leave(&mut self, held: Held<C>, condemned: bool) -> Released<C> {
         let at = self.shared.iter().position(|shared| shared.held.id == held.id);
-        let Some(Shared { held: kept, users, mut door }) = at.map(|at| self.shared.swap_remove(at)) else {
-            return if condemned { Left::Condemned(held) } else { Left::Free(held) };
+        let Some(Shared { held: kept, users, mut admission }) = at.map(|at| self.shared.swap_remove(at)) else {
+            return if condemned { Released::Condemned(held) } else { Released::Free(held) };
         };
         if condemned {
-            door = Door::Condemned;
+            admission = Admission::Condemned;
         }
         let held = kept.join(held);
-        match (users - 1, door) {
-            (0, Door::Condemned) => Left::Condemned(held),
-            (0, Door::Closed | Door::Open) => Left::Free(held),
-            (users, door) => {
-                self.shared.push(Shared { held, users, door });
-                Left::InUse
+        match (users - 1, admission) {
+            (0, Admission::Condemned) => Released::Condemned(held),
+            (0, Admission::Closed | Admission::Open) => Released::Free(held),
+            (users, admission) => {
+                self.shared.push(Shared { held, users, admission });
+                Released::InUse
             }
         }
     }
@@ -229,12 +228,12 @@ impl<C, W> Action<C, W> {
 }
 
 impl<C> Shared<C> {
-    fn has_room(&self, slots: usize) -> bool {
-        self.door == Door::Open && self.users < slots
+    fn has_free_slot(&self, slots: usize) -> bool {
+        self.admission == Admission::Open && self.users < slots
     }
 }
 
-/// All actions: found by key at the door and by id from then on.
+/// All actions, looked up by key on arrival and by id afterwards.
 #[derive(Debug)]
 pub(super) struct Actions<C, W> {
     by_key: HashMap<PoolKey, ActionId>,

@@ -6,8 +6,8 @@ use super::{ActionId, ContainerId, Effect, Held, Idle, Phase, PoolState, Share};
 use crate::{StartKind, memory::Ticket};
 
 impl<C: Share, W, E> PoolState<C, W, E> {
-    /// A container of the action is free: the first admitted waiter gets it, else it is idle. On the way back from the
-    /// warm path nothing else happens, unless someone waits.
+    /// Gives a free container to the action's first admitted waiter, or makes it idle. Does no further work unless
+    /// something is queued, which keeps the warm path cheap.
     pub(super) fn offer(&mut self, id: ActionId, held: Held<C>, now: Instant) {
         if self.phase == Phase::Closed {
             self.destroy(held, false);
@@ -23,37 +23,37 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         } else {
             self.make_idle(id, held, now);
         }
-        self.go_on(id);
+        self.reassign_capacity(id);
     }
 
-    /// There may be room in containers that are in use: it is for those who were promised some, then for others.
-    pub(super) fn room_made(&mut self, id: ActionId) {
+    /// Assigns free slots in shared containers, to admitted waiters first.
+    pub(super) fn slots_freed(&mut self, id: ActionId) {
         self.fill(id);
-        self.go_on(id);
+        self.reassign_capacity(id);
     }
 
-    /// Whoever was promised room gets what there is in containers that are in use.
+    /// Gives admitted waiters the free slots in shared containers.
     fn fill(&mut self, id: ActionId) {
         let action = self.actions.get(id);
         while action.admitted > 0
-            && let Some(held) = action.join_in()
+            && let Some(held) = action.take_shared_slot()
         {
             action.admitted -= 1;
             action.hand_to_first(id, held, &mut self.effects);
         }
     }
 
-    /// Somebody got a container: what was meant for them is for others.
-    fn go_on(&mut self, id: ActionId) {
+    /// Cancels surplus starts and offers the freed capacity to other waiters.
+    fn reassign_capacity(&mut self, id: ActionId) {
         if !self.starts.is_empty() {
-            self.call_off_excess(id);
+            self.cancel_excess_starts(id);
         }
         if !self.starts.is_empty() || !self.buffer.is_empty() {
             self.serve();
         }
     }
 
-    /// Gives the head of the run buffer what it needs, again and again, until one has to wait.
+    /// Admits waiters from the head of the run buffer until one does not fit.
     pub(super) fn serve(&mut self) {
         while let Some((ticket, id)) = self.buffer.head() {
             if !self.admit(ticket, id) {
@@ -63,18 +63,18 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         self.begin_starts();
     }
 
-    /// The waiter with `ticket`, which is not admitted, gets a container or the promise of one.
+    /// Gives the waiter with `ticket` a container or a reservation. Returns false if memory is insufficient.
     fn admit(&mut self, ticket: Ticket, id: ActionId) -> bool {
         let action = self.actions.get(id);
-        action.let_pass(ticket);
-        if let Some(held) = action.join_in() {
+        action.promote(ticket);
+        if let Some(held) = action.take_shared_slot() {
             self.hand_to_first(id, held);
         } else if let Some(idle) = action.idle.pop() {
             self.memory.not_idle(idle.held.bytes);
             let held = action.lend(idle.held);
             self.hand_to_first(id, held);
-        } else if action.room_coming() > action.admitted {
-            // In a container that will be shared, or a start whose waiter has left or was served by another container.
+        } else if action.pending_slots() > action.admitted {
+            // A spare slot in a shared container, or a start whose waiter was cancelled or served elsewhere.
             action.admitted += 1;
         } else if let Some((idle, _)) = action.paused.pop_back() {
             action.resuming += 1;
@@ -86,7 +86,8 @@ impl<C: Share, W, E> PoolState<C, W, E> {
             action.pausing_claimed += 1;
             action.admitted += 1;
         } else if let Some(held) = self.cells.take(&action.need) {
-            // It goes to the action's first waiter; if that one was admitted, this one has its promise now.
+            // The cell goes to the action's first waiter. If that waiter was admitted, this one inherits its
+            // reservation.
             let held = action.lend(held);
             self.hand_to_first(id, held);
         } else {
@@ -120,8 +121,8 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         }
     }
 
-    /// Calls off starts that nobody needs any more, as long as they have not begun.
-    pub(super) fn call_off_excess(&mut self, id: ActionId) {
+    /// Cancels queued starts that are no longer needed.
+    pub(super) fn cancel_excess_starts(&mut self, id: ActionId) {
         let action = self.actions.get(id);
         let excess = action.excess();
         let bytes = action.bytes();
@@ -135,7 +136,7 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         }
     }
 
-    /// Begins decided starts in order, then refills the stem cells if nobody waits.
+    /// Begins queued starts in order, then refills the stem cells if nothing is waiting.
     pub(super) fn begin_starts(&mut self) {
         while self.creating.len() < self.limits.creations {
             let Some(id) = self.starts.front().copied() else { break };
@@ -181,8 +182,7 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         }
     }
 
-    /// Evicts idle containers, least recently used first, until one more of `bytes` may be decided. If all of them
-    /// would not be enough, none is touched.
+    /// Evicts idle containers, least recently used first, until `bytes` fit. Evicts nothing if that cannot free enough.
     fn evict_for(&mut self, bytes: u64) -> bool {
         if !self.memory.fits_by_evicting(bytes) {
             return false;
@@ -206,7 +206,7 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         self.memory.fits(bytes)
     }
 
-    /// A living container makes way; its memory is occupied until [`PoolState::destroyed`].
+    /// Schedules a container's destruction. Its memory stays occupied until [`PoolState::destroyed`].
     pub(super) fn destroy(&mut self, held: Held<C>, evicted: bool) {
         self.memory.uncommit(held.bytes);
         self.effects.push(Effect::Destroy { held, evicted });

@@ -1,4 +1,4 @@
-//! The words of the pool's decisions: what comes in and what is to be done.
+//! Input and output types of the pool's state machine.
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,11 +18,11 @@ pub struct ContainerId(pub u64);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct WaiterId(pub u64);
 
-/// All that is known here of a container: that several may hold it.
+/// A container handle that concurrent activations can share.
 pub trait Share: Sized {
     /// Two handles to one container.
     fn split(self) -> (Self, Self);
-    /// One handle again. What `other` learned of the container, this one knows now.
+    /// Merges two handles, keeping the state that `other` recorded.
     fn join(self, other: Self) -> Self;
 }
 
@@ -38,7 +38,7 @@ impl<T: Copy + Eq + std::fmt::Debug> Share for T {
     }
 }
 
-/// A container as this state passes it on. Where several activations share one, each has a handle.
+/// A container handle with its accounting data. Each user of a shared container has one.
 #[derive(Debug)]
 pub struct Held<C> {
     pub id: ContainerId,
@@ -56,20 +56,20 @@ impl<C: Share> Held<C> {
     }
 
     pub(super) fn join(self, other: Self) -> Self {
-        // One that has its code keeps it.
+        // An initialized container stays initialized.
         let start = if other.start == StartKind::Warm { StartKind::Warm } else { self.start };
         Self { start, container: self.container.join(other.container), ..self }
     }
 }
 
-/// Bounds and times.
+/// Pool limits and timeouts.
 #[derive(Debug, Clone)]
 pub struct Limits {
     /// For all containers of the node together.
     pub memory: ByteSize,
     /// How many activations may wait for memory.
     pub run_buffer: usize,
-    /// How many creations may be under way.
+    /// Maximum number of concurrent creations.
     pub creations: usize,
     /// Idle for so long, a container is paused; `None`: never.
     pub pause_grace: Option<Duration>,
@@ -77,11 +77,11 @@ pub struct Limits {
     pub idle_timeout: Duration,
 }
 
-/// Why a waiter gets none.
+/// Why a waiter was rejected.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Refusal<E> {
     Full,
-    /// `largest`: what a container can have at most here.
+    /// `largest` is the maximum container size on this node.
     TooLarge {
         needed: ByteSize,
         largest: ByteSize,
@@ -137,14 +137,14 @@ pub enum Effect<C, W, E> {
     RetryCell {
         cell: CellId,
         after: Duration,
-        /// For the log: why it failed, unless that is known.
+        /// The error to log; `None` if it repeats the previous one.
         news: Option<String>,
     },
-    /// For the log: a stem cell is not created for want of memory.
+    /// Log that a stem cell was skipped for lack of memory.
     CellDoesNotFit {
         config: StemCell,
     },
-    /// Nothing of the action is left: its actor may leave.
+    /// The action has no containers or waiters, so its actor may stop.
     ActionGone {
         need: Arc<Need>,
     },

@@ -1,4 +1,4 @@
-//! Containers nobody needs: paused, removed, and the end of the pools.
+//! Pausing, resuming and removing idle containers, and pool shutdown.
 
 use std::time::Instant;
 
@@ -41,20 +41,20 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         let wait = self.limits.pause_grace.unwrap_or(self.limits.idle_timeout);
         let due = action.idle.iter().map(|idle| idle.last_used + wait).min();
         let removal = action.paused.front().map(|(_, since)| *since + self.limits.idle_timeout);
-        // What is in use now becomes idle without any message, and who waits may get a stem cell.
+        // Busy containers become idle, and waiters may get a stem cell, without the actor being notified.
         let users = action.busy + action.pausing + action.coming() + action.waiters.len();
         let later = (users > 0).then(|| now + wait);
         due.into_iter().chain(removal).chain(later).min()
     }
 
-    /// From now on nobody new is served.
+    /// Stops accepting new requests.
     pub fn drain(&mut self) {
         if self.phase == Phase::Open {
             self.phase = Phase::Draining;
         }
     }
 
-    /// Refuses all who wait and destroys all that is not leased; the rest when it comes back.
+    /// Rejects all waiters and destroys unleased containers. Leased ones are destroyed when returned.
     pub fn close(&mut self) -> Effects<C, W, E> {
         self.phase = Phase::Closed;
         let ids: Vec<_> = self.actions.iter().map(|(id, _)| id).collect();
@@ -72,7 +72,7 @@ impl<C: Share, W, E> PoolState<C, W, E> {
                 self.memory.not_idle(idle.held.bytes);
                 self.destroy(idle.held, false);
             }
-            self.call_off_excess(id);
+            self.cancel_excess_starts(id);
             self.forget_if_unused(id);
         }
         for held in self.cells.take_all() {
@@ -99,7 +99,7 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         self.take_effects()
     }
 
-    /// `held`: what is left of it, to be destroyed; `None`: it is gone already.
+    /// Records a failed pause. `held` is the container to destroy, or `None` if it is already gone.
     pub fn pause_failed(&mut self, id: ActionId, held: Option<Held<C>>) -> Effects<C, W, E> {
         let action = self.actions.get(id);
         action.pausing -= 1;
@@ -119,7 +119,7 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         self.lost(id, held)
     }
 
-    /// A container failed while it was paused or resumed; whoever had its promise finds another.
+    /// Handles a failed pause or resume. Waiters that had reserved the container are requeued.
     fn lost(&mut self, id: ActionId, held: Option<Held<C>>) -> Effects<C, W, E> {
         let bytes = self.actions.get(id).bytes();
         match held {
@@ -129,16 +129,16 @@ impl<C: Share, W, E> PoolState<C, W, E> {
                 self.memory.vacate(bytes);
             }
         }
-        self.break_promises(id);
+        self.requeue_unreserved(id);
         self.serve();
         self.forget_if_unused(id);
         self.take_effects()
     }
 
-    /// Whoever was promised room that will not come, the last first, is back at their place in the run buffer.
-    pub(super) fn break_promises(&mut self, id: ActionId) {
+    /// Requeues admitted waiters whose reserved slots were lost, newest first, at their original positions.
+    pub(super) fn requeue_unreserved(&mut self, id: ActionId) {
         let action = self.actions.get(id);
-        while action.room_coming() < action.admitted {
+        while action.pending_slots() < action.admitted {
             action.admitted -= 1;
             let waiter = &action.waiters[action.admitted];
             self.buffer.put_back(waiter.ticket, id, waiter.since);

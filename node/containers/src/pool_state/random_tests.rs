@@ -13,7 +13,7 @@ use proptest::prelude::*;
 use protocol::{ByteSize, EntityName, EntityPath, FullyQualifiedName, Revision};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
-use super::{action::Door, *};
+use super::{action::Admission, *};
 use crate::manifest::Reactive;
 
 /// A container in this model is its number, a waiter is its own.
@@ -353,18 +353,18 @@ impl World {
                 assert!(places.insert(idle.held.container), "one place");
                 assert!(!self.unfit.contains(&idle.held.container), "what is unfit is destroyed");
             }
-            assert!(action.admitted <= action.room_coming(), "a promise is backed by room on its way");
+            assert!(action.admitted <= action.pending_slots(), "a promise is backed by room on its way");
             assert!(action.admitted <= action.waiters.len());
-            let without_one = action.room_coming() - action.need.slots.min(action.room_coming());
+            let without_one = action.pending_slots() - action.need.slots.min(action.pending_slots());
             assert!(action.queued == 0 || without_one < action.admitted, "no start in excess is begun");
-            let room = !action.idle.is_empty() || action.with_room() > 0;
+            let room = !action.idle.is_empty() || action.with_free_slot() > 0;
             assert!(action.admitted == 0 || !room, "what is free goes to who has a promise");
             for shared in &action.shared {
                 let users = self.leases.iter().filter(|(_, held)| held.container == shared.held.container).count();
                 assert_eq!((users, users > 0), (shared.users, true), "who is in it");
                 let (unfit, new) = (&self.unfit, !self.initialized.contains(&shared.held.container));
-                assert_eq!(shared.door == Door::Condemned, unfit.contains(&shared.held.container));
-                assert!(shared.door == Door::Condemned || (shared.door == Door::Closed) == new);
+                assert_eq!(shared.admission == Admission::Condemned, unfit.contains(&shared.held.container));
+                assert!(shared.admission == Admission::Condemned || (shared.admission == Admission::Closed) == new);
             }
         }
         assert_eq!(committed, being_created + living + queued_bytes, "what is meant to live");
@@ -384,8 +384,8 @@ impl World {
         if let Some((_, id)) = self.state.buffer.head() {
             let action = self.state.actions.get(id);
             assert!(action.idle.is_empty() && action.paused.is_empty() && action.pausing == action.pausing_claimed);
-            assert_eq!(action.with_room(), 0);
-            assert_eq!(action.room_coming(), action.admitted);
+            assert_eq!(action.with_free_slot(), 0);
+            assert_eq!(action.pending_slots(), action.admitted);
             let bytes = action.bytes();
             assert!(!self.state.memory.fits_by_evicting(bytes));
         }

@@ -1,9 +1,8 @@
-//! Extraction of action archives, for every runtime: `whisp unpack zip|tar.gz FOLDER`, run inside the sandbox by the
-//! launchers, so that even a mistake here gives an archive no more than the action's own rights.
+//! Extracts action archives for every runtime. Launchers run `whisp unpack zip|tar.gz FOLDER` inside the sandbox, so a
+//! bug here gives an archive no more than the action's own privileges.
 //!
-//! Refused, with nothing of the entry written: names that are absolute or climb out, links that leave the folder,
-//! devices and other special files, and archives that unpack to more than [`Limits`]. Links are made when all files
-//! are there, so nothing is ever written through one.
+//! Rejects absolute paths, path traversal, links that escape the directory, special files, and archives that exceed
+//! [`Limits`]. Symlinks are created last, so nothing is written through one.
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions},
@@ -20,7 +19,7 @@ use flate2::read::MultiGzDecoder;
 pub struct Limits {
     pub bytes: u64,
     pub entries: u64,
-    /// Folders below one another.
+    /// Maximum directory depth.
     pub depth: usize,
 }
 
@@ -39,7 +38,7 @@ pub enum Format {
 }
 
 impl Format {
-    /// The format that `bytes` begin like.
+    /// Detects the format from the magic bytes.
     pub fn of(bytes: &[u8]) -> Option<Self> {
         if bytes.starts_with(b"PK\x03\x04") {
             Some(Self::Zip)
@@ -93,7 +92,7 @@ pub fn main(arguments: &[String]) -> ExitCode {
     }
 }
 
-/// Unpacks `archive` into `folder`, which exists and is nobody else's.
+/// Unpacks `archive` into `folder`, which must exist and have no other writer.
 ///
 /// # Errors
 /// [`UnpackError`]; what was unpacked before remains.
@@ -111,7 +110,7 @@ struct Target<'a> {
     limits: Limits,
     bytes: u64,
     entries: u64,
-    /// Where, and what it says.
+    /// Deferred symlinks as (path, target).
     links: Vec<(PathBuf, PathBuf)>,
 }
 
@@ -131,7 +130,7 @@ impl Target<'_> {
             let mode = entry.unix_mode().unwrap_or(0);
             match mode & S_IFMT {
                 _ if entry.is_dir() => self.make_folder(&path)?,
-                // Archives made elsewhere have no file type.
+                // Archives created on non-Unix systems have no file type.
                 0 | S_IFREG => self.write(&path, mode, &mut entry)?,
                 S_IFDIR => self.make_folder(&path)?,
                 S_IFLNK => {
@@ -209,7 +208,7 @@ impl Target<'_> {
         let failed = |source: io::Error| UnpackError::Write { path: path.display().to_string(), source };
         self.make_parents(path)?;
         let full = self.folder.join(path);
-        // Owner may always read and write; set-id and sticky bits have no business here.
+        // Always let the owner read and write; strip the set-id and sticky bits.
         let mode = if mode & 0o777 == 0 { 0o644 } else { mode & 0o777 | 0o600 };
         let mut file = OpenOptions::new()
             .write(true)
@@ -220,9 +219,9 @@ impl Target<'_> {
             .open(&full)
             .map_err(failed)?;
         file.set_permissions(fs::Permissions::from_mode(mode)).map_err(failed)?;
-        // The sizes that an archive declares are not believed.
-        let room = self.limits.bytes - self.bytes;
-        self.bytes += copy(&mut content.take(room + 1), &mut file, path)?;
+        // Count the actual bytes: declared sizes are untrusted.
+        let remaining = self.limits.bytes - self.bytes;
+        self.bytes += copy(&mut content.take(remaining + 1), &mut file, path)?;
         if self.bytes > self.limits.bytes {
             return Err(UnpackError::TooMuch("the allowed number of bytes"));
         }
@@ -248,8 +247,8 @@ impl Target<'_> {
     }
 }
 
-/// A link in the folder `parent` that says `target` leads nowhere outside. It may climb at its beginning only: behind
-/// another link, `..` would mean something else than it seems to.
+/// Whether a symlink in `parent` to `target` stays inside the root. Only leading `..` components are allowed, because
+/// `..` after another symlink cannot be resolved lexically.
 fn stays_inside(parent: &Path, target: &Path) -> bool {
     let mut climbs = target.components().skip_while(|part| *part == Component::ParentDir);
     !target.as_os_str().is_empty()

@@ -1,8 +1,8 @@
-//! Looking for an answer for a moment before sleeping for it.
+//! Busy-polls briefly for a container's response before sleeping.
 //!
-//! An idle processor takes tens of microseconds to wake up (in a virtual machine, that is), as long as a short function
-//! takes in all. A call that is the only one of this process therefore keeps its processor awake, if the container's last
-//! answer came soon. As soon as there is another call, that is a better use of the processor.
+//! Waking an idle CPU in a virtual machine takes tens of microseconds, as long as a short function runs. A call
+//! therefore spins if it is the only one in flight and the container's previous response was fast. It stops as soon as
+//! another call needs the CPU.
 
 use std::{
     sync::{
@@ -15,24 +15,24 @@ use std::{
 
 use super::socket::Registered;
 
-/// How long to look, and how soon the last answer must have come for it to be worth while.
-const PATIENCE: Duration = Duration::from_micros(200);
+/// Maximum spin time, and the previous response time above which spinning is skipped.
+const SPIN_LIMIT: Duration = Duration::from_micros(200);
 
 /// Calls of containers by this process.
 static OF_THIS_PROCESS: Calls = Calls(AtomicUsize::new(0));
 
-/// The container needs a processor of its own meanwhile.
+/// Spinning helps only if the container can run on another CPU.
 static PROCESSORS_SUFFICE: LazyLock<bool> = LazyLock::new(|| available_parallelism().is_ok_and(|all| all.get() > 1));
 
-/// How many are under way.
+/// Number of calls in flight.
 #[derive(Debug)]
 struct Calls(AtomicUsize);
 
-/// A call of a container that is under way, until it is dropped.
+/// Counts a call as in flight until dropped.
 #[derive(Debug)]
-pub(super) struct UnderWay(&'static Calls);
+pub(super) struct InFlightCall(&'static Calls);
 
-impl UnderWay {
+impl InFlightCall {
     pub fn begin() -> Self {
         Self::among(&OF_THIS_PROCESS)
     }
@@ -42,28 +42,28 @@ impl UnderWay {
         Self(calls)
     }
 
-    /// Looks for something to read, for as long as that is worth while. `last`: how long the last answer took.
-    pub async fn look(&self, from: &Registered, last: Option<Duration>) {
-        if last.is_some_and(|last| last <= PATIENCE) && *PROCESSORS_SUFFICE {
-            self.look_for(from, PATIENCE).await;
+    /// Spins for a response if the previous one, which took `last`, was fast.
+    pub async fn spin(&self, from: &Registered, last: Option<Duration>) {
+        if last.is_some_and(|last| last <= SPIN_LIMIT) && *PROCESSORS_SUFFICE {
+            self.spin_for(from, SPIN_LIMIT).await;
         }
     }
 
-    /// Until there is something to read, there is another call, or `patience` is over. Other tasks run in between.
-    async fn look_for(&self, from: &Registered, patience: Duration) {
+    /// Spins until the socket is readable, another call starts, or `timeout` expires. Yields to other tasks.
+    async fn spin_for(&self, from: &Registered, timeout: Duration) {
         let began = Instant::now();
-        while self.0.0.load(Ordering::Relaxed) == 1 && began.elapsed() < patience {
+        while self.0.0.load(Ordering::Relaxed) == 1 && began.elapsed() < timeout {
             if futures_util::poll!(std::pin::pin!(from.readable())).is_ready() {
                 return;
             }
-            // The container may have been put behind this thread, in the queue of the same processor.
+            // The container may be queued behind this thread on the same CPU.
             rustix::thread::sched_yield();
             tokio::task::yield_now().await;
         }
     }
 }
 
-impl Drop for UnderWay {
+impl Drop for InFlightCall {
     fn drop(&mut self) {
         self.0.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -94,31 +94,31 @@ mod tests {
     #[tokio::test]
     async fn a_look_ends_with_an_answer_that_a_task_beside_it_brings() {
         let (mut socket, mut theirs) = socket();
-        let call = UnderWay::among(calls());
+        let call = InFlightCall::among(calls());
         tokio::spawn(async move {
             theirs.write_all(b"hello").expect("written");
             theirs // open until here
         });
-        assert!(ends(call.look_for(socket.reader().expect("registered"), FOR_EVER)).await);
+        assert!(ends(call.spin_for(socket.reader().expect("registered"), FOR_EVER)).await);
     }
 
     #[tokio::test]
     async fn a_look_ends_with_another_call() {
         let (mut socket, _theirs) = socket();
         let calls = calls();
-        let call = UnderWay::among(calls);
+        let call = InFlightCall::among(calls);
         let reader = socket.reader().expect("registered");
-        let another = tokio::spawn(async { UnderWay::among(calls) });
-        assert!(ends(call.look_for(reader, FOR_EVER)).await);
+        let another = tokio::spawn(async { InFlightCall::among(calls) });
+        assert!(ends(call.spin_for(reader, FOR_EVER)).await);
         drop(another.await.expect("the other call"));
-        let alone = tokio::time::timeout(Duration::from_millis(20), call.look_for(reader, FOR_EVER)).await;
+        let alone = tokio::time::timeout(Duration::from_millis(20), call.spin_for(reader, FOR_EVER)).await;
         assert!(alone.is_err(), "alone again, it looks on");
     }
 
     #[tokio::test]
     async fn a_look_ends_when_patience_is_over() {
         let (mut socket, _theirs) = socket();
-        let call = UnderWay::among(calls());
-        assert!(ends(call.look_for(socket.reader().expect("registered"), Duration::from_millis(5))).await);
+        let call = InFlightCall::among(calls());
+        assert!(ends(call.spin_for(socket.reader().expect("registered"), Duration::from_millis(5))).await);
     }
 }

@@ -12,11 +12,11 @@ pub enum Connection {
 /// Why a container gave no answer, as far as it can be told.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Loss {
-    /// It was killed for want of memory.
+    /// The container was OOM-killed.
     OutOfMemory,
-    /// The process of the action ended, where OpenWhisk's runtime has a proxy that outlives it and tells.
+    /// The action's process exited, in a runtime whose OpenWhisk proxy would survive and report that.
     CommandExited,
-    /// The node stopped and killed it: nobody's fault but the platform's.
+    /// The node killed the container at shutdown, which is a platform error.
     NodeStopped,
     Unexplained,
 }

@@ -134,7 +134,7 @@ impl Launcher {
             }
         }
         let variables = value.env.into_iter().map(|(name, value)| (name, as_variable(value)));
-        place(code).map_err(|reason| failed_init(&reason, NO_BINARY))?;
+        install_executable(code).map_err(|reason| failed_init(&reason, NO_BINARY))?;
         match &mut self.protocol {
             Protocol::Loop(action) => {
                 let started = ActionLoop::start(EXECUTABLE, variables);
@@ -173,7 +173,7 @@ fn as_variable(value: Value) -> String {
     }
 }
 
-/// A `line` is an answer if it is an object, an array, or `null`, which the platform refuses in its own words.
+/// Accepts a JSON object, array or `null`. The node rejects `null` later with its own message.
 fn checked_line(line: Vec<u8>) -> Answer {
     let valid = serde_json::from_slice::<&RawValue>(&line);
     match valid.as_ref().map(|raw| raw.get().as_bytes()[0]) {
@@ -183,7 +183,7 @@ fn checked_line(line: Vec<u8>) -> Answer {
 }
 
 /// Makes `code` the executable of the working directory.
-fn place(code: Vec<u8>) -> Result<(), String> {
+fn install_executable(code: Vec<u8>) -> Result<(), String> {
     let folder = Path::new(".");
     if let Some(format) = Format::of(&code) {
         archive::unpack(format, io::Cursor::new(code), folder, Limits::default()).map_err(|error| error.to_string())?;
@@ -212,9 +212,9 @@ fn error(status: u16, text: &str) -> Answer {
     (status, format!("{}\n", serde_json::json!({ "error": text })).into_bytes())
 }
 
-/// Ends the activation's output, before its answer: whoever reads the answer finds all lines in the pipes.
+/// Writes the log sentinels. Called before responding, so the logs are complete when the node reads the response.
 fn end_logs() {
-    // An action may have closed them: then nothing can be said there.
+    // Ignore errors: the streams may be closed.
     let _ = writeln!(io::stdout().lock(), "{SENTINEL}").and_then(|()| io::stdout().flush());
     let _ = writeln!(io::stderr().lock(), "{SENTINEL}");
 }

@@ -1,7 +1,7 @@
-//! Talking to what runs inside a container: the action-proxy contract over one connection, and what its answers mean.
+//! The action-proxy protocol between the node and the runtime inside a container.
 //!
-//! [`proxy_client`] exchanges bytes and tells exactly how far it got; [`outcome`] is the pure table from there to an
-//! activation's response; [`http1`] is the framing of answers.
+//! [`proxy_client`] sends a request and reports how far it got, [`outcome`] maps that to an activation response, and
+//! [`whisp_base::http1`] parses HTTP framing. [`zygote`] controls the Python fork server.
 //!
 //! [`archive`] and [`launch_exec`] are programs of the `whisp` binary that run *inside* containers: see [`run_helper`].
 

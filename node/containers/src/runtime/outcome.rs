@@ -1,4 +1,4 @@
-//! What a container's answers mean: pure tables from a [`CallOutcome`] to an activation's response.
+//! Maps a [`CallOutcome`] to an activation response. No I/O.
 //!
 //! The HTTP status decides, never the language: Node.js answers a throw with 502 and Python with 200, and the records
 //! differ accordingly.
@@ -15,12 +15,12 @@ use serde_json::value::RawValue;
 use super::proxy_client::{AnswerBody, CallOutcome, Observed};
 use crate::runtime::connection::Loss;
 
-/// What `/init` came to.
+/// The result of `/init`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum InitVerdict {
     Initialized,
-    /// The container had no part in it, or asked for it (503): the work belongs into another container, this one away.
-    /// The caller bounds how often, since a container may die at every start.
+    /// The request was not sent, or the container returned 503: destroy it and retry in another. The caller limits
+    /// retries, since a container may die on every start.
     Reschedule,
     /// The activation ends here and the container is destroyed.
     Failed {
@@ -29,7 +29,7 @@ pub enum InitVerdict {
     },
 }
 
-/// What `/run` came to.
+/// The result of `/run`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RunVerdict {
     /// As with [`InitVerdict::Reschedule`]; nothing of the user's has run.
@@ -113,7 +113,7 @@ pub fn classify_run(outcome: &CallOutcome, timeout: Duration, loss: Loss) -> Run
     RunVerdict::Finished { response, timed_out: false, keep_container }
 }
 
-/// The table of statuses and bodies.
+/// Maps an HTTP status and body to a response.
 fn result_of(status: u16, body: &[u8]) -> Response {
     let text = String::from_utf8_lossy(body);
     let size = Some(characters(&text));
@@ -139,7 +139,7 @@ fn failed((status, error): (ActivationStatus, RawJson), size: Option<u64>) -> Re
     Response { status, result: Some(RawJson::checked(&result)), size }
 }
 
-/// A developer error as if a proxy had answered it: then it has the size of that answer.
+/// A developer error with the response size that it would have from OpenWhisk's proxy.
 fn told_by_proxy(text: &str) -> Response {
     let response = failed(developer_error(text), None);
     // The proxy ends its answer with a line end.
@@ -147,7 +147,7 @@ fn told_by_proxy(text: &str) -> Response {
     Response { size, ..response }
 }
 
-/// The action had no part in its end.
+/// The response for a failure that the action did not cause.
 fn platform_error() -> Response {
     failed((ActivationStatus::WhiskError, json_string(messages::ABNORMAL_RUN)), None)
 }
@@ -156,20 +156,20 @@ fn developer_error(text: impl AsRef<str>) -> (ActivationStatus, RawJson) {
     (ActivationStatus::DeveloperError, json_string(text.as_ref()))
 }
 
-/// `text` as JSON, cut where a record has no more room for it: escapes make it up to six times as long.
+/// `text` as a JSON string, truncated to fit in a record. Escaping can make it six times as long.
 fn json_string(text: &str) -> RawJson {
-    // For the object around it.
-    let mut room = LONGEST_RESULT - 64;
+    // Reserve space for the enclosing object.
+    let mut remaining = LONGEST_RESULT - 64;
     let escaped = |character: char| match character {
         '"' | '\\' | '\n' | '\r' | '\t' | '\x08' | '\x0c' => 2,
         '\0'..='\x1f' => 6,
         other => other.len_utf8(),
     };
-    let end = match text.len() * 6 <= room {
+    let end = match text.len() * 6 <= remaining {
         true => None,
-        false => text.char_indices().find(|(_, character)| match room.checked_sub(escaped(*character)) {
+        false => text.char_indices().find(|(_, character)| match remaining.checked_sub(escaped(*character)) {
             Some(left) => {
-                room = left;
+                remaining = left;
                 false
             }
             None => true,
@@ -179,11 +179,11 @@ fn json_string(text: &str) -> RawJson {
 }
 
 fn characters(text: &str) -> u64 {
-    // Counting is a scan of its own only where a character can take more than a byte.
+    // Only non-ASCII text needs its characters counted.
     if text.is_ascii() { text.len() as u64 } else { text.chars().count() as u64 }
 }
 
-/// The text of a cut body, without a character that the cut halved.
+/// Decodes a truncated body, dropping an incomplete final character.
 fn preview(prefix: &[u8]) -> Cow<'_, str> {
     match std::str::from_utf8(prefix) {
         Ok(text) => Cow::Borrowed(text),
@@ -195,7 +195,7 @@ fn preview(prefix: &[u8]) -> Cow<'_, str> {
 
 const JSON_SPACE: [char; 4] = [' ', '\t', '\n', '\r'];
 
-/// What matters of a body: one scan finds it, and no value is built.
+/// The top-level shape of a JSON body, found in one scan without building a value.
 enum Shape<'a> {
     Object { error: Option<&'a RawValue> },
     Array,

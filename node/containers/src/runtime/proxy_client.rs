@@ -1,5 +1,5 @@
-//! One connection to one container's action proxy, by hand: a request goes out, its answer comes back, and the caller
-//! learns exactly how far it got. Whether work may be done again elsewhere depends on nothing else.
+//! A minimal HTTP client for one connection to an action proxy. It reports exactly how far a request got, which
+//! determines whether the activation can be retried elsewhere.
 //!
 //! Whichever worker holds the container's lease can call, without a thread hop: see [`super::socket`].
 //!
@@ -20,8 +20,8 @@ use tokio::{
 use whisp_base::http1::{ChunkedDecoder, Framing, Head, MAX_HEAD, parse_head};
 
 use super::{
-    busy_poll::UnderWay,
-    socket::{READ_SIZE, Registered, Socket, expect_silence, is_readable, read_some},
+    busy_poll::InFlightCall,
+    socket::{READ_SIZE, Registered, Socket, ensure_idle, is_readable, read_some},
 };
 use crate::runtime::connection::Connection;
 
@@ -35,7 +35,7 @@ pub struct ProxyConnection {
     unread: u64,
     /// How long the last answer to `/run` took, if it came.
     last_run: Option<Duration>,
-    /// False while a call is under way and after one that left the connection in an unknown state.
+    /// False during a call, and after one that left the connection in an unknown state.
     usable: bool,
 }
 
@@ -55,7 +55,7 @@ impl Endpoint {
     }
 }
 
-/// How long an answer may be.
+/// Response size limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AnswerLimits {
     /// The longest body that is a result; exactly this is allowed.
@@ -71,7 +71,7 @@ impl Default for AnswerLimits {
     }
 }
 
-/// What came of a call.
+/// The result and duration of a call.
 #[derive(Debug)]
 pub struct CallOutcome {
     pub observed: Observed,
@@ -165,13 +165,13 @@ impl ProxyConnection {
         last: Option<Duration>,
         progress: &mut Progress,
     ) -> io::Result<Answer> {
-        let call = UnderWay::begin();
+        let call = InFlightCall::begin();
         let Self { socket, buffer, unread, .. } = self;
         if *unread > 0 {
             discard(socket.reader()?, unread).await?;
         }
-        // Whether it was closed, or speaks without being asked, is known before anything is sent.
-        expect_silence(socket)?;
+        // Detect a closed connection or unsolicited data before sending anything.
+        ensure_idle(socket)?;
 
         let head = format!(
             "{}\r\nHost: action\r\nContent-Type: application/json\r\nAccept: application/json\r\nContent-Length: {}\r\n\r\n",
@@ -190,7 +190,7 @@ impl ProxyConnection {
         };
 
         buffer.clear();
-        call.look(registered, last).await;
+        call.spin(registered, last).await;
         let head = read_head(registered, buffer).await?;
         buffer.drain(..head.size);
         let body = match head.framing {
@@ -198,7 +198,7 @@ impl ProxyConnection {
             Framing::Chunked => read_chunked(registered, buffer, limits).await?,
             Framing::Absent => return Err(broken("response has no body")),
         };
-        // What follows an answer unasked would be taken for the next one's.
+        // Trailing bytes would be mistaken for the next response.
         progress.clean = head.keep_alive && !answered_early && buffer.is_empty();
         Ok(Answer { status: head.status, body })
     }
@@ -208,7 +208,7 @@ impl ProxyConnection {
 struct Progress {
     /// Bytes of the request that the kernel took.
     sent: usize,
-    /// The whole exchange ended as HTTP wants it.
+    /// The exchange completed and the connection can be reused.
     clean: bool,
 }
 
@@ -243,8 +243,8 @@ impl Request<'_> {
         Ok(true)
     }
 
-    /// Sends what is left as the socket takes it. True: the proxy answered before it had read all, as it may when it refuses
-    /// a long request; then its answer counts and the rest does not.
+    /// Sends the rest of the request. Returns true if the proxy responds early, for example to reject a large request;
+    /// the remainder is then not sent.
     async fn send_rest(&mut self, to: &Registered, progress: &mut Progress) -> io::Result<bool> {
         while !self.is_empty() {
             let mut ready = to.ready(Interest::READABLE | Interest::WRITABLE).await?;
@@ -262,7 +262,7 @@ impl Request<'_> {
     }
 }
 
-/// Room for the first read of an answer: small results fit whole.
+/// Size of the first read, enough for a small response.
 const FIRST_READ: usize = 4 << 10;
 
 async fn read_head(from: &Registered, buffer: &mut Vec<u8>) -> io::Result<Head> {
@@ -276,8 +276,8 @@ async fn read_head(from: &Registered, buffer: &mut Vec<u8>) -> io::Result<Head> 
             }
             return Ok(head);
         }
-        let room = if buffer.is_empty() { FIRST_READ } else { MAX_HEAD.saturating_sub(buffer.len()).max(1) };
-        read_some(from, buffer, room).await?;
+        let max_bytes = if buffer.is_empty() { FIRST_READ } else { MAX_HEAD.saturating_sub(buffer.len()).max(1) };
+        read_some(from, buffer, max_bytes).await?;
     }
 }
 
@@ -296,8 +296,8 @@ async fn read_sized(
     let mut body = Vec::with_capacity(wanted.min(1 << 20));
     body.extend(buffer.drain(..at_hand));
     while body.len() < wanted {
-        let room = wanted - body.len();
-        read_some(from, &mut body, room).await?;
+        let max_bytes = wanted - body.len();
+        read_some(from, &mut body, max_bytes).await?;
     }
     if !too_long {
         return Ok(AnswerBody::Whole(body));

@@ -1,7 +1,7 @@
 //! The socket to a container's action proxy, for whichever worker holds the container's lease.
 //!
-//! It belongs to no tokio runtime: a call registers it with the runtime it runs on. There it stays registered until another
-//! runtime wants it, so that a worker who calls the same container again asks the kernel for nothing.
+//! The socket is not bound to one tokio runtime. A call registers it with the current runtime, and the registration is
+//! kept until another runtime needs it, so repeated calls from one worker do not register again.
 
 use std::{
     io,
@@ -17,13 +17,13 @@ use tokio::{
 
 use crate::runtime::connection::Connection;
 
-/// A connection that a runtime tells the readiness of.
+/// A connection registered with a runtime's reactor.
 pub(super) type Registered = AsyncFd<Arc<Connection>>;
 
 #[derive(Debug)]
 pub(super) struct Socket {
     connection: Arc<Connection>,
-    /// For reading, and with whom.
+    /// The read registration and its runtime.
     registered: Option<(Id, Registered)>,
 }
 
@@ -53,8 +53,7 @@ impl Socket {
         Ok(&self.registered.insert(registered).1)
     }
 
-    /// Registered for reading and writing, until it is dropped. A socket that is hardly ever full should not wake anybody
-    /// each time it can be written.
+    /// Registers for reading and writing until dropped. Write interest is temporary to avoid needless wakeups.
     pub fn reader_and_writer(&mut self) -> io::Result<Registered> {
         self.registered = None;
         self.register(Interest::READABLE | Interest::WRITABLE)
@@ -88,23 +87,22 @@ impl AsRawFd for Connection {
     }
 }
 
-/// Appends at least one and at most `room` bytes to `to`. Never beyond `room`: what follows must stay in the socket, where
-/// the next call looks for it.
-pub(super) async fn read_some(from: &Registered, to: &mut Vec<u8>, room: usize) -> io::Result<()> {
-    // A container that never ends to speak has the thread only for its turn.
+/// Appends between one and `max_bytes` bytes to `to`. Further bytes must stay in the socket for the next call.
+pub(super) async fn read_some(from: &Registered, to: &mut Vec<u8>, max_bytes: usize) -> io::Result<()> {
+    // Yield periodically, so that a container that never stops sending cannot monopolize the thread.
     tokio::task::coop::consume_budget().await;
     loop {
         let mut ready = from.readable().await?;
         let length = to.len();
-        let room = room.min(READ_SIZE);
-        to.resize(length + room, 0);
+        let max_bytes = max_bytes.min(READ_SIZE);
+        to.resize(length + max_bytes, 0);
         let read = rustix::net::recv(from, &mut to[length..], RecvFlags::DONTWAIT).map(|(_, read)| read);
         to.truncate(length + read.unwrap_or(0));
         match read {
             Ok(0) => return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the container closed the connection")),
             Ok(read) => {
-                // That was all there was, so that the next call need not look in vain.
-                if read < room {
+                // A short read drained the socket. Clearing readiness saves the next call a syscall.
+                if read < max_bytes {
                     ready.clear_ready();
                 }
                 return Ok(());
@@ -116,11 +114,11 @@ pub(super) async fn read_some(from: &Registered, to: &mut Vec<u8>, room: usize) 
     }
 }
 
-/// Room made for one read.
+/// Maximum size of one read.
 pub(super) const READ_SIZE: usize = 64 << 10;
 
-/// Nothing to read and not closed.
-pub(super) fn expect_silence(socket: &impl AsFd) -> io::Result<()> {
+/// Fails if the socket is closed or has unread data.
+pub(super) fn ensure_idle(socket: &impl AsFd) -> io::Result<()> {
     let mut byte = [0u8; 1];
     match rustix::net::recv(socket, &mut byte[..], RecvFlags::PEEK | RecvFlags::DONTWAIT) {
         Err(rustix::io::Errno::AGAIN) => Ok(()),
@@ -130,7 +128,7 @@ pub(super) fn expect_silence(socket: &impl AsFd) -> io::Result<()> {
     }
 }
 
-/// Something to read, or the end.
+/// Whether the socket has data or is at EOF.
 pub(super) fn is_readable(socket: &impl AsFd) -> io::Result<bool> {
     let mut byte = [0u8; 1];
     match rustix::net::recv(socket, &mut byte[..], RecvFlags::PEEK | RecvFlags::DONTWAIT) {

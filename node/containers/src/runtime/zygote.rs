@@ -1,11 +1,11 @@
-//! A warmed Python: started once, with the launcher and common modules loaded, and forked for each container. A fork
-//! costs a millisecond where an interpreter's start costs tens.
+//! A Python fork server. It starts once, preloads the launcher and common modules, and forks for each container. A fork
+//! takes about a millisecond; starting an interpreter takes tens.
 //!
 //! The forked process enters its container's sandbox by itself, before any code of the user's runs, with the steps that
 //! the sandbox describes; the zygote holds no secret and no other container's descriptors. What all its children share,
 //! as on any fork server, is the seed of their string hashes and the layout of their memory.
 //!
-//! The other side is `launchers/zygote.py`.
+//! The server is `node/launchers/zygote.py`.
 
 use std::{
     io::{self, IoSlice},
@@ -28,20 +28,20 @@ use tracing::warn;
 
 const LOG_TARGET: &str = "node::runtime::zygote";
 
-/// Most descriptors that one order carries.
+/// Maximum number of descriptors in a fork request.
 const MAX_FDS: usize = 32;
 
-/// A zygote answers within this or is given up.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// Send and receive timeout of the control socket.
+const CONTROL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A running zygote; dropping it ends it, and leaves its children alone.
+/// A running zygote. Dropping it kills the zygote but not its children.
 #[derive(Debug)]
 pub struct Zygote {
     control: OwnedFd,
     child: Child,
 }
 
-/// What a new container's process gets.
+/// A fork request.
 #[derive(Debug)]
 pub struct Order<'a, Steps> {
     /// Its whole environment, apart from what the steps add.
@@ -74,7 +74,7 @@ impl Zygote {
     pub fn start(python: &Path, program: &Path, unpacker: &Path) -> io::Result<Self> {
         let (control, theirs) = socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
         for timeout in [sockopt::Timeout::Recv, sockopt::Timeout::Send] {
-            sockopt::set_socket_timeout(&control, timeout, Some(PATIENCE))?;
+            sockopt::set_socket_timeout(&control, timeout, Some(CONTROL_TIMEOUT))?;
         }
         let mut command = Command::new(python);
         command.args(PYTHON_OPTIONS).arg(program).arg(unpacker);

@@ -1,4 +1,4 @@
-//! What a container is created with. Pure.
+//! Builds the container creation request. No I/O.
 //!
 //! Source: apache/openwhisk `DockerContainer.create`, `DockerContainerFactory.createContainer`.
 
@@ -10,8 +10,8 @@ use protocol::ByteSize;
 use super::extra::Extra;
 use crate::backend::ContainerSpec;
 
-/// Size at which the engine begins another log file, and how many it keeps: an action that floods its logs must not fill
-/// the disk. Lines are read while an activation runs, so that none of those which count is lost.
+/// Log rotation size and file count, so that an action cannot fill the disk. Logs are read while an activation runs, so
+/// rotation loses no line within the log limit.
 const LOG_FILE: &str = "64m";
 const LOG_FILES: &str = "2";
 
@@ -71,19 +71,19 @@ pub(super) fn arguments(common: &Common, spec: &ContainerSpec, image: &str) -> C
     }
 }
 
-/// The operator's own after those of every container.
+/// The default values followed by the operator's.
 fn joined(own: impl IntoIterator<Item = String>, extra: Option<&[String]>) -> Vec<String> {
     own.into_iter().chain(extra.into_iter().flatten().cloned()).collect()
 }
 
-/// The operator may raise or lower the one that every container has.
+/// The operator's ulimits, plus the default `nofile` limit unless it is overridden.
 fn ulimits(extra: &[ResourcesUlimits]) -> Vec<ResourcesUlimits> {
     let files = ResourcesUlimits { name: Some("nofile".to_owned()), soft: Some(1024), hard: Some(1024) };
     let replaced = extra.iter().any(|limit| limit.name == files.name);
     Some(files).filter(|_| !replaced).into_iter().chain(extra.iter().cloned()).collect()
 }
 
-/// Containers of this memory that the node has room for, the divisor of whatever is shared out.
+/// How many containers of this size fit in the pool. CPU is divided by this number.
 fn shares(pool: ByteSize, memory: ByteSize) -> u64 {
     (pool.as_mib() / memory.as_mib().max(1)).max(1)
 }
@@ -177,7 +177,7 @@ mod tests {
         assert_eq!(body["User"], "1000");
     }
 
-    /// OpenWhisk's list, as reference and release have it: every kind with the image that its container is created from.
+    /// Every kind in OpenWhisk's manifest, with the image that its container is created from.
     const UPSTREAM: [(&str, &str); 13] = [
         ("nodejs:18", "action-nodejs-v18"),
         ("nodejs:20", "action-nodejs-v20"),

@@ -1,4 +1,4 @@
-//! One container.
+//! A Docker container: connecting, pausing, and finding out why it exited.
 
 use std::{
     convert::Infallible,
@@ -30,44 +30,44 @@ const LOG_TARGET: &str = "node::containers::backend::docker::container";
 /// Where the action proxy of every image listens.
 const PORT: u16 = 8080;
 
-/// For one attempt to connect: on the same machine it takes microseconds, if it does not fail.
-const CONNECT: Duration = Duration::from_secs(1);
+/// Timeout of one connection attempt. A successful local connect takes microseconds.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Between attempts where nobody listens yet.
+/// Retry interval while the runtime is not listening yet.
 const CONNECT_POLL: Duration = Duration::from_millis(2);
 
-/// How long a container without code may take until it listens; then it waits unfrozen.
-const LISTEN: Duration = Duration::from_secs(10);
+/// How long to wait for a prewarmed container to listen. After that it is left unpaused.
+const LISTEN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long the reason of a lost connection is looked for, and how often: the engine tells it late.
-const REASON_PATIENCE: Duration = Duration::from_secs(2);
+/// Timeout and interval for polling the exit reason, which the engine reports with a delay.
+const EXIT_REASON_TIMEOUT: Duration = Duration::from_secs(2);
 const REASON_POLL: Duration = Duration::from_millis(5);
-/// The same where the end does not look like a kill.
-const EXIT_PATIENCE: Duration = Duration::from_millis(200);
-/// Exit code of what was killed by `SIGKILL`, the only way of the kernel's.
+/// Shorter timeout used when the exit code does not indicate a kill.
+const NORMAL_EXIT_TIMEOUT: Duration = Duration::from_millis(200);
+/// Exit code after `SIGKILL`, the signal that the OOM killer sends.
 const KILLED: i64 = 128 + 9;
 
-/// Dropping it removes it.
+/// A started container, removed on drop.
 #[derive(Debug)]
 pub(super) struct DockerContainer {
     engine: Engine,
     claim: Claim,
     network: String,
-    /// None if it had ended by the time it was looked at.
+    /// `None` if the container had exited before its first inspection.
     incarnation: Option<Incarnation>,
     logs: Logs,
     sentinelled: bool,
-    /// The image is a user's, who answers for what it does.
-    is_users: bool,
-    /// It was seen to have ended.
-    is_over: bool,
+    /// The image is user-supplied, so its failures are developer errors.
+    is_user_image: bool,
+    /// The container is known to have exited.
+    has_exited: bool,
     /// It was connected to before.
     was_reached: bool,
-    /// A frozen container without code wakes up when it is first connected to.
+    /// Prewarmed and paused. The first connection unpauses the container.
     resting: bool,
 }
 
-/// One life of a container, and its address in it. Another container may have the address afterwards.
+/// One run of a container and its address, which may be reassigned after it exits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Incarnation {
     address: IpAddr,
@@ -83,14 +83,14 @@ struct State {
     log: Option<PathBuf>,
 }
 
-/// What becomes a container.
+/// Arguments of [`DockerContainer::new`].
 pub(super) struct Parts {
     pub engine: Engine,
     pub claim: Claim,
     pub network: String,
     pub logs: Logs,
     pub sentinelled: bool,
-    pub is_users: bool,
+    pub is_user_image: bool,
 }
 
 impl DockerContainer {
@@ -99,7 +99,7 @@ impl DockerContainer {
     /// # Errors
     /// The engine's, or [`EngineError::Refused`] if it runs and has no address; the claim comes back.
     pub async fn new(parts: Parts) -> Result<Self, (Claim, EngineError)> {
-        let Parts { engine, claim, network, logs, sentinelled, is_users } = parts;
+        let Parts { engine, claim, network, logs, sentinelled, is_user_image } = parts;
         let mut container = Self {
             engine,
             claim,
@@ -107,8 +107,8 @@ impl DockerContainer {
             incarnation: None,
             logs,
             sentinelled,
-            is_users,
-            is_over: false,
+            is_user_image,
+            has_exited: false,
             was_reached: false,
             resting: false,
         };
@@ -120,7 +120,7 @@ impl DockerContainer {
             let message = format!("container has no address on network '{}'", container.network);
             return Err((container.claim, EngineError::Refused { what: "assign an address", status: 0, message }));
         }
-        container.is_over = !state.running;
+        container.has_exited = !state.running;
         container.incarnation = state.incarnation;
         if let Some(log) = state.log {
             container.logs.locate(log);
@@ -139,26 +139,26 @@ impl DockerContainer {
         self.incarnation.as_ref().map(|incarnation| SocketAddr::new(incarnation.address, PORT))
     }
 
-    /// Fails if it has ended since it was started.
-    async fn check_life(&mut self) -> io::Result<()> {
-        // If that cannot be told, the container is of no use, and nobody's fault but the platform's.
+    /// Fails if the container has exited or restarted.
+    async fn ensure_running(&mut self) -> io::Result<()> {
+        // A failed inspection makes the container unusable and counts as a platform error.
         let state = self.state().await.map_err(|error| io::Error::new(io::ErrorKind::NotConnected, error))?;
         if !state.running || state.incarnation != self.incarnation {
-            self.is_over = !state.running;
+            self.has_exited = !state.running;
             return Err(self.ended());
         }
         Ok(())
     }
 
-    /// It lives no more, by its own doing if its image is a user's.
+    /// The error for an exited container: a developer error for user images, otherwise a platform error.
     fn ended(&self) -> io::Error {
-        let kind = if self.is_users { io::ErrorKind::ConnectionAborted } else { io::ErrorKind::NotConnected };
+        let kind = if self.is_user_image { io::ErrorKind::ConnectionAborted } else { io::ErrorKind::NotConnected };
         io::Error::new(kind, "container has exited")
     }
 
     async fn freeze(&mut self) -> Result<(), EngineError> {
         let name = self.claim.name().to_owned();
-        // Also if the answer is lost: then it may be.
+        // Set before the call: the container may be paused even if the response is lost.
         self.claim.paused = true;
         self.engine.call(Call::Pause, |docker| async move { docker.pause_container(&name).await }).await
     }
@@ -173,12 +173,12 @@ impl DockerContainer {
     }
 }
 
-/// Tries for a while, as most runtimes listen soon after their start. The engine is asked about each refusal that remains,
-/// which costs more than a hundred of these attempts.
-async fn connect_soon(address: SocketAddr) -> io::Result<TcpStream> {
+/// Retries briefly, since most runtimes listen soon after starting. Each returned failure triggers an inspection, which
+/// costs more than a hundred attempts.
+async fn connect_with_retry(address: SocketAddr) -> io::Result<TcpStream> {
     let until = Instant::now() + CONNECT_RETRY;
     loop {
-        let connected = time::timeout(CONNECT, TcpStream::connect(address)).await;
+        let connected = time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
         match connected.unwrap_or_else(|late| Err(late.into())) {
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused && Instant::now() < until => {
                 time::sleep(CONNECT_POLL).await;
@@ -211,19 +211,19 @@ impl Container for DockerContainer {
         self.claim.name()
     }
 
-    /// A new connection to this very container: that it lived, with its address, before *and* after means that nobody else
-    /// had the address in between.
+    /// Connects to this container. Seeing the same incarnation before and after connecting proves that the address was
+    /// not reassigned in between.
     async fn connect(&mut self) -> io::Result<Connection> {
         if self.resting {
             self.thaw().await.map_err(|error| io::Error::new(io::ErrorKind::NotConnected, error))?;
         }
         let Some(address) = self.address() else { return Err(self.ended()) };
         if self.was_reached {
-            // Nobody may be there any more, which takes long to find out by connecting.
-            self.check_life().await?;
+            // Check first: connecting to an address that no longer exists is slow to fail.
+            self.ensure_running().await?;
         }
-        let connected = connect_soon(address).await;
-        self.check_life().await?;
+        let connected = connect_with_retry(address).await;
+        self.ensure_running().await?;
         self.was_reached = true;
         Ok(Connection::Tcp(connected?.into_std()?))
     }
@@ -239,25 +239,30 @@ impl Container for DockerContainer {
     async fn collect_logs(&mut self, request: LogRequest) -> CollectedLogs {
         let end = match request.wait_for_sentinels && self.sentinelled {
             true => End::Sentinels,
-            false if self.is_over => End::OfContainer,
+            false if self.has_exited => End::OfContainer,
             false => End::Now,
         };
         self.logs.collect(request, end).await
     }
 
     async fn why_lost(&mut self, _: Endpoint) -> Loss {
-        let mut until = Instant::now() + REASON_PATIENCE;
+        let mut until = Instant::now() + EXIT_REASON_TIMEOUT;
         loop {
             let state = self.state().await;
-            self.is_over = state.as_ref().is_ok_and(|state| !state.running);
+            self.has_exited = state.as_ref().is_ok_and(|state| !state.running);
             match state {
                 Ok(state) if state.killed_for_memory => return Loss::OutOfMemory,
                 Ok(state) if !state.running && state.exit_code != Some(KILLED) => {
-                    until = until.min(Instant::now() + EXIT_PATIENCE);
+                    until = until.min(Instant::now() + NORMAL_EXIT_TIMEOUT);
                 }
                 Ok(_) => {}
                 Err(error) => {
-                    tracing::warn!(target: LOG_TARGET, container = self.name(), %error, "failed to inspect container after losing its connection");
+                    tracing::warn!(
+                        target: LOG_TARGET,
+                        container = self.name(),
+                        %error,
+                        "failed to inspect container after losing its connection"
+                    );
                     return Loss::Unexplained;
                 }
             }
@@ -278,9 +283,9 @@ impl Container for DockerContainer {
 
     async fn rest(&mut self) -> io::Result<()> {
         let Some(address) = self.address() else { return Ok(()) };
-        let deadline = Instant::now() + LISTEN;
-        // Nothing is sent, so whose address it is does not matter.
-        while !matches!(time::timeout(CONNECT, TcpStream::connect(address)).await, Ok(Ok(_))) {
+        let deadline = Instant::now() + LISTEN_TIMEOUT;
+        // Nothing is sent, so a reassigned address is harmless.
+        while !matches!(time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_))) {
             if Instant::now() >= deadline {
                 return Ok(());
             }
@@ -289,7 +294,12 @@ impl Container for DockerContainer {
         match self.freeze().await {
             Ok(()) => self.resting = true,
             Err(error) if error.is_refusal() => {
-                tracing::warn!(target: LOG_TARGET, container = self.name(), %error, "failed to pause prewarmed container; leaving it running");
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    container = self.name(),
+                    %error,
+                    "failed to pause prewarmed container; leaving it running"
+                );
             }
             Err(error) => return Err(io::Error::other(error)),
         }

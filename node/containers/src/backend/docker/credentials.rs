@@ -1,4 +1,4 @@
-//! Credentials for registries, as Docker's own clients keep them: the member `auths` of a `config.json`.
+//! Registry credentials from the `auths` object of a Docker client's `config.json`.
 //!
 //! Source: docker/cli `cli/config/configfile/file.go`, `cli/config/credentials/file_store.go`.
 
@@ -15,19 +15,19 @@ use super::images::registry;
 
 const LOG_TARGET: &str = "node::containers::backend::docker::credentials";
 
-/// How `docker login` calls Docker's own registry.
+/// The key under which `docker login` stores Docker Hub credentials.
 const DOCKER_HUB: &str = "https://index.docker.io/v1/";
 
-/// How images call it.
+/// Docker Hub's host names in image references.
 const DOCKER_HUB_NAMES: [&str; 2] = ["docker.io", "index.docker.io"];
 
-/// A file with credentials. It is read again for each pull: those of some registries live for hours only.
+/// A credentials file. Reread for each pull, because some registry tokens expire within hours.
 #[derive(Debug, Clone)]
 pub(super) struct Credentials {
     path: PathBuf,
 }
 
-/// Why a file with credentials is of no use. What is in it is not repeated.
+/// Why a credentials file is unusable. Never includes secrets.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
     #[error("registry credentials file {path} cannot be read: {source}")]
@@ -36,7 +36,7 @@ pub enum CredentialsError {
     Malformed { path: PathBuf, reason: String },
 }
 
-/// What is known here of a `config.json`.
+/// The fields of `config.json` that are used.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct File {
@@ -60,21 +60,25 @@ struct Auth {
 }
 
 impl Credentials {
-    /// Those in the file `path`.
+    /// Validates the credentials file at `path`.
     ///
     /// # Errors
-    /// If it is of no use now; later it is looked at again.
+    /// If the file is unreadable or malformed.
     pub async fn open(path: PathBuf) -> Result<Self, CredentialsError> {
         let credentials = Self { path };
         let File { creds_store, cred_helpers, .. } = credentials.read().await?;
         if !creds_store.is_empty() || !cred_helpers.is_empty() {
             let path = credentials.path.display();
-            tracing::warn!(target: LOG_TARGET, %path, "Docker credential helpers are not supported; using only the `auths` entries of the file");
+            tracing::warn!(
+                target: LOG_TARGET,
+                %path,
+                "Docker credential helpers are not supported; using only the `auths` entries of the file"
+            );
         }
         Ok(credentials)
     }
 
-    /// Those for the registry of `image`, if there are any.
+    /// The credentials for the registry of `image`, if any.
     ///
     /// # Errors
     /// [`CredentialsError`]
@@ -126,7 +130,7 @@ impl Auth {
     }
 }
 
-/// `https://host:port/path` without what is around the host.
+/// Strips the scheme and path from `https://host:port/path`.
 fn host(server: &str) -> &str {
     let server = server.strip_prefix("https://").or_else(|| server.strip_prefix("http://")).unwrap_or(server);
     server.split('/').next().unwrap_or(server)

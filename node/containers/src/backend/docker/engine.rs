@@ -1,5 +1,5 @@
-//! The Docker engine behind its socket, with a bound on every call. It may hang, vanish, or come back as another version:
-//! each call says so in time, and the first one after its return works again.
+//! Docker engine client with a timeout on every call. If the engine hangs, stops or restarts as another version, calls
+//! fail in bounded time and the client reconnects on the next call.
 
 use std::{
     fmt,
@@ -15,17 +15,17 @@ use super::metrics::DockerMetrics;
 
 const LOG_TARGET: &str = "node::containers::backend::docker::engine";
 
-/// Until the engine has told its version, or answered a ping; as long as OpenWhisk has it.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// Timeout of version requests and pings, as in OpenWhisk.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// For the longest of all calls.
-const PULL: Duration = Duration::from_secs(600);
+/// Timeout of an image pull, the longest call.
+const PULL_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The header with a registry's credentials.
 const CREDENTIALS: &str = "x-registry-auth";
 
-/// How often an engine that is busy with a call is asked whether it is there at all.
-const WATCH: Duration = Duration::from_secs(5);
+/// Interval between liveness pings during a call.
+const PING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What the engine is asked to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,7 +46,7 @@ pub(super) enum Call {
 }
 
 impl Call {
-    /// In metrics.
+    /// The metric label.
     pub fn name(self) -> &'static str {
         match self {
             Self::Version => "version",
@@ -63,7 +63,7 @@ impl Call {
         }
     }
 
-    /// What an engine that does not do it could not do.
+    /// The operation as a verb phrase for error messages.
     pub fn what(self) -> &'static str {
         match self {
             Self::Version => "report its version",
@@ -82,13 +82,13 @@ impl Call {
         }
     }
 
-    /// The longest time.
+    /// The call's timeout.
     ///
     /// Source: apache/openwhisk `application.conf`, `docker.client.timeouts`.
     fn limit(self) -> Duration {
         match self {
-            Self::Pull => PULL,
-            Self::Version => PATIENCE,
+            Self::Pull => PULL_TIMEOUT,
+            Self::Version => PROBE_TIMEOUT,
             Self::Pause | Self::Unpause => Duration::from_secs(10),
             _ => Duration::from_secs(60),
         }
@@ -98,27 +98,27 @@ impl Call {
 /// Why a call has no result.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum EngineError {
-    /// Nobody is there, or nobody who answers. Whether the call had an effect is not known.
+    /// The engine is unreachable or unresponsive. The call may have taken effect.
     #[error("the Docker engine at {socket} does not answer: {reason}")]
     Silent { socket: String, reason: String },
-    /// It is there, and took too long. Whether the call had an effect is not known.
+    /// The engine is responsive, but the call timed out. It may have taken effect.
     #[error("the Docker engine did not {what} within {limit:?}")]
     TooSlow { what: &'static str, limit: Duration },
-    /// It refused. `status` is that of HTTP, 0 for a failure in the midst of an answer, or one that cannot be read.
+    /// The engine rejected the call. `status` is the HTTP status, or 0 for a mid-stream error or unparsable response.
     #[error("the Docker engine could not {what}: {message}")]
     Refused { what: &'static str, status: u16, message: String },
-    /// Something of this node's own is missing for the call.
+    /// The call was not sent because a local prerequisite failed.
     #[error("{0}")]
     NotAsked(String),
 }
 
 impl EngineError {
-    /// The thing of the call is not there.
+    /// The container, image or network does not exist.
     pub fn is_not_found(&self) -> bool {
         matches!(self, Self::Refused { status: 404, .. })
     }
 
-    /// The engine has decided: the call had no effect.
+    /// The engine rejected the call, so it had no effect.
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::Refused { .. })
     }
@@ -130,13 +130,13 @@ pub(super) struct Engine(Arc<Inner>);
 
 struct Inner {
     socket: String,
-    /// All calls run here, whoever makes them: a connection belongs to the runtime that opened it, and one that is dropped
-    /// half-way would leave the caller in doubt about what it did.
+    /// Runs all calls: a connection is bound to the runtime that opened it, and a cancelled call has an unknown
+    /// outcome.
     runtime: Handle,
-    /// Speaks the version that the engine speaks; none after the engine was silent.
+    /// Client for the negotiated API version. Cleared when the engine becomes unavailable.
     client: Mutex<Option<Docker>>,
     metrics: DockerMetrics,
-    /// Whether the last call was answered, once one was: so that silence and return are each logged once.
+    /// Whether the engine is available, so that each transition is logged once. `None` until its first response.
     answers: Mutex<Option<bool>>,
 }
 
@@ -146,7 +146,7 @@ impl fmt::Debug for Engine {
     }
 }
 
-/// What answers.
+/// The engine's version and the negotiated API version.
 #[derive(Debug)]
 pub(super) struct Version {
     pub engine: String,
@@ -163,7 +163,7 @@ impl Engine {
         &self.0.runtime
     }
 
-    /// Asks the engine who it is.
+    /// Queries the engine's version.
     pub async fn version(&self) -> Result<Version, EngineError> {
         let version = self.call(Call::Version, |docker| async move {
             let engine = docker.version().await?.version.unwrap_or_default();
@@ -172,7 +172,7 @@ impl Engine {
         version.await
     }
 
-    /// Makes a call, within its time. Not cancelled when the future is dropped.
+    /// Runs a call with its timeout. Dropping the future does not cancel the call.
     pub async fn call<T, F>(
         &self,
         what: Call,
@@ -187,10 +187,10 @@ impl Engine {
             let began = Instant::now();
             let outcome = engine.bounded(what, call).await;
             engine.0.metrics.called(what, began.elapsed(), outcome.is_err());
-            engine.learn(&outcome);
+            engine.track_availability(&outcome);
             outcome
         });
-        // It ends with the runtime only, as the node does.
+        // The task is cancelled only when the runtime shuts down.
         running.await.unwrap_or_else(|aborted| Err(self.silent(aborted)))
     }
 
@@ -204,7 +204,7 @@ impl Engine {
         let called = tokio::select! {
             called = call(docker) => called,
             () = time::sleep(limit) => return Err(EngineError::TooSlow { what, limit }),
-            reason = silence(&watched) => return Err(self.silent(reason)),
+            reason = ping_until_failure(&watched) => return Err(self.silent(reason)),
         };
         called.map_err(|error| match error {
             Error::DockerResponseServerError { status_code: status, message } => {
@@ -218,29 +218,29 @@ impl Engine {
         })
     }
 
-    /// A client that speaks the engine's version: that of engines from 20.10 on, which the next one may not speak any more.
+    /// A client with a negotiated API version, since newer engines may drop the versions that Docker 20.10 supports.
     pub async fn client(&self) -> Result<Docker, EngineError> {
         if let Some(docker) = self.0.client.lock().clone() {
             return Ok(docker);
         }
-        // Each call has a bound of its own; this one is for none.
-        let docker = Docker::connect_with_unix(&self.0.socket, PULL.as_secs(), API_DEFAULT_VERSION)
+        // Each call has its own timeout, so the client's is set to the longest of them.
+        let docker = Docker::connect_with_unix(&self.0.socket, PULL_TIMEOUT.as_secs(), API_DEFAULT_VERSION)
             .map_err(|error| self.silent(with_causes(&error)))?;
-        let negotiated = time::timeout(PATIENCE, docker.negotiate_version()).await;
+        let negotiated = time::timeout(PROBE_TIMEOUT, docker.negotiate_version()).await;
         let docker = negotiated
-            .map_err(|_| self.silent(format!("version negotiation timed out after {PATIENCE:?}")))?
+            .map_err(|_| self.silent(format!("version negotiation timed out after {PROBE_TIMEOUT:?}")))?
             .map_err(|error| self.silent(with_causes(&error)))?;
         let version = docker.client_version();
-        let docker = docker.with_request_modifier(move |request| mended(&version, request));
+        let docker = docker.with_request_modifier(move |request| patch_request(&version, request));
         *self.0.client.lock() = Some(docker.clone());
         Ok(docker)
     }
 
-    /// What a call tells about the engine.
-    fn learn<T>(&self, outcome: &Result<T, EngineError>) {
+    /// Updates the engine's availability from the outcome of a call.
+    fn track_availability<T>(&self, outcome: &Result<T, EngineError>) {
         let gone = match outcome {
             Err(EngineError::Silent { .. }) => true,
-            // Another version has taken the place of the one that was asked first.
+            // The engine changed version after negotiation.
             Err(EngineError::Refused { status: 400, message, .. }) if message.contains("client version") => true,
             _ => false,
         };
@@ -251,7 +251,11 @@ impl Engine {
         match (outcome, *answers) {
             (Err(error), Some(true)) if gone => {
                 *answers = Some(false);
-                tracing::error!(target: LOG_TARGET, %error, "Docker engine is unavailable; containers cannot be started or removed until it recovers");
+                tracing::error!(
+                    target: LOG_TARGET,
+                    %error,
+                    "Docker engine is unavailable; containers cannot be started or removed until it recovers"
+                );
             }
             (_, Some(false)) if !gone => {
                 *answers = Some(true);
@@ -267,9 +271,9 @@ impl Engine {
     }
 }
 
-/// Mends what the library (0.21) sends. It negotiates a version and then leaves it out of its paths, which any engine answers
-/// in its own newest; and it writes credentials in the wrong alphabet of base64.
-fn mended(version: &impl fmt::Display, mut request: BollardRequest) -> BollardRequest {
+/// Works around two bugs in bollard 0.21: it omits the negotiated version from paths, so the engine uses its newest
+/// API, and it encodes credentials with the wrong base64 alphabet.
+fn patch_request(version: &impl fmt::Display, mut request: BollardRequest) -> BollardRequest {
     let mut parts = request.uri().clone().into_parts();
     let path = parts.path_and_query.as_ref().map_or("/", |path| path.as_str());
     if !path.starts_with("/v1.") {
@@ -278,7 +282,7 @@ fn mended(version: &impl fmt::Display, mut request: BollardRequest) -> BollardRe
     if let Ok(uri) = parts.try_into() {
         *request.uri_mut() = uri;
     }
-    // Engines take the alphabet of URLs alone, and take anything else for no credentials at all.
+    // The engine accepts only URL-safe base64 and treats anything else as no credentials.
     if let Some(value) = request.headers_mut().get_mut(CREDENTIALS)
         && let Ok(text) = value.to_str()
         && let Ok(safe) = text.replace('+', "-").replace('/', "_").try_into()
@@ -288,19 +292,19 @@ fn mended(version: &impl fmt::Display, mut request: BollardRequest) -> BollardRe
     request
 }
 
-/// Returns when the engine does not even answer a ping, and why.
-async fn silence(docker: &Docker) -> String {
+/// Pings the engine until a ping fails, and returns the reason.
+async fn ping_until_failure(docker: &Docker) -> String {
     loop {
-        time::sleep(WATCH).await;
-        match time::timeout(PATIENCE, docker.ping()).await {
+        time::sleep(PING_INTERVAL).await;
+        match time::timeout(PROBE_TIMEOUT, docker.ping()).await {
             Ok(Ok(_)) => {}
             Ok(Err(error)) => return with_causes(&error),
-            Err(_) => return format!("ping timed out after {PATIENCE:?}"),
+            Err(_) => return format!("ping timed out after {PROBE_TIMEOUT:?}"),
         }
     }
 }
 
-/// The library's errors hide what happened in their sources.
+/// Formats `error` with its source chain, where bollard keeps the actual cause.
 fn with_causes(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();

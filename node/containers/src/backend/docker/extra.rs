@@ -1,5 +1,5 @@
-//! Arguments of `docker run` that the operator adds to those of every container. The engine knows members of a body where its
-//! command line has flags; these are translated as that does it.
+//! Extra `docker run` flags that the operator sets for every container, translated to API fields as the Docker CLI
+//! does.
 //!
 //! Source: apache/openwhisk `application.conf`, `container-args.extra-args`; docker/cli `cli/command/container/opts.go`.
 
@@ -19,7 +19,7 @@ pub enum ExtraError {
     Invalid { flag: String, value: String, reason: String },
 }
 
-/// What they make of a container.
+/// The parsed flags as container settings.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Extra {
     pub env: Vec<String>,
@@ -28,7 +28,7 @@ pub(super) struct Extra {
     pub host: HostConfig,
 }
 
-/// Those that do not change what the node must rely on: names, networks, limits and logs are its own.
+/// Supported flags. Excludes what the node must control: names, networks, limits and logging.
 const KNOWN: [&str; 23] = [
     "add-host",
     "cap-add",
@@ -148,7 +148,7 @@ fn size(value: &str) -> Result<i64, String> {
     number(&value[..digits])?.checked_mul(unit).ok_or_else(|| "value is too large".to_owned())
 }
 
-/// `HOST[:CONTAINER[:rwm]]`, where the second may be the third.
+/// Parses `HOST[:CONTAINER[:rwm]]` or `HOST:rwm`.
 fn device(value: &str) -> Result<DeviceMapping, String> {
     let is_permissions = |text: &str| !text.is_empty() && text.bytes().all(|byte| b"rwm".contains(&byte));
     let (host, container, permissions) = match value.split(':').collect::<Vec<_>>()[..] {
@@ -172,7 +172,7 @@ fn ulimit(value: &str) -> Result<ResourcesUlimits, String> {
     Ok(ResourcesUlimits { name: Some(name.to_owned()), soft: Some(number(soft)?), hard: Some(number(hard)?) })
 }
 
-/// The engine wants the profile itself where the command line has its file.
+/// Inlines a seccomp profile: the CLI takes a path, but the API takes the contents.
 fn security(value: &str) -> Result<String, String> {
     match value.strip_prefix("seccomp=") {
         None | Some("unconfined" | "builtin") => Ok(value.to_owned()),

@@ -30,22 +30,22 @@ const LOG_TARGET: &str = "node::containers::backend::docker::images";
 pub struct ManagedImage {
     /// As it is pulled: `openwhisk/action-nodejs-v20:nightly`.
     pub name: String,
-    /// It writes a line after each activation by which the end of its logs is known.
+    /// The image writes the log sentinel after each activation.
     pub sentinelled: bool,
 }
 
-/// What is known of images before any is used.
+/// Settings for resolving image names.
 #[derive(Debug, Clone, Default)]
 pub struct ImageConfig {
     /// By kind.
     pub managed: BTreeMap<String, ManagedImage>,
     /// The manifest's `blackboxes`.
     pub blackboxes: Vec<String>,
-    /// Goes before the manifest's images that name no registry; empty: Docker's own.
+    /// Registry for manifest images that name none. Empty means Docker Hub.
     pub runtimes_registry: String,
     /// The same for users' images.
     pub user_images_registry: String,
-    /// Users' images that begin with this folder are taken as they lie here.
+    /// User images with this prefix use the local copy instead of being pulled for each container.
     pub local_images_prefix: Option<String>,
 }
 
@@ -54,21 +54,21 @@ pub struct ImageConfig {
 pub(super) struct Image {
     pub name: String,
     pub sentinelled: bool,
-    /// A user named it, and answers for it.
-    pub is_users: bool,
-    /// It is pulled before every new container, although it may be here. One that is missing is pulled in any case.
+    /// The image is user-supplied, so its failures are developer errors.
+    pub is_user_image: bool,
+    /// Pull before creating each container, even if cached. A missing image is pulled regardless.
     pub always_pulled: bool,
 }
 
 impl Image {
-    /// It may be somebody else's by now, so an old copy does not do.
+    /// Whether a failed pull is fatal: `latest` may have moved, so a cached copy cannot be used.
     pub fn must_be_pulled(&self) -> bool {
         self.always_pulled && matches!(tag(&self.name), None | Some("latest"))
     }
 }
 
 impl ImageConfig {
-    /// What `manifest` says, and nothing else.
+    /// The images of `manifest`, with default settings.
     pub fn new(manifest: &Manifest) -> Self {
         let managed = manifest.runtimes.values().flatten().map(|runtime| {
             let image = ManagedImage { name: runtime.image.pull_name(), sentinelled: runtime.is_sentinelled };
@@ -86,7 +86,7 @@ impl ImageConfig {
             return Ok(Image {
                 name: from_registry(&self.runtimes_registry, &managed.name),
                 sentinelled: managed.sentinelled,
-                is_users: false,
+                is_user_image: false,
                 always_pulled: false,
             });
         };
@@ -97,7 +97,7 @@ impl ImageConfig {
         Ok(Image {
             name: if local { image.clone() } else { from_registry(registry, image) },
             sentinelled: listed || local,
-            is_users: true,
+            is_user_image: true,
             always_pulled: !listed && !local,
         })
     }
@@ -112,7 +112,7 @@ fn from_registry(prefix: &str, name: &str) -> String {
     }
 }
 
-/// The registry that an image names; `None`: Docker's own.
+/// The registry in an image name. `None` means Docker Hub.
 pub(super) fn registry(name: &str) -> Option<&str> {
     let (first, _) = name.split_once('/')?;
     (first.contains(['.', ':']) || first == "localhost").then_some(first)
@@ -124,7 +124,7 @@ fn tag(name: &str) -> Option<&str> {
     name[last..].split_once(':').map(|(_, tag)| tag)
 }
 
-/// `name` without tag, and the tag that it has or stands for.
+/// Splits `name` into repository and tag, which defaults to `latest`.
 fn parts(name: &str) -> (&str, &str) {
     match tag(name) {
         Some(tag) => (&name[..name.len() - tag.len() - 1], tag),
@@ -151,7 +151,7 @@ impl Pulls {
         Self { engine, credentials, running: Arc::default() }
     }
 
-    /// Brings the newest image `name`.
+    /// Pulls the image `name`, or joins a pull in progress.
     pub async fn pull(&self, name: &str) -> Result<(), EngineError> {
         let pull = {
             let mut running = self.running.lock();
@@ -167,9 +167,14 @@ impl Pulls {
             let began = std::time::Instant::now();
             let pulled = pulls.carry_out(&name).await;
             pulls.running.lock().remove(&name);
-            // Why one failed is said by whoever wanted it.
+            // The caller reports failures.
             if pulled.is_ok() {
-                tracing::info!(target: LOG_TARGET, image = name, seconds = began.elapsed().as_secs_f64(), "image pulled");
+                tracing::info!(
+                    target: LOG_TARGET,
+                    image = name,
+                    seconds = began.elapsed().as_secs_f64(),
+                    "image pulled"
+                );
             }
             pulled
         };
@@ -223,7 +228,7 @@ mod tests {
             |name: &str| (image("blackbox", Some(name)).always_pulled, image("blackbox", Some(name)).sentinelled);
         let node = image("nodejs:20", None);
         assert_eq!((node.name.as_str(), node.sentinelled), ("openwhisk/action-nodejs-v20:nightly", true));
-        assert!(!node.is_users && !node.always_pulled && !node.must_be_pulled());
+        assert!(!node.is_user_image && !node.always_pulled && !node.must_be_pulled());
         assert!(!image("old:1", None).sentinelled);
         // Listed ones; an absent tag is `latest`.
         for listed in ["openwhisk/dockerskeleton:nightly", "openwhisk/example", "openwhisk/example:latest"] {

@@ -1,5 +1,4 @@
-//! The file in which the engine's `json-file` driver keeps a container's output, read where it lies on this machine: a line costs
-//! the engine nothing more than to write it.
+//! Reads a container's `json-file` log directly from disk, which spares the engine from streaming it.
 //!
 //! Source: moby `daemon/logger/jsonfilelog`, `daemon/logger/loggerutils/logfile.go`.
 
@@ -18,12 +17,12 @@ use crate::logs::Stream;
 
 const CHUNK: usize = 16 << 10;
 
-/// Reads forward from the beginning. The engine renames a file that is full and begins another.
+/// A sequential reader that follows log rotation.
 #[derive(Debug)]
 pub(super) struct LogFile {
     path: PathBuf,
     file: File,
-    /// What was read and not taken, from `taken` on.
+    /// Read buffer. Bytes from `taken` onward are unparsed.
     read: Vec<u8>,
     taken: usize,
 }
@@ -41,12 +40,12 @@ struct Line<'a> {
 
 impl LogFile {
     /// # Errors
-    /// If this process cannot read it: the engine may see other folders than the node, or let nobody in.
+    /// If the file cannot be opened, for example from another mount namespace or without permission.
     pub fn open(path: PathBuf) -> io::Result<Self> {
         Ok(Self { file: File::open(&path)?, path, read: Vec::new(), taken: 0 })
     }
 
-    /// The next entry that was written; `None`: there is none yet. What was just written is read from memory.
+    /// The next entry, or `None` if there is none yet. Recent writes are served from the page cache.
     ///
     /// # Errors
     /// If it cannot be read, or is not what the driver writes.
@@ -73,11 +72,11 @@ impl LogFile {
         match self.path.metadata() {
             Ok(newest) if newest.ino() != self.file.metadata()?.ino() => {}
             Ok(_) => return Ok(false),
-            // It is between two files, or removed with its container.
+            // The log is being rotated, or was removed with its container.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
             Err(error) => return Err(error),
         }
-        // Lines may have come before it was renamed, and none comes after.
+        // Drain the lines written before rotation. The old file receives no more.
         if self.read_chunk()? {
             return Ok(true);
         }

@@ -1,8 +1,8 @@
-//! A container's output as the engine keeps it, from where the previous activation's ended.
+//! Collects each activation's logs from the Docker engine, continuing where the previous activation ended.
 //!
-//! The engine's `json-file` driver splits, stamps and orders lines. Its file is read where this process may. Elsewhere one stream
-//! of them is followed for as long as the container lives, which takes the engine far more time. Either way no line is read twice
-//! or lost between two activations.
+//! The `json-file` driver splits, timestamps and orders lines. Its file is read directly if accessible. Otherwise one
+//! API log stream is followed for the container's lifetime, which costs the engine far more. Either way no line is
+//! duplicated or lost between activations.
 
 use std::{convert::Infallible, path::PathBuf, pin::pin, time::Duration};
 
@@ -27,32 +27,32 @@ use crate::{
 
 const LOG_TARGET: &str = "node::containers::backend::docker::logs";
 
-/// The engine keeps what nobody reads. Only an activation that takes longer than this could fill the files it keeps.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// Delay before reading logs during an activation. Shorter activations cannot fill the files that the engine retains.
+const DRAIN_DELAY: Duration = Duration::from_secs(1);
 
-/// Where no line says that it was the last, one that the engine itself has not read yet may still come. So long a silence is taken
-/// for the end: a short one where the container waits for its next activation, else a longer one.
-const SETTLED: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(200));
+/// Without sentinels, logs count as complete after this quiet period, since the engine may still be copying lines. The
+/// first value applies if the container will be reused, the second otherwise.
+const QUIET_PERIOD: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(200));
 
-/// Entries of at most 16 KiB that are on their way.
-const AHEAD: usize = 64;
+/// Capacity of the log stream channel, in entries of at most 16 KiB.
+const STREAM_CAPACITY: usize = 64;
 
-/// Between two looks at a file in which nothing new was: at first, when the engine is likely to write at this moment, and at most.
-const LOOK: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(64));
+/// Initial and maximum interval for polling the log file. Starts short because a write is likely imminent.
+const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(64));
 
 /// The log of one container.
 #[derive(Debug)]
 pub(super) struct Logs {
     engine: Engine,
     container: String,
-    /// The driver's file until somebody asks for entries, if the engine has told it and this process may read it.
+    /// The driver's log file, if accessible. Moves to `entries` on first use.
     file: Option<LogFile>,
-    /// From the first entry on; read since somebody first asked.
+    /// The entry source, chosen on first use and read from the beginning.
     entries: Option<Entries>,
     last: Option<Entry>,
     is_broken: bool,
-    /// The container has ended, and the engine has written all that it had to say.
-    is_over: bool,
+    /// The container has exited and its log is complete.
+    has_exited: bool,
     buffer: LogBuffer,
 }
 
@@ -66,15 +66,15 @@ enum Entries {
 /// Where the lines of an activation end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum End {
-    /// At the lines by which the runtime says so.
+    /// At the runtime's sentinel lines.
     Sentinels,
-    /// About where the engine is now: there will be no such lines.
+    /// At about the current end of the log; no sentinels are expected.
     Now,
-    /// With the life of the container, which is over.
+    /// At the end of the log of an exited container.
     OfContainer,
 }
 
-/// The engine told no more although there may be more.
+/// Reading failed before the end of the log.
 #[derive(Debug)]
 struct Broken;
 
@@ -97,20 +97,19 @@ impl Logs {
             entries: None,
             last: None,
             is_broken: false,
-            is_over: false,
+            has_exited: false,
             buffer: LogBuffer::new(capacity),
         }
     }
 
-    /// The driver's file is at `path` for the engine, and perhaps for this process. Opened now: the first of several may be full
-    /// before anybody asks.
+    /// Opens the driver's log file if accessible. Done eagerly because it may be rotated before the first read.
     pub fn locate(&mut self, path: PathBuf) {
         self.file = LogFile::open(path).ok();
     }
 
-    /// Reads whatever comes, for ever. Cancel safe: an entry goes from the channel to the buffer in one step.
+    /// Reads entries into the buffer forever. Cancel safe: each entry is received and buffered in one step.
     pub async fn drain(&mut self) -> Infallible {
-        time::sleep(PATIENCE).await;
+        time::sleep(DRAIN_DELAY).await;
         while let Some(Ok(entry)) = self.next().await {
             self.take(entry);
         }
@@ -120,17 +119,17 @@ impl Logs {
     /// Ends the activation, whose lines are all those up to `end`.
     pub async fn collect(&mut self, request: LogRequest, end: End) -> CollectedLogs {
         if request.limit.bytes() == 0 && self.entries.is_none() {
-            return CollectedLogs::default(); // nobody will ever ask: the limit is the same for all activations here
+            return CollectedLogs::default(); // all activations in this container have the same limit
         }
         let longest = longest_wait(request.limit);
-        self.is_over |= end == End::OfContainer;
+        self.has_exited |= end == End::OfContainer;
         let complete = match end {
             End::Sentinels => self.read_to_sentinels(longest).await,
-            // Here the end is certain to come: only the engine can be slow, and its silence says nothing.
+            // The log is certain to end, so a quiet period only means that the engine is slow.
             End::OfContainer => time::timeout(longest, self.read_to_end()).await.is_ok_and(|whole| whole),
             End::Now => {
-                let settled = if request.developer_error { SETTLED.1 } else { SETTLED.0 };
-                // What is in the file is there to be read; of a stream it may still be on its way.
+                let settled = if request.developer_error { QUIET_PERIOD.1 } else { QUIET_PERIOD.0 };
+                // File contents are readable at once; streamed entries may still be in flight.
                 let newest = match self.entries() {
                     Entries::File(_) => Ok(None),
                     Entries::Stream(_) => self.newest().await,
@@ -144,7 +143,7 @@ impl Logs {
         self.buffer.collect(request, !complete, clock::now())
     }
 
-    /// Ends early after too long a silence: what is missing may never come.
+    /// Reads until both sentinels arrive. Gives up after a quiet period, since they may never come.
     async fn read_to_sentinels(&mut self, longest: Duration) -> bool {
         let latest = Instant::now() + longest;
         while !self.buffer.is_complete() {
@@ -163,7 +162,7 @@ impl Logs {
         true
     }
 
-    /// Reads up to the entry `newest`, and on until none came for so long as `settled`.
+    /// Reads through `newest`, then until the log has been quiet for `settled`.
     async fn read_to(&mut self, newest: Option<Entry>, settled: Duration) -> bool {
         while newest.is_some() && self.last != newest {
             let Some(Ok(entry)) = self.next().await else { return false };
@@ -196,9 +195,9 @@ impl Logs {
         if self.is_broken {
             return Some(Err(Broken));
         }
-        let is_over = self.is_over;
+        let has_exited = self.has_exited;
         let next = match self.entries() {
-            Entries::File(file) => next_of(file, is_over).await,
+            Entries::File(file) => next_of(file, has_exited).await,
             Entries::Stream(entries) => entries.recv().await,
         };
         self.is_broken = matches!(next, Some(Err(Broken)));
@@ -219,27 +218,27 @@ impl Logs {
     }
 }
 
-/// The next entry of `file`; `None`: it ends, as it does once the container `is_over`. Cancel safe.
-async fn next_of(file: &mut LogFile, is_over: bool) -> Option<Result<Entry, Broken>> {
-    let mut pause = LOOK.0;
+/// Waits for the next entry. Returns `None` at the end of the file if the container has exited. Cancel safe.
+async fn next_of(file: &mut LogFile, has_exited: bool) -> Option<Result<Entry, Broken>> {
+    let mut pause = POLL_INTERVAL.0;
     loop {
-        // A file may hold megabytes that are there at once, and others wait for this thread.
+        // Yield periodically: the file may hold megabytes of entries.
         tokio::task::consume_budget().await;
         match file.next() {
-            Ok(None) if !is_over => time::sleep(pause).await,
+            Ok(None) if !has_exited => time::sleep(pause).await,
             Ok(next) => return next.map(Ok),
             Err(error) => {
                 tracing::warn!(target: LOG_TARGET, %error, "failed to read container log file");
                 return Some(Err(Broken));
             }
         }
-        pause = LOOK.1.min(pause * 2);
+        pause = POLL_INTERVAL.1.min(pause * 2);
     }
 }
 
 /// All entries of `container` from the first one on, as they are written.
 fn follow(engine: &Engine, container: String) -> mpsc::Receiver<Result<Entry, Broken>> {
-    let (sender, entries) = mpsc::channel(AHEAD);
+    let (sender, entries) = mpsc::channel(STREAM_CAPACITY);
     let client = engine.clone();
     engine.runtime().spawn(async move {
         let reason = tokio::select! {
@@ -249,14 +248,14 @@ fn follow(engine: &Engine, container: String) -> mpsc::Receiver<Result<Entry, Br
         };
         if let Some(reason) = reason {
             tracing::debug!(target: LOG_TARGET, container, reason, "container log stream failed");
-            // Whoever left needs no reason.
+            // The receiver may have been dropped.
             drop(sender.send(Err(Broken)).await);
         }
     });
     entries
 }
 
-/// Sends entries to the last. Returns why there is none after those that were sent; `None`: the container's log ends there.
+/// Forwards entries until the stream ends. Returns the reason if it failed.
 async fn forward(engine: &Engine, container: &str, to: &mpsc::Sender<Result<Entry, Broken>>) -> Option<String> {
     let docker = match engine.client().await {
         Ok(docker) => docker,

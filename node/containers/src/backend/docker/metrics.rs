@@ -16,7 +16,7 @@ use super::engine::Call;
 
 type Labels = [(&'static str, &'static str); 1];
 
-/// What calls to the Docker engine take, and how many have no result; cheap to clone.
+/// Latencies and failure counts of Docker engine calls. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct DockerMetrics {
     seconds: Family<Labels, Histogram, fn() -> Histogram>,

@@ -1,7 +1,7 @@
-//! The network of the containers: by default one of the node's own, a bridge on which containers cannot speak to each other.
-//! Anybody on Docker's `bridge` could call `/run` of anybody else's action.
+//! The container network. By default the node creates a bridge with inter-container traffic disabled, because on
+//! Docker's default `bridge` any container could call another action's `/run`.
 //!
-//! The node finds containers by their addresses on it, and they find the node's API at its gateway.
+//! The node reaches containers by IP address, and they reach its API at the gateway.
 
 use std::{collections::HashMap, net::IpAddr};
 
@@ -15,22 +15,22 @@ use super::{
 
 const LOG_TARGET: &str = "node::containers::backend::docker::network";
 
-/// Whether containers on a bridge may speak to each other.
-const NEIGHBOURS: &str = "com.docker.network.bridge.enable_icc";
+/// Bridge option that enables inter-container communication.
+const ENABLE_ICC: &str = "com.docker.network.bridge.enable_icc";
 
 #[derive(Debug)]
 pub(super) struct Network {
     engine: Engine,
     name: String,
-    /// The operator's own is used as it is.
+    /// Ownership label of a node-managed network. `None` for the operator's network, which is never modified.
     own: Option<(&'static str, String)>,
-    /// Where it was at start, so that it is there again if it has to be made anew.
-    place: Mutex<Option<IpamConfig>>,
-    neighbours: bool,
+    /// Address range at startup, reused if the network has to be recreated.
+    subnet: Mutex<Option<IpamConfig>>,
+    icc_enabled: bool,
 }
 
 impl Network {
-    /// Uses the network `configured`, or makes the node's own, called `name`, with a label that says whose it is.
+    /// Uses the `configured` network, or creates one called `name` with the ownership `label`.
     pub async fn start(
         engine: Engine,
         configured: Option<String>,
@@ -45,7 +45,7 @@ impl Network {
                 reason: "each container needs its own IP address; use a bridge network".to_owned(),
             });
         }
-        let network = Self { engine, name, own, place: Mutex::default(), neighbours: false };
+        let network = Self { engine, name, own, subnet: Mutex::default(), icc_enabled: false };
         let found = match network.inspect().await {
             Err(error) if error.is_not_found() && network.own.is_some() => {
                 network.create().await?;
@@ -59,10 +59,10 @@ impl Network {
             let reason = format!("network is not owned by this node: label {key} is not {value}");
             return Err(StartError::Network { name: network.name, reason });
         }
-        let neighbours =
-            found.options.as_ref().and_then(|options| options.get(NEIGHBOURS)).is_none_or(|on| on != "false");
-        let place = found.ipam.and_then(|ipam| ipam.config?.into_iter().find(|place| address(place).is_some()));
-        Ok(Self { place: Mutex::new(place), neighbours, ..network })
+        let icc_enabled =
+            found.options.as_ref().and_then(|options| options.get(ENABLE_ICC)).is_none_or(|on| on != "false");
+        let subnet = found.ipam.and_then(|ipam| ipam.config?.into_iter().find(|subnet| address(subnet).is_some()));
+        Ok(Self { subnet: Mutex::new(subnet), icc_enabled, ..network })
     }
 
     pub fn name(&self) -> &str {
@@ -71,13 +71,13 @@ impl Network {
 
     /// The machine's own address on it.
     pub fn gateway(&self) -> Option<IpAddr> {
-        self.place.lock().as_ref().and_then(address)
+        self.subnet.lock().as_ref().and_then(address)
     }
 
-    /// What containers lack, or have too much, on it.
+    /// Warnings about missing isolation or connectivity.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
-        if self.neighbours {
+        if self.icc_enabled {
             warnings.push(format!("containers on the Docker network '{}' can reach each other", self.name));
         }
         if self.gateway().is_none() {
@@ -87,7 +87,7 @@ impl Network {
         warnings
     }
 
-    /// Makes the node's own anew if somebody removed it.
+    /// Recreates the node-managed network if it was removed.
     pub async fn repair(&self) -> Result<(), EngineError> {
         match self.inspect().await {
             Err(error) if error.is_not_found() && self.own.is_some() => {
@@ -98,7 +98,7 @@ impl Network {
         }
     }
 
-    /// Removes the node's own. No container may be left on it.
+    /// Removes the node-managed network, which must have no containers.
     pub async fn remove(&self) -> Result<(), EngineError> {
         if self.own.is_none() {
             return Ok(());
@@ -116,13 +116,13 @@ impl Network {
     }
 
     async fn create(&self) -> Result<(), EngineError> {
-        let place = self.place.lock().clone();
+        let subnet = self.subnet.lock().clone();
         let request = NetworkCreateRequest {
             name: self.name.clone(),
             driver: Some("bridge".to_owned()),
-            options: Some(HashMap::from([(NEIGHBOURS.to_owned(), "false".to_owned())])),
+            options: Some(HashMap::from([(ENABLE_ICC.to_owned(), "false".to_owned())])),
             labels: self.own.clone().map(|(key, value)| HashMap::from([(key.to_owned(), value)])),
-            ipam: place.map(|place| Ipam { config: Some(vec![place]), ..Ipam::default() }),
+            ipam: subnet.map(|subnet| Ipam { config: Some(vec![subnet]), ..Ipam::default() }),
             ..NetworkCreateRequest::default()
         };
         let created =
@@ -132,8 +132,8 @@ impl Network {
 }
 
 /// The gateway of an IPv4 network.
-fn address(place: &IpamConfig) -> Option<IpAddr> {
+fn address(subnet: &IpamConfig) -> Option<IpAddr> {
     // Some engines give it with the length of the network's prefix.
-    let address = place.gateway.as_deref()?.split('/').next()?.parse().ok()?;
+    let address = subnet.gateway.as_deref()?.split('/').next()?.parse().ok()?;
     Some(address).filter(IpAddr::is_ipv4)
 }

@@ -1,5 +1,5 @@
-//! The end of containers. What a node made and does not hold any more is removed, whatever happened meanwhile: the engine was
-//! gone, a call was lost half-way, or the node itself crashed. Containers carry a label that says whose they are.
+//! Container removal. Every container that has this node's ownership label and no claim is eventually removed, even
+//! after an engine outage, a lost response or a node crash.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -20,21 +20,21 @@ use super::engine::{Call, Engine, EngineError};
 
 const LOG_TARGET: &str = "node::containers::backend::docker::removal";
 
-/// Between attempts to remove what could not be removed; doubles up to the second.
+/// Initial and maximum delay of the exponential backoff between sweeps.
 const RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
-/// When it is looked whether a call that was lost half-way had an effect after all: each so long after the one before.
-const DOUBT: [Duration; 4] =
+/// Delays between the sweeps that follow a creation with an unknown outcome.
+const IN_DOUBT_SWEEP_DELAYS: [Duration; 4] =
     [Duration::from_secs(1), Duration::from_secs(5), Duration::from_secs(20), Duration::from_secs(60)];
 
-/// Removals at a time when many are due.
-const AT_ONCE: usize = 8;
+/// Maximum number of concurrent removals in a sweep.
+const MAX_CONCURRENT_REMOVALS: usize = 8;
 
-/// Until it is looked again whether the last ones are gone.
-const GOING: Duration = Duration::from_millis(20);
+/// Interval for checking at shutdown whether all containers are gone.
+const SHUTDOWN_POLL: Duration = Duration::from_millis(20);
 
-/// Longest that a stopping node waits.
-const SHUTDOWN_PATIENCE: Duration = Duration::from_secs(30);
+/// How long shutdown waits for containers to be removed.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Removes this node's containers. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -44,31 +44,35 @@ pub(super) struct Removal(Arc<Inner>);
 struct Inner {
     engine: Engine,
     label: (&'static str, String),
-    /// Names of containers that are held by somebody.
+    /// Names of claimed containers.
     held: Mutex<HashSet<String>>,
-    /// Something that is not held may be left.
+    /// Wakes the sweeper when an unclaimed container may exist.
     due: Notify,
 }
 
-/// Held by whoever uses the container `name`. Dropping it removes the container beside the path.
+/// Protects the container `name` from sweeps. Dropping the claim removes the container in the background.
 #[derive(Debug)]
 pub(super) struct Claim {
     name: String,
-    /// It is frozen.
+    /// The container may be paused.
     pub paused: bool,
     removal: Removal,
     released: bool,
 }
 
 impl Removal {
-    /// Removes what an earlier process left, then keeps removing what could not be removed at once.
+    /// Removes orphans of a previous run, then starts the sweeper that retries failed removals.
     pub async fn start(engine: Engine, label: (&'static str, String)) -> (Self, AbortOnDropHandle<()>) {
         let removal = Self(Arc::new(Inner { engine, label, held: Mutex::default(), due: Notify::new() }));
         match removal.sweep().await {
             Ok(0) => {}
             Ok(count) => tracing::info!(target: LOG_TARGET, count, "removed orphaned containers of a previous run"),
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, %error, "failed to remove orphaned containers of a previous run; retrying");
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    %error,
+                    "failed to remove orphaned containers of a previous run; retrying"
+                );
                 removal.0.due.notify_one();
             }
         }
@@ -76,7 +80,7 @@ impl Removal {
         (removal, AbortOnDropHandle::new(sweeper))
     }
 
-    /// From now on the container `name` is somebody's.
+    /// Marks the container `name` as in use.
     pub fn claim(&self, name: String) -> Claim {
         self.0.held.lock().insert(name.clone());
         Claim { name, paused: false, removal: self.clone(), released: false }
@@ -89,17 +93,24 @@ impl Removal {
             loop {
                 match self.sweep().await {
                     Ok(0) => return,
-                    // Somebody may still be about one of them.
-                    Ok(_) => time::sleep(GOING).await,
+                    // Another removal may still be in progress.
+                    Ok(_) => time::sleep(SHUTDOWN_POLL).await,
                     Err(error) => {
-                        tracing::warn!(target: LOG_TARGET, %error, "failed to remove containers during shutdown; retrying");
+                        tracing::warn!(
+                            target: LOG_TARGET,
+                            %error,
+                            "failed to remove containers during shutdown; retrying"
+                        );
                         time::sleep(RETRY.0).await;
                     }
                 }
             }
         };
-        if time::timeout(SHUTDOWN_PATIENCE, all_gone).await.is_err() {
-            tracing::error!(target: LOG_TARGET, "timed out removing containers; the next start with this data directory will remove them");
+        if time::timeout(SHUTDOWN_TIMEOUT, all_gone).await.is_err() {
+            tracing::error!(
+                target: LOG_TARGET,
+                "timed out removing containers; the next start with this data directory will remove them"
+            );
         }
     }
 
@@ -129,20 +140,25 @@ impl Removal {
         let left: Vec<_> = left.filter(|(name, _)| !self.0.held.lock().contains(name)).collect();
         let count = left.len();
         let removals = futures_util::stream::iter(left).map(|(name, paused)| self.remove(name, paused));
-        let outcomes: Vec<_> = removals.buffer_unordered(AT_ONCE).collect().await;
+        let outcomes: Vec<_> = removals.buffer_unordered(MAX_CONCURRENT_REMOVALS).collect().await;
         outcomes.into_iter().collect::<Result<(), _>>().map(|()| count)
     }
 
     async fn remove(&self, name: String, paused: bool) -> Result<(), EngineError> {
         let removed = self.0.engine.call(Call::Remove, move |docker| async move {
             if paused && let Err(error) = docker.unpause_container(&name).await {
-                tracing::debug!(target: LOG_TARGET, container = name, %error, "failed to unpause container before removal");
+                tracing::debug!(
+                    target: LOG_TARGET,
+                    container = name,
+                    %error,
+                    "failed to unpause container before removal"
+                );
             }
             let options = RemoveContainerOptionsBuilder::new().force(true).v(true).build();
             docker.remove_container(&name, Some(options)).await
         });
         match removed.await {
-            // Gone, or somebody is about it.
+            // Already removed, or removal is in progress.
             Err(EngineError::Refused { status: 404 | 409, .. }) => Ok(()),
             removed => removed,
         }
@@ -151,7 +167,7 @@ impl Removal {
     async fn release(&self, name: String, paused: bool) {
         self.0.held.lock().remove(&name);
         if let Err(error) = self.remove(name.clone(), paused).await {
-            // That the engine is silent is known.
+            // The engine client logs outages.
             if !matches!(error, EngineError::Silent { .. }) {
                 tracing::warn!(target: LOG_TARGET, container = name, %error, "failed to remove container; retrying");
             }
@@ -171,13 +187,13 @@ impl Claim {
         self.removal.release(self.name.clone(), self.paused).await;
     }
 
-    /// As [`Claim::remove`], for a container that may come to be only after its removal: the answer to its creation is lost.
+    /// Like [`Claim::remove`], but sweeps again later: the create response was lost, so the container may still appear.
     pub async fn remove_in_doubt(self) {
         let removal = self.removal.clone();
         self.remove().await;
         let runtime = removal.0.engine.runtime().clone();
         runtime.spawn(async move {
-            for pause in DOUBT {
+            for pause in IN_DOUBT_SWEEP_DELAYS {
                 time::sleep(pause).await;
                 removal.0.due.notify_one();
             }

@@ -7,7 +7,7 @@ use protocol::messages;
 use tokio::time::Instant;
 use whisp_sandbox::Sandbox;
 
-use super::{launcher_socket::Door, output::Output};
+use super::{launcher_socket::LauncherSocket, output::Output};
 use crate::{
     backend::{CollectedLogs, Connection, Container, LogRequest, Loss},
     logs::Stream,
@@ -16,31 +16,37 @@ use crate::{
 
 const LOG_TARGET: &str = "node::containers::backend::process::container";
 
-/// How long the reason of an end is looked for, and how often. The kernel counts a kill before it kills, so what is not
-/// known now will hardly be; upstream's two seconds are for Docker, which tells it late.
-const REASON_PATIENCE: Duration = Duration::from_millis(100);
+/// Timeout and interval for polling the exit reason. The kernel counts an OOM kill before delivering it, so a short
+/// wait suffices. OpenWhisk waits two seconds because Docker reports late.
+const EXIT_REASON_TIMEOUT: Duration = Duration::from_millis(100);
 const REASON_POLL: Duration = Duration::from_millis(5);
 
 /// Dropping it kills its processes.
 pub(super) struct ProcessContainer {
     name: String,
     sandbox: Sandbox,
-    door: Door,
+    launcher_socket: LauncherSocket,
     output: Output,
-    /// One process is both the action and what OpenWhisk has as a proxy beside it.
+    /// One process is both action and proxy, whereas OpenWhisk's runtime has a separate proxy process.
     is_its_own_proxy: bool,
     paused: bool,
 }
 
 impl ProcessContainer {
-    pub fn new(name: String, sandbox: Sandbox, door: Door, output: Output, is_its_own_proxy: bool) -> Self {
-        Self { name, sandbox, door, output, is_its_own_proxy, paused: false }
+    pub fn new(
+        name: String,
+        sandbox: Sandbox,
+        launcher_socket: LauncherSocket,
+        output: Output,
+        is_its_own_proxy: bool,
+    ) -> Self {
+        Self { name, sandbox, launcher_socket, output, is_its_own_proxy, paused: false }
     }
 
     async fn killed_for_memory(&mut self) -> bool {
-        let until = Instant::now() + REASON_PATIENCE;
+        let until = Instant::now() + EXIT_REASON_TIMEOUT;
         loop {
-            // In this order: what killed the processes is known before they have ended.
+            // Check liveness first: an OOM kill is recorded before the processes exit.
             let alive = self.sandbox.is_alive();
             if self.sandbox.killed_for_memory() {
                 return true;
@@ -60,13 +66,13 @@ impl Container for ProcessContainer {
     }
 
     async fn connect(&mut self) -> io::Result<Connection> {
-        self.door.connect().map(Connection::Unix)
+        self.launcher_socket.connect().map(Connection::Unix)
     }
 
     async fn connect_beside(&mut self) -> io::Result<Connection> {
-        match &self.door {
-            Door::Pair(_) => Err(io::ErrorKind::Unsupported.into()),
-            Door::Listener { .. } => self.connect().await,
+        match &self.launcher_socket {
+            LauncherSocket::Pair(_) => Err(io::ErrorKind::Unsupported.into()),
+            LauncherSocket::Listener { .. } => self.connect().await,
         }
     }
 
@@ -108,7 +114,7 @@ impl Container for ProcessContainer {
 
     async fn destroy(self: Box<Self>) {
         let Self { name, sandbox, paused, .. } = *self;
-        // A frozen process takes note of its end only when it runs.
+        // A frozen process handles the kill signal only after it is thawed.
         if paused && let Err(error) = sandbox.thaw().await {
             tracing::warn!(target: LOG_TARGET, container = name, %error, "failed to unpause container before removal");
         }

@@ -1,5 +1,5 @@
-//! How the node reaches the launcher in a container: descriptor 3 is either the other end of the one connection there is, or
-//! a socket that listens, so that several activations can be there at once.
+//! The socket between the node and a container's launcher. Descriptor 3 is one end of a socket pair or, for concurrent
+//! activations, a listening socket.
 
 use std::{
     fs::{self, DirBuilder},
@@ -19,26 +19,26 @@ use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 
 const LOG_TARGET: &str = "node::containers::backend::process::door";
 
-/// The folder of the sockets that listen, which only the node can enter.
+/// The directory of listening sockets, accessible only to the node.
 #[derive(Debug)]
-pub(super) struct Doors {
+pub(super) struct SocketDir {
     folder: OwnedFd,
     next: AtomicU64,
 }
 
-/// The node's side.
+/// The node's end of a launcher's socket.
 #[derive(Debug)]
-pub(super) enum Door {
+pub(super) enum LauncherSocket {
     Pair(UnixStream),
     Listener {
         path: PathBuf,
-        /// The first connection there. Nothing is asked on it; that it ends tells the launcher that the node is no more.
-        #[allow(dead_code, reason = "held for its end")]
+        /// The first connection, which carries no requests. EOF on it tells the launcher that the node has exited.
+        #[allow(dead_code, reason = "held for its Drop")]
         lifeline: UnixStream,
     },
 }
 
-impl Doors {
+impl SocketDir {
     /// Empties or makes the folder in `state_dir`.
     ///
     /// # Errors
@@ -53,18 +53,18 @@ impl Doors {
         Ok(Self { folder: fs::File::open(&folder)?.into(), next: AtomicU64::new(0) })
     }
 
-    /// A door whose launcher listens, and the launcher's descriptor.
+    /// Creates a listening socket. Returns the node's handle and the launcher's descriptor.
     ///
     /// # Errors
     /// If there are no descriptors, or the folder cannot be written.
-    pub fn listener(&self) -> io::Result<(Door, OwnedFd)> {
-        // Through the descriptor: a socket's path has 107 bytes at most.
+    pub fn listener(&self) -> io::Result<(LauncherSocket, OwnedFd)> {
+        // Address the directory by descriptor, because socket paths are limited to 107 bytes.
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let path = PathBuf::from(format!("/proc/self/fd/{}/{number}", self.folder.as_raw_fd()));
         let listener = UnixListener::bind(&path)?;
         let connected = connect(&path);
         match connected {
-            Ok(lifeline) => Ok((Door::Listener { path, lifeline }, listener.into())),
+            Ok(lifeline) => Ok((LauncherSocket::Listener { path, lifeline }, listener.into())),
             Err(error) => {
                 remove(&path);
                 Err(error)
@@ -73,8 +73,8 @@ impl Doors {
     }
 }
 
-impl Door {
-    /// One with a single connection, and the launcher's descriptor.
+impl LauncherSocket {
+    /// Creates a socket pair. Returns the node's handle and the launcher's descriptor.
     ///
     /// # Errors
     /// If there are no descriptors.
@@ -83,15 +83,15 @@ impl Door {
         Ok((Self::Pair(ours), theirs.into()))
     }
 
-    /// A connection: of a pair a copy of the one there is, which does not end it when it is closed, and survives pauses.
+    /// Opens a connection. For a socket pair this duplicates the descriptor, so the pair survives closes and pauses.
     ///
     /// # Errors
-    /// `NotConnected` if nobody listens any more.
+    /// `NotConnected` if the launcher is no longer listening.
     pub fn connect(&self) -> io::Result<UnixStream> {
         match self {
             Self::Pair(connection) => connection.try_clone(),
             Self::Listener { path, .. } => connect(path).map_err(|error| match error.kind() {
-                // The launcher has listened from its start.
+                // The socket listens before the launcher starts, so a refusal is permanent.
                 io::ErrorKind::ConnectionRefused => io::Error::new(io::ErrorKind::NotConnected, error),
                 _ => error,
             }),
@@ -99,7 +99,7 @@ impl Door {
     }
 }
 
-impl Drop for Door {
+impl Drop for LauncherSocket {
     fn drop(&mut self) {
         if let Self::Listener { path, .. } = self {
             remove(path);
@@ -107,7 +107,7 @@ impl Drop for Door {
     }
 }
 
-/// Never waits: a launcher that does not take connections any more has its queue full.
+/// Connects without blocking, since the backlog of a stuck launcher may be full.
 fn connect(path: &Path) -> io::Result<UnixStream> {
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
     let socket = rustix::net::socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;

@@ -1,4 +1,4 @@
-//! The two pipes of a container's output and what they brought since the last collection.
+//! A container's stdout and stderr pipes, and the output buffered since the last collection.
 
 use std::{
     convert::Infallible,
@@ -23,11 +23,12 @@ use crate::{
     logs::{LogBuffer, SILENCE, Stream, longest_wait},
 };
 
-/// A pipe holds 64 KiB. An activation that writes less and ends sooner than this never needs anyone to read beside it.
-const PATIENCE: Duration = Duration::from_millis(1);
+/// Delay before draining the pipes. A shorter activation whose output fits in a pipe (64 KiB) needs no concurrent
+/// reader.
+const DRAIN_DELAY: Duration = Duration::from_millis(1);
 
 /// Bytes taken from one pipe at a time, so that a flood in one cannot starve the other.
-const TURN: usize = 256 << 10;
+const READ_BUDGET: usize = 256 << 10;
 
 /// Reading ends of stdout and stderr, and the lines that came out.
 #[derive(Debug)]
@@ -56,7 +57,7 @@ impl Output {
     pub fn new(capacity: ByteSize) -> io::Result<(Self, Writers)> {
         let pipe = |stream| -> io::Result<(Pipe, OwnedFd)> {
             let (fd, writer) = pipe_with(PipeFlags::CLOEXEC)?;
-            // Only this end: the container's own writes wait while the pipe is full, as programs expect it.
+            // Only the read end is non-blocking: programs expect writes to a full pipe to block.
             rustix::fs::fcntl_setfl(&fd, OFlags::NONBLOCK)?;
             Ok((Pipe { stream, fd, ended: false }, writer))
         };
@@ -66,9 +67,9 @@ impl Output {
         Ok((output, Writers { stdout: stdout_writer, stderr: stderr_writer }))
     }
 
-    /// Reads whatever comes, for ever. Cancel safe: bytes go from pipe to buffer in one step.
+    /// Reads output into the buffer forever. Cancel safe: bytes are read and buffered in one step.
     pub async fn drain(&mut self) -> Infallible {
-        tokio::time::sleep(PATIENCE).await;
+        tokio::time::sleep(DRAIN_DELAY).await;
         loop {
             if self.readable().await.is_err() {
                 // No reactor or no descriptors: what the pipes hold is still there for the collection.
@@ -78,20 +79,20 @@ impl Output {
         }
     }
 
-    /// Reads whatever comes and forgets it, for ever. Cancel safe.
+    /// Reads and discards output forever. Cancel safe.
     pub async fn discard(&mut self) -> Infallible {
         let nothing = LogRequest { limit: ByteSize(0), wait_for_sentinels: false, developer_error: false };
         loop {
             self.read_available();
             self.logs.collect(nothing, false, clock::now());
             if self.readable().await.is_err() {
-                // As in `drain`; a container whose output nobody takes stands still when its pipes are full.
+                // As in `drain`. The container blocks once its pipes are full.
                 std::future::pending::<Infallible>().await;
             }
         }
     }
 
-    /// Ends the activation: everything that is there, and as long as `request` wants it, what is still missing.
+    /// Collects the activation's logs, waiting for the sentinels if `request` asks for that.
     pub async fn collect(&mut self, request: LogRequest) -> CollectedLogs {
         self.read_available();
         let mut missing = false;
@@ -108,7 +109,7 @@ impl Output {
         self.logs.collect(request, missing, clock::now())
     }
 
-    /// Adds a line of the platform's behind all that was written.
+    /// Appends a platform message after the output written so far.
     pub fn add(&mut self, stream: Stream, line: &str) {
         self.read_available();
         self.logs.push(stream, format!("{line}\n").as_bytes(), clock::now());
@@ -146,20 +147,20 @@ impl Pipe {
     fn read_available(&mut self, logs: &mut LogBuffer) {
         let mut buffer = [0; 16 << 10];
         let mut taken = 0;
-        while !self.ended && taken < TURN {
+        while !self.ended && taken < READ_BUDGET {
             match rustix::io::read(&self.fd, &mut buffer) {
                 Ok(0) => self.ended = true,
                 Ok(read) => {
                     logs.push(self.stream, &buffer[..read], clock::now());
                     taken += read;
-                    // A pipe gives all it has, so this was all.
+                    // A short read means that the pipe is empty.
                     if read < buffer.len() {
                         return;
                     }
                 }
                 Err(rustix::io::Errno::INTR) => {}
                 Err(rustix::io::Errno::AGAIN) => return,
-                // No other error is possible on a pipe of our own; it would be the end of it.
+                // No other error is expected on this pipe; treat it as EOF.
                 Err(_) => self.ended = true,
             }
         }

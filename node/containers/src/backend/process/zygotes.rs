@@ -14,7 +14,7 @@ use crate::{
 
 const LOG_TARGET: &str = "node::containers::backend::process::zygotes";
 
-/// A place for one zygote. Its lock is held while it starts or forks: milliseconds, on a blocking thread.
+/// Holds one zygote. Locked on a blocking thread for the milliseconds that a start or fork takes.
 pub(super) type Slot = Arc<Mutex<Option<Zygote>>>;
 
 pub(super) struct Zygotes {
@@ -29,7 +29,7 @@ impl Zygotes {
         Self { program, unpacker, slots: Mutex::default() }
     }
 
-    /// Starts `interpreter`'s zygote beside whatever else goes on.
+    /// Starts the zygote for `interpreter` in the background.
     pub fn warm(self: &Arc<Self>, interpreter: Interpreter) {
         let zygotes = self.clone();
         tokio::spawn(async move {
@@ -39,7 +39,7 @@ impl Zygotes {
         });
     }
 
-    /// The slot of `interpreter`'s zygote, filled.
+    /// Returns the slot for `interpreter`, starting its zygote if necessary.
     pub async fn get(&self, interpreter: &Interpreter) -> io::Result<Slot> {
         let slot = self.slots.lock().entry(interpreter.kind.clone()).or_default().clone();
         if slot.try_lock().is_some_and(|zygote| zygote.is_some()) {
@@ -60,7 +60,7 @@ impl Zygotes {
         filled.await.map_err(io::Error::other)?
     }
 
-    /// Ends all of them.
+    /// Stops all zygotes.
     pub async fn stop(&self) {
         let slots = std::mem::take(&mut *self.slots.lock());
         let ended = tokio::task::spawn_blocking(move || slots.values().for_each(|slot| *slot.lock() = None));

@@ -29,7 +29,7 @@ pub(super) struct ActionLoop {
     output: std::fs::File,
     /// Becomes readable when the process ends.
     exit: OwnedFd,
-    /// Read, but behind the line that was asked for.
+    /// Bytes read past the last returned line.
     read_ahead: Vec<u8>,
     /// The program has neither acknowledged its start nor read a request, so an acknowledgement may still come.
     starting: bool,
@@ -94,7 +94,7 @@ impl ActionLoop {
         // Line ends can only stand between JSON's tokens.
         let mut line: Vec<u8> = request.iter().copied().filter(|byte| *byte != b'\n').collect();
         line.push(b'\n');
-        // What came behind the last answer, such as the empty line of some launchers, answers nothing.
+        // Discard output that followed the last response, such as the empty line that some launchers write.
         self.read_available()?;
         self.read_ahead.clear();
         let mut sent = 0;
@@ -107,7 +107,7 @@ impl ActionLoop {
                 Ok(written) => sent += written,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    // A process that answers without reading all its input would wait for us as we for it.
+                    // Keep reading to avoid a deadlock with a process that responds before reading all its input.
                     self.read_available()?;
                     wait(&[(self.input.as_fd(), PollFlags::OUT), (self.output.as_fd(), PollFlags::IN)], None)?;
                 }

@@ -60,9 +60,9 @@ impl Server {
         self.stream.write_all(&answer)
     }
 
-    fn read(&mut self, room: usize) -> io::Result<usize> {
+    fn read(&mut self, max_bytes: usize) -> io::Result<usize> {
         let length = self.buffer.len();
-        self.buffer.resize(length + room.min(1 << 20), 0);
+        self.buffer.resize(length + max_bytes.min(1 << 20), 0);
         let read = loop {
             match self.stream.read(&mut self.buffer[length..]) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}

@@ -18,7 +18,7 @@ pub(super) struct Skeleton {
 }
 
 impl Skeleton {
-    /// What `/init` brought for the environment.
+    /// Sets the environment variables from `/init`.
     pub fn set_variables(&mut self, variables: impl Iterator<Item = (String, String)>) {
         self.variables = variables.collect();
     }
@@ -40,7 +40,7 @@ impl Skeleton {
             Ok(last_line) => match serde_json::from_slice::<&RawValue>(&last_line) {
                 Ok(value) if value.get().starts_with(['{', '[']) => (200, last_line),
                 _ => {
-                    // What was no answer is output.
+                    // A last line that is not a result goes to the logs.
                     let _ = io::stdout().write_all(&last_line);
                     let _ = io::stdout().write_all(b"\n");
                     error(502, NO_DICTIONARY)
@@ -53,7 +53,8 @@ impl Skeleton {
         }
     }
 
-    /// Runs the executable to its end; returns the last line of its stdout, without line end. Earlier lines become ours.
+    /// Runs the executable and returns the last line of its stdout without the newline. Forwards earlier lines to the
+    /// logs.
     fn execute(&self, argument: &str, context: impl Iterator<Item = (String, String)>) -> io::Result<Vec<u8>> {
         let mut command = Command::new(format!("./{EXECUTABLE}"));
         if argument.len() <= MAX_ARGUMENT {
