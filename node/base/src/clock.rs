@@ -5,13 +5,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use rustix::time::{ClockId, clock_gettime};
 
 /// The wall-clock time, for what is shown to people.
-#[allow(clippy::disallowed_methods, reason = "this is the one place")]
+#[allow(clippy::disallowed_methods, reason = "all wall-clock reads go through this module")]
 pub fn now() -> SystemTime {
     SystemTime::now()
 }
 
 /// Milliseconds since the epoch. A clock before the epoch reads 0.
-#[expect(clippy::disallowed_methods, reason = "this is the one place")]
+#[expect(clippy::disallowed_methods, reason = "all wall-clock reads go through this module")]
 pub fn unix_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
 }

@@ -35,7 +35,7 @@ pub fn parse_head(bytes: &[u8]) -> io::Result<Option<Head>> {
     let size = match response.parse(bytes) {
         Ok(httparse::Status::Complete(size)) => size,
         Ok(httparse::Status::Partial) if bytes.len() < MAX_HEAD => return Ok(None),
-        Ok(httparse::Status::Partial) => return Err(invalid("the head of the answer is too long")),
+        Ok(httparse::Status::Partial) => return Err(invalid("response headers are too long")),
         Err(error) => return Err(invalid(error)),
     };
     // Both are there after a complete parse.
@@ -48,9 +48,9 @@ pub fn parse_head(bytes: &[u8]) -> io::Result<Option<Head>> {
             let text = header.value.trim_ascii();
             // `parse` alone would let a sign through.
             let value = text.iter().all(u8::is_ascii_digit).then(|| std::str::from_utf8(text).ok()?.parse().ok());
-            let Some(Some(value)) = value else { return Err(invalid("Content-Length is no number")) };
+            let Some(Some(value)) = value else { return Err(invalid("invalid Content-Length")) };
             if length.is_some_and(|other| other != value) {
-                return Err(invalid("two different Content-Lengths"));
+                return Err(invalid("conflicting Content-Length headers"));
             }
             length = Some(value);
         } else if header.name.eq_ignore_ascii_case("transfer-encoding") {
@@ -70,7 +70,7 @@ pub fn parse_head(bytes: &[u8]) -> io::Result<Option<Head>> {
         // These never have a body, whatever their headers say.
         (204 | 304, ..) => Framing::Absent,
         (_, true, None) => Framing::Chunked,
-        (_, true, Some(_)) => return Err(invalid("both Content-Length and Transfer-Encoding")),
+        (_, true, Some(_)) => return Err(invalid("response has both Content-Length and Transfer-Encoding")),
         (_, false, Some(length)) => Framing::Length(length),
         (_, false, None) => Framing::Absent,
     };
@@ -147,13 +147,13 @@ impl ChunkedDecoder {
                 let digits = line.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii();
                 let text = std::str::from_utf8(digits).map_err(invalid)?;
                 if text.len() > SIZE_DIGITS || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-                    return Err(invalid("a chunk size is no number"));
+                    return Err(invalid("invalid chunk size"));
                 }
                 self.left = u64::from_str_radix(text, 16).map_err(invalid)?;
                 if self.left == 0 { ChunkState::Trailer } else { ChunkState::Data }
             }
             ChunkState::DataEnd if line.is_empty() => ChunkState::Size,
-            ChunkState::DataEnd => return Err(invalid("a chunk is longer than its size")),
+            ChunkState::DataEnd => return Err(invalid("chunk exceeds its declared size")),
             ChunkState::Trailer if line.is_empty() => ChunkState::Done,
             other => other,
         };

@@ -99,7 +99,7 @@ impl Cgroups {
         if let Some(cpu) = &found.cpu {
             let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u32);
             if let Err(error) = cpu.set_weight(cores.saturating_mul(SHARES_PER_CORE)) {
-                tracing::warn!(target: LOG_TARGET, %error, "containers together weigh no more than one process");
+                tracing::warn!(target: LOG_TARGET, %error, "failed to set the cgroup CPU weight; all containers share the weight of one process");
             }
         }
         if let Some(pids) = &found.pids {
@@ -108,7 +108,7 @@ impl Cgroups {
                 |file: &str| fs::read_to_string(Path::new("/proc/sys/kernel").join(file)).ok()?.trim().parse().ok();
             let most: u64 = ["pid_max", "threads-max"].into_iter().filter_map(of_machine).min().unwrap_or(32768);
             if let Err(error) = fs::write(pids.folder.join("pids.max"), (most / 2).to_string()) {
-                tracing::warn!(target: LOG_TARGET, %error, "containers together may have any number of processes");
+                tracing::warn!(target: LOG_TARGET, %error, "failed to set pids.max; the total number of container processes is unlimited");
             }
         }
         found
@@ -329,7 +329,7 @@ fn remove_folder(folder: &Path, patience: Duration) {
                 std::thread::sleep(Duration::from_millis(1));
             }
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(target: LOG_TARGET, folder = %folder.display(), %error, "a control group cannot be removed");
+                tracing::warn!(target: LOG_TARGET, folder = %folder.display(), %error, "failed to remove cgroup");
                 return;
             }
             _ => return,

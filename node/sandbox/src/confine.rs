@@ -17,19 +17,19 @@ pub(crate) type Step = (Layer, &'static str, io::Error);
 /// `user`: absent where the process already is the user (user namespace) or must stay who it is (process 1).
 pub(crate) fn give_up_privileges(user: Option<User>, ruleset: Option<BorrowedFd<'_>>) -> Result<(), Step> {
     if let Some(User { uid, gid }) = user {
-        sys::become_user(uid, gid).map_err(|error| (Layer::Identity, "become the container's user", error))?;
+        sys::become_user(uid, gid).map_err(|error| (Layer::Identity, "switch to the container user", error))?;
     }
     sys::drop_capabilities().map_err(|error| (Layer::Identity, "drop the capabilities", error))?;
     sys::prctl(libc::PR_SET_NO_NEW_PRIVS, 1).map_err(|error| (Layer::Identity, "set no_new_privs", error))?;
     if let Some(ruleset) = ruleset {
-        landlock::restrict(ruleset).map_err(|error| (Layer::Landlock, "restrict the process", error))?;
+        landlock::restrict(ruleset).map_err(|error| (Layer::Landlock, "apply the Landlock ruleset", error))?;
     }
-    seccomp::install().map_err(|error| (Layer::Seccomp, "install the filter", error))
+    seccomp::install().map_err(|error| (Layer::Seccomp, "install the seccomp filter", error))
 }
 
 /// Limits of a payload.
 pub(crate) fn limit(nofile: u32, nproc: u32) -> Result<(), Step> {
-    let failed = |error| (Layer::Identity, "set the limits", error);
+    let failed = |error| (Layer::Identity, "set resource limits", error);
     sys::limit(libc::RLIMIT_NOFILE, nofile.into()).map_err(failed)?;
     // Per user; the container has a user, or a user namespace, of its own.
     sys::limit(libc::RLIMIT_NPROC, nproc.into()).map_err(failed)?;

@@ -145,7 +145,7 @@ pub(crate) fn receive<M: DeserializeOwned>(socket: BorrowedFd<'_>) -> io::Result
         }
     }
     if received.flags.contains(ReturnFlags::CTRUNC) {
-        return Err(io::Error::other("descriptors were lost in a control message (is the table of open files full?)"));
+        return Err(io::Error::other("control message lost its file descriptors; check the open file limit"));
     }
     Ok(Some((serde_json::from_slice(&bytes[..received.bytes])?, fds)))
 }

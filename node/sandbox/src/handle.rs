@@ -75,7 +75,7 @@ impl Sandbox {
             if !self.shared.cgroups.limits_memory()
                 && let (Some(scratch), Some(processes)) = (scratch, &shell.inside().processes)
             {
-                let failed = || SandboxError::step("watch the memory");
+                let failed = || SandboxError::step("monitor memory usage");
                 let processes = processes.try_clone().map_err(failed())?;
                 let (root, pidfd) = (shell.pid, shell.pidfd.try_clone().map_err(failed())?);
                 self.watch(root, pidfd, Some((scratch, processes)));
@@ -216,7 +216,7 @@ impl Sandbox {
         match unsafe { AsyncFd::register_with_interest(pidfd, Interest::READABLE) } {
             // An error of the reactor would be repeated for ever; saying "ended" makes the owner look.
             Ok(fd) => drop(fd.readable().await),
-            Err(error) => tracing::error!(target: LOG_TARGET, %error, "the end of a container cannot be awaited"),
+            Err(error) => tracing::error!(target: LOG_TARGET, %error, "failed to wait for container exit"),
         }
     }
 
@@ -260,7 +260,7 @@ impl Sandbox {
         self.watched = None;
         let shared = Arc::clone(&self.shared);
         if let Err(error) = discard(&shared, kind).await {
-            tracing::error!(target: LOG_TARGET, %error, "removing a container panicked");
+            tracing::error!(target: LOG_TARGET, %error, "container removal panicked");
         }
     }
 
@@ -290,7 +290,7 @@ impl Sandbox {
     fn watch_plain(&mut self) -> Result<(), SandboxError> {
         let Some(Kind::Plain(plain)) = &self.kind else { return Ok(()) };
         let (false, Some((pid, pidfd))) = (self.shared.cgroups.limits_memory(), plain.process()) else { return Ok(()) };
-        let pidfd = pidfd.try_clone().map_err(SandboxError::step("watch the memory"))?;
+        let pidfd = pidfd.try_clone().map_err(SandboxError::step("monitor memory usage"))?;
         self.watch(pid, pidfd, None);
         Ok(())
     }

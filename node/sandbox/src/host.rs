@@ -140,7 +140,7 @@ impl SandboxHost {
         }
         if !shared.cgroups.limits_memory() {
             warnings
-                .push("no writable memory control group: the memory of containers is watched, not limited".to_owned());
+                .push("no writable memory cgroup: container memory limits are enforced only by polling".to_owned());
         }
         if !shared.config.unsafe_no_sandbox && matches!(shared.network, Connection::None) {
             warnings.push(
@@ -223,7 +223,7 @@ impl SandboxHost {
         }
         shared.removals.close();
         if tokio::time::timeout(SHUTDOWN_PATIENCE, shared.removals.wait()).await.is_err() {
-            tracing::error!(target: LOG_TARGET, "some containers are still being removed; the next start removes what they leave");
+            tracing::error!(target: LOG_TARGET, "timed out waiting for container removal; leftovers are removed at the next start");
         }
         let _ = spawn_blocking(move || shared.tear_down()).await;
     }
@@ -268,11 +268,11 @@ async fn refill(shared: Arc<Shared>) {
             match made.await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => {
-                    tracing::warn!(target: LOG_TARGET, %error, "a sandbox cannot be prepared");
+                    tracing::warn!(target: LOG_TARGET, %error, "failed to prepare sandbox; retrying");
                     tokio::time::sleep(RETRY).await;
                 }
                 Err(error) => {
-                    tracing::error!(target: LOG_TARGET, %error, "preparing a sandbox panicked");
+                    tracing::error!(target: LOG_TARGET, %error, "sandbox preparation panicked; retrying");
                     tokio::time::sleep(RETRY).await;
                 }
             }
@@ -282,14 +282,14 @@ async fn refill(shared: Arc<Shared>) {
 }
 
 fn panicked(error: tokio::task::JoinError) -> SandboxError {
-    SandboxError::step("run a blocking step")(io::Error::other(error))
+    SandboxError::step("run a blocking task")(io::Error::other(error))
 }
 
 impl Shared {
     fn set_up(config: SandboxConfig, runtime: Handle) -> Result<Self, SandboxError> {
         let failed = |step: &str| SandboxError::step(format!("{step} {}", config.state_dir.display()));
-        fs::create_dir_all(&config.state_dir).map_err(failed("make the folder"))?;
-        let state_dir = config.state_dir.canonicalize().map_err(failed("find the folder"))?;
+        fs::create_dir_all(&config.state_dir).map_err(failed("create directory"))?;
+        let state_dir = config.state_dir.canonicalize().map_err(failed("resolve directory"))?;
         let digest = Sha256::digest(state_dir.as_os_str().as_encoded_bytes());
         let seed = u64::from_be_bytes([0, 0, 0, 0, digest[0], digest[1], digest[2], digest[3]]);
         // Interfaces have 15 characters: these 7, a `v` and a slot.
@@ -297,7 +297,7 @@ impl Shared {
         let as_root = rustix::process::geteuid().is_root();
         let mount_point = state_dir.join("root");
         Plain::remove_leftovers(&state_dir);
-        fs::create_dir_all(&mount_point).map_err(failed("make a folder in"))?;
+        fs::create_dir_all(&mount_point).map_err(failed("create the mount point in"))?;
         Cgroups::remove_leftovers(&format!("whisp-{name}"));
         let cgroups = Cgroups::find(&format!("whisp-{name}"));
         let (name_servers, resolv_conf) = network::name_servers();

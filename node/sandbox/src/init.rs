@@ -55,7 +55,7 @@ fn failed<E: Into<io::Error>>(layer: Layer, step: &str) -> impl FnOnce(E) -> Fai
 
 /// Enters the namespaces and forks process 1, whose parent is the node.
 fn begin(control: BorrowedFd<'_>) -> Result<u8, Failure> {
-    let Some((setup, _)) = control::receive::<Setup>(control).map_err(failed(Layer::Namespaces, "read the set-up"))?
+    let Some((setup, _)) = control::receive::<Setup>(control).map_err(failed(Layer::Namespaces, "read the setup message"))?
     else {
         return Ok(SILENT);
     };
@@ -63,15 +63,15 @@ fn begin(control: BorrowedFd<'_>) -> Result<u8, Failure> {
         enter_user_namespace(setup.user)?;
     }
     unshare(libc::CLONE_NEWNS | libc::CLONE_NEWIPC | libc::CLONE_NEWUTS | libc::CLONE_NEWNET)?;
-    prepare_network(setup.rules.as_deref()).map_err(failed(Layer::Network, "close the network"))?;
+    prepare_network(setup.rules.as_deref()).map_err(failed(Layer::Network, "restrict network access"))?;
     // Last: the next process to be forked is process 1.
     unshare(libc::CLONE_NEWPID)?;
-    match sys::fork(true).map_err(failed(Layer::Namespaces, "fork process 1"))? {
+    match sys::fork(true).map_err(failed(Layer::Namespaces, "fork the init process"))? {
         sys::Fork::Child => live(control, &setup),
         sys::Fork::Parent { child, pidfd } => {
             let fds: Vec<_> = pidfd.iter().map(AsFd::as_fd).collect();
             control::send(control, &Answer::Started { pid: child }, &fds)
-                .map_err(failed(Layer::Namespaces, "tell of process 1"))?;
+                .map_err(failed(Layer::Namespaces, "report the init process id"))?;
             Ok(0)
         }
     }
@@ -80,7 +80,7 @@ fn begin(control: BorrowedFd<'_>) -> Result<u8, Failure> {
 fn unshare(flags: i32) -> Result<(), Failure> {
     // SAFETY: takes flags; this process has one thread.
     if unsafe { libc::unshare(flags) } < 0 {
-        return Err(failed(Layer::Namespaces, "make the namespaces")(io::Error::last_os_error()));
+        return Err(failed(Layer::Namespaces, "create namespaces")(io::Error::last_os_error()));
     }
     Ok(())
 }
@@ -90,14 +90,14 @@ fn enter_user_namespace(user: User) -> Result<(), Failure> {
     let (uid, gid) = (rustix::process::getuid().as_raw(), rustix::process::getgid().as_raw());
     // SAFETY: takes flags; this process has one thread.
     if unsafe { libc::unshare(libc::CLONE_NEWUSER) } < 0 {
-        return Err(failed(Layer::UserNamespace, "make the user namespace")(io::Error::last_os_error()));
+        return Err(failed(Layer::UserNamespace, "create the user namespace")(io::Error::last_os_error()));
     }
     for (file, line) in [
         ("setgroups", "deny".to_owned()),
         ("uid_map", format!("{} {uid} 1", user.uid)),
         ("gid_map", format!("{} {gid} 1", user.gid)),
     ] {
-        fs::write(format!("/proc/self/{file}"), line).map_err(failed(Layer::UserNamespace, "map the user"))?;
+        fs::write(format!("/proc/self/{file}"), line).map_err(failed(Layer::UserNamespace, "write the uid and gid maps"))?;
     }
     Ok(())
 }
@@ -135,26 +135,26 @@ fn live(control: BorrowedFd<'_>, setup: &Setup) -> Result<u8, Failure> {
     let namespaces = namespaces(setup.user_namespace).map_err(failed(Layer::Namespaces, "open the namespaces"))?;
     connect_network(control)?;
     let processes = root::enter(setup).map_err(|(step, error)| failed(Layer::Mounts, step)(error))?;
-    let ruleset = landlock::ruleset().map_err(failed(Layer::Landlock, "make the rules"))?;
-    let scratch = fs::File::open("/tmp").map_err(failed(Layer::Mounts, "open the scratch folder"))?;
+    let ruleset = landlock::ruleset().map_err(failed(Layer::Landlock, "create the Landlock ruleset"))?;
+    let scratch = fs::File::open("/tmp").map_err(failed(Layer::Mounts, "open the scratch directory"))?;
     // From here on no other process of this user may look into this one or steer it.
-    sys::prctl(libc::PR_SET_DUMPABLE, 0).map_err(failed(Layer::Identity, "close process 1 to others"))?;
+    sys::prctl(libc::PR_SET_DUMPABLE, 0).map_err(failed(Layer::Identity, "make the init process non-dumpable"))?;
     let mut fds = vec![ruleset.as_fd(), scratch.as_fd(), processes.as_fd()];
     fds.extend(namespaces.iter().map(AsFd::as_fd));
-    control::send(control, &Answer::Ready, &fds).map_err(failed(Layer::Namespaces, "tell that it is ready"))?;
+    control::send(control, &Answer::Ready, &fds).map_err(failed(Layer::Namespaces, "report readiness"))?;
     drop((scratch, processes, namespaces));
     // A user namespace has just this one user, who cannot become another.
     let user = (!setup.user_namespace).then_some(setup.user);
     let mut payload = None;
     loop {
         let Some((order, fds)) =
-            control::receive::<Order>(control).map_err(failed(Layer::Namespaces, "read an order"))?
+            control::receive::<Order>(control).map_err(failed(Layer::Namespaces, "read a control command"))?
         else {
             return Ok(SILENT);
         };
         let done = match order {
             Order::Network(_) | Order::Stop(_) => {
-                Err(failed(Layer::Network, "obey an order out of turn")(io::Error::from(io::ErrorKind::InvalidInput)))
+                Err(failed(Layer::Network, "handle an out-of-order control command")(io::Error::from(io::ErrorKind::InvalidInput)))
             }
             Order::Adopt { host_name, scratch_bytes } => adopt(&host_name, scratch_bytes).map(|()| false),
             Order::Exec { argv, env, nproc, nofile } => {
@@ -175,14 +175,14 @@ fn live(control: BorrowedFd<'_>, setup: &Setup) -> Result<u8, Failure> {
         };
         if leave {
             // Signals first: the filter of the next line has no reason to allow more than payloads need.
-            let signals = sys::child_signals().map_err(failed(Layer::Identity, "watch children"))?;
+            let signals = sys::child_signals().map_err(failed(Layer::Identity, "subscribe to SIGCHLD"))?;
             // No Landlock here: its rules end signals at the border of a domain, and this process must be able to stop the others.
             confine::give_up_privileges(None, None).map_err(|(layer, step, error)| failed(layer, step)(error))?;
             drop(ruleset);
-            control::send(control, &Answer::Done, &[]).map_err(failed(Layer::Namespaces, "answer"))?;
+            control::send(control, &Answer::Done, &[]).map_err(failed(Layer::Namespaces, "send a control reply"))?;
             return Ok(reap(control, signals.as_fd(), payload));
         }
-        control::send(control, &Answer::Done, &[]).map_err(failed(Layer::Namespaces, "answer"))?;
+        control::send(control, &Answer::Done, &[]).map_err(failed(Layer::Namespaces, "send a control reply"))?;
     }
 }
 
@@ -196,7 +196,7 @@ fn namespaces(with_user: bool) -> io::Result<Vec<OwnedFd>> {
 
 /// Loopback, and what the node has plugged in.
 fn connect_network(control: BorrowedFd<'_>) -> Result<(), Failure> {
-    let error = |error: io::Error| failed(Layer::Network, "set up the network inside")(error);
+    let error = |error: io::Error| failed(Layer::Network, "configure the sandbox network")(error);
     let mut socket = netlink::Netlink::open().map_err(error)?;
     socket.link_up("lo").map_err(error)?;
     match control::receive::<Order>(control).map_err(error)? {
@@ -214,8 +214,8 @@ fn connect_network(control: BorrowedFd<'_>) -> Result<(), Failure> {
 
 fn adopt(host_name: &str, scratch_bytes: u64) -> Result<(), Failure> {
     let name = &host_name.as_bytes()[..host_name.len().min(63)];
-    rustix::system::sethostname(name).map_err(failed(Layer::Namespaces, "name the host"))?;
-    root::resize_scratch(scratch_bytes).map_err(failed(Layer::Mounts, "bound the scratch folders"))
+    rustix::system::sethostname(name).map_err(failed(Layer::Namespaces, "set the hostname"))?;
+    root::resize_scratch(scratch_bytes).map_err(failed(Layer::Mounts, "resize the scratch tmpfs"))
 }
 
 struct Exec<'a> {
@@ -230,16 +230,16 @@ struct Exec<'a> {
 fn start(exec: &Exec<'_>, fds: Vec<OwnedFd>, user: Option<User>, ruleset: &OwnedFd) -> Result<i32, Failure> {
     let invalid = |what: &str| failed(Layer::Exec, what)(io::Error::from(io::ErrorKind::InvalidInput));
     if fds.len() != 4 {
-        return Err(invalid("take four descriptors"));
+        return Err(invalid("receive the four payload descriptors"));
     }
     if exec.argv.is_empty() {
-        return Err(invalid("take a program"));
+        return Err(invalid("execute an empty command line"));
     }
-    let text = |text: String| CString::new(text).map_err(failed(Layer::Exec, "take arguments without zero bytes"));
+    let text = |text: String| CString::new(text).map_err(failed(Layer::Exec, "pass an argument or variable with a NUL byte"));
     let argv = exec.argv.iter().map(|word| text(word.clone())).collect::<Result<Vec<_>, _>>()?;
     let env = exec.env.iter().map(|(name, value)| text(format!("{name}={value}"))).collect::<Result<Vec<_>, _>>()?;
     let (reader, writer) =
-        rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC).map_err(failed(Layer::Exec, "make a pipe"))?;
+        rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC).map_err(failed(Layer::Exec, "create a pipe"))?;
     match sys::fork(false).map_err(failed(Layer::Exec, "fork the payload"))? {
         sys::Fork::Child => {
             drop(reader);
@@ -253,12 +253,12 @@ fn start(exec: &Exec<'_>, fds: Vec<OwnedFd>, user: Option<User>, ruleset: &Owned
             drop((writer, fds));
             let mut told = String::new();
             io::Read::read_to_string(&mut fs::File::from(reader), &mut told)
-                .map_err(failed(Layer::Exec, "hear of the payload"))?;
+                .map_err(failed(Layer::Exec, "read the exec status"))?;
             if told.is_empty() {
                 return Ok(child);
             }
             let failure =
-                serde_json::from_str(&told).map_err(failed::<serde_json::Error>(Layer::Exec, "hear of the payload"))?;
+                serde_json::from_str(&told).map_err(failed::<serde_json::Error>(Layer::Exec, "read the exec status"))?;
             Err(failure)
         }
     }
@@ -288,7 +288,7 @@ fn execute(
         confine::limit(exec.nofile, exec.nproc)?;
         // Before the user changes there may be no right to look, after it no root: the folder is the container's, so afterwards.
         confine::give_up_privileges(user, Some(ruleset.as_fd()))?;
-        std::env::set_current_dir(WORK_DIR).map_err(|error| (Layer::Exec, "enter the work folder", error))
+        std::env::set_current_dir(WORK_DIR).map_err(|error| (Layer::Exec, "enter the working directory", error))
     })();
     let failure = match prepared {
         Ok(()) => {
@@ -366,7 +366,7 @@ fn obey(control: BorrowedFd<'_>) -> bool {
     let answer = if sent == 0 || error.raw_os_error() == Some(libc::ESRCH) {
         Answer::Done
     } else {
-        Answer::Failed(failed(Layer::Identity, "stop the processes")(error))
+        Answer::Failed(failed(Layer::Identity, "stop or resume processes")(error))
     };
     control::send(control, &answer, &[]).is_ok()
 }

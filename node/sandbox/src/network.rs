@@ -55,7 +55,7 @@ impl Network {
         remove(name);
         let subnet = match config.network {
             Some(subnet) if subnet.size() < 4 => {
-                return Err(missing(format!("{subnet} has no room: a gateway and a container need a /30 or more")));
+                return Err(missing(format!("subnet {subnet} is too small for a gateway and a container; use at least a /30")));
             }
             Some(subnet) => subnet,
             None => {
@@ -76,7 +76,7 @@ impl Network {
             // A host that did not forward must not start to forward for everybody; Docker does the same.
             run("iptables", &["-w", "-P", "FORWARD", "DROP"], None).map_err(failed)?;
             fs::write(FORWARD, "1").map_err(failed)?;
-            tracing::info!(target: LOG_TARGET, "forwarding of IPv4 is on now, for containers only: the policy of FORWARD is DROP");
+            tracing::info!(target: LOG_TARGET, "enabled IPv4 forwarding for containers only; the FORWARD chain policy is now DROP");
         }
         run("iptables-restore", &["-w", "--noflush"], Some(&self.rules(config, name_servers))).map_err(failed)?;
         Ok(())
@@ -105,7 +105,7 @@ impl Network {
     /// Cuts sandbox number `slot` off.
     pub(crate) fn unplug(&self, slot: u64) {
         if let Err(error) = Netlink::open().and_then(|mut socket| socket.delete_link(&self.interface(slot))) {
-            tracing::warn!(target: LOG_TARGET, interface = self.interface(slot), %error, "a container's network interface cannot be removed");
+            tracing::warn!(target: LOG_TARGET, interface = self.interface(slot), %error, "failed to remove container network interface");
         }
     }
 
@@ -174,7 +174,7 @@ fn remove(name: &str) {
     match remove_rules(name) {
         // Without iptables there are none.
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            tracing::warn!(target: LOG_TARGET, %error, "the firewall's chains {name}-* cannot be removed");
+            tracing::warn!(target: LOG_TARGET, %error, "failed to remove iptables chains {name}-*");
         }
         _ => {}
     }
@@ -301,7 +301,7 @@ pub(crate) fn name_servers() -> (Vec<Ipv4Addr>, String) {
             return (servers, kept.collect::<Vec<_>>().join("\n") + "\n");
         }
     }
-    (Vec::new(), "# This machine names no server that containers could reach.\n".to_owned())
+    (Vec::new(), "# The host has no name server that containers can reach.\n".to_owned())
 }
 
 #[cfg(test)]

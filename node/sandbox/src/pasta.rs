@@ -42,7 +42,7 @@ impl Pasta {
             .and(run("iptables", &["--version"], None).map(drop))
             .and(tun.map(drop));
         if let Err(error) = usable {
-            tracing::info!(target: LOG_TARGET, %error, "containers will have no network");
+            tracing::info!(target: LOG_TARGET, %error, "pasta is unavailable; containers will have no network");
             return None;
         }
         Some(Self {
@@ -92,10 +92,10 @@ impl Pasta {
                 return Ok(process);
             }
             if let Some(status) = process.0.try_wait()? {
-                return Err(io::Error::other(format!("pasta ended: {status}")));
+                return Err(io::Error::other(format!("pasta exited: {status}")));
             }
             if Instant::now() > deadline {
-                return Err(io::Error::new(io::ErrorKind::TimedOut, "pasta did not connect"));
+                return Err(io::Error::new(io::ErrorKind::TimedOut, "timed out waiting for pasta to set up the network"));
             }
             std::thread::sleep(Duration::from_millis(2));
         }

@@ -34,7 +34,7 @@ impl Plain {
     /// Makes its folder and groups. Blocks.
     pub(crate) fn make(shared: &Shared, spec: &SandboxSpec) -> Result<Self, SandboxError> {
         let folder = folders(&shared.config.state_dir).join(&spec.name);
-        fs::create_dir_all(folder.join("tmp")).map_err(SandboxError::step("make the container's folder"))?;
+        fs::create_dir_all(folder.join("tmp")).map_err(SandboxError::step("create the container directory"))?;
         let made = shared.cgroups.create(&spec.name).and_then(|cgroup| {
             cgroup.limit(spec.memory.bytes(), spec.cpu_shares).inspect_err(|_| cgroup.remove())?;
             Ok(cgroup)
@@ -43,7 +43,7 @@ impl Plain {
             Ok(cgroup) => Ok(Self { cgroup, folder, memory: spec.memory.bytes(), process: None }),
             Err(error) => {
                 remove_folder(&folder);
-                Err(SandboxError::step("make the control groups")(error))
+                Err(SandboxError::step("create cgroups")(error))
             }
         }
     }
@@ -71,9 +71,9 @@ impl Plain {
     pub(crate) fn spawn(&mut self, payload: Payload, folder: &str) -> Result<(), SandboxError> {
         let Payload { argv, env, stdin, stdout, stderr, connection } = payload;
         let [program, arguments @ ..] = argv.as_slice() else {
-            return Err(SandboxError::step("take a program")(io::ErrorKind::InvalidInput.into()));
+            return Err(SandboxError::step("execute an empty command line")(io::ErrorKind::InvalidInput.into()));
         };
-        let doors = self.cgroup.doors().map_err(SandboxError::step("open the control groups"))?;
+        let doors = self.cgroup.doors().map_err(SandboxError::step("open cgroups"))?;
         let mut command = Command::new(program);
         command.args(arguments).env_clear().envs(env).current_dir(folder).process_group(0);
         command.stdin(Stdio::from(stdin)).stdout(Stdio::from(stdout)).stderr(Stdio::from(stderr));
@@ -97,13 +97,13 @@ impl Plain {
         let child = command.spawn().map_err(SandboxError::step(format!("execute `{program}`")))?;
         let pid = child.id() as i32;
         // Our child is not reaped before `remove`, so its number is its own until then.
-        let pidfd = pidfd_of(pid).map_err(SandboxError::step("watch the payload"))?;
+        let pidfd = pidfd_of(pid).map_err(SandboxError::step("open a pidfd for the payload"))?;
         self.process = Some((pid, pidfd));
         Ok(())
     }
 
     pub(crate) fn joined(&mut self, pid: i32) -> Result<(), SandboxError> {
-        self.process = Some((pid, pidfd_of(pid).map_err(SandboxError::step("watch the joined process"))?));
+        self.process = Some((pid, pidfd_of(pid).map_err(SandboxError::step("open a pidfd for the joined process"))?));
         Ok(())
     }
 
@@ -124,7 +124,7 @@ impl Plain {
         self.kill();
         if let Some((pid, pidfd)) = &self.process {
             if !ended_within(pidfd, Duration::from_secs(10)) {
-                tracing::warn!(target: LOG_TARGET, pid, "a killed container does not end");
+                tracing::warn!(target: LOG_TARGET, pid, "container has not exited after SIGKILL");
             }
             reap(pidfd);
         }
@@ -146,6 +146,6 @@ fn remove_folder(folder: &Path) {
     if let Err(error) = fs::remove_dir_all(folder)
         && error.kind() != io::ErrorKind::NotFound
     {
-        tracing::warn!(target: LOG_TARGET, folder = %folder.display(), %error, "a container's folder cannot be removed");
+        tracing::warn!(target: LOG_TARGET, folder = %folder.display(), %error, "failed to remove container directory");
     }
 }

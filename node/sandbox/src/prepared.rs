@@ -75,8 +75,8 @@ impl Shell {
 
     fn make_in(shared: &Arc<Shared>, slot: u64) -> Result<Self, SandboxError> {
         let user = if shared.as_root { shared.user(slot) } else { USER_INSIDE };
-        let (control, theirs) = control::pair().map_err(SandboxError::step("make the control socket"))?;
-        control::set_timeout(control.as_fd(), PATIENCE).map_err(SandboxError::step("bound the waiting"))?;
+        let (control, theirs) = control::pair().map_err(SandboxError::step("create the control socket"))?;
+        control::set_timeout(control.as_fd(), PATIENCE).map_err(SandboxError::step("set the control socket timeout"))?;
         let setup = Setup {
             user,
             user_namespace: !shared.as_root,
@@ -95,22 +95,22 @@ impl Shell {
             .spawn()
             .map_err(SandboxError::step("start `whisp sandbox-init`"))?;
         let started = control::send(control.as_fd(), &setup, &[])
-            .map_err(SandboxError::step("send the set-up"))
+            .map_err(SandboxError::step("send the setup message"))
             .and_then(|()| expect(&control));
         // It has forked process 1 or failed; either way it ends by itself.
         let ended = first.wait().map_err(SandboxError::step("wait for `whisp sandbox-init`"));
         let (answer, mut fds) = started?;
         ended?;
         let (Answer::Started { pid }, Some(pidfd)) = (answer, fds.pop()) else {
-            return Err(SandboxError::step("hear of process 1")(io::ErrorKind::InvalidData.into()));
+            return Err(SandboxError::step("read the init process id")(io::ErrorKind::InvalidData.into()));
         };
         let unfinished = Unfinished { pidfd: Some(pidfd) };
         let cgroup =
-            shared.cgroups.create(&format!("s{slot}")).map_err(SandboxError::step("make the control groups"))?;
-        let rest = cgroup.add(pid).map_err(SandboxError::step("enter the control groups")).and_then(|()| {
+            shared.cgroups.create(&format!("s{slot}")).map_err(SandboxError::step("create cgroups"))?;
+        let rest = cgroup.add(pid).map_err(SandboxError::step("join cgroups")).and_then(|()| {
             let (plug, address) = shared.plug(slot, pid)?;
             control::send(control.as_fd(), &Order::Network(address), &[])
-                .map_err(SandboxError::step("send the network"))?;
+                .map_err(SandboxError::step("send the network configuration"))?;
             let (answer, fds) = expect(&control)?;
             Ok((plug, answer, fds))
         });
@@ -121,12 +121,12 @@ impl Shell {
                 cgroup.remove();
                 return Err(other
                     .err()
-                    .unwrap_or_else(|| SandboxError::step("hear of readiness")(io::ErrorKind::InvalidData.into())));
+                    .unwrap_or_else(|| SandboxError::step("read the ready message")(io::ErrorKind::InvalidData.into())));
             }
         };
         let namespaces = fds.split_off(3);
         let (Some(processes), Some(scratch), Some(ruleset)) = (fds.pop(), fds.pop(), fds.pop()) else {
-            return Err(SandboxError::step("hear of readiness")(io::ErrorKind::InvalidData.into()));
+            return Err(SandboxError::step("read the ready message")(io::ErrorKind::InvalidData.into()));
         };
         let pidfd = unfinished.finish();
         let orders = Orders { control: Arc::new(control) };
@@ -196,10 +196,10 @@ impl Shell {
             if ended_within(&self.pidfd, END_PATIENCE) {
                 break;
             }
-            tracing::warn!(target: LOG_TARGET, slot = self.slot, pid = self.pid, attempt, "a killed container does not end");
+            tracing::warn!(target: LOG_TARGET, slot = self.slot, pid = self.pid, attempt, "container has not exited after SIGKILL");
             if attempt == END_ATTEMPTS {
                 // Its slot is lost until the node starts again, which removes what is left of it.
-                tracing::error!(target: LOG_TARGET, slot = self.slot, pid = self.pid, "a killed container is given up");
+                tracing::error!(target: LOG_TARGET, slot = self.slot, pid = self.pid, "abandoning container that did not exit after SIGKILL; its slot stays in use until the node restarts");
                 shared.unplug(self.slot);
                 return;
             }
@@ -224,11 +224,11 @@ impl Orders {
     pub(crate) fn send(&self, order: &Order, fds: &[BorrowedFd<'_>]) -> Result<(), SandboxError> {
         match control::send(self.control.as_fd(), order, fds) {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Err(SandboxError::Gone),
-            other => other.map_err(SandboxError::step("send an order"))?,
+            other => other.map_err(SandboxError::step("send a control command"))?,
         }
         match expect(&self.control)? {
             (Answer::Done, _) => Ok(()),
-            _ => Err(SandboxError::step("read an answer")(io::ErrorKind::InvalidData.into())),
+            _ => Err(SandboxError::step("read a control reply")(io::ErrorKind::InvalidData.into())),
         }
     }
 }
@@ -287,7 +287,7 @@ fn expect(control: &OwnedFd) -> Result<(Answer, Vec<OwnedFd>), SandboxError> {
         Ok(Some((Answer::Failed(failure), _))) => Err(explain(failure)),
         Ok(Some(answer)) => Ok(answer),
         Ok(None) => Err(SandboxError::Gone),
-        Err(source) => Err(SandboxError::step("wait for an answer")(source)),
+        Err(source) => Err(SandboxError::step("receive a control reply")(source)),
     }
 }
 
@@ -313,5 +313,5 @@ fn explain(failure: Failure) -> SandboxError {
             return SandboxError::Step { step, source: io::Error::other(why) };
         }
     };
-    SandboxError::Missing { layer, why: format!("{step}: {why}"), remedy }
+    SandboxError::Missing { layer, why: format!("failed to {step}: {why}"), remedy }
 }

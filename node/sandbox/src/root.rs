@@ -82,21 +82,21 @@ pub(crate) fn enter(setup: &Setup) -> Result<OwnedFd, Step> {
     let flags = MountFlags::NOSUID | MountFlags::NODEV;
     mount("tmpfs", root, "tmpfs", flags, Some(c"mode=0755,size=1m")).map_err(at("mount the root"))?;
     for path in SYSTEM {
-        system(root, Path::new(path)).map_err(at("show the system"))?;
+        system(root, Path::new(path)).map_err(at("mount system directories"))?;
     }
     for path in ETC {
         if Path::new(path).exists() {
-            show(root, &ReadOnlyPath::same(path)).map_err(at("show /etc"))?;
+            show(root, &ReadOnlyPath::same(path)).map_err(at("mount files from /etc"))?;
         }
     }
     for entry in &setup.read_only {
-        show(root, entry).map_err(at("show the configured paths"))?;
+        show(root, entry).map_err(at("mount the configured read-only paths"))?;
     }
     etc(root, setup).map_err(at("write /etc"))?;
-    devices(root).map_err(at("make /dev"))?;
-    scratch(root, setup.user).map_err(at("make the scratch folders"))?;
+    devices(root).map_err(at("create /dev"))?;
+    scratch(root, setup.user).map_err(at("create the scratch directories"))?;
     let processes = proc(root).map_err(at("mount /proc"))?;
-    switch(root).map_err(at("change the root"))?;
+    switch(root).map_err(at("pivot to the new root"))?;
     for path in MASKED {
         if Path::new(path).exists() {
             mount_bind_recursive("/dev/null", path).map_err(at("mask parts of /proc"))?;
@@ -104,11 +104,11 @@ pub(crate) fn enter(setup: &Setup) -> Result<OwnedFd, Step> {
     }
     for path in STEERING {
         if Path::new(path).exists() {
-            mount_bind_recursive(path, path).map_err(at("protect parts of /proc"))?;
-            sys::make_read_only(Path::new(path), true).map_err(|error| ("protect parts of /proc", error))?;
+            mount_bind_recursive(path, path).map_err(at("make parts of /proc read-only"))?;
+            sys::make_read_only(Path::new(path), true).map_err(|error| ("make parts of /proc read-only", error))?;
         }
     }
-    sys::make_read_only(Path::new("/"), false).map_err(|error| ("protect the root", error))?;
+    sys::make_read_only(Path::new("/"), false).map_err(|error| ("make the root read-only", error))?;
     Ok(processes)
 }
 

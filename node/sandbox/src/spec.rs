@@ -209,13 +209,13 @@ impl FromStr for Ipv4Subnet {
 #[derive(Debug, thiserror::Error)]
 pub enum SandboxError {
     /// This machine or user lacks a layer: the back end must not start.
-    #[error("the sandbox lacks its layer `{layer}`: {why}; {remedy}, or start with --unsafe-no-sandbox")]
+    #[error("sandbox layer `{layer}` is unavailable: {why}; {remedy}, or start with --unsafe-no-sandbox")]
     Missing { layer: &'static str, why: String, remedy: &'static str },
     /// One step of making a sandbox failed; nothing is left behind.
-    #[error("sandbox: {step}: {source}")]
+    #[error("sandbox: failed to {step}: {source}")]
     Step { step: String, source: io::Error },
     /// The sandbox's first process ended before the call.
-    #[error("the sandbox is gone")]
+    #[error("sandbox has exited")]
     Gone,
     /// A sandbox takes one payload or one join.
     #[error("the sandbox is in use")]

@@ -202,14 +202,14 @@ impl Inner {
                         let _ = gossip.shutdown().await;
                         return;
                     }
-                    ended = gossip.termination_watcher() => ended.err().unwrap_or_else(|| anyhow::anyhow!("it was stopped")),
+                    ended = gossip.termination_watcher() => ended.err().unwrap_or_else(|| anyhow::anyhow!("gossip server stopped")),
                     _ = async { tokio::join!(self.show(&me, &gossip), self.follow(me.node, &gossip), self.search(&gossip)) } => {
-                        anyhow::anyhow!("it has nothing to tell any more")
+                        anyhow::anyhow!("gossip state channels closed")
                     }
                 },
             };
             // Only a defect of chitchat leads here. Without gossip this node would be alone from now on.
-            tracing::error!(target: LOG_TARGET, %error, "gossip ended and begins again");
+            tracing::error!(target: LOG_TARGET, %error, "gossip stopped unexpectedly; restarting");
             sleep(SEARCH_EVERY).await;
             identity.generation += 1;
         }

@@ -44,71 +44,84 @@ macro_rules! metrics {
 // The names of `openwhisk_action_…` are those of OpenWhisk's own exporter (`PrometheusRecorder.scala`), as far as they go: it
 // labels each with namespace, initiator and action, which is without bound; here it is the kind.
 metrics! {
-    INFO: Info "whisp_info" ["version", "node"] "The node and its version";
-    START_TIME: Gauge "process_start_time_seconds" [] "When the process started, seconds since the epoch";
-    RESIDENT: Gauge "process_resident_memory_bytes" [] "Memory of the process, containers excluded";
-    CPU: Counter "process_cpu_seconds_total" [] "Processor time that the process used, containers excluded";
-    OPEN_FDS: Gauge "process_open_fds" [] "Open descriptors of the process";
+    INFO: Info "whisp_info" ["version", "node"] "Node identity and version";
+    START_TIME: Gauge "process_start_time_seconds" [] "Start time of the process in seconds since the Unix epoch";
+    RESIDENT: Gauge "process_resident_memory_bytes" [] "Resident memory of the process, excluding containers";
+    CPU: Counter "process_cpu_seconds_total" [] "CPU time used by the process, excluding containers";
+    OPEN_FDS: Gauge "process_open_fds" [] "Open file descriptors of the process";
     THREADS: Gauge "process_threads" [] "Threads of the process";
     FLUSHES: Counter "raft_log_flushes_total" [] "Syncs of the write-ahead log";
-    FLUSHED: Counter "raft_log_flushed_entries_total" [] "Log entries that they made durable";
-    HTTP_REQUESTS: Counter "whisp_http_requests_total" ["method", "status"] "Requests that the API answered";
+    FLUSHED: Counter "raft_log_flushed_entries_total" [] "Log entries made durable by write-ahead log syncs";
+    HTTP_REQUESTS: Counter "whisp_http_requests_total" ["method", "status"] "HTTP requests served by the API";
     HTTP_DURATION: Histogram "whisp_http_request_seconds" ["method"]
-        "From a request's head to the beginning of its answer, which for blocking invocations is their end";
-    HTTP_CONNECTIONS: Gauge "whisp_http_connections" [] "Open connections of the API's clients";
-    RAFT_LEADER: Gauge "whisp_raft_leader" ["group"] "Number of the node that leads the group, as this one knows; 0: none";
-    RAFT_TERM: Gauge "whisp_raft_term" ["group"] "Term of the group, which grows with each election";
-    RAFT_APPLIED: Gauge "whisp_raft_applied_index" ["group"] "Last entry of the group's log that is applied here";
+        "Time from request headers to the start of the response, including the run of a blocking invocation";
+    HTTP_CONNECTIONS: Gauge "whisp_http_connections" [] "Open client connections to the API";
+    RAFT_LEADER: Gauge "whisp_raft_leader" ["group"]
+        "Node id of the group's leader as seen by this node, or 0 if there is none";
+    RAFT_TERM: Gauge "whisp_raft_term" ["group"] "Raft term of the group, which increases with each election";
+    RAFT_APPLIED: Gauge "whisp_raft_applied_index" ["group"] "Index of the last log entry applied on this node";
     RAFT_LAG: Gauge "whisp_raft_lag_entries" ["group"]
-        "Where this node leads the group: entries that the member furthest behind lacks";
+        "Log entries by which the slowest member lags, for groups that this node leads";
     LEASE_REQUESTS: Counter "whisp_lease_requests_total" ["outcome"]
-        "Requests of this node for a read lease, without which invocations ask the leader: granted, refused while it has none, or unanswered";
-    LEASE_ABSENT: Counter "whisp_lease_absent_seconds_total" [] "Time without a read lease, as looked at several times a second";
+        "Read lease requests by this node: granted, refused (counted while it holds no lease) or unanswered";
+    LEASE_ABSENT: Counter "whisp_lease_absent_seconds_total" []
+        "Time without a read lease, when invocations must query the leader, sampled several times a second";
     STALE_REQUESTS: Counter "whisp_stale_requests_total" []
-        "Requests that were served with what this node knew, as no leader could be asked";
-    SESSIONS_EXPIRED: Counter "whisp_sessions_expired_total" [] "Nodes that this one gave up for lost, as leader of the cluster";
-    FENCES: Counter "whisp_fences_total" [] "Shards in which this node ended what an earlier session of a node had under way";
-    PEER_CONNECTIONS: Gauge "whisp_peer_connections" ["lane"] "Connections on which this node calls others";
-    PEER_CONNECTS: Counter "whisp_peer_connects_total" ["lane"] "Connections that it made, those after a loss included";
-    PEER_CALLS: Counter "whisp_peer_calls_total" ["lane"] "Calls to other nodes";
-    PEER_FAILURES: Counter "whisp_peer_call_failures_total" ["lane"] "Those of them that had no answer";
-    PEER_SENT: Counter "whisp_peer_sent_bytes_total" [] "Sent to other nodes, gossip excluded";
-    PEER_RECEIVED: Counter "whisp_peer_received_bytes_total" [] "Received from other nodes, gossip excluded";
-    GOSSIP_MEMBERS: Gauge "whisp_gossip_members" [] "Other nodes that live, as gossip knows";
+        "Requests served from possibly stale local state because no leader was reachable";
+    SESSIONS_EXPIRED: Counter "whisp_sessions_expired_total" []
+        "Node sessions that this node expired as cluster leader";
+    FENCES: Counter "whisp_fences_total" []
+        "Shards in which this node fenced a node's previous session, ending its in-flight work";
+    PEER_CONNECTIONS: Gauge "whisp_peer_connections" ["lane"] "Open outbound connections to peers";
+    PEER_CONNECTS: Counter "whisp_peer_connects_total" ["lane"]
+        "Outbound peer connections established, including reconnects";
+    PEER_CALLS: Counter "whisp_peer_calls_total" ["lane"] "Calls made to peers";
+    PEER_FAILURES: Counter "whisp_peer_call_failures_total" ["lane"] "Calls to peers that failed without a response";
+    PEER_SENT: Counter "whisp_peer_sent_bytes_total" [] "Bytes sent to peers, excluding gossip";
+    PEER_RECEIVED: Counter "whisp_peer_received_bytes_total" [] "Bytes received from peers, excluding gossip";
+    GOSSIP_MEMBERS: Gauge "whisp_gossip_members" [] "Other nodes that gossip considers live";
     GOSSIP_DATAGRAMS: Counter "whisp_gossip_datagrams_total" ["outcome"]
-        "Datagrams of gossip: sent, unsent, received, or unreadable, which have another token or none";
-    CODE_FETCHED: Counter "whisp_code_fetched_total" [] "Files of action code that came from other nodes";
-    CODE_REPAIRED: Counter "whisp_code_repaired_total" [] "Those of them that had to be here, and were missing or damaged";
-    DISK_FREE: Gauge "node_disk_free_bytes" [] "Room on the disk of the data directory";
-    DISK_SHORT: Gauge "node_disk_short" [] "1 while that is too little for anything new to be written or accepted";
+        "Gossip datagrams: sent, unsent, received or unreadable (wrong or missing cluster token)";
+    CODE_FETCHED: Counter "whisp_code_fetched_total" [] "Action code blobs fetched from peers";
+    CODE_REPAIRED: Counter "whisp_code_repaired_total" []
+        "Action code blobs fetched to replace a missing or corrupt local replica";
+    DISK_FREE: Gauge "node_disk_free_bytes" [] "Free space on the data directory's disk";
+    DISK_SHORT: Gauge "node_disk_short" []
+        "1 while free disk space is too low to accept new writes or work, otherwise 0";
     RECORDS_DROPPED: Counter "node_records_dropped_total" []
-        "Records of answered calls that were not written for want of room on the disk";
+        "Records of answered invocations dropped because of low disk space";
     STARTS: Counter "node_container_starts_total" ["start"]
-        "Activations that got a container, which was started for them (cold), had no code yet (prewarmed) or had it (warm)";
+        "Activations by container used: cold (new), prewarmed (running without code) or warm (initialized)";
     START_FAILURES: Counter "node_container_start_failures_total" [] "Containers that could not be created";
-    EVICTIONS: Counter "node_container_evictions_total" [] "Idle containers destroyed to make room";
-    REFUSALS: Counter "node_container_refusals_total" [] "Activations that got no container, creation failures aside";
-    QUEUE: Histogram "node_container_queue_seconds" [] "Wait of activations that found no idle container";
-    START: Histogram "node_container_start_seconds" [] "Creation of one container, its initialization excluded";
+    EVICTIONS: Counter "node_container_evictions_total" [] "Idle containers evicted to free capacity";
+    REFUSALS: Counter "node_container_refusals_total" []
+        "Activations that were refused a container, excluding creation failures";
+    QUEUE: Histogram "node_container_queue_seconds" [] "Queue time of activations that found no idle container";
+    START: Histogram "node_container_start_seconds" [] "Time to create a container, excluding initialization";
     CONTAINERS: Gauge "node_containers" ["state"]
         "Containers that are starting, busy, idle, paused, or prewarmed without code";
-    WAITING: Gauge "node_container_waiting" [] "Activations that wait for memory";
-    MEMORY_LIMIT: Gauge "node_container_memory_limit_bytes" [] "What the memory limits of all containers may come to";
-    MEMORY_USED: Gauge "node_container_memory_used_bytes" [] "Memory limits of all containers that exist";
-    MEMORY_IDLE: Gauge "node_container_memory_idle_bytes" [] "The part of it that idle and paused containers hold";
+    WAITING: Gauge "node_container_waiting" [] "Activations queued for container memory";
+    MEMORY_LIMIT: Gauge "node_container_memory_limit_bytes" [] "Maximum sum of the memory limits of all containers";
+    MEMORY_USED: Gauge "node_container_memory_used_bytes" [] "Sum of the memory limits of existing containers";
+    MEMORY_IDLE: Gauge "node_container_memory_idle_bytes" [] "Sum of the memory limits of idle and paused containers";
     DOCKER_CALL: Histogram "node_docker_call_seconds" ["call"]
-        "Calls to the Docker engine: create, start, inspect, pause, unpause, remove, list, logs, pull, network and version";
-    DOCKER_FAILURES: Counter "node_docker_call_failures_total" ["call"] "Those of them that it refused, or did not answer in time";
-    RUNNING: Gauge "node_invocations_running" [] "Invocations under way, those whose logs or record are awaited included";
-    ACCEPTED_WAITING: Gauge "node_accepted_waiting" [] "Accepted activations that this node has not begun to place";
-    ACTIVATIONS: Counter "openwhisk_action_activations_total" ["kind"] "Activations that ended";
-    COLD_STARTS: Counter "openwhisk_action_coldStarts_total" ["kind"] "Those of them that initialized a container";
-    WAIT_TIME: Histogram "openwhisk_action_waitTime_seconds" ["kind"] "From the request's arrival to the start of the action";
-    INIT_TIME: Histogram "openwhisk_action_initTime_seconds" ["kind"] "Initialization, of those that had one";
-    DURATION: Histogram "openwhisk_action_duration_seconds" ["kind"] "Run of the action, its initialization included";
-    RESPONSE_SIZE: Histogram "openwhisk_action_response_size_bytes" ["kind"] "What the action answered";
+        "Docker API call latency: create, start, inspect, pause, unpause, remove, list, logs, pull, network, version";
+    DOCKER_FAILURES: Counter "node_docker_call_failures_total" ["call"] "Docker API calls that failed or timed out";
+    RUNNING: Gauge "node_invocations_running" []
+        "In-flight invocations, including those waiting for their logs or record";
+    ACCEPTED_WAITING: Gauge "node_accepted_waiting" []
+        "Accepted activations that this node has not yet started to schedule";
+    ACTIVATIONS: Counter "openwhisk_action_activations_total" ["kind"] "Completed activations";
+    COLD_STARTS: Counter "openwhisk_action_coldStarts_total" ["kind"]
+        "Completed activations that initialized a container";
+    WAIT_TIME: Histogram "openwhisk_action_waitTime_seconds" ["kind"]
+        "Time from request arrival to the start of the action";
+    INIT_TIME: Histogram "openwhisk_action_initTime_seconds" ["kind"]
+        "Initialization time of activations that initialized a container";
+    DURATION: Histogram "openwhisk_action_duration_seconds" ["kind"] "Run time of the action, including initialization";
+    RESPONSE_SIZE: Histogram "openwhisk_action_response_size_bytes" ["kind"] "Size of the action's response";
     STATUS: Counter "openwhisk_action_status_total" ["kind", "status"]
-        "Outcomes: success, application_error, action_developer_error or whisk_internal_error";
+        "Activations by outcome: success, application_error, action_developer_error or whisk_internal_error";
 }
 
 impl Metric {

@@ -60,7 +60,7 @@ impl Seal {
         let tag = self
             .cipher
             .encrypt_in_place_detached(&nonce.into(), &head, &mut datagram[head.len() + NONCE..])
-            .expect("only messages beyond 256 GiB are refused");
+            .expect("a datagram is below the cipher's 256 GiB limit");
         datagram.extend(tag);
         datagram
     }

@@ -49,7 +49,7 @@ impl<W> Sealed<W> {
         let mut warned = self.warned.lock();
         if warned.is_none_or(|warned| warned.elapsed() >= WARN_EVERY) {
             *warned = Some(Instant::now());
-            tracing::warn!(target: LOG_TARGET, %from, unreadable, "gossip that cannot be read: its sender has another token, or is no node");
+            tracing::warn!(target: LOG_TARGET, %from, unreadable, "failed to decrypt gossip datagram; the sender has a different cluster token or is not a Whisp node");
         }
     }
 }

@@ -45,7 +45,7 @@ impl Socket for MessageSocket {
         let message = message.serialize_to_vec();
         let message = self.living.tell(&message, Instant::now()).unwrap_or(message);
         if let Err(error) = self.wire.send(&message, to).await {
-            tracing::debug!(target: LOG_TARGET, %to, %error, "a gossip message was not sent");
+            tracing::debug!(target: LOG_TARGET, %to, %error, "failed to send gossip message");
         }
         Ok(())
     }
@@ -55,10 +55,10 @@ impl Socket for MessageSocket {
             match self.wire.recv(&mut self.datagram).await {
                 Ok(from) => match self.read() {
                     Some(message) => return Ok((from, message)),
-                    None => tracing::debug!(target: LOG_TARGET, %from, "a gossip message of an unknown form"),
+                    None => tracing::debug!(target: LOG_TARGET, %from, "failed to decode gossip message"),
                 },
                 Err(error) => {
-                    tracing::debug!(target: LOG_TARGET, %error, "no gossip message was received");
+                    tracing::debug!(target: LOG_TARGET, %error, "failed to receive gossip message");
                     // Should it last, it must not take a whole core.
                     tokio::time::sleep(Duration::from_millis(50)).await;
                 }

@@ -88,9 +88,9 @@ impl Calls {
         within: Duration,
     ) -> Result<C::Answer, PeerError> {
         if size > MAX_MESSAGE {
-            return Err(PeerError::Refused(format!("a call of {size} bytes is larger than {MAX_MESSAGE}")));
+            return Err(PeerError::Refused(format!("call of {size} bytes exceeds the {MAX_MESSAGE}-byte limit")));
         }
-        let busy = || PeerError::Unreachable(format!("nothing of the call could be sent within {within:?}"));
+        let busy = || PeerError::Unreachable(format!("call timed out after {within:?} waiting to be sent"));
         let room = timeout_at(deadline, self.connection.room(size)).await.map_err(|_| busy())?;
         let room = room.ok_or_else(not_sent)?;
 
@@ -105,7 +105,7 @@ impl Calls {
             return Err(if waiting.give_up() { busy() } else { PeerError::Timeout(within) });
         };
         waiting.is_over = true;
-        codec::decode(&reply?).map_err(|error| PeerError::Lost(format!("it cannot be read: {error}")))
+        codec::decode(&reply?).map_err(|error| PeerError::Lost(format!("failed to decode response: {error}")))
     }
 
     /// Returns the call's number.
@@ -127,14 +127,14 @@ impl Calls {
         loop {
             match timeout_at(look.min(deadline), &mut answer).await {
                 Ok(reply) => {
-                    return Some(reply.unwrap_or_else(|_| Err(PeerError::Lost("it was forgotten".to_owned()))));
+                    return Some(reply.unwrap_or_else(|_| Err(PeerError::Lost("response channel closed".to_owned()))));
                 }
                 Err(_elapsed) => {
                     let now = Instant::now();
                     let next = self.state.lock().silence.look(now, self.connection.heard());
                     look = next.unwrap_or_else(|| {
                         // The reader tells everybody who waits, this call too.
-                        self.close("the peer has been silent for too long");
+                        self.close("peer heartbeat timed out");
                         now + SILENCE
                     });
                     if now >= deadline {
@@ -175,7 +175,7 @@ impl Calls {
         let reply = match kind {
             Kind::Answer => Ok(body),
             Kind::Unserved => Err(PeerError::Unserved(call)),
-            Kind::Failed => Err(PeerError::Lost("the peer failed while it worked on the call".to_owned())),
+            Kind::Failed => Err(PeerError::Lost("peer failed while handling the call".to_owned())),
             // That it was heard is all there is to it.
             Kind::Alive | Kind::Call | Kind::Withdrawn => return,
         };
@@ -196,7 +196,7 @@ impl Calls {
     }
 }
 
-const RETIRED: &str = "it is not used any more";
+const RETIRED: &str = "connection is no longer in use";
 
 fn not_sent() -> PeerError {
     PeerError::Unreachable("the connection was closed before the call was sent".to_owned())

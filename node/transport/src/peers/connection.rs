@@ -367,7 +367,7 @@ impl Reader {
             part.body.resize(length + chunk, 0);
             let body = &mut part.body[length..];
             let opened = self.connection.seal.read_message_with_additional_data(self.next, head, sealed, body);
-            opened.map_err(|_| io::Error::other("a frame is not sealed as it should be"))?;
+            opened.map_err(|_| io::Error::other("failed to authenticate frame"))?;
             self.next += 1;
             self.start += HEADER + chunk + SEAL;
             let is_last = chunk == header.left as usize;

@@ -150,9 +150,9 @@ pub(super) struct Part {
 /// The peer does not keep to the rules of [`Queue`].
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Disorder {
-    #[error("{0} goes on with {1} bytes left, and not where it was")]
+    #[error("out-of-sequence frame in {0}: unexpected remaining length {1}")]
     Jump(Kind, u32),
-    #[error("more than {MAX_MESSAGE} bytes of messages are under way at once")]
+    #[error("partially received messages exceed the {MAX_MESSAGE}-byte limit")]
     TooMuch,
 }
 

@@ -49,16 +49,16 @@ pub(super) type Greeted = (StatelessTransportState, Introduction);
 pub(super) enum Failure {
     #[error(transparent)]
     Io(#[from] io::Error),
-    #[error("the peer has another cluster token")]
+    #[error("peer has a different cluster token")]
     OtherToken,
-    #[error("the peer speaks another version of the protocol, this node version {VERSION}")]
+    #[error("peer uses a different protocol version; this node uses version {VERSION}")]
     OtherVersion,
     #[error("{0}")]
     Refused(String),
-    #[error("what is there does not speak as a node of Whisp")]
+    #[error("invalid handshake: remote end does not speak the Whisp peer protocol")]
     Stranger,
     /// The address leads to another node than the one that had it.
-    #[error("another node is there now, {0}")]
+    #[error("address now belongs to a different node, {0}")]
     Inherited(String),
 }
 

@@ -80,10 +80,10 @@ pub enum PeerError {
     #[error("{0}")]
     Refused(String),
     /// It may have got it.
-    #[error("the connection was lost before the answer: {0}")]
+    #[error("connection lost before the response: {0}")]
     Lost(String),
     /// It may have got it.
-    #[error("no answer within {0:?}")]
+    #[error("no response within {0:?}")]
     Timeout(Duration),
     /// It got the call and did nothing: it does not serve it, yet or in its version.
     #[error("the peer does not serve call {0}")]
@@ -222,7 +222,7 @@ impl Peers {
     pub fn learn(&self, node: NodeId, address: &str) {
         let former = self.0.directory.write().learn(node, address);
         if let Some(former) = former {
-            former.give_up(Some("the node has another address now"));
+            former.give_up(Some("peer address changed"));
         }
     }
 
@@ -258,7 +258,7 @@ impl Peers {
                         answering.answer(handler(caller, call).await).await;
                     }
                     Err(error) => {
-                        tracing::warn!(target: LOG_TARGET, peer = %caller.name, call = C::ID, %error, "a call cannot be read");
+                        tracing::warn!(target: LOG_TARGET, peer = %caller.name, call = C::ID, %error, "failed to decode peer call");
                         answering.unserved();
                     }
                 }

@@ -65,7 +65,7 @@ pub(super) async fn listen(peers: Arc<Inner>, listener: TcpListener) {
                 strangers.extend(peers.spawn(Lane::Control, receive(Arc::clone(&peers), stream, from)));
             }
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, %error, "no connection can be taken from other nodes");
+                tracing::warn!(target: LOG_TARGET, %error, "failed to accept peer connection");
                 sleep(ACCEPT_PAUSE).await;
             }
         }
@@ -85,10 +85,10 @@ async fn receive(peers: Arc<Inner>, mut stream: TcpStream, from: SocketAddr) {
             peers.spawn(Lane::Control, settle(Arc::clone(&peers), stream, greeted));
         }
         Ok(Err(error)) if error.is_refusal() && peers.complaints.are_due(from.ip(), Instant::now()) => {
-            tracing::warn!(target: LOG_TARGET, %from, %error, "refused another node");
+            tracing::warn!(target: LOG_TARGET, %from, %error, "refused peer connection");
         }
-        Ok(Err(error)) => tracing::debug!(target: LOG_TARGET, %from, %error, "no connection from another node"),
-        Err(_elapsed) => tracing::debug!(target: LOG_TARGET, %from, "somebody connected and did not say who it is"),
+        Ok(Err(error)) => tracing::debug!(target: LOG_TARGET, %from, %error, "peer handshake failed"),
+        Err(_elapsed) => tracing::debug!(target: LOG_TARGET, %from, "peer handshake timed out"),
     }
 }
 
@@ -96,7 +96,7 @@ async fn receive(peers: Arc<Inner>, mut stream: TcpStream, from: SocketAddr) {
 async fn settle(peers: Arc<Inner>, stream: TcpStream, greeted: Greeted) {
     let first = peers.stopping.run_until_cancelled(timeout(FIRST_CALL, first_lane(&peers, &stream))).await;
     let Some(Ok(Ok(lane))) = first else {
-        tracing::debug!(target: LOG_TARGET, peer = %greeted.1.name, "another node connected and did not call");
+        tracing::debug!(target: LOG_TARGET, peer = %greeted.1.name, "peer sent no call after the handshake");
         return;
     };
     let serving = Arc::clone(&peers);
@@ -106,7 +106,7 @@ async fn settle(peers: Arc<Inner>, stream: TcpStream, greeted: Greeted) {
                 let (connection, reader) = serving.open(lane, stream, greeted);
                 serve(serving, connection, reader).await;
             }
-            Err(error) => tracing::warn!(target: LOG_TARGET, %error, "a connection from another node is lost"),
+            Err(error) => tracing::warn!(target: LOG_TARGET, %error, "failed to move peer connection to its runtime"),
         }
     });
 }
@@ -146,7 +146,7 @@ async fn serve(peers: Arc<Inner>, connection: Arc<Connection>, reader: Reader) {
         }
     };
     let (why, _) = line.connection.end(&error.to_string());
-    tracing::debug!(target: LOG_TARGET, peer = %caller.name, why, "a connection from another node has ended");
+    tracing::debug!(target: LOG_TARGET, peer = %caller.name, why, "inbound peer connection closed");
     peers.ended(&line.connection);
 }
 
@@ -166,10 +166,10 @@ impl Line {
             match self.reader.next(|_| true)? {
                 Some(received) if received.kind == Kind::Call => {
                     let place = self.place(received.body.len()).await;
-                    let closed = || io::Error::other("it was closed");
+                    let closed = || io::Error::other("connection closed");
                     return place.map(|place| (received, place)).ok_or_else(closed);
                 }
-                Some(received) => return Err(io::Error::other(format!("{} came instead of a call", received.kind))),
+                Some(received) => return Err(io::Error::other(format!("expected a call, received {}", received.kind))),
                 None => {}
             }
             tokio::select! {
@@ -257,7 +257,7 @@ impl Answering {
     pub async fn answer<A: Serialize>(mut self, answer: A) {
         let size = codec::encoded_len(&answer) as usize;
         if size > MAX_MESSAGE {
-            tracing::error!(target: LOG_TARGET, call = self.call, size, "an answer to another node is too large");
+            tracing::error!(target: LOG_TARGET, call = self.call, size, "response to peer exceeds the size limit");
             return;
         }
         // If the connection is closed, nobody waits.

@@ -76,7 +76,7 @@ impl Target {
                 State::Open(calls) if calls.is_open() => return Ok(Arc::clone(calls)),
                 State::Failed { until, why } if Instant::now() < *until => return Err(why.clone()),
                 State::GivenUp => {
-                    return Err(PeerError::Unreachable(format!("{} is not used any more", self.address)));
+                    return Err(PeerError::Unreachable(format!("peer address {} is no longer in use", self.address)));
                 }
                 State::Connecting(outcome) => outcome.clone(),
                 State::Unused | State::Open(_) | State::Failed { .. } => {
@@ -92,7 +92,7 @@ impl Target {
         match timeout_at(deadline, outcome.wait_for(Option::is_some)).await {
             Ok(Ok(connected)) => connected.clone().unwrap_or_else(stopping),
             Ok(Err(_)) => stopping(),
-            Err(_elapsed) => Err(PeerError::Unreachable(format!("{} does not answer", self.address))),
+            Err(_elapsed) => Err(PeerError::Unreachable(format!("timed out connecting to {}", self.address))),
         }
     }
 
@@ -133,7 +133,7 @@ impl Target {
     }
 
     async fn greet(&self, peers: &Inner) -> Result<(TcpStream, Greeted), Failure> {
-        let late = |_| io::Error::new(io::ErrorKind::TimedOut, "it does not answer");
+        let late = |_| io::Error::new(io::ErrorKind::TimedOut, "connection timed out");
         let mut stream = timeout(CONNECT, TcpStream::connect(&self.address)).await.map_err(late)??;
         socket::prepare_caller(&stream)?;
         let me = peers.directory.read().me().clone();

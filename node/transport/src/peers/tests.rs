@@ -173,7 +173,7 @@ async fn who_has_another_token_is_refused_and_told_why() {
     let (b, at_b) = start("u", introduction("c", B)).await;
     a.learn(B, &at_b);
     let error = a.call(B, &WhoAmI, LONG).await.expect_err("another token");
-    assert!(matches!(&error, PeerError::Refused(why) if why.contains("the peer has another cluster token")), "{error}");
+    assert!(matches!(&error, PeerError::Refused(why) if why.contains("peer has a different cluster token")), "{error}");
     assert!(error.nothing_done());
     assert!(b.report().is_empty());
 }
@@ -215,7 +215,7 @@ async fn who_has_inherited_an_address_is_not_taken_for_the_former() {
     });
     a.learn(NodeId(3), &at_b);
     let error = a.call(NodeId(3), &Act(0), LONG).await.expect_err("another node");
-    assert!(matches!(&error, PeerError::Unreachable(why) if why.contains("another node is there now, n2")), "{error}");
+    assert!(matches!(&error, PeerError::Unreachable(why) if why.contains("a different node, n2")), "{error}");
     assert_eq!(asked.load(Ordering::Relaxed), 0);
     assert_eq!(a.call_address(&at_b, &Act(0), LONG).await, Ok(()), "who is there is called by the address");
 }
@@ -468,7 +468,7 @@ async fn a_silent_link_is_given_up_and_a_slow_peer_is_not() {
 
     let (slow, lost) = tokio::join!(slow, lost);
     assert_eq!(slow, Ok(()));
-    assert!(matches!(&lost, Err(PeerError::Lost(why)) if why.contains("silent")), "{lost:?}");
+    assert!(matches!(&lost, Err(PeerError::Lost(why)) if why.contains("heartbeat timed out")), "{lost:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
