@@ -61,5 +61,5 @@ impl Activations {
 }
 
 fn unexpected(found: &Found) -> ProposeError {
-    ProposeError::Fatal(format!("a question was answered with {found:?}"))
+    ProposeError::Fatal(format!("unexpected reply to an activation query: {found:?}"))
 }

@@ -34,7 +34,7 @@ pub async fn run(groups: Groups, retention: Duration) {
                 tracing::warn!(
                     now_ms,
                     ?others,
-                    "no old records are dropped: this node's clock is not that of the others"
+                    "skipping record expiry: local clock disagrees with other nodes; check time synchronization"
                 );
             }
             None => {
@@ -74,10 +74,10 @@ async fn drop_before(groups: &Groups, day: u32) {
         match groups.propose_shard(shard, ShardOp::DropBefore { day }).await {
             Ok(ShardReply::DroppedBefore) => {}
             Ok(reply) => {
-                tracing::warn!(%shard, ?reply, "old records were not dropped");
+                tracing::warn!(%shard, ?reply, "failed to delete expired records: unexpected reply");
             }
             Err(error) => {
-                tracing::warn!(%shard, %error, "old records were not dropped, trying again in an hour");
+                tracing::warn!(%shard, %error, "failed to delete expired records; retrying in an hour");
             }
         }
     }

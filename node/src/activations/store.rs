@@ -126,7 +126,7 @@ impl Records {
         let held = Arc::clone(&self.held).try_acquire_many_owned(permits(record)).ok();
         if held.is_none() && self.dropped.inc() == 0 {
             // Only once: logs fill disks, too.
-            tracing::warn!("the disk is almost full, and more records wait for it than may: further ones are dropped");
+            tracing::warn!("disk is almost full and record buffer is full; dropping records until disk space is freed");
         }
         held.map(RecordPlace::Held)
     }
@@ -216,7 +216,10 @@ impl Records {
                     drop(place);
                     let Ok(held) = Arc::clone(&self.held).try_acquire_many_owned(permits(&finish.record)) else {
                         if self.dropped.inc() == 0 {
-                            tracing::warn!(%shard, "more records wait for a leader than may: further ones are dropped");
+                            tracing::warn!(
+                                %shard,
+                                "record buffer is full while waiting for a leader; dropping records"
+                            );
                         }
                         return;
                     };
@@ -263,7 +266,7 @@ impl Records {
             if kept.is_empty() {
                 return Ok(());
             }
-            tracing::info!(%shard, count = kept.len(), "records of the process before go to their shard");
+            tracing::info!(%shard, count = kept.len(), "sending records left in the outbox by the previous process");
             for finish in kept {
                 let id = finish.record.activation_id;
                 loop {
@@ -346,7 +349,7 @@ impl Records {
                     }
                 }
                 Err(error) => {
-                    tracing::debug!(%shard, %error, "records wait for a leader");
+                    tracing::debug!(%shard, %error, "failed to send outbox records to the shard leader; retrying");
                     // An earlier process may have left them.
                     kept.some.store(true, Ordering::Relaxed);
                     tokio::time::sleep(SEND_AGAIN).await;
@@ -396,13 +399,13 @@ impl Records {
 fn note(id: &ActivationId, reply: &ShardReply) {
     match reply {
         ShardReply::Finished => {}
-        ShardReply::Dropped => tracing::info!(activation_id = %id, "the activation had its record already"),
-        reply => tracing::warn!(activation_id = %id, ?reply, "the record was refused"),
+        ShardReply::Dropped => tracing::info!(activation_id = %id, "ignoring duplicate activation record"),
+        reply => tracing::warn!(activation_id = %id, ?reply, "shard rejected the activation record"),
     }
 }
 
 fn lost(id: &ActivationId, error: &ProposeError) {
-    tracing::error!(activation_id = %id, %error, "the record is lost to this process");
+    tracing::error!(activation_id = %id, %error, "failed to write activation record; this process will not retry");
 }
 
 fn permits(record: &Activation) -> u32 {

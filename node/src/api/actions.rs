@@ -153,7 +153,7 @@ async fn shown(found: ActionWithCode, with_binding: bool, room: Option<Room>) ->
     let write = move || -> Result<String, ApiError> {
         let ActionWithCode { action, code, merged, binding } = &found;
         let document = ActionDocument::new(action, code.as_deref()).map_err(|error| {
-            tracing::error!(action = %action.fqn(), %error, "an action cannot be shown");
+            tracing::error!(action = %action.fqn(), %error, "failed to build action document");
             ApiError::new(ErrorCode::Internal, messages::CORRUPTED)
         })?;
         let document = match merged {

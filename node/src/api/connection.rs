@@ -181,7 +181,7 @@ impl Guarded {
             Poll::Pending => {
                 let stalled = self.stalled.get_or_insert_with(|| Box::pin(sleep(self.patience.answer)));
                 ready!(stalled.as_mut().poll(cx));
-                Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client takes nothing")))
+                Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "client stopped reading the response")))
             }
             done => {
                 self.stalled = None;

@@ -124,8 +124,8 @@ impl ApiError {
 impl From<EntityError> for ApiError {
     fn from(error: EntityError) -> Self {
         match error.code() {
-            ErrorCode::Internal => tracing::error!(%error, "a request failed"),
-            ErrorCode::Unavailable => tracing::warn!(%error, "a request was refused"),
+            ErrorCode::Internal => tracing::error!(%error, "request failed"),
+            ErrorCode::Unavailable => tracing::warn!(%error, "request rejected: service unavailable"),
             _ => {}
         }
         Self::new(error.code(), error.text())
@@ -185,7 +185,7 @@ impl From<InvokeError> for ApiError {
         let text = match &error {
             // Why is for the log.
             InvokeError::NotRecorded(reason) => {
-                tracing::warn!(reason, "an activation could not be recorded");
+                tracing::warn!(reason, "failed to record activation");
                 messages::NOT_RECORDED.to_owned()
             }
             told => told.to_string(),

@@ -59,8 +59,8 @@ where
     let pieces = make().map(move |piece| {
         let _until_the_last = &room;
         piece.map_err(|error| {
-            tracing::error!(?error, "an answer ends early");
-            io::Error::other("the rest cannot be read")
+            tracing::error!(?error, "aborting streamed response");
+            io::Error::other("failed to read the rest of the response")
         })
     });
     Ok(respond::stream(pieces))

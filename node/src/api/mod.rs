@@ -171,13 +171,13 @@ fn outside(request: &HttpRequest, state: &AppState) -> Result<HttpResponse, ApiE
         (&Method::GET, "/ping") => Ok(respond::text("pong")),
         // For whoever distributes requests: a drained node serves still.
         (&Method::GET, "/ready") if !state.serving.is_ready() || state.invoker.is_draining() => {
-            Err(ApiError::unavailable("the node is drained or stops: others are to be asked"))
+            Err(ApiError::unavailable("node is drained or shutting down; send requests to another node"))
         }
         (&Method::GET, "/ready") => Ok(respond::text("ready")),
         (&Method::GET, "/metrics") => match crate::metrics::render(&state.registry) {
             Ok(text) => Ok(respond::with_type(crate::metrics::CONTENT_TYPE, text)),
             Err(error) => {
-                tracing::error!(%error, "the metrics cannot be written");
+                tracing::error!(%error, "failed to encode metrics");
                 Err(ApiError::default_of(ErrorCode::Internal))
             }
         },

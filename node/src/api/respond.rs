@@ -60,7 +60,7 @@ pub fn json<T: Serialize + ?Sized>(status: StatusCode, value: &T) -> HttpRespons
 
 /// Only a stored text that is not JSON can do that, and only JSON is stored.
 pub fn json_error(error: serde_json::Error) -> ApiError {
-    tracing::error!(%error, "a response cannot be written as JSON");
+    tracing::error!(%error, "failed to serialize response as JSON");
     ApiError::default_of(ErrorCode::Internal)
 }
 

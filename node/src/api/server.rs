@@ -121,7 +121,7 @@ fn connections_per_worker(config: &Http, descriptors: u64) -> usize {
         tracing::info!(
             descriptors,
             connections = most * config.workers,
-            "the limit of open files allows fewer connections than are configured"
+            "open file limit allows fewer connections than configured; raise the hard limit (ulimit -Hn)"
         );
     }
     config.connections_per_worker.min(most).max(1)

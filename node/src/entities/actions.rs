@@ -168,7 +168,7 @@ impl Entities {
                 written => return Ok(written),
             }
         }
-        Err(EntityError::Unavailable("the voters are not those that stored the action's code".to_owned()))
+        Err(EntityError::Unavailable("voter set changed after the action's code was stored".to_owned()))
     }
 
     /// Deletes `name`, whose home [`Entities::check_home`] has passed, and answers what it was.
@@ -189,7 +189,7 @@ impl Entities {
                 Ok(code) => Some(code),
                 // What cannot be shown must be deletable all the same.
                 Err(error) => {
-                    tracing::warn!(action = %name, %error, "the code of a deleted action cannot be shown");
+                    tracing::warn!(action = %name, %error, "failed to read code of the action being deleted");
                     None
                 }
             },

@@ -17,8 +17,8 @@ pub async fn run(entities: Entities) {
         ticks.tick().await;
         match entities.collect_code().await {
             Ok(0) => {}
-            Ok(removed) => tracing::info!(removed, "code files that no action names were removed"),
-            Err(error) => tracing::warn!(%error, "code that no action names could not be removed; trying again later"),
+            Ok(removed) => tracing::info!(removed, "removed unreferenced code blobs"),
+            Err(error) => tracing::warn!(%error, "failed to remove unreferenced code blobs; retrying in an hour"),
         }
     }
 }

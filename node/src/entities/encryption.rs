@@ -39,7 +39,7 @@ enum Cipher {
 /// Why there is no [`Keyring`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KeyringError {
-    #[error("'{0}' is no id of a key: it begins with aes-128 or aes-256 and may go on with a slash and a name")]
+    #[error("invalid key id '{0}': expected aes-128 or aes-256, optionally followed by a slash and a name")]
     Id(String),
     /// Says nothing of the key itself.
     #[error("the key '{id}' is not base64 of {bytes} bytes")]

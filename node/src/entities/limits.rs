@@ -39,7 +39,7 @@ impl Entities {
             None => self.read_limits(namespace),
         };
         limits.unwrap_or_else(|error| {
-            tracing::error!(%namespace, %error, "the limits of a namespace cannot be read");
+            tracing::error!(%namespace, %error, "failed to read namespace limits; using system limits");
             Arc::new(EffectiveLimits::of(&self.0.limits, None))
         })
     }

@@ -119,7 +119,7 @@ impl Entities {
         match self.0.groups.propose_meta(MetaCommand::Write(txn)).await? {
             MetaReply::Written { revision } => Ok(Ok(revision)),
             MetaReply::ConditionFailed { index } => Ok(Err(index)),
-            other => Err(EntityError::Internal(format!("a write was answered with {other:?}"))),
+            other => Err(EntityError::Internal(format!("unexpected reply to an entity write: {other:?}"))),
         }
     }
 

@@ -166,7 +166,7 @@ pub(super) fn entity_with_code(
         }
         // Two reads are no snapshot: an update may have come between. The same revision twice is damage.
         if before.replace(revision) == Some(revision) {
-            return Err(EntityError::Corrupted(format!("code of {name}: its hash is not the stored one")));
+            return Err(EntityError::Corrupted(format!("code of {name}: checksum mismatch")));
         }
     }
     Err(EntityError::Unavailable(format!("{name} changes faster than it can be read")))

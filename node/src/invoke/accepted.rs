@@ -174,7 +174,11 @@ impl Invoker {
         let release = |Waiting { id, shard, attempt }| async move {
             let Some(session) = groups.session() else { return };
             if let Err(error) = groups.insist_shard(shard, ShardOp::Release { id, session, attempt }).await {
-                tracing::warn!(activation_id = %id, %error, "it waits until the session of this node ends");
+                tracing::warn!(
+                    activation_id = %id,
+                    %error,
+                    "failed to release activation; it stays queued until this node's session ends"
+                );
             }
         };
         // Beside what comes after it: its shard may have no leader now.
@@ -335,7 +339,7 @@ impl Invoker {
         }
         let (granted, held) = lend_while(Some(held), self.may_start(waiting)).await;
         let Some(session) = granted else {
-            tracing::info!(activation_id = %waiting.id, "not started here: it is another's, or over");
+            tracing::info!(activation_id = %waiting.id, "activation not started: reassigned or already finished");
             give_back(held);
             return false;
         };
@@ -401,7 +405,7 @@ impl Invoker {
                 record::fallback(work, None, response, clock::unix_ms())
             }
             Err(error) => {
-                tracing::error!(activation_id = %work.activation_id, %error, "the action could not be read");
+                tracing::error!(activation_id = %work.activation_id, %error, "failed to read action");
                 let text = match error {
                     EntityError::Refused(..) | EntityError::Corrupted(_) => messages::ACTION_VERSION_MISMATCH,
                     _ => messages::ACTION_FETCH_ERROR,
@@ -446,13 +450,13 @@ impl Invoker {
                 Ok(work) => match codec::decode(&work?) {
                     Ok(work) => return Some(work),
                     Err(error) => {
-                        tracing::error!(activation_id = %waiting.id, %error, "accepted work cannot be read");
+                        tracing::error!(activation_id = %waiting.id, %error, "failed to read accepted activation");
                         return None;
                     }
                 },
                 Err(error) if error.may_pass() && !self.is_stopping() => tokio::time::sleep(FULL_PAUSE).await,
                 Err(error) => {
-                    tracing::error!(activation_id = %waiting.id, %error, "accepted work cannot be read");
+                    tracing::error!(activation_id = %waiting.id, %error, "failed to read accepted activation");
                     return None;
                 }
             }
@@ -467,7 +471,10 @@ impl Invoker {
             let run = invoker.run_started(work, action, held, hold);
             // Dropped, it takes its container along.
             if session.end.run_until_cancelled(run).await.is_none() {
-                tracing::warn!(activation_id = %id, "ended: the cluster has recorded it as lost with this node");
+                tracing::warn!(
+                    activation_id = %id,
+                    "activation aborted: the cluster recorded it as lost with this node"
+                );
             }
         };
         self.background(in_this_transaction(run));

@@ -191,11 +191,11 @@ impl Invoker {
             // A duplicate is one that has its record by now.
             Ok(ShardReply::Accepted | ShardReply::Duplicate) => Ok(Invoked::Accepted(id)),
             Ok(reply) => {
-                tracing::warn!(activation_id = %id, ?reply, "a running activation was not accepted");
+                tracing::warn!(activation_id = %id, ?reply, "failed to persist running activation");
                 Err(InvokeError::StillRunning(id))
             }
             Err(error) => {
-                tracing::warn!(activation_id = %id, %error, "a running activation was not accepted");
+                tracing::warn!(activation_id = %id, %error, "failed to persist running activation");
                 Err(InvokeError::StillRunning(id))
             }
         }

@@ -81,7 +81,7 @@ pub enum InvokeError {
     #[error("System is overloaded, try again later.")]
     Overloaded,
     /// Nothing ran: the node that sent it is to place it again. No client is told so.
-    #[error("Another node has room for the activation.")]
+    #[error("Another node has capacity for the activation.")]
     SentBack,
     /// Nothing ran.
     #[error("Too many accepted activations wait in the namespace (count: {count}, allowed: {allowed}).")]
@@ -285,8 +285,14 @@ impl Invoker {
         let stores = limits.store_activations.unwrap_or(true) && (work.extra_logging || level.stores(response.status));
         if !stores && self.0.parts.config.log_unstored {
             let status = response.status.as_str();
-            tracing::info!(activation_id = %work.activation_id, namespace = %work.namespace, action = %work.action, status,
-                response_size = response.size.unwrap_or(0), "the activation is not recorded");
+            tracing::info!(
+                activation_id = %work.activation_id,
+                namespace = %work.namespace,
+                action = %work.action,
+                status,
+                response_size = response.size.unwrap_or(0),
+                "the activation is not recorded"
+            );
         }
         stores
     }
@@ -345,7 +351,7 @@ fn no_container(work: &AcceptedWork, error: &AcquireError) -> Option<Response> {
         AcquireError::Full | AcquireError::Deadline | AcquireError::ShuttingDown => return None,
         AcquireError::Create(CreateError::Developer(text)) => (ActivationStatus::DeveloperError, text.as_str()),
         AcquireError::Create(CreateError::Platform(_)) | AcquireError::TooLarge { .. } => {
-            tracing::error!(activation_id = %work.activation_id, %error, "no container could be started");
+            tracing::error!(activation_id = %work.activation_id, %error, "failed to start container");
             (ActivationStatus::WhiskError, messages::RESOURCE_PROVISION_ERROR)
         }
     };

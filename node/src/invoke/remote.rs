@@ -147,7 +147,7 @@ impl Invoker {
                     }
                 }
                 Err(error) if error.nothing_done() => {
-                    tracing::debug!(activation_id = %work.activation_id, %node, %error, "it did not reach that node");
+                    tracing::debug!(activation_id = %work.activation_id, %node, %error, "failed to forward activation");
                     if !self.is_draining() {
                         // This node may be the one that is cut off, and would wait for each of them.
                         return None;
@@ -156,7 +156,12 @@ impl Invoker {
                 }
                 Err(error) => {
                     let id = work.activation_id;
-                    tracing::warn!(activation_id = %id, %node, %error, "a node was lost with an activation");
+                    tracing::warn!(
+                        activation_id = %id,
+                        %node,
+                        %error,
+                        "lost contact with peer after forwarding activation"
+                    );
                     return Some(Sent::LostWith(node));
                 }
             }

@@ -74,11 +74,11 @@ async fn run_somewhere(invoker: &Invoker, work: &AcceptedWork, action: &Resolved
             Attempt::NotStarted { reason, was_dead } => (reason, was_dead),
         };
         tracing::info!(activation_id = %work.activation_id, container = lease.container.name(), %reason,
-            "the container did not take the activation");
+            "container did not accept the activation");
         attempts += usize::from(!was_dead || lease.start != StartKind::Warm);
         lease.destroy();
         if attempts == ATTEMPTS {
-            tracing::error!(activation_id = %work.activation_id, "no container took the activation");
+            tracing::error!(activation_id = %work.activation_id, "no container accepted the activation; giving up");
             return nowhere(work, None);
         }
         lease = match Box::pin(invoker.container(work, action)).await {
@@ -134,7 +134,7 @@ async fn attempt(invoker: &Invoker, work: &AcceptedWork, action: &ResolvedAction
         let body = match Box::pin(init_body(invoker, work, action, env, api_key.as_deref(), timeout)).await {
             Ok(body) => body,
             Err(reason) => {
-                tracing::error!(activation_id = %work.activation_id, %reason, "the action's code could not be read");
+                tracing::error!(activation_id = %work.activation_id, %reason, "failed to read action code");
                 let now_ms = clock::unix_ms();
                 times = Times { start_ms: now_ms, end_ms: now_ms, ..times };
                 let response = failure(ActivationStatus::WhiskError, messages::ACTION_FETCH_ERROR);
@@ -151,7 +151,7 @@ async fn attempt(invoker: &Invoker, work: &AcceptedWork, action: &ResolvedAction
         let loss = loss(invoker, lease, Endpoint::Init, &called).await;
         match classify_init(&called, timeout, loss) {
             InitVerdict::Initialized => {
-                tracing::debug!(activation_id = %work.activation_id, init_ms, "the container has the action's code");
+                tracing::debug!(activation_id = %work.activation_id, init_ms, "container initialized");
                 lease.start_took += called.elapsed;
                 lease.set_initialized();
             }
@@ -165,7 +165,7 @@ async fn attempt(invoker: &Invoker, work: &AcceptedWork, action: &ResolvedAction
 
     let run_began_ms = clock::unix_ms();
     tracing::debug!(activation_id = %work.activation_id, action = %work.action, container = lease.container.name(),
-        start = ?lease.start, wait_ms = times.wait_ms, "the activation runs");
+        start = ?lease.start, wait_ms = times.wait_ms, "activation started");
     let body = Run {
         value: &arguments,
         namespace: work.namespace.as_str(),
@@ -207,7 +207,12 @@ async fn loss(invoker: &Invoker, lease: &mut Lease, during: Endpoint, called: &C
 /// A parameter cannot be decrypted, and the container got nothing. Whose fault that is cannot be told: whoever writes an
 /// action may say of any value that it is encrypted.
 fn unreadable(work: &AcceptedWork, error: &UnlockError, times: Times) -> Attempt {
-    tracing::warn!(activation_id = %work.activation_id, action = %work.action, %error, "an activation did not run");
+    tracing::warn!(
+        activation_id = %work.activation_id,
+        action = %work.action,
+        %error,
+        "failed to decrypt action parameter"
+    );
     let now_ms = clock::unix_ms();
     let response = failure(ActivationStatus::DeveloperError, &error.to_string());
     Attempt::Ran { response, times: Times { start_ms: now_ms, end_ms: now_ms, ..times }, reusable: true }
@@ -216,7 +221,7 @@ fn unreadable(work: &AcceptedWork, error: &UnlockError, times: Times) -> Attempt
 fn not_started(called: &CallOutcome) -> Attempt {
     match &called.observed {
         Observed::NotSent(error) => Attempt::NotStarted { reason: error.to_string(), was_dead: true },
-        _ => Attempt::NotStarted { reason: "it is shutting down".to_owned(), was_dead: false },
+        _ => Attempt::NotStarted { reason: "container is shutting down".to_owned(), was_dead: false },
     }
 }
 

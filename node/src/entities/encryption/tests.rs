@@ -113,7 +113,7 @@ fn keys_that_are_none_are_refused_and_never_shown() {
         (
             "off",
             &[("des", KEY_128)],
-            "'des' is no id of a key: it begins with aes-128 or aes-256 and may go on with a slash and a name",
+            "invalid key id 'des': expected aes-128 or aes-256, optionally followed by a slash and a name",
         ),
     ] {
         assert_eq!(keyring(current, keys).unwrap_err().to_string(), error);

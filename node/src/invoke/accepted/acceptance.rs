@@ -38,7 +38,7 @@ impl Invoker {
         let waiting = Waiting { id, shard: self.0.parts.groups.shard_of(&work.namespace), attempt: 0 };
         // Before the shard can speak of it.
         let Some(hold) = self.0.in_hand.take_new(waiting) else {
-            return Err(InvokeError::NotRecorded(format!("the id {id} was given twice")));
+            return Err(InvokeError::NotRecorded(format!("duplicate activation id {id}")));
         };
         let key = (work.namespace.clone(), work.action.clone());
         // With a container in hand one command does both: accept and start.
@@ -67,7 +67,7 @@ impl Invoker {
                 });
             }
         }
-        tracing::debug!(activation_id = %id, started = lease.is_some(), "the activation is accepted");
+        tracing::debug!(activation_id = %id, started = lease.is_some(), "activation accepted");
         let Some(session) = session else {
             if let Some(lease) = lease {
                 lease.give_back();
