@@ -1,10 +1,10 @@
-//! The clocks, read in one place.
+//! Access to the wall clock and the boot clock.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// The wall-clock time, for what is shown to people.
+/// The wall-clock time, for display.
 #[allow(clippy::disallowed_methods, reason = "all wall-clock reads go through this module")]
 pub fn now() -> SystemTime {
     SystemTime::now()
@@ -16,8 +16,8 @@ pub fn unix_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
 }
 
-/// Time since the machine was started, also what it slept through, which `Instant` leaves out. For what must end in time
-/// whatever happens here: leases.
+/// Time since boot including suspend, which `Instant` excludes. Used for leases, which must also expire while the
+/// machine is suspended.
 pub fn boot_now() -> Duration {
     let now = clock_gettime(ClockId::Boottime);
     // Counted from the start of the machine, so never negative.

@@ -1,11 +1,11 @@
-//! Framing of HTTP/1.1 answers: the head through `httparse`, and chunked bodies. No I/O.
+//! HTTP/1.1 response framing: parses the head with `httparse` and decodes chunked bodies. No I/O.
 
 use std::io;
 
 /// Longest head that is accepted.
 pub const MAX_HEAD: usize = 64 << 10;
 
-/// What the head of an answer says about what follows.
+/// The status and framing of a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Head {
     pub status: u16,
@@ -21,7 +21,7 @@ pub struct Head {
 pub enum Framing {
     Length(u64),
     Chunked,
-    /// Neither: by OpenWhisk's contract that is no answer, also for 204.
+    /// Neither header applies. OpenWhisk's action contract treats this as no response, even for 204.
     Absent,
 }
 
@@ -81,7 +81,7 @@ pub fn parse_head(bytes: &[u8]) -> io::Result<Option<Head>> {
 #[derive(Debug, Default)]
 pub struct ChunkedDecoder {
     state: ChunkState,
-    /// The line that is being read, a chunk size or a trailer, as far as it says anything.
+    /// Prefix of the chunk-size or trailer line being read.
     line: Vec<u8>,
     /// Bytes left in the current chunk.
     left: u64,
@@ -97,7 +97,7 @@ enum ChunkState {
     Done,
 }
 
-/// Bytes that are kept of a line. Behind a chunk's size there are only extensions, and of trailers all is ignored.
+/// Bytes kept of each line. The rest is chunk extensions or trailers, which are ignored.
 const LINE_START: usize = 64;
 /// Most digits of a chunk's size.
 const SIZE_DIGITS: usize = 16;

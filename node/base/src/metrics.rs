@@ -6,7 +6,7 @@ use std::fmt;
 
 use prometheus_client::{encoding::text, registry::Registry};
 
-/// The text that Prometheus reads.
+/// Encodes `registry` in the OpenMetrics text format.
 ///
 /// # Errors
 /// Never, unless a collector is broken.

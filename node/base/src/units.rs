@@ -1,4 +1,4 @@
-//! Durations and sizes as people write them.
+//! Human-readable durations and sizes.
 
 use std::{fmt, str::FromStr, time::Duration};
 
@@ -13,7 +13,7 @@ pub struct HumanDuration(pub Duration);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HumanSize(pub ByteSize);
 
-/// A text that has no unit, or is no number.
+/// The text is not a number followed by a valid unit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnitError {
     text: String,

@@ -1,4 +1,4 @@
-//! Memory, processes, weight and freezing through control groups: version 1, version 2, or both as this machine has them.
+//! Memory limits, process limits, CPU weights and freezing through cgroups (v1, v2 or a hybrid of both).
 
 use std::{
     fs, io,
@@ -11,29 +11,29 @@ use crate::spec::PIDS_LIMIT;
 
 const LOG_TARGET: &str = "node::containers::backend::sandbox::cgroup";
 
-/// Weight of all containers together, per core, against the node and other processes, each of which weighs 1024. Left at
-/// that, a hundred containers would share what one thread of the node gets, and stand still while it tidies its disk.
+/// Combined CPU weight of all containers, per core. At the default of 1024, a hundred containers would share the
+/// CPU time of one node thread and stall during compaction.
 const SHARES_PER_CORE: u32 = 4096;
 
-/// Where this node may make groups.
+/// The node's parent cgroups, under which container cgroups are created.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Cgroups {
-    memory: Option<Place>,
-    pids: Option<Place>,
-    cpu: Option<Place>,
-    freezer: Option<Place>,
+    memory: Option<Controller>,
+    pids: Option<Controller>,
+    cpu: Option<Controller>,
+    freezer: Option<Controller>,
     /// Folders of this node, without repetition.
     folders: Vec<PathBuf>,
 }
 
 #[derive(Debug, Clone)]
-struct Place {
+struct Controller {
     version: Version,
     folder: PathBuf,
 }
 
-impl Place {
-    /// Sets the weight against other groups and against processes beside it; 1024 is a plain process.
+impl Controller {
+    /// Sets the CPU weight relative to sibling cgroups and processes; an ordinary process has 1024.
     fn set_weight(&self, shares: u32) -> io::Result<()> {
         let shares = shares.clamp(2, 262_144);
         match self.version {
@@ -53,17 +53,17 @@ enum Version {
     V2,
 }
 
-/// The groups of one sandbox: their names; dropping it removes nothing.
+/// Paths of one sandbox's cgroups. Dropping this does not remove them.
 #[derive(Debug, Clone)]
 pub(crate) struct Cgroup {
-    memory: Option<Place>,
-    cpu: Option<Place>,
-    freezer: Option<Place>,
+    memory: Option<Controller>,
+    cpu: Option<Controller>,
+    freezer: Option<Controller>,
     folders: Vec<PathBuf>,
 }
 
 impl Cgroups {
-    /// Makes this node's folders, named `node`, below the groups that the process is in; what is not writable is left out.
+    /// Creates a parent cgroup named `node` in each hierarchy, skipping those that are not writable.
     pub(crate) fn find(node: &str) -> Self {
         let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
         let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
@@ -86,7 +86,7 @@ impl Cgroups {
                     _ => continue,
                 };
                 if slot.is_none() {
-                    *slot = Some(Place { version, folder: folder.clone() });
+                    *slot = Some(Controller { version, folder: folder.clone() });
                     used = true;
                 }
             }
@@ -99,16 +99,24 @@ impl Cgroups {
         if let Some(cpu) = &found.cpu {
             let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u32);
             if let Err(error) = cpu.set_weight(cores.saturating_mul(SHARES_PER_CORE)) {
-                tracing::warn!(target: LOG_TARGET, %error, "failed to set the cgroup CPU weight; all containers share the weight of one process");
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    %error,
+                    "failed to set the cgroup CPU weight; all containers share the weight of one process"
+                );
             }
         }
         if let Some(pids) = &found.pids {
-            // Many containers, each within its own limit, could leave the machine without numbers.
+            // Many containers, each within its own limit, could together exhaust the host's pids.
             let of_machine =
                 |file: &str| fs::read_to_string(Path::new("/proc/sys/kernel").join(file)).ok()?.trim().parse().ok();
             let most: u64 = ["pid_max", "threads-max"].into_iter().filter_map(of_machine).min().unwrap_or(32768);
             if let Err(error) = fs::write(pids.folder.join("pids.max"), (most / 2).to_string()) {
-                tracing::warn!(target: LOG_TARGET, %error, "failed to set pids.max; the total number of container processes is unlimited");
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    %error,
+                    "failed to set pids.max; the total number of container processes is unlimited"
+                );
             }
         }
         found
@@ -120,8 +128,10 @@ impl Cgroups {
 
     /// Makes the groups `name`, without a memory limit yet.
     pub(crate) fn create(&self, name: &str) -> io::Result<Cgroup> {
-        let own = |place: &Option<Place>| {
-            place.as_ref().map(|place| Place { version: place.version, folder: place.folder.join(name) })
+        let own = |controller: &Option<Controller>| {
+            controller
+                .as_ref()
+                .map(|controller| Controller { version: controller.version, folder: controller.folder.join(name) })
         };
         let group = Cgroup {
             memory: own(&self.memory),
@@ -144,17 +154,18 @@ impl Cgroups {
         Ok(group)
     }
 
-    /// Kills and removes what a crashed node of this name left, wherever it was started from: its folders lie below its own group then.
+    /// Kills and removes the cgroups left by a crashed node of this name. Searches every hierarchy, because that
+    /// node may have been started in a different cgroup.
     pub(crate) fn remove_leftovers(node: &str) {
         let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
         let folders: Vec<_> = hierarchies(&mounts).iter().flat_map(|(_, _, mount)| named(mount, node, 8)).collect();
         let groups: Vec<_> = folders.iter().flat_map(|folder| subfolders(folder)).collect();
-        // A frozen process takes note of its end only when it thaws; in this order it does nothing in between.
+        // A frozen process only acts on SIGKILL when thawed. Signal first, so that it cannot run in between.
         for group in &groups {
             signal_members(group);
         }
         for group in &groups {
-            let _ = write_if_there(&group.join("freezer.state"), "THAWED");
+            let _ = write_if_exists(&group.join("freezer.state"), "THAWED");
         }
         for group in &groups {
             kill_members(group, None);
@@ -178,24 +189,25 @@ impl Cgroup {
         self.folders.iter().try_for_each(|folder| fs::write(folder.join("cgroup.procs"), pid.to_string()))
     }
 
-    /// Files into which a process writes `0` to enter.
-    pub(crate) fn doors(&self) -> io::Result<Vec<OwnedFd>> {
+    /// Opens the `cgroup.procs` files. A process joins by writing `0` to each.
+    pub(crate) fn procs_files(&self) -> io::Result<Vec<OwnedFd>> {
         let open = |folder: &PathBuf| Ok(fs::OpenOptions::new().write(true).open(folder.join("cgroup.procs"))?.into());
         self.folders.iter().map(open).collect()
     }
 
-    /// Limits memory, files in memory included, and sets the weight. Without swap a limit is a limit.
+    /// Sets the memory limit, which includes tmpfs files, and the CPU weight. Swap cannot be used to exceed the
+    /// limit.
     pub(crate) fn limit(&self, bytes: u64, cpu_shares: Option<u32>) -> io::Result<()> {
-        if let Some(Place { version, folder }) = &self.memory {
+        if let Some(Controller { version, folder }) = &self.memory {
             match version {
                 Version::V1 => {
                     fs::write(folder.join("memory.limit_in_bytes"), bytes.to_string())?;
-                    write_if_there(&folder.join("memory.memsw.limit_in_bytes"), &bytes.to_string())?;
+                    write_if_exists(&folder.join("memory.memsw.limit_in_bytes"), &bytes.to_string())?;
                 }
                 Version::V2 => {
                     fs::write(folder.join("memory.max"), bytes.to_string())?;
-                    write_if_there(&folder.join("memory.swap.max"), "0")?;
-                    write_if_there(&folder.join("memory.oom.group"), "1")?;
+                    write_if_exists(&folder.join("memory.swap.max"), "0")?;
+                    write_if_exists(&folder.join("memory.oom.group"), "1")?;
                 }
             }
         }
@@ -205,9 +217,9 @@ impl Cgroup {
         Ok(())
     }
 
-    /// Whether the kernel has killed one of its processes for want of memory.
+    /// Whether the OOM killer has killed a process in this cgroup.
     pub(crate) fn killed_for_memory(&self) -> bool {
-        let Some(Place { version, folder }) = &self.memory else { return false };
+        let Some(Controller { version, folder }) = &self.memory else { return false };
         let file = match version {
             Version::V1 => "memory.oom_control",
             Version::V2 => "memory.events",
@@ -222,7 +234,7 @@ impl Cgroup {
 
     /// Freezes or thaws all processes; returns when it is done.
     pub(crate) fn freeze(&self, frozen: bool) -> io::Result<()> {
-        let Some(Place { version, folder }) = &self.freezer else { return Err(io::ErrorKind::Unsupported.into()) };
+        let Some(Controller { version, folder }) = &self.freezer else { return Err(io::ErrorKind::Unsupported.into()) };
         let deadline = Instant::now() + Duration::from_secs(2);
         let v1 = (folder.join("freezer.state"), if frozen { "FROZEN" } else { "THAWED" });
         let v2 = (folder.join("cgroup.freeze"), if frozen { "1" } else { "0" });
@@ -242,25 +254,25 @@ impl Cgroup {
                 return Err(io::ErrorKind::TimedOut.into());
             }
             if *version == Version::V1 {
-                // A fork in the middle makes the kernel forget the order.
+                // A concurrent fork can leave the freeze incomplete, so repeat the request.
                 fs::write(&file, word)?;
             }
             std::thread::sleep(Duration::from_micros(200));
         }
     }
 
-    /// Tells the processes to go on, if they are frozen, without waiting until they do.
+    /// Requests a thaw without waiting for it to complete.
     pub(crate) fn thaw_soon(&self) {
         let (file, word) = match &self.freezer {
-            Some(Place { version: Version::V1, folder }) => (folder.join("freezer.state"), "THAWED"),
-            Some(Place { version: Version::V2, folder }) => (folder.join("cgroup.freeze"), "0"),
+            Some(Controller { version: Version::V1, folder }) => (folder.join("freezer.state"), "THAWED"),
+            Some(Controller { version: Version::V2, folder }) => (folder.join("cgroup.freeze"), "0"),
             None => return,
         };
-        // The removal that follows sees what comes of it.
+        // A failure surfaces in the removal that follows.
         let _ = fs::write(file, word);
     }
 
-    /// Kills whatever is still in it. For containers without a process 1.
+    /// Kills all remaining processes. Used for containers that have no init process.
     pub(crate) fn kill(&self) {
         if let Some(folder) = self.folders.first() {
             kill_members(folder, self.freezer.as_ref());
@@ -275,12 +287,12 @@ impl Cgroup {
     }
 }
 
-fn write_if_there(file: &Path, text: &str) -> io::Result<()> {
+fn write_if_exists(file: &Path, text: &str) -> io::Result<()> {
     if file.exists() { fs::write(file, text) } else { Ok(()) }
 }
 
-/// Kills the members of a group. Those of version 1's freezer take note of their end only when they thaw.
-fn kill_members(folder: &Path, freezer: Option<&Place>) {
+/// Kills the members of a cgroup. Processes frozen by the v1 freezer must be thawed before they exit.
+fn kill_members(folder: &Path, freezer: Option<&Controller>) {
     if fs::write(folder.join("cgroup.kill"), "1").is_ok() {
         return;
     }
@@ -289,14 +301,14 @@ fn kill_members(folder: &Path, freezer: Option<&Place>) {
         if signal_members(folder) == 0 {
             return;
         }
-        if let Some(Place { version: Version::V1, folder }) = freezer {
+        if let Some(Controller { version: Version::V1, folder }) = freezer {
             let _ = fs::write(folder.join("freezer.state"), "THAWED");
         }
         std::thread::sleep(Duration::from_millis(2));
     }
 }
 
-/// Sends each member of a group the signal that kills; returns how many there were.
+/// Sends SIGKILL to each member of a cgroup and returns their count.
 fn signal_members(folder: &Path) -> usize {
     let members = fs::read_to_string(folder.join("cgroup.procs")).unwrap_or_default();
     let pids = members.lines().filter_map(|line| line.parse::<i32>().ok()).filter(|pid| *pid > 0);
@@ -321,8 +333,8 @@ fn subfolders(folder: &Path) -> Vec<PathBuf> {
     entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())).map(|entry| entry.path()).collect()
 }
 
-fn remove_folder(folder: &Path, patience: Duration) {
-    let deadline = Instant::now() + patience;
+fn remove_folder(folder: &Path, timeout: Duration) {
+    let deadline = Instant::now() + timeout;
     loop {
         match fs::remove_dir(folder) {
             Err(error) if error.raw_os_error() == Some(libc::EBUSY) && Instant::now() < deadline => {
@@ -372,10 +384,10 @@ fn own_path<'a>(own: &'a str, version: Version, controllers: &[String]) -> Optio
     })
 }
 
-/// Groups below which ours may be made, the best first.
+/// Possible parents of the node's cgroup, in order of preference.
 ///
-/// Version 2 allows no processes beside groups with controllers, so there the top comes first, as Docker does it, and then our own
-/// group, if it has been delegated to us and only we are in it.
+/// In v2, a cgroup that enables controllers for its children cannot contain processes. So try the root first, as
+/// Docker does, then this process's own cgroup, which may have been delegated to it.
 fn candidates(version: Version, mount: &Path, own: &str) -> Vec<PathBuf> {
     match version {
         Version::V1 => vec![mount.join(own), mount.to_owned()],
@@ -392,7 +404,8 @@ fn claim(version: Version, parent: &Path, node: &str, controllers: &[String]) ->
     let controllers = match version {
         Version::V1 => controllers.to_vec(),
         Version::V2 => {
-            // Each on its own: one that is missing must not take the others away. Freezing is no controller.
+            // Enable controllers one by one, so that a missing one does not fail the rest. The v2 freezer is not a
+            // controller.
             let enable =
                 |folder: &Path, name: &String| fs::write(folder.join("cgroup.subtree_control"), format!("+{name}"));
             let mut enabled: Vec<_> = controllers
@@ -405,7 +418,7 @@ fn claim(version: Version, parent: &Path, node: &str, controllers: &[String]) ->
             enabled
         }
     };
-    // Being allowed to make a group is not yet being allowed to use it.
+    // Permission to create a cgroup does not imply permission to move processes into it.
     let probe = folder.join("probe");
     fs::create_dir(&probe)?;
     let usable = fs::OpenOptions::new().write(true).open(probe.join("cgroup.procs")).map(drop);
@@ -451,8 +464,8 @@ mod tests {
             return;
         };
         assert!(enabled.contains(&"freezer".to_owned()));
-        let place = Place { version, folder: folder.clone() };
-        let cgroups = Cgroups { freezer: Some(place), folders: vec![folder.clone()], ..Cgroups::default() };
+        let controller = Controller { version, folder: folder.clone() };
+        let cgroups = Cgroups { freezer: Some(controller), folders: vec![folder.clone()], ..Cgroups::default() };
         let group = cgroups.create("one").unwrap();
         let mut child = std::process::Command::new("sleep").arg("1000").spawn().unwrap();
         group.add(child.id() as i32).unwrap();

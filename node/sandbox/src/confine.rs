@@ -1,4 +1,4 @@
-//! Gives up everything that a payload must not have. Runs inside the sandbox, after the root is entered.
+//! Drops privileges and applies resource limits. Runs inside the sandbox, after `pivot_root`.
 
 use std::{
     io,
@@ -7,15 +7,15 @@ use std::{
 
 use crate::{control::Layer, landlock, seccomp, spec::User, sys};
 
-/// Raised so that the kernel, when the machine itself is out of memory, takes a container before the node.
+/// Makes the host's OOM killer choose a container before the node.
 const OOM_SCORE: &str = "500";
 
 pub(crate) type Step = (Layer, &'static str, io::Error);
 
-/// Limits, then the user, capabilities, Landlock and seccomp, from which there is no way back.
+/// Irreversibly switches user, drops capabilities, and applies Landlock and seccomp.
 ///
-/// `user`: absent where the process already is the user (user namespace) or must stay who it is (process 1).
-pub(crate) fn give_up_privileges(user: Option<User>, ruleset: Option<BorrowedFd<'_>>) -> Result<(), Step> {
+/// `user` is `None` if the process already has the right uid (user namespace) or must keep its own (init).
+pub(crate) fn drop_privileges(user: Option<User>, ruleset: Option<BorrowedFd<'_>>) -> Result<(), Step> {
     if let Some(User { uid, gid }) = user {
         sys::become_user(uid, gid).map_err(|error| (Layer::Identity, "switch to the container user", error))?;
     }
@@ -33,9 +33,9 @@ pub(crate) fn limit(nofile: u32, nproc: u32) -> Result<(), Step> {
     sys::limit(libc::RLIMIT_NOFILE, nofile.into()).map_err(failed)?;
     // Per user; the container has a user, or a user namespace, of its own.
     sys::limit(libc::RLIMIT_NPROC, nproc.into()).map_err(failed)?;
-    // No file, and no handler either: see the filter of system calls.
+    // A limit of 1 disables both core files and the host's core dump handler; see `seccomp.rs`.
     sys::limit(libc::RLIMIT_CORE, 1).map_err(failed)?;
-    // Not a protection of the container: without /proc/self being writable, all goes on.
+    // Best effort: isolation does not depend on this.
     let _ = std::fs::write("/proc/self/oom_score_adj", OOM_SCORE);
     Ok(())
 }
@@ -43,7 +43,7 @@ pub(crate) fn limit(nofile: u32, nproc: u32) -> Result<(), Step> {
 /// Makes `fds` the descriptors from 0 on; moves `keep` to the number after them and closes everything else.
 pub(crate) fn arrange_descriptors(fds: &[OwnedFd], keep: [OwnedFd; 2]) -> io::Result<[OwnedFd; 2]> {
     let first = fds.len() as i32;
-    // First out of the way: a source may sit on a number that is another's target.
+    // Move all descriptors to high numbers first, because one's source may be another's target.
     let out_of_way = |fd: BorrowedFd<'_>| rustix::io::fcntl_dupfd_cloexec(fd, first + keep.len() as i32 + 8);
     let sources = fds.iter().map(|fd| out_of_way(std::os::fd::AsFd::as_fd(fd))).collect::<Result<Vec<_>, _>>()?;
     let kept = [&keep[0], &keep[1]].map(|fd| out_of_way(std::os::fd::AsFd::as_fd(fd)));
@@ -61,7 +61,7 @@ pub(crate) fn arrange_descriptors(fds: &[OwnedFd], keep: [OwnedFd; 2]) -> io::Re
             return Err(io::Error::last_os_error());
         }
     }
-    // Everything above is closed at once; the objects that believe to own it must not close it again.
+    // `close_from` closes the remaining descriptors, so their owners must not close them again.
     std::mem::forget((sources, one, two, keep));
     sys::close_from(first as u32 + 2)?;
     use std::os::fd::FromRawFd;

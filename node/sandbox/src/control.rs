@@ -1,4 +1,5 @@
-//! What the node and the first process of a sandbox say to each other: JSON messages with descriptors over a sequenced-packet socket.
+//! Control protocol between the node and a sandbox's init process: JSON messages with file descriptors over a
+//! `SOCK_SEQPACKET` socket.
 
 use std::{
     io::{self, IoSlice, IoSliceMut},
@@ -20,38 +21,38 @@ use crate::spec::{ReadOnlyPath, User};
 /// Most descriptors in one message; Linux allows 253.
 const MAX_FDS: usize = 16;
 
-/// The node's first message: how to prepare.
+/// The node's first message: the sandbox configuration.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Setup {
-    /// Whom the payload runs as, inside.
+    /// The payload's user, as seen inside the sandbox.
     pub user: User,
     /// Make a user namespace in which `user` is the calling user.
     pub user_namespace: bool,
     /// An empty folder to build the root on.
     pub mount_point: PathBuf,
     pub read_only: Vec<ReadOnlyPath>,
-    /// Input of `iptables-restore` for the sandbox's own network, loaded before anything is plugged in.
+    /// `iptables-restore` input for the sandbox's network namespace, loaded before it is connected.
     pub rules: Option<String>,
     /// Lines of `/etc/resolv.conf`.
     pub resolv_conf: String,
 }
 
-/// The node's later messages.
+/// Commands that the node sends after [`Setup`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Order {
     /// The network is connected from outside. `None`: there is only loopback.
     Network(Option<Address>),
-    /// The sandbox has got its container.
+    /// Assigns the sandbox to a container.
     Adopt { host_name: String, scratch_bytes: u64 },
-    /// Start this with the four descriptors that come along; then give up all privileges.
+    /// Start the payload with the four attached descriptors, then drop privileges.
     Exec { argv: Vec<String>, env: Vec<(String, String)>, nproc: u32, nofile: u32 },
-    /// Others enter by themselves: give up all privileges.
+    /// Drop privileges; a zygote's child will join the sandbox by itself.
     AwaitJoin,
-    /// Stop all processes where they are, or let them go on. After `Exec` or `AwaitJoin`.
+    /// Stop (`true`) or resume all processes. Valid after `Exec` or `AwaitJoin`.
     Stop(bool),
 }
 
-/// Of a container's end of a veth pair.
+/// Addresses for the container's end of a veth pair.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Address {
     pub own: Ipv4Addr,
@@ -61,7 +62,7 @@ pub(crate) struct Address {
 /// Answers to [`Setup`] (two: `Started`, later `Ready`) and to each [`Order`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Answer {
-    /// The first process exists; its pidfd comes along. The namespaces are there, the mounts are not.
+    /// Init has started and its pidfd is attached. The namespaces exist, but the mounts do not yet.
     Started {
         pid: i32,
     },
@@ -72,7 +73,7 @@ pub(crate) enum Answer {
     Failed(Failure),
 }
 
-/// A step that failed inside. `layer`: what a person would have to provide.
+/// A setup step that failed inside the sandbox. `layer` selects the remedy shown to the operator.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Failure {
     pub layer: Layer,

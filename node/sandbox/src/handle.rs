@@ -1,4 +1,4 @@
-//! One container's sandbox, as the process back end holds it.
+//! The process backend's handle to one container's sandbox.
 
 use std::{
     io,
@@ -20,7 +20,7 @@ use crate::{
     control::Order,
     host::Shared,
     plain::Plain,
-    prepared::{Door, Shell},
+    prepared::{JoinFds, PreparedSandbox},
     seccomp,
     spec::{Join, JoinSteps, NOFILE_LIMIT, PIDS_LIMIT, Payload, SandboxError, SandboxSpec, WORK_DIR},
     watch,
@@ -44,15 +44,15 @@ pub struct Sandbox {
 
 #[derive(Debug)]
 enum Kind {
-    Shell(Shell),
+    Prepared(PreparedSandbox),
     Plain(Plain),
 }
 
 impl Sandbox {
-    pub(crate) fn adopting(shared: Arc<Shared>, shell: Shell, spec: &SandboxSpec) -> Self {
+    pub(crate) fn adopting(shared: Arc<Shared>, sandbox: PreparedSandbox, spec: &SandboxSpec) -> Self {
         Self {
             shared,
-            kind: Some(Kind::Shell(shell)),
+            kind: Some(Kind::Prepared(sandbox)),
             watched: None,
             memory: spec.memory.bytes(),
             work_dir: PathBuf::from(WORK_DIR),
@@ -66,18 +66,18 @@ impl Sandbox {
         Self { shared, kind: Some(Kind::Plain(plain)), watched: None, memory, work_dir, used: false, joined: false }
     }
 
-    /// Blocks. Called once, before anybody else has the sandbox.
+    /// Applies the container's name and limits. Blocking; called once, before the sandbox is handed out.
     pub(crate) fn adopt(mut self, spec: &SandboxSpec) -> Result<Self, SandboxError> {
         let scratch_bytes = self.shared.scratch_bytes(spec);
-        if let Some(Kind::Shell(shell)) = &mut self.kind {
-            shell.adopt(spec, scratch_bytes)?;
-            let scratch = shell.inside().scratch.take();
+        if let Some(Kind::Prepared(sandbox)) = &mut self.kind {
+            sandbox.adopt(spec, scratch_bytes)?;
+            let scratch = sandbox.inside().scratch.take();
             if !self.shared.cgroups.limits_memory()
-                && let (Some(scratch), Some(processes)) = (scratch, &shell.inside().processes)
+                && let (Some(scratch), Some(processes)) = (scratch, &sandbox.inside().processes)
             {
                 let failed = || SandboxError::step("monitor memory usage");
                 let processes = processes.try_clone().map_err(failed())?;
-                let (root, pidfd) = (shell.pid, shell.pidfd.try_clone().map_err(failed())?);
+                let (root, pidfd) = (sandbox.pid, sandbox.pidfd.try_clone().map_err(failed())?);
                 self.watch(root, pidfd, Some((scratch, processes)));
             }
         }
@@ -98,7 +98,7 @@ impl Sandbox {
     /// Starts the payload; returns when its program runs. A sandbox takes one payload or one join.
     ///
     /// # Errors
-    /// If it cannot be executed: then the sandbox is of no more use.
+    /// If the payload cannot be executed. The sandbox is then unusable.
     pub async fn spawn(&mut self, mut payload: Payload) -> Result<(), SandboxError> {
         self.take_use()?;
         let folder = self.work_dir.to_string_lossy().into_owned();
@@ -108,17 +108,17 @@ impl Sandbox {
             }
         }
         match self.kind.as_mut() {
-            Some(Kind::Shell(shell)) => {
-                let orders = shell.orders();
+            Some(Kind::Prepared(sandbox)) => {
+                let channel = sandbox.channel();
                 let order =
                     Order::Exec { argv: payload.argv, env: payload.env, nproc: PIDS_LIMIT, nofile: NOFILE_LIMIT };
                 let fds = [payload.stdin, payload.stdout, payload.stderr, payload.connection];
-                let give = move || orders.send(&order, &fds.each_ref().map(|fd| fd.as_fd()));
+                let give = move || channel.send(&order, &fds.each_ref().map(|fd| fd.as_fd()));
                 spawn_blocking(give)
                     .await
                     .map_err(|error| SandboxError::step("start the payload")(io::Error::other(error)))??;
-                shell.inside().door = None;
-                shell.inside().processes = None;
+                sandbox.inside().join_fds = None;
+                sandbox.inside().processes = None;
                 Ok(())
             }
             Some(Kind::Plain(plain)) => {
@@ -132,7 +132,7 @@ impl Sandbox {
     /// What a process forked by a zygote needs to enter. A sandbox takes one payload or one join.
     ///
     /// # Errors
-    /// If process 1 is dead.
+    /// If PID 1 is dead.
     pub async fn join(&mut self) -> Result<Join, SandboxError> {
         self.take_use()?;
         let env = self.variables();
@@ -157,12 +157,12 @@ impl Sandbox {
             join.fds.len() - 1
         };
         match self.kind.as_mut() {
-            Some(Kind::Shell(shell)) => {
-                for door in shell.cgroup.doors().map_err(failed())? {
-                    let index = number(&mut join, door);
+            Some(Kind::Prepared(sandbox)) => {
+                for file in sandbox.cgroup.procs_files().map_err(failed())? {
+                    let index = number(&mut join, file);
                     join.steps.cgroups.push(index);
                 }
-                let Some(Door { ruleset, namespaces }) = shell.inside().door.take() else {
+                let Some(JoinFds { ruleset, namespaces }) = sandbox.inside().join_fds.take() else {
                     return Err(SandboxError::InUse);
                 };
                 for namespace in namespaces {
@@ -172,15 +172,15 @@ impl Sandbox {
                 join.steps.ruleset = Some(number(&mut join, ruleset));
                 join.steps.seccomp = Some(base64::engine::general_purpose::STANDARD.encode(seccomp::program_bytes()));
                 join.steps.nproc = Some(PIDS_LIMIT);
-                join.steps.user = self.shared.as_root.then_some(shell.user());
+                join.steps.user = self.shared.as_root.then_some(sandbox.user());
                 join.steps.drop_privileges = true;
-                let orders = shell.orders();
-                let give = move || orders.send(&Order::AwaitJoin, &[]);
+                let channel = sandbox.channel();
+                let give = move || channel.send(&Order::AwaitJoin, &[]);
                 spawn_blocking(give).await.map_err(|error| failed()(io::Error::other(error)))??;
             }
             Some(Kind::Plain(plain)) => {
-                for door in plain.cgroup().doors().map_err(failed())? {
-                    let index = number(&mut join, door);
+                for file in plain.cgroup().procs_files().map_err(failed())? {
+                    let index = number(&mut join, file);
                     join.steps.cgroups.push(index);
                 }
             }
@@ -189,8 +189,8 @@ impl Sandbox {
         Ok(join)
     }
 
-    /// Tells that a child has joined and its process id, which without a sandbox is all that says what belongs to the container; there it
-    /// leads a process group of its own.
+    /// Records that process `pid` has joined. With sandboxing disabled, `pid` leads its own process group and is
+    /// the only way to identify the container's processes.
     ///
     /// # Errors
     /// If there is no such process any more.
@@ -205,8 +205,8 @@ impl Sandbox {
 
     /// Waits until the container's first process has ended, by itself or killed. Cancel safe. Needs a tokio runtime.
     ///
-    /// In a sandbox that is process 1, which ends with the payload that it spawned. A process that joined is no child of it: its end shows on
-    /// its connection, and process 1 stays.
+    /// In a sandbox this is init, which exits with the payload it spawned. A joined process is not a child of init:
+    /// its exit shows as a closed connection, and init keeps running.
     pub async fn exited(&self) {
         let Some(pidfd) = self.pidfd().and_then(|fd| fd.try_clone().ok()) else {
             // Without a sandbox there is no process before the payload.
@@ -214,25 +214,25 @@ impl Sandbox {
         };
         // SAFETY: `OwnedFd` keeps its descriptor, and the same one, until it is dropped.
         match unsafe { AsyncFd::register_with_interest(pidfd, Interest::READABLE) } {
-            // An error of the reactor would be repeated for ever; saying "ended" makes the owner look.
+            // A reactor error would recur forever. Report an exit, so that the owner checks the container.
             Ok(fd) => drop(fd.readable().await),
             Err(error) => tracing::error!(target: LOG_TARGET, %error, "failed to wait for container exit"),
         }
     }
 
-    /// Whether the container has processes that can do its work: that which was spawned or, once one has joined, any.
+    /// Whether the spawned payload or, after a join, any process other than init is still running.
     pub fn is_alive(&self) -> bool {
-        if let Some(Kind::Shell(shell)) = &self.kind
+        if let Some(Kind::Prepared(sandbox)) = &self.kind
             && self.joined
-            && shell.processes().is_some_and(|count| count < 2)
+            && sandbox.processes().is_some_and(|count| count < 2)
         {
-            // Only process 1 is left.
+            // Only PID 1 is left.
             return false;
         }
         self.pidfd().is_some_and(|pidfd| !crate::prepared::ended_within(pidfd, std::time::Duration::ZERO))
     }
 
-    /// Stops all its processes where they are.
+    /// Suspends all processes of the container.
     ///
     /// # Errors
     /// If they do not stop within 2 s.
@@ -240,15 +240,15 @@ impl Sandbox {
         self.set_frozen(true).await
     }
 
-    /// Lets them go on.
+    /// Resumes all processes of the container.
     ///
     /// # Errors
-    /// If they do not within 2 s.
+    /// If the processes do not resume within 2 s.
     pub async fn thaw(&self) -> io::Result<()> {
         self.set_frozen(false).await
     }
 
-    /// Whether some process inside has been killed for want of memory so far. Does not wait.
+    /// Whether any process has been killed for exceeding the memory limit. Does not wait.
     pub fn killed_for_memory(&self) -> bool {
         self.watched.as_ref().is_some_and(|watched| watched.killed.load(Ordering::Acquire))
             || self.cgroup().is_some_and(crate::cgroup::Cgroup::killed_for_memory)
@@ -264,11 +264,11 @@ impl Sandbox {
         }
     }
 
-    /// Closes the node's side and removes nothing, as the death of the node does. For tests of what that leaves.
+    /// Test support: simulates a node crash by closing the control socket without cleaning up.
     #[doc(hidden)]
     pub fn abandon(mut self) {
-        if let Some(Kind::Shell(shell)) = self.kind.take() {
-            shell.abandon();
+        if let Some(Kind::Prepared(sandbox)) = self.kind.take() {
+            sandbox.abandon();
         }
     }
 
@@ -297,14 +297,14 @@ impl Sandbox {
 
     fn pidfd(&self) -> Option<&OwnedFd> {
         match self.kind.as_ref()? {
-            Kind::Shell(shell) => Some(&shell.pidfd),
+            Kind::Prepared(sandbox) => Some(&sandbox.pidfd),
             Kind::Plain(plain) => plain.process().map(|(_, pidfd)| pidfd),
         }
     }
 
     fn cgroup(&self) -> Option<&crate::cgroup::Cgroup> {
         match self.kind.as_ref()? {
-            Kind::Shell(shell) => Some(&shell.cgroup),
+            Kind::Prepared(sandbox) => Some(&sandbox.cgroup),
             Kind::Plain(plain) => Some(plain.cgroup()),
         }
     }
@@ -315,9 +315,9 @@ impl Sandbox {
                 let cgroup = cgroup.clone();
                 Box::new(move || cgroup.freeze(frozen))
             }
-            (_, Some(Kind::Shell(shell))) => {
-                let orders = shell.orders();
-                Box::new(move || orders.send(&Order::Stop(frozen), &[]).map_err(io::Error::other))
+            (_, Some(Kind::Prepared(sandbox))) => {
+                let channel = sandbox.channel();
+                Box::new(move || channel.send(&Order::Stop(frozen), &[]).map_err(io::Error::other))
             }
             (_, Some(Kind::Plain(plain))) => match plain.process() {
                 Some((root, _)) => Box::new(move || stop_tree(root, frozen)),
@@ -340,12 +340,13 @@ impl Drop for Sandbox {
 /// Kills and removes in the background.
 fn discard(shared: &Arc<Shared>, kind: Kind) -> tokio::task::JoinHandle<()> {
     match kind {
-        Kind::Shell(shell) => shared.discard(shell),
+        Kind::Prepared(sandbox) => shared.discard(sandbox),
         Kind::Plain(plain) => shared.removals.spawn_blocking_on(move || plain.remove(), &shared.runtime),
     }
 }
 
-/// Stops or continues a tree by signals: until no new process appears, since they fork while we look.
+/// Sends SIGSTOP or SIGCONT to a process tree, repeating until its size is stable because processes may fork during
+/// the scan.
 fn stop_tree(root: i32, stop: bool) -> io::Result<()> {
     let signal = if stop { libc::SIGSTOP } else { libc::SIGCONT };
     let mut known = 0;

@@ -1,4 +1,4 @@
-//! The node's side as a whole: what is made once at start, the prepared sandboxes, and the end of it all.
+//! Node-wide sandbox state: one-time setup, the pool of prepared sandboxes, and shutdown.
 
 use std::{
     collections::HashSet,
@@ -29,25 +29,25 @@ use crate::{
     network::Network,
     pasta::{Pasta, PastaProcess},
     plain::Plain,
-    prepared::Shell,
+    prepared::PreparedSandbox,
     spec::{SandboxConfig, SandboxError, SandboxSpec, User, visible_path},
     watch::Watch,
 };
 
 const LOG_TARGET: &str = "node::containers::backend::sandbox::host";
 
-/// Uids of containers: the part of the 32 bits that systemd's conventions leave to nobody, 65,536 for each node.
+/// Container uids come from a range that systemd's conventions leave unused. Each node gets 65,536.
 const FIRST_UID: u32 = 0x7000_0000;
 const UIDS: u64 = 65_536;
 
-/// Sandboxes in user namespaces are bounded by memory, not by names.
+/// Sandboxes in user namespaces need no host uid or address, so memory is their practical limit.
 const UNPRIVILEGED_SLOTS: u64 = 65_536;
 
-/// After a sandbox could not be prepared, the next attempt off the request path.
+/// Delay before background preparation is retried after a failure.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Longest that [`SandboxHost::shutdown`] waits for sandboxes that are being removed.
-const SHUTDOWN_PATIENCE: Duration = Duration::from_secs(30);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sandboxes of one node. Dropping it without [`SandboxHost::shutdown`] kills its containers but leaves rules for the next start.
 #[derive(Debug)]
@@ -65,18 +65,18 @@ pub(crate) struct Shared {
     pub(crate) resolv_conf: String,
     pub(crate) cgroups: Cgroups,
     pub(crate) watch: Arc<Watch>,
-    /// Removals under way, so that a shutdown can wait for them.
+    /// Removals in progress, which shutdown waits for.
     pub(crate) removals: TaskTracker,
     pub(crate) runtime: Handle,
     network: Connection,
     first_uid: u32,
     slots: Mutex<Slots>,
-    ready: Mutex<Vec<Shell>>,
+    ready: Mutex<Vec<PreparedSandbox>>,
     wanted: Notify,
     stopping: AtomicBool,
 }
 
-/// How containers reach the world.
+/// How containers are connected to the network.
 #[derive(Debug)]
 enum Connection {
     Veth(Network),
@@ -85,10 +85,10 @@ enum Connection {
     None,
 }
 
-/// One sandbox's part of the connection.
+/// Network resources owned by one sandbox.
 #[derive(Debug)]
 #[allow(dead_code, reason = "held for its Drop")]
-pub(crate) enum Plug {
+pub(crate) enum NetworkGuard {
     Pasta(PastaProcess),
     None,
 }
@@ -101,7 +101,7 @@ struct Slots {
 }
 
 impl SandboxHost {
-    /// Sets up everything that is made once, tries every layer with a sandbox, and starts to keep some ready.
+    /// Performs one-time setup, verifies every layer by preparing a sandbox, and starts refilling the pool.
     ///
     /// # Errors
     /// [`SandboxError::Missing`] names what this machine or user lacks.
@@ -115,9 +115,9 @@ impl SandboxHost {
         }
         if !shared.config.unsafe_no_sandbox {
             let probe = Arc::clone(&shared);
-            let shell = spawn_blocking(move || Shell::make(&probe)).await.map_err(panicked)?;
-            match shell {
-                Ok(shell) => shared.ready.lock().push(shell),
+            let sandbox = spawn_blocking(move || PreparedSandbox::make(&probe)).await.map_err(panicked)?;
+            match sandbox {
+                Ok(sandbox) => shared.ready.lock().push(sandbox),
                 Err(error) => {
                     tasks.iter().for_each(JoinHandle::abort);
                     let _ = spawn_blocking(move || shared.tear_down()).await;
@@ -129,7 +129,7 @@ impl SandboxHost {
         Ok(Arc::new(Self { shared, tasks: Mutex::new(tasks) }))
     }
 
-    /// What containers of this node lack, in words for `whisp status`.
+    /// Warnings about missing isolation or networking, shown by `whisp status`.
     pub fn warnings(&self) -> Vec<String> {
         let shared = &self.shared;
         let mut warnings = Vec::new();
@@ -139,8 +139,7 @@ impl SandboxHost {
             );
         }
         if !shared.cgroups.limits_memory() {
-            warnings
-                .push("no writable memory cgroup: container memory limits are enforced only by polling".to_owned());
+            warnings.push("no writable memory cgroup: container memory limits are enforced only by polling".to_owned());
         }
         if !shared.config.unsafe_no_sandbox && matches!(shared.network, Connection::None) {
             warnings.push(
@@ -151,7 +150,7 @@ impl SandboxHost {
         warnings
     }
 
-    /// Where the node must listen with its API, and nothing else, for its containers; beside its own addresses. `None`: nowhere else.
+    /// The additional address, if any, on which the node must serve its API (and nothing else) to containers.
     pub fn gateway(&self) -> Option<SocketAddr> {
         match &self.shared.network {
             Connection::Veth(network) => Some((network.gateway(), self.shared.config.api_port).into()),
@@ -197,19 +196,20 @@ impl SandboxHost {
         }
         let ready = self.take_ready();
         self.shared.wanted.notify_one();
-        // A closure that is not cancelled with us: whatever it makes ends up in a `Sandbox`, whose drop removes it.
+        // The blocking task outlives cancellation of this future. Its result is a `Sandbox`, which cleans up on
+        // drop.
         spawn_blocking(move || {
-            let shell = match ready {
-                Some(shell) => shell,
-                None => Shell::make(&shared)?,
+            let sandbox = match ready {
+                Some(sandbox) => sandbox,
+                None => PreparedSandbox::make(&shared)?,
             };
-            Sandbox::adopting(shared, shell, &spec).adopt(&spec)
+            Sandbox::adopting(shared, sandbox, &spec).adopt(&spec)
         })
         .await
         .map_err(panicked)?
     }
 
-    /// Ends the upkeep, removes prepared sandboxes, waits for removals, then takes down what was made at start.
+    /// Stops background tasks, removes prepared sandboxes, waits for removals, then undoes the one-time setup.
     pub async fn shutdown(&self) {
         self.shared.stopping.store(true, Ordering::Release);
         let tasks = std::mem::take(&mut *self.tasks.lock());
@@ -218,24 +218,27 @@ impl SandboxHost {
             let _ = task.await;
         }
         let shared = Arc::clone(&self.shared);
-        for shell in std::mem::take(&mut *shared.ready.lock()) {
-            shared.discard(shell);
+        for sandbox in std::mem::take(&mut *shared.ready.lock()) {
+            shared.discard(sandbox);
         }
         shared.removals.close();
-        if tokio::time::timeout(SHUTDOWN_PATIENCE, shared.removals.wait()).await.is_err() {
-            tracing::error!(target: LOG_TARGET, "timed out waiting for container removal; leftovers are removed at the next start");
+        if tokio::time::timeout(SHUTDOWN_TIMEOUT, shared.removals.wait()).await.is_err() {
+            tracing::error!(
+                target: LOG_TARGET,
+                "timed out waiting for container removal; leftovers are removed at the next start"
+            );
         }
         let _ = spawn_blocking(move || shared.tear_down()).await;
     }
 
-    /// A prepared one that lives: an idle one may have fallen to the machine's lack of memory.
-    fn take_ready(&self) -> Option<Shell> {
+    /// Takes a live sandbox from the pool. Idle ones may have been killed by the host's OOM killer.
+    fn take_ready(&self) -> Option<PreparedSandbox> {
         loop {
-            let shell = self.shared.ready.lock().pop()?;
-            if shell.is_alive() {
-                return Some(shell);
+            let sandbox = self.shared.ready.lock().pop()?;
+            if sandbox.is_alive() {
+                return Some(sandbox);
             }
-            self.shared.discard(shell);
+            self.shared.discard(sandbox);
         }
     }
 }
@@ -244,8 +247,8 @@ impl Drop for SandboxHost {
     fn drop(&mut self) {
         self.shared.stopping.store(true, Ordering::Release);
         self.tasks.lock().iter().for_each(JoinHandle::abort);
-        for shell in std::mem::take(&mut *self.shared.ready.lock()) {
-            self.shared.discard(shell);
+        for sandbox in std::mem::take(&mut *self.shared.ready.lock()) {
+            self.shared.discard(sandbox);
         }
     }
 }
@@ -256,12 +259,12 @@ async fn refill(shared: Arc<Shared>) {
         while shared.ready.lock().len() < shared.config.ready {
             let making = Arc::clone(&shared);
             let made = spawn_blocking(move || {
-                // Not lost if this task is aborted meanwhile: the shell goes to the pool, or away.
-                Shell::make(&making).map(|shell| {
+                // Pool or discard the sandbox here, so that it does not leak if the refill task is aborted.
+                PreparedSandbox::make(&making).map(|sandbox| {
                     if making.stopping.load(Ordering::Acquire) {
-                        making.discard(shell);
+                        making.discard(sandbox);
                     } else {
-                        making.ready.lock().push(shell);
+                        making.ready.lock().push(sandbox);
                     }
                 })
             });
@@ -346,8 +349,8 @@ impl Shared {
         User { uid: id, gid: id }
     }
 
-    /// A number that no living sandbox has and none had for as long as possible: an address of the network must not
-    /// get to a successor while packets for its predecessor are under way.
+    /// Allocates a free slot round-robin. This delays reuse of an address while packets for its previous owner may
+    /// be in flight.
     pub(crate) fn take_slot(&self) -> Result<u64, SandboxError> {
         let mut slots = self.slots.lock();
         for _ in 0..slots.count {
@@ -364,22 +367,22 @@ impl Shared {
         self.slots.lock().taken.remove(&slot);
     }
 
-    /// Connects the network of process 1 `pid`; the address is for it to set up inside.
-    pub(crate) fn plug(&self, slot: u64, pid: i32) -> Result<(Plug, Option<Address>), SandboxError> {
+    /// Connects the network namespace of init process `pid`. Returns the address, if any, that init must configure.
+    pub(crate) fn plug(&self, slot: u64, pid: i32) -> Result<(NetworkGuard, Option<Address>), SandboxError> {
         match &self.network {
             Connection::Veth(network) => {
                 let address = network.plug(slot, pid).map_err(SandboxError::step("connect the network"))?;
-                Ok((Plug::None, Some(address)))
+                Ok((NetworkGuard::None, Some(address)))
             }
             Connection::Pasta(pasta) => {
                 let process = pasta.connect(pid).map_err(SandboxError::step("connect the network through pasta"))?;
-                Ok((Plug::Pasta(process), None))
+                Ok((NetworkGuard::Pasta(process), None))
             }
-            Connection::None => Ok((Plug::None, None)),
+            Connection::None => Ok((NetworkGuard::None, None)),
         }
     }
 
-    /// Rules that stand inside, where the host's cannot.
+    /// Firewall rules to load inside the sandbox when the node cannot install rules on the host.
     pub(crate) fn inner_rules(&self) -> Option<String> {
         match &self.network {
             Connection::Pasta(pasta) => Some(pasta.rules()),
@@ -394,13 +397,14 @@ impl Shared {
     }
 
     /// Removes a sandbox in the background; it is killed at once.
-    pub(crate) fn discard(self: &Arc<Self>, shell: Shell) -> JoinHandle<()> {
-        shell.kill();
+    pub(crate) fn discard(self: &Arc<Self>, sandbox: PreparedSandbox) -> JoinHandle<()> {
+        sandbox.kill();
         let shared = Arc::clone(self);
-        self.removals.spawn_blocking_on(move || shell.remove(&shared), &self.runtime)
+        self.removals.spawn_blocking_on(move || sandbox.remove(&shared), &self.runtime)
     }
 
-    /// Bound of what a container may store: half of its memory, so that a full disk is an error and not the end.
+    /// Size of the scratch tmpfs: half the memory limit, so that filling it causes `ENOSPC` rather than an OOM
+    /// kill.
     pub(crate) fn scratch_bytes(&self, spec: &SandboxSpec) -> u64 {
         spec.memory.bytes() / 2
     }

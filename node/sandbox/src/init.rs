@@ -1,4 +1,4 @@
-//! `whisp sandbox-init`: the process that becomes process 1 of a sandbox, from its start to its end.
+//! `whisp sandbox-init`: the init process (PID 1) of a sandbox.
 //!
 //! Started by the node with the control socket as descriptor 0, nothing else open and an empty environment.
 
@@ -28,23 +28,23 @@ use crate::{
 /// the mount namespace comes last because it changes what paths mean.
 const NAMESPACES: [&str; 6] = ["user", "net", "uts", "ipc", "pid", "mnt"];
 
-/// Exit code where process 1 could not tell the reason.
-const SILENT: u8 = 125;
+/// Exit code used when there is no payload exit code to pass on.
+const EXIT_INIT_FAILURE: u8 = 125;
 
-/// The whole life of `whisp sandbox-init`. `main` calls it before it starts a thread.
+/// Entry point of `whisp sandbox-init`. `main` calls it before starting any thread.
 pub fn init_main() -> ExitCode {
     // The control socket is descriptor 0, whatever else a careless parent left open.
     if sys::close_from(3).is_err() {
-        return ExitCode::from(SILENT);
+        return ExitCode::from(EXIT_INIT_FAILURE);
     }
     // SAFETY: descriptor 0 is the control socket by contract, and nothing else in this process uses it.
     let control = unsafe { OwnedFd::from_raw_fd(0) };
     match begin(control.as_fd()) {
         Ok(code) => ExitCode::from(code),
         Err(failure) => {
-            // If the node is gone nobody wants to know.
+            // Sending fails if the node has exited, which leaves nobody to report to.
             let _ = control::send(control.as_fd(), &Answer::Failed(failure), &[]);
-            ExitCode::from(SILENT)
+            ExitCode::from(EXIT_INIT_FAILURE)
         }
     }
 }
@@ -53,21 +53,22 @@ fn failed<E: Into<io::Error>>(layer: Layer, step: &str) -> impl FnOnce(E) -> Fai
     move |error| Failure { layer, step: step.to_owned(), why: error.into().to_string() }
 }
 
-/// Enters the namespaces and forks process 1, whose parent is the node.
+/// Enters the namespaces and forks PID 1, whose parent is the node.
 fn begin(control: BorrowedFd<'_>) -> Result<u8, Failure> {
-    let Some((setup, _)) = control::receive::<Setup>(control).map_err(failed(Layer::Namespaces, "read the setup message"))?
+    let Some((setup, _)) =
+        control::receive::<Setup>(control).map_err(failed(Layer::Namespaces, "read the setup message"))?
     else {
-        return Ok(SILENT);
+        return Ok(EXIT_INIT_FAILURE);
     };
     if setup.user_namespace {
         enter_user_namespace(setup.user)?;
     }
     unshare(libc::CLONE_NEWNS | libc::CLONE_NEWIPC | libc::CLONE_NEWUTS | libc::CLONE_NEWNET)?;
     prepare_network(setup.rules.as_deref()).map_err(failed(Layer::Network, "restrict network access"))?;
-    // Last: the next process to be forked is process 1.
+    // Last: the next process to be forked is PID 1.
     unshare(libc::CLONE_NEWPID)?;
     match sys::fork(true).map_err(failed(Layer::Namespaces, "fork the init process"))? {
-        sys::Fork::Child => live(control, &setup),
+        sys::Fork::Child => run_init(control, &setup),
         sys::Fork::Parent { child, pidfd } => {
             let fds: Vec<_> = pidfd.iter().map(AsFd::as_fd).collect();
             control::send(control, &Answer::Started { pid: child }, &fds)
@@ -97,12 +98,13 @@ fn enter_user_namespace(user: User) -> Result<(), Failure> {
         ("uid_map", format!("{} {uid} 1", user.uid)),
         ("gid_map", format!("{} {gid} 1", user.gid)),
     ] {
-        fs::write(format!("/proc/self/{file}"), line).map_err(failed(Layer::UserNamespace, "write the uid and gid maps"))?;
+        fs::write(format!("/proc/self/{file}"), line)
+            .map_err(failed(Layer::UserNamespace, "write the uid and gid maps"))?;
     }
     Ok(())
 }
 
-/// What must hold before the network gets an interface.
+/// Disables IPv6 and loads firewall rules. Must run before the namespace gets an interface.
 fn prepare_network(rules: Option<&str>) -> io::Result<()> {
     // New interfaces have no IPv6, so nothing can leave through it; `::1` stays. Absent if the kernel has no IPv6 at all.
     let file = "/proc/sys/net/ipv6/conf/default/disable_ipv6";
@@ -120,7 +122,7 @@ fn prepare_network(rules: Option<&str>) -> io::Result<()> {
     unsafe { command.pre_exec(sys::keep_network_administration) };
     let mut child = command.spawn()?;
     if let Some(mut stdin) = child.stdin.take() {
-        // If it does not read to the end it says why.
+        // If it stops reading early, its stderr gives the reason.
         let _ = stdin.write_all(rules.as_bytes());
     }
     let output = child.wait_with_output()?;
@@ -130,14 +132,14 @@ fn prepare_network(rules: Option<&str>) -> io::Result<()> {
     Err(io::Error::other(format!("iptables-restore: {}", String::from_utf8_lossy(&output.stderr).trim())))
 }
 
-/// Process 1: prepares, obeys orders, then reaps until there is nothing left to do.
-fn live(control: BorrowedFd<'_>, setup: &Setup) -> Result<u8, Failure> {
+/// Runs as PID 1: finishes setup, handles control commands, then reaps children.
+fn run_init(control: BorrowedFd<'_>, setup: &Setup) -> Result<u8, Failure> {
     let namespaces = namespaces(setup.user_namespace).map_err(failed(Layer::Namespaces, "open the namespaces"))?;
     connect_network(control)?;
     let processes = root::enter(setup).map_err(|(step, error)| failed(Layer::Mounts, step)(error))?;
     let ruleset = landlock::ruleset().map_err(failed(Layer::Landlock, "create the Landlock ruleset"))?;
     let scratch = fs::File::open("/tmp").map_err(failed(Layer::Mounts, "open the scratch directory"))?;
-    // From here on no other process of this user may look into this one or steer it.
+    // Prevent other processes of this user from inspecting or tracing init.
     sys::prctl(libc::PR_SET_DUMPABLE, 0).map_err(failed(Layer::Identity, "make the init process non-dumpable"))?;
     let mut fds = vec![ruleset.as_fd(), scratch.as_fd(), processes.as_fd()];
     fds.extend(namespaces.iter().map(AsFd::as_fd));
@@ -150,11 +152,13 @@ fn live(control: BorrowedFd<'_>, setup: &Setup) -> Result<u8, Failure> {
         let Some((order, fds)) =
             control::receive::<Order>(control).map_err(failed(Layer::Namespaces, "read a control command"))?
         else {
-            return Ok(SILENT);
+            return Ok(EXIT_INIT_FAILURE);
         };
         let done = match order {
             Order::Network(_) | Order::Stop(_) => {
-                Err(failed(Layer::Network, "handle an out-of-order control command")(io::Error::from(io::ErrorKind::InvalidInput)))
+                Err(failed(Layer::Network, "handle an out-of-order control command")(io::Error::from(
+                    io::ErrorKind::InvalidInput,
+                )))
             }
             Order::Adopt { host_name, scratch_bytes } => adopt(&host_name, scratch_bytes).map(|()| false),
             Order::Exec { argv, env, nproc, nofile } => {
@@ -170,14 +174,14 @@ fn live(control: BorrowedFd<'_>, setup: &Setup) -> Result<u8, Failure> {
             Ok(leave) => leave,
             Err(failure) => {
                 let _ = control::send(control, &Answer::Failed(failure), &[]);
-                return Ok(SILENT);
+                return Ok(EXIT_INIT_FAILURE);
             }
         };
         if leave {
-            // Signals first: the filter of the next line has no reason to allow more than payloads need.
+            // Create the signalfd first, so that the seccomp filter need only allow what payloads use.
             let signals = sys::child_signals().map_err(failed(Layer::Identity, "subscribe to SIGCHLD"))?;
-            // No Landlock here: its rules end signals at the border of a domain, and this process must be able to stop the others.
-            confine::give_up_privileges(None, None).map_err(|(layer, step, error)| failed(layer, step)(error))?;
+            // No Landlock for init: it blocks signals across domains, and init must be able to stop the payload.
+            confine::drop_privileges(None, None).map_err(|(layer, step, error)| failed(layer, step)(error))?;
             drop(ruleset);
             control::send(control, &Answer::Done, &[]).map_err(failed(Layer::Namespaces, "send a control reply"))?;
             return Ok(reap(control, signals.as_fd(), payload));
@@ -194,7 +198,7 @@ fn namespaces(with_user: bool) -> io::Result<Vec<OwnedFd>> {
         .collect()
 }
 
-/// Loopback, and what the node has plugged in.
+/// Brings up loopback and configures the veth interface, if the node attached one.
 fn connect_network(control: BorrowedFd<'_>) -> Result<(), Failure> {
     let error = |error: io::Error| failed(Layer::Network, "configure the sandbox network")(error);
     let mut socket = netlink::Netlink::open().map_err(error)?;
@@ -235,7 +239,8 @@ fn start(exec: &Exec<'_>, fds: Vec<OwnedFd>, user: Option<User>, ruleset: &Owned
     if exec.argv.is_empty() {
         return Err(invalid("execute an empty command line"));
     }
-    let text = |text: String| CString::new(text).map_err(failed(Layer::Exec, "pass an argument or variable with a NUL byte"));
+    let text =
+        |text: String| CString::new(text).map_err(failed(Layer::Exec, "pass an argument or variable with a NUL byte"));
     let argv = exec.argv.iter().map(|word| text(word.clone())).collect::<Result<Vec<_>, _>>()?;
     let env = exec.env.iter().map(|(name, value)| text(format!("{name}={value}"))).collect::<Result<Vec<_>, _>>()?;
     let (reader, writer) =
@@ -244,21 +249,21 @@ fn start(exec: &Exec<'_>, fds: Vec<OwnedFd>, user: Option<User>, ruleset: &Owned
         sys::Fork::Child => {
             drop(reader);
             let failure = execute(exec, &argv, &env, fds, user, ruleset, writer);
-            // Could not even tell: the exit code has to do.
+            // If the failure could not be written to the pipe, only the exit code reports it.
             drop(failure);
             // SAFETY: leaves without running destructors of the parent's copies.
-            unsafe { libc::_exit(SILENT.into()) }
+            unsafe { libc::_exit(EXIT_INIT_FAILURE.into()) }
         }
         sys::Fork::Parent { child, .. } => {
             drop((writer, fds));
-            let mut told = String::new();
-            io::Read::read_to_string(&mut fs::File::from(reader), &mut told)
+            let mut report = String::new();
+            io::Read::read_to_string(&mut fs::File::from(reader), &mut report)
                 .map_err(failed(Layer::Exec, "read the exec status"))?;
-            if told.is_empty() {
+            if report.is_empty() {
                 return Ok(child);
             }
-            let failure =
-                serde_json::from_str(&told).map_err(failed::<serde_json::Error>(Layer::Exec, "read the exec status"))?;
+            let failure = serde_json::from_str(&report)
+                .map_err(failed::<serde_json::Error>(Layer::Exec, "read the exec status"))?;
             Err(failure)
         }
     }
@@ -286,8 +291,8 @@ fn execute(
         sys::reset_signals();
         rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
         confine::limit(exec.nofile, exec.nproc)?;
-        // Before the user changes there may be no right to look, after it no root: the folder is the container's, so afterwards.
-        confine::give_up_privileges(user, Some(ruleset.as_fd()))?;
+        // Only the container's user may enter the working directory, so switch user first.
+        confine::drop_privileges(user, Some(ruleset.as_fd()))?;
         std::env::set_current_dir(WORK_DIR).map_err(|error| (Layer::Exec, "enter the working directory", error))
     })();
     let failure = match prepared {
@@ -314,17 +319,17 @@ fn own_pipes(fds: &[OwnedFd], owner: User, needed: bool) {
         if rustix::fs::fstat(fd)
             .is_ok_and(|stat| rustix::fs::FileType::from_raw_mode(stat.st_mode) == rustix::fs::FileType::Fifo)
         {
-            // A convenience: programs that write to their descriptors do not notice.
+            // Best effort: writing to the inherited descriptors works regardless.
             // SAFETY: a call without pointers.
             let _ = unsafe { libc::fchown(fd.as_raw_fd(), owner.uid, owner.gid) };
         }
     }
 }
 
-/// Reaps children, stops and continues everything at the node's word, until the payload is dead or the node is gone. Returns the payload's
+/// Reaps children and handles stop and resume commands until the payload or the node exits. Returns the payload's
 /// exit code.
 ///
-/// Without a payload only the node ends it: a process that joined is the child of a process outside.
+/// Without a payload this runs until the node disconnects, because a joined process is not a child of init.
 fn reap(control: BorrowedFd<'_>, signals: BorrowedFd<'_>, payload: Option<i32>) -> u8 {
     loop {
         loop {
@@ -337,32 +342,33 @@ fn reap(control: BorrowedFd<'_>, signals: BorrowedFd<'_>, payload: Option<i32>) 
             if payload == Some(child) {
                 let code =
                     if libc::WIFSIGNALED(status) { 128 + libc::WTERMSIG(status) } else { libc::WEXITSTATUS(status) };
-                return u8::try_from(code).unwrap_or(SILENT);
+                return u8::try_from(code).unwrap_or(EXIT_INIT_FAILURE);
             }
         }
         let mut events =
             [PollFd::from_borrowed_fd(control, PollFlags::IN), PollFd::from_borrowed_fd(signals, PollFlags::IN)];
         match poll(&mut events, None) {
             Ok(_) | Err(rustix::io::Errno::INTR) => {}
-            Err(_) => return SILENT,
+            Err(_) => return EXIT_INIT_FAILURE,
         }
-        if !events[0].revents().is_empty() && !obey(control) {
-            return SILENT;
+        if !events[0].revents().is_empty() && !handle_stop(control) {
+            return EXIT_INIT_FAILURE;
         }
-        // Signals that came together are one; `waitpid` above asks for all.
+        // Pending signals coalesce; the `waitpid` loop above reaps every exited child.
         if !events[1].revents().is_empty() {
             let _ = rustix::io::read(signals, &mut [0_u8; 128]);
         }
     }
 }
 
-/// The orders that are left once all privileges are gone. `false`: the node is gone, or not itself.
-fn obey(control: BorrowedFd<'_>) -> bool {
+/// Handles a stop or resume command, the only kind valid after dropping privileges. Returns `false` if the node
+/// disconnected or sent anything else.
+fn handle_stop(control: BorrowedFd<'_>) -> bool {
     let Ok(Some((Order::Stop(stop), _))) = control::receive::<Order>(control) else { return false };
     // SAFETY: a call without pointers. All processes of the namespace but this one, in one sweep that none can escape by forking.
     let sent = unsafe { libc::kill(-1, if stop { libc::SIGSTOP } else { libc::SIGCONT }) };
     let error = io::Error::last_os_error();
-    // Nobody to stop is no failure.
+    // `ESRCH` only means that there was no process to signal.
     let answer = if sent == 0 || error.raw_os_error() == Some(libc::ESRCH) {
         Answer::Done
     } else {

@@ -1,4 +1,4 @@
-//! Landlock: a second wall behind the mounts. Even a writable mount that slipped into the root cannot be written.
+//! Landlock rules, as defence in depth: a mount left writable by mistake still cannot be written.
 
 use std::{
     io,
@@ -20,7 +20,7 @@ const DEVICES: [&str; 5] = ["/dev/null", "/dev/zero", "/dev/full", "/dev/random"
 
 /// The rules, for a process that sees the sandbox's root as `/`.
 ///
-/// The newest rights that the kernel knows are handled; those of the first version (Linux 5.13) are demanded.
+/// Requires ABI v1 (Linux 5.13) and handles newer access rights where the kernel supports them.
 ///
 /// # Errors
 /// If the kernel has no Landlock, or it is not enabled.
@@ -34,7 +34,7 @@ pub(crate) fn ruleset() -> io::Result<OwnedFd> {
         .set_compatibility(CompatLevel::BestEffort)
         .handle_access(all)
         .map_err(io::Error::other)?
-        // Signals and abstract sockets have namespaces of their own; this holds if those fail.
+        // Namespaces already isolate signals and abstract sockets; this is defence in depth.
         .scope(Scope::from_all(newest))
         .map_err(io::Error::other)?
         .create()

@@ -1,28 +1,31 @@
-//! The sandbox of the process back end: what keeps user code from the node, the host and its neighbours.
+//! The sandbox of the process backend. Isolates user code from the node, the host and other containers (decision
+//! 0003).
 //!
-//! There is one mechanism. The host side ([`SandboxHost`]) starts the node's own binary as `whisp sandbox-init`, which
-//! enters new namespaces, builds a root and becomes process 1 of the sandbox; then it waits. Such prepared sandboxes are kept
-//! ready off the request path. A container takes one ([`SandboxHost::create`]) and then either
+//! [`SandboxHost`] runs the node's own binary as `whisp sandbox-init`, which enters new namespaces, builds a root
+//! file system and waits as the sandbox's init process (PID 1). A pool of these prepared sandboxes is refilled in
+//! the background. A container takes one ([`SandboxHost::create`]) and then either
 //!
-//! - **spawns** a payload: process 1 forks, the child gives up all privileges and executes ([`Sandbox::spawn`]), or
+//! - **spawns** a payload: PID 1 forks, the child gives up all privileges and executes ([`Sandbox::spawn`]), or
 //! - is **joined**: a child that a warmed zygote has forked outside enters by itself ([`Sandbox::join`]).
 //!
-//! When process 1 dies, the kernel kills everything in its pid namespace, and with the last of them go mounts, files and network.
-//! It dies with its payload, when the node closes the control socket (so a killed node leaves no containers), or when it is killed.
+//! When init exits, the kernel kills every process in its PID namespace and releases the mounts, files and network.
+//! Init exits with its payload, when it is killed, or when the control socket closes, so a killed node leaves no
+//! containers.
 //!
-//! What user code sees: `/usr` and the libraries, a few files of `/etc`, and what [`SandboxConfig::read_only`] names, read-only; `/action`
-//! (its folder), `/tmp`, `/dev/shm`, which share one bounded tmpfs that counts as its memory; its own processes; its own loopback.
-//! There is no path of the host to those folders: the launcher unpacks code inside. Nothing that the container made exists after it.
+//! User code has read-only access to `/usr`, the system libraries, a few files in `/etc` and
+//! [`SandboxConfig::read_only`]. It can write to `/action`, `/tmp` and `/dev/shm`, which share one size-limited
+//! tmpfs that counts towards its memory. It sees only its own processes and loopback interface. The tmpfs has no
+//! path on the host, so the launcher unpacks code inside the sandbox. No file outlives the container.
 //!
 //! | layer | file |
 //! | --- | --- |
-//! | process 1: order of the set-up | `init.rs` |
+//! | init process and its control protocol | `init.rs`, `control.rs` |
 //! | root file system | `root.rs` |
 //! | uid, capabilities, limits, descriptors | `confine.rs` |
 //! | Landlock, seccomp | `landlock.rs`, `seccomp.rs` |
 //! | memory, processes, freezing | `cgroup.rs`, else `watch.rs` |
 //! | network as root; as another user | `network.rs`, `netlink.rs`; `pasta.rs` |
-//! | prepared sandboxes, containers, host | `shell.rs`, `handle.rs`, `host.rs` |
+//! | prepared sandboxes, containers, host | `prepared.rs`, `handle.rs`, `host.rs` |
 //! | without a sandbox | `plain.rs` |
 //!
 //! # Joining from a zygote
@@ -58,5 +61,5 @@ pub use spec::{
     SandboxSpec, User, WORK_DIR,
 };
 
-/// The hidden subcommand of `whisp` that becomes a sandbox's process 1: `main` calls [`init_main`] for it before anything else.
+/// The hidden subcommand of `whisp` that becomes a sandbox's PID 1: `main` calls [`init_main`] for it before anything else.
 pub const INIT_COMMAND: &str = "sandbox-init";

@@ -1,4 +1,4 @@
-//! The six requests to the kernel's routing socket that sandboxes need; `ip` would cost a process for each.
+//! Minimal rtnetlink client for sandbox networking, which avoids spawning `ip` for each request.
 
 use std::{
     ffi::CString,
@@ -98,7 +98,7 @@ impl Netlink {
         self.ask(request)
     }
 
-    /// Sends a request and waits for the kernel's verdict.
+    /// Sends a request and waits for the kernel's acknowledgement.
     fn ask(&mut self, request: Request) -> io::Result<()> {
         self.sequence += 1;
         send(self.socket.as_fd(), &request.finish(self.sequence), SendFlags::empty())?;

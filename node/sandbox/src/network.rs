@@ -1,8 +1,9 @@
-//! The containers' network as root: one veth pair per sandbox, routed, never bridged, so no two containers share a wire.
+//! Container networking when the node runs as root: one veth pair per sandbox, routed rather than bridged so that
+//! containers share no link.
 //!
-//! The host's end has no address. The gateway address sits on `lo`, answers on every pair, and is where the node's API listens too. Rules are
-//! made once at start and match interfaces by prefix. What comes from a container is judged in `mangle`, before other tools' port
-//! forwarding could give it another destination.
+//! The host's end has no address. The gateway address is on `lo`, is reachable through every pair, and serves the
+//! node's API. Firewall rules are installed once at startup and match interfaces by prefix. Container traffic is
+//! filtered in `mangle`, before other tools' port forwarding can rewrite its destination.
 
 use std::{
     fs, io,
@@ -38,7 +39,7 @@ const REMEDY: &str = "install iptables and iproute2, and load the kernel modules
 /// The rules, the gateway and the addresses of one node's containers.
 #[derive(Debug)]
 pub(crate) struct Network {
-    /// Begins every name: `w3fa2b1`.
+    /// Prefix of interface and chain names, such as `w3fa2b1`.
     name: String,
     subnet: Ipv4Subnet,
     gateway: Ipv4Addr,
@@ -55,7 +56,9 @@ impl Network {
         remove(name);
         let subnet = match config.network {
             Some(subnet) if subnet.size() < 4 => {
-                return Err(missing(format!("subnet {subnet} is too small for a gateway and a container; use at least a /30")));
+                return Err(missing(format!(
+                    "subnet {subnet} is too small for a gateway and a container; use at least a /30"
+                )));
             }
             Some(subnet) => subnet,
             None => {
@@ -76,7 +79,10 @@ impl Network {
             // A host that did not forward must not start to forward for everybody; Docker does the same.
             run("iptables", &["-w", "-P", "FORWARD", "DROP"], None).map_err(failed)?;
             fs::write(FORWARD, "1").map_err(failed)?;
-            tracing::info!(target: LOG_TARGET, "enabled IPv4 forwarding for containers only; the FORWARD chain policy is now DROP");
+            tracing::info!(
+                target: LOG_TARGET,
+                "enabled IPv4 forwarding for containers only; the FORWARD chain policy is now DROP"
+            );
         }
         run("iptables-restore", &["-w", "--noflush"], Some(&self.rules(config, name_servers))).map_err(failed)?;
         Ok(())
@@ -86,26 +92,31 @@ impl Network {
         self.gateway
     }
 
-    /// Containers that have room: network, gateway and broadcast addresses are not given out.
+    /// Number of container addresses, excluding the network, gateway and broadcast addresses.
     pub(crate) fn capacity(&self) -> u64 {
         self.subnet.size() - 3
     }
 
-    /// Plugs sandbox number `slot`, whose process 1 is `pid`.
+    /// Creates the veth pair and route for the sandbox in `slot`, whose init process is `pid`.
     pub(crate) fn plug(&self, slot: u64, pid: i32) -> io::Result<Address> {
         let (name, own) = (self.interface(slot), self.subnet.nth(slot + 2));
         let mut socket = Netlink::open()?;
-        // A predecessor's may still be there if it could not be removed then.
+        // The slot's previous interface may still exist if its removal failed.
         socket.delete_link(&name)?;
         socket.add_veth(&name, pid)?;
         socket.add_route(own, 32, &name, None).inspect_err(|_| self.unplug(slot))?;
         Ok(Address { own, gateway: self.gateway })
     }
 
-    /// Cuts sandbox number `slot` off.
+    /// Removes the veth pair of the sandbox in `slot`.
     pub(crate) fn unplug(&self, slot: u64) {
         if let Err(error) = Netlink::open().and_then(|mut socket| socket.delete_link(&self.interface(slot))) {
-            tracing::warn!(target: LOG_TARGET, interface = self.interface(slot), %error, "failed to remove container network interface");
+            tracing::warn!(
+                target: LOG_TARGET,
+                interface = self.interface(slot),
+                %error,
+                "failed to remove container network interface"
+            );
         }
     }
 
@@ -117,7 +128,7 @@ impl Network {
         format!("{}v{slot}", self.name)
     }
 
-    /// Input of `iptables-restore`. Chains are this node's own; a jump to each stands first.
+    /// Builds `iptables-restore` input: chains private to this node, with jumps at the top of the built-in chains.
     fn rules(&self, config: &SandboxConfig, name_servers: &[Ipv4Addr]) -> String {
         let Self { name, subnet, gateway } = self;
         let (ours, port) = (interfaces(name), config.api_port);
@@ -159,12 +170,12 @@ fn missing(why: String) -> SandboxError {
     SandboxError::Missing { layer: LAYER, why, remedy: REMEDY }
 }
 
-/// Of the gateway's address.
+/// Label of the gateway address.
 fn label(name: &str) -> String {
     format!("lo:{name}")
 }
 
-/// Matches the host's ends.
+/// iptables pattern for the host ends of this node's veth pairs.
 fn interfaces(name: &str) -> String {
     format!("{name}v+")
 }
@@ -188,7 +199,7 @@ fn remove(name: &str) {
     }
 }
 
-/// All at once: each change of the rules takes the kernel 20 ms, for which a node that was killed waits at its start.
+/// Removes all rules in one batch, because each change takes the kernel 20 ms and delays startup after a crash.
 fn remove_rules(name: &str) -> io::Result<()> {
     let saved = run("iptables-save", &[], None)?.stdout;
     run("iptables-restore", &["-w", "--noflush"], Some(&removal(name, &String::from_utf8_lossy(&saved)))).map(drop)
@@ -209,7 +220,7 @@ fn removal(name: &str, saved: &str) -> String {
     saved.split("\nCOMMIT\n").filter_map(of_table).collect()
 }
 
-/// Runs a tool; its words on stderr are the error.
+/// Runs a program. On failure, the error contains its stderr.
 pub(crate) fn run(program: &str, arguments: &[&str], input: Option<&str>) -> io::Result<Output> {
     // Administrators' tools are not on every user's path.
     let path = format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap_or_default());
@@ -232,7 +243,7 @@ pub(crate) fn run(program: &str, arguments: &[&str], input: Option<&str>) -> io:
     Err(io::Error::other(format!("{program}: {}", String::from_utf8_lossy(&output.stderr).trim())))
 }
 
-/// The first /18 of 10.128.0.0/9, from a place that differs from node to node, that no route or address of this machine touches.
+/// Finds a /18 in 10.128.0.0/9 that overlaps no local route or address, starting at an offset derived from `seed`.
 fn free_subnet(seed: u64) -> Option<Ipv4Subnet> {
     let taken = taken_networks();
     let block =
@@ -248,7 +259,7 @@ fn taken_networks() -> Vec<Ipv4Subnet> {
         let fields: Vec<_> = line.split_whitespace().collect();
         let number = |index: usize| u32::from_str_radix(fields.get(index)?, 16).ok().map(u32::swap_bytes);
         let (to, mask) = (number(1)?, number(7)?);
-        // The default route touches everything and says nothing.
+        // Ignore the default route, which overlaps every subnet.
         (mask != 0).then(|| Ipv4Subnet::containing(Ipv4Addr::from_bits(to), mask.count_ones() as u8))?
     });
     routes.chain(local_addresses().into_iter().filter_map(|(_, address)| Ipv4Subnet::containing(address, 32))).collect()
@@ -285,9 +296,9 @@ pub(crate) fn local_addresses() -> Vec<(String, Ipv4Addr)> {
     found
 }
 
-/// The machine's name servers that a container could reach, and the file that names them.
+/// Returns the host's name servers that containers can reach, and a matching `resolv.conf`.
 ///
-/// A stub on loopback is the host's alone: then systemd's list of real servers is taken.
+/// Containers cannot reach a stub resolver on loopback, so this falls back to systemd-resolved's upstream servers.
 pub(crate) fn name_servers() -> (Vec<Ipv4Addr>, String) {
     for file in ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"] {
         let text = fs::read_to_string(file).unwrap_or_default();

@@ -1,7 +1,8 @@
-//! The containers' network as another user than root: `pasta` copies packets between the sandbox and ordinary sockets of this user.
+//! Rootless container networking: `pasta` relays packets between the sandbox and ordinary host sockets.
 //!
-//! Its sockets are the host's, so what containers must not reach is forbidden inside, in the sandbox's own network namespace, whose rules only
-//! its owner can change: the payload has no capabilities. The node's API is forwarded from the container's loopback.
+//! Because those sockets belong to the host, firewall rules are installed in the sandbox's network namespace. The
+//! payload has no capabilities and cannot change them. The node's API port is forwarded from the container's
+//! loopback.
 
 use std::{
     io,
@@ -19,7 +20,7 @@ use crate::{
 const LOG_TARGET: &str = "node::containers::backend::sandbox::pasta";
 
 /// How long `pasta` may take to make the interface.
-const PATIENCE: Duration = Duration::from_secs(5);
+const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// `pasta` and the rules for each sandbox.
 #[derive(Debug)]
@@ -52,7 +53,7 @@ impl Pasta {
         })
     }
 
-    /// Connects the network namespace of process 1 `pid`, whose rules stand already.
+    /// Connects the network namespace of init process `pid`. Its firewall rules must already be loaded.
     pub(crate) fn connect(&self, pid: i32) -> io::Result<PastaProcess> {
         let api = self.api_port.to_string();
         let mut command = Command::new("pasta");
@@ -77,11 +78,12 @@ impl Pasta {
             .stderr(Stdio::null())
             .process_group(0);
         let mut process = PastaProcess(command.spawn()?);
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + START_TIMEOUT;
         let ready = || -> io::Result<bool> {
             let read = |file: &str| std::fs::read_to_string(format!("/proc/{pid}/net/{file}"));
             let routed = read("route")?.lines().any(|line| line.starts_with("eth0\t00000000"));
-            // The route comes before the port that is forwarded. State 0A listens; with IPv6 one socket may serve both.
+            // The route appears before the forwarded port. State 0A is LISTEN; a dual-stack socket is listed in
+            // `tcp6`.
             let listens = |table: &str| {
                 table.lines().any(|line| line.contains(&format!(":{:04X} ", self.api_port)) && line.contains(" 0A "))
             };
@@ -95,13 +97,17 @@ impl Pasta {
                 return Err(io::Error::other(format!("pasta exited: {status}")));
             }
             if Instant::now() > deadline {
-                return Err(io::Error::new(io::ErrorKind::TimedOut, "timed out waiting for pasta to set up the network"));
+                return Err(io::Error::new(
+                    io::ErrorKind::TimedOut,
+                    "timed out waiting for pasta to set up the network",
+                ));
             }
             std::thread::sleep(Duration::from_millis(2));
         }
     }
 
-    /// Rules for the inside. The machine's addresses are those of now: a sandbox is made shortly before it is used.
+    /// Firewall rules for one sandbox. Uses the host's current addresses, as a sandbox is prepared shortly before
+    /// use.
     pub(crate) fn rules(&self) -> String {
         let mut rules = "*filter\n-A OUTPUT -o lo -j ACCEPT\n".to_owned();
         for server in &self.name_servers {
@@ -120,7 +126,7 @@ impl Pasta {
 
 impl Drop for PastaProcess {
     fn drop(&mut self) {
-        // It ends by itself when the namespace does; this is for those who hold on to that.
+        // pasta exits with the namespace, but something may still hold a reference to that.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

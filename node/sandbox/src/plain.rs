@@ -1,4 +1,4 @@
-//! Containers without a sandbox (`--unsafe-no-sandbox`): a process group, a folder, and control groups where they can be had.
+//! Containers without a sandbox (`--unsafe-no-sandbox`): a process group, a directory, and cgroups if available.
 
 use std::{
     fs, io,
@@ -73,16 +73,16 @@ impl Plain {
         let [program, arguments @ ..] = argv.as_slice() else {
             return Err(SandboxError::step("execute an empty command line")(io::ErrorKind::InvalidInput.into()));
         };
-        let doors = self.cgroup.doors().map_err(SandboxError::step("open cgroups"))?;
+        let procs_files = self.cgroup.procs_files().map_err(SandboxError::step("open cgroups"))?;
         let mut command = Command::new(program);
         command.args(arguments).env_clear().envs(env).current_dir(folder).process_group(0);
         command.stdin(Stdio::from(stdin)).stdout(Stdio::from(stdout)).stderr(Stdio::from(stderr));
         // SAFETY: only system calls that are allowed between fork and exec, on descriptors that the closure owns.
         unsafe {
             command.pre_exec(move || {
-                // Before the program, so that none of its children can be missed.
-                for door in &doors {
-                    if libc::write(door.as_raw_fd(), c"0".as_ptr().cast(), 1) != 1 {
+                // Join the cgroups before exec, so that no child starts outside them.
+                for file in &procs_files {
+                    if libc::write(file.as_raw_fd(), c"0".as_ptr().cast(), 1) != 1 {
                         return Err(io::Error::last_os_error());
                     }
                 }
@@ -96,7 +96,7 @@ impl Plain {
         }
         let child = command.spawn().map_err(SandboxError::step(format!("execute `{program}`")))?;
         let pid = child.id() as i32;
-        // Our child is not reaped before `remove`, so its number is its own until then.
+        // The child is not reaped before `remove`, so its pid cannot be reused until then.
         let pidfd = pidfd_of(pid).map_err(SandboxError::step("open a pidfd for the payload"))?;
         self.process = Some((pid, pidfd));
         Ok(())

@@ -1,4 +1,4 @@
-//! A prepared sandbox, seen from the node: made, adopted, used once, removed.
+//! The node's side of a prepared sandbox, which is created, assigned to one container and then removed.
 
 use std::{
     io,
@@ -24,50 +24,50 @@ use crate::{
 
 const LOG_TARGET: &str = "node::containers::backend::sandbox::shell";
 
-/// Longest that a step inside may take; a machine under heavy load included.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// Timeout for one control message, long enough for a heavily loaded machine.
+const CONTROL_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How long the removal waits for the kernel to end a process tree before it says so, and how often it does.
-const END_PATIENCE: Duration = Duration::from_secs(10);
-const END_ATTEMPTS: u32 = 6;
+/// How long removal waits for a killed sandbox to exit before warning, and how many times it tries.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
+const KILL_ATTEMPTS: u32 = 6;
 
 /// The user inside a user namespace, where there is only one.
 const USER_INSIDE: User = User { uid: 1000, gid: 1000 };
 
-/// A sandbox whose process 1 waits for orders.
+/// A sandbox whose init process is waiting for commands.
 #[derive(Debug)]
-pub(crate) struct Shell {
+pub(crate) struct PreparedSandbox {
     pub(crate) slot: u64,
     pub(crate) pid: i32,
     pub(crate) pidfd: OwnedFd,
     pub(crate) cgroup: Cgroup,
-    orders: Orders,
+    channel: ControlChannel,
     user: User,
-    inside: Inside,
-    /// Dropped, and with it the traffic ended, after the processes.
-    plug: crate::host::Plug,
+    inside: SandboxFds,
+    /// Dropped after the processes exit, which disconnects the network.
+    plug: crate::host::NetworkGuard,
 }
 
-/// Handles of the sandbox's own objects, each closed when it is of no more use: a node has many containers.
+/// Descriptors received from init. Each is closed as early as possible, because a node has many containers.
 #[derive(Debug)]
-pub(crate) struct Inside {
+pub(crate) struct SandboxFds {
     /// Until the sandbox is used.
-    pub(crate) door: Option<Door>,
+    pub(crate) join_fds: Option<JoinFds>,
     /// Until it is adopted.
     pub(crate) scratch: Option<OwnedFd>,
     /// A `/proc` with all its processes; for those that others join.
     pub(crate) processes: Option<OwnedFd>,
 }
 
-/// What those need who enter by themselves.
+/// Descriptors that a zygote's child needs to join the sandbox.
 #[derive(Debug)]
-pub(crate) struct Door {
+pub(crate) struct JoinFds {
     pub(crate) ruleset: OwnedFd,
     pub(crate) namespaces: Vec<OwnedFd>,
 }
 
-impl Shell {
-    /// Makes one. Blocks for some milliseconds; on an error nothing is left.
+impl PreparedSandbox {
+    /// Prepares a sandbox. Blocks for a few milliseconds and cleans up on error.
     pub(crate) fn make(shared: &Arc<Shared>) -> Result<Self, SandboxError> {
         let slot = shared.take_slot()?;
         Self::make_in(shared, slot).inspect_err(|_| shared.free_slot(slot))
@@ -76,7 +76,8 @@ impl Shell {
     fn make_in(shared: &Arc<Shared>, slot: u64) -> Result<Self, SandboxError> {
         let user = if shared.as_root { shared.user(slot) } else { USER_INSIDE };
         let (control, theirs) = control::pair().map_err(SandboxError::step("create the control socket"))?;
-        control::set_timeout(control.as_fd(), PATIENCE).map_err(SandboxError::step("set the control socket timeout"))?;
+        control::set_timeout(control.as_fd(), CONTROL_TIMEOUT)
+            .map_err(SandboxError::step("set the control socket timeout"))?;
         let setup = Setup {
             user,
             user_namespace: !shared.as_root,
@@ -97,16 +98,15 @@ impl Shell {
         let started = control::send(control.as_fd(), &setup, &[])
             .map_err(SandboxError::step("send the setup message"))
             .and_then(|()| expect(&control));
-        // It has forked process 1 or failed; either way it ends by itself.
+        // It has forked PID 1 or failed; either way it ends by itself.
         let ended = first.wait().map_err(SandboxError::step("wait for `whisp sandbox-init`"));
         let (answer, mut fds) = started?;
         ended?;
         let (Answer::Started { pid }, Some(pidfd)) = (answer, fds.pop()) else {
             return Err(SandboxError::step("read the init process id")(io::ErrorKind::InvalidData.into()));
         };
-        let unfinished = Unfinished { pidfd: Some(pidfd) };
-        let cgroup =
-            shared.cgroups.create(&format!("s{slot}")).map_err(SandboxError::step("create cgroups"))?;
+        let guard = InitGuard { pidfd: Some(pidfd) };
+        let cgroup = shared.cgroups.create(&format!("s{slot}")).map_err(SandboxError::step("create cgroups"))?;
         let rest = cgroup.add(pid).map_err(SandboxError::step("join cgroups")).and_then(|()| {
             let (plug, address) = shared.plug(slot, pid)?;
             control::send(control.as_fd(), &Order::Network(address), &[])
@@ -117,28 +117,28 @@ impl Shell {
         let (plug, mut fds) = match rest {
             Ok((plug, Answer::Ready, fds)) if fds.len() > 3 => (plug, fds),
             other => {
-                drop(unfinished);
+                drop(guard);
                 cgroup.remove();
-                return Err(other
-                    .err()
-                    .unwrap_or_else(|| SandboxError::step("read the ready message")(io::ErrorKind::InvalidData.into())));
+                return Err(other.err().unwrap_or_else(|| {
+                    SandboxError::step("read the ready message")(io::ErrorKind::InvalidData.into())
+                }));
             }
         };
         let namespaces = fds.split_off(3);
         let (Some(processes), Some(scratch), Some(ruleset)) = (fds.pop(), fds.pop(), fds.pop()) else {
             return Err(SandboxError::step("read the ready message")(io::ErrorKind::InvalidData.into()));
         };
-        let pidfd = unfinished.finish();
-        let orders = Orders { control: Arc::new(control) };
+        let pidfd = guard.finish();
+        let channel = ControlChannel { control: Arc::new(control) };
         Ok(Self {
             slot,
             pid,
             pidfd,
             cgroup,
-            orders,
+            channel,
             user,
-            inside: Inside {
-                door: Some(Door { ruleset, namespaces }),
+            inside: SandboxFds {
+                join_fds: Some(JoinFds { ruleset, namespaces }),
                 scratch: Some(scratch),
                 processes: Some(processes),
             },
@@ -149,57 +149,68 @@ impl Shell {
     /// Gives the sandbox to a container: its name, its limits.
     pub(crate) fn adopt(&self, spec: &SandboxSpec, scratch_bytes: u64) -> Result<(), SandboxError> {
         self.cgroup.limit(spec.memory.bytes(), spec.cpu_shares).map_err(SandboxError::step("limit memory"))?;
-        self.orders.send(&Order::Adopt { host_name: spec.name.replace('_', "-"), scratch_bytes }, &[])
+        self.channel.send(&Order::Adopt { host_name: spec.name.replace('_', "-"), scratch_bytes }, &[])
     }
 
-    /// The way to give it orders, also from another thread.
-    pub(crate) fn orders(&self) -> Orders {
-        self.orders.clone()
+    /// Returns a control channel that can be moved to another thread.
+    pub(crate) fn channel(&self) -> ControlChannel {
+        self.channel.clone()
     }
 
     pub(crate) fn user(&self) -> User {
         self.user
     }
 
-    pub(crate) fn inside(&mut self) -> &mut Inside {
+    pub(crate) fn inside(&mut self) -> &mut SandboxFds {
         &mut self.inside
     }
 
-    /// How many processes it has, process 1 included; `None` once nobody wants to know.
+    /// Number of processes including init, or `None` once the `/proc` descriptor is closed.
     pub(crate) fn processes(&self) -> Option<usize> {
         self.inside.processes.as_ref().map(|proc| processes(proc).len())
     }
 
-    /// Whether process 1 lives.
+    /// Whether PID 1 lives.
     pub(crate) fn is_alive(&self) -> bool {
         !ended_within(&self.pidfd, Duration::ZERO)
     }
 
-    /// Sends the signal that ends everything inside.
+    /// Sends SIGKILL to init, which kills every process in the sandbox.
     pub(crate) fn kill(&self) {
         // An error says that it is dead already.
         let _ = pidfd_send_signal(self.pidfd.as_fd(), Signal::KILL);
-        // A frozen process dies when it thaws, and not a moment later than the signal that waits for it.
+        // Thaw after signalling, so that frozen processes act on the pending SIGKILL.
         self.cgroup.thaw_soon();
     }
 
     /// Closes the control socket and removes nothing; see `Sandbox::abandon`.
     pub(crate) fn abandon(self) {
-        let Self { orders, .. } = self;
-        drop(orders);
+        let Self { channel, .. } = self;
+        drop(channel);
     }
 
-    /// Ends everything inside and takes all of it away. Blocks.
+    /// Kills the sandbox and releases its resources. Blocks.
     pub(crate) fn remove(self, shared: &Shared) {
         self.kill();
         for attempt in 1.. {
-            if ended_within(&self.pidfd, END_PATIENCE) {
+            if ended_within(&self.pidfd, EXIT_TIMEOUT) {
                 break;
             }
-            tracing::warn!(target: LOG_TARGET, slot = self.slot, pid = self.pid, attempt, "container has not exited after SIGKILL");
-            if attempt == END_ATTEMPTS {
+            tracing::warn!(
+                target: LOG_TARGET,
+                slot = self.slot,
+                pid = self.pid,
+                attempt,
+                "container has not exited after SIGKILL"
+            );
+            if attempt == KILL_ATTEMPTS {
                 // Its slot is lost until the node starts again, which removes what is left of it.
-                tracing::error!(target: LOG_TARGET, slot = self.slot, pid = self.pid, "abandoning container that did not exit after SIGKILL; its slot stays in use until the node restarts");
+                tracing::error!(
+                    target: LOG_TARGET,
+                    slot = self.slot,
+                    pid = self.pid,
+                    "abandoning container that did not exit after SIGKILL; restart the node to free its slot"
+                );
                 shared.unplug(self.slot);
                 return;
             }
@@ -213,14 +224,14 @@ impl Shell {
     }
 }
 
-/// The node's end of the control socket. One order at a time: the sandbox's state sees to that.
+/// The node's end of the control socket. The sandbox's lifecycle ensures one command at a time.
 #[derive(Debug, Clone)]
-pub(crate) struct Orders {
+pub(crate) struct ControlChannel {
     control: Arc<OwnedFd>,
 }
 
-impl Orders {
-    /// Sends an order and waits until it is obeyed. Blocks.
+impl ControlChannel {
+    /// Sends a command and blocks until init has carried it out.
     pub(crate) fn send(&self, order: &Order, fds: &[BorrowedFd<'_>]) -> Result<(), SandboxError> {
         match control::send(self.control.as_fd(), order, fds) {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Err(SandboxError::Gone),
@@ -233,23 +244,23 @@ impl Orders {
     }
 }
 
-/// Kills and reaps process 1 if the making ends early.
-struct Unfinished {
+/// Kills and reaps init if preparation fails.
+struct InitGuard {
     pidfd: Option<OwnedFd>,
 }
 
-impl Unfinished {
+impl InitGuard {
     fn finish(mut self) -> OwnedFd {
         // Set at construction and taken only here, which consumes it.
         self.pidfd.take().unwrap_or_else(|| unreachable!("a pidfd is taken once"))
     }
 }
 
-impl Drop for Unfinished {
+impl Drop for InitGuard {
     fn drop(&mut self) {
         if let Some(pidfd) = &self.pidfd {
             let _ = pidfd_send_signal(pidfd, Signal::KILL);
-            if ended_within(pidfd, END_PATIENCE) {
+            if ended_within(pidfd, EXIT_TIMEOUT) {
                 reap(pidfd);
             }
         }
@@ -257,8 +268,8 @@ impl Drop for Unfinished {
 }
 
 /// A pidfd is readable when its process has ended.
-pub(crate) fn ended_within(pidfd: &OwnedFd, patience: Duration) -> bool {
-    let deadline = std::time::Instant::now() + patience;
+pub(crate) fn ended_within(pidfd: &OwnedFd, timeout: Duration) -> bool {
+    let deadline = std::time::Instant::now() + timeout;
     loop {
         let left = deadline.saturating_duration_since(std::time::Instant::now());
         let left = Timespec { tv_sec: left.as_secs() as i64, tv_nsec: left.subsec_nanos().into() };
@@ -270,7 +281,7 @@ pub(crate) fn ended_within(pidfd: &OwnedFd, patience: Duration) -> bool {
     }
 }
 
-/// Takes the zombie away, if it is ours.
+/// Reaps the process if it is an exited child of this process.
 pub(crate) fn reap(pidfd: &OwnedFd) {
     let _ = waitid(WaitId::PidFd(pidfd.as_fd()), WaitIdOptions::EXITED | WaitIdOptions::NOHANG);
 }

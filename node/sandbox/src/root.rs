@@ -1,6 +1,6 @@
-//! The root file system of a sandbox: built on an empty tmpfs from read-only pieces of the host, then made `/`.
+//! Builds the sandbox's root file system from read-only bind mounts on an empty tmpfs, then pivots into it.
 //!
-//! Runs as process 1 in a new mount namespace, while the host's files are still there.
+//! Runs as PID 1 in a new mount namespace, while the host's files are still there.
 
 use std::{
     fs, io,
@@ -53,7 +53,7 @@ const ETC: [&str; 20] = [
 
 const DEVICES: [&str; 5] = ["null", "zero", "full", "random", "urandom"];
 
-/// Files of `/proc` that tell about the machine's kernel or keys.
+/// Files in `/proc` that expose the host's kernel state or keys.
 const MASKED: [&str; 7] = [
     "/proc/kcore",
     "/proc/keys",
@@ -64,17 +64,17 @@ const MASKED: [&str; 7] = [
     "/proc/slabinfo",
 ];
 
-/// Parts of `/proc` that steer the machine; they are root's on the host, and no mount option should be all that protects them.
-const STEERING: [&str; 5] = ["/proc/sys", "/proc/irq", "/proc/bus", "/proc/fs", "/proc/acpi"];
+/// Parts of `/proc` that configure the host. They are owned by the host's root and are also mounted read-only.
+const READ_ONLY_PROC: [&str; 5] = ["/proc/sys", "/proc/irq", "/proc/bus", "/proc/fs", "/proc/acpi"];
 
-/// Bound of a prepared sandbox's files, until a container adopts it.
+/// Size of the scratch tmpfs until the sandbox is assigned to a container.
 const INITIAL_SCRATCH: u64 = 1 << 20;
 
 type Step = (&'static str, io::Error);
 
-/// Builds the root and enters it. Afterwards nothing of the host can be named that is not listed above.
+/// Builds the root and pivots into it. Afterwards only the mounted host paths are reachable.
 ///
-/// Returns a `/proc` of the sandbox that shows every process, for the node alone: it is mounted nowhere.
+/// Returns a detached `/proc` mount through which the node can see all of the sandbox's processes.
 pub(crate) fn enter(setup: &Setup) -> Result<OwnedFd, Step> {
     let root = setup.mount_point.as_path();
     mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)
@@ -86,11 +86,11 @@ pub(crate) fn enter(setup: &Setup) -> Result<OwnedFd, Step> {
     }
     for path in ETC {
         if Path::new(path).exists() {
-            show(root, &ReadOnlyPath::same(path)).map_err(at("mount files from /etc"))?;
+            bind_read_only(root, &ReadOnlyPath::same(path)).map_err(at("mount files from /etc"))?;
         }
     }
     for entry in &setup.read_only {
-        show(root, entry).map_err(at("mount the configured read-only paths"))?;
+        bind_read_only(root, entry).map_err(at("mount the configured read-only paths"))?;
     }
     etc(root, setup).map_err(at("write /etc"))?;
     devices(root).map_err(at("create /dev"))?;
@@ -102,7 +102,7 @@ pub(crate) fn enter(setup: &Setup) -> Result<OwnedFd, Step> {
             mount_bind_recursive("/dev/null", path).map_err(at("mask parts of /proc"))?;
         }
     }
-    for path in STEERING {
+    for path in READ_ONLY_PROC {
         if Path::new(path).exists() {
             mount_bind_recursive(path, path).map_err(at("make parts of /proc read-only"))?;
             sys::make_read_only(Path::new(path), true).map_err(|error| ("make parts of /proc read-only", error))?;
@@ -137,30 +137,30 @@ fn make_folders(path: &Path) -> io::Result<()> {
 fn system(root: &Path, path: &Path) -> io::Result<()> {
     match fs::symlink_metadata(path) {
         Ok(metadata) if metadata.is_symlink() => symlink(fs::read_link(path)?, below(root, path)),
-        Ok(_) => show(root, &ReadOnlyPath::same(path)),
+        Ok(_) => bind_read_only(root, &ReadOnlyPath::same(path)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
     }
 }
 
-fn show(root: &Path, entry: &ReadOnlyPath) -> io::Result<()> {
-    let place = below(root, &entry.inside);
+fn bind_read_only(root: &Path, entry: &ReadOnlyPath) -> io::Result<()> {
+    let mount_point = below(root, &entry.inside);
     let describe = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", entry.host.display()));
     if entry.inside.components().any(|part| part.as_os_str().as_bytes() == b"..") {
         return Err(describe(io::ErrorKind::InvalidInput.into()));
     }
     let metadata = fs::metadata(&entry.host).map_err(describe)?;
     if metadata.is_dir() {
-        make_folders(&place)?;
+        make_folders(&mount_point)?;
     } else {
-        make_folders(place.parent().unwrap_or(root))?;
-        // A file may already be there through a folder shown before, which is read-only by now.
-        if !place.exists() {
-            fs::File::create(&place)?;
+        make_folders(mount_point.parent().unwrap_or(root))?;
+        // The file may already exist under an earlier bind mount, which is read-only by now.
+        if !mount_point.exists() {
+            fs::File::create(&mount_point)?;
         }
     }
-    mount_bind_recursive(&entry.host, &place).map_err(|error| describe(error.into()))?;
-    sys::make_read_only(&place, true).map_err(describe)
+    mount_bind_recursive(&entry.host, &mount_point).map_err(|error| describe(error.into()))?;
+    sys::make_read_only(&mount_point, true).map_err(describe)
 }
 
 fn etc(root: &Path, setup: &Setup) -> io::Result<()> {
@@ -189,9 +189,9 @@ fn devices(root: &Path) -> io::Result<()> {
     make_folders(&folder.join("shm"))?;
     for name in DEVICES {
         // Bound, not made: `mknod` is refused in a user namespace.
-        let place = folder.join(name);
-        fs::File::create(&place)?;
-        mount_bind_recursive(Path::new("/dev").join(name), &place)?;
+        let mount_point = folder.join(name);
+        fs::File::create(&mount_point)?;
+        mount_bind_recursive(Path::new("/dev").join(name), &mount_point)?;
     }
     for (name, target) in [
         ("fd", "/proc/self/fd"),
@@ -204,21 +204,22 @@ fn devices(root: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// One tmpfs for all that the container writes, so that one bound holds for everything.
+/// Mounts one tmpfs for all writable directories, so that they share a size limit.
 fn scratch(root: &Path, user: User) -> io::Result<()> {
     let whole = root.join("tmp");
     make_folders(&whole)?;
     let options = std::ffi::CString::new(format!("mode=0755,size={INITIAL_SCRATCH}")).map_err(io::Error::other)?;
     mount("tmpfs", &whole, "tmpfs", MountFlags::NOSUID | MountFlags::NODEV, Some(options.as_c_str()))?;
-    for (name, place, mode) in [("action", WORK_DIR, 0o700), ("shm", "/dev/shm", 0o1777), ("tmp", "/tmp", 0o1777)] {
+    for (name, mount_point, mode) in [("action", WORK_DIR, 0o700), ("shm", "/dev/shm", 0o1777), ("tmp", "/tmp", 0o1777)]
+    {
         let part = whole.join(name);
         fs::create_dir(&part)?;
         fs::set_permissions(&part, fs::Permissions::from_mode(mode))?;
         std::os::unix::fs::chown(&part, Some(user.uid), Some(user.gid))?;
-        let place = below(root, Path::new(place));
-        make_folders(&place)?;
-        // The last of them covers the whole, which is not reachable from then on.
-        mount_bind_recursive(&part, &place)?;
+        let mount_point = below(root, Path::new(mount_point));
+        make_folders(&mount_point)?;
+        // The last bind mount, `/tmp`, hides the root of the tmpfs.
+        mount_bind_recursive(&part, &mount_point)?;
     }
     for folder in ["run", "var", "home", "root"] {
         make_folders(&root.join(folder))?;
@@ -226,15 +227,15 @@ fn scratch(root: &Path, user: User) -> io::Result<()> {
     symlink("/tmp", root.join("var/tmp"))
 }
 
-/// A fresh `/proc` shows the sandbox's processes; `hidepid` keeps process 1 out of sight. The node's own is without it.
+/// Mounts `/proc` with `hidepid` to hide init. Returns a second, unfiltered mount for the node.
 fn proc(root: &Path) -> io::Result<OwnedFd> {
-    let place = root.join("proc");
-    make_folders(&place)?;
+    let mount_point = root.join("proc");
+    make_folders(&mount_point)?;
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
-    mount("proc", &place, "proc", flags, None)?;
-    let processes = fs::File::open(&place)?;
-    unmount(&place, UnmountFlags::DETACH)?;
-    mount("proc", &place, "proc", flags, Some(c"hidepid=2"))?;
+    mount("proc", &mount_point, "proc", flags, None)?;
+    let processes = fs::File::open(&mount_point)?;
+    unmount(&mount_point, UnmountFlags::DETACH)?;
+    mount("proc", &mount_point, "proc", flags, Some(c"hidepid=2"))?;
     Ok(processes.into())
 }
 

@@ -1,7 +1,8 @@
-//! The system calls that payloads do not get: one BPF program, built by hand because it needs a ceiling.
+//! The seccomp filter for payloads. The BPF program is hand-built because it needs an upper bound on system call
+//! numbers.
 //!
-//! A list of denials alone is open to what it does not know: calls of newer kernels and x86's second numbering (x32). So everything
-//! above the newest call reviewed here is answered `ENOSYS`, and a foreign architecture kills the process.
+//! A denylist alone would allow calls added by newer kernels and the x32 ABI. So calls above the newest reviewed
+//! one fail with `ENOSYS`, and calls for a foreign architecture kill the process.
 
 use std::io;
 
@@ -115,7 +116,7 @@ const NEW_NAMESPACES: u32 = (libc::CLONE_NEWNS
     | libc::CLONE_NEWPID
     | libc::CLONE_NEWNET) as u32;
 
-/// Address families that payloads may use. Others reach beyond the network namespace (`AF_VSOCK`) or are surface (`AF_ALG`).
+/// Allowed address families. Others bypass the network namespace (`AF_VSOCK`) or add attack surface (`AF_ALG`).
 const FAMILIES: &[i32] = &[libc::AF_UNIX, libc::AF_INET, libc::AF_INET6];
 
 // Offsets in `struct seccomp_data`; arguments have 64 bits, of which the low half comes first.
@@ -137,7 +138,7 @@ pub(crate) fn program() -> Vec<sock_filter> {
     code.unless_equal_return(ARCHITECTURE, libc::SECCOMP_RET_KILL_PROCESS);
     code.load(NUMBER);
     code.if_greater_return(CEILING as u32, errno(libc::ENOSYS));
-    // Its flags are in memory, out of a filter's sight; libc falls back to `clone`.
+    // A filter cannot inspect `clone3` flags, which are passed in memory. libc falls back to `clone`.
     code.if_equal_return(libc::SYS_clone3 as u32, errno(libc::ENOSYS));
     for number in DENIED {
         code.if_equal_return(*number as u32, errno(libc::EPERM));
@@ -171,8 +172,8 @@ pub(crate) fn program() -> Vec<sock_filter> {
         code.if_equal_return(libc::NETLINK_ROUTE as u32, ALLOW);
         code.ret(errno(libc::EAFNOSUPPORT));
     });
-    // A payload may send the node descriptors, which the kernel closes there. That must not take long: who asks to linger is told
-    // that it does.
+    // A payload can pass sockets to the node, where closing a lingering one would block. So setting `SO_LINGER`
+    // succeeds but has no effect.
     code.for_call(libc::SYS_setsockopt, |code| {
         code.load(argument(1));
         code.unless_equal_return(libc::SOL_SOCKET as u32, ALLOW);
@@ -180,7 +181,7 @@ pub(crate) fn program() -> Vec<sock_filter> {
         code.if_equal_return(libc::SO_LINGER as u32, errno(0));
         code.ret(ALLOW);
     });
-    // With a limit of 0 a crash starts the machine's handler of core files, as root and outside of the container; with 1 it does not.
+    // Keep `RLIMIT_CORE` at 1. At 0, a crash would run the host's core dump handler as root outside the container.
     code.for_call(libc::SYS_setrlimit, |code| {
         code.load(argument(0));
         code.if_equal_return(libc::RLIMIT_CORE, errno(0));
@@ -189,7 +190,7 @@ pub(crate) fn program() -> Vec<sock_filter> {
     code.for_call(libc::SYS_prlimit64, |code| {
         code.load(argument(1));
         code.unless_equal_return(libc::RLIMIT_CORE, ALLOW);
-        // Who only asks for it has no new one.
+        // Allow queries, which pass a null pointer for the new limit.
         code.load(argument(2));
         code.unless_equal_return(0, errno(0));
         code.load(argument(2) + 4);
@@ -265,7 +266,7 @@ impl Program {
         self.ret(action);
     }
 
-    /// `body` runs for call `number` and returns on every path: afterwards the number is loaded no more.
+    /// Runs `body` for call `number`. It must return on every path, because it overwrites the accumulator.
     fn for_call(&mut self, number: c_long, body: impl FnOnce(&mut Self)) {
         let mut block = Self(Vec::new());
         body(&mut block);

@@ -1,4 +1,4 @@
-//! What goes into a sandbox and comes out of it: configuration, payloads, join instructions, errors.
+//! Public types of the sandbox: configuration, payloads, join instructions and errors.
 
 use std::{
     io,

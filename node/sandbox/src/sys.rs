@@ -1,4 +1,4 @@
-//! System calls that no crate of ours wraps, each as a function that returns `io::Result`.
+//! `io::Result` wrappers for raw system calls.
 
 use std::{
     ffi::CString,
@@ -85,7 +85,7 @@ pub(crate) fn prctl(option: i32, argument: libc::c_ulong) -> io::Result<i64> {
     check(unsafe { libc::prctl(option, argument, 0 as libc::c_ulong, 0 as libc::c_ulong, 0 as libc::c_ulong) })
 }
 
-/// Of `capget` and `capset`.
+/// Header for `capget` and `capset`.
 #[repr(C)]
 struct CapabilityHeader {
     version: u32,
@@ -143,7 +143,7 @@ pub(crate) fn limit(resource: libc::__rlimit_resource_t, value: u64) -> io::Resu
     Ok(())
 }
 
-/// Supplementary groups, group and user of this process, for good.
+/// Permanently clears supplementary groups and sets the gid and uid.
 pub(crate) fn become_user(uid: u32, gid: u32) -> io::Result<()> {
     // Raw calls: libc's wrappers signal all threads, and there is one.
     // SAFETY: no pointers but a null one with length 0.
@@ -155,7 +155,7 @@ pub(crate) fn become_user(uid: u32, gid: u32) -> io::Result<()> {
     Ok(())
 }
 
-/// Blocks `SIGCHLD` and returns a descriptor that tells of it.
+/// Blocks `SIGCHLD` and returns a signalfd for it.
 pub(crate) fn child_signals() -> io::Result<OwnedFd> {
     // SAFETY: the set is initialized by `sigemptyset` before use; the descriptor is new.
     unsafe {
@@ -168,7 +168,7 @@ pub(crate) fn child_signals() -> io::Result<OwnedFd> {
     }
 }
 
-/// What a fresh process expects: nothing blocked, everything at its default. (Rust ignores `SIGPIPE`.)
+/// Unblocks all signals and restores their default dispositions. (Rust ignores `SIGPIPE`.)
 pub(crate) fn reset_signals() {
     // SAFETY: sets default handlers and an empty mask.
     unsafe {

@@ -1,6 +1,6 @@
-//! The memory limit where there is no control group for it: the whole tree is measured, and killed when it has too much.
+//! Enforces memory limits without cgroups by polling each process tree and killing it when it exceeds its limit.
 //!
-//! Coarser than the kernel's: a burst between two looks goes unseen. It is what an unprivileged user can have everywhere.
+//! This misses spikes between polls, but needs no privileges.
 
 use std::{
     fs, io,
@@ -15,22 +15,23 @@ use std::{
 use parking_lot::Mutex;
 use rustix::fs::{Mode, OFlags, openat};
 
-/// Time between two looks.
+/// Polling interval.
 const INTERVAL: Duration = Duration::from_millis(50);
 
-/// One tree under watch, until it is dropped.
+/// A process tree that is monitored until this is dropped.
 #[derive(Debug)]
 pub(crate) struct Watched {
-    /// Its root: process 1 of the sandbox, or the payload itself.
+    /// Its root: PID 1 of the sandbox, or the payload itself.
     pub(crate) root: i32,
     pub(crate) pidfd: OwnedFd,
-    /// Of a sandbox: its files in memory, and a `/proc` with all its processes. (One that joined is no descendant of process 1.)
+    /// The sandbox's scratch tmpfs and `/proc`. The latter also lists joined processes, which do not descend from
+    /// init.
     pub(crate) inside: Option<(OwnedFd, OwnedFd)>,
     pub(crate) limit: u64,
     pub(crate) killed: AtomicBool,
 }
 
-/// Looks at all trees in turn.
+/// Polls all monitored process trees.
 #[derive(Debug, Default)]
 pub(crate) struct Watch(Mutex<Vec<Weak<Watched>>>);
 
@@ -51,13 +52,13 @@ impl Watch {
             if trees.is_empty() {
                 continue;
             }
-            // Reading /proc of many processes takes long enough to be kept off the workers. A panic there would be ours: go on.
-            let _ = tokio::task::spawn_blocking(move || trees.iter().for_each(|tree| look(tree))).await;
+            // Reading /proc for many processes is too slow for an async worker. Keep polling even after a panic.
+            let _ = tokio::task::spawn_blocking(move || trees.iter().for_each(|tree| enforce_limit(tree))).await;
         }
     }
 }
 
-fn look(tree: &Watched) {
+fn enforce_limit(tree: &Watched) {
     let (used, processes) = match &tree.inside {
         Some((scratch, processes)) => (stored(scratch) + all_resident(processes), Vec::new()),
         None => {
@@ -70,7 +71,7 @@ fn look(tree: &Watched) {
         return;
     }
     tree.killed.store(true, Ordering::Release);
-    // Process 1 takes everything along; without one, every process has to be hit.
+    // Killing init kills the whole sandbox. Without a sandbox, each process must be signalled.
     let _ = rustix::process::pidfd_send_signal(tree.pidfd.as_fd(), rustix::process::Signal::KILL);
     for pid in processes {
         // SAFETY: a call without pointers. The list is fresh, and a process of the tree is ours to kill.
@@ -89,7 +90,7 @@ fn all_resident(proc: &OwnedFd) -> u64 {
 
 /// All processes that a `/proc` shows, zombies included, in its own numbers.
 pub(crate) fn processes(proc: &OwnedFd) -> Vec<u32> {
-    // Opened anew inside: the position in a folder belongs to the descriptor.
+    // `read_from` reopens the directory, so the shared descriptor's offset is not affected.
     let Ok(entries) = rustix::fs::Dir::read_from(proc) else { return Vec::new() };
     entries.flatten().filter_map(|entry| entry.file_name().to_str().ok()?.parse().ok()).collect()
 }

@@ -1,7 +1,7 @@
-//! What this node knows of the others: who lives, where, and how busy they are.
+//! This node's view of which other nodes are alive, their addresses and their load.
 //!
-//! Gossip tells it within a second, and who answers a call tells its load with the answer, which is newer. All of this only
-//! advises: who belongs to the cluster, who is gone and who owns work is decided in `meta`.
+//! Gossip updates the view within a second, and responses to calls carry fresher load reports. The view is
+//! advisory: membership, session expiry and ownership of work are decided in the `meta` group.
 
 mod table;
 #[cfg(test)]
@@ -43,18 +43,18 @@ use crate::{
 
 const LOG_TARGET: &str = "node::cluster::members";
 
-/// The only key that is gossiped: [`NodeNews`], encoded, in base64. News of another form want another key beside it, until no
-/// node reads this one any more.
-const NEWS: &str = "news.1";
+/// The only gossiped key. Its value is an encoded [`NodeNews`] in base64. A new format needs a new key, published
+/// alongside this one until no node reads this one.
+const STATE_KEY: &str = "news.1";
 
-/// Bytes of encoded news; in base64 they stay below 1 KiB. A value that does not fit into a datagram would end the gossip of its
-/// node, and whoever starts gets those of all nodes at once.
-const MAX_NEWS: usize = 765;
+/// Maximum size of the encoded state, which stays below 1 KiB in base64. A value too large for a datagram would
+/// stall its node's gossip, and a starting node receives all values at once.
+const MAX_STATE_BYTES: usize = 765;
 
-/// How often a node that knows others looks for one that is not there.
+/// How often a node that has live peers probes a missing one.
 const SEARCH_EVERY: Duration = Duration::from_secs(1);
 
-/// How long a name of a host stands for the same addresses.
+/// How long DNS results are cached.
 const RESOLVE_EVERY: Duration = Duration::from_secs(10);
 
 /// Another node, alive as far as gossip knows.
@@ -68,14 +68,14 @@ pub struct Member {
     pub cluster_addr: String,
     pub version: String,
     pub load: NodeLoad,
-    /// When this load was learned. What does not change is not told again.
+    /// When `load` was received. Unchanged load is not gossiped again.
     pub heard: Instant,
 }
 
-/// Who this node is to the others.
+/// The identity and addresses that this node advertises.
 #[derive(Debug, Clone)]
 pub struct Myself {
-    /// Nodes of another cluster are not heard, even with the same token.
+    /// Nodes of another cluster are ignored, even with the same token.
     pub cluster_id: String,
     pub node: NodeId,
     /// At most 64 bytes.
@@ -103,7 +103,7 @@ pub struct Members(Arc<Inner>);
 struct Inner {
     table: Mutex<Table>,
     changes: watch::Sender<u64>,
-    /// Of this node.
+    /// This node's load.
     load: watch::Sender<NodeLoad>,
     addresses: watch::Sender<Addresses>,
     datagrams: Arc<Datagrams>,
@@ -112,16 +112,16 @@ struct Inner {
 }
 
 impl Members {
-    /// Of a node without a cluster address: there is nobody else.
+    /// An empty view, for a node without a cluster address.
     pub fn alone() -> Self {
         Self(Arc::default())
     }
 
-    /// Looks for other nodes at `seeds` (`host:port`) and gossips with them, on the runtime `on`, until [`Self::stop`].
-    /// `token`: the cluster's secret; nodes with another one are neither seen nor heard.
+    /// Discovers nodes through `seeds` (`host:port`) and gossips on the runtime `on` until [`Self::stop`]. Nodes
+    /// with a different cluster `token` are ignored.
     ///
     /// # Errors
-    /// `listen` is taken or none of this machine, or `cluster_addr` has no IP address.
+    /// If `listen` is in use or not local, or `cluster_addr` does not resolve.
     pub async fn start(me: Myself, seeds: Vec<String>, token: &str, on: &Handle) -> io::Result<Self> {
         let found = addresses::resolve(&me.cluster_addr).await?;
         // A name may have addresses of both families, and the others most likely listen as this node does.
@@ -129,13 +129,13 @@ impl Members {
         let address = *same_family.unwrap_or(&found[0]);
         let udp = Udp::bind(me.listen, on)?;
 
-        let members = Self::looking_at(seeds);
+        let members = Self::with_seeds(seeds);
         let wire = Sealed::new(udp, token, members.0.datagrams.clone());
         members.gossip(me.identity(address, clock::unix_ms()), me, wire, on);
         Ok(members)
     }
 
-    fn looking_at(seeds: Vec<String>) -> Self {
+    fn with_seeds(seeds: Vec<String>) -> Self {
         Self(Arc::new(Inner { addresses: watch::Sender::new(Addresses::new(seeds)), ..Inner::default() }))
     }
 
@@ -144,7 +144,7 @@ impl Members {
         self.0.running.spawn_on(async move { inner.run(identity, me, messages).await }, on);
     }
 
-    /// Tells the others how busy this node is. Cheap; what did not change is not sent.
+    /// Publishes this node's load. Cheap; an unchanged load is not sent.
     pub fn publish(&self, load: NodeLoad) {
         self.0.load.send_if_modified(|shown| {
             let changed = *shown != load;
@@ -153,37 +153,37 @@ impl Members {
         });
     }
 
-    /// The others that live, by their number. Cheap.
+    /// The other live nodes, sorted by id. Cheap.
     pub fn live(&self) -> Arc<[Member]> {
         self.0.table.lock().live()
     }
 
-    /// False if `node` has said that it is to get no work. Who is not heard of is judged by others.
+    /// False if `node` has advertised that it accepts no work. True for nodes that gossip does not list as live.
     pub fn takes_work(&self, node: NodeId) -> bool {
         self.live().iter().all(|member| member.node != node || member.load.takes_work())
     }
 
-    /// `node` told its load itself, with an answer: newer than what gossip knows.
+    /// Records the load that `node` reported in a response, which is fresher than gossip.
     pub fn heard(&self, node: NodeId, load: NodeLoad) {
-        self.0.table.lock().answer(node, load, now());
+        self.0.table.lock().apply_response(node, load, now());
     }
 
-    /// Counts how often [`Self::live`] got others, or one that is elsewhere or has another version. Loads do not count.
+    /// Counts changes to the nodes in [`Self::live`], their addresses or their versions. Load changes do not count.
     pub fn changed(&self) -> watch::Receiver<u64> {
         self.0.changes.subscribe()
     }
 
-    /// There may be a node at `address` (`host:port`). It is looked for whenever none lives there.
+    /// Adds `address` (`host:port`) to those probed whenever no live node is known there.
     pub fn meet(&self, address: &str) {
         self.0.addresses.send_if_modified(|addresses| addresses.meet(address));
     }
 
-    /// What became of those of gossip.
+    /// Gossip datagram counters.
     pub fn datagrams(&self) -> &Datagrams {
         &self.0.datagrams
     }
 
-    /// Ends gossip. The others take this node for dead after 2 s.
+    /// Stops gossip. Other nodes mark this node dead after 2 s.
     pub async fn stop(&self) {
         self.0.stopping.cancel();
         self.0.running.close();
@@ -194,7 +194,7 @@ impl Members {
 impl Inner {
     async fn run(&self, mut identity: Identity, me: Myself, messages: Messages) {
         loop {
-            let news = (NEWS.to_owned(), write(&me, self.load.borrow().clone()));
+            let news = (STATE_KEY.to_owned(), write(&me, self.load.borrow().clone()));
             let error = match gossip::open(&identity, news, &messages).await {
                 Err(error) => error,
                 Ok(gossip) => tokio::select! {
@@ -202,25 +202,29 @@ impl Inner {
                         let _ = gossip.shutdown().await;
                         return;
                     }
-                    ended = gossip.termination_watcher() => ended.err().unwrap_or_else(|| anyhow::anyhow!("gossip server stopped")),
-                    _ = async { tokio::join!(self.show(&me, &gossip), self.follow(me.node, &gossip), self.search(&gossip)) } => {
+                    ended = gossip.termination_watcher() => {
+                        ended.err().unwrap_or_else(|| anyhow::anyhow!("gossip server stopped"))
+                    }
+                    _ = async {
+                        tokio::join!(self.publish_load(&me, &gossip), self.follow(me.node, &gossip), self.search(&gossip))
+                    } => {
                         anyhow::anyhow!("gossip state channels closed")
                     }
                 },
             };
-            // Only a defect of chitchat leads here. Without gossip this node would be alone from now on.
+            // Only a bug in chitchat leads here. Restart, or this node would stay isolated.
             tracing::error!(target: LOG_TARGET, %error, "gossip stopped unexpectedly; restarting");
             sleep(SEARCH_EVERY).await;
             identity.generation += 1;
         }
     }
 
-    /// Tells the others of this node's load whenever it changed.
-    async fn show(&self, me: &Myself, gossip: &ChitchatHandle) {
+    /// Publishes this node's load whenever it changes.
+    async fn publish_load(&self, me: &Myself, gossip: &ChitchatHandle) {
         let mut load = self.load.subscribe();
         loop {
             let news = write(me, load.borrow_and_update().clone());
-            gossip.with_chitchat(|chitchat| chitchat.self_node_state().set(NEWS, &news)).await;
+            gossip.with_chitchat(|chitchat| chitchat.self_node_state().set(STATE_KEY, &news)).await;
             // It is sent once per tick, however often it changes.
             sleep(TICK / 2).await;
             if load.changed().await.is_err() {
@@ -229,15 +233,15 @@ impl Inner {
         }
     }
 
-    /// Learns who lives and what they tell.
+    /// Updates the table from chitchat's live nodes and their state.
     async fn follow(&self, me: NodeId, gossip: &ChitchatHandle) {
         let mut living = gossip.with_chitchat(|chitchat| chitchat.live_nodes_watcher()).await;
         loop {
             let news = read(me, &living.borrow_and_update());
-            if self.table.lock().tell(news, now()) {
+            if self.table.lock().apply_gossip(news, now()) {
                 self.live_changed();
             }
-            // Also without news: answers count for a while only.
+            // Also refresh without a change, to expire load reports taken from responses.
             if let Ok(Err(_)) = timeout(GOSSIP_DELAY, living.changed()).await {
                 return;
             }
@@ -253,7 +257,7 @@ impl Inner {
         self.changes.send_modify(|count| *count += 1);
     }
 
-    /// Calls who is not there, one at a time: the seeds at first, later whoever vanished.
+    /// Probes addresses that have no live node, one at a time: seeds and nodes that have disappeared.
     async fn search(&self, gossip: &ChitchatHandle) {
         let mut addresses = self.addresses.subscribe();
         let mut resolved = Vec::new();
@@ -278,18 +282,18 @@ impl Inner {
     }
 }
 
-/// The value of this node.
+/// Encodes this node's gossip state.
 fn write(me: &Myself, load: NodeLoad) -> String {
     let Myself { name, api_addr, cluster_addr, version, .. } = me.clone();
-    STANDARD_NO_PAD.encode(NodeNews { name, api_addr, cluster_addr, version, load }.encode(MAX_NEWS))
+    STANDARD_NO_PAD.encode(NodeNews { name, api_addr, cluster_addr, version, load }.encode(MAX_STATE_BYTES))
 }
 
-/// What the living tell, by their number; `me` left out. A node that was just started again lives beside its earlier process for
-/// a while: they are ordered by generation, and the later one stays.
+/// Decodes the state of all live nodes except `me`. A restarted node briefly appears twice; entries are sorted by
+/// generation, so the newer one wins.
 fn read(me: NodeId, living: &BTreeMap<ChitchatId, NodeState>) -> BTreeMap<NodeId, NodeNews> {
     let news = |(id, state): (&ChitchatId, &NodeState)| {
         let node = id.node_id.parse().ok().map(NodeId).filter(|node| *node != me)?;
-        let bytes = STANDARD_NO_PAD.decode(state.get(NEWS)?).ok()?;
+        let bytes = STANDARD_NO_PAD.decode(state.get(STATE_KEY)?).ok()?;
         Some((node, codec::decode(&bytes).ok()?))
     };
     living.iter().filter_map(news).collect()

@@ -1,4 +1,4 @@
-//! Every metric of a node: what registers, exposes or documents one takes it from here. `docs/metrics.md` is this list for people.
+//! Definitions of all node metrics. A test keeps `docs/metrics.md` in sync with this list.
 
 use std::fmt;
 
@@ -8,10 +8,10 @@ use prometheus_client::{
     registry::{self, Registry, Unit},
 };
 
-/// One metric, with the name that its samples begin with.
+/// The definition of one metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Metric {
-    /// As in the text: `_total` at the end of counters, `_info` of information, the unit before that.
+    /// The exposed name, including the unit and any `_total` or `_info` suffix.
     pub name: &'static str,
     pub kind: Kind,
     pub labels: &'static [&'static str],
@@ -36,13 +36,13 @@ macro_rules! metrics {
             help: $help,
         };)*
 
-        /// All of them, in the order of their documentation.
+        /// All metrics, in the order of `docs/metrics.md`.
         pub const ALL: &[Metric] = &[$($id),*];
     };
 }
 
-// The names of `openwhisk_action_…` are those of OpenWhisk's own exporter (`PrometheusRecorder.scala`), as far as they go: it
-// labels each with namespace, initiator and action, which is without bound; here it is the kind.
+// The `openwhisk_action_…` names follow OpenWhisk's exporter (`PrometheusRecorder.scala`). Its namespace, initiator
+// and action labels have unbounded cardinality, so these are labelled by kind instead.
 metrics! {
     INFO: Info "whisp_info" ["version", "node"] "Node identity and version";
     START_TIME: Gauge "process_start_time_seconds" [] "Start time of the process in seconds since the Unix epoch";
@@ -133,10 +133,10 @@ impl Metric {
         }
     }
 
-    /// Begins its samples in a collector.
+    /// Writes this metric's descriptor from a collector and returns the encoder for its samples.
     ///
     /// # Errors
-    /// The encoder's.
+    /// If the encoder fails.
     pub fn encode<'e>(&self, encoder: &'e mut DescriptorEncoder<'_>) -> Result<MetricEncoder<'e>, fmt::Error> {
         let kind = match self.kind {
             Kind::Counter => MetricType::Counter,
@@ -144,7 +144,7 @@ impl Metric {
             Kind::Histogram => MetricType::Histogram,
             Kind::Info => MetricType::Info,
         };
-        // With its full stop, as what is registered has it.
+        // Append the full stop that `Registry` adds to registered metrics.
         encoder.encode_descriptor(self.stem(), &format!("{}.", self.help), self.unit(), kind)
     }
 

@@ -1,43 +1,43 @@
-//! Where to look for nodes: before the first contact, and once they were gone for longer than chitchat remembers.
+//! Addresses for discovering nodes, at startup and after chitchat has forgotten a dead node.
 
 use std::{collections::VecDeque, io, net::SocketAddr, time::Duration};
 
 use futures_util::future::join_all;
 
-/// More than so many beside the seeds are not remembered.
-const MOST_MET: usize = 256;
+/// Maximum number of addresses remembered in addition to the seeds.
+const MAX_DISCOVERED: usize = 256;
 
-/// A name server that is silent for longer has no answer.
+/// Timeout for one DNS lookup.
 const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Addresses as text, `host:port`: a name may stand for another address tomorrow.
+/// Addresses are stored unresolved, as `host:port`, because DNS records can change.
 #[derive(Debug, Clone, Default)]
 pub struct Addresses {
     seeds: Vec<String>,
-    /// The latest last.
-    met: VecDeque<String>,
+    /// Discovered addresses, oldest first.
+    discovered: VecDeque<String>,
 }
 
 impl Addresses {
     pub fn new(seeds: Vec<String>) -> Self {
-        Self { seeds, met: VecDeque::new() }
+        Self { seeds, discovered: VecDeque::new() }
     }
 
-    /// Returns whether it is a new one.
+    /// Remembers `address` and returns whether it was new.
     pub fn meet(&mut self, address: &str) -> bool {
-        if address.is_empty() || self.seeds.iter().chain(&self.met).any(|known| known == address) {
+        if address.is_empty() || self.seeds.iter().chain(&self.discovered).any(|known| known == address) {
             return false;
         }
-        if self.met.len() == MOST_MET {
-            self.met.pop_front();
+        if self.discovered.len() == MAX_DISCOVERED {
+            self.discovered.pop_front();
         }
-        self.met.push_back(address.to_owned());
+        self.discovered.push_back(address.to_owned());
         true
     }
 
-    /// The IP addresses of all that have some now.
+    /// Resolves all addresses, skipping those that fail.
     pub async fn resolve(&self) -> Vec<SocketAddr> {
-        let found = join_all(self.seeds.iter().chain(&self.met).map(|address| resolve(address))).await;
+        let found = join_all(self.seeds.iter().chain(&self.discovered).map(|address| resolve(address))).await;
         found.into_iter().flatten().flatten().collect()
     }
 }
@@ -45,7 +45,7 @@ impl Addresses {
 /// The IP addresses of `host:port`, at least one.
 ///
 /// # Errors
-/// It is no such text, or the name is not known.
+/// If the address is malformed or the lookup fails.
 pub async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     if let Ok(address) = address.parse() {
         return Ok(vec![address]);
@@ -63,11 +63,11 @@ mod tests {
         let mut addresses = Addresses::new(vec!["127.0.0.1:1".to_owned()]);
         assert!(!addresses.meet("127.0.0.1:1"));
         assert!(!addresses.meet(""));
-        for port in 2..=MOST_MET + 2 {
+        for port in 2..=MAX_DISCOVERED + 2 {
             assert!(addresses.meet(&format!("127.0.0.1:{port}")));
         }
         let ports: Vec<_> = addresses.resolve().await.iter().map(|address| usize::from(address.port())).collect();
-        assert_eq!(ports, [1].into_iter().chain(3..=MOST_MET + 2).collect::<Vec<_>>());
+        assert_eq!(ports, [1].into_iter().chain(3..=MAX_DISCOVERED + 2).collect::<Vec<_>>());
     }
 
     #[tokio::test]

@@ -1,39 +1,40 @@
-//! Keeps the dead out of gossip.
+//! Removes dead nodes from gossip digests.
 //!
-//! Chitchat tells others of a dead node for half of its grace period. Who reads of one for the first time takes it for one that
-//! has just died, and tells others for as long again. Where processes start more often than that, the dead are told of for
-//! ever, until digests outgrow a datagram and gossip ends. So a digest that is sent names a node only while its heartbeat grows.
+//! Chitchat advertises a dead node for half of its grace period. A node that first learns of it treats it as newly
+//! dead and advertises it for as long again. If processes start more often than that, dead nodes circulate forever,
+//! until digests exceed a datagram and gossip stops. So outgoing digests list a node only while its heartbeat
+//! increases.
 //!
-//! Chitchat sends the values of all nodes that a digest does not name. So one that is received is read as if its sender knew of
-//! the dead what this node knows.
+//! Chitchat sends the full state of every node that a digest omits. To avoid that for dead nodes, their local
+//! entries are added to incoming digests.
 
 use std::{mem, time::Duration};
 
 use chitchat::{ChitchatId, Deserializable, Serializable};
 use tokio::time::Instant;
 
-/// Nobody is told of a node whose heartbeat did not grow for so long. Chitchat finds it dead sooner.
-const SILENT: Duration = Duration::from_secs(5);
+/// A node is omitted once its heartbeat has not increased for this long. Chitchat marks it dead sooner.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Magic number, version and kind come first in a message.
 const HEAD: usize = 4;
-/// Kinds with a digest, which is what follows: its number of entries, then each, in the order of their nodes.
+/// Message kinds whose header is followed by a digest: an entry count, then entries sorted by node.
 const SYN: u8 = 0;
 const SYN_ACK: u8 = 1;
 
-/// Tells the living from the dead, by the digests that chitchat sends.
+/// Classifies nodes as live or dead from the heartbeats in outgoing digests.
 #[derive(Default)]
 pub struct Living {
-    /// Whom the last one named, in its order.
-    known: Vec<Known>,
-    /// What was left out of it.
+    /// The nodes in chitchat's last outgoing digest, in order.
+    known: Vec<HeartbeatState>,
+    /// The entries removed from that digest.
     dead: Entries,
 }
 
-struct Known {
+struct HeartbeatState {
     node: ChitchatId,
     heartbeat: u64,
-    /// When it was last seen to grow. `None`: not since the node is known.
+    /// When the heartbeat last increased, or `None` if no increase has been seen.
     grew: Option<Instant>,
 }
 
@@ -44,7 +45,7 @@ struct Entries {
 }
 
 impl Living {
-    /// A message to be sent, without the dead. `None`: it has no digest.
+    /// Removes dead nodes from an outgoing message. Returns `None` if it has no digest.
     pub fn tell(&mut self, message: &[u8], now: Instant) -> Option<Vec<u8>> {
         let (head, count, mut rest) = split(message)?;
         let mut before = mem::take(&mut self.known).into_iter().peekable();
@@ -59,18 +60,18 @@ impl Living {
             while before.next_if(|known| known.node < node).is_some() {}
             let known = before.next_if(|known| known.node == node);
             let grew = known.and_then(|known| if heartbeat > known.heartbeat { Some(now) } else { known.grew });
-            let lives = grew.is_some_and(|grew| now < grew + SILENT);
+            let lives = grew.is_some_and(|grew| now < grew + HEARTBEAT_TIMEOUT);
             let entries = if lives { &mut living } else { &mut self.dead };
             entries.push(&entry[..entry.len() - rest.len()]);
-            self.known.push(Known { node, heartbeat, grew });
+            self.known.push(HeartbeatState { node, heartbeat, grew });
         }
         Some(join(head, living.count, &living.bytes, rest))
     }
 
-    /// A message that was received, as if its sender knew the dead. `None`: it has no digest.
+    /// Adds the dead nodes to an incoming message. Returns `None` if it has no digest.
     pub fn hear(&self, message: &[u8]) -> Option<Vec<u8>> {
         let (head, count, rest) = split(message)?;
-        // Of two entries for a node the later counts: what the sender says itself.
+        // The later of two entries for a node wins, so the sender's own entry takes precedence.
         Some(join(head, count.checked_add(self.dead.count)?, &self.dead.bytes, rest))
     }
 }
@@ -82,7 +83,7 @@ impl Entries {
     }
 }
 
-/// What comes before the digest, its number of entries, and these with what follows.
+/// Splits a message into its header, the digest's entry count and the remaining bytes.
 fn split(message: &[u8]) -> Option<(&[u8], u16, &[u8])> {
     let (head, mut rest) = message.split_at_checked(HEAD)?;
     if !matches!(head[HEAD - 1], SYN | SYN_ACK) {
@@ -122,10 +123,13 @@ mod tests {
         let none = message(SYN, &[]);
         assert_eq!(tell(Duration::ZERO, SYN, &[("b", 5), ("d", 5)]), none);
         assert_eq!(tell(Duration::ZERO, SYN_ACK, &[("a", 5), ("b", 5), ("d", 6)]), message(SYN_ACK, &[("d", 6)]));
-        assert_eq!(tell(SILENT / 2, SYN, &[("a", 6), ("c", 5), ("d", 6)]), message(SYN, &[("a", 6), ("d", 6)]));
-        assert_eq!(tell(SILENT, SYN, &[("a", 6), ("d", 6)]), message(SYN, &[("a", 6)]));
-        assert_eq!(tell(SILENT * 2, SYN, &[("a", 6), ("d", 6)]), none);
-        assert_eq!(tell(SILENT * 2, SYN, &[("a", 6), ("d", 7)]), message(SYN, &[("d", 7)]));
+        assert_eq!(
+            tell(HEARTBEAT_TIMEOUT / 2, SYN, &[("a", 6), ("c", 5), ("d", 6)]),
+            message(SYN, &[("a", 6), ("d", 6)])
+        );
+        assert_eq!(tell(HEARTBEAT_TIMEOUT, SYN, &[("a", 6), ("d", 6)]), message(SYN, &[("a", 6)]));
+        assert_eq!(tell(HEARTBEAT_TIMEOUT * 2, SYN, &[("a", 6), ("d", 6)]), none);
+        assert_eq!(tell(HEARTBEAT_TIMEOUT * 2, SYN, &[("a", 6), ("d", 7)]), message(SYN, &[("d", 7)]));
     }
 
     #[test]

@@ -1,8 +1,8 @@
-//! Gossip: chitchat, over datagrams that only the cluster's nodes can make and read.
+//! Gossip: chitchat over encrypted, authenticated datagrams (decision 0012).
 //!
-//! [`socket`] gives chitchat's messages to a [`wire`] and [`living`] keeps the dead out of them, [`sealed`] hides them,
-//! [`addresses`] is where to look for nodes that are not there. What nodes tell each other is the business of
-//! [`crate::liveness`]. Why all this: `decisions/0012-gossip.md`.
+//! [`socket`] adapts chitchat to a [`wire`], [`digest_filter`] removes dead nodes from its messages, and [`sealed`]
+//! encrypts them in the format of [`seal`]. [`addresses`] tracks where to look for missing nodes.
+//! [`crate::liveness`] defines the gossiped state.
 
 pub mod addresses;
 pub mod digest_filter;
@@ -20,37 +20,38 @@ use chitchat::{
 };
 use protocol::NodeId;
 
-/// So often a node exchanges news, with three others each time. Simulations of hours do it less often.
+/// Gossip interval. Each round contacts three other nodes. Long simulations use a longer interval.
 pub const TICK: Duration = Duration::from_millis(200);
 
-/// So long chitchat remembers a dead node and calls it from time to time. Others are not told of it: see [`living`].
+/// How long chitchat remembers and occasionally probes a dead node. The node is not advertised; see
+/// [`digest_filter`].
 pub const DEAD_FOR: Duration = Duration::from_secs(15 * 60);
 
-/// Who gossips.
+/// This node's identity in gossip.
 #[derive(Debug, Clone)]
 pub struct Identity {
     pub cluster_id: String,
     pub node: NodeId,
-    /// Greater than those of earlier processes of this node. One that is not, after a clock was set back, is seen once its
-    /// predecessor is found dead.
+    /// Should exceed that of this node's earlier processes. If it does not, because the clock was set back, this
+    /// process becomes visible once its predecessor is marked dead.
     pub generation: u64,
     /// Where the others send their datagrams.
     pub address: SocketAddr,
-    /// [`TICK`]
+    /// Gossip interval, normally [`TICK`].
     pub tick: Duration,
 }
 
-/// Begins to gossip, on the current runtime, until the handle is dropped. `value`: key and value that are there from the start.
+/// Runs gossip on the current runtime until the handle is dropped. `value` is the initial key-value pair.
 ///
 /// # Errors
-/// What `transport` says.
+/// If `transport` fails to open.
 pub async fn open(me: &Identity, value: (String, String), transport: &dyn Transport) -> anyhow::Result<ChitchatHandle> {
     let config = ChitchatConfig {
         chitchat_id: ChitchatId::new(me.node.to_string(), me.generation, me.address),
         cluster_id: me.cluster_id.clone(),
         gossip_interval: me.tick,
         listen_addr: me.address,
-        // Nodes are looked for by `Members`, which learns of new ones.
+        // `Members` does discovery itself, because it learns new addresses at run time.
         seed_nodes: Vec::new(),
         failure_detector_config: failure_detector(me.tick),
         // No key is ever deleted.
@@ -61,16 +62,16 @@ pub async fn open(me: &Identity, value: (String, String), transport: &dyn Transp
     spawn_chitchat(config, vec![value], transport).await
 }
 
-/// A node is dead once it was silent for eight times the mean interval between its heartbeats. Of few nodes one hears several
-/// times per tick: the mean over a long time would be a fraction of a tick, and a single lost datagram a death. So only the last
-/// interval counts, beside the five of `initial_interval` that chitchat always adds: 8 * (5 * 250 ms + last) / 6 is 1.7 to 2 s in
-/// clusters of all sizes.
+/// A node is marked dead after eight mean heartbeat intervals of silence. In a small cluster heartbeats arrive
+/// several times per tick, so with a long-term mean one lost datagram could mark a node dead. The window therefore
+/// holds one sample, plus the five of `initial_interval` that chitchat always adds: 8 * (5 * 250 ms + last) / 6 is
+/// 1.7 to 2 s at any cluster size.
 fn failure_detector(tick: Duration) -> FailureDetectorConfig {
     FailureDetectorConfig {
         phi_threshold: 8.0,
         sampling_window_size: 1,
         initial_interval: tick * 5 / 4,
-        // Longer ones are silence, not intervals.
+        // Longer gaps are outages and are not sampled.
         max_interval: tick * 10,
         dead_node_grace_period: DEAD_FOR,
     }

@@ -1,4 +1,4 @@
-//! Datagrams that only who has the cluster's token can make and read.
+//! Authenticated encryption of datagrams with a key derived from the cluster token.
 //!
 //! | bytes | |
 //! | --- | --- |
@@ -8,8 +8,8 @@
 //! | … | the message, encrypted with XChaCha20-Poly1305 |
 //! | 16 | its tag, over the first two bytes, too |
 //!
-//! A datagram can be recorded and sent again. That tells nothing new: versions and heartbeats of chitchat only grow. Who
-//! started since may take a node of the recording for a living one while it is played; calls to it fail and go elsewhere.
+//! There is no replay protection. Chitchat ignores old versions and heartbeats. A node that started after the
+//! recording may consider a replayed node live during the replay; calls to it fail and are sent elsewhere.
 
 use std::io::Read;
 
@@ -27,10 +27,10 @@ const DEFLATED: u8 = 2;
 const NONCE: usize = 24;
 const TAG: usize = 16;
 
-/// Longer messages are compressed: they would be cut into several packets, and lost with any of them. Digests shrink to a third.
+/// Longer messages are compressed, because losing any IP fragment loses the datagram. Digests shrink to a third.
 const ONE_PACKET: usize = 1200;
 
-/// No message is longer.
+/// Maximum size of a decompressed message.
 const MAX_MESSAGE: u64 = 1 << 17;
 
 /// The cluster's key.
@@ -65,7 +65,8 @@ impl Seal {
         datagram
     }
 
-    /// Turns a datagram into its message. `false`: it was made with another key, or changed; what is left of it means nothing.
+    /// Decrypts `datagram` in place. Returns `false`, leaving unspecified contents, if it uses a different key or
+    /// was modified.
     pub fn open(&self, datagram: &mut Vec<u8>) -> bool {
         let Some((head, rest)) = datagram.split_first_chunk_mut::<2>() else { return false };
         let Some((nonce, rest)) = rest.split_first_chunk_mut::<NONCE>() else { return false };

@@ -1,4 +1,4 @@
-//! A wire that only the cluster's nodes can write to and read.
+//! A [`Wire`] that encrypts and authenticates datagrams.
 
 use std::{
     io,
@@ -18,17 +18,17 @@ use super::{seal::Seal, wire::Wire};
 
 const LOG_TARGET: &str = "node::cluster::gossip::sealed";
 
-/// A person is told of datagrams that cannot be read once in this time.
+/// Minimum interval between warnings about unreadable datagrams.
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
-/// What became of datagrams so far.
+/// Datagram counters by outcome.
 #[derive(Debug, Default)]
 pub struct Datagrams {
     pub sent: AtomicU64,
-    /// The system refused them.
+    /// Rejected by the operating system.
     pub unsent: AtomicU64,
     pub received: AtomicU64,
-    /// They came and are none of this cluster's: dropped.
+    /// Received but dropped because decryption failed.
     pub unreadable: AtomicU64,
 }
 
@@ -49,7 +49,12 @@ impl<W> Sealed<W> {
         let mut warned = self.warned.lock();
         if warned.is_none_or(|warned| warned.elapsed() >= WARN_EVERY) {
             *warned = Some(Instant::now());
-            tracing::warn!(target: LOG_TARGET, %from, unreadable, "failed to decrypt gossip datagram; the sender has a different cluster token or is not a Whisp node");
+            tracing::warn!(
+                target: LOG_TARGET,
+                %from,
+                unreadable,
+                "failed to decrypt gossip datagram; the sender has a different cluster token or is not a Whisp node"
+            );
         }
     }
 }

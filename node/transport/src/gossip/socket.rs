@@ -1,6 +1,6 @@
-//! Chitchat's messages on a wire.
+//! Implements chitchat's transport on a [`Wire`].
 //!
-//! Neither `send` nor `recv` ever answers an error: chitchat would end its loop for one, or log it at every tick.
+//! `send` and `recv` never return an error, because chitchat would exit its loop or log it on every tick.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -35,7 +35,7 @@ impl Transport for Messages {
 struct MessageSocket {
     wire: Arc<dyn Wire>,
     living: Living,
-    /// Kept for its room.
+    /// Reused receive buffer.
     datagram: Vec<u8>,
 }
 
@@ -59,7 +59,7 @@ impl Socket for MessageSocket {
                 },
                 Err(error) => {
                     tracing::debug!(target: LOG_TARGET, %error, "failed to receive gossip message");
-                    // Should it last, it must not take a whole core.
+                    // Avoid a busy loop if the error persists.
                     tokio::time::sleep(Duration::from_millis(50)).await;
                 }
             }

@@ -1,4 +1,4 @@
-//! What carries datagrams: UDP, or memory in simulations.
+//! Datagram transport: UDP, or in-memory in simulations.
 
 use std::{
     io,
@@ -8,12 +8,12 @@ use std::{
 use async_trait::async_trait;
 use tokio::{net::UdpSocket, runtime::Handle};
 
-/// The largest datagram there is, and a bit.
+/// Large enough for any UDP datagram.
 const BUFFER: usize = 1 << 16;
 
 #[async_trait]
 pub trait Wire: Send + Sync + 'static {
-    /// It may be lost on the way, `Ok` or not.
+    /// Sends a datagram. `Ok` does not guarantee delivery.
     async fn send(&self, datagram: &[u8], to: SocketAddr) -> io::Result<()>;
 
     /// Puts the next one into `datagram` and returns its sender. Cancel safe.
@@ -23,7 +23,7 @@ pub trait Wire: Send + Sync + 'static {
 /// A UDP socket.
 pub struct Udp {
     socket: UdpSocket,
-    /// It is one of IPv6, which reaches IPv4 addresses in their mapped form only.
+    /// An IPv6 socket needs IPv4 destinations in their mapped form.
     v6: bool,
 }
 
@@ -31,7 +31,7 @@ impl Udp {
     /// Listens on `address`, on the runtime `on`.
     ///
     /// # Errors
-    /// The address is taken, or none of this machine.
+    /// If the address is in use or not local.
     pub fn bind(address: SocketAddr, on: &Handle) -> io::Result<Self> {
         let socket = std::net::UdpSocket::bind(address)?;
         socket.set_nonblocking(true)?;

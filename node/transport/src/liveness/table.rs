@@ -1,4 +1,4 @@
-//! What gossip told of the living, corrected by what they answered since. No I/O, no clock.
+//! The live nodes' gossip state, overlaid with fresher load reports from responses. No I/O, no clock.
 
 use std::{
     collections::BTreeMap,
@@ -14,19 +14,19 @@ use protocol::{
 use super::Member;
 use crate::gossip::TICK;
 
-/// For so long after an answer, gossip may still bring what is older than it.
+/// For this long after a response, gossip may still deliver an older load.
 pub const GOSSIP_DELAY: Duration = TICK.saturating_mul(3);
 
 #[derive(Default)]
 pub struct Table {
-    known: BTreeMap<NodeId, Known>,
-    /// The same for readers.
+    known: BTreeMap<NodeId, Entry>,
+    /// Snapshot of `known`, shared with readers.
     live: Arc<[Member]>,
 }
 
-struct Known {
+struct Entry {
     news: NodeNews,
-    /// When gossip told the load.
+    /// When gossip delivered the current load.
     told: Instant,
     answered: Option<(NodeLoad, Instant)>,
 }
@@ -36,35 +36,35 @@ impl Table {
         self.live.clone()
     }
 
-    /// These live, says gossip. Returns whether they are others than before, or one is elsewhere or another version.
-    pub fn tell(&mut self, living: BTreeMap<NodeId, NodeNews>, now: Instant) -> bool {
+    /// Replaces the live set. Returns whether the nodes, their names, addresses or versions changed.
+    pub fn apply_gossip(&mut self, living: BTreeMap<NodeId, NodeNews>, now: Instant) -> bool {
         let mut before = std::mem::take(&mut self.known);
         let learn = |(node, news)| {
             let known = match before.remove(&node) {
                 Some(known) => known.learn(news, now),
-                None => Known { news, told: now, answered: None },
+                None => Entry { news, told: now, answered: None },
             };
             (node, known)
         };
         self.known = living.into_iter().map(learn).collect();
         let live: Arc<[Member]> = self.known.iter().map(|(node, known)| known.member(*node)).collect();
-        let changed = !live.iter().map(whereabouts).eq(self.live.iter().map(whereabouts));
+        let changed = !live.iter().map(identity_fields).eq(self.live.iter().map(identity_fields));
         self.live = live;
         changed
     }
 
-    /// `node` said so itself, just now. Of one who does not live, as far as gossip knows, nothing is kept.
-    pub fn answer(&mut self, node: NodeId, load: NodeLoad, now: Instant) {
+    /// Records the load from a response of `node`. Ignored unless gossip lists the node as live.
+    pub fn apply_response(&mut self, node: NodeId, load: NodeLoad, now: Instant) {
         let Some(known) = self.known.get_mut(&node) else { return };
         known.answered = Some((load.clone(), now));
-        let Ok(place) = self.live.binary_search_by_key(&node, |member| member.node) else { return };
-        // This copies all members, but only while somebody looks at them.
-        let member = &mut Arc::make_mut(&mut self.live)[place];
+        let Ok(index) = self.live.binary_search_by_key(&node, |member| member.node) else { return };
+        // Copy on write: clones the members only while a reader holds the snapshot.
+        let member = &mut Arc::make_mut(&mut self.live)[index];
         (member.load, member.heard) = (load, now);
     }
 }
 
-impl Known {
+impl Entry {
     fn learn(self, news: NodeNews, now: Instant) -> Self {
         Self {
             told: if news.load == self.news.load { self.told } else { now },
@@ -83,7 +83,7 @@ impl Known {
     }
 }
 
-fn whereabouts(member: &Member) -> (NodeId, [&str; 4]) {
+fn identity_fields(member: &Member) -> (NodeId, [&str; 4]) {
     (member.node, [&member.name, &member.api_addr, &member.cluster_addr, &member.version])
 }
 
@@ -113,13 +113,13 @@ mod tests {
     fn who_lives_and_where_is_a_change_and_its_load_is_none() {
         let now = Instant::now();
         let mut table = Table::default();
-        assert!(!table.tell(told([]), now));
-        assert!(table.tell(told([(2, news("a", 0)), (1, news("b", 0))]), now));
+        assert!(!table.apply_gossip(told([]), now));
+        assert!(table.apply_gossip(told([(2, news("a", 0)), (1, news("b", 0))]), now));
         assert_eq!(table.live().iter().map(|member| member.node.0).collect::<Vec<_>>(), [1, 2]);
-        assert!(!table.tell(told([(2, news("a", 5)), (1, news("b", 0))]), now));
+        assert!(!table.apply_gossip(told([(2, news("a", 5)), (1, news("b", 0))]), now));
         assert_eq!(table.live()[1].load, load(5));
-        assert!(table.tell(told([(2, news("c", 5)), (1, news("b", 0))]), now));
-        assert!(table.tell(told([(2, news("c", 5))]), now));
+        assert!(table.apply_gossip(told([(2, news("c", 5)), (1, news("b", 0))]), now));
+        assert!(table.apply_gossip(told([(2, news("c", 5))]), now));
         assert_eq!(table.live().len(), 1);
     }
 
@@ -127,20 +127,20 @@ mod tests {
     fn an_answer_counts_until_gossip_must_be_newer() {
         let now = Instant::now();
         let mut table = Table::default();
-        table.tell(told([(1, news("a", 1))]), now);
+        table.apply_gossip(told([(1, news("a", 1))]), now);
         let before = table.live();
 
         let answered = now + TICK;
-        table.answer(NodeId(1), load(7), answered);
-        table.answer(NodeId(2), load(7), answered);
+        table.apply_response(NodeId(1), load(7), answered);
+        table.apply_response(NodeId(2), load(7), answered);
         assert_eq!(before[0].load, load(1), "who looked before sees what was");
         let loads = |table: &Table| table.live().iter().map(|m| (m.load.running, m.heard)).collect::<Vec<_>>();
         assert_eq!(loads(&table), [(7, answered)]);
 
         // Told before the answer, arrived after it.
-        table.tell(told([(1, news("a", 2))]), answered + TICK);
+        table.apply_gossip(told([(1, news("a", 2))]), answered + TICK);
         assert_eq!(loads(&table), [(7, answered)]);
-        table.tell(told([(1, news("a", 2))]), answered + GOSSIP_DELAY);
+        table.apply_gossip(told([(1, news("a", 2))]), answered + GOSSIP_DELAY);
         assert_eq!(loads(&table), [(2, answered + TICK)]);
     }
 }

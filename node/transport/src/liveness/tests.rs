@@ -1,4 +1,4 @@
-//! Most in simulated time and a network in memory: a busy machine changes nothing there.
+//! Most of these tests use simulated time and an in-memory network, so machine load does not affect them.
 
 use std::{
     collections::VecDeque,
@@ -32,7 +32,7 @@ fn begin(network: &Network, node: u64, generation: u64, seeds: &[u64]) -> Member
 }
 
 fn begin_on(wire: impl Wire, node: u64, generation: u64, seeds: &[u64]) -> Members {
-    let members = Members::looking_at(seeds.iter().map(|seed| address(*seed as u16).to_string()).collect());
+    let members = Members::with_seeds(seeds.iter().map(|seed| address(*seed as u16).to_string()).collect());
     let at = address(node as u16);
     let me = myself(node, at);
     members.gossip(me.identity(at, generation), me, wire, &Handle::current());
@@ -69,7 +69,7 @@ async fn three_nodes_on_loopback_tell_each_other_their_load() {
     let members: Vec<_> = (1..)
         .zip(sockets)
         .map(|(node, socket)| {
-            let members = Members::looking_at(vec![first.to_string()]);
+            let members = Members::with_seeds(vec![first.to_string()]);
             let at = socket.address().unwrap();
             let wire = Sealed::new(socket, TOKEN, members.0.datagrams.clone());
             let me = myself(node, at);
@@ -132,7 +132,7 @@ async fn another_token_or_cluster_is_neither_seen_nor_harmful() {
     let (first, datagrams) = begin(TOKEN, 1, &[2, 3]);
     let (second, _) = begin(TOKEN, 2, &[1]);
     let (stranger, answers) = begin("guessed", 3, &[1, 2]);
-    let namesake = Members::looking_at(vec![address(1).to_string()]);
+    let namesake = Members::with_seeds(vec![address(1).to_string()]);
     let other_cluster = Myself { cluster_id: "d".to_owned(), ..myself(4, address(4)) };
     let wire = Sealed::new(network.bind(address(4)), TOKEN, Arc::default());
     namesake.gossip(other_cluster.identity(address(4), 1), other_cluster, wire, &Handle::current());
@@ -264,7 +264,7 @@ async fn gossip_that_ends_begins_again() {
 async fn a_thousand_dead_in_an_hour_make_no_datagram_longer() {
     let network = Network::default();
     let begin = |node: u64, seeds: [u64; 2]| {
-        let members = Members::looking_at(seeds.map(|seed| address(seed as u16).to_string()).into());
+        let members = Members::with_seeds(seeds.map(|seed| address(seed as u16).to_string()).into());
         let at = address(node as u16);
         let me = myself(node, at);
         // A fifth of the work.

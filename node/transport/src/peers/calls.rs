@@ -1,4 +1,4 @@
-//! Calls that this node makes on one connection: who waits for which answer, and whether there is still somebody to give it.
+//! Outbound calls on one connection: matches responses to callers and detects an unresponsive peer.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -19,18 +19,18 @@ use super::{
     PeerError,
     connection::{Connection, Reader},
     frame::{Message, Received},
-    server::ALIVE_EVERY,
+    server::KEEPALIVE_INTERVAL,
 };
 
-/// A peer that was asked and says nothing for so long is gone: it would have said at least that it lives, four times.
-const SILENCE: Duration = Duration::from_secs(2);
-const _: () = assert!(SILENCE.as_millis() >= 4 * ALIVE_EVERY.as_millis());
-/// It is given up at the second look that finds it silent: this process may have stood still, and what came be unread.
-const SECOND_LOOK: Duration = Duration::from_millis(100);
+/// A peer with pending calls is considered dead after this much silence, which is at least four missed keepalives.
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
+const _: () = assert!(KEEPALIVE_TIMEOUT.as_millis() >= 4 * KEEPALIVE_INTERVAL.as_millis());
+/// Delay before a timeout is confirmed. This process may have been paused, leaving received data unread.
+const RECHECK_DELAY: Duration = Duration::from_millis(100);
 
 type Reply = Result<Vec<u8>, PeerError>;
 
-/// A connection on which this node calls.
+/// An outbound connection and its pending calls.
 pub(super) struct Calls {
     connection: Arc<Connection>,
     state: Mutex<State>,
@@ -40,8 +40,8 @@ pub(super) struct Calls {
 struct State {
     last: u64,
     waiting: HashMap<u64, oneshot::Sender<Reply>>,
-    silence: Silence,
-    /// No call is made on it any more; it is closed after the last answer.
+    detector: FailureDetector,
+    /// The connection takes no new calls and closes after the last response.
     is_retired: bool,
     has_ended: bool,
 }
@@ -59,7 +59,7 @@ impl Calls {
         self.connection.close(why);
     }
 
-    /// Lets calls under way have their answers, then closes.
+    /// Closes the connection once in-flight calls have completed.
     pub fn retire(&self) {
         let is_unused = {
             let mut state = self.state.lock();
@@ -71,12 +71,12 @@ impl Calls {
         }
     }
 
-    pub fn under_way(&self) -> usize {
+    pub fn in_flight(&self) -> usize {
         self.state.lock().waiting.len()
     }
 
-    /// Sends `call`, whose encoding has `size` bytes, and waits for its answer, until `deadline`, which is `within` from the
-    /// beginning.
+    /// Sends `call`, whose encoding has `size` bytes, and waits for the response until `deadline`. `within` is the
+    /// original timeout, used in errors.
     ///
     /// # Errors
     /// [`PeerError`].
@@ -91,14 +91,14 @@ impl Calls {
             return Err(PeerError::Refused(format!("call of {size} bytes exceeds the {MAX_MESSAGE}-byte limit")));
         }
         let busy = || PeerError::Unreachable(format!("call timed out after {within:?} waiting to be sent"));
-        let room = timeout_at(deadline, self.connection.room(size)).await.map_err(|_| busy())?;
-        let room = room.ok_or_else(not_sent)?;
+        let permit = timeout_at(deadline, self.connection.reserve(size)).await.map_err(|_| busy())?;
+        let permit = permit.ok_or_else(not_sent)?;
 
-        let (tell, answer) = oneshot::channel();
-        let number = self.begin(tell)?;
-        let mut waiting = Waiting { calls: self, number, is_over: false };
+        let (sender, answer) = oneshot::channel();
+        let number = self.begin(sender)?;
+        let mut waiting = CallGuard { calls: self, number, is_over: false };
         let message =
-            Message { kind: Kind::Call, call: C::ID, number, body: codec::encode(call).into(), room: Some(room) };
+            Message { kind: Kind::Call, call: C::ID, number, body: codec::encode(call).into(), permit: Some(permit) };
         self.connection.send(message).map_err(|_| not_sent())?;
 
         let Some(reply) = self.answer(answer, deadline).await else {
@@ -108,34 +108,34 @@ impl Calls {
         codec::decode(&reply?).map_err(|error| PeerError::Lost(format!("failed to decode response: {error}")))
     }
 
-    /// Returns the call's number.
-    fn begin(&self, tell: oneshot::Sender<Reply>) -> Result<u64, PeerError> {
+    /// Registers a pending call and returns its sequence number.
+    fn begin(&self, sender: oneshot::Sender<Reply>) -> Result<u64, PeerError> {
         let mut state = self.state.lock();
         if state.has_ended || state.is_retired {
             return Err(not_sent());
         }
-        state.silence.asked(Instant::now(), self.connection.heard());
+        state.detector.asked(Instant::now(), self.connection.last_read());
         state.last += 1;
         let number = state.last;
-        state.waiting.insert(number, tell);
+        state.waiting.insert(number, sender);
         Ok(number)
     }
 
-    /// `None`: not before `deadline`.
+    /// Waits for the response. Returns `None` if `deadline` passes first.
     async fn answer(&self, mut answer: oneshot::Receiver<Reply>, deadline: Instant) -> Option<Reply> {
-        let mut look = Instant::now() + SILENCE;
+        let mut check = Instant::now() + KEEPALIVE_TIMEOUT;
         loop {
-            match timeout_at(look.min(deadline), &mut answer).await {
+            match timeout_at(check.min(deadline), &mut answer).await {
                 Ok(reply) => {
                     return Some(reply.unwrap_or_else(|_| Err(PeerError::Lost("response channel closed".to_owned()))));
                 }
                 Err(_elapsed) => {
                     let now = Instant::now();
-                    let next = self.state.lock().silence.look(now, self.connection.heard());
-                    look = next.unwrap_or_else(|| {
-                        // The reader tells everybody who waits, this call too.
-                        self.close("peer heartbeat timed out");
-                        now + SILENCE
+                    let next = self.state.lock().detector.check(now, self.connection.last_read());
+                    check = next.unwrap_or_else(|| {
+                        // The reader task then fails all pending calls, including this one.
+                        self.close("peer keepalive timed out");
+                        now + KEEPALIVE_TIMEOUT
                     });
                     if now >= deadline {
                         return None;
@@ -145,11 +145,11 @@ impl Calls {
         }
     }
 
-    /// Hands out answers until the connection ends.
-    pub async fn hear(self: Arc<Self>, mut reader: Reader) {
+    /// Dispatches responses until the connection closes.
+    pub async fn read_responses(self: Arc<Self>, mut reader: Reader) {
         let why = loop {
             match reader.next(|number| self.state.lock().waiting.contains_key(&number)) {
-                Ok(Some(received)) => self.heard(received),
+                Ok(Some(received)) => self.dispatch(received),
                 Ok(None) => {
                     if let Err(error) = reader.fill().await {
                         break error;
@@ -164,23 +164,23 @@ impl Calls {
             state.has_ended = true;
             std::mem::take(&mut state.waiting)
         };
-        for (number, tell) in waiting {
+        for (number, sender) in waiting {
             let error = if not_begun.contains(&number) { not_sent() } else { PeerError::Lost(why.clone()) };
-            // Who has given up does not want to know.
-            drop(tell.send(Err(error)));
+            // The caller may have stopped waiting.
+            drop(sender.send(Err(error)));
         }
     }
 
-    fn heard(&self, Received { kind, call, number, body }: Received) {
+    fn dispatch(&self, Received { kind, call, number, body }: Received) {
         let reply = match kind {
             Kind::Answer => Ok(body),
             Kind::Unserved => Err(PeerError::Unserved(call)),
             Kind::Failed => Err(PeerError::Lost("peer failed while handling the call".to_owned())),
-            // That it was heard is all there is to it.
+            // These only refresh the time of the last read.
             Kind::Alive | Kind::Call | Kind::Withdrawn => return,
         };
-        if let Some(tell) = self.remove(number) {
-            drop(tell.send(reply));
+        if let Some(sender) = self.remove(number) {
+            drop(sender.send(reply));
         }
     }
 
@@ -202,14 +202,14 @@ fn not_sent() -> PeerError {
     PeerError::Unreachable("the connection was closed before the call was sent".to_owned())
 }
 
-/// A call under way. Who drops it early leaves nothing behind.
-struct Waiting<'a> {
+/// Cancels an in-flight call when dropped before completion.
+struct CallGuard<'a> {
     calls: &'a Calls,
     number: u64,
     is_over: bool,
 }
 
-impl Waiting<'_> {
+impl CallGuard<'_> {
     /// True if nothing of the call was sent.
     fn give_up(&mut self) -> bool {
         self.is_over = true;
@@ -217,7 +217,7 @@ impl Waiting<'_> {
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for CallGuard<'_> {
     fn drop(&mut self) {
         if !self.is_over {
             self.give_up();
@@ -225,30 +225,30 @@ impl Drop for Waiting<'_> {
     }
 }
 
-/// Notices a peer that is gone without a word: whoever lives says so every [`ALIVE_EVERY`] while it works for somebody.
+/// Detects an unresponsive peer. A live peer sends a keepalive every [`KEEPALIVE_INTERVAL`] while it handles calls.
 #[derive(Debug, Default)]
-struct Silence {
-    /// When something was asked for the first time after the peer was heard.
+struct FailureDetector {
+    /// Time of the first call since data was last received.
     asked: Option<Instant>,
-    /// The first look that found it silent for too long.
+    /// When a check first found the timeout exceeded.
     found: Option<Instant>,
 }
 
-impl Silence {
-    fn asked(&mut self, now: Instant, heard: Instant) {
-        if self.asked.is_none_or(|asked| asked <= heard) {
+impl FailureDetector {
+    fn asked(&mut self, now: Instant, last_read: Instant) {
+        if self.asked.is_none_or(|asked| asked <= last_read) {
             *self = Self { asked: Some(now), found: None };
         }
     }
 
-    /// When to look again; `None`: the peer is gone.
-    fn look(&mut self, now: Instant, heard: Instant) -> Option<Instant> {
-        let since = self.asked.map_or(heard, |asked| asked.max(heard));
-        if now < since + SILENCE {
+    /// Returns when to check again, or `None` if the peer has timed out.
+    fn check(&mut self, now: Instant, last_read: Instant) -> Option<Instant> {
+        let since = self.asked.map_or(last_read, |asked| asked.max(last_read));
+        if now < since + KEEPALIVE_TIMEOUT {
             self.found = None;
-            return Some(since + SILENCE);
+            return Some(since + KEEPALIVE_TIMEOUT);
         }
-        let second = *self.found.get_or_insert(now) + SECOND_LOOK;
+        let second = *self.found.get_or_insert(now) + RECHECK_DELAY;
         (now < second).then_some(second)
     }
 }
@@ -262,25 +262,25 @@ mod tests {
     #[test]
     fn a_peer_is_gone_when_two_looks_find_it_silent() {
         let start = Instant::now();
-        let mut silence = Silence::default();
-        silence.asked(start + 5 * SECOND, start);
-        assert_eq!(silence.look(start + 6 * SECOND, start), Some(start + 7 * SECOND));
-        let second = start + 8 * SECOND + SECOND_LOOK;
-        assert_eq!(silence.look(start + 8 * SECOND, start), Some(second));
-        assert_eq!(silence.look(second, start), None);
+        let mut detector = FailureDetector::default();
+        detector.asked(start + 5 * SECOND, start);
+        assert_eq!(detector.check(start + 6 * SECOND, start), Some(start + 7 * SECOND));
+        let second = start + 8 * SECOND + RECHECK_DELAY;
+        assert_eq!(detector.check(start + 8 * SECOND, start), Some(second));
+        assert_eq!(detector.check(second, start), None);
         // What it had sent meanwhile was read between the looks.
-        assert_eq!(silence.look(second, second), Some(second + SILENCE));
+        assert_eq!(detector.check(second, second), Some(second + KEEPALIVE_TIMEOUT));
     }
 
     #[test]
     fn calls_that_give_up_early_find_out_together() {
         let start = Instant::now();
-        let mut silence = Silence::default();
+        let mut detector = FailureDetector::default();
         let mut gone = None;
         for tick in 0..100 {
             let asked = start + tick * SECOND / 20;
-            silence.asked(asked, start);
-            if silence.look(asked + SECOND / 25, start).is_none() {
+            detector.asked(asked, start);
+            if detector.check(asked + SECOND / 25, start).is_none() {
                 gone = gone.or(Some(tick));
             }
         }
@@ -291,10 +291,10 @@ mod tests {
     #[test]
     fn an_idle_peer_may_be_silent() {
         let start = Instant::now();
-        let mut silence = Silence::default();
-        silence.asked(start, start);
+        let mut detector = FailureDetector::default();
+        detector.asked(start, start);
         let answered = start + SECOND;
-        silence.asked(start + 60 * SECOND, answered);
-        assert_eq!(silence.look(start + 61 * SECOND, answered), Some(start + 62 * SECOND));
+        detector.asked(start + 60 * SECOND, answered);
+        assert_eq!(detector.check(start + 61 * SECOND, answered), Some(start + 62 * SECOND));
     }
 }

@@ -1,7 +1,7 @@
-//! What seals the connections between nodes: AES-256-GCM where it is fast, else ChaCha20-Poly1305.
+//! Ciphers for peer connections: AES-256-GCM with hardware support, otherwise ChaCha20-Poly1305.
 //!
-//! A call and its answer are sealed and opened four times in all. That takes 0.3 us each with AES, and 3 us with the other. AES is by
-//! the crate that also seals parameters; `snow` would set up the key anew for each message.
+//! A round trip needs four cipher operations, each taking 0.3 us with AES and 3 us with ChaCha20. AES uses
+//! `aes_gcm` directly, as parameter encryption does, because `snow` repeats the key schedule for each message.
 
 use aes_gcm::{AeadInPlace, Aes256Gcm, Key, KeyInit, Nonce, Tag};
 use protocol::peer::greeting;
@@ -14,13 +14,13 @@ use snow::{
 
 const TAG: usize = 16;
 
-/// What this node seals its calls with.
+/// The cipher for this node's outbound connections.
 pub(super) fn preferred() -> greeting::Cipher {
     #[cfg(target_arch = "x86_64")]
     let is_in_processor = is_x86_feature_detected!("aes") && is_x86_feature_detected!("pclmulqdq");
     #[cfg(not(target_arch = "x86_64"))]
     let is_in_processor = false;
-    // It is compiled with this crate, and fifty times slower if that is not optimized.
+    // The AES code is compiled as part of this crate and is fifty times slower without optimization.
     let is_optimized = cfg!(not(debug_assertions));
     if is_in_processor && is_optimized { greeting::Cipher::AesGcm } else { greeting::Cipher::ChaChaPoly }
 }

@@ -1,7 +1,7 @@
-//! One sealed connection to another node, in either direction: whole messages in, whole messages out.
+//! An encrypted, message-oriented connection to a peer, inbound or outbound.
 //!
-//! Whoever has a message writes it, if the socket is free: handing it to another thread costs more than all the rest of a call. The
-//! writer's task does what that leaves over, all that waits in one write.
+//! A sender writes its message inline when the socket is idle, because a handoff to another thread costs more than
+//! the rest of a call. A writer task sends whatever remains, in batches.
 
 use std::{
     collections::HashSet,
@@ -34,24 +34,24 @@ use tokio::{
 
 use super::frame::{Message, Parts, Queue, Received};
 
-/// Bytes of messages that may wait on a connection: those of one frame, and larger ones, which do not hold up the others.
-const SMALL_ROOM: usize = 16 << 20;
-const LARGE_ROOM: usize = MAX_MESSAGE + MESSAGE_BYTES;
-/// What a message takes in memory beside its body.
+/// Send queue capacity in bytes. Single-frame messages have their own budget, so that large ones cannot block them.
+const SMALL_CAPACITY: usize = 16 << 20;
+const LARGE_CAPACITY: usize = MAX_MESSAGE + MESSAGE_BYTES;
+/// Memory overhead charged per message.
 const MESSAGE_BYTES: usize = 512;
-/// A write takes what waits, and no further message once it has so many bytes.
+/// A batch takes no more frames once it reaches this size.
 const WRITE_BYTES: usize = 64 << 10;
-/// Writes before it is the turn of other tasks; of who has a message, and of the writer's task.
+/// Batches written before yielding, by an inline sender and by the writer task.
 const WRITES_OF_SENDER: u32 = 2;
 const WRITES_OF_TASK: u32 = 1;
-/// A message that comes so soon after a write is one of many: one write for all of them is better than one for each.
+/// A message sent this soon after a write is part of a burst and is left to the writer task for batching.
 const BURST: Duration = Duration::from_micros(5);
-/// Bytes that are read before it is the turn of other tasks.
+/// Bytes read before yielding to other tasks.
 const READ_BYTES: usize = 64 << 10;
-/// What is read at once: by an idle connection, and while much comes.
+/// Read buffer sizes for idle and busy connections.
 const SMALL_BUFFER: usize = 8 << 10;
 const LARGE_BUFFER: usize = 128 << 10;
-/// So many reads that would have fitted the small buffer give the large one back.
+/// The large buffer is released after this many consecutive reads that would fit the small one.
 const SMALL_READS: u32 = 100;
 
 /// Bytes exchanged with a node, over all connections.
@@ -61,22 +61,22 @@ pub(super) struct Traffic {
     pub received: AtomicU64,
 }
 
-/// What both ends of the code need of a connection: its messages go out here, its [`Reader`] has what comes in.
+/// The sending half and shared state of a connection. [`Reader`] is the receiving half.
 pub(super) struct Connection {
     /// Who is at the other end.
     pub peer: Introduction,
     socket: OwnedWriteHalf,
     seal: StatelessTransportState,
     outbound: Mutex<Outbound>,
-    /// Locked by who has set `Outbound::is_written`, and nobody else.
+    /// Locked only by the active writer; see `Outbound::has_writer`.
     writer: Mutex<Writer>,
-    /// Told when the task has to go on writing.
+    /// Wakes the writer task.
     rest: Notify,
-    small_room: Arc<Semaphore>,
-    large_room: Arc<Semaphore>,
+    small_capacity: Arc<Semaphore>,
+    large_capacity: Arc<Semaphore>,
     opened: Instant,
     /// When something was read last, in nanoseconds after `opened`.
-    heard: AtomicU64,
+    last_read: AtomicU64,
     traffic: Arc<Traffic>,
     is_cut: AtomicBool,
 }
@@ -84,11 +84,11 @@ pub(super) struct Connection {
 #[derive(Default)]
 struct Outbound {
     queue: Queue,
-    /// Somebody writes, or will, and takes along what is in the queue.
-    is_written: bool,
-    /// When nothing was left to write.
+    /// A writer is active or scheduled and will drain the queue.
+    has_writer: bool,
+    /// When the queue was last drained.
     finished: Option<Instant>,
-    /// Why there is no connection any more.
+    /// Why the connection was closed.
     closed: Option<String>,
 }
 
@@ -115,7 +115,7 @@ enum Written {
 pub(super) struct Closed;
 
 impl Connection {
-    /// After the handshake. The caller runs [`Self::write_rest`] and reads.
+    /// Wraps a stream after the handshake. The caller must run [`Self::run_writer`] and drive the reader.
     pub fn new(
         stream: TcpStream,
         seal: StatelessTransportState,
@@ -130,10 +130,10 @@ impl Connection {
             outbound: Mutex::default(),
             writer: Mutex::default(),
             rest: Notify::new(),
-            small_room: Arc::new(Semaphore::new(SMALL_ROOM)),
-            large_room: Arc::new(Semaphore::new(LARGE_ROOM)),
+            small_capacity: Arc::new(Semaphore::new(SMALL_CAPACITY)),
+            large_capacity: Arc::new(Semaphore::new(LARGE_CAPACITY)),
             opened: Instant::now(),
-            heard: AtomicU64::new(0),
+            last_read: AtomicU64::new(0),
             traffic,
             is_cut: AtomicBool::new(false),
         });
@@ -152,48 +152,49 @@ impl Connection {
     }
 
     pub fn is_open(&self) -> bool {
-        !self.small_room.is_closed()
+        !self.small_capacity.is_closed()
     }
 
-    /// When something came last.
-    pub fn heard(&self) -> Instant {
-        self.opened + Duration::from_nanos(self.heard.load(Ordering::Relaxed))
+    /// When data was last received.
+    pub fn last_read(&self) -> Instant {
+        self.opened + Duration::from_nanos(self.last_read.load(Ordering::Relaxed))
     }
 
-    /// A place for a message of `size` bytes, which is not encoded before: who has none waits. `None` if the connection closes.
-    pub async fn room(&self, size: usize) -> Option<OwnedSemaphorePermit> {
-        let room = if size > MAX_CHUNK { &self.large_room } else { &self.small_room };
-        // Whoever has a message has seen to it that it is at most `MAX_MESSAGE`.
+    /// Waits for `size` bytes of send queue capacity. Call this before encoding the message, to bound memory.
+    /// Returns `None` if the connection closes.
+    pub async fn reserve(&self, size: usize) -> Option<OwnedSemaphorePermit> {
+        let capacity = if size > MAX_CHUNK { &self.large_capacity } else { &self.small_capacity };
+        // Callers ensure that `size` is at most `MAX_MESSAGE`.
         let permits = (size + MESSAGE_BYTES) as u32;
-        match Arc::clone(room).try_acquire_many_owned(permits) {
-            Ok(place) => Some(place),
+        match Arc::clone(capacity).try_acquire_many_owned(permits) {
+            Ok(permit) => Some(permit),
             Err(TryAcquireError::Closed) => None,
-            Err(TryAcquireError::NoPermits) => Arc::clone(room).acquire_many_owned(permits).await.ok(),
+            Err(TryAcquireError::NoPermits) => Arc::clone(capacity).acquire_many_owned(permits).await.ok(),
         }
     }
 
-    /// Sends `message`, or leaves it to who is writing.
+    /// Writes `message` inline or queues it for the active writer.
     ///
     /// # Errors
     /// [`Closed`].
     pub fn send(&self, message: Message) -> Result<(), Closed> {
-        let is_one_of_many = {
+        let is_burst = {
             let mut outbound = self.outbound.lock();
             if outbound.closed.is_some() {
                 return Err(Closed);
             }
             outbound.queue.push(message);
-            if outbound.is_written {
+            if outbound.has_writer {
                 return Ok(());
             }
-            outbound.is_written = true;
+            outbound.has_writer = true;
             outbound.finished.is_some_and(|finished| finished.elapsed() < BURST)
         };
-        if !is_one_of_many {
+        if !is_burst {
             match self.write(WRITES_OF_SENDER) {
                 Ok(Written::All) => return Ok(()),
                 Ok(Written::Turn | Written::Blocked) => {}
-                // The message may have been sent: whoever waits for its answer hears of it.
+                // The message may have been sent, so its caller learns of the failure from the reader task.
                 Err(error) => self.close(&error.to_string()),
             }
         }
@@ -203,19 +204,19 @@ impl Connection {
 
     /// Is nothing waiting to be sent?
     pub fn is_idle(&self) -> bool {
-        !self.outbound.lock().is_written
+        !self.outbound.lock().has_writer
     }
 
-    /// Sends no more of a message. True if nothing of it was sent.
+    /// Cancels the unsent part of a message. Returns true if none of it was sent.
     pub fn withdraw(&self, number: u64) -> bool {
         self.outbound.lock().queue.withdraw(number)
     }
 
-    /// Writes what senders leave over, until the connection is closed.
-    pub async fn write_rest(self: Arc<Self>) {
+    /// The writer task: drains the queue until the connection closes.
+    pub async fn run_writer(self: Arc<Self>) {
         loop {
             self.rest.notified().await;
-            // The scheduler runs at once what was woken last: others are to add theirs before.
+            // Tokio runs the most recently woken task first. Yield so that other senders can add to the batch.
             yield_now().await;
             loop {
                 let waited = match self.write(WRITES_OF_TASK) {
@@ -234,7 +235,7 @@ impl Connection {
         }
     }
 
-    /// At most `writes` times all that waits.
+    /// Writes at most `writes` batches.
     fn write(&self, writes: u32) -> io::Result<Written> {
         let mut writer = self.writer.lock();
         let mut done = 0;
@@ -272,7 +273,7 @@ impl Connection {
             outbound.queue = Queue::default();
         }
         if outbound.queue.is_empty() {
-            outbound.is_written = false;
+            outbound.has_writer = false;
             outbound.finished = Some(Instant::now());
             return Ok(Some(Written::All));
         }
@@ -302,24 +303,24 @@ impl Connection {
         Ok(())
     }
 
-    /// Ends the connection; its reader sees that at once, and says so to who waits. The first reason counts.
+    /// Closes the connection. The reader notices immediately and fails pending calls. The first reason is kept.
     pub fn close(&self, why: &str) {
         self.outbound.lock().closed.get_or_insert_with(|| why.to_owned());
-        self.small_room.close();
-        self.large_room.close();
+        self.small_capacity.close();
+        self.large_capacity.close();
         self.rest.notify_one();
         // It fails if the peer has ended it already.
         let _ = rustix::net::shutdown(self.socket.as_ref(), Shutdown::Both);
     }
 
-    /// For the reader's end: why, and which messages were not even begun.
+    /// Closes the connection when the reader stops. Returns the reason and the numbers of entirely unsent messages.
     pub fn end(&self, why: &str) -> (String, HashSet<u64>) {
         self.close(why);
         let mut outbound = self.outbound.lock();
         (outbound.closed.clone().unwrap_or_default(), outbound.queue.give_up())
     }
 
-    /// Test support: from now on all that is sent is lost, and nothing comes.
+    /// Test support: drops all further traffic in both directions.
     pub fn cut(&self) {
         self.is_cut.store(true, Ordering::Relaxed);
     }
@@ -329,14 +330,14 @@ impl Connection {
     }
 }
 
-/// Where the messages of a connection arrive.
+/// The receiving half of a connection.
 pub(super) struct Reader {
     connection: Arc<Connection>,
     socket: OwnedReadHalf,
     /// Number of the next frame.
     next: u64,
     buffer: Vec<u8>,
-    /// What was read and is not opened yet lies between them.
+    /// `buffer[start..end]` has been read but not yet decrypted.
     start: usize,
     end: usize,
     parts: Parts,
@@ -345,15 +346,15 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    /// Has something come that is not whole yet?
+    /// Whether a message is partially received.
     pub fn is_within_message(&self) -> bool {
         self.start < self.end || !self.parts.is_empty()
     }
 
-    /// The next whole message of what has been read. `is_wanted`: whether anybody waits for the message of this number.
+    /// Returns the next complete buffered message. `is_wanted` reports whether a message number is still awaited.
     ///
     /// # Errors
-    /// If it is not what a peer sends: the connection is of no use any more.
+    /// If a frame is invalid. The connection is then unusable.
     pub fn next(&mut self, is_wanted: impl Fn(u64) -> bool) -> io::Result<Option<Received>> {
         loop {
             let Some((head, rest)) = self.buffer[self.start..self.end].split_first_chunk::<HEADER>() else {
@@ -377,7 +378,7 @@ impl Reader {
         }
     }
 
-    /// Waits for more. May be dropped and called again.
+    /// Reads more data into the buffer. Cancel safe.
     ///
     /// # Errors
     /// If the connection has ended.
@@ -387,7 +388,7 @@ impl Reader {
             yield_now().await;
         }
         loop {
-            self.make_room();
+            self.prepare_buffer();
             let count = self.socket.read(&mut self.buffer[self.end..]).await?;
             if count == 0 {
                 return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the peer closed the connection"));
@@ -398,15 +399,15 @@ impl Reader {
             self.end += count;
             self.in_this_turn += count;
             self.small_reads = if count > SMALL_BUFFER { 0 } else { self.small_reads.saturating_add(1) };
-            let Connection { opened, heard, traffic, .. } = &*self.connection;
-            heard.store(opened.elapsed().as_nanos() as u64, Ordering::Relaxed);
+            let Connection { opened, last_read, traffic, .. } = &*self.connection;
+            last_read.store(opened.elapsed().as_nanos() as u64, Ordering::Relaxed);
             traffic.received.fetch_add(count as u64, Ordering::Relaxed);
             return Ok(());
         }
     }
 
-    /// Moves what is left to the front, and sees to it that a frame fits.
-    fn make_room(&mut self) {
+    /// Compacts the buffer and resizes it so that a frame fits.
+    fn prepare_buffer(&mut self) {
         if self.start > 0 {
             self.buffer.copy_within(self.start..self.end, 0);
             self.end -= self.start;

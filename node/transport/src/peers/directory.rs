@@ -1,4 +1,4 @@
-//! Who the other nodes are, and who this one is. No I/O.
+//! This node's identity and the addresses and status of its peers. No I/O.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -13,7 +13,7 @@ use super::{PeerError, connection::Traffic, target::Target};
 pub(super) struct Directory {
     me: Introduction,
     nodes: BTreeMap<NodeId, Node>,
-    /// Those that are called by their address.
+    /// Targets that are called by address rather than node id.
     unnamed: BTreeMap<String, Arc<Target>>,
 }
 
@@ -25,14 +25,14 @@ struct Node {
     is_cut: bool,
 }
 
-/// The way to a node.
-pub(super) enum Way {
+/// The route to a node.
+pub(super) enum Route {
     To(Arc<Target>),
-    /// A test has cut it: what is sent gets lost.
+    /// Partitioned by a test: all traffic is dropped.
     Cut,
 }
 
-/// Addresses without a node's number that are remembered while they are of no use.
+/// Number of address-only targets at which unused ones are evicted.
 const UNNAMED: usize = 32;
 
 impl Directory {
@@ -44,7 +44,7 @@ impl Directory {
         &self.me
     }
 
-    /// Returns the targets that lead to connections under the former name.
+    /// Sets this node's identity. Returns the targets whose connections used the previous one.
     pub fn introduce(&mut self, me: Introduction) -> Vec<Arc<Target>> {
         if self.me == me {
             return Vec::new();
@@ -59,7 +59,7 @@ impl Directory {
         former
     }
 
-    /// Returns the target that leads to a former address.
+    /// Sets a node's address. Returns the previous target if the address changed.
     pub fn learn(&mut self, id: NodeId, address: &str) -> Option<Arc<Target>> {
         let node = self.nodes.entry(id).or_default();
         if node.is_removed || node.target.as_ref().is_some_and(|target| target.address == address) {
@@ -68,7 +68,7 @@ impl Directory {
         node.target.replace(Target::new(address, Some(id)))
     }
 
-    /// Numbers are never given again, so it is for ever.
+    /// Marks a node as removed. This is permanent, because node ids are never reused.
     pub fn forget(&mut self, id: NodeId) -> Option<Arc<Target>> {
         let node = self.nodes.entry(id).or_default();
         node.is_removed = true;
@@ -91,16 +91,16 @@ impl Directory {
         Some(self.nodes.get(&id)?.target.as_ref()?.address.clone())
     }
 
-    pub fn way(&self, id: NodeId) -> Result<Way, PeerError> {
+    pub fn route(&self, id: NodeId) -> Result<Route, PeerError> {
         match self.nodes.get(&id) {
             Some(node) if node.is_removed => Err(PeerError::Refused(removed(id))),
-            Some(node) if node.is_cut => Ok(Way::Cut),
-            Some(Node { target: Some(target), .. }) => Ok(Way::To(Arc::clone(target))),
+            Some(node) if node.is_cut => Ok(Route::Cut),
+            Some(Node { target: Some(target), .. }) => Ok(Route::To(Arc::clone(target))),
             _ => Err(PeerError::Unreachable(format!("node {id} has no known address"))),
         }
     }
 
-    pub fn way_by_address(&mut self, address: &str) -> Arc<Target> {
+    pub fn target_by_address(&mut self, address: &str) -> Arc<Target> {
         if let Some(target) = self.unnamed.get(address) {
             return Arc::clone(target);
         }
@@ -112,7 +112,7 @@ impl Directory {
         target
     }
 
-    /// Whether this node talks with that one; the answer to its greeting.
+    /// Decides whether to accept a peer's handshake.
     pub fn receive(&self, other: &Introduction) -> Reception {
         let cluster = |who: &Introduction| who.cluster.clone();
         if let Some((mine, theirs)) = cluster(&self.me).zip(cluster(other))
@@ -128,18 +128,18 @@ impl Directory {
         }
     }
 
-    /// What is counted for who introduced itself so.
+    /// The traffic counters of node `id`. A peer without an id gets counters that are not reported.
     pub fn traffic(&mut self, id: Option<NodeId>) -> Arc<Traffic> {
         id.map(|id| Arc::clone(&self.nodes.entry(id).or_default().traffic)).unwrap_or_default()
     }
 
-    /// All that is known of members.
+    /// All known nodes that have not been removed.
     pub fn members(&self) -> impl Iterator<Item = (NodeId, Option<&Arc<Target>>, &Traffic)> {
         let members = self.nodes.iter().filter(|(_, node)| !node.is_removed);
         members.map(|(id, node)| (*id, node.target.as_ref(), &*node.traffic))
     }
 
-    /// Of all that ever were members: sums of it never shrink.
+    /// Traffic counters of all nodes, including removed ones so that totals never decrease.
     pub fn all_traffic(&self) -> impl Iterator<Item = &Traffic> {
         self.nodes.values().map(|node| &*node.traffic)
     }
@@ -183,7 +183,7 @@ mod tests {
         assert_eq!(directory.address(NodeId(2)), None);
         let removed = "node 2 was removed from the cluster";
         assert_eq!(directory.receive(&node(Some("a"), Some(2))), Reception::Refused(removed.to_owned()));
-        assert!(matches!(directory.way(NodeId(2)), Err(PeerError::Refused(why)) if why == removed));
+        assert!(matches!(directory.route(NodeId(2)), Err(PeerError::Refused(why)) if why == removed));
     }
 
     #[test]
@@ -192,7 +192,7 @@ mod tests {
         assert!(directory.learn(NodeId(2), "a:1").is_none());
         assert!(directory.learn(NodeId(2), "a:1").is_none(), "as before");
         assert_eq!(directory.learn(NodeId(2), "a:2").expect("the former").address, "a:1");
-        directory.way_by_address("b:1");
+        directory.target_by_address("b:1");
         assert!(directory.introduce(node(None, None)).is_empty(), "as before");
         let former = directory.introduce(node(Some("a"), Some(1)));
         assert_eq!(former.iter().map(|target| &*target.address).collect::<Vec<_>>(), ["a:2", "b:1"]);
@@ -203,7 +203,7 @@ mod tests {
     fn addresses_of_no_use_are_not_kept_for_ever() {
         let mut directory = Directory::default();
         for port in 0..1000 {
-            directory.way_by_address(&format!("a:{port}"));
+            directory.target_by_address(&format!("a:{port}"));
         }
         assert!(directory.unnamed.len() <= UNNAMED);
     }

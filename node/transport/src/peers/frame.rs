@@ -1,4 +1,4 @@
-//! Messages become frames, and frames messages: whose turn it is, and how much may be under way. No I/O.
+//! Splits messages into interleaved frames and reassembles them, bounding partially received data. No I/O.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
@@ -6,37 +6,37 @@ use bytes::Bytes;
 use protocol::peer::frame::{Header, Kind, MAX_CHUNK, MAX_MESSAGE};
 use tokio::sync::OwnedSemaphorePermit;
 
-/// Something to be sent.
+/// An outgoing message.
 #[derive(Debug)]
 pub(super) struct Message {
     pub kind: Kind,
-    /// The id of a call, also of what answers it.
+    /// The call's type id, which the response repeats.
     pub call: u16,
     pub number: u64,
     pub body: Bytes,
-    /// Its part of what may wait on the connection; given back with its last frame.
+    /// Send queue capacity, released with the last frame.
     #[allow(dead_code, reason = "held for its drop")]
-    pub room: Option<OwnedSemaphorePermit>,
+    pub permit: Option<OwnedSemaphorePermit>,
 }
 
-/// Messages of one connection that wait. Each sends a frame, then it is the turn of the next.
+/// The send queue of a connection. Messages send one frame each, round-robin.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
-    turns: VecDeque<Waiting>,
-    /// Large messages for which the peer has no room yet, oldest first.
-    held: VecDeque<Waiting>,
-    /// Sizes of the large messages in `turns`: the peer holds that much in part.
+    turns: VecDeque<Queued>,
+    /// Large messages waiting for reassembly capacity at the peer, oldest first.
+    held: VecDeque<Queued>,
+    /// Total size of the large messages in `turns`, which the peer must buffer.
     begun: usize,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct Queued {
     message: Message,
-    /// Of the whole body.
+    /// Original size of the body.
     size: usize,
 }
 
-impl Waiting {
+impl Queued {
     fn is_large(&self) -> bool {
         self.size > MAX_CHUNK
     }
@@ -48,20 +48,20 @@ impl Waiting {
 
 impl Queue {
     pub fn push(&mut self, message: Message) {
-        let waiting = Waiting { size: message.body.len(), message };
-        if waiting.is_large() {
-            self.held.push_back(waiting);
+        let queued = Queued { size: message.body.len(), message };
+        if queued.is_large() {
+            self.held.push_back(queued);
             self.admit();
         } else {
-            self.turns.push_back(waiting);
+            self.turns.push_back(queued);
         }
     }
 
-    /// In the order in which they came, or a stream of middle-sized ones would hold up the largest for ever.
+    /// Admits held messages in FIFO order, so that medium-sized ones cannot starve the largest.
     fn admit(&mut self) {
         while self.held.front().is_some_and(|first| self.begun + first.size <= MAX_MESSAGE) {
             let admitted = self.held.pop_front();
-            self.begun += admitted.as_ref().map_or(0, |waiting| waiting.size);
+            self.begun += admitted.as_ref().map_or(0, |queued| queued.size);
             self.turns.extend(admitted);
         }
     }
@@ -75,40 +75,40 @@ impl Queue {
 
     /// The next frame: its header and what it holds of the message.
     pub fn next(&mut self) -> Option<(Header, Bytes)> {
-        let mut waiting = self.turns.pop_front()?;
-        let Message { kind, call, number, ref mut body, .. } = waiting.message;
+        let mut queued = self.turns.pop_front()?;
+        let Message { kind, call, number, ref mut body, .. } = queued.message;
         // No body is larger than `MAX_MESSAGE`, which fits.
         let header = Header { kind, call, number, left: body.len() as u32 };
         let chunk = body.split_to(header.chunk());
         if body.is_empty() {
-            self.ended(waiting.size);
+            self.ended(queued.size);
         } else {
-            self.turns.push_back(waiting);
+            self.turns.push_back(queued);
         }
         Some((header, chunk))
     }
 
     pub fn is_empty(&self) -> bool {
-        // What is held waits for something in `turns`.
+        // `held` is non-empty only while `turns` is.
         self.turns.is_empty()
     }
 
-    /// Takes back what is left of a message. True if nothing of it was sent, nor will be.
+    /// Cancels the unsent part of a message. Returns true if none of it was sent.
     pub fn withdraw(&mut self, number: u64) -> bool {
-        if let Some(at) = self.held.iter().position(|waiting| waiting.message.number == number) {
+        if let Some(at) = self.held.iter().position(|queued| queued.message.number == number) {
             self.held.remove(at);
             self.admit();
             return true;
         }
-        let Some(at) = self.turns.iter().position(|waiting| waiting.message.number == number) else { return false };
-        let waiting = &mut self.turns[at];
-        let (size, untouched) = (waiting.size, waiting.is_untouched());
+        let Some(at) = self.turns.iter().position(|queued| queued.message.number == number) else { return false };
+        let queued = &mut self.turns[at];
+        let (size, untouched) = (queued.size, queued.is_untouched());
         if untouched {
             self.turns.remove(at);
         } else {
-            // In its place, so that the peer has room before it is sent what is admitted now.
-            let message = Message { kind: Kind::Withdrawn, call: 0, number, body: Bytes::new(), room: None };
-            *waiting = Waiting { message, size: 0 };
+            // Keep the queue position, so that the peer frees its buffer before newly admitted messages arrive.
+            let message = Message { kind: Kind::Withdrawn, call: 0, number, body: Bytes::new(), permit: None };
+            *queued = Queued { message, size: 0 };
         }
         self.ended(size);
         untouched
@@ -117,12 +117,12 @@ impl Queue {
     /// Empties the queue. Returns the numbers of messages of which nothing was sent.
     pub fn give_up(&mut self) -> HashSet<u64> {
         let all = std::mem::take(self);
-        let untouched = all.turns.into_iter().chain(all.held).filter(Waiting::is_untouched);
-        untouched.map(|waiting| waiting.message.number).collect()
+        let untouched = all.turns.into_iter().chain(all.held).filter(Queued::is_untouched);
+        untouched.map(|queued| queued.message.number).collect()
     }
 }
 
-/// Something that has come, whole.
+/// A completely received message.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Received {
     pub kind: Kind,
@@ -131,15 +131,15 @@ pub(super) struct Received {
     pub body: Vec<u8>,
 }
 
-/// Messages of one connection that have come in part.
+/// The partially received messages of a connection.
 #[derive(Debug, Default)]
 pub(super) struct Parts {
     parts: HashMap<u64, Part>,
-    /// Sizes of all of them.
+    /// Sum of their full sizes.
     begun: usize,
 }
 
-/// What has come of a message.
+/// A partially received message.
 #[derive(Debug)]
 pub(super) struct Part {
     pub body: Vec<u8>,
@@ -147,13 +147,13 @@ pub(super) struct Part {
     left: usize,
 }
 
-/// The peer does not keep to the rules of [`Queue`].
+/// The peer violated the framing rules that [`Queue`] follows.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Disorder {
+pub(super) enum FramingError {
     #[error("out-of-sequence frame in {0}: unexpected remaining length {1}")]
-    Jump(Kind, u32),
+    OutOfSequence(Kind, u32),
     #[error("partially received messages exceed the {MAX_MESSAGE}-byte limit")]
-    TooMuch,
+    LimitExceeded,
 }
 
 impl Parts {
@@ -161,33 +161,32 @@ impl Parts {
         self.parts.is_empty()
     }
 
-    /// The message that a frame with this header goes on with, for the frame's bytes to be appended to its body.
+    /// Takes out or creates the message that `header` belongs to. The caller appends the frame's bytes to its body.
     ///
     /// # Errors
-    /// [`Disorder`]: the connection is of no use any more.
-    pub fn begin(&mut self, header: &Header) -> Result<Part, Disorder> {
+    /// [`FramingError`], after which the connection is unusable.
+    pub fn begin(&mut self, header: &Header) -> Result<Part, FramingError> {
         let left = header.left as usize;
         if header.kind == Kind::Withdrawn {
             return Ok(Part { body: Vec::new(), size: 0, left });
         }
         match self.parts.remove(&header.number) {
             Some(part) if part.left == left => Ok(part),
-            Some(_) => Err(Disorder::Jump(header.kind, header.left)),
+            Some(_) => Err(FramingError::OutOfSequence(header.kind, header.left)),
             None => {
                 if left > MAX_CHUNK {
                     self.begun += left;
                 }
                 if self.begun > MAX_MESSAGE {
-                    return Err(Disorder::TooMuch);
+                    return Err(FramingError::LimitExceeded);
                 }
-                // The system gives memory when it is written to: a length that is never sent costs nothing.
+                // Pages are committed on first write, so a declared length that is never sent costs no memory.
                 Ok(Part { body: Vec::with_capacity(left), size: left, left })
             }
         }
     }
 
-    /// Takes the message back, longer by the frame. Returns it if it is whole. `wanted`: whether anybody waits for it; if not,
-    /// no memory is kept for it.
+    /// Completes a frame and returns the message if this was its last. Partial data is discarded unless `wanted`.
     pub fn end(&mut self, header: &Header, mut part: Part, wanted: bool) -> Option<Received> {
         let Header { kind, call, number, .. } = *header;
         if kind == Kind::Withdrawn {
@@ -222,7 +221,7 @@ mod tests {
         for at in (0..size).step_by(1000) {
             body[at] = (at / 1000) as u8;
         }
-        Message { kind: Kind::Call, call: 7, number, body: body.into(), room: None }
+        Message { kind: Kind::Call, call: 7, number, body: body.into(), permit: None }
     }
 
     fn receive(parts: &mut Parts, header: &Header, chunk: &[u8]) -> Option<Received> {
@@ -317,8 +316,8 @@ mod tests {
         let first = header(1, 40 * MIB);
         let part = parts.begin(&first).expect("order");
         assert_eq!(parts.end(&first, part, true), None);
-        assert_eq!(parts.begin(&header(2, 40 * MIB)).expect_err("too much"), Disorder::TooMuch);
-        assert!(matches!(parts.begin(&header(1, 5)), Err(Disorder::Jump(..))));
+        assert_eq!(parts.begin(&header(2, 40 * MIB)).expect_err("too much"), FramingError::LimitExceeded);
+        assert!(matches!(parts.begin(&header(1, 5)), Err(FramingError::OutOfSequence(..))));
     }
 
     proptest! {

@@ -1,7 +1,7 @@
-//! The first message of each side: both prove that they have the cluster's token, and say who they are.
+//! The handshake, in which both sides prove that they have the cluster token and identify themselves.
 //!
-//! The proof is Noise's (`NNpsk0`): without the token neither message can be read nor made, and what follows is sealed with keys
-//! that are new for each connection. `protocol::peer::greeting` has the bytes around it.
+//! It uses Noise `NNpsk0`: neither message can be read or forged without the token, and each connection gets fresh
+//! keys. `protocol::peer::greeting` defines the framing.
 
 use std::{
     collections::HashMap,
@@ -22,17 +22,17 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use super::cipher::Resolver;
 
 /// How long a handshake may take.
-pub(super) const PATIENCE: Duration = Duration::from_secs(2);
-/// Keeps this key apart from others that are made of the same token.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
+/// Domain separation from other keys derived from the token.
 const LABEL: &[u8] = b"whisp: calls between nodes\0";
 /// Longest message of a handshake: names in an introduction are short.
 const MAX_MESSAGE: usize = 4096;
-/// How often it is logged that an address was refused.
-const COMPLAIN_EVERY: Duration = Duration::from_secs(60);
-/// Addresses that are remembered for that; there is no word of others.
-const MAX_COMPLAINTS: usize = 1024;
+/// Minimum interval between warnings about one refused address.
+const WARN_INTERVAL: Duration = Duration::from_secs(60);
+/// Maximum number of refused addresses tracked. Further addresses cause no warning.
+const MAX_TRACKED_ADDRESSES: usize = 1024;
 
-/// Made of the cluster's token.
+/// The pre-shared key, derived from the cluster token.
 pub(super) struct Key([u8; 32]);
 
 impl Key {
@@ -41,10 +41,10 @@ impl Key {
     }
 }
 
-/// What a handshake leads to: the seal of all that follows, and who the other one is.
+/// The result of a handshake: the cipher state and the peer's identity.
 pub(super) type Greeted = (StatelessTransportState, Introduction);
 
-/// Why two nodes do not talk.
+/// Why a handshake failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {
     #[error(transparent)]
@@ -56,14 +56,14 @@ pub(super) enum Failure {
     #[error("{0}")]
     Refused(String),
     #[error("invalid handshake: remote end does not speak the Whisp peer protocol")]
-    Stranger,
-    /// The address leads to another node than the one that had it.
+    InvalidHandshake,
+    /// A different node now listens at the expected node's address.
     #[error("address now belongs to a different node, {0}")]
-    Inherited(String),
+    WrongNode(String),
 }
 
 impl Failure {
-    /// Will it be the same next time?
+    /// Whether a retry would fail in the same way.
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::OtherToken | Self::OtherVersion | Self::Refused(_))
     }
@@ -83,7 +83,7 @@ fn noise(key: &Key, cipher: Cipher) -> Result<Builder<'_>, snow::Error> {
     Builder::with_resolver(pattern.parse()?, Box::new(Resolver)).psk(0, &key.0)?.prologue(&GREETING)
 }
 
-/// Greets the node behind `stream`. The caller bounds the time.
+/// Runs the initiator's side of the handshake. The caller applies the timeout.
 ///
 /// # Errors
 /// [`Failure`].
@@ -96,25 +96,26 @@ where
     send(stream, &GREETING, &[&[cipher as u8][..], &introduction].concat()).await?;
     let verdict = Verdict::from_byte(stream.read_u8().await?);
     let answer = receive(stream).await?;
-    match verdict.ok_or(Failure::Stranger)? {
+    match verdict.ok_or(Failure::InvalidHandshake)? {
         Verdict::Heard => {}
         Verdict::OtherToken => return Err(Failure::OtherToken),
         Verdict::OtherVersion => return Err(Failure::OtherVersion),
     }
-    match open(&mut noise, &answer).ok_or(Failure::Stranger)? {
+    match open(&mut noise, &answer).ok_or(Failure::InvalidHandshake)? {
         Reception::Welcome(peer) => Ok((noise.into_stateless_transport_mode()?, peer)),
         Reception::Refused(why) => Err(Failure::Refused(why)),
     }
 }
 
-/// Answers a greeting; `receive_them` decides on who has the token. The caller bounds the time.
+/// Runs the responder's side of the handshake. `authorize` accepts or refuses an authenticated peer. The caller
+/// applies the timeout.
 ///
 /// # Errors
-/// [`Failure`], of which the other side has been told.
+/// [`Failure`]. Refusals are also reported to the peer.
 pub(super) async fn answer<S>(
     stream: &mut S,
     key: &Key,
-    receive_them: impl FnOnce(&Introduction) -> Reception,
+    authorize: impl FnOnce(&Introduction) -> Reception,
 ) -> Result<Greeted, Failure>
 where
     S: AsyncRead + AsyncWrite + Unpin,
@@ -123,9 +124,9 @@ where
     stream.read_exact(&mut greeting).await?;
     let [name @ .., version] = greeting;
     if !GREETING.starts_with(&name) {
-        return Err(Failure::Stranger);
+        return Err(Failure::InvalidHandshake);
     }
-    // Read in any case: an answer to somebody of whom something is unread may be lost with the connection.
+    // Always read the message: closing with unread data resets the connection, which could discard the reply.
     let message = receive(stream).await?;
     let cipher = message.split_first().and_then(|(first, sealed)| Some((Cipher::from_byte(*first)?, sealed)));
     let Some((cipher, sealed)) = cipher.filter(|_| version == VERSION) else {
@@ -137,7 +138,7 @@ where
         send(stream, &[Verdict::OtherToken as u8], &[]).await?;
         return Err(Failure::OtherToken);
     };
-    let reception = receive_them(&peer);
+    let reception = authorize(&peer);
     send(stream, &[Verdict::Heard as u8], &seal(&mut noise, &codec::encode(&reception))?).await?;
     match reception {
         Reception::Welcome(_) => Ok((noise.into_stateless_transport_mode()?, peer)),
@@ -146,14 +147,14 @@ where
 }
 
 fn seal(noise: &mut HandshakeState, payload: &[u8]) -> Result<Vec<u8>, Failure> {
-    // A cipher may go with it.
+    // Leave one byte for the cipher id.
     let mut message = vec![0; MAX_MESSAGE - 1];
     let length = noise.write_message(payload, &mut message)?;
     message.truncate(length);
     Ok(message)
 }
 
-/// `None`: it was not sealed by one with the same key, or is not what it should be.
+/// Returns `None` if decryption or decoding fails.
 fn open<T: serde::de::DeserializeOwned>(noise: &mut HandshakeState, message: &[u8]) -> Option<T> {
     let mut payload = vec![0; MAX_MESSAGE];
     let length = noise.read_message(message, &mut payload).ok()?;
@@ -169,32 +170,32 @@ async fn send<S: AsyncWrite + Unpin>(stream: &mut S, head: &[u8], message: &[u8]
 async fn receive<S: AsyncRead + Unpin>(stream: &mut S) -> Result<Vec<u8>, Failure> {
     let length = stream.read_u16_le().await?;
     if usize::from(length) > MAX_MESSAGE {
-        return Err(Failure::Stranger);
+        return Err(Failure::InvalidHandshake);
     }
     let mut message = vec![0; length.into()];
     stream.read_exact(&mut message).await?;
     Ok(message)
 }
 
-/// Whom the log has been told of: a node that is refused tries again for ever.
+/// Rate-limits refusal warnings per address, because a refused node retries forever.
 #[derive(Default)]
-pub(super) struct Complaints(Mutex<HashMap<IpAddr, Instant>>);
+pub(super) struct WarningLimiter(Mutex<HashMap<IpAddr, Instant>>);
 
-impl Complaints {
-    /// Is it time to log something of `from`?
-    pub fn are_due(&self, from: IpAddr, now: Instant) -> bool {
+impl WarningLimiter {
+    /// Whether a refusal of `from` should be logged now.
+    pub fn allow(&self, from: IpAddr, now: Instant) -> bool {
         let mut last = self.0.lock();
-        if last.get(&from).is_some_and(|last| now < *last + COMPLAIN_EVERY) {
+        if last.get(&from).is_some_and(|last| now < *last + WARN_INTERVAL) {
             return false;
         }
-        if last.len() >= MAX_COMPLAINTS {
-            last.retain(|_, last| now < *last + COMPLAIN_EVERY);
+        if last.len() >= MAX_TRACKED_ADDRESSES {
+            last.retain(|_, last| now < *last + WARN_INTERVAL);
         }
-        let has_room = last.len() < MAX_COMPLAINTS;
-        if has_room {
+        let has_capacity = last.len() < MAX_TRACKED_ADDRESSES;
+        if has_capacity {
             last.insert(from, now);
         }
-        has_room
+        has_capacity
     }
 }
 
@@ -248,7 +249,7 @@ mod tests {
     #[tokio::test]
     async fn another_version_is_told_so() {
         let (mut here, mut there) = duplex(64);
-        let answering = tokio::spawn(async move {
+        let responder = tokio::spawn(async move {
             let key = Key::of("t");
             answer(&mut there, &key, |_| Reception::Refused(String::new())).await.err()
         });
@@ -256,21 +257,21 @@ mod tests {
         let mut answer = Vec::new();
         here.read_to_end(&mut answer).await.expect("answered");
         assert_eq!(answer, [Verdict::OtherVersion as u8, 0, 0]);
-        assert!(matches!(answering.await.expect("no panic"), Some(Failure::OtherVersion)));
+        assert!(matches!(responder.await.expect("no panic"), Some(Failure::OtherVersion)));
     }
 
     #[test]
     fn an_address_is_complained_about_once_a_minute() {
-        let complaints = Complaints::default();
+        let warning_limiter = WarningLimiter::default();
         let [one, other] = [1, 2].map(|last| IpAddr::from([127, 0, 0, last]));
         let now = Instant::now();
-        assert!(complaints.are_due(one, now));
-        assert!(!complaints.are_due(one, now + COMPLAIN_EVERY / 2));
-        assert!(complaints.are_due(other, now));
-        assert!(complaints.are_due(one, now + COMPLAIN_EVERY));
-        for address in 0..2 * MAX_COMPLAINTS as u32 {
-            complaints.are_due(IpAddr::from(address.to_be_bytes()), now);
+        assert!(warning_limiter.allow(one, now));
+        assert!(!warning_limiter.allow(one, now + WARN_INTERVAL / 2));
+        assert!(warning_limiter.allow(other, now));
+        assert!(warning_limiter.allow(one, now + WARN_INTERVAL));
+        for address in 0..2 * MAX_TRACKED_ADDRESSES as u32 {
+            warning_limiter.allow(IpAddr::from(address.to_be_bytes()), now);
         }
-        assert!(complaints.0.lock().len() <= MAX_COMPLAINTS);
+        assert!(warning_limiter.0.lock().len() <= MAX_TRACKED_ADDRESSES);
     }
 }

@@ -1,12 +1,12 @@
-//! Calls between nodes: three connections per pair, each call with its own deadline, errors that say whether it may have
-//! been done.
+//! Calls between nodes. A node opens up to three connections to each peer, one per [`Lane`]. Each call has its own
+//! deadline, and errors say whether it may have been executed.
 //!
-//! - `directory.rs`: who is known, who is refused; `target.rs`: connections to one of them, made when they are needed
-//! - `calls.rs`: calls of this node and their answers; `server.rs`: calls of others
-//! - `connection.rs`: sealed messages on a socket; `frame.rs`: how they take turns; `handshake.rs`, `cipher.rs`,
-//!   `socket.rs`: how it begins
+//! - `directory.rs`: known and removed peers; `target.rs`: on-demand connections to one peer
+//! - `calls.rs`: outbound calls; `server.rs`: inbound calls
+//! - `connection.rs`: encrypted messages on a socket; `frame.rs`: multiplexing
+//! - `handshake.rs`, `cipher.rs`, `socket.rs`: connection setup
 //!
-//! `decisions/0010-peer-connections.md` says why it is so.
+//! See decision 0010 for the rationale.
 
 mod calls;
 mod cipher;
@@ -46,23 +46,23 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use self::{
     connection::{Connection, Reader},
-    directory::{Directory, Way},
-    handshake::{Complaints, Greeted, Key},
+    directory::{Directory, Route},
+    handshake::{Greeted, Key, WarningLimiter},
     server::Handler,
     target::Target,
 };
 
 const LOG_TARGET: &str = "node::cluster::peers";
 
-/// A call of more bytes does not travel among heartbeats.
+/// Larger control calls use the bulk lane, so that they do not delay heartbeats.
 const LARGE: usize = 128 << 10;
 
-/// Of a call of `size` bytes whose kind belongs to `kind`.
+/// Selects the lane for a call of `size` bytes whose default lane is `kind`.
 fn lane(kind: Lane, size: usize) -> Lane {
     if kind == Lane::Control && size > LARGE { Lane::Bulk } else { kind }
 }
 
-/// Who a connection says it is. Proven is only that it has the cluster's key.
+/// The identity that a caller claims. Only its possession of the cluster token is verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Caller {
     /// `None`: it has not joined yet.
@@ -70,48 +70,48 @@ pub struct Caller {
     pub name: String,
 }
 
-/// Why a call has no answer.
+/// Why a call failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
-    /// The peer certainly did not get it: it may be sent elsewhere.
+    /// The peer did not receive the call, so it is safe to retry elsewhere.
     #[error("{0}")]
     Unreachable(String),
-    /// It will not talk to this node: another cluster, another key, removed from the cluster. Time does not mend it.
+    /// Permanent refusal, such as for a different cluster or token, or a removed node.
     #[error("{0}")]
     Refused(String),
-    /// It may have got it.
+    /// The peer may have executed the call.
     #[error("connection lost before the response: {0}")]
     Lost(String),
-    /// It may have got it.
+    /// The peer may have executed the call.
     #[error("no response within {0:?}")]
     Timeout(Duration),
-    /// It got the call and did nothing: it does not serve it, yet or in its version.
+    /// The peer did not execute the call: its handler is not registered yet, or its version does not support it.
     #[error("the peer does not serve call {0}")]
     Unserved(u16),
 }
 
 impl PeerError {
-    /// Did the peer certainly do nothing?
+    /// Whether the call was definitely not executed.
     pub fn nothing_done(&self) -> bool {
         matches!(self, Self::Unreachable(_) | Self::Refused(_) | Self::Unserved(_))
     }
 }
 
-/// What goes on between this node and another, for people.
+/// Connection status and traffic for one peer, shown to operators.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerReport {
     pub node: u64,
     pub address: Option<String>,
-    /// On which this node calls it.
+    /// Lanes with an open outbound connection.
     pub connected: Vec<Lane>,
-    /// Since this process started, calls of both sides.
+    /// Counted since process start, over inbound and outbound connections.
     pub sent_bytes: u64,
     pub received_bytes: u64,
-    /// Of this node that wait for its answer.
+    /// Outbound calls awaiting a response.
     pub calls: usize,
 }
 
-/// The same of all others together, since this process started. Only grows, but for connections.
+/// Totals over all peers since process start. All but the open connection counts are monotonic.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PeerTotals {
     /// By [`Lane`].
@@ -122,16 +122,16 @@ pub struct PeerTotals {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LaneTotals {
-    /// On which this node calls now.
+    /// Open outbound connections.
     pub connections: u64,
-    /// That were made for it.
+    /// Outbound connections established.
     pub connects: u64,
     pub calls: u64,
     /// Calls without an answer.
     pub failures: u64,
 }
 
-/// What happened on one lane.
+/// Counters for one lane.
 #[derive(Debug, Default)]
 struct LaneCounts {
     connects: AtomicU64,
@@ -139,17 +139,17 @@ struct LaneCounts {
     failures: AtomicU64,
 }
 
-/// Where connections are served. A call is handled sooner if that is where it is read: waking another thread takes longer than a
-/// small call.
+/// The runtimes that drive connections. A call is best read on its handler's runtime, because waking another thread
+/// takes longer than a small call.
 #[derive(Debug, Clone)]
 pub struct Runtimes {
-    /// Of [`Lane::Control`], and of the greetings of others.
+    /// Runs [`Lane::Control`] connections and inbound handshakes.
     pub control: Handle,
     pub others: Handle,
 }
 
 impl Runtimes {
-    /// One for everything.
+    /// Uses one runtime for all lanes.
     pub fn only(runtime: &Handle) -> Self {
         Self { control: runtime.clone(), others: runtime.clone() }
     }
@@ -162,7 +162,7 @@ impl Runtimes {
     }
 }
 
-/// The other nodes. Cheap to clone.
+/// Client and server for calls between nodes. Cheap to clone.
 #[derive(Clone)]
 pub struct Peers(Arc<Inner>);
 
@@ -170,9 +170,9 @@ struct Inner {
     key: Key,
     directory: RwLock<Directory>,
     handlers: RwLock<HashMap<u16, (Lane, Handler)>>,
-    /// All that are open, in both directions.
+    /// All open connections, inbound and outbound.
     connections: Mutex<Vec<Arc<Connection>>>,
-    complaints: Complaints,
+    warning_limiter: WarningLimiter,
     /// By [`Lane`].
     counts: [LaneCounts; Lane::ALL.len()],
     /// `None`: there are no connections.
@@ -182,13 +182,13 @@ struct Inner {
 }
 
 impl Peers {
-    /// Knows nobody and is known to nobody: for a node without a cluster address.
+    /// A transport that neither listens nor connects, for a node without a cluster address.
     pub fn none() -> Self {
         Self::new("", Introduction::default(), None)
     }
 
-    /// Listens on `listener`, which is of the runtime for control. `token`: the cluster's secret; who has another is refused. It
-    /// goes on until [`Self::stop`].
+    /// Accepts connections until [`Self::stop`]. `listener` must belong to the control runtime. Peers with a
+    /// different cluster `token` are refused.
     pub fn start(listener: TcpListener, token: &str, me: Introduction, runtimes: Runtimes) -> Self {
         let peers = Self::new(token, me, Some(runtimes));
         peers.0.spawn(Lane::Control, server::listen(Arc::clone(&peers.0), listener));
@@ -201,7 +201,7 @@ impl Peers {
             directory: RwLock::new(Directory::new(me)),
             handlers: RwLock::default(),
             connections: Mutex::default(),
-            complaints: Complaints::default(),
+            warning_limiter: WarningLimiter::default(),
             counts: Default::default(),
             runtimes,
             tasks: TaskTracker::new(),
@@ -209,16 +209,16 @@ impl Peers {
         }))
     }
 
-    /// From now on this node is that: after it has joined or founded a cluster. Connections on which it called under its former
-    /// name are replaced; calls under way have their answers first.
+    /// Sets this node's identity after it joins or creates a cluster. Outbound connections with the old identity
+    /// are replaced, but their in-flight calls complete.
     pub fn introduce(&self, me: Introduction) {
         let former = self.0.directory.write().introduce(me);
         former.iter().for_each(|target| target.give_up(None));
         self.0.refuse();
     }
 
-    /// `node` is reached at `address` (`host:port`) from now on. Calls under way to another address are lost. One that was
-    /// forgotten stays so.
+    /// Sets the address (`host:port`) of `node`. In-flight calls to its previous address fail. Has no effect on a
+    /// removed node.
     pub fn learn(&self, node: NodeId, address: &str) {
         let former = self.0.directory.write().learn(node, address);
         if let Some(former) = former {
@@ -226,7 +226,7 @@ impl Peers {
         }
     }
 
-    /// `node` is no member any more: its calls are refused, with the reason, and it is not called.
+    /// Marks `node` as removed. Calls to and from it are refused with that reason.
     pub fn forget(&self, node: NodeId) {
         let former = self.0.directory.write().forget(node);
         if let Some(former) = former {
@@ -241,7 +241,8 @@ impl Peers {
 
     /// Answers calls of type `C` by `handler`, which runs on `on`. Before that they are [`PeerError::Unserved`].
     ///
-    /// A handler that panics costs its caller the answer ([`PeerError::Lost`]). It goes on when its caller has given up.
+    /// If the handler panics, its caller gets [`PeerError::Lost`]. A handler keeps running after its caller
+    /// cancels.
     pub fn serve<C, F, A>(&self, on: &Handle, handler: F)
     where
         C: PeerCall,
@@ -249,17 +250,23 @@ impl Peers {
         A: Future<Output = C::Answer> + Send + 'static,
     {
         let (on, handler) = (on.clone(), Arc::new(handler));
-        let handle: Handler = Arc::new(move |caller, body, answering| {
+        let handle: Handler = Arc::new(move |caller, body, responder| {
             let handler = Arc::clone(&handler);
             on.spawn(async move {
                 match codec::decode::<C>(&body) {
                     Ok(call) => {
                         drop(body);
-                        answering.answer(handler(caller, call).await).await;
+                        responder.answer(handler(caller, call).await).await;
                     }
                     Err(error) => {
-                        tracing::warn!(target: LOG_TARGET, peer = %caller.name, call = C::ID, %error, "failed to decode peer call");
-                        answering.unserved();
+                        tracing::warn!(
+                            target: LOG_TARGET,
+                            peer = %caller.name,
+                            call = C::ID,
+                            %error,
+                            "failed to decode peer call"
+                        );
+                        responder.unserved();
                     }
                 }
             });
@@ -267,23 +274,24 @@ impl Peers {
         self.0.handlers.write().insert(C::ID, (C::LANE, handle));
     }
 
-    /// Asks `node`; connects if need be. Cancel safe in that nobody waits for the answer then.
+    /// Calls `node`, connecting if necessary. Dropping the future discards the response, but the call may still
+    /// run.
     ///
     /// # Errors
     /// [`PeerError`].
     pub async fn call<C: PeerCall>(&self, node: NodeId, call: &C, within: Duration) -> Result<C::Answer, PeerError> {
         let deadline = Instant::now() + within;
-        let way = self.0.directory.read().way(node)?;
-        match way {
-            Way::To(target) => self.ask(&target, call, deadline, within).await,
-            Way::Cut => {
+        let route = self.0.directory.read().route(node)?;
+        match route {
+            Route::To(target) => self.ask(&target, call, deadline, within).await,
+            Route::Cut => {
                 sleep_until(deadline).await;
                 Err(PeerError::Timeout(within))
             }
         }
     }
 
-    /// The same for who is not known by a number yet.
+    /// Like [`Self::call`], for a peer whose node id is not known yet.
     ///
     /// # Errors
     /// [`PeerError`].
@@ -294,7 +302,7 @@ impl Peers {
         within: Duration,
     ) -> Result<C::Answer, PeerError> {
         let deadline = Instant::now() + within;
-        let target = self.0.directory.write().way_by_address(address);
+        let target = self.0.directory.write().target_by_address(address);
         self.ask(&target, call, deadline, within).await
     }
 
@@ -333,7 +341,7 @@ impl Peers {
                 connected: open.iter().map(|(lane, _)| *lane).collect(),
                 sent_bytes: traffic.sent.load(Ordering::Relaxed),
                 received_bytes: traffic.received.load(Ordering::Relaxed),
-                calls: open.iter().map(|(_, calls)| calls.under_way()).sum(),
+                calls: open.iter().map(|(_, calls)| calls.in_flight()).sum(),
             }
         });
         members.collect()
@@ -361,9 +369,9 @@ impl Peers {
         totals
     }
 
-    /// Test support: with `cut`, all that this node and `node` send each other is lost, as if somebody had pulled the cable. New
-    /// calls end with their time, in both directions; so do those under way, or with their connection, which is given up after
-    /// two seconds of silence. Without `cut` new connections are made; calls under way on the old ones are lost.
+    /// Test support: partitions this node from `node`, or heals the partition. While cut, all traffic is dropped,
+    /// so calls in both directions time out or fail when their connection closes after two seconds of silence.
+    /// Healing closes the old connections and fails their in-flight calls.
     pub fn cut(&self, node: NodeId, cut: bool) {
         self.0.directory.write().set_cut(node, cut);
         for connection in self.0.connections.lock().iter().filter(|connection| connection.peer.node == Some(node)) {
@@ -375,7 +383,8 @@ impl Peers {
         }
     }
 
-    /// Ends all connections and stops listening. Handlers that run go on, and answer nobody; none is kept.
+    /// Closes all connections, stops listening and unregisters the handlers. Running handlers finish, but their
+    /// responses are dropped.
     pub async fn stop(&self) {
         self.0.stopping.cancel();
         let targets = self.0.directory.read().targets();
@@ -383,7 +392,7 @@ impl Peers {
         self.0.connections.lock().iter().for_each(|connection| connection.close(STOPPING));
         self.0.tasks.close();
         self.0.tasks.wait().await;
-        // They may hold what holds this.
+        // Break reference cycles: handlers may own a `Peers`.
         self.0.handlers.write().clear();
     }
 }
@@ -400,12 +409,12 @@ impl Inner {
         self.directory.read().receive(who)
     }
 
-    /// After a handshake, in either direction. `stream` is of the runtime of `lane`.
+    /// Registers a connection after its handshake. `stream` must belong to the runtime of `lane`.
     fn open(&self, lane: Lane, stream: TcpStream, (seal, peer): Greeted) -> (Arc<Connection>, Reader) {
         let traffic = self.directory.write().traffic(peer.node);
         let (connection, reader) = Connection::new(stream, seal, peer, traffic);
         self.connections.lock().push(Arc::clone(&connection));
-        // Only now: what changed since the handshake has not met this connection.
+        // Check after registering: a stop, cut or removal since the handshake would have missed this connection.
         if self.stopping.is_cancelled() {
             connection.close(STOPPING);
         }
@@ -413,11 +422,11 @@ impl Inner {
             connection.cut();
         }
         self.refuse();
-        self.spawn(lane, Arc::clone(&connection).write_rest());
+        self.spawn(lane, Arc::clone(&connection).run_writer());
         (connection, reader)
     }
 
-    /// Closes connections with those whom this node does not talk with any more.
+    /// Closes connections to peers that would now be refused.
     fn refuse(&self) {
         for connection in &*self.connections.lock() {
             if let Reception::Refused(why) = self.receive(&connection.peer) {

@@ -1,4 +1,4 @@
-//! Calls of other nodes: who may make them, and what becomes of them.
+//! Accepts and authenticates peer connections and dispatches their calls to handlers.
 
 use std::{
     collections::VecDeque,
@@ -34,35 +34,37 @@ use super::{
 
 const LOG_TARGET: &str = "node::cluster::peers::server";
 
-/// Who waits for an answer hears this often that this node lives.
-pub(super) const ALIVE_EVERY: Duration = Duration::from_millis(500);
-/// Bytes of calls that one connection may have under way here, each with a share for what it takes beside them: 4,096 at most. Beyond
-/// that nothing is read from it.
-const ROOM: usize = MAX_MESSAGE;
-const CALL_BYTES: usize = ROOM / 4096;
-/// Connections that have not proven yet that they have the token. Beyond that the oldest ones go: others need milliseconds.
-const MAX_STRANGERS: usize = 128;
-/// Who has greeted calls at once. A greeting that somebody recorded can be sent again without the token, and nothing after it.
-const FIRST_CALL: Duration = Duration::from_secs(10);
+/// Interval between keepalives to a peer that is waiting for a response.
+pub(super) const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
+/// Byte budget for one connection's in-flight calls. Each is also charged a fixed overhead, which limits them to
+/// 4,096. Reading pauses when the budget is exhausted (backpressure).
+const IN_FLIGHT_BYTES: usize = MAX_MESSAGE;
+const CALL_BYTES: usize = IN_FLIGHT_BYTES / 4096;
+/// Maximum number of unauthenticated connections. The oldest is dropped first, as a real handshake takes
+/// milliseconds.
+const MAX_HANDSHAKES: usize = 128;
+/// Real peers call right after the handshake. This timeout closes replayed handshakes, which need no token but
+/// cannot be followed by a valid call.
+const FIRST_CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause when there are no descriptors or no memory for another connection.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Runs a call: gets its body, and answers by the [`Answering`].
-pub(super) type Handler = Arc<dyn Fn(Caller, Vec<u8>, Answering) + Send + Sync>;
+/// Runs a call: gets its body, and answers by the [`Responder`].
+pub(super) type Handler = Arc<dyn Fn(Caller, Vec<u8>, Responder) + Send + Sync>;
 
 /// Takes connections until the node stops.
 pub(super) async fn listen(peers: Arc<Inner>, listener: TcpListener) {
-    let mut strangers: VecDeque<AbortHandle> = VecDeque::new();
+    let mut handshakes: VecDeque<AbortHandle> = VecDeque::new();
     while let Some(accepted) = peers.stopping.run_until_cancelled(listener.accept()).await {
         match accepted {
             Ok((stream, from)) => {
-                strangers.retain(|stranger| !stranger.is_finished());
-                if strangers.len() >= MAX_STRANGERS
-                    && let Some(oldest) = strangers.pop_front()
+                handshakes.retain(|task| !task.is_finished());
+                if handshakes.len() >= MAX_HANDSHAKES
+                    && let Some(oldest) = handshakes.pop_front()
                 {
                     oldest.abort();
                 }
-                strangers.extend(peers.spawn(Lane::Control, receive(Arc::clone(&peers), stream, from)));
+                handshakes.extend(peers.spawn(Lane::Control, receive(Arc::clone(&peers), stream, from)));
             }
             Err(error) => {
                 tracing::warn!(target: LOG_TARGET, %error, "failed to accept peer connection");
@@ -70,21 +72,21 @@ pub(super) async fn listen(peers: Arc<Inner>, listener: TcpListener) {
             }
         }
     }
-    strangers.iter().for_each(AbortHandle::abort);
+    handshakes.iter().for_each(AbortHandle::abort);
 }
 
-/// Lets somebody in, if they have the token and belong here.
+/// Runs the handshake on an inbound connection.
 async fn receive(peers: Arc<Inner>, mut stream: TcpStream, from: SocketAddr) {
     let greeted = async {
         socket::prepare_server(&stream)?;
         handshake::answer(&mut stream, &peers.key, |who| peers.receive(who)).await
     };
-    match timeout(handshake::PATIENCE, greeted).await {
+    match timeout(handshake::TIMEOUT, greeted).await {
         Ok(Ok(greeted)) => {
-            // In another task: this one may be aborted as a stranger's.
-            peers.spawn(Lane::Control, settle(Arc::clone(&peers), stream, greeted));
+            // Use a new task, because this one may be aborted to limit unauthenticated connections.
+            peers.spawn(Lane::Control, serve_on_lane(Arc::clone(&peers), stream, greeted));
         }
-        Ok(Err(error)) if error.is_refusal() && peers.complaints.are_due(from.ip(), Instant::now()) => {
+        Ok(Err(error)) if error.is_refusal() && peers.warning_limiter.allow(from.ip(), Instant::now()) => {
             tracing::warn!(target: LOG_TARGET, %from, %error, "refused peer connection");
         }
         Ok(Err(error)) => tracing::debug!(target: LOG_TARGET, %from, %error, "peer handshake failed"),
@@ -92,9 +94,9 @@ async fn receive(peers: Arc<Inner>, mut stream: TcpStream, from: SocketAddr) {
     }
 }
 
-/// Has the connection served where its calls are handled, as the first one tells.
-async fn settle(peers: Arc<Inner>, stream: TcpStream, greeted: Greeted) {
-    let first = peers.stopping.run_until_cancelled(timeout(FIRST_CALL, first_lane(&peers, &stream))).await;
+/// Moves the connection to the runtime for the lane of its first call, and serves it there.
+async fn serve_on_lane(peers: Arc<Inner>, stream: TcpStream, greeted: Greeted) {
+    let first = peers.stopping.run_until_cancelled(timeout(FIRST_CALL_TIMEOUT, first_lane(&peers, &stream))).await;
     let Some(Ok(Ok(lane))) = first else {
         tracing::debug!(target: LOG_TARGET, peer = %greeted.1.name, "peer sent no call after the handshake");
         return;
@@ -111,11 +113,11 @@ async fn settle(peers: Arc<Inner>, stream: TcpStream, greeted: Greeted) {
     });
 }
 
-/// Of the call that comes first, which stays unread.
+/// Peeks at the first call's header to determine its lane.
 async fn first_lane(peers: &Inner, stream: &TcpStream) -> io::Result<Lane> {
     let mut head = [0; HEADER];
     let whole = stream.peek(&mut head).await? == HEADER;
-    // What is no call ends the connection when it is read.
+    // An invalid header closes the connection later, when it is read.
     let header = Header::decode(&head).ok().filter(|_| whole);
     let Some(header) = header else { return Ok(Lane::Control) };
     let kind = peers.handlers.read().get(&header.call).map_or(Lane::Control, |(kind, _)| *kind);
@@ -124,50 +126,56 @@ async fn first_lane(peers: &Inner, stream: &TcpStream) -> io::Result<Lane> {
 
 /// Reads calls and has them run, until the connection ends.
 async fn serve(peers: Arc<Inner>, connection: Arc<Connection>, reader: Reader) {
-    let mut line = Line { room: Arc::new(Semaphore::new(ROOM)), pulse: Pulse::new(), connection, reader };
-    let caller = Caller { node: line.connection.peer.node, name: line.connection.peer.name.clone() };
-    let mut patience = Some(FIRST_CALL);
+    let mut inbound = Inbound {
+        capacity: Arc::new(Semaphore::new(IN_FLIGHT_BYTES)),
+        keepalive: KeepaliveTimer::new(),
+        connection,
+        reader,
+    };
+    let caller = Caller { node: inbound.connection.peer.node, name: inbound.connection.peer.name.clone() };
+    let mut first_timeout = Some(FIRST_CALL_TIMEOUT);
     let error = loop {
-        let next = match patience.take() {
-            Some(patience) => timeout(patience, line.next()).await.unwrap_or_else(|late| Err(late.into())),
-            None => line.next().await,
+        let next = match first_timeout.take() {
+            Some(first_timeout) => timeout(first_timeout, inbound.next()).await.unwrap_or_else(|late| Err(late.into())),
+            None => inbound.next().await,
         };
         match next {
-            Ok((received, room)) => {
+            Ok((received, permit)) => {
                 let Received { call, number, body, .. } = received;
-                let answering = Answering { connection: Arc::clone(&line.connection), call, number, room: Some(room) };
+                let responder =
+                    Responder { connection: Arc::clone(&inbound.connection), call, number, permit: Some(permit) };
                 let handler = peers.handlers.read().get(&call).cloned();
                 match handler {
-                    Some((_, handler)) => handler(caller.clone(), body, answering),
-                    None => answering.unserved(),
+                    Some((_, handler)) => handler(caller.clone(), body, responder),
+                    None => responder.unserved(),
                 }
             }
             Err(error) => break error,
         }
     };
-    let (why, _) = line.connection.end(&error.to_string());
+    let (why, _) = inbound.connection.end(&error.to_string());
     tracing::debug!(target: LOG_TARGET, peer = %caller.name, why, "inbound peer connection closed");
-    peers.ended(&line.connection);
+    peers.ended(&inbound.connection);
 }
 
-/// A connection on which another node calls.
-struct Line {
+/// The server's side of a connection.
+struct Inbound {
     connection: Arc<Connection>,
     reader: Reader,
-    /// For calls under way, in bytes.
-    room: Arc<Semaphore>,
-    pulse: Pulse,
+    /// Byte budget for in-flight calls.
+    capacity: Arc<Semaphore>,
+    keepalive: KeepaliveTimer,
 }
 
-impl Line {
-    /// The next call, and its place among those under way. Meanwhile the caller hears that this node lives.
+impl Inbound {
+    /// Returns the next call and its in-flight permit, sending keepalives while waiting.
     async fn next(&mut self) -> io::Result<(Received, OwnedSemaphorePermit)> {
         loop {
             match self.reader.next(|_| true)? {
                 Some(received) if received.kind == Kind::Call => {
-                    let place = self.place(received.body.len()).await;
+                    let permit = self.acquire(received.body.len()).await;
                     let closed = || io::Error::other("connection closed");
-                    return place.map(|place| (received, place)).ok_or_else(closed);
+                    return permit.map(|permit| (received, permit)).ok_or_else(closed);
                 }
                 Some(received) => return Err(io::Error::other(format!("expected a call, received {}", received.kind))),
                 None => {}
@@ -176,66 +184,66 @@ impl Line {
                 biased;
                 filled = self.reader.fill() => {
                     filled?;
-                    self.pulse.start();
+                    self.keepalive.start();
                 }
-                () = self.pulse.beat() => self.say_alive(),
+                () = self.keepalive.tick() => self.send_keepalive(),
             }
         }
     }
 
-    /// `None`: the connection is closed.
-    async fn place(&mut self, size: usize) -> Option<OwnedSemaphorePermit> {
-        // The largest call has all there is.
-        let permits = (size + CALL_BYTES).min(ROOM) as u32;
-        if let Ok(place) = Arc::clone(&self.room).try_acquire_many_owned(permits) {
-            return Some(place);
+    /// Acquires the in-flight permit for a call of `size` bytes. Returns `None` if the connection closes.
+    async fn acquire(&mut self, size: usize) -> Option<OwnedSemaphorePermit> {
+        // A call of the maximum size takes the whole budget.
+        let permits = (size + CALL_BYTES).min(IN_FLIGHT_BYTES) as u32;
+        if let Ok(permit) = Arc::clone(&self.capacity).try_acquire_many_owned(permits) {
+            return Some(permit);
         }
-        let mut place = std::pin::pin!(Arc::clone(&self.room).acquire_many_owned(permits));
+        let mut permit = std::pin::pin!(Arc::clone(&self.capacity).acquire_many_owned(permits));
         while self.connection.is_open() {
-            self.pulse.start();
+            self.keepalive.start();
             tokio::select! {
                 biased;
-                place = &mut place => return place.ok(),
-                () = self.pulse.beat() => self.say_alive(),
+                permit = &mut permit => return permit.ok(),
+                () = self.keepalive.tick() => self.send_keepalive(),
             }
         }
         None
     }
 
-    /// If something is under way; who waits for nothing needs to hear nothing.
-    fn say_alive(&mut self) {
-        if self.room.available_permits() == ROOM && !self.reader.is_within_message() {
+    /// Sends a keepalive if a call is in flight or partially received.
+    fn send_keepalive(&mut self) {
+        if self.capacity.available_permits() == IN_FLIGHT_BYTES && !self.reader.is_within_message() {
             return;
         }
-        self.pulse.start();
-        // What waits to be sent says as much.
+        self.keepalive.start();
+        // Queued data serves as a keepalive too.
         if self.connection.is_idle() {
-            let alive = Message { kind: Kind::Alive, call: 0, number: 0, body: bytes::Bytes::new(), room: None };
+            let alive = Message { kind: Kind::Alive, call: 0, number: 0, body: bytes::Bytes::new(), permit: None };
             // The reader finds out that it is closed.
             drop(self.connection.send(alive));
         }
     }
 }
 
-/// Beats once, [`ALIVE_EVERY`] after it was started.
-struct Pulse {
+/// A one-shot timer that fires [`KEEPALIVE_INTERVAL`] after it is started.
+struct KeepaliveTimer {
     next: Pin<Box<Sleep>>,
     runs: bool,
 }
 
-impl Pulse {
+impl KeepaliveTimer {
     fn new() -> Self {
-        Self { next: Box::pin(sleep(ALIVE_EVERY)), runs: false }
+        Self { next: Box::pin(sleep(KEEPALIVE_INTERVAL)), runs: false }
     }
 
     fn start(&mut self) {
         if !self.runs {
             self.runs = true;
-            self.next.as_mut().reset(tokio::time::Instant::now() + ALIVE_EVERY);
+            self.next.as_mut().reset(tokio::time::Instant::now() + KEEPALIVE_INTERVAL);
         }
     }
 
-    async fn beat(&mut self) {
+    async fn tick(&mut self) {
         if !self.runs {
             std::future::pending::<()>().await;
         }
@@ -244,16 +252,17 @@ impl Pulse {
     }
 }
 
-/// A call that was begun. Dropped without an answer, as by a panic, it tells the caller so.
-pub(super) struct Answering {
+/// Sends the response to one call. If dropped without responding, as in a panic, it reports a failure to the
+/// caller.
+pub(super) struct Responder {
     connection: Arc<Connection>,
     call: u16,
     number: u64,
-    /// Its place among those under way; `None`: it has its answer.
-    room: Option<OwnedSemaphorePermit>,
+    /// The call's in-flight permit, or `None` once it has been answered.
+    permit: Option<OwnedSemaphorePermit>,
 }
 
-impl Answering {
+impl Responder {
     pub async fn answer<A: Serialize>(mut self, answer: A) {
         let size = codec::encoded_len(&answer) as usize;
         if size > MAX_MESSAGE {
@@ -261,8 +270,8 @@ impl Answering {
             return;
         }
         // If the connection is closed, nobody waits.
-        if let Some(room) = self.connection.room(size).await {
-            self.send(Kind::Answer, codec::encode(&answer), Some(room));
+        if let Some(permit) = self.connection.reserve(size).await {
+            self.send(Kind::Answer, codec::encode(&answer), Some(permit));
         }
     }
 
@@ -271,15 +280,15 @@ impl Answering {
         self.send(Kind::Unserved, Vec::new(), None);
     }
 
-    fn send(&mut self, kind: Kind, body: Vec<u8>, room: Option<OwnedSemaphorePermit>) {
-        let Some(_place) = self.room.take() else { return };
-        let message = Message { kind, call: self.call, number: self.number, body: body.into(), room };
+    fn send(&mut self, kind: Kind, body: Vec<u8>, permit: Option<OwnedSemaphorePermit>) {
+        let Some(_in_flight) = self.permit.take() else { return };
+        let message = Message { kind, call: self.call, number: self.number, body: body.into(), permit };
         // Nobody waits on a closed connection.
         drop(self.connection.send(message));
     }
 }
 
-impl Drop for Answering {
+impl Drop for Responder {
     fn drop(&mut self) {
         self.send(Kind::Failed, Vec::new(), None);
     }

@@ -1,4 +1,4 @@
-//! What the system is told about the sockets between nodes.
+//! TCP options for peer connections.
 
 use std::{
     io,
@@ -9,28 +9,29 @@ use std::{
 use rustix::net::sockopt;
 use tokio::net::TcpStream;
 
-/// An idle connection is asked after a second of silence whether it still leads anywhere, and given up after two more.
-const ASK_AFTER: Duration = Duration::from_secs(1);
-const ASK_TIMES: u32 = 2;
-/// Bytes that the system holds before it sends them: what comes later is not in front of a small message that comes now.
+/// TCP keepalive: probe after one idle second, and close after two unanswered probes.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+const PROBE_COUNT: u32 = 2;
+/// Limits unsent data in the kernel, so that a small message does not queue behind much bulk data.
 const UNSENT: libc::c_int = 128 << 10;
-/// A caller that takes nothing of its answers for so long is gone. One that waits for a busy peer finds out otherwise (`calls.rs`).
-const CALLER_GONE: Duration = Duration::from_secs(10);
+/// Disconnects a caller that accepts no response data for this long. Callers use keepalives instead (`calls.rs`),
+/// since a server may just be busy.
+const USER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// For the side that connects.
 pub(super) fn prepare_caller(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     sockopt::set_socket_keepalive(stream, true)?;
-    sockopt::set_tcp_keepidle(stream, ASK_AFTER)?;
-    sockopt::set_tcp_keepintvl(stream, ASK_AFTER)?;
-    sockopt::set_tcp_keepcnt(stream, ASK_TIMES)?;
+    sockopt::set_tcp_keepidle(stream, PROBE_INTERVAL)?;
+    sockopt::set_tcp_keepintvl(stream, PROBE_INTERVAL)?;
+    sockopt::set_tcp_keepcnt(stream, PROBE_COUNT)?;
     set_unsent(stream, UNSENT)
 }
 
 /// For the side that is connected to.
 pub(super) fn prepare_server(stream: &TcpStream) -> io::Result<()> {
     prepare_caller(stream)?;
-    Ok(sockopt::set_tcp_user_timeout(stream, CALLER_GONE.as_millis() as u32)?)
+    Ok(sockopt::set_tcp_user_timeout(stream, USER_TIMEOUT.as_millis() as u32)?)
 }
 
 /// `rustix` does not know this option.

@@ -1,4 +1,4 @@
-//! Where a node is reached: a connection per lane, made when somebody calls, kept, and made anew after a loss.
+//! Outbound connections to one peer: one per lane, opened on demand and reopened after a failure.
 
 use std::{
     io,
@@ -25,26 +25,26 @@ use super::{
     socket,
 };
 
-/// How long the system may try to connect. Its own second try comes after a second, which is long for who waits for a healed link.
-const CONNECT: Duration = Duration::from_millis(500);
-/// After a failed attempt all calls fail at once for so long: at first, and at most. A failover waits for it.
-const FIRST_PAUSE: Duration = Duration::from_millis(25);
-const LAST_PAUSE: Duration = Duration::from_millis(200);
+/// Shorter than the kernel's one-second SYN retransmission, so that a healed link is noticed sooner.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+/// Initial and maximum backoff after a failed attempt, during which calls fail fast. This adds to failover time.
+const MIN_BACKOFF: Duration = Duration::from_millis(25);
+const MAX_BACKOFF: Duration = Duration::from_millis(200);
 
 /// How an attempt to connect ended.
 pub(super) type Connected = Result<Arc<Calls>, PeerError>;
 
 pub(super) struct Target {
     pub address: String,
-    /// Who has to answer there; `None`: whoever does.
+    /// The node expected at the address. `None` accepts any node.
     pub node: Option<NodeId>,
-    lines: [Mutex<Line>; Lane::ALL.len()],
+    slots: [Mutex<LaneSlot>; Lane::ALL.len()],
 }
 
-struct Line {
+struct LaneSlot {
     state: State,
-    /// How long the next failure will count.
-    pause: Duration,
+    /// Backoff to apply after the next failure.
+    backoff: Duration,
 }
 
 enum State {
@@ -55,24 +55,24 @@ enum State {
         until: Instant,
         why: PeerError,
     },
-    /// Nobody is to be reached through this target any more.
+    /// The target takes no more calls.
     GivenUp,
 }
 
 impl Target {
     pub fn new(address: &str, node: Option<NodeId>) -> Arc<Self> {
-        let lines = Lane::ALL.map(|_| Mutex::new(Line { state: State::Unused, pause: FIRST_PAUSE }));
-        Arc::new(Self { address: address.to_owned(), node, lines })
+        let slots = Lane::ALL.map(|_| Mutex::new(LaneSlot { state: State::Unused, backoff: MIN_BACKOFF }));
+        Arc::new(Self { address: address.to_owned(), node, slots })
     }
 
-    /// The connection of `lane`, when there is one.
+    /// Returns the connection for `lane`, connecting if necessary.
     ///
     /// # Errors
     /// If there is none before `deadline`. Nothing was sent then.
     pub async fn connection(self: &Arc<Self>, lane: Lane, peers: &Arc<Inner>, deadline: Instant) -> Connected {
         let mut outcome = {
-            let mut line = self.lines[lane as usize].lock();
-            match &line.state {
+            let mut slot = self.slots[lane as usize].lock();
+            match &slot.state {
                 State::Open(calls) if calls.is_open() => return Ok(Arc::clone(calls)),
                 State::Failed { until, why } if Instant::now() < *until => return Err(why.clone()),
                 State::GivenUp => {
@@ -80,10 +80,10 @@ impl Target {
                 }
                 State::Connecting(outcome) => outcome.clone(),
                 State::Unused | State::Open(_) | State::Failed { .. } => {
-                    let (tell, outcome) = watch::channel(None);
-                    line.state = State::Connecting(outcome.clone());
-                    // In a task of its own: the attempt may take longer than the patience of who made it necessary.
-                    peers.spawn(lane, Arc::clone(self).connect(lane, Arc::clone(peers), tell));
+                    let (sender, outcome) = watch::channel(None);
+                    slot.state = State::Connecting(outcome.clone());
+                    // Use a separate task, because the attempt may outlast this caller's deadline.
+                    peers.spawn(lane, Arc::clone(self).connect(lane, Arc::clone(peers), sender));
                     outcome
                 }
             }
@@ -96,25 +96,25 @@ impl Target {
         }
     }
 
-    async fn connect(self: Arc<Self>, lane: Lane, peers: Arc<Inner>, tell: watch::Sender<Option<Connected>>) {
+    async fn connect(self: Arc<Self>, lane: Lane, peers: Arc<Inner>, sender: watch::Sender<Option<Connected>>) {
         let outcome = peers.stopping.run_until_cancelled(self.attempt(lane, &peers)).await;
         let outcome = outcome.unwrap_or_else(|| Err(PeerError::Unreachable(STOPPING.to_owned())));
         if outcome.is_ok() {
             peers.counts[lane as usize].connects.fetch_add(1, Ordering::Relaxed);
         }
         {
-            let mut line = self.lines[lane as usize].lock();
-            match (&line.state, &outcome) {
+            let mut slot = self.slots[lane as usize].lock();
+            match (&slot.state, &outcome) {
                 (State::GivenUp, Ok(calls)) => calls.retire(),
                 (State::GivenUp, Err(_)) => {}
-                (_, Ok(calls)) => *line = Line { state: State::Open(Arc::clone(calls)), pause: FIRST_PAUSE },
+                (_, Ok(calls)) => *slot = LaneSlot { state: State::Open(Arc::clone(calls)), backoff: MIN_BACKOFF },
                 (_, Err(why)) => {
-                    let state = State::Failed { until: Instant::now() + line.pause, why: why.clone() };
-                    *line = Line { state, pause: (2 * line.pause).min(LAST_PAUSE) };
+                    let state = State::Failed { until: Instant::now() + slot.backoff, why: why.clone() };
+                    *slot = LaneSlot { state, backoff: (2 * slot.backoff).min(MAX_BACKOFF) };
                 }
             }
         }
-        tell.send_replace(Some(outcome));
+        sender.send_replace(Some(outcome));
     }
 
     async fn attempt(&self, lane: Lane, peers: &Arc<Inner>) -> Connected {
@@ -124,9 +124,9 @@ impl Target {
         })?;
         let (connection, reader) = peers.open(lane, stream, greeted);
         let calls = Calls::new(Arc::clone(&connection));
-        let (peers_too, hearing) = (Arc::clone(peers), Arc::clone(&calls).hear(reader));
+        let (peers_too, reading) = (Arc::clone(peers), Arc::clone(&calls).read_responses(reader));
         peers.spawn(lane, async move {
-            hearing.await;
+            reading.await;
             peers_too.ended(&connection);
         });
         Ok(calls)
@@ -134,13 +134,13 @@ impl Target {
 
     async fn greet(&self, peers: &Inner) -> Result<(TcpStream, Greeted), Failure> {
         let late = |_| io::Error::new(io::ErrorKind::TimedOut, "connection timed out");
-        let mut stream = timeout(CONNECT, TcpStream::connect(&self.address)).await.map_err(late)??;
+        let mut stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(&self.address)).await.map_err(late)??;
         socket::prepare_caller(&stream)?;
         let me = peers.directory.read().me().clone();
         let greeting = handshake::greet(&mut stream, &peers.key, cipher::preferred(), &me);
-        let (seal, peer) = timeout(handshake::PATIENCE, greeting).await.map_err(late)??;
+        let (seal, peer) = timeout(handshake::TIMEOUT, greeting).await.map_err(late)??;
         if self.node.is_some() && peer.node != self.node {
-            return Err(Failure::Inherited(peer.name));
+            return Err(Failure::WrongNode(peer.name));
         }
         match peers.receive(&peer) {
             Reception::Welcome(_) => Ok((stream, (seal, peer))),
@@ -148,10 +148,10 @@ impl Target {
         }
     }
 
-    /// No call is made through it from now on. `why`: calls under way are lost; `None`: they have their answers first.
+    /// Rejects further calls. In-flight calls fail with `why`, or complete if it is `None`.
     pub fn give_up(&self, why: Option<&str>) {
-        for line in &self.lines {
-            let state = std::mem::replace(&mut line.lock().state, State::GivenUp);
+        for slot in &self.slots {
+            let state = std::mem::replace(&mut slot.lock().state, State::GivenUp);
             match (state, why) {
                 (State::Open(calls), Some(why)) => calls.close(why),
                 (State::Open(calls), None) => calls.retire(),
@@ -162,16 +162,16 @@ impl Target {
 
     /// The open connections.
     pub fn open(&self) -> Vec<(Lane, Arc<Calls>)> {
-        let open = |lane: Lane| match &self.lines[lane as usize].lock().state {
+        let open = |lane: Lane| match &self.slots[lane as usize].lock().state {
             State::Open(calls) if calls.is_open() => Some((lane, Arc::clone(calls))),
             _ => None,
         };
         Lane::ALL.into_iter().filter_map(open).collect()
     }
 
-    /// Has nobody used it for long, nor tries to?
+    /// Whether no lane is connected, connecting or backing off.
     pub fn is_unused(&self) -> bool {
-        self.lines.iter().all(|line| match &line.lock().state {
+        self.slots.iter().all(|slot| match &slot.lock().state {
             State::Unused | State::GivenUp => true,
             State::Connecting(_) => false,
             State::Open(calls) => !calls.is_open(),

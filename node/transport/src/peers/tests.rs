@@ -256,10 +256,10 @@ async fn small_calls_go_on_beside_a_large_one() {
 async fn who_gives_up_a_large_call_disturbs_nobody() {
     let (a, b) = pair().await;
     let large = Upload(vec![7; 8 * MIB]);
-    for patience in (0..60).step_by(5) {
+    for millis in (0..60).step_by(5) {
         let call = a.call(B, &large, LONG);
         // However fast the machine is, some of them are cut off in the middle.
-        drop(timeout(Duration::from_millis(patience), call).await);
+        drop(timeout(Duration::from_millis(millis), call).await);
         echo(&a, B, b"small").await.expect("an answer");
     }
     assert_eq!(a.call(B, &large, LONG).await, Ok(8 * MIB));
@@ -317,9 +317,9 @@ async fn a_handler_that_panics_costs_its_caller_the_answer_and_nobody_else() {
 
 /// `peers` tells of each [`Act`] that begins, and answers none.
 fn never_answer(peers: &Peers) -> mpsc::Receiver<u64> {
-    let (tell, begun) = mpsc::channel(100);
+    let (sender, begun) = mpsc::channel(100);
     peers.serve(&Handle::current(), move |_, Act(number)| {
-        tell.try_send(number).expect("a test that listens");
+        sender.try_send(number).expect("a test that listens");
         std::future::pending()
     });
     begun
@@ -468,7 +468,7 @@ async fn a_silent_link_is_given_up_and_a_slow_peer_is_not() {
 
     let (slow, lost) = tokio::join!(slow, lost);
     assert_eq!(slow, Ok(()));
-    assert!(matches!(&lost, Err(PeerError::Lost(why)) if why.contains("heartbeat timed out")), "{lost:?}");
+    assert!(matches!(&lost, Err(PeerError::Lost(why)) if why.contains("keepalive timed out")), "{lost:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -477,7 +477,7 @@ async fn a_cut_link_loses_everything_until_it_is_healed() {
     let mut begun = never_answer(&b);
     echo(&a, B, b"before").await.expect("an answer");
     echo(&b, A, b"before").await.expect("an answer");
-    let under_way = tokio::spawn({
+    let in_flight = tokio::spawn({
         let a = a.clone();
         async move { a.call(B, &Act(1), 10 * SHORT).await }
     });
@@ -487,7 +487,7 @@ async fn a_cut_link_loses_everything_until_it_is_healed() {
     assert_eq!(a.call(B, &WhoAmI, SHORT).await, Err(PeerError::Timeout(SHORT)));
     assert_eq!(b.call(A, &Echo(vec![]), SHORT).await, Err(PeerError::Timeout(SHORT)), "on a connection that was there");
     assert!(b.call(A, &WhoAmI, SHORT).await.is_err(), "on a new one");
-    assert_eq!(under_way.await.expect("no panic"), Err(PeerError::Timeout(10 * SHORT)));
+    assert_eq!(in_flight.await.expect("no panic"), Err(PeerError::Timeout(10 * SHORT)));
 
     a.cut(B, false);
     echo_in_the_end(&a, B).await;
