@@ -1,4 +1,4 @@
-//! What became of activations, by the kind of their actions.
+//! Activation metrics, labelled by action kind.
 //!
 //! Names are OpenWhisk's; see [`list`].
 
@@ -28,7 +28,7 @@ pub struct ActivationMetrics {
     init: Times,
     duration: Times,
     size: Times,
-    /// One look-up for all of them.
+    /// Metric handles cached by kind, so that an activation needs only one lookup.
     kinds: RwLock<HashMap<String, OfKind>>,
 }
 
@@ -83,7 +83,7 @@ impl ActivationMetrics {
         metrics
     }
 
-    /// An activation ended as `record` says, whether or not that is stored.
+    /// Counts a finished activation, whether or not its record is stored.
     pub fn ended(&self, record: &Activation) {
         let kind = record.annotations.get("kind").map_or("unknown", |kind| kind.as_str().trim_matches('"'));
         if let Some(of_kind) = self.kinds.read().get(kind) {

@@ -1,4 +1,4 @@
-//! Records of activations: how they are put together, written and read, and the logs in them.
+//! Activation records: construction, storage, queries, retention and metrics.
 
 pub mod metrics;
 pub mod query;

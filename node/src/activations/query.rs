@@ -1,4 +1,4 @@
-//! Reads records. Every query is of one namespace, so it goes to one shard: to its leader, wherever that is.
+//! Reads activation records. Each query covers one namespace and goes to the leader of that namespace's shard.
 
 use protocol::{
     Activation, ActivationId, EntityName,

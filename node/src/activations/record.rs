@@ -1,6 +1,6 @@
-//! Puts a record together.
+//! Builds activation records.
 //!
-//! Source: apache/openwhisk `ContainerProxy.constructWhiskActivation`; reference `execution.md` 5.
+//! Source: apache/openwhisk `ContainerProxy.constructWhiskActivation`.
 
 use std::sync::Arc;
 
@@ -68,8 +68,7 @@ pub fn record(work: &AcceptedWork, action: &ResolvedAction, response: Response, 
     }
 }
 
-/// The record of `work` whose action is not there any more, cannot be read, or is not to run. `version`: the action's,
-/// where it is known.
+/// The record for `work` whose action was deleted, is unreadable or may not run. `version` is the action's, if known.
 pub fn fallback(work: &AcceptedWork, version: Option<SemVer>, response: Response, now_ms: u64) -> Activation {
     let mut annotations = vec![
         Parameter::new("path", RawJson::string(&work.action.to_string())),
@@ -95,7 +94,7 @@ pub fn fallback(work: &AcceptedWork, version: Option<SemVer>, response: Response
     }
 }
 
-/// The annotation of work that is part of other work.
+/// The `causedBy` annotation, if `work` has a parent activation.
 fn caused_by(work: &AcceptedWork) -> Option<Parameter> {
     work.cause.map(|_| Parameter::new("causedBy", RawJson::string("sequence")))
 }

@@ -1,4 +1,4 @@
-//! Old records go, whole UTC days at a time.
+//! Deletes expired records, whole UTC days at a time.
 
 use std::time::Duration;
 
@@ -11,18 +11,18 @@ use tokio::runtime::Handle;
 use whisp_base::clock;
 use whisp_cluster::raft::Groups;
 
-/// Between two rounds. A round that finds nothing to drop costs one small entry per shard.
-const EVERY: Duration = Duration::from_secs(3600);
+/// Interval between expiry rounds. An idle round costs one small log entry per shard.
+const INTERVAL: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(86_400);
-/// Clocks that tell the right time are not further apart.
-const APART: Duration = Duration::from_secs(3600);
-/// Pause if no other node tells its time.
-const ASK_AGAIN: Duration = Duration::from_secs(60);
-/// Patience with a node that is asked for its time.
-const ASKED: Duration = Duration::from_secs(1);
+/// Clocks within this distance count as agreeing.
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(3600);
+/// Retry delay when no peer reports its time.
+const RETRY_DELAY: Duration = Duration::from_secs(60);
+/// Timeout for reading a peer's clock.
+const CLOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Drops the records of days that ended more than `retention` ago, in the shards that this node leads: now and then every
-/// hour, for ever. Not by a clock that others contradict: one that is ahead by years would drop everything.
+/// At startup and then hourly, deletes the records of days that ended more than `retention` ago from the shards this
+/// node leads. Skips the round if peers disagree with the local clock: a clock years ahead would delete everything.
 pub async fn run(groups: Groups, retention: Duration) {
     groups.peers().serve(&Handle::current(), |_, _: WallClock| async { clock::unix_ms() });
     loop {
@@ -38,12 +38,12 @@ pub async fn run(groups: Groups, retention: Duration) {
                 );
             }
             None => {
-                // They may be starting, too.
-                tokio::time::sleep(ASK_AGAIN).await;
+                // The peers may still be starting.
+                tokio::time::sleep(RETRY_DELAY).await;
                 continue;
             }
         }
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(INTERVAL).await;
     }
 }
 
@@ -51,14 +51,16 @@ pub async fn run(groups: Groups, retention: Duration) {
 async fn times_elsewhere(groups: &Groups) -> Vec<Option<u64>> {
     let table = groups.node_table().map(|table| table.value).unwrap_or_default();
     let others = table.members().filter(|entry| entry.node != groups.node());
-    let asked = others.map(|entry| groups.peers().call(entry.node, &WallClock, ASKED));
+    let asked = others.map(|entry| groups.peers().call(entry.node, &WallClock, CLOCK_TIMEOUT));
     join_all(asked).await.into_iter().map(Result::ok).collect()
 }
 
-/// Do most of the clocks that answer, this one among them, agree with it? Who is alone is right. `None`: nobody answers.
+/// Whether a majority of the responding clocks, including the local one, agree with `now_ms`. True for a single node;
+/// `None` if no peer responded.
 fn is_right(now_ms: u64, others: &[Option<u64>]) -> Option<bool> {
     let answered: Vec<u64> = others.iter().copied().flatten().collect();
-    let agree = answered.iter().filter(|time| u128::from(now_ms.abs_diff(**time)) <= APART.as_millis()).count();
+    let agree =
+        answered.iter().filter(|time| u128::from(now_ms.abs_diff(**time)) <= MAX_CLOCK_SKEW.as_millis()).count();
     let can_tell = others.is_empty() || !answered.is_empty();
     can_tell.then_some(agree + 1 > answered.len() - agree)
 }

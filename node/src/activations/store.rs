@@ -1,10 +1,10 @@
-//! Where a finished activation goes: into its namespace's shard, whatever it takes. While the shard has no leader, records wait on the
-//! disk, so that one shard holds up no other. Before they fill their room there, calls of its namespaces are refused
+//! Writes activation records to their namespace's shard. While a shard has no leader, its records wait in an on-disk
+//! outbox, so that it does not block other shards. Calls in its namespaces are rejected before the outbox overflows
 //! ([`Records::are_full`]).
 //!
-//! While the disk is almost full only promised records are written, those of what was accepted: they are few and were
-//! counted with. A record of a call whose caller has the answer is held in memory until there is room again, and dropped
-//! and counted if too many are: the call is worth more than its record.
+//! While the disk is almost full, only records of accepted activations are written: they are few and were budgeted for.
+//! Records of blocking calls are buffered in memory until space is freed. If that buffer fills, they are dropped and
+//! counted, because serving the call matters more than its record.
 
 use std::{
     collections::HashMap,
@@ -27,20 +27,20 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 use whisp_cluster::raft::{Groups, ProposeError};
 
-/// Bytes of records that may wait to be committed. Beyond it containers are kept from new work, so that a slow disk
-/// bounds the work and not the memory.
+/// Maximum bytes of uncommitted records. Beyond it containers get no new work, so a slow disk causes backpressure
+/// instead of memory growth.
 const WAITING_BYTES: usize = 64 << 20;
-/// Bytes of records that may be held while the disk is almost full; less if the room is small that has to be there before
-/// they are written, as each is written about three times.
+/// Maximum bytes of records buffered while the disk is almost full. A small free-space threshold lowers it, because
+/// each record is written about three times.
 const HELD_BYTES: u64 = 64 << 20;
-/// No record counts for less, so that small ones are bounded too: 4,096.
+/// Minimum charge per record, which limits the number of small records to 4,096.
 const LEAST_BYTES: usize = 16 << 10;
-/// Kept records that are sent together, and the pause before what no leader took is sent again.
-const SENT_AT_ONCE: usize = 256;
-const SEND_AGAIN: Duration = Duration::from_millis(200);
-/// Between two looks whether all kept ones are sent.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
-/// A node that stops waits so long for a leader: longer than an election takes.
+/// Batch size for sending outbox records.
+const SEND_BATCH: usize = 256;
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// Poll interval while waiting for the outbox to empty.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long a stopping node waits for a leader; longer than an election.
 pub const LAST_PATIENCE: Duration = Duration::from_secs(5);
 
 /// Writes records.
@@ -48,27 +48,28 @@ pub const LAST_PATIENCE: Duration = Duration::from_secs(5);
 pub struct Records {
     groups: Groups,
     waiting: Arc<Semaphore>,
-    /// Room for records that are not written until the disk has room again.
+    /// Memory budget for records that cannot be written to disk yet.
     held: Arc<Semaphore>,
-    /// Cancelled when nothing is held any more.
+    /// Cancelled at shutdown, which ends buffering.
     stopping: CancellationToken,
-    /// What is kept on the disk, by shard.
-    kept: Arc<[Kept]>,
-    /// What is dropped once those are sent.
+    /// Outbox state by shard.
+    kept: Arc<[Outbox]>,
+    /// Guards to drop once their outbox record is sent.
     until: Arc<Mutex<HashMap<ActivationId, Box<dyn Send>>>>,
     dropped: Counter,
 }
 
-/// Records of one shard that wait on the disk.
+/// The state of one shard's on-disk outbox.
 #[derive(Default)]
-struct Kept {
-    /// Told of each.
+struct Outbox {
+    /// Notified when a record is added.
     more: Notify,
-    /// None could be sent since the last came: those that come now go behind them, as the shard may have no leader for long.
+    /// No send has succeeded since the last record was added. New records go straight to the outbox, because the shard
+    /// may stay leaderless for long.
     some: AtomicBool,
 }
 
-/// Why kept records stay where they are.
+/// Why outbox records could not be sent.
 #[derive(Debug, thiserror::Error)]
 enum SendError {
     #[error(transparent)]
@@ -77,19 +78,19 @@ enum SendError {
     Store(#[from] StoreError),
 }
 
-/// The right to have a record waiting. Taken before the container is given back.
+/// A permit for one uncommitted record, acquired before the container is released.
 pub enum RecordPlace {
-    /// Its shard knows of the activation and waits for it.
+    /// The activation was accepted, so its shard expects the record.
     Promised(OwnedSemaphorePermit),
     Waiting(OwnedSemaphorePermit),
-    /// For room on the disk.
+    /// The record is buffered until disk space is freed.
     Held(OwnedSemaphorePermit),
 }
 
 impl Records {
     pub fn new(groups: Groups) -> Self {
         let held = HELD_BYTES.min(groups.store().space().min_free_bytes() / 4) as usize;
-        let kept = groups.shards().map(|_| Kept::default()).collect();
+        let kept = groups.shards().map(|_| Outbox::default()).collect();
         Self {
             groups,
             waiting: Arc::new(Semaphore::new(WAITING_BYTES)),
@@ -101,21 +102,21 @@ impl Records {
         }
     }
 
-    /// Records that were not written for want of room on the disk.
+    /// Counts records dropped for lack of space.
     pub fn dropped(&self) -> &Counter {
         &self.dropped
     }
 
-    /// Has the shard of `namespace` no leader, and what waits on the disk, for it or others, left room only for the records of what
-    /// runs already? Asked before each call.
+    /// Whether the shard of `namespace` has no leader and the outbox, which all shards share, has space left only for
+    /// activations that are already running. Checked before each call.
     pub fn are_full(&self, namespace: &EntityName) -> bool {
-        // In this order: to know the shard takes a hash.
+        // Check the outbox first: finding the shard costs a hash.
         self.groups.store().outbox_is_full()
             && self.kept[usize::from(self.groups.shard_of(namespace).0)].some.load(Ordering::Relaxed)
     }
 
-    /// Waits until `record` may be on its way. `accepted`: its shard waits for it. `None`: it is dropped, which happens only
-    /// to others, and only while the disk is almost full.
+    /// Acquires a permit to write `record`. `accepted` means that its shard expects it. Returns `None` if the record is
+    /// dropped, which happens only without `accepted` and while the disk is almost full.
     pub async fn place(&self, record: &Activation, accepted: bool) -> Option<RecordPlace> {
         if accepted {
             return Some(RecordPlace::Promised(self.wait(permits(record)).await));
@@ -136,7 +137,7 @@ impl Records {
         permit.expect("the semaphore lives as long as self and is never closed")
     }
 
-    /// What is held is written from now on, as far as the disk takes it.
+    /// Stops buffering: records are written from now on even if the disk is almost full.
     pub fn stop_holding(&self) {
         self.stopping.cancel();
     }
@@ -145,11 +146,11 @@ impl Records {
         self.groups.store().space()
     }
 
-    /// Hands `record` over to be committed; with `store` false only what was accepted under its id is ended. Proposed
-    /// again until answered: the first record of an activation wins, so that is safe. Given up only when the node stops.
+    /// Submits `record` for commit. If `store` is false, only marks the accepted activation as finished. Retries until
+    /// the node stops, which is safe because an activation's first record wins.
     ///
-    /// Waits for room on the disk if `place` is for that, for a long log, and for none of what follows: nobody is woken for
-    /// each record. `until` is dropped once the outcome is known.
+    /// Waits only if `place` needs disk space or the logs are long. Otherwise returns before the commit, to avoid a
+    /// task wakeup per record. `until` is dropped once the outcome is known.
     pub async fn finish(
         &self,
         mut record: Arc<Activation>,
@@ -158,7 +159,7 @@ impl Records {
         until: impl Send + 'static,
     ) {
         if !store && !record.logs.is_empty() {
-            // Only its end counts, and a long log would not fit into the entry.
+            // The logs will not be stored, and long ones would not fit into the Raft entry.
             Arc::make_mut(&mut record).logs = Vec::new();
         }
         let promised = matches!(place, RecordPlace::Promised(_));
@@ -189,7 +190,7 @@ impl Records {
         }
     }
 
-    /// What becomes of `finish` after its first try.
+    /// Handles the outcome of the first attempt to write `finish`.
     fn ended(
         self,
         shard: ShardId,
@@ -201,17 +202,18 @@ impl Records {
         let id = finish.record.activation_id;
         match outcome {
             Err(error) if error.may_pass() => {}
-            // The node was given up for lost and is back. The activation is no less real: its next session says so, unless the fence
-            // has recorded it.
+            // This node's session expired, but the activation did run. The next session writes the record, unless
+            // fencing has already written one.
             Ok(ShardReply::SessionFenced) if finish.store => {}
             Err(error) => return lost(&id, &error),
             Ok(reply) => return note(&id, &reply),
         }
         tokio::spawn(async move {
-            // Containers need not wait until there is a leader.
+            // Move the record to the outbox, so that containers need not wait for a leader.
             let (place, until) = match self.keep(shard, &finish, promised, until).await {
                 Ok(()) => return,
-                // No room, perhaps because of another shard. In its place it would keep containers from the work of all.
+                // The outbox is full, perhaps because of another shard. Keeping the permit would apply backpressure to
+                // all shards.
                 Err(until) if !promised => {
                     drop(place);
                     let Ok(held) = Arc::clone(&self.held).try_acquire_many_owned(permits(&finish.record)) else {
@@ -237,11 +239,11 @@ impl Records {
                             }
                             return;
                         }
-                        tokio::time::sleep(SEND_AGAIN).await;
+                        tokio::time::sleep(RETRY_DELAY).await;
                     }
                     // The next session sends it.
                     Ok(ShardReply::SessionFenced) if finish.store && !self.stopping.is_cancelled() => {
-                        tokio::time::sleep(SEND_AGAIN).await;
+                        tokio::time::sleep(RETRY_DELAY).await;
                     }
                     Err(error) => break lost(&id, &error),
                     Ok(reply) => break note(&id, &reply),
@@ -251,8 +253,9 @@ impl Records {
         });
     }
 
-    /// Sends the records of accepted work that the process before could not, as there was no leader when it stopped. In the name
-    /// of its session, so before that is fenced: by then they would count as lost. Waits as long as there is no leader.
+    /// Sends the records of accepted activations that the previous process left in the outbox. Uses that process's
+    /// session, so it must run before the session is fenced, which would record them as lost. Waits until there is a
+    /// leader.
     ///
     /// # Errors
     /// [`StoreError`] if the disk cannot be read.
@@ -262,7 +265,7 @@ impl Records {
 
     async fn send_accepted_of(&self, shard: ShardId) -> Result<(), StoreError> {
         loop {
-            let kept = self.groups.store().kept_for_later(shard, true, SENT_AT_ONCE)?;
+            let kept = self.groups.store().kept_for_later(shard, true, SEND_BATCH)?;
             if kept.is_empty() {
                 return Ok(());
             }
@@ -271,7 +274,7 @@ impl Records {
                 let id = finish.record.activation_id;
                 loop {
                     match self.write_in(finish.session, shard, &finish).await {
-                        Err(error) if error.may_pass() => tokio::time::sleep(SEND_AGAIN).await,
+                        Err(error) if error.may_pass() => tokio::time::sleep(RETRY_DELAY).await,
                         // It stays on the disk.
                         Err(error) => {
                             lost(&id, &error);
@@ -285,9 +288,9 @@ impl Records {
         }
     }
 
-    /// Writes `finish`, which is whole, in the name of this node's newest session: if the record is there already, by an earlier
-    /// one or because that was fenced, this changes nothing. A long log goes ahead of it, in parts. What only ends an activation does
-    /// so in its own session: after that the work may be another node's.
+    /// Writes `finish`, sending long logs ahead in parts. A stored record uses the newest session and has no effect if
+    /// an earlier session or fencing already wrote one. An unstored one uses its original session, because another node
+    /// may own the work after that session ends.
     async fn write(&self, shard: ShardId, finish: &Finish) -> Result<ShardReply, ProposeError> {
         let session = if finish.store { self.groups.session().ok_or(ProposeError::Stopped)? } else { finish.session };
         self.write_in(session, shard, finish).await
@@ -309,8 +312,8 @@ impl Records {
         self.groups.propose_shard(shard, ShardOp::Finish(Arc::new(finish))).await
     }
 
-    /// Keeps a record on the disk until its shard has a leader; `until` is dropped once it is sent. `Err`: there is no room, or the disk
-    /// refuses.
+    /// Adds a record to the outbox; `until` is dropped once it is sent. Returns `until` if the outbox is full or the
+    /// write fails.
     async fn keep(
         &self,
         shard: ShardId,
@@ -319,7 +322,7 @@ impl Records {
         until: Box<dyn Send>,
     ) -> Result<(), Box<dyn Send>> {
         let id = finish.record.activation_id;
-        // First: it may be sent at once.
+        // Register the guard first: the record may be sent immediately.
         self.until.lock().insert(id, until);
         let (store, finish) = (self.groups.store().clone(), Arc::clone(finish));
         let kept = tokio::task::spawn_blocking(move || store.keep_for_later(shard, &finish, accepted)).await;
@@ -332,7 +335,7 @@ impl Records {
         Err(self.until.lock().remove(&id).unwrap_or_else(|| Box::new(())))
     }
 
-    /// Sends what was kept, this process's and what an earlier one left, whenever there are leaders. For ever.
+    /// Sends outbox records, including an earlier process's, whenever their shard has a leader. Never returns.
     pub async fn send_kept(self) {
         join_all(self.groups.shards().map(|shard| self.send_kept_of(shard))).await;
     }
@@ -342,7 +345,7 @@ impl Records {
         loop {
             match self.send_some(shard).await {
                 Ok(count) => {
-                    // There is a leader: who comes now need not go that way.
+                    // The shard has a leader, so new records can bypass the outbox.
                     kept.some.store(false, Ordering::Relaxed);
                     if count == 0 {
                         kept.more.notified().await;
@@ -352,19 +355,19 @@ impl Records {
                     tracing::debug!(%shard, %error, "failed to send outbox records to the shard leader; retrying");
                     // An earlier process may have left them.
                     kept.some.store(true, Ordering::Relaxed);
-                    tokio::time::sleep(SEND_AGAIN).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                 }
             }
         }
     }
 
-    /// Sends the oldest records that are kept for `shard`, and returns how many there were.
+    /// Sends the oldest outbox records of `shard` and returns their count.
     async fn send_some(&self, shard: ShardId) -> Result<usize, SendError> {
         let store = self.groups.store().clone();
         let kept = tokio::task::spawn_blocking(move || {
-            // Those that the shard waits for first.
-            let mut kept = store.kept_for_later(shard, true, SENT_AT_ONCE)?;
-            kept.extend(store.kept_for_later(shard, false, SENT_AT_ONCE)?);
+            // Records of accepted activations go first.
+            let mut kept = store.kept_for_later(shard, true, SEND_BATCH)?;
+            kept.extend(store.kept_for_later(shard, false, SEND_BATCH)?);
             Ok::<_, StoreError>(kept)
         });
         let kept = kept.await.map_err(|_| ProposeError::Stopped)??;
@@ -384,14 +387,14 @@ impl Records {
         Ok(count)
     }
 
-    /// Waits until every record that was handed over is committed or given up. New ones must have stopped coming.
+    /// Waits until every submitted record is committed or abandoned. Submissions must have stopped.
     pub async fn settled(&self) {
         let all = self.waiting.acquire_many(WAITING_BYTES as u32).await;
         drop(all.expect("the semaphore lives as long as self and is never closed"));
-        // Those on the disk are on their way, if there are leaders. Else they wait for the next process.
+        // Give the outbox time to empty. Without a leader, its records remain for the next process.
         let since = Instant::now();
         while !self.until.lock().is_empty() && since.elapsed() < LAST_PATIENCE {
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -430,7 +433,7 @@ fn lines_len(lines: &[String]) -> usize {
     lines.iter().map(|line| line_len(line)).sum()
 }
 
-/// Takes out of `logs`, in order, what does not fit into the record's own entry, in parts that each fit into one.
+/// Drains `logs`, in order, into parts that each fit into one Raft entry.
 fn long_logs(logs: &mut Vec<String>) -> Vec<Vec<String>> {
     let mut parts = vec![Vec::new()];
     let mut bytes = 0;

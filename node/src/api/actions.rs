@@ -12,7 +12,7 @@ use protocol::{
 };
 
 use super::{
-    body::{Body, MAX_BODY, ReadBody, Room, blocking},
+    body::{Body, BodyPermit, MAX_BODY, ReadBody, blocking},
     error::ApiError,
     extract::{Call, Paging},
     large,
@@ -37,7 +37,7 @@ pub async fn list_package(call: &Call, package: FullyQualifiedName) -> Result<Ht
     let paging = match call.query.paging(&call.state, COLLECTION) {
         Ok(paging) => paging,
         Err(error) => {
-            // Whether the caller may read it at all comes first.
+            // Authorization errors take precedence.
             call.state.entities.check_reach(&call.caller.namespace, package).await?;
             return Err(error);
         }
@@ -70,9 +70,9 @@ pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, 
     }
     let (with_code, resolved) = (with_code?, resolved?);
     let code = resolved.action.exec.code().filter(|_| with_code);
-    // Room first, then the code: many may ask for large code at once.
+    // Reserve memory before loading the code: many clients may request large code at once.
     let size = code.map_or(0, |code| code.size) + resolved.parameters.size() + resolved.action.annotations.size();
-    let room = call.bodies.reserve(&call.caller.namespace, size).await?;
+    let permit = call.bodies.reserve(&call.caller.namespace, size).await?;
     let code = if with_code { entities.code(&resolved).await? } else { None };
     let found = ActionWithCode {
         action: resolved.action.clone(),
@@ -80,11 +80,11 @@ pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, 
         merged: Some(resolved.parameters.clone()),
         binding: resolved.binding.clone(),
     };
-    shown(found, !with_code, room).await
+    shown(found, !with_code, permit).await
 }
 
-/// `PUT …/actions/[{package}/]{name}?overwrite=`: 200 the action as it is now · 400 · 403 · 404 package · 409 it is
-/// there, is something else, or changed meanwhile · 413.
+/// `PUT …/actions/[{package}/]{name}?overwrite=`: 200 the stored action · 400 · 403 · 404 no such package · 409 already
+/// exists, wrong entity type or concurrent update · 413.
 pub async fn put(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
     let entities = &call.state.entities;
     entities.check_home(&call.caller.namespace, &name).await?;
@@ -97,23 +97,23 @@ pub async fn put(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Resu
     };
     let overwrite = call.query.boolean("overwrite", false);
     let decoding = entities.clone();
-    let (put, mut room) = body.decode(move |body| decode(body, &decoding, sizes, overwrite)).await?;
+    let (put, mut permit) = body.decode(move |body| decode(body, &decoding, sizes, overwrite)).await?;
     if put.content.exec.is_none() {
-        // The stored code is shown.
-        drop(room);
-        room = call.bodies.reserve(&call.caller.namespace, entities.code_size(&name).await?).await?;
+        // The response includes the stored code.
+        drop(permit);
+        permit = call.bodies.reserve(&call.caller.namespace, entities.code_size(&name).await?).await?;
     }
     let written = entities.put_action(name, put).await?;
-    shown(written, false, room).await
+    shown(written, false, permit).await
 }
 
 /// `DELETE …/actions/[{package}/]{name}`: 200 what it was · 400 in a binding · 403 · 404 · 409.
 pub async fn delete(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
     let entities = &call.state.entities;
     entities.check_home(&call.caller.namespace, &name).await?;
-    // Room first: what is done must not be refused.
-    let room = call.bodies.reserve(&call.caller.namespace, entities.code_size(&name).await?).await?;
-    shown(entities.delete_action(name).await?, false, room).await
+    // Reserve memory first: the request must not fail after the deletion.
+    let permit = call.bodies.reserve(&call.caller.namespace, entities.code_size(&name).await?).await?;
+    shown(entities.delete_action(name).await?, false, permit).await
 }
 
 #[derive(Clone, Copy)]
@@ -123,7 +123,7 @@ struct Sizes {
     annotations: ByteSize,
 }
 
-/// Heavy members first, then their sizes, then the query, then the rest: who makes several mistakes is told the first.
+/// Validates the large members, their sizes, the query, then the rest. The order decides which error is reported.
 fn decode(
     body: &ReadBody,
     entities: &Entities,
@@ -147,9 +147,13 @@ fn decode(
     Ok(PutAction { overwrite, content, settings: ActionSettings::from_json(&members)? })
 }
 
-/// `with_binding`: names the binding that it was reached through. `room`: in the budget, until the answer is sent; what is
-/// small needs none.
-async fn shown(found: ActionWithCode, with_binding: bool, room: Option<Room>) -> Result<HttpResponse, ApiError> {
+/// Renders the action. `with_binding` includes the binding it was resolved through. `permit` is held until the response
+/// is sent; small responses need none.
+async fn shown(
+    found: ActionWithCode,
+    with_binding: bool,
+    permit: Option<BodyPermit>,
+) -> Result<HttpResponse, ApiError> {
     let write = move || -> Result<String, ApiError> {
         let ActionWithCode { action, code, merged, binding } = &found;
         let document = ActionDocument::new(action, code.as_deref()).map_err(|error| {
@@ -163,8 +167,8 @@ async fn shown(found: ActionWithCode, with_binding: bool, room: Option<Room>) ->
         let document = if with_binding { document.through(binding.as_ref()) } else { document };
         serde_json::to_string(&document).map_err(json_error)
     };
-    Ok(match room {
-        Some(room) => respond::large_json(blocking(write).await??, room),
+    Ok(match permit {
+        Some(permit) => respond::large_json(blocking(write).await??, permit),
         None => respond::json_text(StatusCode::OK, write()?),
     })
 }

@@ -20,7 +20,7 @@ use crate::activations::query::Activations;
 
 const COLLECTION: &str = "activations";
 
-/// What of a record is wanted.
+/// The requested part of a record.
 #[derive(Debug, Clone, Copy)]
 pub enum Part {
     Record,
@@ -64,7 +64,7 @@ fn documents(
     let mut separator = "";
     let items = records.filter_map(move |record| {
         let item = match record {
-            // Retention took it since the ids were read.
+            // The record expired after the ids were read.
             Ok(None) => None,
             Ok(Some(record)) => Some(
                 serde_json::to_string(&ActivationDocument(&record))

@@ -1,4 +1,4 @@
-//! The bodies of requests: their content type, and never more of them in memory than is allowed.
+//! Request bodies: content type checks, size limits and the shared memory budget.
 
 use std::{
     collections::HashMap,
@@ -22,77 +22,83 @@ use tokio::{
 
 use super::error::ApiError;
 
-/// No body is larger: code of 48 MiB, and what stands beside it.
+/// Maximum body size: 48 MiB of code plus the other fields.
 pub const MAX_BODY: ByteSize = ByteSize::mib(50);
-/// Documents larger than this are read and written where they hold nobody up.
+/// Larger documents are parsed and serialized on the blocking pool.
 pub const LARGE: usize = 64 << 10;
-/// Bodies up to this size are not counted; connections bound them.
+/// Bodies up to this size bypass the budget; the connection limit bounds their total.
 const UNCOUNTED: u64 = 64 << 10;
-/// Bytes that stand for one permit.
+/// Bytes per semaphore permit.
 const PERMIT: u64 = 1 << 10;
-/// So many answers whose size nobody knows yet are read at once: entities, and records of each [`SHARES`]th shard.
-const LOOKS: usize = 4;
-/// Shards apart from others, which one without a leader does not hold up.
-const SHARES: usize = 8;
+/// Maximum concurrent reads of unknown size, for entities and for each of the [`SHARD_GROUPS`].
+const CONCURRENT_READS: usize = 4;
+/// Shards are split into this many groups, so that a leaderless shard blocks only reads in its own group.
+const SHARD_GROUPS: usize = 8;
 
-/// The memory that large bodies may take together. Who comes when it is used up waits. One namespace gets half of it at
-/// most: whoever sends slowly holds up himself.
+/// The memory budget for large bodies. Requests wait when it is exhausted. A namespace gets at most half, so a slow
+/// client delays only its own namespace.
 #[derive(Debug)]
 pub struct BodyBudget {
     all: Arc<Semaphore>,
-    /// Of namespaces that have or want some.
+    /// The shares of namespaces that hold or await permits.
     shares: Mutex<HashMap<EntityName, Weak<Semaphore>>>,
     share: ByteSize,
-    /// For entities, then for records.
-    looks: [Semaphore; 1 + SHARES],
-    /// How long somebody may wait, and take to send a body.
-    patience: Duration,
+    /// Read limits: one for entities, then one per shard group.
+    reads: [Semaphore; 1 + SHARD_GROUPS],
+    /// Timeout for acquiring memory, and for receiving a body.
+    wait_timeout: Duration,
 }
 
 /// Memory for one body.
 #[derive(Debug)]
-pub struct Room {
+pub struct BodyPermit {
     _share: OwnedSemaphorePermit,
     _all: OwnedSemaphorePermit,
 }
 
 impl BodyBudget {
-    pub fn new(total: ByteSize, patience: Duration) -> Self {
-        // A budget that one body does not fit into would be waited for in vain.
+    pub fn new(total: ByteSize, wait_timeout: Duration) -> Self {
+        // The largest body must fit, or its request could never be admitted.
         let share = ByteSize(total.bytes() / 2).max(MAX_BODY);
         let all = Arc::new(Semaphore::new(permits(total.max(MAX_BODY)) as usize));
-        Self { all, shares: Mutex::default(), share, looks: std::array::from_fn(|_| Semaphore::new(LOOKS)), patience }
+        Self {
+            all,
+            shares: Mutex::default(),
+            share,
+            reads: std::array::from_fn(|_| Semaphore::new(CONCURRENT_READS)),
+            wait_timeout,
+        }
     }
 
-    /// Does `read`, whose outcome may turn out to be large, beside a few others. No client is waited for meanwhile. `shard`: what
-    /// records are read from; `None`: entities are read.
-    pub async fn look<T>(&self, shard: Option<ShardId>, read: impl Future<Output = T>) -> T {
-        let share = shard.map_or(0, |shard| 1 + usize::from(shard.0) % SHARES);
-        // Nobody closes it.
-        let _turn = self.looks[share].acquire().await;
+    /// Runs `read`, whose result may be large, under a concurrency limit. It must not wait for a client. `shard` is the
+    /// shard of the records read, or `None` for entities.
+    pub async fn limit_read<T>(&self, shard: Option<ShardId>, read: impl Future<Output = T>) -> T {
+        let share = shard.map_or(0, |shard| 1 + usize::from(shard.0) % SHARD_GROUPS);
+        // The semaphore is never closed.
+        let _turn = self.reads[share].acquire().await;
         read.await
     }
 
-    /// Waits for room for `bytes` of `namespace`, at most one largest body; little needs none. Nobody asks while he holds
-    /// some.
+    /// Reserves `bytes`, capped at [`MAX_BODY`], for `namespace`. Small sizes need no permit. The caller must not
+    /// already hold one.
     ///
     /// # Errors
-    /// There was none for too long (503).
-    pub async fn reserve(&self, namespace: &EntityName, bytes: u64) -> Result<Option<Room>, ApiError> {
+    /// The wait timed out (503).
+    pub async fn reserve(&self, namespace: &EntityName, bytes: u64) -> Result<Option<BodyPermit>, ApiError> {
         if bytes <= UNCOUNTED {
             return Ok(None);
         }
         let permits = permits(ByteSize(bytes).min(MAX_BODY));
         let share = self.share_of(namespace);
-        let reserved = timeout(self.patience, async {
-            // The share first: who waits for it has nothing that others want.
+        let reserved = timeout(self.wait_timeout, async {
+            // Acquire the namespace's share first, so that waiting for it blocks no other namespace.
             let share = share.acquire_many_owned(permits).await?;
             let all = Arc::clone(&self.all).acquire_many_owned(permits).await?;
-            Ok::<_, tokio::sync::AcquireError>(Room { _share: share, _all: all })
+            Ok::<_, tokio::sync::AcquireError>(BodyPermit { _share: share, _all: all })
         });
         match reserved.await {
-            Ok(Ok(room)) => Ok(Some(room)),
-            // Nobody closes the semaphores.
+            Ok(Ok(permit)) => Ok(Some(permit)),
+            // The semaphores are never closed.
             Ok(Err(_)) => Err(ApiError::default_of(ErrorCode::Unavailable)),
             Err(_) => Err(ApiError::unavailable(messages::NO_ROOM_FOR_BODY)),
         }
@@ -133,33 +139,33 @@ enum ContentType {
 /// A body in memory.
 pub struct ReadBody {
     pub bytes: Bytes,
-    room: Option<Room>,
+    permit: Option<BodyPermit>,
 }
 
 impl ReadBody {
     /// # Errors
-    /// 400 if it is no UTF-8.
+    /// 400 if the body is not UTF-8.
     pub fn text(&self) -> Result<&str, ApiError> {
         std::str::from_utf8(&self.bytes).map_err(ApiError::malformed)
     }
 
-    /// What `read` makes of it: of a large one where that holds nobody up. Returns its room, too, for as long as what was made of it
-    /// stays.
+    /// Decodes the body with `read`, on the blocking pool if it is large. Keep the returned permit as long as the
+    /// decoded value.
     ///
     /// # Errors
     /// Those of `read`.
     pub async fn decode<T: Send + 'static>(
         self,
         read: impl FnOnce(&Self) -> Result<T, ApiError> + Send + 'static,
-    ) -> Result<(T, Option<Room>), ApiError> {
+    ) -> Result<(T, Option<BodyPermit>), ApiError> {
         if self.bytes.len() <= LARGE {
-            return Ok((read(&self)?, self.room));
+            return Ok((read(&self)?, self.permit));
         }
-        blocking(move || Ok((read(&self)?, self.room))).await?
+        blocking(move || Ok((read(&self)?, self.permit))).await?
     }
 }
 
-/// Runs `work` where it holds nobody up.
+/// Runs `work` on the blocking pool.
 ///
 /// # Errors
 /// The node is stopping (503).
@@ -180,12 +186,12 @@ impl Body {
         self.is_unread
     }
 
-    /// True if its end has not come yet. What has come is forgotten.
+    /// Discards buffered body data and returns whether more is expected.
     pub fn has_more(&mut self) -> bool {
         while self.is_unread {
             match self.payload.next().now_or_never() {
                 Some(Some(Ok(_))) => {}
-                // Its end, or that of the connection.
+                // End of the body or of the connection.
                 Some(_) => self.is_unread = false,
                 None => return true,
             }
@@ -207,14 +213,15 @@ impl Body {
     /// Reads JSON of at most `limit` bytes for `namespace`. Without content type there must be no body.
     ///
     /// # Errors
-    /// Another content type (415), too large (413, before it is read beyond the limit), too slow (503), no room (503).
+    /// Wrong content type (415), too large (413, without reading past the limit), read timeout or exhausted budget
+    /// (503).
     pub async fn json(&mut self, namespace: &EntityName, limit: ByteSize) -> Result<ReadBody, ApiError> {
         if let ContentType::Other(found) = &self.content_type {
             return Err(unsupported(found));
         }
         self.check_declared(limit)?;
-        let room = self.budget.reserve(namespace, self.declared.unwrap_or(0)).await?;
-        let read = timeout(self.budget.patience, self.read(namespace, limit, room)).await;
+        let permit = self.budget.reserve(namespace, self.declared.unwrap_or(0)).await?;
+        let read = timeout(self.budget.wait_timeout, self.read(namespace, limit, permit)).await;
         let body = read.unwrap_or_else(|_| Err(ApiError::unavailable(messages::BODY_TOO_SLOW)))?;
         match self.content_type {
             ContentType::Absent if !body.bytes.is_empty() => Err(unsupported("application/octet-stream")),
@@ -226,7 +233,7 @@ impl Body {
         &mut self,
         namespace: &EntityName,
         limit: ByteSize,
-        mut room: Option<Room>,
+        mut permit: Option<BodyPermit>,
     ) -> Result<ReadBody, ApiError> {
         let mut first = Bytes::new();
         let mut all = BytesMut::new();
@@ -237,9 +244,9 @@ impl Body {
             if length > limit.bytes() {
                 return Err(too_large(length, limit));
             }
-            if length > UNCOUNTED && room.is_none() {
-                // Of unknown length: it may become as large as is allowed.
-                room = self.budget.reserve(namespace, limit.bytes()).await?;
+            if length > UNCOUNTED && permit.is_none() {
+                // The length is unknown, so reserve the maximum.
+                permit = self.budget.reserve(namespace, limit.bytes()).await?;
             }
             if first.is_empty() && all.is_empty() {
                 // Most bodies come in one piece and are not copied.
@@ -253,7 +260,7 @@ impl Body {
             all.extend_from_slice(&chunk);
         }
         self.is_unread = false;
-        Ok(ReadBody { bytes: if all.is_empty() { first } else { all.freeze() }, room })
+        Ok(ReadBody { bytes: if all.is_empty() { first } else { all.freeze() }, permit })
     }
 }
 

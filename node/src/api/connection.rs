@@ -1,10 +1,9 @@
-//! Between a socket and the framework: bounds that it does not have, and words where it has none.
+//! A socket wrapper that adds the limits and error bodies that actix-http lacks.
 //!
-//! The framework bounds the time of a connection's first head only and lets a head grow to 128 KiB, waits for ever for a
-//! client that takes nothing of its answer, and refuses what is no HTTP with an empty body. Where requests come before
-//! earlier ones were answered, it frames answers by what the latest request said. Here every head has its time and its
-//! size, a client that stalls is left, every refusal is worded as the API's are, and a request comes after the answer to
-//! the one before.
+//! actix-http times out only a connection's first request head, allows heads of 128 KiB, has no write timeout, and
+//! rejects invalid HTTP with an empty body. With pipelining, it frames responses according to the latest request. This
+//! wrapper limits the time and size of every head, disconnects stalled clients, gives every rejection the API's error
+//! body, and passes on a request only after the previous response.
 
 use std::{
     cell::{Cell, RefCell},
@@ -29,26 +28,26 @@ use tokio::{
 
 use super::{body::Body, error::ApiError, framing::Request, metrics::OpenConnection};
 
-/// A client that was refused gets this long to close, so that a reset does not take the answer from it.
-const FAREWELL: Duration = Duration::from_secs(1);
+/// Time for a rejected client to close, so that a TCP reset does not discard the response.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long clients may take.
+/// Client timeouts.
 #[derive(Debug, Clone, Copy)]
-pub struct Patience {
-    /// To send a whole head.
+pub struct Timeouts {
+    /// For receiving a complete request head.
     pub head: Duration,
-    /// To take any more of an answer.
+    /// For a response write to make progress.
     pub answer: Duration,
 }
 
-/// The requests of one connection, told by those who answer them.
+/// The request state of one connection, updated by the handlers.
 #[derive(Debug, Default)]
 pub struct Requests {
     begun: Cell<u64>,
     open: Cell<u32>,
-    /// What comes now is the rest of a body that nobody reads.
+    /// Further input is the remainder of an unread body.
     closing: Cell<bool>,
-    /// Of the connection, if it waits for an answer before it reads on.
+    /// Wakes the connection if it paused reading until a response is sent.
     waiting: RefCell<Option<Waker>>,
 }
 
@@ -73,8 +72,8 @@ impl Drop for OpenRequest {
     }
 }
 
-/// The body of an answer, and the request that is open until it was sent. The request's own body goes no earlier
-/// either: of one that is dropped unread, the framework reads on for as long as the client cares to send.
+/// A response body that keeps its request open until it is sent. It also keeps the request body alive: actix-http
+/// drains a dropped, unread body for as long as the client keeps sending.
 pub struct Answer {
     pub body: BoxBody,
     pub request_body: Body,
@@ -101,38 +100,38 @@ impl Drop for Answer {
     }
 }
 
-/// A connection.
+/// A client connection with timeouts and size limits.
 pub struct Guarded {
     stream: TcpStream,
     _counted: OpenConnection,
-    patience: Patience,
+    timeouts: Timeouts,
     requests: Rc<Requests>,
-    /// How many had begun when `request` was nothing yet.
+    /// The number of requests begun before `request`.
     seen: u64,
-    /// The one that comes, or is being answered.
+    /// The request being received or answered.
     request: Request,
-    /// What came behind it.
+    /// Pipelined bytes that follow `request`.
     next: Bytes,
-    /// The end of the head's time; made when one has to be waited for.
+    /// The head timeout, started when a read first has to wait.
     late: Option<Pin<Box<Sleep>>>,
-    /// The same for a client that takes nothing.
+    /// The write timeout, started when a write blocks.
     stalled: Option<Pin<Box<Sleep>>>,
-    farewell: Option<Farewell>,
+    linger: Option<LingeringClose>,
 }
 
 impl Guarded {
-    pub fn new(stream: TcpStream, patience: Patience, counted: OpenConnection) -> Self {
+    pub fn new(stream: TcpStream, timeouts: Timeouts, counted: OpenConnection) -> Self {
         Self {
             stream,
             _counted: counted,
-            patience,
+            timeouts,
             requests: Rc::default(),
             seen: 0,
             request: Request::default(),
             next: Bytes::new(),
             late: None,
             stalled: None,
-            farewell: None,
+            linger: None,
         }
     }
 
@@ -140,16 +139,16 @@ impl Guarded {
         Rc::clone(&self.requests)
     }
 
-    /// True once the time is over that a head may take. Between two requests there is none to wait for.
+    /// Whether the head timeout has expired. It does not run between requests.
     fn is_late(&mut self, cx: &mut Context<'_>) -> bool {
         if !self.request.is_in_head() || self.seen > 0 && !self.request.has_begun() {
             return false;
         }
-        let late = self.late.get_or_insert_with(|| Box::pin(sleep(self.patience.head)));
+        let late = self.late.get_or_insert_with(|| Box::pin(sleep(self.timeouts.head)));
         late.as_mut().poll(cx).is_ready()
     }
 
-    /// Reads what has come, be it that of an earlier read which went too far.
+    /// Reads buffered pipelined bytes if there are any, otherwise from the socket.
     fn read(&mut self, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if self.next.is_empty() {
             return Pin::new(&mut self.stream).poll_read(cx, buffer);
@@ -159,7 +158,7 @@ impl Guarded {
         Poll::Ready(Ok(()))
     }
 
-    /// The request is whole and not answered. What comes meanwhile is kept back, and that the client is gone is told.
+    /// Reads while a complete request awaits its response: buffers pipelined bytes and reports a disconnect.
     fn read_ahead(&mut self, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         self.requests.waiting.replace(Some(cx.waker().clone()));
         if !self.next.is_empty() {
@@ -179,7 +178,7 @@ impl Guarded {
     fn write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         match Pin::new(&mut self.stream).poll_write(cx, bytes) {
             Poll::Pending => {
-                let stalled = self.stalled.get_or_insert_with(|| Box::pin(sleep(self.patience.answer)));
+                let stalled = self.stalled.get_or_insert_with(|| Box::pin(sleep(self.timeouts.answer)));
                 ready!(stalled.as_mut().poll(cx));
                 Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "client stopped reading the response")))
             }
@@ -190,25 +189,25 @@ impl Guarded {
         }
     }
 
-    fn part_with(&mut self, code: ErrorCode) {
-        self.farewell.get_or_insert_with(|| Farewell {
+    fn reject(&mut self, code: ErrorCode) {
+        self.linger.get_or_insert_with(|| LingeringClose {
             answer: ApiError::default_of(code).alone(),
             sent: 0,
             end: None,
         });
     }
 
-    /// Ready when there is none, or no more of it.
-    fn say_farewell(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        self.farewell.as_mut().map_or(Poll::Ready(()), |farewell| farewell.poll(&mut self.stream, cx))
+    /// Drives the lingering close. Ready if it has finished or none was started.
+    fn poll_linger(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.linger.as_mut().map_or(Poll::Ready(()), |linger| linger.poll(&mut self.stream, cx))
     }
 }
 
 impl AsyncRead for Guarded {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        if this.farewell.is_some() {
-            // The end of what the framework is given; it then closes, which is when the refusal is sent.
+        if this.linger.is_some() {
+            // Report EOF. actix-http then shuts the connection down, which sends the rejection.
             return Poll::Ready(Ok(()));
         }
         if this.requests.closing.get() {
@@ -242,7 +241,7 @@ impl AsyncRead for Guarded {
             other => return other,
         };
         buffer.set_filled(before);
-        this.part_with(refused);
+        this.reject(refused);
         Poll::Ready(Ok(()))
     }
 }
@@ -250,14 +249,14 @@ impl AsyncRead for Guarded {
 impl AsyncWrite for Guarded {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        match wordless_refusal(bytes) {
+        match find_empty_rejection(bytes) {
             None => this.write(cx, bytes),
             Some((0, code)) => {
-                this.part_with(code);
-                ready!(this.say_farewell(cx));
+                this.reject(code);
+                ready!(this.poll_linger(cx));
                 Poll::Ready(Ok(bytes.len()))
             }
-            // What stands before it goes first.
+            // Write the preceding bytes first.
             Some((at, _)) => this.write(cx, &bytes[..at]),
         }
     }
@@ -268,14 +267,14 @@ impl AsyncWrite for Guarded {
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        ready!(this.say_farewell(cx));
+        ready!(this.poll_linger(cx));
         Pin::new(&mut this.stream).poll_shutdown(cx)
     }
 }
 
-/// Where in `bytes`, which the framework writes, an answer begins that is a refusal without a body: its own, since ours
-/// have one. It is always the last.
-fn wordless_refusal(bytes: &[u8]) -> Option<(usize, ErrorCode)> {
+/// Finds the start of an error response without a body in `bytes`. Only actix-http generates those, and always as the
+/// last response.
+fn find_empty_rejection(bytes: &[u8]) -> Option<(usize, ErrorCode)> {
     const START: &[u8] = b"HTTP/1.";
     const STATUS: std::ops::Range<usize> = START.len() + 2..START.len() + 5;
     if !bytes.ends_with(b"\r\n\r\n") {
@@ -293,17 +292,17 @@ fn wordless_refusal(bytes: &[u8]) -> Option<(usize, ErrorCode)> {
     }
 }
 
-/// The end of a connection: the refusal is sent, then what still comes is read and forgotten, for a while.
-struct Farewell {
+/// Sends the rejection, then discards input for up to [`LINGER_TIMEOUT`].
+struct LingeringClose {
     answer: Vec<u8>,
     sent: usize,
     end: Option<Pin<Box<Sleep>>>,
 }
 
-impl Farewell {
-    /// Ready when the connection can be dropped. Nobody is left to be told of errors.
+impl LingeringClose {
+    /// Ready when the connection can be dropped. Errors are ignored, as they cannot be reported to the client.
     fn poll(&mut self, stream: &mut TcpStream, cx: &mut Context<'_>) -> Poll<()> {
-        let end = self.end.get_or_insert_with(|| Box::pin(sleep(FAREWELL)));
+        let end = self.end.get_or_insert_with(|| Box::pin(sleep(LINGER_TIMEOUT)));
         if end.as_mut().poll(cx).is_ready() {
             return Poll::Ready(());
         }
@@ -332,12 +331,12 @@ mod tests {
     #[test]
     fn the_frameworks_own_refusals_are_known() {
         let own = b"HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\ndate: today\r\n\r\n";
-        assert_eq!(wordless_refusal(own), Some((0, ErrorCode::BadRequest)));
+        assert_eq!(find_empty_rejection(own), Some((0, ErrorCode::BadRequest)));
         let older = b"HTTP/1.0 431 X\r\ncontent-length: 0\r\n\r\n";
-        assert_eq!(wordless_refusal(older), Some((0, ErrorCode::HeadTooLarge)));
+        assert_eq!(find_empty_rejection(older), Some((0, ErrorCode::HeadTooLarge)));
         let ours = b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}";
-        assert_eq!(wordless_refusal(ours), None);
-        assert_eq!(wordless_refusal(&[&ours[..], own].concat()), Some((ours.len(), ErrorCode::BadRequest)));
+        assert_eq!(find_empty_rejection(ours), None);
+        assert_eq!(find_empty_rejection(&[&ours[..], own].concat()), Some((ours.len(), ErrorCode::BadRequest)));
         for other in [
             &b"HTTP/1.1 100 Continue\r\n\r\n"[..],
             b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n",
@@ -345,7 +344,7 @@ mod tests {
             b"0\r\n\r\n",
             b"",
         ] {
-            assert_eq!(wordless_refusal(other), None, "{}", String::from_utf8_lossy(other));
+            assert_eq!(find_empty_rejection(other), None, "{}", String::from_utf8_lossy(other));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Refusals as responses. The only place that picks a status for an error.
+//! Converts errors to responses. The only place that picks a status for an error.
 
 use actix_web::{HttpResponse, http::StatusCode};
 use protocol::{
@@ -16,7 +16,7 @@ use crate::{
     invoke::InvokeError,
 };
 
-/// What the caller is told instead of an answer.
+/// An error response.
 #[derive(Debug)]
 pub struct ApiError {
     code: ErrorCode,
@@ -88,7 +88,7 @@ impl ApiError {
         Self::new(ErrorCode::Unavailable, text)
     }
 
-    /// With the text of `code` itself.
+    /// An error with the default message of `code`.
     pub fn default_of(code: ErrorCode) -> Self {
         Self::new(code, messages::default_text(code))
     }
@@ -105,7 +105,7 @@ impl ApiError {
         response
     }
 
-    /// The bytes of an answer, where there is no request to answer. The connection ends with it.
+    /// A raw HTTP response that closes the connection, for errors without a parsed request.
     pub fn alone(&self) -> Vec<u8> {
         let transaction = new_transaction_id();
         let mut body = ObjectWriter::new(String::new());
@@ -183,7 +183,7 @@ impl From<InvokeError> for ApiError {
             _ => None,
         };
         let text = match &error {
-            // Why is for the log.
+            // The reason is logged, not sent to the client.
             InvokeError::NotRecorded(reason) => {
                 tracing::warn!(reason, "failed to record activation");
                 messages::NOT_RECORDED.to_owned()

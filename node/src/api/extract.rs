@@ -1,4 +1,4 @@
-//! What handlers read of a request: who calls, what the path names, what the query says.
+//! Extracts the caller's identity, path segments and query parameters from a request.
 
 use std::{
     borrow::Cow,
@@ -51,7 +51,7 @@ pub fn extra_logging(request: &HttpRequest) -> bool {
 
 impl Call {
     /// # Errors
-    /// Whoever calls is not known (401), or wants no JSON (406).
+    /// Authentication failed (401), or the client does not accept JSON (406).
     pub fn new(
         request: &HttpRequest,
         state: web::Data<AppState>,
@@ -78,7 +78,7 @@ impl Call {
     /// The namespace that a path segment names; `_` is the caller's own.
     ///
     /// # Errors
-    /// 400 if it is no name.
+    /// 400 if the name is invalid.
     pub fn namespace(&self, segment: &str) -> Result<EntityName, ApiError> {
         if segment == "_" {
             return Ok(self.caller.namespace.clone());
@@ -92,7 +92,7 @@ impl Call {
     /// The entity that path segments name.
     ///
     /// # Errors
-    /// 400 if one is no name.
+    /// 400 if a name is invalid.
     pub fn entity(
         &self,
         namespace: EntityName,
@@ -103,7 +103,7 @@ impl Call {
         Ok(FullyQualifiedName::new(EntityPath { namespace, package }, entity_name(name)?))
     }
 
-    /// Refuses other namespaces than the caller's. `what`: as the caller is told.
+    /// Rejects namespaces other than the caller's. `what` names the resource in the error.
     ///
     /// # Errors
     /// 403
@@ -111,11 +111,11 @@ impl Call {
         if *namespace == self.caller.namespace { Ok(()) } else { Err(ApiError::forbidden(what)) }
     }
 
-    /// Refuses now if `resolved`, which `name` came to, says that the caller may not read what is there: that comes
-    /// before other refusals, and that it does not exist comes after them.
+    /// Fails if `resolved`, the result of resolving `name`, shows that the caller lacks read access. Authorization
+    /// errors are reported before other errors, and a missing action after them.
     ///
     /// # Errors
-    /// 403, and what [`check_reach`](crate::entities::Entities::check_reach) has to say of a package.
+    /// 403, or a package error from [`check_reach`](crate::entities::Entities::check_reach).
     pub async fn may_read<T>(
         &self,
         name: &FullyQualifiedName,
@@ -142,7 +142,7 @@ fn entity_name(segment: &str) -> Result<EntityName, ApiError> {
 /// The segments of a path that begins with a slash, percent-decoded one by one.
 ///
 /// # Errors
-/// 400 for escapes that are none, or that are no UTF-8.
+/// 400 for malformed escapes or invalid UTF-8.
 pub fn segments(path: &str) -> Result<Vec<Cow<'_, str>>, ApiError> {
     let decoded = path.split('/').skip(1).map(|segment| percent_decoded(segment, false));
     decoded.collect::<Option<_>>().ok_or_else(|| ApiError::bad_request(messages::ILLEGAL_ENTITY_NAME))
@@ -254,7 +254,7 @@ impl Query {
         };
         let limit = match integer("limit")? {
             None => default,
-            // All that can be had at once.
+            // Zero means the maximum page size.
             Some(0) => max,
             Some(limit) => u32::try_from(limit)
                 .ok()

@@ -1,5 +1,4 @@
-//! Where a request ends: its bytes are followed, as they come, through head and body. Nothing is kept and nothing is
-//! decided here but that a head is too long; what a request says is the framework's to read.
+//! Finds request boundaries in a byte stream and enforces the head size limit. actix-http does the actual parsing.
 
 use memchr::memchr_iter;
 use protocol::ErrorCode;
@@ -9,10 +8,10 @@ use super::MAX_URI;
 
 /// Longest head of a request: its line and all its headers.
 pub const MAX_HEAD: usize = 32 << 10;
-/// Longest request line that can name a URI which is not too long.
+/// Length of the longest request line whose URI is within the limit.
 const MAX_FIRST_LINE: usize = "OPTIONS ".len() + MAX_URI + " HTTP/1.1\r".len();
 
-/// One request as far as it has come.
+/// The framing state of one request.
 #[derive(Debug, Default)]
 pub struct Request {
     stage: Stage,
@@ -21,7 +20,7 @@ pub struct Request {
     /// Length of the request line, without its line feed; 0 before it has begun.
     first_line: usize,
     has_first_line: bool,
-    /// The line that has not come to its end.
+    /// The current, incomplete line.
     line: Vec<u8>,
     length: Option<u64>,
     is_chunked: bool,
@@ -34,12 +33,12 @@ enum Stage {
     Sized(u64),
     Chunked(ChunkedDecoder),
     Whole,
-    /// It contradicts itself, and will be refused.
+    /// The framing is invalid, and the request will be rejected.
     Unknown,
 }
 
 impl Request {
-    /// Takes what has come; returns how many bytes of it belong to this request.
+    /// Consumes input and returns how many bytes belong to this request.
     ///
     /// # Errors
     /// The head is longer than it may be.
@@ -48,7 +47,7 @@ impl Request {
         Ok(of_head + self.take_body(&bytes[of_head..]))
     }
 
-    /// True if all of it has come.
+    /// Whether the request is complete.
     pub fn is_whole(&self) -> bool {
         matches!(self.stage, Stage::Whole)
     }
@@ -58,7 +57,7 @@ impl Request {
         matches!(self.stage, Stage::Head)
     }
 
-    /// True once anything of it has come.
+    /// Whether any byte has arrived.
     pub fn has_begun(&self) -> bool {
         self.head > 0
     }
@@ -93,7 +92,7 @@ impl Request {
         }
     }
 
-    /// Returns whether it was the empty one that ends the head.
+    /// Processes one line and returns whether it ends the head.
     fn end_line(&mut self, line: &[u8]) -> bool {
         let is_empty = matches!(line, [] | [b'\r']);
         if !self.has_first_line {

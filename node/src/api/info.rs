@@ -1,4 +1,4 @@
-//! What the node tells everybody about itself.
+//! Unauthenticated endpoints that describe the node and the API.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +44,7 @@ struct Limits {
     max_action_logs: u64,
 }
 
-/// `GET /`: 200. Clients compare the whole, so nothing of ours stands there.
+/// `GET /`: 200. Clients compare the whole document, so it has no Whisp-specific fields.
 pub fn root(state: &AppState) -> HttpResponse {
     let limits = state.entities.system_limits();
     let bytes = |mb: u32| u64::from(mb) << 20;
@@ -74,9 +74,9 @@ pub fn root(state: &AppState) -> HttpResponse {
     })
 }
 
-/// The document that describes all that is served, kept by hand; a test compares it with the routes and with answers.
+/// The OpenAPI document. It is not generated; a test compares it with the routes and responses.
 const OPENAPI: &str = include_str!("../../openapi.json");
-/// Where it is, outside and under the API.
+/// The document's path, both at the root and under the API prefix.
 pub const API_DOCS: &str = "/api-docs";
 
 /// `GET /api-docs` and `GET /api/v1/api-docs`: 200.
@@ -100,7 +100,7 @@ struct SwaggerPaths {
     api_docs: &'static str,
 }
 
-/// `GET /api/v1`: 200. Without upstream's page for people (`ui`), which is not there.
+/// `GET /api/v1`: 200. Omits upstream's `ui` link, because Swagger UI is not served.
 pub fn api() -> HttpResponse {
     respond::ok(&Api {
         description: "OpenWhisk API",

@@ -1,4 +1,4 @@
-//! `POST …/actions/[{package}/]{name}`: step one of an invocation, and the last that its caller sees.
+//! `POST …/actions/[{package}/]{name}`: validates an invocation and renders its outcome.
 
 use std::time::Duration;
 
@@ -14,9 +14,9 @@ use crate::invoke::{Invocation, Invoked};
 /// Longest wait for a result.
 const MAX_WAIT_MS: u64 = 60_000;
 
-/// `?blocking=&result=&timeout=`: 200 the record, or with `result` what the action answered · 202 accepted, or the wait
-/// is over · 502 the action failed · 500 the platform did. All of these name the activation. 400 · 403 · 404 · 409 ·
-/// 413 · 429 · 503: there is none.
+/// `?blocking=&result=&timeout=`: 200 the record, or only its `result` · 202 accepted, or the wait timed out · 502
+/// action failure · 500 platform failure. These carry the activation id. 400 · 403 · 404 · 409 · 413 · 429 · 503: the
+/// request failed.
 pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
     if call.state.serving.is_draining() {
         return Err(ApiError::unavailable(messages::NODE_STOPS));
@@ -24,7 +24,7 @@ pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> R
     let entities = &call.state.entities;
     let resolved = entities.resolve(&call.caller.namespace, &name).await;
     call.may_read(&name, &resolved).await?;
-    // The size is held against the limit, and the body read, before it is told that the action does not exist.
+    // Size and body errors take precedence over a missing action.
     let limits = entities.limits(&call.caller.namespace).await?;
     body.check_declared(limits.sizes.payload)?;
     let wanted = Wanted::of(call)?;
@@ -41,7 +41,7 @@ pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> R
         }
     };
     let arguments = action.arguments(payload)?;
-    // A call may wait for a minute; its body need not.
+    // Free the body now: the call may wait for a minute.
     drop(body);
     let kind = action.action.exec.kind();
     if entities.kinds().is_deprecated(kind) {
@@ -65,7 +65,7 @@ pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> R
 }
 
 struct Wanted {
-    /// `None`: not to wait.
+    /// `None` for a non-blocking call.
     wait: Option<Duration>,
     result_only: bool,
 }
@@ -74,7 +74,7 @@ impl Wanted {
     fn of(call: &Call) -> Result<Self, ApiError> {
         let blocking = call.query.boolean("blocking", false)?;
         let result_only = call.query.boolean("result", false)?;
-        // Looked at even if nobody waits.
+        // Validated for non-blocking calls too.
         let timeout_ms = match call.query.get("timeout") {
             None => MAX_WAIT_MS,
             Some(value) => value

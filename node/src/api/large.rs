@@ -1,5 +1,5 @@
-//! Answers that can be large, of which many may be asked for at once, by clients that then take their time: none is kept
-//! in memory without room in the budget of large bodies.
+//! Potentially large responses. Many slow clients may request them at once, so each holds a permit from the body budget
+//! while it is in memory.
 
 use std::{collections::VecDeque, future, io};
 
@@ -19,13 +19,14 @@ use super::{
 };
 use crate::entities::Entities;
 
-/// Room for one piece of an answer that is made as it is sent: a record with all its logs, or an entity.
+/// Memory reserved for one chunk of a streamed response: a record with its logs, or an entity.
 const PIECE: ByteSize = ByteSize::mib(12);
 
-/// JSON of a record in `shard` that `read` gives, which is asked again once there is room for so much.
+/// Responds with the JSON that `read` returns for a record in `shard`. A large result is discarded and read again after
+/// reserving memory.
 ///
 /// # Errors
-/// Those of `read`; there was no room for too long (503).
+/// `read` failed, or the wait for memory timed out (503).
 pub async fn whole(
     call: &Call,
     shard: ShardId,
@@ -35,29 +36,29 @@ pub async fn whole(
         let text = read().await?;
         Ok::<_, ApiError>(if text.len() <= LARGE { Ok(text) } else { Err(text.len() as u64) })
     };
-    let size = match call.bodies.look(Some(shard), first).await? {
+    let size = match call.bodies.limit_read(Some(shard), first).await? {
         Ok(text) => return Ok(respond::json_text(StatusCode::OK, text)),
         Err(size) => size,
     };
-    let room = call.bodies.reserve(&call.caller.namespace, size).await?;
-    Ok(respond::large_json(read().await?, room))
+    let permit = call.bodies.reserve(&call.caller.namespace, size).await?;
+    Ok(respond::large_json(read().await?, permit))
 }
 
-/// JSON in pieces, from the start each time `make` is called. What is short goes as a whole; of anything else a piece is
-/// made when the client has taken the one before. `shard`: where its records are; `None`: it is made of entities.
+/// Responds with the JSON stream from `make`, which must restart on each call. Short output is sent whole; longer
+/// output is streamed with backpressure. `shard` is the shard of the records read, or `None` for entities.
 ///
 /// # Errors
-/// What comes up before anything was sent. Later it breaks the connection, so that nobody takes a part for the whole.
+/// Errors before the response starts. Later ones abort the connection, so that the client detects the truncation.
 pub async fn in_pieces<S>(call: &Call, shard: Option<ShardId>, make: impl Fn() -> S) -> Result<HttpResponse, ApiError>
 where
     S: Stream<Item = Result<Bytes, ApiError>> + 'static,
 {
-    if let Some(text) = call.bodies.look(shard, short(make())).await? {
+    if let Some(text) = call.bodies.limit_read(shard, short(make())).await? {
         return Ok(respond::json_text(StatusCode::OK, text));
     }
-    let room = call.bodies.reserve(&call.caller.namespace, PIECE.bytes()).await?;
+    let permit = call.bodies.reserve(&call.caller.namespace, PIECE.bytes()).await?;
     let pieces = make().map(move |piece| {
-        let _until_the_last = &room;
+        let _until_the_last = &permit;
         piece.map_err(|error| {
             tracing::error!(?error, "aborting streamed response");
             io::Error::other("failed to read the rest of the response")
@@ -66,7 +67,7 @@ where
     Ok(respond::stream(pieces))
 }
 
-/// All of it, unless it is large.
+/// Collects the stream, or returns `None` if it exceeds [`LARGE`].
 async fn short(pieces: impl Stream<Item = Result<Bytes, ApiError>>) -> Result<Option<Bytes>, ApiError> {
     let mut pieces = std::pin::pin!(pieces);
     let mut text = BytesMut::new();
@@ -79,10 +80,10 @@ async fn short(pieces: impl Stream<Item = Result<Bytes, ApiError>>) -> Result<Op
     Ok(Some(text.freeze()))
 }
 
-/// How an entity is written in a list; `None`: it is not in it.
+/// Renders an entity as a list item; `None` omits it.
 pub type Item = fn(&Entity) -> serde_json::Result<Option<String>>;
 
-/// The array of what `names` stand for, read as it is needed.
+/// Streams the named entities as a JSON array, reading them on demand.
 pub fn entities(
     entities: &Entities,
     names: &[FullyQualifiedName],
@@ -110,12 +111,12 @@ pub fn entities(
 
 struct Listing {
     entities: Entities,
-    /// Those that were not read.
+    /// Names still to be read.
     names: VecDeque<FullyQualifiedName>,
     is_empty: bool,
 }
 
-/// A text between others.
+/// A stream of one chunk.
 pub fn piece(text: impl Into<Bytes>) -> impl Stream<Item = Result<Bytes, ApiError>> + 'static {
     stream::once(future::ready(Ok(text.into())))
 }

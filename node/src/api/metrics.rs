@@ -1,4 +1,4 @@
-//! What clients ask for and what they get, in numbers.
+//! HTTP request and connection metrics.
 
 use std::time::Duration;
 
@@ -54,7 +54,7 @@ impl HttpMetrics {
     }
 
     pub(super) fn answered(&self, method: &Method, status: StatusCode, took: Duration) {
-        // Clients may call a method anything.
+        // Clients can send any method, so bound the label's cardinality.
         let known = ["GET", "HEAD", "PUT", "POST", "DELETE", "OPTIONS"].into_iter();
         let method = known.clone().find(|known| *known == method.as_str()).unwrap_or("other");
         self.requests.get_or_create(&Answered { method, status: status.as_u16() }).inc();
@@ -67,7 +67,7 @@ impl HttpMetrics {
     }
 }
 
-/// Counted while it exists.
+/// Counts a connection as open until dropped.
 #[derive(Debug)]
 pub(super) struct OpenConnection(Gauge);
 

@@ -1,11 +1,10 @@
-//! HTTP in and out, no decisions: OpenWhisk's API v1.
+//! The HTTP layer of OpenWhisk's API v1.
 //!
-//! [`answer`] is the door: it gives every request its transaction id, verifies the caller and hands over to the route
-//! table [`route`], one file per collection. Routing is ours, not the framework's, because OpenWhisk's is exact about
-//! what others leave to taste: credentials are asked for before it is told that a path does not exist, a method that is
-//! not supported is 404, and a trailing slash means something. `openapi.json` beside `src` describes every route.
+//! [`answer`] is the entry point: it assigns a transaction id, authenticates the caller and dispatches through
+//! [`route`] to one file per collection. Routing bypasses actix-web to match OpenWhisk exactly: authentication precedes
+//! 404, an unsupported method is 404, and trailing slashes are significant. `node/openapi.json` describes every route.
 //!
-//! Source: apache/openwhisk `RestAPIs.scala`, `Controller.scala`; reference `rest-api.md`.
+//! Source: apache/openwhisk `RestAPIs.scala`, `Controller.scala`.
 
 mod actions;
 mod activations;
@@ -57,9 +56,9 @@ use crate::{
     telemetry::{Transaction, in_transaction},
 };
 
-/// Longest URI that is looked at, in bytes.
+/// Maximum URI length in bytes.
 const MAX_URI: usize = 8 << 10;
-/// The prefix of all that needs credentials.
+/// The prefix of all authenticated routes.
 const BASE: &str = "/api/v1";
 
 /// What handlers need of the node. Cheap to clone.
@@ -73,11 +72,11 @@ pub struct AppState {
     pub metrics: HttpMetrics,
     pub serving: Serving,
     pub groups: Groups,
-    /// Without a leader of the cluster, actions that are known are invoked for so long.
+    /// How long known actions can still be invoked while the cluster has no leader.
     pub isolated_serving: Duration,
 }
 
-/// Answers a request; nothing fails beyond this.
+/// Handles a request. Every error becomes a response.
 async fn answer(
     request: HttpRequest,
     payload: Payload,
@@ -97,7 +96,7 @@ async fn answer(
     }
     counting.metrics.answered(&method, response.status(), began.elapsed());
     if request_body.has_more() {
-        // What lies in the framework's buffer comes now. An answer to a part of a request ends the connection.
+        // Let actix-http deliver buffered data: responding to a partly read request closes the connection.
         tokio::task::yield_now().await;
         request_body.has_more();
     }
@@ -136,18 +135,18 @@ async fn answer_as(
     response
 }
 
-/// Before anything of the cluster is read, credentials included. What runs something goes on without a leader, too.
+/// The read barrier before any cluster state is read, including credentials. Invocations can proceed without a leader.
 async fn up_to_date(request: &HttpRequest, state: &AppState) -> Result<Freshness, ApiError> {
     match *request.method() {
         Method::POST => return Ok(state.groups.fresh(state.isolated_serving).await?),
-        // They succeed only if the entities that they were planned on are as they were, and ask the leader before these are a reason to
-        // refuse them.
+        // Writes are conditional on the entities they read, and catch up with the leader before rejecting a request
+        // because of those entities.
         Method::PUT | Method::DELETE if state.groups.has_lease() => return Ok(Freshness::UpToDate),
         _ => {}
     }
     match state.groups.up_to_date(PROPOSE_TIMEOUT).await {
         Ok(()) => Ok(Freshness::UpToDate),
-        // It takes nothing of what others write, and lags behind whoever leads.
+        // With a full disk this node accepts no replication and lags behind the leader.
         Err(_) if state.groups.store().space().is_full() => Err(ApiError::unavailable(messages::DISK_FULL)),
         Err(error) => Err(error.into()),
     }
@@ -169,7 +168,7 @@ fn outside(request: &HttpRequest, state: &AppState) -> Result<HttpResponse, ApiE
         (&Method::GET, "/") => Ok(info::root(state)),
         (&Method::GET, path) if is_api_docs(path) => Ok(info::api_docs()),
         (&Method::GET, "/ping") => Ok(respond::text("pong")),
-        // For whoever distributes requests: a drained node serves still.
+        // A signal for load balancers; a drained node still serves requests.
         (&Method::GET, "/ready") if !state.serving.is_ready() || state.invoker.is_draining() => {
             Err(ApiError::unavailable("node is drained or shutting down; send requests to another node"))
         }
@@ -187,7 +186,7 @@ fn outside(request: &HttpRequest, state: &AppState) -> Result<HttpResponse, ApiE
 
 /// The route table. An empty last segment is a trailing slash.
 async fn route(call: &Call, path: &[&str], body: &mut Body) -> Result<HttpResponse, ApiError> {
-    // Only a last segment can be empty; nothing has no name.
+    // Names are never empty, so only the last segment may be.
     if path.split_last().is_some_and(|(_, before)| before.contains(&"")) {
         return Err(ApiError::no_route());
     }

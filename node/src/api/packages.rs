@@ -21,7 +21,7 @@ use super::{
 
 const COLLECTION: &str = "packages";
 
-/// `GET …/packages`: 200 list or count. Of a foreign namespace what is published, which may be nothing.
+/// `GET …/packages`: 200 list or count. Lists only the published packages of another namespace.
 pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
     let paging = call.query.paging(&call.state, COLLECTION)?;
     let (entities, caller) = (&call.state.entities, &call.caller.namespace);
@@ -29,7 +29,7 @@ pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, Ap
         let total = entities.count_packages(caller, namespace).await?;
         return Ok(respond::count(COLLECTION, paging.counted(total)));
     }
-    // What is sent may have become private since its name was read.
+    // A package may have become private since its name was read.
     let item: large::Item = if namespace == *caller { summary } else { published };
     let names = entities.list_packages(caller, namespace, paging.skip, paging.limit).await?;
     large::in_pieces(call, None, || large::entities(entities, &names, item)).await
@@ -70,8 +70,8 @@ fn contained(entity: &Entity, as_feed: bool) -> serde_json::Result<Option<String
     (action.is_feed() == as_feed).then(|| serde_json::to_string(&action)).transpose()
 }
 
-/// `PUT …/packages/{name}?overwrite=`: 200 the package as it is now · 400 · 403 · 409 it is there, is something else,
-/// or changed meanwhile · 413 · 422 bound to itself.
+/// `PUT …/packages/{name}?overwrite=`: 200 the stored package · 400 · 403 · 409 already exists, wrong entity type or
+/// concurrent update · 413 · 422 bound to itself.
 pub async fn put(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
     let entities = &call.state.entities;
     entities.up_to_date().await?;
@@ -82,10 +82,10 @@ pub async fn put(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Resu
         let content = PackageBody::content(&members)?;
         let size = |entries: &Option<Parameters>| entries.as_ref().map_or(0, Parameters::size);
         let sizes = (size(&content.parameters), size(&content.annotations));
-        // Who makes several mistakes is told the others first.
+        // Defer errors in the settings: the checks below take precedence.
         Ok((sizes, content.with_settings(&members)))
     });
-    let (((parameters, annotations), body), _room) = decoded.await?;
+    let (((parameters, annotations), body), _permit) = decoded.await?;
     let limits = entities.limits(&call.caller.namespace).await?;
     let measured = [
         ("parameters", parameters, limits.sizes.parameters),

@@ -21,13 +21,13 @@ use whisp_cluster::raft::Freshness;
 
 use super::error::ApiError;
 
-/// Without a charset: wskdeploy does not know one in lower case.
+/// No charset: wskdeploy does not recognize one in lower case.
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=UTF-8");
 pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 const ACTIVATION_ID: HeaderName = HeaderName::from_static("x-openwhisk-activation-id");
 
-/// The node had no leader to ask, and an older version may have answered.
+/// Set when the node could not reach a leader and may have used an outdated revision.
 const STALE: HeaderName = HeaderName::from_static("x-whisp-stale");
 
 const ALLOW_HEADERS: HeaderValue =
@@ -58,7 +58,7 @@ pub fn json<T: Serialize + ?Sized>(status: StatusCode, value: &T) -> HttpRespons
     }
 }
 
-/// Only a stored text that is not JSON can do that, and only JSON is stored.
+/// Reports a serialization failure. Only invalid stored JSON can cause one, which should never exist.
 pub fn json_error(error: serde_json::Error) -> ApiError {
     tracing::error!(%error, "failed to serialize response as JSON");
     ApiError::default_of(ErrorCode::Internal)
@@ -88,7 +88,7 @@ pub fn ok<T: Serialize + ?Sized>(value: &T) -> HttpResponse {
     json(StatusCode::OK, value)
 }
 
-/// JSON that is written as it goes. An error in `json` breaks the connection, so that nobody takes a part for the whole.
+/// Streams JSON. An error aborts the connection, so that the client detects the truncation.
 pub fn stream(json: impl Stream<Item = Result<Bytes, io::Error>> + 'static) -> HttpResponse {
     let mut response = HttpResponse::Ok().streaming(json);
     response.headers_mut().insert(CONTENT_TYPE, JSON);
@@ -127,13 +127,13 @@ pub fn name_activation(response: &mut HttpResponse, id: &ActivationId) {
     }
 }
 
-/// What a 401 must say.
+/// Adds the `WWW-Authenticate` header that a 401 requires.
 pub fn challenge(response: &mut HttpResponse) {
     const BASIC: HeaderValue = HeaderValue::from_static(r#"Basic realm="OpenWhisk secure realm",charset=UTF-8"#);
     response.headers_mut().insert(WWW_AUTHENTICATE, BASIC);
 }
 
-/// What every response has.
+/// Adds the headers common to all responses.
 pub fn finish(response: &mut HttpResponse, transaction: &TransactionId, under_api: bool) {
     let headers = response.headers_mut();
     // A transaction id is made of letters and digits or came in a header.

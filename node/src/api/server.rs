@@ -1,4 +1,4 @@
-//! The HTTP server, and whether it takes requests.
+//! The HTTP server and its readiness state.
 
 use std::{
     net::TcpListener,
@@ -23,7 +23,7 @@ use tokio::net::TcpStream;
 use super::{
     AppState, answer,
     body::BodyBudget,
-    connection::{Guarded, Patience},
+    connection::{Guarded, Timeouts},
 };
 use crate::config::Http;
 
@@ -31,10 +31,10 @@ use crate::config::Http;
 const LARGE_BODIES: ByteSize = ByteSize::mib(160);
 /// Seconds that open connections get to end when the server stops.
 const SHUTDOWN_SECONDS: u64 = 5;
-/// A client that has more to send than is wanted gets this long to read why.
+/// Time for a client that is still sending a rejected body to read the response.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Whether the node takes requests; shared by all that ask.
+/// The node's shared readiness state.
 #[derive(Debug, Clone, Default)]
 pub struct Serving(Arc<AtomicU8>);
 
@@ -43,9 +43,9 @@ const READY: u8 = 1;
 const DRAINING: u8 = 2;
 
 impl Serving {
-    /// Everything works.
+    /// Marks startup as complete.
     pub fn ready(&self) {
-        // Not if it drains already.
+        // A draining node stays draining.
         let _ = self.0.compare_exchange(STARTING, READY, Ordering::SeqCst, Ordering::SeqCst);
     }
 
@@ -71,7 +71,7 @@ impl Serving {
 pub fn serve(config: &Http, state: AppState, listeners: Vec<TcpListener>) -> std::io::Result<Server> {
     let metrics = state.metrics.clone();
     let (state, bodies) = (Data::new(state), Data::new(BodyBudget::new(LARGE_BODIES, config.body_timeout)));
-    let patience = Patience { head: config.head_timeout, answer: config.body_timeout };
+    let timeouts = Timeouts { head: config.head_timeout, answer: config.body_timeout };
     let keep_alive = config.keep_alive;
     let mut server = ServerBuilder::new()
         .workers(config.workers)
@@ -82,7 +82,7 @@ pub fn serve(config: &Http, state: AppState, listeners: Vec<TcpListener>) -> std
     for listener in listeners {
         let (state, bodies, stopping) = (state.clone(), bodies.clone(), stopping.clone());
         let metrics = metrics.clone();
-        // What `actix_web::HttpServer` does, around connections that are guarded.
+        // Equivalent to `actix_web::HttpServer`, with each connection wrapped in `Guarded`.
         server = server.listen("api", listener, move || {
             let app = App::new().app_data(state.clone()).app_data(bodies.clone()).default_service(web::to(answer));
             let stopping = stopping.clone();
@@ -92,7 +92,7 @@ pub fn serve(config: &Http, state: AppState, listeners: Vec<TcpListener>) -> std
                     async move { stopping.notified().await }
                 })
                 .keep_alive(keep_alive)
-                // Ours, for every head.
+                // Disabled: `Guarded` applies a timeout to every head.
                 .client_request_timeout(Duration::ZERO)
                 .client_disconnect_timeout(DISCONNECT_TIMEOUT)
                 .on_connect_ext(|connection: &Guarded, of_connection: &mut Extensions| {
@@ -104,7 +104,7 @@ pub fn serve(config: &Http, state: AppState, listeners: Vec<TcpListener>) -> std
                 let connection = metrics.connected();
                 async move {
                     let peer = stream.peer_addr().ok();
-                    Ok((Guarded::new(stream, patience, connection), peer))
+                    Ok((Guarded::new(stream, timeouts, connection), peer))
                 }
             })
             .and_then(http)
@@ -113,8 +113,8 @@ pub fn serve(config: &Http, state: AppState, listeners: Vec<TcpListener>) -> std
     Ok(server.run())
 }
 
-/// As configured, while half of the `descriptors` that this process may have is left to all else: a database that cannot
-/// open a file ends the node.
+/// The configured limit, capped so that half of the file `descriptors` remain for other uses: the node exits if its
+/// database cannot open a file.
 fn connections_per_worker(config: &Http, descriptors: u64) -> usize {
     let most = usize::try_from(descriptors / 2).unwrap_or(usize::MAX) / config.workers;
     if most < config.connections_per_worker {
@@ -127,7 +127,7 @@ fn connections_per_worker(config: &Http, descriptors: u64) -> usize {
     config.connections_per_worker.min(most).max(1)
 }
 
-/// How many this process may have; the node raised it as far as it can.
+/// The open file limit, which the node has already raised as far as it can.
 fn descriptors() -> u64 {
     rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(u64::MAX)
 }

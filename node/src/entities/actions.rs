@@ -1,7 +1,7 @@
-//! The collection of actions: create, update, get, delete, list. What a `PUT` makes of what is stored is in `put.rs`.
+//! Action operations: create, update, get, delete, list. `actions/put.rs` plans a `PUT`.
 //!
-//! Every write is optimistic: read what is stored, decide, and propose the outcome on the condition that it is still
-//! stored. Who loses the race is told so.
+//! Writes use optimistic concurrency: each is conditional on the revision it read, and the loser of a race gets a
+//! conflict.
 
 mod put;
 
@@ -16,13 +16,13 @@ use protocol::{
 pub use self::put::PutAction;
 use self::put::{Planned, PlannedCode};
 use super::{
-    AtHand, Entities, EntityError, Source,
+    CachedSource, Entities, EntityError, Source,
     lists::Page,
     reach::{Reached, reach},
     resolve::entity_with_code,
 };
 
-/// How often one write is tried whose package, or the voters that stored its code, were others when it was applied.
+/// Maximum attempts for a write whose package, or the voter set that stored its code, changes before it is applied.
 const TRIES: usize = 5;
 
 /// An action with its code as stored, if it has any.
@@ -30,13 +30,13 @@ const TRIES: usize = 5;
 pub struct ActionWithCode {
     pub action: Action,
     pub code: Option<Bytes>,
-    /// What it inherits merged in; `None`: nothing is to be shown but its own.
+    /// Parameters including inherited ones; `None` shows only the action's own.
     pub merged: Option<Parameters>,
     pub binding: Option<FullyQualifiedName>,
 }
 
 impl Entities {
-    /// May actions be written where `name` lies? Asked before the body is looked at.
+    /// Checks that `caller` may write to the namespace and package of `name`. Called before the body is read.
     ///
     /// # Errors
     /// Not the caller's (403); its package is missing (404), a binding (400), no package (409).
@@ -48,7 +48,7 @@ impl Entities {
         self.reading_twice(move |entities| entities.home(package.clone())).await.map(drop)
     }
 
-    /// That `package` is still what it is now: one that actions can be written to.
+    /// Checks that `package` can hold actions and returns the condition that it is unchanged.
     fn home(&self, package: FullyQualifiedName) -> Result<Condition, EntityError> {
         match self.0.meta.entity(&package)? {
             Some((_, Entity::Package(package))) if package.binding.is_some() => {
@@ -60,7 +60,7 @@ impl Entities {
         }
     }
 
-    /// Bytes of the code of `name` that an answer shows, if it is a file; else it is little.
+    /// The size of the action's code blob in bytes. Inline code is small and counts as 0.
     ///
     /// # Errors
     /// If the store cannot be read.
@@ -80,19 +80,19 @@ impl Entities {
     /// # Errors
     /// What `PUT` refuses after its body was decoded.
     pub async fn put_action(&self, name: FullyQualifiedName, put: PutAction) -> Result<ActionWithCode, EntityError> {
-        // Before large code is stored: that is not part of the write.
-        self.check_room()?;
+        // Check early: large code is stored before the transaction.
+        self.check_disk_space()?;
         let limits = self.limits(&name.path.namespace).await?;
         put::check_content(&put, &limits, &self.0.limits)?;
-        // Most are read and planned here: another thread would have to wake up, and then this one again.
-        let at_hand = if put.is_brief() { entity_with_code(&AtHand(&self.0.meta), &name).ok() } else { None };
-        let is_brief = at_hand.is_some();
-        let mut stored = match at_hand {
+        // Read and plan small requests on this thread, which saves two thread wakeups.
+        let cached = if put.is_brief() { entity_with_code(&CachedSource(&self.0.meta), &name).ok() } else { None };
+        let is_brief = cached.is_some();
+        let mut stored = match cached {
             Some(stored) => stored,
             None => self.stored(&name).await?,
         };
         if !put.suits(stored.as_ref().map(|(_, entity, _)| entity)) {
-            // Before it is refused.
+            // Catch up with the leader before rejecting the request.
             self.up_to_date().await?;
             stored = self.stored(&name).await?;
         }
@@ -111,12 +111,12 @@ impl Entities {
             PlannedCode::None => (None, None),
             PlannedCode::Inline(code) => (Some(code), None),
             PlannedCode::New(named, code) => (Some(code), Some(named)),
-            // What cannot be shown is not changed.
+            // Read first, so that the action stays unchanged if the response cannot be built.
             PlannedCode::Stored(named) => (Some(self.0.blobs.read(&named).await?), None),
         };
         let own_conditions = txn.conditions.len();
         for _ in 0..TRIES {
-            // The package may change, as long as it stays one.
+            // The package may be updated concurrently, as long as it remains a package.
             txn.conditions.truncate(own_conditions);
             if let Some(package) = package.clone() {
                 let home = self.reading_twice(move |entities| entities.home(package.clone()));
@@ -135,7 +135,7 @@ impl Entities {
         Err(EntityError::conflict(messages::CONCURRENT_MODIFICATION))
     }
 
-    /// The entity `name` with its inline code, wherever it lies.
+    /// Reads the entity `name` and its inline code, from disk if necessary.
     async fn stored(
         &self,
         name: &FullyQualifiedName,
@@ -144,8 +144,8 @@ impl Entities {
         self.reading(move |entities| entity_with_code(&entities.0.meta, &name)).await
     }
 
-    /// Does `txn`, whose action names `code` as a file: a majority of the voters has that before, and they are the voters
-    /// still when the write is applied. Else the others may never have heard of it.
+    /// Stores `code` on a majority of voters, then commits `txn` on the condition that the voter set is unchanged. A
+    /// different set might not have the blob.
     async fn write_with_file(
         &self,
         named: &CodeRef,
@@ -187,7 +187,7 @@ impl Entities {
         let code = match (code, action.exec.code()) {
             (None, Some(file)) => match self.0.blobs.read(file).await {
                 Ok(code) => Some(code),
-                // What cannot be shown must be deletable all the same.
+                // An action with unreadable code must still be deletable.
                 Err(error) => {
                     tracing::warn!(action = %name, %error, "failed to read code of the action being deleted");
                     None
@@ -228,7 +228,7 @@ impl Entities {
     /// How many [`Entities::list_actions`] would list.
     ///
     /// # Errors
-    /// The same.
+    /// As for [`Entities::list_actions`].
     pub async fn count_actions(&self, caller: &EntityName, home: ActionsHome) -> Result<u64, EntityError> {
         let caller = caller.clone();
         self.reading(move |entities| {

@@ -1,4 +1,4 @@
-//! What an action is called with: stored parameters below the payload, merged by key on the JSON text.
+//! Builds an action's arguments by merging the payload over the stored parameters, by key, on the JSON text.
 
 use std::{borrow::Cow, collections::HashSet};
 
@@ -19,11 +19,11 @@ use super::{
 pub struct Arguments {
     /// A JSON object, for `/run`.
     pub run: RawJson,
-    /// What the payload replaces in the environment of `/init`: name and text. The rest is as it is stored by then.
+    /// The payload's overrides for the `/init` environment, as name and value. Stored values are added at run time.
     pub init_env: Vec<(String, String)>,
 }
 
-/// Why an action cannot be called so.
+/// Why a payload is invalid for an action.
 #[derive(Debug, thiserror::Error)]
 pub enum ArgumentsError {
     #[error(transparent)]
@@ -50,7 +50,7 @@ impl ResolvedAction {
             return Ok(Arguments { run: members.to_json(payload), init_env: Vec::new() });
         }
 
-        // By place in `parameters`: the payload's value for it. The last of equal keys stands.
+        // The payload's values by index in `parameters`. The last duplicate key wins.
         let mut given: Vec<Option<&str>> = vec![None; parameters.len()];
         let mut withheld = false;
         for (key, value) in members.iter() {
@@ -84,8 +84,8 @@ impl ResolvedAction {
         Ok(Arguments { run: run.into_json(), init_env })
     }
 
-    /// `arguments`, as [`ResolvedAction::arguments`] made them, with the encrypted parameters that the payload did not
-    /// replace, in the clear. To be called by who runs the action, and not to be kept.
+    /// Adds the decrypted parameters that the payload did not override to `arguments` from
+    /// [`ResolvedAction::arguments`]. Call it only to run the action, and never store the result.
     ///
     /// # Errors
     /// [`UnlockError`]
@@ -93,7 +93,7 @@ impl ResolvedAction {
         if !self.has_locked {
             return Ok(Cow::Borrowed(arguments));
         }
-        // What is no object, such as the array that a step of a sequence answered, stands for all arguments.
+        // A non-object, such as an array returned by a sequence step, replaces all arguments.
         let Ok(members) = Members::parse(arguments) else { return Ok(Cow::Borrowed(arguments)) };
         let mut all = ObjectWriter::new(String::with_capacity(arguments.len() + 256));
         let given: HashSet<&str> = members.iter().map(|(key, _)| key).collect();
@@ -104,8 +104,8 @@ impl ResolvedAction {
         Ok(Cow::Owned(all.finish()))
     }
 
-    /// `env`, as [`ResolvedAction::arguments`] made it, with the init parameters that the payload did not replace: those of
-    /// this very action, whatever was stored when the work was accepted, as others get the container after it.
+    /// Adds the init parameters that the payload did not override to `env` from [`ResolvedAction::arguments`]. They
+    /// come from this revision, not the one current at acceptance, because later activations reuse the container.
     ///
     /// # Errors
     /// [`UnlockError`]
@@ -130,7 +130,7 @@ fn environment_text(json: &str) -> String {
     match json.trim() {
         "null" => String::new(),
         text if text.starts_with('"') => {
-            // It was checked to be JSON; should it not be, the text as it came is the best there is.
+            // The text was validated as JSON; if decoding still fails, use it verbatim.
             serde_json::from_str(text).unwrap_or_else(|_| text.to_owned())
         }
         text => compact(text).into_owned(),

@@ -1,8 +1,8 @@
-//! A bounded cache of what was read from a store that changes meanwhile.
+//! A bounded read cache for a store with concurrent writes.
 //!
-//! The store's writer calls [`ReadCache::invalidate`] after a write can be read and before it is answered. A reader takes
-//! a [`Ticket`] *before* it reads and hands it over with the result, which is kept only if nothing that it was made of
-//! was invalidated since. So whoever looks after a write was answered never finds what was there before it.
+//! The writer calls [`ReadCache::invalidate`] after a write becomes readable and before it is acknowledged. A reader
+//! takes a [`Ticket`] *before* reading, and its result is cached only if no dependency was invalidated since. A lookup
+//! after an acknowledged write therefore never returns the old value.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -12,28 +12,28 @@ use std::{
 
 use parking_lot::RwLock;
 
-/// Invalidations that are remembered to judge reads that are under way. A read that takes longer is not kept.
-const REMEMBERED: usize = 1024;
+/// Length of the invalidation history. A read that spans more invalidations is not cached.
+const HISTORY_LEN: usize = 1024;
 
 /// Values by key, each made of stored documents that have keys of the same type.
 #[derive(Debug)]
 pub(super) struct ReadCache<K, V> {
     state: RwLock<State<K, V>>,
-    /// Sum of the weights that is kept, in bytes.
+    /// Maximum total weight.
     capacity: usize,
 }
 
 #[derive(Debug)]
 struct State<K, V> {
     entries: HashMap<K, Entry<K, V>>,
-    /// Which entries were made of a document.
+    /// The entries that depend on each document.
     dependents: HashMap<K, Vec<K>>,
     /// Keys in the order in which eviction looks at them; may name keys that are gone.
     order: VecDeque<K>,
     weight: usize,
     /// Counts invalidations.
     epoch: u64,
-    /// Tickets older than this are worth nothing.
+    /// Older tickets are invalid.
     floor: u64,
     /// The last invalidations; the newest has number `epoch`.
     recent: VecDeque<K>,
@@ -44,7 +44,7 @@ struct Entry<K, V> {
     value: V,
     made_of: Vec<K>,
     weight: usize,
-    /// Used since eviction last looked.
+    /// Accessed since the last eviction pass.
     used: AtomicBool,
 }
 
@@ -100,7 +100,7 @@ impl<K: Hash + Eq + Clone, V: Clone> ReadCache<K, V> {
         let mut state = self.state.write();
         state.epoch += 1;
         state.recent.push_back(key.clone());
-        if state.recent.len() > REMEMBERED {
+        if state.recent.len() > HISTORY_LEN {
             state.recent.pop_front();
         }
         for dependent in state.dependents.remove(key).unwrap_or_default() {
@@ -127,7 +127,7 @@ impl<K: Hash + Eq + Clone, V> State<K, V> {
         if begun < self.floor || since > self.recent.len() as u64 {
             return false;
         }
-        // At most `REMEMBERED`, so it fits.
+        // At most `HISTORY_LEN`, so it fits.
         let mut later = self.recent.iter().rev().take(since as usize);
         !later.any(|changed| made_of.contains(changed))
     }
@@ -145,7 +145,7 @@ impl<K: Hash + Eq + Clone, V> State<K, V> {
         }
     }
 
-    /// Second chance: what was used since the last look stays for another round.
+    /// Second-chance eviction: an entry accessed since the last pass survives this one.
     fn evict(&mut self, capacity: usize) {
         while self.weight > capacity {
             let Some(key) = self.order.pop_front() else { return };
@@ -155,7 +155,7 @@ impl<K: Hash + Eq + Clone, V> State<K, V> {
                 Some(_) => self.remove(&key),
             }
         }
-        // Keys that were invalidated and came back are in the queue twice; keep it in proportion.
+        // Invalidated and reinserted keys are queued twice; deduplicate to bound the queue.
         if self.order.len() > 2 * self.entries.len() + 64 {
             let mut seen = std::collections::HashSet::new();
             let entries = &self.entries;
@@ -196,7 +196,7 @@ mod tests {
     fn a_read_that_takes_too_long_to_judge_is_not_kept() {
         let cache = ReadCache::new(100);
         let ticket = cache.begin();
-        (0..=REMEMBERED).for_each(|other| cache.invalidate(&other));
+        (0..=HISTORY_LEN).for_each(|other| cache.invalidate(&other));
         cache.insert(ticket, usize::MAX, 1, vec![usize::MAX], 1);
         assert_eq!(cache.get(&usize::MAX), None);
         let ticket = cache.begin();

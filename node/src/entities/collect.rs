@@ -1,4 +1,4 @@
-//! Removes code that no action names any more.
+//! Garbage collection of unreferenced code blobs.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ pub use whisp_cluster::entities::{code_file, named_code};
 
 use super::{Entities, EntityError};
 
-/// Time between two looks. Code stays for a day, so one more hour does not matter.
+/// Collection interval. Unreferenced code is kept for a day, so one more hour does not matter.
 const PERIOD: Duration = Duration::from_secs(3600);
 
-/// Looks at start and then once an hour, for as long as the node runs.
+/// Collects at startup and then hourly. Never returns.
 pub async fn run(entities: Entities) {
     let mut ticks = tokio::time::interval(PERIOD);
     loop {
@@ -24,7 +24,7 @@ pub async fn run(entities: Entities) {
 }
 
 impl Entities {
-    /// Removes code files that no action has named for 24 hours, and answers how many. Idempotent; may take long.
+    /// Removes code blobs that have been unreferenced for 24 hours and returns their count. Idempotent; may be slow.
     ///
     /// # Errors
     /// If entities or files cannot be read; then no file is removed that an action might name.

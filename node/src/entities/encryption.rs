@@ -1,11 +1,11 @@
-//! Values of parameters that are stored encrypted: with which key, and in which form.
+//! Encryption of parameter values at rest.
 //!
-//! The form is OpenWhisk's, which therefore can read what is stored here and the other way round: AES in Galois/counter
-//! mode over the JSON text of the value; in base64 the length of the nonce (four bytes, big-endian), the nonce, the
-//! ciphertext and its tag of 16 bytes. The id of the key stands beside it, in the parameter's `encryption`.
+//! The format is interchangeable with OpenWhisk's: AES-GCM over the value's JSON text, stored as base64 of the nonce
+//! length (four bytes, big-endian), the nonce, the ciphertext and a 16-byte tag. The parameter's `encryption` field
+//! holds the key id.
 //!
-//! Values are encrypted when an action or package is written and decrypted when a container runs it. What is kept of
-//! accepted work in between has none of them.
+//! Values are encrypted when an action or package is written, and decrypted when the action runs. Persisted accepted
+//! work does not contain them.
 //!
 //! Source: apache/openwhisk `ParameterEncryption.scala`, `application.conf` (`parameter-storage`).
 
@@ -36,19 +36,19 @@ enum Cipher {
     Aes256(Box<AesGcm<Aes256, U128>>),
 }
 
-/// Why there is no [`Keyring`].
+/// An invalid key configuration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KeyringError {
     #[error("invalid key id '{0}': expected aes-128 or aes-256, optionally followed by a slash and a name")]
     Id(String),
-    /// Says nothing of the key itself.
+    /// The message never includes key material.
     #[error("the key '{id}' is not base64 of {bytes} bytes")]
     Key { id: String, bytes: usize },
     #[error("there is no key '{0}'")]
     Missing(String),
 }
 
-/// Why a value cannot be read. For the caller, who sees key and id in the action as well.
+/// A decryption failure. Safe to show to the caller, who can also see the parameter name and key id in the action.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UnlockError {
     #[error("The parameter '{parameter}' is encrypted with the key '{id}', which is not configured.")]
@@ -78,13 +78,13 @@ impl Keyring {
         Ok(Self { current, keys: Arc::new(keys) })
     }
 
-    /// Is what is written now encrypted?
+    /// Whether new values are encrypted.
     pub fn locks(&self) -> bool {
         self.current.is_some()
     }
 
-    /// `parameters` as they are to be stored. Those that are encrypted already stay as they are, so that a client can
-    /// write back what it has read; a parameter without a value has none to hide, and stays one without.
+    /// Encrypts `parameters` for storage. Skips null values, and already encrypted ones so that a client can write back
+    /// what it read.
     pub fn lock(&self, mut parameters: Parameters) -> Parameters {
         if let Some((id, cipher)) = self.current.as_ref().and_then(|id| self.keys.get_key_value(id)) {
             for parameter in &mut parameters.0 {
@@ -129,7 +129,7 @@ impl fmt::Debug for Keyring {
     }
 }
 
-/// Bits of the keys of `id`; `None`: it is none of ours.
+/// The key size of `id` in bits, or `None` for an unknown scheme.
 fn scheme(id: &str) -> Option<usize> {
     let (scheme, name) = match id.split_once('/') {
         Some((scheme, name)) => (scheme, Some(name)),

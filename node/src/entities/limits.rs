@@ -1,4 +1,4 @@
-//! The limits of namespaces, as they are in effect.
+//! Effective namespace limits.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ impl Default for LimitsCache {
 }
 
 impl Entities {
-    /// What holds for `namespace`. Leaves the thread only if it is not known yet.
+    /// The effective limits of `namespace`. Uses the blocking pool only on a cache miss.
     ///
     /// # Errors
     /// If the store cannot be read.
@@ -31,8 +31,8 @@ impl Entities {
         self.reading(move |entities| entities.read_limits(&namespace)).await
     }
 
-    /// What holds for `namespace` while its activations run. A namespace that is not in memory costs a look into the
-    /// store's own cache; one whose limits cannot be read has the system's, as what was accepted must end somehow.
+    /// The effective limits for running activations. A cache miss reads the store synchronously. Falls back to the
+    /// system limits on error, because accepted work must finish.
     pub fn limits_in_effect(&self, namespace: &EntityName) -> Arc<EffectiveLimits> {
         let limits = match self.0.caches.limits.0.get(namespace) {
             Some(limits) => Ok(limits),

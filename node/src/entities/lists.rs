@@ -1,4 +1,4 @@
-//! Lists: first the names, then what they name, some at a time: all entities of a namespace can be gigabytes.
+//! Entity listing. Reads names first and then entities in batches, because a namespace can hold gigabytes.
 
 use std::{collections::VecDeque, ops::ControlFlow};
 
@@ -9,7 +9,7 @@ use super::{Entities, EntityError};
 /// Bytes of stored entities that are read at once; one larger entity is read alone.
 const AT_ONCE: usize = 256 << 10;
 
-/// Names behind the first `skip`, until there are `limit`.
+/// Collects up to `limit` names after skipping `skip`.
 #[derive(Debug)]
 pub(super) struct Page {
     skip: usize,
@@ -38,7 +38,7 @@ impl Page {
 }
 
 impl Entities {
-    /// The first of `names`, as many as are read at once, and the other names. Who is gone by now is left out.
+    /// Reads one batch from the front of `names` and returns it with the remaining names. Skips deleted entities.
     ///
     /// # Errors
     /// If the store cannot be read.

@@ -1,10 +1,15 @@
-//! Logic of the entities: what may be written, how names resolve, how parameters merge.
+//! Entity logic: validation, name resolution and parameter merging.
 //!
-//! [`Entities`] is the door. `actions.rs` and `packages.rs` hold what may be done to a collection, each a decision on
-//! what is stored followed by one conditional write; `resolve.rs` finds what a name stands for, `arguments.rs` merges
-//! what an action is called with; `lists.rs` reads pages of a collection. `cache.rs` keeps resolved actions right while writes go on; `limits.rs` does so for
-//! namespaces. `encryption.rs` hides stored values of parameters. `manifest.rs` reads the runtimes manifest and `kinds.rs` finds what of it can be used here;
-//! `code.rs` keeps code that is too large for the log.
+//! [`Entities`] is the entry point.
+//!
+//! - `actions`, `packages`: operations on a collection; each write is one conditional transaction.
+//! - `resolve`, `resolved`, `reach`: name resolution and package access control.
+//! - `arguments`, `encryption`: parameter merging and encryption at rest.
+//! - `cache`, `limits`: the read cache and effective namespace limits.
+//! - `lists`: pagination.
+//! - `collect`: garbage collection of code blobs.
+//!
+//! [`manifest`] and [`kinds`] are re-exported from `whisp-containers`, [`code`] from `whisp-cluster`.
 
 pub mod actions;
 pub mod arguments;
@@ -38,7 +43,7 @@ pub use whisp_containers::{kinds, manifest};
 
 use self::{encryption::Keyring, limits::LimitsCache, resolve::ActionCache};
 
-/// What is kept in memory of entities. Made before the Raft groups, which tell it what they apply.
+/// The entity caches. Created before the Raft groups, which notify them of applied changes.
 #[derive(Debug, Default)]
 pub struct EntityCaches {
     actions: ActionCache,
@@ -46,7 +51,8 @@ pub struct EntityCaches {
 }
 
 impl EntityCaches {
-    /// Forgets what `changes` made out of date. Called after they are readable and before they are answered.
+    /// Invalidates entries affected by `changes`. Called after the changes are readable and before they are
+    /// acknowledged.
     pub fn meta_applied(&self, changes: &[MetaChange]) {
         for change in changes {
             match change {
@@ -81,7 +87,7 @@ struct Inner {
 }
 
 impl Entities {
-    /// `caches`: the ones whose [`EntityCaches::meta_applied`] hears of everything that `groups` apply.
+    /// [`EntityCaches::meta_applied`] must be called on `caches` for every change that `groups` apply.
     pub fn new(
         groups: Groups,
         caches: Arc<EntityCaches>,
@@ -102,20 +108,20 @@ impl Entities {
         &self.0.limits
     }
 
-    /// What encrypted parameters are read with.
+    /// The parameter encryption keys.
     pub fn keyring(&self) -> &Keyring {
         &self.0.keyring
     }
 
-    /// Refuses what would be written to a disk that is almost full. Users and limits are not refused: they are few, and a key
-    /// may have to be blocked at any time.
-    fn check_room(&self) -> Result<(), EntityError> {
+    /// Rejects entity writes while the disk is almost full. Users and limits are exempt: they are few, and blocking a
+    /// key must always be possible.
+    fn check_disk_space(&self) -> Result<(), EntityError> {
         if self.0.groups.store().space().is_short() { Err(EntityError::NoSpace) } else { Ok(()) }
     }
 
-    /// Does `txn` if its conditions hold. `Err` inside: the index of the one that did not.
+    /// Commits `txn` if its conditions hold. The inner `Err` is the index of the failed condition.
     async fn write(&self, txn: MetaTxn) -> Result<Result<Revision, u32>, EntityError> {
-        self.check_room()?;
+        self.check_disk_space()?;
         match self.0.groups.propose_meta(MetaCommand::Write(txn)).await? {
             MetaReply::Written { revision } => Ok(Ok(revision)),
             MetaReply::ConditionFailed { index } => Ok(Err(index)),
@@ -123,16 +129,16 @@ impl Entities {
         }
     }
 
-    /// Waits until everything is here that anybody can have seen. Requests that write begin with what was answered, which is less; so
-    /// this comes before a refusal for what is stored.
+    /// Waits until this node has applied every write that any client may have observed. Write requests start with only
+    /// the acknowledged writes, so they call this before rejecting a request based on stored state.
     ///
     /// # Errors
-    /// If no leader says so in time.
+    /// If no leader confirms in time.
     pub async fn up_to_date(&self) -> Result<(), EntityError> {
         Ok(self.0.groups.up_to_date(PROPOSE_TIMEOUT).await?)
     }
 
-    /// As [`Self::reading`], but what `read` refuses it looks at again, up to date.
+    /// Like [`Self::reading`], but if `read` rejects the request, catches up with the leader and retries once.
     async fn reading_twice<T: Send + 'static>(
         &self,
         read: impl Fn(&Self) -> Result<T, EntityError> + Clone + Send + 'static,
@@ -146,7 +152,7 @@ impl Entities {
         }
     }
 
-    /// Runs `read`, which may wait for the disk, where that holds nobody up.
+    /// Runs `read` on the blocking pool.
     async fn reading<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Self) -> Result<T, EntityError> + Send + 'static,
@@ -180,10 +186,10 @@ impl Source for MetaReader {
     }
 }
 
-/// Reads what takes no look at the disk and is short. For the rest it has an error.
-struct AtHand<'a>(&'a MetaReader);
+/// Reads only small values that need no disk I/O, and fails for all others.
+struct CachedSource<'a>(&'a MetaReader);
 
-impl Source for AtHand<'_> {
+impl Source for CachedSource<'_> {
     fn entity(&self, name: &FullyQualifiedName) -> Result<Option<(Revision, Entity)>, EntityError> {
         match self.0.get_at_hand(&MetaKey::Entity(name.clone()))? {
             None => Ok(None),

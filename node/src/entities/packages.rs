@@ -19,16 +19,16 @@ use super::{
 
 /// The one name that no package may have: it stands for "no package" in paths of web actions.
 const RESERVED: &str = "default";
-/// The annotation that bindings have from the server.
+/// The annotation that the server adds to bindings.
 const BINDING: &str = "binding";
 
 /// A package with what is in it.
 #[derive(Debug, Clone)]
 pub struct PackageWithContents {
     pub package: Package,
-    /// The provider's, overlaid by the binding's own.
+    /// The provider's parameters, overridden by the binding's.
     pub parameters: Parameters,
-    /// The provider's.
+    /// The provider's actions.
     pub actions: Vec<FullyQualifiedName>,
 }
 
@@ -74,7 +74,7 @@ impl Entities {
                     Some(_) => return Err(EntityError::conflict(messages::WRONG_COLLECTION)),
                 };
                 let planned = plan_put(name, body, binding, known, &entities.0.keyring, clock::unix_ms())?;
-                // Not before it is known whether a package may become a binding at all.
+                // The error for converting a package into a binding takes precedence.
                 if to_binding { Err(EntityError::bad_request(messages::BINDING_TO_BINDING)) } else { Ok(planned) }
             })
             .await?;
@@ -225,7 +225,7 @@ fn resolved(binding: Binding, namespace: &EntityName) -> Binding {
     if binding.namespace.is_placeholder() { Binding { namespace: namespace.clone(), ..binding } } else { binding }
 }
 
-/// May the caller read what is to be bound to? That comes before existence. True: it is a binding itself.
+/// Checks access to the binding's target, then its existence. Returns whether the target is itself a binding.
 fn check_provider(source: &impl Source, name: &FullyQualifiedName, binding: &Binding) -> Result<bool, EntityError> {
     let provider = binding.fqn();
     if provider == *name {
@@ -240,7 +240,7 @@ fn check_provider(source: &impl Source, name: &FullyQualifiedName, binding: &Bin
     }
 }
 
-/// The package that `body` makes of what is `known`, or of nothing, and how to write it.
+/// Applies `body` to the `known` package, if any, and builds the transaction.
 fn plan_put(
     name: FullyQualifiedName,
     body: PackageBody,

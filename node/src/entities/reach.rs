@@ -1,5 +1,5 @@
-//! Who may read what a package holds: its owner, everybody if it is published; through a binding its owner only, as
-//! long as the package behind it may be read.
+//! Package access control. A package is readable by its owner, and by everyone if published. A binding is readable only
+//! by its owner, and only while its provider is readable.
 
 use protocol::{
     EntityName, ErrorCode, FullyQualifiedName,
@@ -9,7 +9,7 @@ use protocol::{
 
 use super::{EntityError, Source};
 
-/// A package that may be read, and the one it stands for.
+/// A readable package or binding, with its provider.
 #[derive(Debug, Clone)]
 pub(super) struct Reached {
     pub package: Package,
@@ -17,14 +17,14 @@ pub(super) struct Reached {
     pub provider: Option<Package>,
 }
 
-/// Why a package cannot be read. How it is told depends on what was asked for.
+/// Why a package cannot be read. The API error depends on the requested resource.
 #[derive(Debug)]
 pub(super) enum Unreachable {
-    /// One's own, and it is not there; or one's own binding leads nowhere in one's own namespace.
+    /// The package, or the binding's provider, is missing from the caller's namespace.
     Missing,
-    /// One's own, and no package.
+    /// The caller's entity is not a package.
     NotAPackage,
-    /// Somebody else's, and private, missing or a binding. Which it is remains a secret.
+    /// In another namespace, and private, missing or a binding. The cases are deliberately indistinguishable.
     Forbidden,
     Circular,
     Failed(EntityError),
@@ -77,8 +77,8 @@ pub(super) fn reach(
     let provider = match &package.binding {
         None => None,
         Some(binding) if binding.fqn() == *name => return Err(Unreachable::Circular),
-        // The package behind a binding is no binding, so this goes one step deep. Should one have become a binding by
-        // being deleted and made anew, it counts as missing: following it could go on for ever.
+        // Follow only one level. A provider that was recreated as a binding counts as missing, because following it
+        // could loop.
         Some(binding) => match (source.entity(&binding.fqn())?, binding.namespace == *caller) {
             (Some((_, Entity::Package(provider))), own) if provider.binding.is_none() && (own || provider.publish) => {
                 Some(provider)
@@ -91,7 +91,7 @@ pub(super) fn reach(
 }
 
 impl Unreachable {
-    /// As told when an action in the package was asked for.
+    /// The error for a request for an action in the package.
     pub fn for_action(self, package: &FullyQualifiedName) -> EntityError {
         match self {
             Self::Missing => EntityError::missing(),
@@ -99,7 +99,7 @@ impl Unreachable {
         }
     }
 
-    /// As told when the package itself was asked for: it is named.
+    /// The error for a request for the package itself, which includes its name.
     pub fn for_package(self, package: &FullyQualifiedName) -> EntityError {
         match self {
             Self::Missing => {

@@ -20,7 +20,7 @@ impl Default for ActionCache {
     }
 }
 
-/// What a name stands for. The owner of the name may use it; others only if it is shared.
+/// A resolved name. Other namespaces may use it only if it is shared.
 #[derive(Debug, Clone)]
 pub(super) struct Resolved {
     action: Arc<ResolvedAction>,
@@ -28,7 +28,7 @@ pub(super) struct Resolved {
 }
 
 impl Entities {
-    /// The action that `caller` means by `name`. Leaves the thread only if it is not known yet.
+    /// Resolves `name` for `caller`. Uses the blocking pool only on a cache miss.
     ///
     /// # Errors
     /// Not there (404), not the caller's to read (403), something else by that name (409).
@@ -39,7 +39,7 @@ impl Entities {
     ) -> Result<Arc<ResolvedAction>, EntityError> {
         let own = name.path.namespace == *caller;
         if !own && name.path.package.is_none() {
-            // Actions outside packages are never shared; that they exist is nobody's business.
+            // Actions outside packages are never shared; do not reveal whether they exist.
             return Err(EntityError::forbidden(name));
         }
         if let Some(resolved) = self.0.caches.actions.0.get(name)
@@ -59,7 +59,7 @@ impl Entities {
         .await
     }
 
-    /// May `caller` use what is in `package`? Asked where the answer comes before other refusals.
+    /// Checks that `caller` may read `package`, for handlers that report this before other errors.
     ///
     /// # Errors
     /// Not there (404), not the caller's to read (403), no package (409), bound to itself (422).
@@ -71,8 +71,8 @@ impl Entities {
         .await
     }
 
-    /// The present revision of an action that was accepted earlier; `None` if it is gone. That it was found through `binding` then
-    /// does not matter any more, wherever that leads by now: the arguments have what it gave, but for what is encrypted.
+    /// The current revision of an accepted activation's action; `None` if it was deleted. A changed or deleted
+    /// `binding` matters only when encryption is on, because the arguments already contain its unencrypted parameters.
     ///
     /// # Errors
     /// Something else has its name by now (409), or the store cannot be read.
@@ -101,7 +101,7 @@ impl Entities {
     /// The code of `action`, of this very revision; `None` for an image that brings its own.
     ///
     /// # Errors
-    /// If no node gives it as it was stored.
+    /// If no node has an intact copy.
     pub async fn code(&self, action: &ResolvedAction) -> Result<Option<Bytes>, EntityError> {
         match (action.action.exec.code(), &action.inline_code) {
             (None, _) => Ok(None),
@@ -111,7 +111,7 @@ impl Entities {
     }
 }
 
-/// Reads what `name` stands for, and tells which documents that took.
+/// Resolves `name` from the store. Also returns the documents that the result depends on.
 fn read(
     source: &impl Source,
     caller: &EntityName,
@@ -144,16 +144,17 @@ fn read(
     Ok((Resolved { action: Arc::new(action), is_shared }, made_of))
 }
 
-/// Updates that may come between reading an entity and its code, before somebody must be writing on purpose.
-const OVERTAKEN: usize = 100;
+/// Maximum attempts to read an entity and its code without an update in between. Only deliberate writes should exhaust
+/// them.
+const READ_ATTEMPTS: usize = 100;
 
-/// An entity, and the inline code of this very revision if it is an action that has such.
+/// Reads an entity and the inline code, if any, of the same revision.
 pub(super) fn entity_with_code(
     source: &impl Source,
     name: &FullyQualifiedName,
 ) -> Result<Option<(Revision, Entity, Option<Bytes>)>, EntityError> {
     let mut before = None;
-    for _ in 0..OVERTAKEN {
+    for _ in 0..READ_ATTEMPTS {
         let Some((revision, entity)) = source.entity(name)? else { return Ok(None) };
         let sha256 = match &entity {
             Entity::Action(action) => action.exec.code().filter(|code| code.inline).map(|code| code.sha256),
@@ -164,7 +165,7 @@ pub(super) fn entity_with_code(
         if whisp_cluster::blobs::files::sha256(&code) == sha256 {
             return Ok(Some((revision, entity, Some(code.into()))));
         }
-        // Two reads are no snapshot: an update may have come between. The same revision twice is damage.
+        // An update may fall between the two reads. A second mismatch at the same revision means corruption.
         if before.replace(revision) == Some(revision) {
             return Err(EntityError::Corrupted(format!("code of {name}: checksum mismatch")));
         }

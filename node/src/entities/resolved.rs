@@ -1,4 +1,4 @@
-//! An action as an invocation sees it: found, with its package's and binding's parameters merged in.
+//! A resolved action, with the parameters of its package and binding merged in.
 
 use std::{
     collections::HashMap,
@@ -17,24 +17,24 @@ use protocol::{
 };
 use serde_json::json;
 
-/// Shared by all invocations of one revision through one path; immutable but for its pace.
+/// Shared by all invocations of one revision through one path. Immutable except for the run time estimate.
 #[derive(Debug, Clone)]
 pub struct ResolvedAction {
     /// The action as stored, with the provider's path.
     pub action: Action,
     /// Log index of the write that made it: its content identity.
     pub revision: Revision,
-    /// Its code, if that is stored beside it: of this very revision.
+    /// This revision's code, if stored inline.
     pub inline_code: Option<Bytes>,
     /// `namespace/bindingName`, if it was called through a package binding.
     pub binding: Option<FullyQualifiedName>,
     /// package < binding < action.
     pub parameters: Parameters,
-    /// Another one for other init parameters: packages and bindings can change without the action.
+    /// Hash of the init parameters, which packages and bindings can change without a new action revision.
     pub environment: u64,
-    /// Some of them are encrypted.
+    /// Whether any parameter is encrypted.
     pub(super) has_locked: bool,
-    /// Where a key is in `parameters`.
+    /// The index of each key in `parameters`.
     pub(super) places: HashMap<String, usize>,
     /// Annotation `provide-api-key` is truthy or absent.
     pub provides_api_key: bool,
@@ -42,19 +42,19 @@ pub struct ResolvedAction {
     pub is_final: bool,
     /// What all records of it share.
     pub recorded: Recorded,
-    /// As its runs are told: `/namespace[/package]/name`.
+    /// The name passed to the container: `/namespace[/package]/name`.
     pub full_name: String,
     pub version: String,
     pub pace: Arc<Pace>,
 }
 
-/// How long an action mostly runs on this node: microseconds, 0 before it has run.
+/// An action's estimated run time on this node in microseconds; 0 before its first run.
 #[derive(Debug, Default)]
 pub struct Pace(AtomicU32);
 
 impl Pace {
-    /// It ran for `took`. One run changes little, as it may have ended early; a slower one less, as others may have had the
-    /// processor.
+    /// Adds a sample. The estimate falls slowly, as a run may have exited early, and rises more slowly, as it may have
+    /// competed for CPU.
     pub fn ran(&self, took: Duration) {
         let took = u32::try_from(took.as_micros()).unwrap_or(u32::MAX).max(1);
         let known = self.0.load(Ordering::Relaxed);
@@ -69,7 +69,7 @@ impl Pace {
     }
 }
 
-/// What a record says of its action, whatever it did: annotations, but for `filter_name`.
+/// Record fields that depend only on the action. All but `filter_name` are annotations.
 #[derive(Debug, Clone)]
 pub struct Recorded {
     pub path: RawJson,
@@ -138,8 +138,7 @@ impl Recorded {
     }
 }
 
-/// What the `name` filter of activation lists matches: of an action called through a binding, the binding's name is the
-/// package's.
+/// The value that the `name` filter of activation lists matches. A binding's name replaces the package name.
 pub fn filter_name(
     package: Option<&EntityName>,
     binding: Option<&FullyQualifiedName>,

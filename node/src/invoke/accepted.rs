@@ -1,7 +1,7 @@
-//! Work that was answered with 202: durable first ([`acceptance`]), then placed by its owner, started at most once, ended in exactly
-//! one record.
+//! Activations answered with 202. Each is persisted ([`acceptance`]), scheduled by its owner, started at most once and
+//! finished with exactly one record.
 //!
-//! The owner keeps ids only; what to run is read back when a container is held for it.
+//! The owner queues only ids and reads the payload back from the shard when it schedules the activation.
 
 mod acceptance;
 
@@ -31,7 +31,7 @@ use super::{
     FULL_PAUSE, Invoker,
     container_wait::Waited,
     failure,
-    in_flight::Hold,
+    in_flight::ClaimGuard,
     need, never_ran, no_container, pool_key,
     queues::{Look, Pushed, QueueKey},
     run,
@@ -45,53 +45,56 @@ use crate::{
 };
 
 /// Accepted work that this process is to run.
-pub(super) struct Mine {
+pub(super) struct OwnedActivation {
     waiting: Waiting,
-    hold: Hold,
+    claim: ClaimGuard,
 }
 
-/// The session in which accepted work begins here, and what ends it with the session.
+/// The session in which accepted work starts, and the token that cancels the work when the session ends.
 struct Session {
     id: SessionId,
     end: CancellationToken,
 }
 
-/// A container goes on with one action's accepted work for so many times as long as its start took before it is offered to
-/// others. Where actions wait for each other's memory, starts would cost more than the activations.
+/// A container serves one action's queue for this multiple of its startup time before it is released. Otherwise, when
+/// actions compete for memory, cold starts would cost more than the activations.
 const STARTS: u32 = 4;
-/// But not for less than this …
+/// Lower bound of a container's turn.
 const SHORT_TURN: Duration = Duration::from_millis(250);
-/// … nor for more.
+/// Upper bound of a container's turn.
 const LONG_TURN: Duration = Duration::from_secs(5);
 
-/// What becomes of accepted work that does not run here: its record, or it stays in its shard, for others or the next session.
+/// The record of accepted work that does not run here. `None` leaves the work in its shard for another node or session.
 type Ended = Option<Box<Activation>>;
 
 fn without_container(work: &AcceptedWork, action: &ResolvedAction, error: &AcquireError) -> Ended {
     no_container(work, error).map(|response| Box::new(never_ran(work, action, response)))
 }
 
-/// A container that has just run accepted work, and goes on with it.
-struct Held {
+/// A container reserved for one action's accepted work.
+struct ReservedContainer {
     key: PoolKey,
     lease: Lease,
     turn: Turn,
 }
 
-fn give_back(held: Option<Held>) {
+fn give_back(held: Option<ReservedContainer>) {
     if let Some(held) = held {
         if held.lease.initialized {
             held.lease.give_back()
         } else {
             held.lease.hand_back()
         }
-        // Behind it, so that who asks next finds it.
+        // End the turn after releasing the lease, so that the next request finds the container.
         drop(held.turn);
     }
 }
 
-/// Waits for `answer`. The container `held` is for others meanwhile if that takes long, as it does while nobody leads.
-async fn lend_while<T>(held: Option<Held>, answer: impl Future<Output = T>) -> (T, Option<Held>) {
+/// Awaits `answer`, releasing the container `held` if that takes long, as it does without a leader.
+async fn lend_while<T>(
+    held: Option<ReservedContainer>,
+    answer: impl Future<Output = T>,
+) -> (T, Option<ReservedContainer>) {
     let mut answer = std::pin::pin!(answer);
     if held.is_some() {
         match tokio::time::timeout(PROPOSE_TIMEOUT, &mut answer).await {
@@ -102,7 +105,8 @@ async fn lend_while<T>(held: Option<Held>, answer: impl Future<Output = T>) -> (
     (answer.await, None)
 }
 
-/// A container's time with the accepted work of one action. When the last ends, another container is asked for what waits.
+/// A container's time slice on one action's queue. When the last turn ends, another container is requested for the
+/// remaining work.
 struct Turn {
     invoker: Invoker,
     key: QueueKey,
@@ -124,7 +128,7 @@ impl Drop for Turn {
     }
 }
 
-/// The task that asks for a container.
+/// The guard of a task that is acquiring a container.
 struct Asking {
     invoker: Invoker,
     key: QueueKey,
@@ -139,8 +143,8 @@ impl Drop for Asking {
 }
 
 impl Invoker {
-    /// Places what `inbox` brings, beside new work: what earlier sessions of this node and others left. Ends when nothing is
-    /// placed any more.
+    /// Schedules work from `inbox`, which ended sessions of this node or others left behind. Returns when scheduling
+    /// stops.
     pub async fn take_over(self, inbox: Inbox) {
         loop {
             let assigned = tokio::select! {
@@ -148,7 +152,7 @@ impl Invoker {
                 () = self.0.stopping.cancelled() => return,
                 assigned = inbox.next() => assigned,
             };
-            // Beside what comes after it: its shard may have no leader now.
+            // Use a separate task, so that a leaderless shard does not block later batches.
             let invoker = self.clone();
             self.background(async move { invoker.place_all(assigned).await });
         }
@@ -157,18 +161,19 @@ impl Invoker {
     /// Payloads are read one by one, and only to learn which action each is for.
     async fn place_all(&self, assigned: Vec<Waiting>) {
         for waiting in assigned {
-            let Some(hold) = self.0.in_hand.take(waiting) else { continue };
+            let Some(claim) = self.0.in_flight.take(waiting) else { continue };
             if self.is_stopping() {
-                // In hand once, it is released.
+                // The claim above is enough for `release_waiting` to release the work.
                 continue;
             }
             if let Some(work) = self.read(waiting).await {
-                self.enqueue((work.namespace, work.action), Mine { waiting, hold });
+                self.enqueue((work.namespace, work.action), OwnedActivation { waiting, claim });
             }
         }
     }
 
-    /// Gives back to their shards what this node owns and will not start any more, for others to run; for ever, as more may come.
+    /// Releases this node's unstarted activations to their shards for other nodes to run. Never returns, as more may
+    /// arrive.
     pub async fn release_waiting(&self) -> Infallible {
         let groups = &self.0.parts.groups;
         let release = |Waiting { id, shard, attempt }| async move {
@@ -181,22 +186,22 @@ impl Invoker {
                 );
             }
         };
-        // Beside what comes after it: its shard may have no leader now.
+        // Release concurrently, so that a leaderless shard does not block the others.
         let mut releasing = FuturesUnordered::new();
         let mut look = tokio::time::interval(FULL_PAUSE);
         loop {
             tokio::select! {
-                _ = look.tick() => releasing.extend(self.0.in_hand.release().into_iter().map(release)),
+                _ = look.tick() => releasing.extend(self.0.in_flight.release().into_iter().map(release)),
                 Some(()) = releasing.next() => {}
             }
         }
     }
 
-    /// The cluster gave this node up for lost: what it had accepted is others' now, and ends here at once. Nothing begins until
-    /// there is another session.
+    /// Handles session expiry: aborts accepted work, which this node no longer owns. None starts until a new session
+    /// opens.
     pub fn end_session(&self) {
         self.0.session_end.lock().cancel();
-        // It would only get containers to hear that it may not start.
+        // Queued work would acquire containers only to have its start denied.
         drop(self.0.accepted.take_all());
     }
 
@@ -207,14 +212,14 @@ impl Invoker {
 
     /// `None` while there is none.
     fn session(&self) -> Option<Session> {
-        // The end first: if it is that of an earlier session, it has come by now.
+        // Read the token first: if it belongs to an earlier session, it is cancelled by the time of the check.
         let end = self.0.session_end.lock().clone();
         let id = self.0.parts.groups.session()?;
         (!end.is_cancelled()).then_some(Session { id, end })
     }
 
-    fn enqueue(&self, key: QueueKey, mine: Mine) {
-        let Pushed { ask, watch } = self.0.accepted.push(&key, mine, Instant::now());
+    fn enqueue(&self, key: QueueKey, owned: OwnedActivation) {
+        let Pushed { ask, watch } = self.0.accepted.push(&key, owned, Instant::now());
         if ask {
             self.ask(key.clone());
         }
@@ -224,7 +229,7 @@ impl Invoker {
         }
     }
 
-    /// Sees to it that what waits under `key` has containers enough, until nothing waits.
+    /// Requests containers as needed until the queue of `key` is empty.
     async fn watch(self, key: QueueKey) {
         while let Look::Ask(more, again) = self.0.accepted.look(&key, Instant::now()) {
             (0..more).for_each(|_| self.ask(key.clone()));
@@ -236,13 +241,13 @@ impl Invoker {
         }
     }
 
-    /// Finds a container for what waits under `key`, which then goes on with it.
+    /// Spawns a task that acquires one container for the queue of `key`.
     fn ask(&self, key: QueueKey) {
         let asking = Asking { invoker: self.clone(), key };
         self.background(async move {
             let Asking { invoker, key } = &asking;
-            while let Some(mine) = invoker.0.accepted.next(key) {
-                if invoker.is_stopping() || invoker.place(key, mine, None).await {
+            while let Some(owned) = invoker.0.accepted.next(key) {
+                if invoker.is_stopping() || invoker.place(key, owned, None).await {
                     return;
                 }
             }
@@ -253,12 +258,12 @@ impl Invoker {
         self.0.tasks.spawn_on(work, &self.0.parts.background);
     }
 
-    /// Reads what `mine` runs and starts it, on the container `held` or else on one that it gets for it. The run goes
-    /// on beside. False: it does not run here.
-    async fn place(&self, key: &QueueKey, mine: Mine, held: Option<Held>) -> bool {
-        let (work, held) = lend_while(held, self.read(mine.waiting)).await;
+    /// Reads the payload of `owned` and starts it in the background, on `held` or a newly acquired container. Returns
+    /// false if it does not run here.
+    async fn place(&self, key: &QueueKey, owned: OwnedActivation, held: Option<ReservedContainer>) -> bool {
+        let (work, held) = lend_while(held, self.read(owned.waiting)).await;
         match work {
-            Some(work) => in_transaction(transaction(&work), self.place_work(key, mine, work, held)).await,
+            Some(work) => in_transaction(transaction(&work), self.place_work(key, owned, work, held)).await,
             None => {
                 give_back(held);
                 false
@@ -266,13 +271,19 @@ impl Invoker {
         }
     }
 
-    async fn place_work(&self, key: &QueueKey, mine: Mine, work: AcceptedWork, held: Option<Held>) -> bool {
+    async fn place_work(
+        &self,
+        key: &QueueKey,
+        owned: OwnedActivation,
+        work: AcceptedWork,
+        held: Option<ReservedContainer>,
+    ) -> bool {
         let (action, held) = lend_while(held, self.resolve(key, &work)).await;
         let action = match action {
             Ok(action) => action,
             Err(ended) => {
                 give_back(held);
-                self.end_unstarted(&work, ended, mine).await;
+                self.end_unstarted(&work, ended, owned).await;
                 return false;
             }
         };
@@ -281,21 +292,21 @@ impl Invoker {
             // The action was updated meanwhile.
             other => {
                 give_back(other);
-                let leave = || async { self.start_elsewhere(mine.waiting, &work, &action).await.then_some(()) };
+                let leave = || async { self.start_elsewhere(owned.waiting, &work, &action).await.then_some(()) };
                 if leave().await.is_some() {
                     return false;
                 }
-                match self.stand_in_line(&work, &action, || self.acquire(&work, &action), leave).await {
+                match self.acquire_or_forward(&work, &action, || self.acquire(&work, &action), leave).await {
                     Waited::Left(()) => return false,
                     Waited::Here(Ok(held)) => held,
                     Waited::Here(Err(ended)) => {
-                        self.end_unstarted(&work, ended, mine).await;
+                        self.end_unstarted(&work, ended, owned).await;
                         return false;
                     }
                 }
             }
         };
-        self.start(mine, work, action, held).await
+        self.start(owned, work, action, held).await
     }
 
     /// Starts work that another node owns, or says why not.
@@ -306,33 +317,39 @@ impl Invoker {
         action: Arc<ResolvedAction>,
         deadline: Instant,
     ) -> RunOutcome {
-        let Some(hold) = self.0.in_hand.take(waiting) else { return RunOutcome::Bounced };
+        let Some(claim) = self.0.in_flight.take(waiting) else { return RunOutcome::Bounced };
         if self.space().is_short() {
             return RunOutcome::Bounced;
         }
         let pools = &self.0.parts.pools;
         let acquire = || pools.acquire(need(pools, &work, &action), Some(deadline));
-        // It leaves by way of its owner.
-        let held = match self.stand_in_line(&work, &action, acquire, || async { Some(()) }).await {
-            Waited::Here(Ok(lease)) => self.hold(&work, &action, lease),
+        // Only the owner can move the work to another node.
+        let held = match self.acquire_or_forward(&work, &action, acquire, || async { Some(()) }).await {
+            Waited::Here(Ok(lease)) => self.reserve(&work, &action, lease),
             Waited::Here(Err(_)) => return RunOutcome::Bounced,
             Waited::Left(()) => return RunOutcome::Elsewhere,
         };
-        if self.start(Mine { waiting, hold }, work, action, held).await {
+        if self.start(OwnedActivation { waiting, claim }, work, action, held).await {
             RunOutcome::Started
         } else {
             RunOutcome::Bounced
         }
     }
 
-    fn hold(&self, work: &AcceptedWork, action: &ResolvedAction, lease: Lease) -> Held {
+    fn reserve(&self, work: &AcceptedWork, action: &ResolvedAction, lease: Lease) -> ReservedContainer {
         let turn = Turn::begin(self, (work.namespace.clone(), work.action.clone()));
-        Held { key: pool_key(work, action), lease, turn }
+        ReservedContainer { key: pool_key(work, action), lease, turn }
     }
 
-    /// Runs work on the container `held`, beside, if its shard grants the start. False: it does not run here.
-    async fn start(&self, mine: Mine, work: AcceptedWork, action: Arc<ResolvedAction>, held: Held) -> bool {
-        let Mine { waiting, hold } = mine;
+    /// Runs the work on `held` in the background if its shard grants the start. Returns false if it does not run here.
+    async fn start(
+        &self,
+        owned: OwnedActivation,
+        work: AcceptedWork,
+        action: Arc<ResolvedAction>,
+        held: ReservedContainer,
+    ) -> bool {
+        let OwnedActivation { waiting, claim } = owned;
         if self.is_stopping() {
             give_back(Some(held));
             return false;
@@ -345,16 +362,16 @@ impl Invoker {
         };
         let held = match held {
             Some(held) => held,
-            // Nobody else may run it any more, so it gets one also while this node stops.
-            None => match self.container_and_room(&work, &action).await {
-                Ok(lease) => self.hold(&work, &action, lease),
+            // No other node may run the work now, so acquire a container even during shutdown.
+            None => match self.container_and_disk_space(&work, &action).await {
+                Ok(lease) => self.reserve(&work, &action, lease),
                 Err(error) => {
-                    self.end(&work, without_container(&work, &action, &error), hold).await;
+                    self.end(&work, without_container(&work, &action, &error), claim).await;
                     return false;
                 }
             },
         };
-        self.run_beside(work, action, held, hold, session);
+        self.spawn_run(work, action, held, claim, session);
         true
     }
 
@@ -362,7 +379,7 @@ impl Invoker {
     async fn may_start(&self, waiting: Waiting) -> Option<Session> {
         tokio::select! {
             granted = self.ask_to_start(waiting) => granted,
-            // Its shard has no leader. Should it be granted after all, the work is recorded as lost.
+            // The shard has no leader. If the start is granted later, the work is recorded as lost.
             () = self.given_up() => None,
         }
     }
@@ -371,7 +388,7 @@ impl Invoker {
         let session = loop {
             match self.session() {
                 Some(session) => break session,
-                // The next is being opened, and may own this work.
+                // The next session is being opened and may own this work.
                 None => tokio::time::sleep(FULL_PAUSE).await,
             }
         };
@@ -380,7 +397,7 @@ impl Invoker {
         granted.then_some(session)
     }
 
-    /// Waits until this node stops, and has waited for a leader in vain.
+    /// Completes when shutdown has begun and the timeout for finding a leader has expired.
     async fn given_up(&self) {
         self.0.stopping.cancelled().await;
         tokio::time::sleep(LAST_PATIENCE).await;
@@ -388,7 +405,7 @@ impl Invoker {
 
     /// The action that `work` runs, if it still can.
     async fn resolve(&self, key: &QueueKey, work: &AcceptedWork) -> Result<Arc<ResolvedAction>, Ended> {
-        // The latest revision runs, whatever it was when the work was accepted. This node may have been away since.
+        // Accepted work runs the latest revision. Catch up first: this node may have missed updates.
         while !self.0.parts.groups.knows_all(PROPOSE_TIMEOUT).await {
             if self.is_stopping() {
                 return Err(None);
@@ -418,21 +435,26 @@ impl Invoker {
     }
 
     /// A container for `work`, however long it takes.
-    async fn acquire(&self, work: &AcceptedWork, action: &ResolvedAction) -> Result<Held, Ended> {
+    async fn acquire(&self, work: &AcceptedWork, action: &ResolvedAction) -> Result<ReservedContainer, Ended> {
         let asked = tokio::select! {
             biased;
-            // Nothing is started for what will not run.
+            // Do not start a container for work that will not run.
             () = self.0.stopping.cancelled() => return Err(None),
-            asked = self.container_and_room(work, action) => asked,
+            asked = self.container_and_disk_space(work, action) => asked,
         };
         match asked {
-            Ok(lease) => Ok(self.hold(work, action, lease)),
+            Ok(lease) => Ok(self.reserve(work, action, lease)),
             Err(error) => Err(without_container(work, action, &error)),
         }
     }
 
-    /// A container, once there is room for the record, too. Whoever needs none may have the container until then.
-    async fn container_and_room(&self, work: &AcceptedWork, action: &ResolvedAction) -> Result<Lease, AcquireError> {
+    /// Acquires a container once there is disk space for the record. Until then containers stay available to calls that
+    /// need no space.
+    async fn container_and_disk_space(
+        &self,
+        work: &AcceptedWork,
+        action: &ResolvedAction,
+    ) -> Result<Lease, AcquireError> {
         loop {
             self.space().room().await;
             let lease = self.container(work, action).await?;
@@ -443,7 +465,8 @@ impl Invoker {
         }
     }
 
-    /// What `waiting` runs; `None`: it is over, as a fence or its own record ended it.
+    /// Reads the payload of `waiting`. Returns `None` if it is unreadable, or the activation has finished or was
+    /// fenced.
     async fn read(&self, waiting: Waiting) -> Option<AcceptedWork> {
         loop {
             match self.0.parts.groups.accepted_work(waiting.shard, waiting.id).await {
@@ -463,13 +486,20 @@ impl Invoker {
         }
     }
 
-    fn run_beside(&self, work: AcceptedWork, action: Arc<ResolvedAction>, held: Held, hold: Hold, session: Session) {
-        hold.begins();
+    fn spawn_run(
+        &self,
+        work: AcceptedWork,
+        action: Arc<ResolvedAction>,
+        held: ReservedContainer,
+        claim: ClaimGuard,
+        session: Session,
+    ) {
+        claim.begins();
         let invoker = self.clone();
         let run = async move {
             let id = work.activation_id;
-            let run = invoker.run_started(work, action, held, hold);
-            // Dropped, it takes its container along.
+            let run = invoker.run_started(work, action, held, claim);
+            // Cancelling the run destroys its container.
             if session.end.run_until_cancelled(run).await.is_none() {
                 tracing::warn!(
                     activation_id = %id,
@@ -481,33 +511,39 @@ impl Invoker {
     }
 
     /// Runs work whose start is committed.
-    async fn run_started(&self, work: AcceptedWork, action: Arc<ResolvedAction>, held: Held, hold: Hold) {
+    async fn run_started(
+        &self,
+        work: AcceptedWork,
+        action: Arc<ResolvedAction>,
+        held: ReservedContainer,
+        claim: ClaimGuard,
+    ) {
         if self.0.parts.keys.is_blocked(&work.subject) {
             give_back(Some(held));
             let response = failure(ActivationStatus::ApplicationError, messages::NAMESPACE_BLACKLISTED);
             let record = record::fallback(&work, Some(action.action.version), response, clock::unix_ms());
-            return self.end(&work, Some(Box::new(record)), hold).await;
+            return self.end(&work, Some(Box::new(record)), claim).await;
         }
-        let Held { key, lease, turn } = held;
+        let ReservedContainer { key, lease, turn } = held;
         let ran = run::run(self, &work, &action, lease).await;
         let Ran { response, times, used } = ran;
         let store = self.stores(self.0.parts.config.store_accepted, &work, &response);
         let record = Arc::new(record::record(&work, &action, response, &times));
-        let free = |lease| self.pass_on(Held { key, lease, turn });
-        run::end(self, used, record, &action, Ending { accepted: true, store }, free, hold).await;
+        let free = |lease| self.pass_on(ReservedContainer { key, lease, turn });
+        run::end(self, used, record, &action, Ending { accepted: true, store }, free, claim).await;
     }
 
-    /// The container takes what waits next for the same action, until its turn is over.
-    fn pass_on(&self, held: Held) {
+    /// Reuses the container for the action's next queued activation, unless its turn is over.
+    fn pass_on(&self, held: ReservedContainer) {
         let turn = (STARTS * held.lease.start_took).clamp(SHORT_TURN, LONG_TURN);
         let over = held.turn.since.elapsed() >= turn || self.is_draining() || self.space().was_short();
         match if over { None } else { self.0.accepted.next(&held.turn.key) } {
-            Some(mine) => {
+            Some(owned) => {
                 let invoker = self.clone();
                 let key = held.turn.key.clone();
                 // Boxed: each run ends by beginning the next.
                 let next: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(async move {
-                    invoker.place(&key, mine, Some(held)).await;
+                    invoker.place(&key, owned, Some(held)).await;
                 });
                 self.background(next);
             }
@@ -515,22 +551,28 @@ impl Invoker {
         }
     }
 
-    /// Ends `work` without a run. It stays in this node's hand until its record is written: else it could come back and run.
-    async fn end(&self, work: &AcceptedWork, ended: Ended, hold: Hold) {
+    /// Finishes `work` without running it. The claim lasts until the record is written, so that a redelivery cannot run
+    /// it.
+    async fn end(&self, work: &AcceptedWork, ended: Ended, claim: ClaimGuard) {
         let Some(record) = ended else { return };
-        hold.begins();
+        claim.begins();
         self.0.parts.metrics.ended(&record);
         let store = !self.0.parts.keys.is_blocked(&work.subject)
             && self.stores(self.0.parts.config.store_accepted, work, &record.response);
         if let Some(place) = self.0.parts.records.place(&record, true).await {
-            self.0.parts.records.finish(Arc::new(*record), store, place, hold).await;
+            self.0.parts.records.finish(Arc::new(*record), store, place, claim).await;
         }
     }
 
-    /// The same for work whose start is not granted yet: another may run it by now.
-    async fn end_unstarted(&self, work: &AcceptedWork, ended: Ended, Mine { waiting, hold }: Mine) {
+    /// Like [`Self::end`], but first obtains the start grant, because another node may be running the work.
+    async fn end_unstarted(
+        &self,
+        work: &AcceptedWork,
+        ended: Ended,
+        OwnedActivation { waiting, claim }: OwnedActivation,
+    ) {
         if ended.is_some() && self.may_start(waiting).await.is_some() {
-            self.end(work, ended, hold).await;
+            self.end(work, ended, claim).await;
         }
     }
 }

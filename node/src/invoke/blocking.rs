@@ -1,4 +1,5 @@
-//! A caller that waits: a container, the run, the answer; then logs, record, and the container back.
+//! Blocking invocations: acquire a container, run and respond; then collect logs, release the container and write the
+//! record.
 
 use std::{
     sync::{
@@ -33,31 +34,31 @@ use crate::{activations::record, entities::resolved::ResolvedAction, telemetry::
 type Outcome = Result<Invoked, InvokeError>;
 
 impl Invoker {
-    /// Runs `work`, on another node if `anywhere`. A caller who goes away does not take it along.
+    /// Runs `work`; `anywhere` allows forwarding to another node. The work continues if the caller disconnects.
     pub(super) async fn run_blocking(
         &self,
         work: Box<AcceptedWork>,
         action: Arc<ResolvedAction>,
-        room: Option<OwnedSemaphorePermit>,
+        permit: Option<OwnedSemaphorePermit>,
         wait: Duration,
         anywhere: bool,
     ) -> Outcome {
         let (early, accepted_meanwhile) = oneshot::channel();
-        let run = self.clone().blocking(work, action, room, Instant::now() + wait, early, anywhere);
+        let run = self.clone().blocking(work, action, permit, Instant::now() + wait, early, anywhere);
         tokio::select! {
             biased;
             outcome = DetachOnDrop::new(run, &self.0.tasks) => outcome,
-            // It goes on without the caller, whose time is over.
+            // The caller's wait timed out; the run continues in the background.
             Ok(outcome) = accepted_meanwhile => outcome,
         }
     }
 
-    /// The same for a call that comes while this node stops: only others run it, so that no caller keeps the node.
+    /// Handles a blocking call during shutdown by forwarding it, so that new calls do not delay the shutdown.
     pub(super) async fn run_late(
         &self,
         work: Box<AcceptedWork>,
         action: Arc<ResolvedAction>,
-        room: Option<OwnedSemaphorePermit>,
+        permit: Option<OwnedSemaphorePermit>,
         wait: Duration,
     ) -> Outcome {
         let (invoker, deadline) = (self.clone(), Instant::now() + wait);
@@ -66,15 +67,15 @@ impl Invoker {
                 return outcome;
             }
             if is_over(deadline) {
-                // It waited for a container there, in vain.
-                return Box::pin(invoker.accept(*work, action, room)).await;
+                // The wait for a container on the other node timed out.
+                return Box::pin(invoker.accept(*work, action, permit)).await;
             }
             if !invoker.is_replaced(&work).await {
                 return Err(InvokeError::Stopping);
             }
             // Only this node has that revision still.
             let wait = deadline.saturating_duration_since(Instant::now());
-            Box::pin(invoker.run_blocking(work, action, room, wait, true)).await
+            Box::pin(invoker.run_blocking(work, action, permit, wait, true)).await
         };
         DetachOnDrop::new(run, &self.0.tasks).await
     }
@@ -82,7 +83,7 @@ impl Invoker {
     /// Was the action of `work` updated or deleted since it was resolved?
     async fn is_replaced(&self, work: &AcceptedWork) -> bool {
         let Parts { groups, entities, .. } = &self.0.parts;
-        // Others may have applied what is not answered yet.
+        // Other nodes may have applied a write that is not acknowledged yet.
         if groups.up_to_date(PROPOSE_TIMEOUT).await.is_err() {
             return false;
         }
@@ -90,12 +91,12 @@ impl Invoker {
         now.is_ok_and(|now| now.is_none_or(|now| now.revision != work.revision))
     }
 
-    /// `early` hears what becomes of work that still runs at `deadline`. `room`: for its arguments.
+    /// `early` receives the response if the work is still running at `deadline`. `permit` covers the arguments' memory.
     async fn blocking(
         self,
         work: Box<AcceptedWork>,
         action: Arc<ResolvedAction>,
-        room: Option<OwnedSemaphorePermit>,
+        permit: Option<OwnedSemaphorePermit>,
         deadline: Instant,
         early: oneshot::Sender<Outcome>,
         anywhere: bool,
@@ -108,8 +109,8 @@ impl Invoker {
         }
         let pools = &self.0.parts.pools;
         let key = pool_key(&work, &action);
-        // On a free core, nothing is faster than a container that waits here.
-        let warm = if anywhere && self.is_crowded(&action) { None } else { pools.take_warm(&key) };
+        // With a free core, a local warm container is the fastest choice.
+        let warm = if anywhere && self.is_saturated(&action) { None } else { pools.take_warm(&key) };
         if warm.is_none()
             && anywhere
             && let Some(outcome) = Box::pin(self.run_elsewhere(&work, &action, deadline)).await
@@ -121,9 +122,9 @@ impl Invoker {
             None => match Box::pin(self.wait_for_container(&work, &action, deadline, anywhere)).await {
                 Waited::Left(outcome) => return outcome,
                 Waited::Here(Ok(lease)) => lease,
-                // Not started and the caller's patience is over: it becomes accepted work, of the node that the caller asked.
+                // The wait timed out before the start: the node that received the call accepts it as non-blocking work.
                 Waited::Here(Err(AcquireError::Deadline)) if anywhere => {
-                    return Box::pin(self.accept(*work, action, room)).await;
+                    return Box::pin(self.accept(*work, action, permit)).await;
                 }
                 Waited::Here(Err(error)) => match no_container(&work, &error) {
                     Some(response) => return Ok(self.end_without_run(&work, never_ran(&work, &action, response))),
@@ -134,7 +135,8 @@ impl Invoker {
 
         let mut early = Some(early);
         let mut running = std::pin::pin!(run::run(&self, &work, &action, lease));
-        // Once proposed, the acceptance stands, whoever hears of it: the activation must be ended in the shard.
+        // A proposed acceptance can commit even if its reply is not awaited, so the activation must then be finished in
+        // the shard.
         let accepted = AtomicBool::new(false);
         let mut late = std::pin::pin!(async {
             sleep_until(deadline.into()).await;
@@ -149,7 +151,7 @@ impl Invoker {
                 biased;
                 ran = &mut running => break ran,
                 outcome = &mut late, if early.is_some() => {
-                    // A caller that went away does not want it.
+                    // The send fails only if the caller has gone.
                     early.take().map(|early| early.send(outcome));
                 }
             }
@@ -159,14 +161,15 @@ impl Invoker {
         let ending = Ending { accepted: accepted.load(Ordering::Relaxed), store };
         let record = Arc::new(record::record(&work, &action, response, &times));
         let answer = Invoked::Done(Arc::clone(&record));
-        // The caller first: logs, record and container can wait, an answer cannot.
+        // Respond first; logs, record and container are handled in the background.
         let (invoker, action) = (self.clone(), Arc::clone(&action));
         let end = async move { run::end(&invoker, used, record, &action, ending, Lease::give_back, ()).await };
         self.0.tasks.spawn(in_this_transaction(end));
         Ok(answer)
     }
 
-    /// A container here, or the outcome on a node that had one sooner. What came from another node leaves by way of that one.
+    /// Waits for a local container, or runs the work on a node that has one sooner. Forwarded work goes back to its
+    /// sender instead.
     async fn wait_for_container(
         &self,
         work: &AcceptedWork,
@@ -179,14 +182,14 @@ impl Invoker {
         let leave = || async move {
             if anywhere { self.run_elsewhere(work, action, deadline).await } else { Some(Err(InvokeError::SentBack)) }
         };
-        self.stand_in_line(work, action, acquire, leave).await
+        self.acquire_or_forward(work, action, acquire, leave).await
     }
 
     /// The caller's deadline has passed while the action runs: from now on it must end in a record, whatever happens
     /// to this node.
     async fn accept_started(&self, work: &AcceptedWork, action: &ResolvedAction) -> Result<Invoked, InvokeError> {
         let id = work.activation_id;
-        // It runs already, so no backlog is too long for it.
+        // The activation is already running, so the backlog limit does not apply.
         match self.propose_accept(work, action, self.0.parts.groups.session(), true, u32::MAX).await {
             // A duplicate is one that has its record by now.
             Ok(ShardReply::Accepted | ShardReply::Duplicate) => Ok(Invoked::Accepted(id)),
@@ -201,7 +204,7 @@ impl Invoker {
         }
     }
 
-    /// The answer for an activation that no container ran, whose record is stored beside.
+    /// Returns the outcome of an activation that never ran, and stores its record in the background.
     pub(super) fn end_without_run(&self, work: &AcceptedWork, record: Activation) -> Invoked {
         let record = Arc::new(record);
         self.0.parts.metrics.ended(&record);

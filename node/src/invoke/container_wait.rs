@@ -1,7 +1,7 @@
-//! Waiting for a container here, with an eye on the other nodes: who waits for memory leaves when there is some elsewhere.
+//! Waits for a local container, moving work that is waiting for memory to another node when one has capacity.
 //!
-//! One waiter looks with each piece of news, and the next when that one has left. If all did, they would all go to the same
-//! vacancy.
+//! Each load update wakes one waiter, and the next is woken when that one has left. Waking all would send them all to
+//! the same node.
 
 use std::time::Duration;
 
@@ -10,14 +10,15 @@ use protocol::command::AcceptedWork;
 use super::Invoker;
 use crate::entities::resolved::ResolvedAction;
 
-/// Who asks another node keeps its place here for so long: a refusal comes at once. No container waits longer for who has left.
-const PLACE_KEPT: Duration = Duration::from_millis(20);
-/// Who has just joined a line does not look round for so long, and for twice as long after each attempt to leave that failed: work that
-/// no other node can run gets its container here in the end.
-const FIRST_STAY: Duration = Duration::from_millis(100);
-const LONGEST_STAY: Duration = Duration::from_secs(600);
+/// How long a waiter keeps its queue position while trying another node. Long enough for a rejection, and it bounds how
+/// long a container is held for a waiter that has left.
+const POSITION_TIMEOUT: Duration = Duration::from_millis(20);
+/// Delay before a new waiter considers other nodes. It doubles after each failed attempt, so work that no other node
+/// can run eventually gets a local container.
+const MIN_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(600);
 
-/// How standing in line ended.
+/// The outcome of waiting for a container.
 pub(super) enum Waited<C, L> {
     /// With a container of this node, or the reason why there is none.
     Here(C),
@@ -25,17 +26,17 @@ pub(super) enum Waited<C, L> {
 }
 
 impl Invoker {
-    /// Waits for what `acquire` gets, which must be cancel safe, and tries to `leave` whenever another node seems to have a
-    /// vacancy for `work`. `leave` is awaited to its end; `None`: nobody took the work.
-    pub(super) async fn stand_in_line<A: Future, F: Future<Output = Option<L>>, L>(
+    /// Awaits `acquire`, which must be cancel safe, and calls `leave` whenever another node appears to have capacity.
+    /// `leave` always runs to completion and returns `None` if no node took the work.
+    pub(super) async fn acquire_or_forward<A: Future, F: Future<Output = Option<L>>, L>(
         &self,
         work: &AcceptedWork,
         action: &ResolvedAction,
         acquire: impl Fn() -> A,
         leave: impl Fn() -> F,
     ) -> Waited<A::Output, L> {
-        let news = &self.0.parts.remote.news;
-        let (mut place, mut stay) = (Box::pin(acquire()), FIRST_STAY);
+        let load_changed = &self.0.parts.remote.load_changed;
+        let (mut place, mut stay) = (Box::pin(acquire()), MIN_BACKOFF);
         loop {
             tokio::select! {
                 biased;
@@ -43,31 +44,31 @@ impl Invoker {
                 () = self.vacancy(work, action, stay) => {}
             }
             let mut leaving = Box::pin(leave());
-            let left = match tokio::time::timeout(PLACE_KEPT, &mut leaving).await {
+            let left = match tokio::time::timeout(POSITION_TIMEOUT, &mut leaving).await {
                 Ok(left) => left,
                 Err(_elapsed) => {
-                    // This gives up the place; the new one is taken only when it is awaited.
+                    // Give up the queue position; the new future joins the queue only when polled.
                     place.set(acquire());
-                    news.notify_one();
+                    load_changed.notify_one();
                     leaving.await
                 }
             };
             if let Some(left) = left {
                 if self.is_draining() {
-                    // All are to leave.
-                    news.notify_one();
+                    // Wake the next waiter: all should leave a draining node.
+                    load_changed.notify_one();
                 }
                 return Waited::Left(left);
             }
-            stay = (2 * stay).min(LONGEST_STAY);
+            stay = (2 * stay).min(MAX_BACKOFF);
         }
     }
 
-    /// Waits for `stay`, and then until there is news of a vacancy for `work`.
+    /// Sleeps for `stay`, then waits for a load update that shows capacity for `work` elsewhere.
     async fn vacancy(&self, work: &AcceptedWork, action: &ResolvedAction, stay: Duration) {
         tokio::time::sleep(stay).await;
         loop {
-            self.0.parts.remote.news.notified().await;
+            self.0.parts.remote.load_changed.notified().await;
             if self.sees_vacancy(work, action) {
                 return;
             }

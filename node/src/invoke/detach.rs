@@ -1,4 +1,4 @@
-//! A future that its caller drives for as long as it wants to, and that goes on without it.
+//! A future that continues in the background when dropped.
 
 use std::{
     pin::Pin,
@@ -10,8 +10,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::telemetry::in_this_transaction;
 
-/// Runs `F` where it is awaited, so that no other task need be woken for its outcome. Dropped before its end, it goes on in a
-/// task of its own, which `tasks` counts.
+/// Polls `F` inline, which saves a task wakeup. If dropped before completion, spawns it on `tasks`.
 pub(super) struct DetachOnDrop<F: Future<Output: Send> + Send + 'static> {
     /// `None` once it has ended.
     future: Option<Pin<Box<F>>>,
@@ -28,7 +27,7 @@ impl<F: Future<Output: Send> + Send + 'static> Future for DetachOnDrop<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
-        // Taken out meanwhile: one that panics has ended.
+        // Take the future out while polling, so that it is not spawned after a panic.
         let Some(mut future) = self.future.take() else { return Poll::Pending };
         let polled = future.as_mut().poll(context);
         if polled.is_pending() {
@@ -40,7 +39,7 @@ impl<F: Future<Output: Send> + Send + 'static> Future for DetachOnDrop<F> {
 
 impl<F: Future<Output: Send> + Send + 'static> Drop for DetachOnDrop<F> {
     fn drop(&mut self) {
-        // Without a runtime everything is over.
+        // Without a runtime the process is exiting.
         if let Some(future) = self.future.take()
             && let Ok(runtime) = Handle::try_current()
         {

@@ -1,5 +1,5 @@
-//! Which accepted activations this process has in hand: those that it will run, runs, or has run and not ended in their shard
-//! yet. A shard's leader may tell it twice of the same work, and it must not run twice.
+//! The accepted activations that this process has claimed: queued, running, or awaiting their record's commit. A shard
+//! leader may deliver the same work twice; this set prevents a second run.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -11,67 +11,67 @@ use whisp_cluster::sessions::lifecycle::Waiting;
 type Work = (ActivationId, u32);
 
 #[derive(Clone, Default)]
-pub(super) struct InHand(Arc<Mutex<State>>);
+pub(super) struct InFlight(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
-    /// With what waits: its shard knows it, it has not begun, and is this node's to place.
+    /// The value is `Some` for releasable work: accepted by its shard, owned by this node and not started.
     all: HashMap<Work, Option<Waiting>>,
-    /// What is let go now and has not begun is to be released.
+    /// During shutdown, unstarted work stays in the set after its guard is dropped, so that it can be released.
     stopping: bool,
 }
 
-/// Holds one piece of work; dropped once nobody can be told of it any more.
-pub struct Hold {
-    all: InHand,
+/// A claim on one activation. Drop it only when the work can no longer be redelivered.
+pub struct ClaimGuard {
+    all: InFlight,
     work: Work,
 }
 
-impl InHand {
-    /// `None`: it is in hand already.
-    pub fn take(&self, waiting: Waiting) -> Option<Hold> {
+impl InFlight {
+    /// Claims the work, or returns `None` if it is already claimed.
+    pub fn take(&self, waiting: Waiting) -> Option<ClaimGuard> {
         self.insert((waiting.id, waiting.attempt), Some(waiting))
     }
 
-    /// The same for what is about to be accepted. Until [`Hold::waits`] it is not released: whoever got it would run it, though
-    /// it may be refused.
-    pub fn take_new(&self, waiting: Waiting) -> Option<Hold> {
+    /// Claims work that is about to be accepted. It is not releasable until [`ClaimGuard::waits`], because another node
+    /// would run it although the call may still be rejected.
+    pub fn take_new(&self, waiting: Waiting) -> Option<ClaimGuard> {
         self.insert((waiting.id, waiting.attempt), None)
     }
 
-    fn insert(&self, work: Work, waiting: Option<Waiting>) -> Option<Hold> {
+    fn insert(&self, work: Work, waiting: Option<Waiting>) -> Option<ClaimGuard> {
         let all = &mut self.0.lock().all;
         if all.contains_key(&work) {
             return None;
         }
         all.insert(work, waiting);
-        Some(Hold { all: self.clone(), work })
+        Some(ClaimGuard { all: self.clone(), work })
     }
 
-    /// From now on nothing more begins.
+    /// Marks the start of shutdown.
     pub fn stop(&self) {
         self.0.lock().stopping = true;
     }
 
-    /// All that waits, or did when it was let go, once.
+    /// Returns each unstarted activation once, including those whose guard was dropped during shutdown.
     pub fn release(&self) -> Vec<Waiting> {
         self.0.lock().all.values_mut().filter_map(Option::take).collect()
     }
 }
 
-impl Hold {
-    /// It was accepted, and waits.
+impl ClaimGuard {
+    /// Marks the work as accepted and releasable.
     pub fn waits(&self, waiting: Waiting) {
         self.all.0.lock().all.insert(self.work, Some(waiting));
     }
 
-    /// It begins or has its end, and waits no more.
+    /// Marks the work as started or finished, and no longer releasable.
     pub fn begins(&self) {
         self.all.0.lock().all.insert(self.work, None);
     }
 }
 
-impl Drop for Hold {
+impl Drop for ClaimGuard {
     fn drop(&mut self) {
         let State { all, stopping } = &mut *self.all.0.lock();
         if !*stopping || all.get(&self.work).is_none_or(Option::is_none) {
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn work_is_taken_once_until_it_is_let_go() {
-        let all = InHand::default();
+        let all = InFlight::default();
         let first = all.take(waiting(0)).expect("it is new");
         assert!(all.take(waiting(0)).is_none());
         assert!(all.take(waiting(1)).is_some(), "another attempt is other work");
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn what_waits_is_released_once_and_what_runs_is_not() {
-        let all = InHand::default();
+        let all = InFlight::default();
         let (runs, waits) = (all.take(waiting(0)).expect("it is new"), all.take(waiting(1)).expect("it is new"));
         runs.begins();
         assert_eq!(all.release(), [waiting(1)]);
@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn what_may_be_refused_is_not_released() {
-        let all = InHand::default();
+        let all = InFlight::default();
         all.stop();
         let (accepted, refused) = (all.take_new(waiting(0)).expect("it is new"), all.take_new(waiting(1)));
         assert!(all.take(waiting(0)).is_none());

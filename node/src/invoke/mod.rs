@@ -1,5 +1,5 @@
-//! The one door to running an action: a blocking call ([`blocking`]) or accepted work ([`accepted`]), each of which
-//! takes a container's lease, runs on it ([`run`]) and ends in a record.
+//! The entry point for running actions. Both [`blocking`] calls and [`accepted`] work lease a container, [`run`] on it
+//! and produce a record. [`placement`] chooses the node and [`remote`] forwards to it.
 
 pub mod accepted;
 pub mod blocking;
@@ -16,7 +16,7 @@ mod tests;
 use std::{sync::Arc, time::Duration};
 
 use detach::DetachOnDrop;
-use in_flight::InHand;
+use in_flight::InFlight;
 use parking_lot::Mutex;
 use protocol::{
     Activation, ActivationId, ActivationStatus, RawJson, TransactionId, activation::Response, command::AcceptedWork,
@@ -40,14 +40,14 @@ use crate::{
     telemetry::Transaction,
 };
 
-/// Bytes of arguments that calls may hold together while they wait and run. Their bodies were counted by whoever read them.
+/// Memory budget for the arguments of waiting and running calls. Request bodies have a separate budget.
 const ARGUMENT_BYTES: usize = 128 << 20;
-/// Arguments up to this size are not counted; connections bound them.
+/// Arguments up to this size bypass the budget; the connection limit bounds their total.
 const UNCOUNTED: usize = 16 << 10;
-/// Pause before a full node is asked again.
+/// Delay between retries and polls, for example when the node is full.
 const FULL_PAUSE: Duration = Duration::from_millis(100);
 
-/// A request to run an action, with all that was decided about it.
+/// A validated request to run an action.
 #[derive(Debug, Clone)]
 pub struct Invocation {
     pub identity: Arc<Identity>,
@@ -80,7 +80,7 @@ pub enum InvokeError {
     /// Nothing ran.
     #[error("System is overloaded, try again later.")]
     Overloaded,
-    /// Nothing ran: the node that sent it is to place it again. No client is told so.
+    /// Nothing ran: the forwarding node must schedule it again. Never sent to clients.
     #[error("Another node has capacity for the activation.")]
     SentBack,
     /// Nothing ran.
@@ -92,7 +92,7 @@ pub enum InvokeError {
     /// Nothing ran.
     #[error("{}", messages::DISK_FULL)]
     NoSpace,
-    /// Nothing ran: its record might find no room.
+    /// Nothing ran: the outbox might have no space for its record.
     #[error("{}", messages::RECORDS_WAIT)]
     RecordsWait,
     /// Nothing ran.
@@ -114,7 +114,7 @@ pub struct InvokeConfig {
     /// Which records of blocking and of accepted activations are stored.
     pub store_blocking: StoreLevel,
     pub store_accepted: StoreLevel,
-    /// Tell the log of activations that are not stored.
+    /// Log activations whose records are not stored.
     pub log_unstored: bool,
 }
 
@@ -143,7 +143,7 @@ pub struct Parts {
     pub remote: Remote,
     pub records: Records,
     pub metrics: ActivationMetrics,
-    /// Runs what belongs to no HTTP worker.
+    /// The runtime for tasks that are not tied to an HTTP worker.
     pub background: tokio::runtime::Handle,
 }
 
@@ -151,12 +151,12 @@ struct Inner {
     parts: Parts,
     /// Every invocation under way; a drain waits for it.
     tasks: TaskTracker,
-    accepted: queues::Queues<accepted::Mine>,
-    in_hand: InHand,
-    /// Cancelled, and replaced, when the session of this process ends: others go on with what it had accepted.
+    accepted: queues::Queues<accepted::OwnedActivation>,
+    in_flight: InFlight,
+    /// Cancelled, and later replaced, when this process's session ends and other nodes take over its accepted work.
     session_end: Mutex<CancellationToken>,
     arguments: Arc<Semaphore>,
-    /// Cancelled when nothing is placed any more.
+    /// Cancelled when scheduling stops.
     stopping: CancellationToken,
 }
 
@@ -166,7 +166,7 @@ impl Invoker {
             accepted: queues::Queues::new(parts.groups.shards().count()),
             parts,
             tasks: TaskTracker::new(),
-            in_hand: InHand::default(),
+            in_flight: InFlight::default(),
             session_end: Mutex::new(CancellationToken::new()),
             arguments: Arc::new(Semaphore::new(ARGUMENT_BYTES)),
             stopping: CancellationToken::new(),
@@ -179,13 +179,13 @@ impl Invoker {
     /// # Errors
     /// [`InvokeError`]. A failed *activation* is no error: it is [`Invoked::Done`].
     pub async fn invoke(&self, invocation: Invocation) -> Result<Invoked, InvokeError> {
-        // Under way first, then the look: a drain either waits for this one or refuses it.
+        // Register the task before checking for shutdown, so that drain cannot miss it.
         let _under_way = self.0.tasks.token();
         if self.0.tasks.is_closed() {
             return Err(InvokeError::Stopping);
         }
         let is_late = self.is_stopping();
-        let room = self.room_for(&invocation)?;
+        let permit = self.reserve_arguments(&invocation)?;
         let id = ActivationId::new(clock::unix_ms());
         let Invocation { identity, action, arguments, init_env, blocking, transaction_id, received_ms, extra_logging } =
             invocation;
@@ -205,29 +205,29 @@ impl Invoker {
             extra_logging,
         };
         match blocking {
-            None => DetachOnDrop::new(self.clone().accept(work, action, room), &self.0.tasks).await,
-            Some(wait) if is_late => Box::pin(self.run_late(Box::new(work), action, room, wait)).await,
-            Some(wait) => self.run_blocking(Box::new(work), action, room, wait, true).await,
+            None => DetachOnDrop::new(self.clone().accept(work, action, permit), &self.0.tasks).await,
+            Some(wait) if is_late => Box::pin(self.run_late(Box::new(work), action, permit, wait)).await,
+            Some(wait) => self.run_blocking(Box::new(work), action, permit, wait, true).await,
         }
     }
 
-    /// Memory for the arguments of `invocation`; `None`: they need none.
-    fn room_for(&self, invocation: &Invocation) -> Result<Option<OwnedSemaphorePermit>, InvokeError> {
+    /// Reserves memory for the arguments of `invocation`. Small arguments need no permit.
+    fn reserve_arguments(&self, invocation: &Invocation) -> Result<Option<OwnedSemaphorePermit>, InvokeError> {
         let Invocation { arguments, init_env, .. } = invocation;
         let bytes =
             arguments.as_str().len() + init_env.iter().map(|(name, text)| name.len() + text.len()).sum::<usize>();
         if bytes <= UNCOUNTED {
             return Ok(None);
         }
-        // Merged with what is stored they are a few megabytes at most.
-        let room = Arc::clone(&self.0.arguments).try_acquire_many_owned(bytes.min(ARGUMENT_BYTES) as u32);
-        room.map(Some).map_err(|_| InvokeError::Overloaded)
+        // Merged arguments are at most a few megabytes.
+        let permit = Arc::clone(&self.0.arguments).try_acquire_many_owned(bytes.min(ARGUMENT_BYTES) as u32);
+        permit.map(Some).map_err(|_| InvokeError::Overloaded)
     }
 
-    /// Nothing that comes from now on begins here. Accepted work that has not started stays in its shard, for others or the
-    /// next process.
+    /// Stops scheduling work on this node. Unstarted accepted work stays in its shard for another node or the next
+    /// process.
     pub fn stop_placing(&self) {
-        self.0.in_hand.stop();
+        self.0.in_flight.stop();
         self.0.stopping.cancel();
         self.0.parts.records.stop_holding();
     }
@@ -236,13 +236,13 @@ impl Invoker {
         self.0.stopping.is_cancelled()
     }
 
-    /// The room on the disk.
+    /// The free disk space monitor.
     fn space(&self) -> &Space {
         self.0.parts.groups.store().space()
     }
 
-    /// Waits until nothing uses or awaits a container. After [`Invoker::stop_placing`] it comes to that, however much this node
-    /// is asked.
+    /// Waits until nothing uses or awaits a container. After [`Invoker::stop_placing`] this completes even under
+    /// continued load.
     pub async fn containers_idle(&self) {
         while self.0.parts.pools.in_use() > 0 {
             tokio::time::sleep(FULL_PAUSE).await;
@@ -269,7 +269,7 @@ impl Invoker {
     /// A container for `work`, however long it takes. Cancel safe.
     ///
     /// # Errors
-    /// [`AcquireError`], but none that time may mend.
+    /// [`AcquireError`], except transient errors, which are retried.
     async fn container(&self, work: &AcceptedWork, action: &ResolvedAction) -> Result<Lease, AcquireError> {
         loop {
             match self.0.parts.pools.acquire(need(&self.0.parts.pools, work, action), None).await {
@@ -297,16 +297,16 @@ impl Invoker {
         stores
     }
 
-    /// Might there be no room for the record of `work`, which has not begun? Which outcomes are stored is seen only afterwards,
-    /// unless none is.
+    /// Whether the record of unstarted `work` might not fit into the outbox. The outcome is still unknown, so this
+    /// assumes a record unless the namespace stores none.
     fn may_lose_record(&self, work: &AcceptedWork) -> bool {
         let Parts { records, entities, .. } = &self.0.parts;
         records.are_full(&work.namespace)
             && entities.limits_in_effect(&work.namespace).store_activations.unwrap_or(true)
     }
 
-    /// The record of `work` if `action` was stored with limits that are by now beyond those of the invoking namespace:
-    /// then it does not run.
+    /// Returns a failure record if the action's stored limits now exceed those of the invoking namespace. The action
+    /// must not run then.
     fn beyond_limits(&self, work: &AcceptedWork, action: &ResolvedAction) -> Option<Activation> {
         let limits = self.0.parts.entities.limits_in_effect(&work.namespace);
         let text = limits.check_stored(&action.action.limits).err()?;
@@ -315,7 +315,7 @@ impl Invoker {
     }
 }
 
-/// What the pools are asked for.
+/// The container request for `work`.
 fn need(pools: &Pools, work: &AcceptedWork, action: &ResolvedAction) -> Need {
     let image = match &action.action.exec {
         protocol::entity::Exec::Blackbox { image, .. } => Some(image.clone()),
@@ -330,7 +330,7 @@ fn need(pools: &Pools, work: &AcceptedWork, action: &ResolvedAction) -> Need {
     }
 }
 
-/// What the log lines about `work` name.
+/// The logging context of `work`.
 fn transaction(work: &AcceptedWork) -> Transaction {
     Transaction { id: TransactionId(work.transaction_id.as_str().into()), extra_logging: work.extra_logging }
 }
@@ -345,7 +345,7 @@ fn pool_key(work: &AcceptedWork, action: &ResolvedAction) -> PoolKey {
     }
 }
 
-/// How `work` ends, for which no container can be had; `None`: one may be had later, or elsewhere.
+/// The failure response when `work` gets no container, or `None` if it may get one later or on another node.
 fn no_container(work: &AcceptedWork, error: &AcquireError) -> Option<Response> {
     let (status, text) = match error {
         AcquireError::Full | AcquireError::Deadline | AcquireError::ShuttingDown => return None,

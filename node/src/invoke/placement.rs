@@ -1,115 +1,113 @@
-//! Which node runs an activation. Pure: what is known of the nodes comes in.
+//! Chooses the node for an activation, as a pure function of the nodes' load (decision 0014).
 //!
-//! It goes where least is in its way: an idle container of its action and a free core, if that is to be had anywhere.
-//! It stays where it is if no other node is better, and chance decides between equal ones: else all would overwhelm the
-//! same one.
+//! The lowest cost wins: ideally a node with an idle container for the action and a free core. Work stays local unless
+//! a peer is better. Ties are broken randomly, so that senders do not all pick the same node.
 //!
-//! What is known of others is old: in the meantime everybody has sent work to the same free cores. So the node that
-//! gets an activation decides again, and sends it back if it knows a better place. `cluster-tests/tests/placement.rs`
-//! compares the outcome with a scheduler that knows everything.
+//! Peer load is stale, and other senders may have taken the same free cores. The receiver therefore decides again and
+//! sends the activation back if it knows a better node. `cluster-tests/tests/it/placement.rs` compares the result with
+//! an omniscient scheduler.
 
 use std::time::Instant;
 
 use protocol::{NodeId, peer::gossip::NodeLoad};
 
-/// Without an idle container a node counts as so many times as busy: most activations take less processor time than the
-/// start of a container.
-const START: f32 = 2.0;
-/// The same without memory for a new one, either.
-const NO_ROOM: f32 = 100.0;
-/// So much of a crowd is still there when others hear of it: only where there was a great one, no core is free.
-const LEFT: f32 = 0.6;
-/// So many nodes may send an activation back.
+/// Cost factor for a node without an idle container: a cold start takes more CPU time than most activations.
+const COLD_START_COST: f32 = 2.0;
+/// Cost factor for a node that also lacks memory for a new container.
+const NO_MEMORY_COST: f32 = 100.0;
+/// Discount applied to stale peer load: only a heavily loaded peer is assumed to still have no free core.
+const STALE_LOAD_DISCOUNT: f32 = 0.6;
+/// How many times an activation may be sent back.
 const REFUSALS: u32 = 3;
 
-/// What is known of a node.
+/// A peer's last reported load.
 #[derive(Debug, Clone, Copy)]
 pub struct Known<'a> {
     pub node: NodeId,
     pub load: &'a NodeLoad,
-    /// When it said so.
+    /// When the report arrived.
     pub heard: Instant,
 }
 
-/// An activation that looks for its node.
+/// A placement request.
 #[derive(Debug, Clone, Copy)]
 pub struct Wish {
     /// [`PoolKey::hash32`](whisp_containers::PoolKey::hash32) of its containers.
     pub key: u32,
     pub memory_mb: u32,
-    /// Others like it wait behind it here: a container that is started here runs them all.
+    /// More activations of the action are queued locally and would share the cost of a cold start.
     pub more_wait: bool,
-    /// It runs for less time than two nodes need to hand it over.
+    /// The action runs for less time than forwarding takes.
     pub is_brief: bool,
-    /// When it came.
+    /// When the request arrived.
     pub came: Instant,
-    /// Any number: decides between equal nodes.
+    /// Tie-break seed.
     pub lot: u64,
-    /// Nodes that sent it back.
+    /// How many times the activation was sent back.
     pub refusals: u32,
 }
 
 impl Wish {
-    /// Whoever gets it next must keep it.
+    /// Whether the next receiver must keep the activation.
     pub fn is_last(&self) -> bool {
         self.refusals >= REFUSALS
     }
 }
 
-/// The node for `wish`, if another is better for it than this one, whose load is `own`. A node that drains gets
-/// nothing, unless all do.
+/// Returns a peer that suits `wish` better than this node, whose load is `own`. A draining node gets no work unless all
+/// are draining.
 pub fn better_place<'a>(own: &NodeLoad, others: impl Iterator<Item = Known<'a>>, wish: &Wish) -> Option<NodeId> {
     if wish.is_brief && !own.draining && has_container(own, wish) {
         return None;
     }
-    let start = if wish.more_wait { 1.0 } else { START };
+    let start = if wish.more_wait { 1.0 } else { COLD_START_COST };
     let stay = if own.draining { f32::MAX } else { cost(own, 1.0, start, wish) };
     if stay <= 1.0 {
         return None;
     }
-    // A container that waits here is left for a free core, not for a core with a little less to do.
+    // Give up a local idle container only for a free core, not for slightly lower load.
     let most = if own.has_idle(wish.key) && !own.draining { 1.0 } else { f32::MAX };
     let go = others.filter(|other| other.load.takes_work()).filter_map(|Known { node, load, heard }| {
         let is_fresh = heard >= wish.came;
-        // Who must keep it is one of those whose state is known, as they have just sent it back. Anybody is better
-        // than a node that drains.
+        // The last attempt goes to a node with fresh load, such as one that just sent the work back. If this node is
+        // draining, any peer will do.
         let is_able = is_fresh || !wish.is_last() || own.draining;
-        let cost = cost(load, if is_fresh { 1.0 } else { LEFT }, START, wish);
+        let cost = cost(load, if is_fresh { 1.0 } else { STALE_LOAD_DISCOUNT }, COLD_START_COST, wish);
         (is_able && cost < stay && cost <= most).then(|| (cost, draw(wish.lot, node), node))
     });
     go.min_by(|one, other| one.0.total_cmp(&other.0).then(one.1.cmp(&other.1))).map(|(.., node)| node)
 }
 
-/// Is it worth leaving the line of a node with the load `own`? For a container, not for another line; unless the node drains.
+/// Whether queued work should leave the node with load `own`: only for an available container, unless the node is
+/// draining.
 pub fn has_vacancy<'a>(own: &NodeLoad, others: impl Iterator<Item = Known<'a>>, wish: &Wish) -> bool {
     better_place(own, others.filter(|other| own.draining || has_container(other.load, wish)), wish).is_some()
 }
 
-/// How many times as long as at best it takes there. `left`: the part of the crowd that is still there; `start`: what it is
-/// to start a container.
+/// Estimated slowdown relative to the best case. `left` discounts the load; `start` is the cold start factor.
 fn cost(load: &NodeLoad, left: f32, start: f32, wish: &Wish) -> f32 {
     let container = if load.has_idle(wish.key) {
         1.0
-    } else if has_room(load, wish) {
+    } else if has_memory(load, wish) {
         start
     } else {
-        NO_ROOM
+        NO_MEMORY_COST
     };
-    let crowd = (load.running + load.queued + 1) as f32 / f32::from(load.cores.max(1));
-    container * (crowd * left).max(1.0)
+    let load_per_core = (load.running + load.queued + 1) as f32 / f32::from(load.cores.max(1));
+    container * (load_per_core * left).max(1.0)
 }
 
 /// Is there an idle container, or memory for a new one?
 fn has_container(load: &NodeLoad, wish: &Wish) -> bool {
-    load.has_idle(wish.key) || has_room(load, wish)
+    load.has_idle(wish.key) || has_memory(load, wish)
 }
 
 /// Is there memory for a new container?
-fn has_room(load: &NodeLoad, wish: &Wish) -> bool {
+fn has_memory(load: &NodeLoad, wish: &Wish) -> bool {
     load.memory_free_mb + load.memory_reclaimable_mb >= wish.memory_mb
 }
 
-/// Another number for each node and lot.
+/// A tie-break hash of the seed and the node.
 fn draw(lot: u64, node: NodeId) -> u64 {
     const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
     (lot ^ node.0).wrapping_mul(ODD).rotate_left(32).wrapping_mul(ODD)

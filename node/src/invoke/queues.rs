@@ -1,8 +1,7 @@
-//! Accepted work that waits for a container of its action, and when one more container is worth asking for.
+//! Per-action queues of accepted work, and the policy for requesting more containers.
 //!
-//! A container that has run accepted work goes on with what waits for the same action. One more is asked for while none
-//! serves the action, and once its work has waited for [`STALE`] nevertheless: to start a container takes the processor time
-//! of hundreds of short activations, which would be missing for these very activations.
+//! A container keeps serving its action's queue. Another is requested only if none serves the queue or work has waited
+//! for [`STALE`], because a cold start takes the CPU time of hundreds of short activations.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -13,44 +12,45 @@ use parking_lot::Mutex;
 use protocol::{EntityName, FullyQualifiedName};
 use whisp_cluster::raft::shard_of;
 
-/// Work that has waited for so long needs more containers than there are.
+/// The queueing delay after which more containers are requested.
 const STALE: Duration = Duration::from_millis(50);
-/// Containers that one action asks for at once on behalf of accepted work. More would only wait in line.
+/// Maximum concurrent container requests per action. More would only wait in the pool's queue.
 const ASKING: usize = 16;
-/// Containers that all actions together ask for, beyond one each: callers that wait stand in the same line.
+/// Limit on concurrent requests across actions when asking for additional containers. Blocking calls share the pool's
+/// queue.
 const ASKING_TOGETHER: usize = 64;
-/// So many actions ask for one each, so that a namespace with very many leaves most of the line to others.
+/// The same limit for an action's first container, so that a namespace with many actions cannot fill the pool's queue.
 const ASKING_FIRST: usize = 256;
 
 /// The invoking namespace and the action.
 pub(super) type QueueKey = (EntityName, FullyQualifiedName);
 
-/// What waits on this node, by [`QueueKey`]. `W`: one piece of it.
+/// This node's queues of work items `W`, by [`QueueKey`].
 pub(super) struct Queues<W>(Mutex<State<W>>);
 
 struct State<W> {
     queues: HashMap<QueueKey, Queue<W>>,
-    /// Sums over the queues of each shard.
+    /// Pending container requests per shard.
     asking: Vec<usize>,
 }
 
-/// How many more may ask for containers for work of `shard`, if `most` may together. Each shard has a part of that for itself: who
-/// asks for work of another may wait for its leader, for ever.
-fn room(asking: &[usize], shard: usize, most: usize) -> usize {
+/// How many more containers may be requested for `shard` under the total limit `most`. Each shard has a guaranteed
+/// share, because requests for a leaderless shard can block indefinitely.
+fn capacity(asking: &[usize], shard: usize, most: usize) -> usize {
     let part = most.div_ceil(asking.len());
     most.saturating_sub(asking.iter().sum()).max(part.saturating_sub(asking[shard]))
 }
 
 struct Queue<W> {
-    /// Of its activations: a place in [`State::asking`].
+    /// The queue's shard, as an index into [`State::asking`].
     shard: usize,
-    /// And since when.
+    /// Work items and their enqueue times.
     waiting: VecDeque<(W, Instant)>,
     /// Tasks that ask for a container.
     asking: usize,
-    /// Containers that run its accepted work and go on with it.
+    /// Containers serving this queue.
     serving: usize,
-    /// Somebody calls [`Queues::look`] in time.
+    /// Whether a watcher task is calling [`Queues::look`].
     watched: bool,
 }
 
@@ -68,21 +68,21 @@ impl<W> State<W> {
     }
 }
 
-/// What is to be done after work came to wait.
+/// What the caller must do after enqueueing work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Pushed {
     /// A task should ask for a container.
     pub ask: bool,
-    /// Somebody should begin to look.
+    /// A watcher task should be started.
     pub watch: bool,
 }
 
-/// What whoever watches a queue is to do.
+/// The next step for a queue's watcher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Look {
-    /// So many tasks should ask for a container now; look again at the time named.
+    /// Request this many containers and check again at the given time.
     Ask(usize, Instant),
-    /// Nothing waits any more.
+    /// The queue is empty; stop watching.
     Leave,
 }
 
@@ -95,7 +95,7 @@ impl<W> Queues<W> {
         self.0.lock().queues.values().map(|queue| queue.waiting.len()).sum()
     }
 
-    /// True if somebody waits for this action: newcomers go behind them.
+    /// Whether the action has queued work, which new work must not overtake.
     pub fn has_waiting(&self, key: &QueueKey) -> bool {
         self.0.lock().queues.get(key).is_some_and(|queue| !queue.waiting.is_empty())
     }
@@ -104,15 +104,15 @@ impl<W> Queues<W> {
         let mut state = self.0.lock();
         let (queue, asking) = state.queue(key);
         queue.waiting.push_back((waiting, now));
-        // Else who watches asks when there is room.
-        let ask = queue.is_unattended() && room(asking, queue.shard, ASKING_FIRST) > 0;
+        // Otherwise the watcher requests a container once the limit allows.
+        let ask = queue.is_unattended() && capacity(asking, queue.shard, ASKING_FIRST) > 0;
         queue.asking += usize::from(ask);
         asking[queue.shard] += usize::from(ask);
         let watch = !std::mem::replace(&mut queue.watched, true);
         Pushed { ask, watch }
     }
 
-    /// For who watches: whether the containers that serve are enough.
+    /// Tells the watcher whether the queue needs more containers.
     pub fn look(&self, key: &QueueKey, now: Instant) -> Look {
         let State { queues, asking } = &mut *self.0.lock();
         let Some(queue) = queues.get_mut(key) else { return Look::Leave };
@@ -126,19 +126,19 @@ impl<W> Queues<W> {
             return Look::Ask(0, stale_at);
         }
         let together = if queue.is_unattended() { ASKING_FIRST } else { ASKING_TOGETHER };
-        let room = ASKING.saturating_sub(queue.asking).min(room(asking, queue.shard, together));
-        let more = queue.serving.max(1).min(room);
+        let capacity = ASKING.saturating_sub(queue.asking).min(capacity(asking, queue.shard, together));
+        let more = queue.serving.max(1).min(capacity);
         queue.asking += more;
         asking[queue.shard] += more;
         Look::Ask(more, now + STALE)
     }
 
-    /// The next to run, for who has a container already.
+    /// Dequeues the next work item.
     pub fn next(&self, key: &QueueKey) -> Option<W> {
         self.0.lock().queues.get_mut(key)?.waiting.pop_front().map(|(waiting, _)| waiting)
     }
 
-    /// Takes out all that waits.
+    /// Empties all queues.
     pub fn take_all(&self) -> Vec<W> {
         let state = &mut *self.0.lock();
         let waiting = state.queues.values_mut().flat_map(|queue| std::mem::take(&mut queue.waiting));
@@ -150,23 +150,24 @@ impl<W> Queues<W> {
         self.0.lock().queue(key).0.serving += 1;
     }
 
-    /// A container ends to do so. True: a task should ask for another.
+    /// A container stopped serving the queue. Returns whether the caller must request another.
     pub fn served(&self, key: &QueueKey) -> bool {
         self.leave(key, |queue| queue.serving -= 1)
     }
 
-    /// A task does not ask any more. True: another should.
+    /// A container request ended. Returns whether the caller must make another.
     pub fn asked(&self, key: &QueueKey) -> bool {
         self.leave(key, |queue| queue.asking -= 1)
     }
 
-    /// True: nobody is left for what waits, and who hears that is now one who asks.
+    /// Applies `leave`. Returns true if queued work is left unattended and the caller must request a container; that
+    /// request is already counted.
     fn leave(&self, key: &QueueKey, leave: impl FnOnce(&mut Queue<W>)) -> bool {
         let State { queues, asking } = &mut *self.0.lock();
         let Some(queue) = queues.get_mut(key) else { return false };
         asking[queue.shard] -= queue.asking;
         leave(queue);
-        let ask = !queue.waiting.is_empty() && queue.is_unattended() && room(asking, queue.shard, ASKING_FIRST) > 0;
+        let ask = !queue.waiting.is_empty() && queue.is_unattended() && capacity(asking, queue.shard, ASKING_FIRST) > 0;
         queue.asking += usize::from(ask);
         asking[queue.shard] += queue.asking;
         forget_if_unused(queues, key);

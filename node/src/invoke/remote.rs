@@ -1,4 +1,4 @@
-//! Handing activations to other nodes, and taking theirs.
+//! Forwards activations to other nodes and runs the ones they forward.
 
 use std::{
     sync::{
@@ -27,23 +27,23 @@ use super::{
 };
 use crate::{entities::resolved::ResolvedAction, telemetry::in_transaction};
 
-/// A node that runs something answers this long after the caller's time is over at the latest.
+/// Extra time for a peer to reply after the caller's deadline.
 const GRACE: Duration = Duration::from_secs(3);
-/// So long the owner of accepted work waits until another node has started it.
-const START_PATIENCE: Duration = Duration::from_secs(10);
-/// A peer waits so long until it knows what the sender knows.
+/// How long the owner of accepted work waits for a peer to start it.
+const START_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the receiver waits to reach the sender's applied index.
 const CATCH_UP: Duration = Duration::from_millis(500);
-/// Processor time of two nodes for one activation that goes from one to the other, roughly.
-const HAND_OVER: Duration = Duration::from_millis(1);
-/// So many nodes are asked that turn out to be unable to run an activation.
+/// Approximate CPU time, on both nodes together, of forwarding one activation.
+const FORWARD_COST: Duration = Duration::from_millis(1);
+/// Forwarding stops after this many peers were unable to run the activation.
 const MOST_UNABLE: usize = 3;
-/// How often the others are told how busy this node is.
-const TELL_EVERY: Duration = Duration::from_millis(200);
+/// Interval between load reports.
+const LOAD_REPORT_INTERVAL: Duration = Duration::from_millis(200);
 
-/// What became of an activation that another node was given.
+/// The outcome of forwarding an activation.
 enum Sent {
     Answered(RunOutcome),
-    /// Whatever was done of it.
+    /// Contact with the peer was lost; the activation may have run.
     LostWith(NodeId),
 }
 
@@ -52,24 +52,24 @@ pub struct Remote {
     pub members: Members,
     /// Is this node to take no new work?
     draining: Arc<AtomicBool>,
-    /// Of this node.
+    /// This node's CPU core count.
     cores: u16,
-    /// Tells one who stands in line here that there may be a vacancy elsewhere.
-    pub(super) news: Notify,
+    /// Wakes one local waiter to check for capacity on other nodes.
+    pub(super) load_changed: Notify,
 }
 
 impl Remote {
     pub fn new(members: Members, draining: Arc<AtomicBool>) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u16);
-        Self { members, draining, cores, news: Notify::new() }
+        Self { members, draining, cores, load_changed: Notify::new() }
     }
 }
 
 impl Invoker {
-    /// Has this node no free core for `action`, or is to have no work, while others may have one?
-    pub(super) fn is_crowded(&self, action: &ResolvedAction) -> bool {
+    /// Whether this node has live peers and is either draining or has no free core for `action`.
+    pub(super) fn is_saturated(&self, action: &ResolvedAction) -> bool {
         let Parts { pools, remote, .. } = &self.0.parts;
-        let is_full = pools.leases() >= usize::from(remote.cores) && !action.pace.is_below(HAND_OVER);
+        let is_full = pools.leases() >= usize::from(remote.cores) && !action.pace.is_below(FORWARD_COST);
         (is_full || self.is_draining()) && !remote.members.live().is_empty()
     }
 
@@ -78,7 +78,7 @@ impl Invoker {
         self.0.parts.remote.draining.load(Ordering::SeqCst) || self.is_stopping()
     }
 
-    /// Should `work`, which stands in line here, try another node?
+    /// Whether locally queued `work` should try another node.
     pub(super) fn sees_vacancy(&self, work: &AcceptedWork, action: &ResolvedAction) -> bool {
         let Parts { pools, remote, .. } = &self.0.parts;
         let others = remote.members.live();
@@ -102,17 +102,17 @@ impl Invoker {
         }
     }
 
-    /// Starts accepted work of this node on another if one is better for it. False: it is to be placed here. Should the
-    /// other have begun nevertheless, its start will not be granted again.
+    /// Starts this node's accepted work on a better node, if any. Returns false if it must be scheduled locally. If the
+    /// peer started it anyway, the shard denies the second start.
     pub(super) async fn start_elsewhere(&self, waiting: Waiting, work: &AcceptedWork, action: &ResolvedAction) -> bool {
         let work = AcceptedWork { revision: action.revision, ..work.clone() };
         let accepted = Some((waiting.shard, waiting.attempt));
-        let sent = self.send(&work, action, Instant::now() + START_PATIENCE, accepted).await;
+        let sent = self.send(&work, action, Instant::now() + START_TIMEOUT, accepted).await;
         matches!(sent, Some(Sent::Answered(RunOutcome::Started)))
     }
 
-    /// Sends `work` to the node that is best for it, and to the next if that one sends it back or cannot run it.
-    /// `None`: nobody who can is better for it than this node, or its time is over.
+    /// Sends `work` to the best peer, then to the next if that one sends it back or cannot run it. Returns `None` if
+    /// the work stays on this node.
     async fn send(
         &self,
         work: &AcceptedWork,
@@ -126,7 +126,7 @@ impl Invoker {
         let mut wish = Wish { more_wait, ..wish(work, action) };
         let mut unable = Vec::new();
         while unable.len() < MOST_UNABLE {
-            // What waits here besides is no reason to leave: this is how it gets its containers.
+            // Exclude queued accepted work from the local load, or it would never get local containers.
             let node = self.better_place(&self.containers_load(), &wish, &unable)?;
             let wait = deadline.saturating_duration_since(Instant::now());
             let (applied, wait_ms, must_stay) =
@@ -137,11 +137,11 @@ impl Invoker {
                     remote.members.heard(node, load);
                     match outcome {
                         RunOutcome::Elsewhere if !must_stay => wish.refusals += 1,
-                        // It has stood in line there, and a vacancy has come up since.
+                        // The work was queued on the peer, and capacity has since appeared elsewhere.
                         RunOutcome::Elsewhere => wish = Wish { came: Instant::now(), refusals: 0, ..wish },
                         RunOutcome::Bounced if !is_over(deadline) => unable.push(node),
                         outcome => {
-                            remote.news.notify_one();
+                            remote.load_changed.notify_one();
                             return Some(Sent::Answered(outcome));
                         }
                     }
@@ -149,7 +149,7 @@ impl Invoker {
                 Err(error) if error.nothing_done() => {
                     tracing::debug!(activation_id = %work.activation_id, %node, %error, "failed to forward activation");
                     if !self.is_draining() {
-                        // This node may be the one that is cut off, and would wait for each of them.
+                        // This node may be the partitioned one, and would time out on every peer.
                         return None;
                     }
                     unable.push(node);
@@ -175,23 +175,23 @@ impl Invoker {
         placement::better_place(own, others.iter().filter(|other| !unable.contains(&other.node)).map(known), wish)
     }
 
-    /// The end of `work`, which `node` had when it was lost.
+    /// Fails `work` after contact with `node`, which had it, was lost.
     fn lost_with(&self, node: NodeId, work: &AcceptedWork, action: &ResolvedAction) -> Invoked {
         let table = self.0.parts.groups.node_table().map(|table| table.value.0).unwrap_or_default();
         let name = table.iter().find(|entry| entry.node == node).map_or("", |entry| &entry.name);
         let text = format!("The node '{name}' was lost while it ran this activation.");
         let response = failure(ActivationStatus::WhiskError, &text);
-        // Should it have its record already, this one changes nothing.
+        // This has no effect on a record that the peer already wrote.
         self.end_without_run(work, never_ran(work, action, response))
     }
 
-    /// Runs what other nodes send, from now on.
+    /// Registers the handler for forwarded activations.
     pub fn run_for_others(&self) {
         let invoker = self.clone();
         self.0.parts.groups.peers().serve(&self.0.parts.background, move |_, call: RunHere| {
             let invoker = invoker.clone();
             async move {
-                // Under way first, then the look, as for callers of this node.
+                // Register the task before checking for shutdown, as in `invoke`.
                 let _under_way = invoker.0.tasks.token();
                 let outcome = if invoker.is_stopping() {
                     RunOutcome::Bounced
@@ -235,24 +235,24 @@ impl Invoker {
         NodeLoad { queued: load.queued + self.queued() as u32, ..load }
     }
 
-    /// The same without the accepted work that waits for its containers.
+    /// This node's load, excluding queued accepted work.
     fn containers_load(&self) -> NodeLoad {
         let Parts { pools, remote, .. } = &self.0.parts;
         let (draining, disk_short) = (self.is_draining(), self.space().was_short());
         NodeLoad { draining, disk_short, ..pools.load(remote.cores) }
     }
 
-    /// Tells the other nodes how busy this one is, and who waits here to look how busy they are; for ever.
+    /// Periodically publishes this node's load and wakes a waiter to check the peers' load. Never returns.
     pub async fn tell_load(self) {
         loop {
             self.0.parts.remote.members.publish(self.load());
-            self.0.parts.remote.news.notify_one();
-            tokio::time::sleep(TELL_EVERY).await;
+            self.0.parts.remote.load_changed.notify_one();
+            tokio::time::sleep(LOAD_REPORT_INTERVAL).await;
         }
     }
 }
 
-/// Has the time come, as far as another node can tell, which counts it in whole milliseconds and on its own clock?
+/// Whether `deadline` has passed, with a margin for a peer that counts whole milliseconds on its own clock.
 pub(super) fn is_over(deadline: Instant) -> bool {
     Instant::now() + FULL_PAUSE >= deadline
 }
@@ -266,7 +266,7 @@ fn wish(work: &AcceptedWork, action: &ResolvedAction) -> Wish {
         key: pool_key(work, action).hash32(),
         memory_mb: action.action.limits.memory_mb,
         more_wait: false,
-        is_brief: action.pace.is_below(HAND_OVER),
+        is_brief: action.pace.is_below(FORWARD_COST),
         came: Instant::now(),
         lot: rand::random(),
         refusals: 0,

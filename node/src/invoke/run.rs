@@ -1,5 +1,5 @@
-//! One activation on one leased container: `/init` if it is new, `/run`, the outcome; afterwards logs, record and the
-//! container back.
+//! Runs one activation on a leased container: `/init` if needed, then `/run`. Afterwards collects logs, releases the
+//! container and writes the record.
 
 use std::{io::ErrorKind, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
@@ -28,20 +28,20 @@ use crate::{
     entities::{encryption::UnlockError, resolved::ResolvedAction},
 };
 
-/// Containers tried for one activation while none takes it. Those that served others before and are found dead do not count:
-/// whatever ended one of them, such as a restart of the Docker engine, may have ended all.
+/// Maximum containers tried per activation. Dead warm containers do not count, because one event, such as a Docker
+/// engine restart, may have killed them all.
 const ATTEMPTS: usize = 5;
 
-/// How an activation went.
+/// The outcome of an activation.
 pub(super) struct Ran {
     pub response: Response,
     pub times: Times,
     pub used: Used,
 }
 
-/// The container it went on.
+/// The container that an activation used.
 pub(super) struct Used {
-    /// `None`: none was left, or could be had again.
+    /// `None` if the container was lost and not replaced.
     lease: Option<Lease>,
     /// May the container run another activation?
     reusable: bool,
@@ -55,9 +55,9 @@ pub(super) struct Ending {
     pub store: bool,
 }
 
-/// Runs `work` on `lease`'s container. If that container is found dead before it was sent anything, on another.
+/// Runs `work` on the leased container, or on another if that one is found dead before anything was sent.
 ///
-/// An error of ours that panics ends this activation as any other: in its record. The container goes with it.
+/// A panic destroys the container and fails the activation, which still gets its record.
 pub(super) async fn run(invoker: &Invoker, work: &AcceptedWork, action: &ResolvedAction, lease: Lease) -> Ran {
     let ran = AssertUnwindSafe(run_somewhere(invoker, work, action, lease)).catch_unwind().await;
     let abnormal = || failure(ActivationStatus::WhiskError, messages::ABNORMAL_RUN);
@@ -88,7 +88,7 @@ async fn run_somewhere(invoker: &Invoker, work: &AcceptedWork, action: &Resolved
     }
 }
 
-/// No container took it. `response`: why, if that is known.
+/// The outcome when no container ran the work. `response` gives the reason, if known.
 fn nowhere(work: &AcceptedWork, response: Option<Response>) -> Ran {
     let platform = || failure(ActivationStatus::WhiskError, messages::RESOURCE_PROVISION_ERROR);
     Ran {
@@ -204,8 +204,8 @@ async fn loss(invoker: &Invoker, lease: &mut Lease, during: Endpoint, called: &C
     }
 }
 
-/// A parameter cannot be decrypted, and the container got nothing. Whose fault that is cannot be told: whoever writes an
-/// action may say of any value that it is encrypted.
+/// Fails an activation whose parameter cannot be decrypted; the container is untouched. The fault cannot be attributed,
+/// because an action's author can mark any value as encrypted.
 fn unreadable(work: &AcceptedWork, error: &UnlockError, times: Times) -> Attempt {
     tracing::warn!(
         activation_id = %work.activation_id,
@@ -225,8 +225,8 @@ fn not_started(called: &CallOutcome) -> Attempt {
     }
 }
 
-/// Posts `body`, keeping the container's output flowing meanwhile. A container that does not listen yet is tried again
-/// until `timeout` is used up. Some proxies close a connection that was idle for a while, and live on: they get another.
+/// Posts `body` while draining the container's output. Retries until `timeout` if the container is not listening yet.
+/// Reconnects once if needed, because some proxies close idle connections.
 async fn call(
     lease: &mut Lease,
     endpoint: Endpoint,
@@ -257,7 +257,7 @@ async fn call_once(
         match Box::pin(connect(lease, endpoint, timeout)).await {
             Ok(connection) => lease.connection = Some(connection),
             Err(error) => {
-                // Nothing was sent, but the image of a user has ended, as it would in any other container.
+                // Nothing was sent, but the user's image exited and would do so in another container too.
                 let by_its_own_doing = endpoint == Endpoint::Init && error.kind() == ErrorKind::ConnectionAborted;
                 let observed = if by_its_own_doing { Observed::Lost(error) } else { Observed::NotSent(error) };
                 return CallOutcome { observed, elapsed: began.elapsed() };
@@ -321,8 +321,8 @@ async fn init_body(
     Ok(Init { name: stored.name.as_str(), main: stored.exec.main(), code, env: &env }.body())
 }
 
-/// What can wait until the caller is answered: the logs, the container to `free` if it is as good as before, the record
-/// committed. `until` is dropped then.
+/// Work deferred until after the response: collects logs, passes a reusable container to `free` and submits the record.
+/// `until` is dropped after the commit.
 pub(super) async fn end(
     invoker: &Invoker,
     used: Used,
@@ -348,14 +348,14 @@ pub(super) async fn end(
     }
     invoker.0.parts.metrics.ended(&record);
     let records = &invoker.0.parts.records;
-    // Before the container is free again, so that work cannot outrun the disk.
+    // Acquire the permit before releasing the container, so that a slow disk applies backpressure.
     let place = match ending {
         Ending { accepted: false, store: false } => None,
         Ending { accepted, .. } => records.place(&record, accepted).await,
     };
     match lease {
         Some(lease) if reusable => free(lease),
-        // Destroyed, if there is one.
+        // Dropping a lease destroys its container.
         gone => drop(gone),
     }
     if let Some(place) = place {

@@ -302,7 +302,7 @@ async fn a_node_that_stops_accepts_for_others_and_begins_nothing_as_long_as_it_r
     rig.accept(&quick).await.expect("others run it");
     let nobody = rig.invoker.invoke(rig.invocation(&quick, Some(PATIENCE))).await;
     assert!(matches!(nobody, Err(InvokeError::Stopping)), "there are no others: {nobody:?}");
-    assert_eq!(rig.invoker.0.in_hand.release().len(), 1, "what was accepted is given back");
+    assert_eq!(rig.invoker.0.in_flight.release().len(), 1, "what was accepted is given back");
 
     tokio::time::timeout(PATIENCE, rig.invoker.containers_idle()).await.expect("what runs ends");
     tokio::time::timeout(PATIENCE, rig.invoker.drained()).await.expect("nothing is under way");
@@ -485,7 +485,7 @@ async fn what_an_ended_session_had_accepted_is_left_to_who_gets_it() {
     let id = work.activation_id;
     let (told, ()) = tokio::join!(rig.invoker.clone().accept(work, action, None), next);
     assert!(matches!(told, Ok(Invoked::Accepted(accepted)) if accepted == id), "{told:?}");
-    rig.until("nothing to be under way", async |rig| rig.invoker.0.in_hand.release().is_empty()).await;
+    rig.until("nothing to be under way", async |rig| rig.invoker.0.in_flight.release().is_empty()).await;
     assert_eq!(rig.backend.runs(), 0, "it may run elsewhere by now");
     rig.stop().await;
 }

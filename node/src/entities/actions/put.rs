@@ -1,4 +1,4 @@
-//! What a `PUT` makes of the action that is stored, or of nothing, and how that is written.
+//! Plans an action `PUT`: merges the request with the stored action, if any, and builds the transaction.
 
 use std::collections::HashSet;
 
@@ -19,15 +19,15 @@ use whisp_cluster::blobs::files;
 
 use crate::entities::{Entities, EntityError};
 
-/// What remains of an entry for code beside its action: an entry has more than these two.
+/// Bytes of a Raft entry available for an action and its code, after overhead.
 const ENTRY_FOR_DATA: usize = MAX_ENTRY - (16 << 10);
 
-/// A `PUT` of so many bytes is planned where it was read …
+/// A `PUT` up to this size is planned on the calling thread.
 const BRIEF: u64 = 64 << 10;
-/// … each parameter counted for so many more, as it may be encrypted.
+/// Extra bytes charged per parameter, for the cost of encryption.
 const PER_PARAMETER: u64 = 256;
 
-/// What a `PUT` comes to.
+/// The result of planning a `PUT`.
 pub(super) struct Planned {
     pub action: Action,
     pub code: PlannedCode,
@@ -55,7 +55,7 @@ pub struct PutAction {
 }
 
 impl PutAction {
-    /// Does it hold nobody up to make an action of it?
+    /// Whether planning is cheap enough for an async worker thread.
     pub(super) fn is_brief(&self) -> bool {
         let ActionContent { exec, parameters, annotations } = &self.content;
         let weight = |given: &Parameters| given.size() + given.0.len() as u64 * PER_PARAMETER;
@@ -114,7 +114,7 @@ impl Entities {
             ));
         }
         let entry = match &code {
-            // Its parameters leave no room for the code beside them.
+            // The action and its code do not fit into one entry.
             Some(code) if inline(&action) && entry.len() + code.len() > ENTRY_FOR_DATA => {
                 set_inline(&mut action, false);
                 codec::encode(&Entity::Action(action.clone()))
@@ -163,7 +163,7 @@ fn stored_exec(exec: ExecBody) -> Result<(Exec, Option<Vec<u8>>), EntityError> {
     })
 }
 
-/// What is refused whether or not the action is there.
+/// Validation that does not depend on the stored action.
 pub(super) fn check_content(
     put: &PutAction,
     limits: &EffectiveLimits,
@@ -189,7 +189,7 @@ pub(super) fn check_content(
     Ok(())
 }
 
-/// The action that `put` makes of `stored`, or of nothing. Parameters replace; annotations merge.
+/// Applies `put` to the stored action, if any. Parameters are replaced; annotations are merged.
 fn merge(
     name: &FullyQualifiedName,
     put: PutAction,
@@ -240,7 +240,7 @@ fn merge(
     })
 }
 
-/// Text that no interpreter is named in.
+/// Whether `code` is text without a shebang line.
 fn is_source(code: &CodeBody) -> bool {
     !code.binary && !code.bytes.starts_with(b"#!")
 }

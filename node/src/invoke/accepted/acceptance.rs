@@ -1,4 +1,4 @@
-//! From a call that does not wait to its 202: the activation is durable, and this node owns it.
+//! Accepts a non-blocking call: persists the activation, owned by this node, before the 202 response.
 
 use std::{sync::Arc, time::Instant};
 
@@ -15,33 +15,33 @@ use whisp_cluster::{
     sessions::lifecycle::Waiting,
 };
 
-use super::{Mine, Session};
+use super::{OwnedActivation, Session};
 use crate::{
     entities::resolved::ResolvedAction,
-    invoke::{FULL_PAUSE, InvokeError, Invoked, Invoker, failure, in_flight::Hold, never_ran, pool_key},
+    invoke::{FULL_PAUSE, InvokeError, Invoked, Invoker, failure, in_flight::ClaimGuard, never_ran, pool_key},
     telemetry::in_this_transaction,
 };
 
 impl Invoker {
-    /// Makes `work` durable and answers; it is placed afterwards. Not to be dropped between the two: that would strand the
-    /// work. `_room` is for its arguments, which are not kept here.
+    /// Persists `work` and queues or starts it. Not cancel safe: dropping it between the two steps strands the work.
+    /// `_permit` covers the arguments' memory until this returns.
     pub(in crate::invoke) async fn accept(
         self,
         work: AcceptedWork,
         action: Arc<ResolvedAction>,
-        _room: Option<OwnedSemaphorePermit>,
+        _permit: Option<OwnedSemaphorePermit>,
     ) -> Result<Invoked, InvokeError> {
         if self.space().is_short() {
             return Err(InvokeError::NoSpace);
         }
         let id = work.activation_id;
         let waiting = Waiting { id, shard: self.0.parts.groups.shard_of(&work.namespace), attempt: 0 };
-        // Before the shard can speak of it.
-        let Some(hold) = self.0.in_hand.take_new(waiting) else {
+        // Claim the work before the shard can announce it.
+        let Some(claim) = self.0.in_flight.take_new(waiting) else {
             return Err(InvokeError::NotRecorded(format!("duplicate activation id {id}")));
         };
         let key = (work.namespace.clone(), work.action.clone());
-        // With a container in hand one command does both: accept and start.
+        // With a warm container, one command both accepts and starts the work.
         let must_wait =
             self.0.accepted.has_waiting(&key) || self.is_draining() || self.beyond_limits(&work, &action).is_some();
         let lease = if must_wait { None } else { self.0.parts.pools.take_warm(&pool_key(&work, &action)) };
@@ -60,7 +60,7 @@ impl Invoker {
                     Err(ProposeError::TooLarge { .. }) => InvokeError::TooLarge,
                     Err(error) => {
                         if matches!(error, ProposeError::Timeout | ProposeError::NotLeader(_)) {
-                            self.withdraw(&work, &action, hold);
+                            self.withdraw(&work, &action, claim);
                         }
                         InvokeError::NotRecorded(error.to_string())
                     }
@@ -74,28 +74,28 @@ impl Invoker {
             }
             return Ok(Invoked::Accepted(id));
         };
-        hold.waits(waiting);
-        let mine = Mine { waiting, hold };
+        claim.waits(waiting);
+        let owned = OwnedActivation { waiting, claim };
         match lease {
-            None => self.enqueue(key, mine),
+            None => self.enqueue(key, owned),
             Some(lease) => {
-                let held = self.hold(&work, &action, lease);
+                let held = self.reserve(&work, &action, lease);
                 if was_fenced {
-                    // An answer that was lost may have been the first, in a session that has ended: the shard knows.
+                    // An attempt whose reply was lost may have committed in the ended session, so ask the shard.
                     let invoker = self.clone();
                     self.background(in_this_transaction(async move {
-                        invoker.start(mine, work, action, held).await;
+                        invoker.start(owned, work, action, held).await;
                     }));
                 } else {
-                    self.run_beside(work, action, held, mine.hold, session);
+                    self.spawn_run(work, action, held, owned.claim, session);
                 }
             }
         }
         Ok(Invoked::Accepted(id))
     }
 
-    /// Proposes `work` in the session that there is. If that turns out to have ended, another begins soon. Returns the last session
-    /// in which it was proposed, if there is one, and whether there were others before.
+    /// Proposes `work` in the current session, retrying in the next if it was fenced. Returns the reply, the last
+    /// session used, and whether an earlier attempt was fenced.
     async fn accept_in_session(
         &self,
         work: &AcceptedWork,
@@ -117,21 +117,21 @@ impl Invoker {
         }
     }
 
-    /// Ends `work`, should its acceptance still be committed: its caller was told that it is not recorded, and may send
-    /// it again. Else it would stay in its shard without anyone to place it, and count for ever.
-    fn withdraw(&self, work: &AcceptedWork, action: &ResolvedAction, hold: Hold) {
+    /// Finishes `work` in case its acceptance still commits. The caller got an error and may retry. Without this, the
+    /// work would never be scheduled and would count against the backlog forever.
+    fn withdraw(&self, work: &AcceptedWork, action: &ResolvedAction, claim: ClaimGuard) {
         let response = failure(ActivationStatus::WhiskError, messages::RESOURCE_PROVISION_ERROR);
         let record = never_ran(work, action, response);
         let invoker = self.clone();
         self.background(async move {
             if let Some(place) = invoker.0.parts.records.place(&record, true).await {
-                invoker.0.parts.records.finish(Arc::new(record), false, place, hold).await;
+                invoker.0.parts.records.finish(Arc::new(record), false, place, claim).await;
             }
         });
     }
 
-    /// `started`: it runs at once on a container that is held, and never again, so that its payload need not be kept.
-    /// `backlog_limit`: most unfinished activations of its namespace.
+    /// `started` means that the work already has a container and is never rerun, so its payload is not stored.
+    /// `backlog_limit` caps the namespace's unfinished activations.
     pub(in crate::invoke) async fn propose_accept(
         &self,
         work: &AcceptedWork,
