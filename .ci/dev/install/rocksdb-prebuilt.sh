@@ -1,4 +1,5 @@
 # Recipe: a self-contained librocksdb.a from conda-forge's package.
+# The cache key in rocksdb.sh does not cover this file: change the key when a change here affects the library.
 
 crate_directory() { # NAME
   grep -oP "\"manifest_path\":\"\K[^\"]*/$1(-[0-9][^/\"]*)?(?=/Cargo.toml)" "$scratch/metadata.json" \
