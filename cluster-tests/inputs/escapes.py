@@ -87,7 +87,7 @@ def admin(args):
 def data_directory(args):
     for folder, _, names in os.walk(args["data_dir"]):
         for name in names:
-            if read(os.path.join(folder, name)):
+            if os.path.isfile(os.path.join(folder, name)) and read(os.path.join(folder, name)):
                 return os.path.join(folder, name)
     raise LookupError("no file to read")
 

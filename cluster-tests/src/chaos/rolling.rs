@@ -211,11 +211,11 @@ pub fn restart_all(cluster: &mut Cluster, rate: usize, least: usize, stale: f64)
 fn kept_leadership(cluster: &Cluster) -> Vec<String> {
     let logs: Vec<String> = cluster.nodes.iter().map(|node| node.log()).collect();
     let mut wrong = Vec::new();
-    if !logs.iter().any(|log| log.contains("leadership is handed over group=meta")) {
+    if !logs.iter().any(|log| log.contains("transferring leadership group=meta")) {
         wrong.push("nobody handed over the leadership of meta".to_owned());
     }
     for (number, log) in (1..).zip(&logs) {
-        let kept = log.lines().filter(|line| line.contains("leadership was not handed over"));
+        let kept = log.lines().filter(|line| line.contains("failed to transfer leadership"));
         wrong.extend(kept.map(|line| format!("n{number}: {line}")));
     }
     wrong

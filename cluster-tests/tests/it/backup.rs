@@ -111,19 +111,19 @@ fn a_new_cluster_goes_on_where_a_backup_was_taken() {
     assert_eq!(fs::read_dir(folder.path()).expect("a folder").count(), 1, "nothing else is left");
 
     // What cannot be is told, and nothing is changed.
-    assert!(refused(&["cluster", "backup", name], &old.nodes[0].data_dir()).contains("is there already"));
+    assert!(refused(&["cluster", "backup", name], &old.nodes[0].data_dir()).contains("already exists"));
     assert!(refused(&["cluster", "restore", name], &old.nodes[0].data_dir()).contains("is not empty"));
     let whole = fs::read(&file).expect("a backup");
     let (damaged, absent) = (folder.path().join("damaged"), folder.path().join("absent"));
     let restore = ["cluster", "restore", damaged.to_str().expect("UTF-8")];
     fs::write(&damaged, &whole[..whole.len() - 1]).expect("a file");
-    assert!(refused(&restore, &absent).contains("cut off"));
+    assert!(refused(&restore, &absent).contains("truncated"));
     let mut bytes = whole.clone();
     bytes[whole.len() / 2] ^= 1;
     fs::write(&damaged, &bytes).expect("a file");
     assert!(refused(&restore, &absent).contains("is damaged"));
     fs::write(&damaged, "something else").expect("a file");
-    assert!(refused(&restore, &absent).contains("is no backup"));
+    assert!(refused(&restore, &absent).contains("not a Whisp backup"));
     assert!(!absent.exists());
 
     let old_id = old.nodes[0].status()["cluster_id"].clone();
@@ -133,7 +133,7 @@ fn a_new_cluster_goes_on_where_a_backup_was_taken() {
     let mut new = Cluster::begin_with(program.clone(), &key, |data_dir| {
         // One that was broken off is in the way of a start, and not of another restore.
         fs::create_dir(data_dir.join("store.part")).expect("a folder");
-        assert!(refused(&["start", "--api-addr", "127.0.0.1:0"], data_dir).contains("holds a part of a backup"));
+        assert!(refused(&["start", "--api-addr", "127.0.0.1:0"], data_dir).contains("contains an incomplete restore"));
         let output = Command::new(&program).args(["cluster", "restore", name, "--data-dir"]).arg(data_dir).output();
         let output = output.expect("the program can be run");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

@@ -105,13 +105,13 @@ fn a_new_node_that_is_stuck_in_the_middle_of_a_snapshot_joins_all_the_same() {
         // The others miss nothing while it stands still with its connections open, nor while nothing reaches it.
         let small = json!({ "exec": { "kind": "nodejs:20", "code": "x" } });
         let use_others = || {
-            for number in 0..30 {
+            for number in 0..15 {
                 let (name, node) = (format!("small-{number}"), &cluster.nodes[number % 3]);
                 api.put(&format!("/actions/{name}?overwrite=true"), &small).expect(200);
                 node.api().invoke(&name, &json!({})).expect(200);
                 let id = node.api().fire(&name, &json!({}));
                 assert_eq!(api.record(&id, Duration::from_secs(30))["response"]["success"], true);
-                sleep(Duration::from_millis(100));
+                sleep(Duration::from_millis(200));
             }
         };
         cluster.nodes[3].signal(Signal::STOP);

@@ -166,7 +166,7 @@ fn who_has_another_token_is_told_so() {
     member.launch();
     assert_eq!(member.ended(RECOVERY).code(), Some(1));
     let log = member.log();
-    assert!(log.contains("this node's cluster has another token"), "{log}");
+    assert!(log.contains("token does not match this node's cluster"), "{log}");
 }
 
 #[test]
@@ -218,7 +218,7 @@ fn a_whole_cluster_stops_and_comes_back_with_what_ended_last() {
     exits(&mut cluster.nodes[2]);
     cluster.nodes.iter_mut().for_each(TestNode::launch);
     cluster.nodes.iter_mut().for_each(TestNode::wait_ready);
-    let sent_late = |node: &TestNode| node.log().contains("records of the process before");
+    let sent_late = |node: &TestNode| node.log().contains("records left in the outbox");
     assert!(cluster.nodes.iter().any(sent_late), "a majority took it before");
     assert_eq!(cluster.nodes[1].api().record(&last, RECOVERY)["response"]["success"], true);
     assert_eq!(records(&cluster.nodes[2].api()).len(), 1);

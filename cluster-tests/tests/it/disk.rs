@@ -21,7 +21,8 @@ use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use serde_json::{Value, json};
 use whisp_testkit::skip;
 
-const FULL: &str = "The disk of this node is full: nothing can be written or accepted until there is room again.";
+const FULL: &str =
+    "The disk of this node is full: writes and non-blocking invocations are refused until space is freed.";
 /// What a small node writes is there long before.
 const SOON: Duration = Duration::from_secs(60);
 

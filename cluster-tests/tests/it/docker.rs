@@ -131,7 +131,11 @@ fn runtime_actions_stay_warm_log_and_call_back() {
     assert_eq!(record["response"]["result"], json!({ "error": error }));
     std::os::unix::fs::symlink(SOCKET, &socket).expect("a link");
     assert_eq!(api.invoke_to_record("new", &json!({}))["response"]["result"], json!({"fine": true}));
-    assert!(node.log().contains("does not answer") && node.log().contains("answers again"), "{}", node.log());
+    assert!(
+        node.log().contains("does not answer") && node.log().contains("Docker engine is available again"),
+        "{}",
+        node.log()
+    );
     let data_dir = node.data_dir();
     node.stop();
     assert_eq!(containers(engine, &data_dir), Vec::<Value>::new());
@@ -467,8 +471,8 @@ fn auto_takes_docker_where_it_answers_and_both_back_ends_work_side_by_side() {
     let process = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), options);
     assert_eq!(docker.status()["backend"]["name"], "docker");
     assert_eq!(process.status()["backend"]["name"], "process");
-    assert!(docker.log().contains("Docker answers"), "{}", docker.log());
-    assert!(process.log().contains("no Docker here"), "{}", process.log());
+    assert!(docker.log().contains("connected to the Docker engine"), "{}", docker.log());
+    assert!(process.log().contains("Docker is unavailable"), "{}", process.log());
     // Both reach their API through the machine's firewall, which both have changed.
     let code = "const main = async () => ({ api: await (await fetch(process.env.__OW_API_HOST + '/ping')).text() })";
     for node in [&docker, &process, &docker] {

@@ -171,7 +171,7 @@ impl Host {
         } else {
             // What another user cannot have without root's help is said, and is no hole: limits by watching, no network.
             let tolerated = |warning: &Value| {
-                let of_user = ["no writable memory control group", "containers have no network"];
+                let of_user = ["no writable memory cgroup", "containers have no network"];
                 self.user.is_some()
                     && of_user.iter().any(|it| warning.as_str().is_some_and(|text| text.starts_with(it)))
             };

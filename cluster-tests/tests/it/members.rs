@@ -154,7 +154,7 @@ fn who_joined_with_a_wrong_address_gets_in_with_the_right_one() {
     let options = Options { arguments: arguments.map(str::to_owned).to_vec(), ..with_config(RELAXED) };
     let mut new = TestNode::new(program(env!("CARGO_BIN_EXE_whisp-node")), options);
     new.launch();
-    wait::until(TIMEOUT, "it to say what it waits for", || new.log().contains(&format!("sends it to {wrong}")));
+    wait::until(TIMEOUT, "it to say what it waits for", || new.log().contains(&format!("cluster state to {wrong}")));
     new.kill();
     new.set_argument("--advertise-addr", &right);
     new.start_again();
@@ -302,7 +302,7 @@ fn who_is_gone_for_good_is_replaced_and_its_machine_joins_as_a_new_node() {
     let (name, new) = (format!("n{}", lost + 1), number(&cluster.nodes[lost]));
     let refused = cluster.nodes[lost].try_command(&["node", "remove", &name]);
     let text = String::from_utf8_lossy(&refused.stderr);
-    assert!(text.contains(&format!("give the number, {former} or {new}")), "{text}");
+    assert!(text.contains(&format!("specify the ID: {former} or {new}")), "{text}");
     cluster.nodes[lost].command(&["node", "remove", &former]);
     for node in &cluster.nodes {
         assert_eq!(node.api().invoke("work", &json!({})).expect(200)["response"]["result"]["version"], 7);
@@ -378,7 +378,7 @@ fn a_node_starts_while_a_shard_has_no_majority_and_serves_what_it_can() {
     let holders: Vec<usize> = (0..5).filter(|place| cluster.nodes[*place].holds(&shard)).collect();
     holders.iter().for_each(|place| cluster.nodes[*place].kill());
     cluster.nodes[holders[0]].start_again();
-    assert!(cluster.nodes[holders[0]].log().contains("a shard has no leader"));
+    assert!(cluster.nodes[holders[0]].log().contains("shard has no leader"));
 
     let api = cluster.nodes[holders[0]].api();
     assert!(write(&api, "work", 2));

@@ -23,7 +23,7 @@ const WRITES: usize = 50;
 const RECOVERY: Duration = Duration::from_secs(60);
 /// What a member of a cluster says after its next start only if its disk has lost what was durable: it refuses to start, or
 /// knows nothing of the cluster that it is in.
-const DAMAGES: [&str; 2] = ["is damaged", "this node has nothing of its cluster yet"];
+const DAMAGES: [&str; 2] = ["is damaged", "waiting for the leader to replicate the cluster state"];
 
 #[test]
 fn what_was_acknowledged_survives_a_power_cut_of_all_nodes() {

@@ -1,6 +1,6 @@
 //! Parameters that are encrypted at rest: what lies on the disk does not hold them, keys are changed, and a wrong one is told.
 
-use std::{fs, path::Path, time::Duration};
+use std::{fs, path::Path, process::Command, time::Duration};
 
 use cluster_tests::{
     client::{ActionOptions, Api},
@@ -60,19 +60,11 @@ fn check_runs(api: &Api, package: &str) {
 
 /// Files below `folder` that hold `secret`.
 fn files_with(folder: &Path, secret: &str) -> Vec<String> {
-    let mut found = Vec::new();
-    for entry in fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("an entry")) {
-        let path = entry.path();
-        if entry.file_type().expect("its type").is_dir() {
-            found.extend(files_with(&path, secret));
-        } else if entry.file_type().expect("its type").is_file() {
-            let bytes = fs::read(&path).expect("a file");
-            if bytes.windows(secret.len()).any(|window| window == secret.as_bytes()) {
-                found.push(path.display().to_string());
-            }
-        }
-    }
-    found
+    // An unoptimized search of the 96 MB reserve file would take seconds.
+    let output =
+        Command::new("grep").args(["-rlF", secret]).arg(folder).env("LC_ALL", "C").output().expect("grep runs");
+    assert!(matches!(output.status.code(), Some(0 | 1)), "{output:?}");
+    String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect()
 }
 
 #[test]

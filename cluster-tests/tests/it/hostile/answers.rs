@@ -69,7 +69,7 @@ fn chunks(bytes: &[u8]) -> Option<(Vec<u8>, usize)> {
 /// Why the node may be unable to serve a request that it would serve at another time.
 const REASONS: [&str; 7] = [
     "System is overloaded, try again later.",
-    "The server has no memory for large requests now: too many came at once.",
+    "The server is handling too many large requests at once. Try again later.",
     "The body of the request took too long to arrive.",
     // What must be on disk first was not in time, on a machine that does much else.
     "is still running, not yet recorded.",

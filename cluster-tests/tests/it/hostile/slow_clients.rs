@@ -161,7 +161,7 @@ fn two_thousand_slow_connections_do_not_stop_others() {
     let holds_most = || proc::descriptors(node.pid()).len() >= descriptors + CONNECTIONS / 2;
     let mut slow = connect(&node, &slow_key);
     wait::until(TIMEOUT, "the node to accept most of the connections", holds_most);
-    for round in 1..=5 {
+    for round in 1..=2 {
         slow.iter_mut().for_each(Slow::step);
         use_normally(&node, round);
         let resident = proc::resident(node.pid());

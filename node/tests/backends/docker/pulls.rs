@@ -262,10 +262,10 @@ async fn registries_are_told_the_credentials_that_are_in_the_file_now() {
     assert_eq!(create().await, Ok(()), "as old clients wrote it");
     write("{".to_owned());
     let error = create().await.expect_err("it cannot be read");
-    assert!(error.contains("config.json are not those of a Docker client"), "{error}");
+    assert!(error.contains("config.json is not a valid Docker config.json"), "{error}");
     fixture.stop().await;
     let mut config = config(folder.path());
     config.credentials = Some(file);
     let error = DockerBackend::start(config).await.err().expect("no node starts so").to_string();
-    assert!(error.contains("config.json are not those of a Docker client"), "{error}");
+    assert!(error.contains("config.json is not a valid Docker config.json"), "{error}");
 }

@@ -67,7 +67,7 @@ fn a_node_is_started_shown_and_stopped() {
     let (code, text, _) = told(&node.ask(&["status"]));
     assert_eq!(code, 0);
     for part in
-        ["node        probe (id 1), whisp 0.1.0", "dev: everybody knows the guest key", "simulated", "meta: leader 1"]
+        ["node        probe (id 1), whisp 0.1.0", "dev mode: public guest key enabled", "simulated", "meta: leader 1"]
     {
         assert!(text.contains(part), "{part:?} is not in\n{text}");
     }
@@ -208,7 +208,7 @@ fn a_cluster_keeps_its_number_of_shards_and_the_node_says_so() {
     let node = Node::start_on(data, &["--config", config.path().to_str().unwrap()]);
     assert_eq!(node.status()["groups"].as_array().unwrap().len(), 9, "meta and eight shards");
     let (_, log) = node.terminate();
-    assert!(log.contains("`raft.shards` is 4") && log.contains("founded with 8"), "{log}");
+    assert!(log.contains("`raft.shards` = 4") && log.contains("founded with 8"), "{log}");
 }
 
 #[test]
@@ -269,9 +269,10 @@ fn a_start_that_cannot_be_says_why_in_one_line() {
 #[test]
 fn whom_to_ask_is_said_when_nobody_answers() {
     let dir = tempfile::tempdir().unwrap();
-    for (path, part) in
-        [(dir.path().join("nowhere"), "is no data directory of a node"), (dir.path().to_owned(), "no node runs on")]
-    {
+    for (path, part) in [
+        (dir.path().join("nowhere"), "not found; specify it with --data-dir"),
+        (dir.path().to_owned(), "no node runs on"),
+    ] {
         for command in
             [&["status"][..], &["user", "get", "alice"], &["user", "block", "alice"], &["limits", "get", "x"]]
         {
@@ -320,9 +321,9 @@ fn log_lines_of_a_request_name_its_transaction() {
     let lines: Vec<Value> = log.lines().map(|line| serde_json::from_str(line).expect(line)).collect();
     let named = |transaction: &str| lines.iter().filter(|line| line["transid"] == transaction).collect::<Vec<_>>();
     assert!(named("stored").is_empty(), "{log}");
-    assert!(named("read").iter().any(|line| line["message"] == "a request failed"), "{log}");
+    assert!(named("read").iter().any(|line| line["message"] == "request failed"), "{log}");
     for transaction in ["awaited", "accepted"] {
-        let unread = |line: &&Value| line["message"] == "the action's code could not be read";
+        let unread = |line: &&Value| line["message"] == "failed to read action code";
         assert!(named(transaction).into_iter().any(|line| unread(&line) && line["activation_id"].is_string()), "{log}");
     }
 }
@@ -348,7 +349,7 @@ fn a_request_that_asks_for_it_is_logged_in_detail() {
     let lines: Vec<Value> = log.lines().map(|line| serde_json::from_str(line).expect(line)).collect();
     let runs = |transaction: &str| {
         let of_it = lines.iter().filter(|line| line["transid"] == transaction && line["level"] == "DEBUG");
-        of_it.filter(|line| line["message"] == "the activation runs" && line["start"].is_string()).count()
+        of_it.filter(|line| line["message"] == "activation started" && line["start"].is_string()).count()
     };
     assert_eq!([runs("plain200"), runs("plain202")], [0, 0], "{log}");
     // What is accepted when a node stops may be left for its next start.
