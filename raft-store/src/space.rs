@@ -220,10 +220,12 @@ impl Disk {
         if reserve != Reserve::Held {
             return reserve;
         }
+        // Account for the reserve before deleting it, or a concurrent check would offer its space to new writes.
+        let given = self.now(Reserve::Given);
         match fs::remove_file(self.reserve_file()) {
             Ok(()) => {
                 tracing::info!("released reserved disk space");
-                self.now(Reserve::Given)
+                given
             }
             Err(error) => {
                 tracing::error!(%error, "failed to release reserved disk space");
