@@ -293,7 +293,7 @@ async fn compiled_rust_and_go_run() {
     assert!(result["bytes"].as_u64() > Some(100));
 
     std::fs::write(path("a.go"), GO).expect("a source file");
-    let cache = path("cache");
+    let cache = whisp_testkit::cache::root().join("go");
     let go = compile(
         Command::new("go")
             .args(["build", "-o"])
