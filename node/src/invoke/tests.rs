@@ -64,7 +64,7 @@ struct Rig {
     backend: SimulatedBackend,
     /// While true, the disk does not answer.
     stalled: Arc<AtomicBool>,
-    _dir: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 impl Rig {
@@ -78,7 +78,7 @@ impl Rig {
         let stalled = Arc::clone(&options.faults.stalled);
         let backend = SimulatedBackend::new(SimulatedConfig::default());
         let invoker = invoker(dir.path(), options, &backend, containers).await;
-        Self { invoker, backend, stalled, _dir: dir }
+        Self { invoker, backend, stalled, dir }
     }
 
     fn parts(&self) -> &Parts {
@@ -88,6 +88,15 @@ impl Rig {
     /// An action whose runs take `ms`.
     async fn action(&self, name: &str, ms: u64) -> Arc<ResolvedAction> {
         self.script(name, json!({ "run": { "after_ms": ms } })).await
+    }
+
+    /// An action whose runs last until [`Self::open_gate`].
+    async fn gated_action(&self) -> Arc<ResolvedAction> {
+        self.script("gated", json!({ "run": { "until": self.dir.path().join("gate") } })).await
+    }
+
+    fn open_gate(&self) {
+        std::fs::write(self.dir.path().join("gate"), "").expect("a file");
     }
 
     async fn script(&self, name: &str, script: serde_json::Value) -> Arc<ResolvedAction> {
@@ -205,10 +214,8 @@ async fn what_was_not_recorded_in_time_is_withdrawn() {
     for round in 1..=2 {
         // The second time a container is warm, and accepting would have started it at once.
         rig.stalled.store(true, Ordering::SeqCst);
-        let asked = Instant::now();
-        let refused = rig.accept(&action).await;
+        let refused = tokio::time::timeout(PATIENCE, rig.accept(&action)).await.expect("it does not wait for the disk");
         assert!(matches!(refused, Err(InvokeError::NotRecorded(_))), "{refused:?}");
-        assert!(asked.elapsed() < Duration::from_secs(3), "refused after {:?}", asked.elapsed());
         rig.stalled.store(false, Ordering::SeqCst);
 
         // All that waits is committed before this one.
@@ -226,9 +233,10 @@ async fn what_was_not_recorded_in_time_is_withdrawn() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_caller_who_goes_away_does_not_take_the_work_along() {
     let rig = Rig::start(1).await;
-    let action = rig.action("slow", 300).await;
+    let action = rig.gated_action().await;
     let call = rig.invoker.invoke(rig.invocation(&action, Some(PATIENCE)));
     assert!(tokio::time::timeout(Duration::from_millis(50), call).await.is_err(), "the call was dropped in the middle");
+    rig.open_gate();
     rig.until("the record of the dropped call", async |rig| rig.records().await.len() == 1).await;
     assert_eq!(rig.records().await[0].response.status, ActivationStatus::Success);
     rig.stop().await;
@@ -237,19 +245,20 @@ async fn a_caller_who_goes_away_does_not_take_the_work_along() {
 #[tokio::test(flavor = "multi_thread")]
 async fn accepted_work_that_takes_long_gets_more_containers() {
     let rig = Rig::start(8).await;
-    let slow = rig.action("slow", 3000).await;
+    let slow = rig.gated_action().await;
     for _ in 0..8 {
         rig.accept(&slow).await.expect("it is accepted");
     }
     rig.until("all to run", async |rig| rig.backend.runs() == 8).await;
     assert!(rig.records().await.is_empty(), "they ran one after another");
+    rig.open_gate();
     rig.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn accepted_work_runs_only_if_its_start_is_granted() {
     let rig = Rig::start(1).await;
-    let slow = rig.action("slow", 1000).await;
+    let slow = rig.gated_action().await;
     let blocking = tokio::spawn({
         let (invoker, call) = (rig.invoker.clone(), rig.invocation(&slow, Some(PATIENCE)));
         async move { invoker.invoke(call).await }
@@ -262,6 +271,7 @@ async fn accepted_work_runs_only_if_its_start_is_granted() {
     let session = groups.session().expect("it has one");
     let fence = ShardOp::Fence { session, node_name: "one".into() };
     groups.propose_shard(groups.shard_of(&guest()), fence).await.expect("it is fenced");
+    rig.open_gate();
     blocking.await.expect("no panic").expect("its caller has an answer all the same");
     rig.until("nothing to be under way", async |rig| rig.invoker.running() == 0).await;
     assert_eq!(rig.backend.runs(), 1, "work of another session was run");
@@ -271,8 +281,7 @@ async fn accepted_work_runs_only_if_its_start_is_granted() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopping_node_starts_no_containers_for_what_stays_in_its_shard() {
     let rig = Rig::start(1).await;
-    // Longer than what follows takes on a busy machine.
-    let slow = rig.action("slow", 3000).await;
+    let slow = rig.gated_action().await;
     rig.accept(&slow).await.expect("it is accepted");
     rig.until("the container to be busy", async |rig| rig.backend.runs() == 1).await;
     let mut waiting = 0;
@@ -284,6 +293,7 @@ async fn a_stopping_node_starts_no_containers_for_what_stays_in_its_shard() {
         }
     }
     rig.invoker.stop_placing();
+    rig.open_gate();
     tokio::time::timeout(PATIENCE, rig.invoker.drained()).await.expect("what runs ends");
     assert_eq!((rig.backend.created(), rig.backend.runs()), (1, 1));
     assert_eq!((rig.records().await.len(), rig.backlog()), (1, waiting), "the rest is for the next process");
@@ -295,7 +305,7 @@ async fn a_stopping_node_starts_no_containers_for_what_stays_in_its_shard() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_stops_accepts_for_others_and_begins_nothing_as_long_as_it_runs_something() {
     let rig = Rig::start(2).await;
-    let (slow, quick) = (rig.action("slow", 2000).await, rig.action("quick", 0).await);
+    let (slow, quick) = (rig.gated_action().await, rig.action("quick", 0).await);
     rig.accept(&slow).await.expect("it is accepted");
     rig.until("it to run", async |rig| rig.backend.runs() == 1).await;
     rig.invoker.stop_placing();
@@ -303,6 +313,7 @@ async fn a_node_that_stops_accepts_for_others_and_begins_nothing_as_long_as_it_r
     let nobody = rig.invoker.invoke(rig.invocation(&quick, Some(PATIENCE))).await;
     assert!(matches!(nobody, Err(InvokeError::Stopping)), "there are no others: {nobody:?}");
     assert_eq!(rig.invoker.0.in_flight.release().len(), 1, "what was accepted is given back");
+    rig.open_gate();
 
     tokio::time::timeout(PATIENCE, rig.invoker.containers_idle()).await.expect("what runs ends");
     tokio::time::timeout(PATIENCE, rig.invoker.drained()).await.expect("nothing is under way");

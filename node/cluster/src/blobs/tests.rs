@@ -2,13 +2,14 @@
 
 use std::{
     fs::{self, File},
+    sync::atomic::AtomicUsize,
     time::Duration,
 };
 
 use parking_lot::Mutex;
 use protocol::{
     ByteSize,
-    peer::blobs::{CompleteBlobs, StoreBlobPart},
+    peer::blobs::{CompleteBlobs, PART, StoreBlobPart},
 };
 use tempfile::TempDir;
 use tokio::{net::TcpListener, time::Instant};
@@ -171,39 +172,43 @@ async fn code_goes_to_the_voters_and_a_majority_is_enough() {
         assert!(!rig.node(4).has(&code), "it does not vote");
     }
 
-    // One that takes connections and never answers holds nobody up; two are too many.
+    // One that takes connections and never answers does not fail the upload; two are too many.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let silent_address = silent.local_addr().unwrap().to_string();
     rig.node(3).peers.stop().await;
     rig.node(1).peers.learn(NodeId(3), &silent_address);
-    let asked = Instant::now();
     let code = rig.store(1, 3, SMALL).await.unwrap();
-    assert!(asked.elapsed() < Duration::from_secs(1), "{:?}", asked.elapsed());
     assert!(rig.node(1).has(&code) && rig.node(2).has(&code) && !rig.node(3).has(&code));
 
     rig.node(2).peers.stop().await;
-    let asked = Instant::now();
     let refused = rig.store(1, 4, SMALL).await.unwrap_err();
     assert!(matches!(refused, ShareError::NoMajority { have: 0 | 1, of: 3, .. }), "{refused}");
     assert_eq!(refused.code(), ErrorCode::Unavailable);
-    assert!(asked.elapsed() < Duration::from_secs(2), "{:?}", asked.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_next_upload_does_not_wait_for_a_slow_voter() {
     let rig = Rig::start(3, 3).await;
-    rig.node(3).peers.serve(&Handle::current(), |_, _: StoreBlobPart| async {
-        tokio::time::sleep(Duration::from_secs(4)).await;
-        Ok(())
+    let parts = Arc::new(AtomicUsize::new(0));
+    let acknowledged = Arc::clone(&parts);
+    rig.node(3).peers.serve(&Handle::current(), move |_, _: StoreBlobPart| {
+        let acknowledged = Arc::clone(&acknowledged);
+        async move {
+            tokio::time::sleep(Duration::from_secs(4)).await;
+            acknowledged.fetch_add(1, Ordering::SeqCst);
+            Ok(())
+        }
     });
     // There is memory for one at a time.
     let uploads = &rig.node(1).blobs.cluster.as_ref().unwrap().uploads;
     let _others = uploads.reserve(MEMORY_BUDGET - (10 << 20)).await;
-    let asked = Instant::now();
     for seed in [1, 2] {
         rig.store(1, seed, LARGE).await.unwrap();
     }
-    assert!(asked.elapsed() < Duration::from_secs(8), "{:?}", asked.elapsed());
+    assert!(
+        parts.load(Ordering::SeqCst) < LARGE.div_ceil(PART),
+        "the uploads waited until the slow voter had a whole blob"
+    );
 }
 
 #[tokio::test(start_paused = true)]

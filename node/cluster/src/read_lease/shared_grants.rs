@@ -153,11 +153,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_write_is_settled_when_the_leases_have_ended() {
-        let leases = leases(100, 1);
-        assert!(matches!(renew(&leases, 1, 10, Some(10)).await, Renewed::Granted(_)));
+        let leases = leases(1_000, 1);
         let start = Instant::now();
+        assert!(matches!(renew(&leases, 1, 10, Some(10)).await, Renewed::Granted(_)));
         leases.settle(11).await;
-        assert!(start.elapsed() >= Duration::from_millis(90));
+        assert!(start.elapsed() >= Duration::from_millis(900));
         assert!(leases.with(|grants| grants.may_vote(boot_now())));
     }
 
