@@ -86,7 +86,7 @@ impl Network {
     /// # Panics
     /// If it cannot be made: that takes root and `/dev/net/tun`.
     pub fn new(hosts: usize) -> Self {
-        Self::with_seed(hosts, rand::random())
+        Self::with_seed(hosts, whisp_testkit::seed())
     }
 
     /// The same. Which packets get lost depends on `seed`.
