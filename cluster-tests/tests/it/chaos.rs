@@ -54,13 +54,13 @@ fn random_faults(seconds: u64) {
     });
 }
 
-/// A rolling restart under at least `requests`, then `kills` of leaders, then `losses` of nodes with accepted work.
-fn restart_and_kill(requests: usize, kills: usize, losses: usize) {
+/// A rolling restart under `requests` at `rate` a second, then `kills` of leaders, then `losses` of nodes with accepted work.
+fn restart_and_kill(rate: usize, requests: usize, kills: usize, losses: usize) {
     on_hosts(move || {
         let network = Network::new(3);
         let program = program(env!("CARGO_BIN_EXE_whisp-node"));
         let mut cluster = Cluster::start_on(&network, program, 3, with_config(UNHURRIED));
-        let rolling = rolling::restart_all(&mut cluster, 50, requests, 0.2);
+        let rolling = rolling::restart_all(&mut cluster, rate, requests, 0.2);
         println!("{rolling}");
         rolling.wrong.assert_correct();
         let failover = failover::kill_leaders(&mut cluster, kills);
@@ -80,7 +80,7 @@ fn a_short_run_of_faults_loses_doubles_and_reorders_nothing() {
 
 #[test]
 fn a_rolling_restart_and_a_few_kills_fail_no_request_on_other_nodes() {
-    restart_and_kill(300, 2, 1);
+    restart_and_kill(25, 300, 2, 1);
 }
 
 #[test]
@@ -163,7 +163,7 @@ mod slow {
 
     #[test]
     fn leaders_that_are_killed_and_nodes_that_restart_are_hardly_missed() {
-        restart_and_kill(1_000, 10, takeover::CASES);
+        restart_and_kill(50, 1_000, 10, takeover::CASES);
     }
 
     /// Searches fault schedules for one in which the checkers report the injected bug. Not every schedule triggers it.
