@@ -222,7 +222,7 @@ fn secrets_are_the_owners_alone() {
     std::fs::remove_file(data.path().join("data.key")).unwrap();
     let (code, _, error) = told(&start(data.path(), &[]));
     assert_eq!(code, 1);
-    assert!(error.contains("data.key is gone"), "{error}");
+    assert!(error.contains("data.key is missing"), "{error}");
     assert!(!data.path().join("data.key").exists());
 }
 
