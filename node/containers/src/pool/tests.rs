@@ -337,11 +337,8 @@ async fn a_back_end_that_panics_costs_no_memory_and_no_caller_hangs() {
 #[tokio::test(flavor = "multi_thread")]
 async fn idle_containers_are_paused_resumed_and_removed_in_time() {
     let (fake, a) = (Fake::default(), need("a", 256));
-    let short = Limits {
-        pause_grace: Some(Duration::from_millis(20)),
-        idle_timeout: Duration::from_secs(3),
-        ..limits(1024)
-    };
+    let short =
+        Limits { pause_grace: Some(Duration::from_millis(20)), idle_timeout: Duration::from_secs(3), ..limits(1024) };
     let pools = start(&fake, short);
     give_back(acquire(&pools, &a).await);
     until(&pools, "the pause", |report| report.actions.first().is_some_and(|action| action.paused == 1)).await;
