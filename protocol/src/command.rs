@@ -10,7 +10,9 @@ use crate::{
     activation::Activation,
     entity::Collection,
     ids::{ActivationId, NodeId, Revision, SessionId},
+    level::FeatureLevel,
     names::{EntityName, FullyQualifiedName},
+    work::{AcceptStep, Advance, Fire},
 };
 
 /// One log entry's payload.
@@ -94,6 +96,8 @@ pub enum MetaKey {
     Limits(EntityName),
     /// Cluster settings such as its id and number of shards. Value: the setting's own type.
     Setting(String),
+    /// Which rate limits of a namespace are enforced. Value: see [`crate::throttle`].
+    EnforcedRates(EntityName),
 }
 
 /// Points from a credential's uuid to the subject that holds it.
@@ -212,6 +216,14 @@ pub enum ShardOp {
         session: SessionId,
         attempt: u32,
     },
+    /// Allows the ops of this level in the shard. Never lowers its level.
+    RaiseLevel(FeatureLevel),
+    /// Answered like [`ShardOp::Accept`].
+    Fire(Arc<Fire>),
+    /// Answered like [`ShardOp::Accept`].
+    AcceptStep(Arc<AcceptStep>),
+    /// Answered with [`ShardReply::Advanced`], or [`ShardReply::Dropped`] if the step or its flow has already ended.
+    Advance(Arc<Advance>),
 }
 
 /// Logs above this many bytes go into the shard as parts, so that no entry exceeds [`MAX_ENTRY`].
@@ -281,6 +293,10 @@ pub enum ShardReply {
     ChecksumBegun,
     /// It is not to be placed by who gave it back, whether it was before or not.
     Released,
+    LevelRaised,
+    /// The op needs a higher level than the shard has: nothing was done.
+    LevelTooLow,
+    Advanced,
 }
 
 /// What an accepted activation runs. Queued work names the key by its uuid, never by the key.

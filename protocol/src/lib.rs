@@ -3,7 +3,8 @@
 //!
 //! Map: [`names`], [`ids`], [`size`], [`json`], [`limits`] are the small values; [`entity`], [`identity`] and [`activation`] are the
 //! documents; [`action_proxy`] is what containers are told; [`messages`] and [`error`] are what callers are told;
-//! [`command`] is what Raft replicates; [`codec`] turns all of it into versioned bytes.
+//! [`command`], [`work`] and [`flow`] are what Raft replicates, and [`level`] says from which version on;
+//! [`codec`] turns all of it into versioned bytes.
 
 pub mod action_proxy;
 pub mod activation;
@@ -12,14 +13,18 @@ pub mod codec;
 pub mod command;
 pub mod entity;
 pub mod error;
+pub mod flow;
 pub mod identity;
 pub mod ids;
 pub mod json;
+pub mod level;
 pub mod limits;
 pub mod messages;
 pub mod names;
 pub mod peer;
 pub mod size;
+pub mod throttle;
+pub mod work;
 
 pub use activation::{Activation, ActivationStatus};
 pub use error::ErrorCode;

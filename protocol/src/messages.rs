@@ -150,9 +150,9 @@ pub const EXEC_UNDEFINED: &str = "exec undefined";
 pub const KIND_NOT_A_STRING: &str = "'kind' must be a string defined in 'exec'";
 pub const IMAGE_NOT_A_STRING: &str = "'image' must be a string defined in 'exec' for 'blackbox' actions";
 pub const IMAGE_MALFORMED: &str = "could not parse image name";
-/// Ours: upstream knows them, this build does not run them.
+#[deprecated(note = "sequences are supported")]
 pub const NO_SEQUENCES: &str = "This build does not run sequences yet: actions of kind 'sequence' cannot be created.";
-/// Ours, as above.
+#[deprecated(note = "compositions are supported")]
 pub const NO_COMPOSITIONS: &str =
     "This build does not run compositions yet: actions with the annotation 'conductor' cannot be created.";
 pub const FINAL_PARAMETERS: &str = "Request defines parameters that are not allowed (e.g., reserved properties).";
@@ -220,6 +220,56 @@ pub fn circular_binding(name: impl Display) -> String {
 pub fn package_not_empty(count: u64) -> String {
     let entities = if count == 1 { "entity" } else { "entities" };
     format!("Package not empty (contains {count} {entities}). Set force param or delete package contents.")
+}
+
+// ---- sequences and compositions --------------------------------------------------------------------------------------
+
+pub const SEQUENCE_TOO_LONG: &str = "Too many actions in the sequence.";
+pub const SEQUENCE_EMPTY: &str = "No component specified for the sequence.";
+pub const SEQUENCE_CYCLIC: &str = "Sequence may not refer to itself.";
+pub const SEQUENCE_COMPONENT_MISSING: &str = "Sequence component does not exist.";
+pub const SEQUENCE_FAILED: &str = "Sequence failed.";
+pub const COMPOSITION_TOO_LONG: &str = "Too many actions in the composition.";
+pub const COMPOSITION_FAILED: &str = "Activation failure during composition.";
+/// Not from OpenWhisk: a step's record and its successor's input must fit into one log entry.
+pub const STEP_TOO_LARGE: &str = "The result of a component and the input of the next together exceed 2 MB.";
+
+/// `json`: the conductor's `action` member.
+pub fn component_name_invalid(json: &str) -> String {
+    format!("Failed to parse action name from json value {json} during composition.")
+}
+
+pub fn component_not_found(name: impl Display) -> String {
+    format!("Failed to resolve action with name '{name}' during composition.")
+}
+
+pub fn component_not_accessible(name: impl Display) -> String {
+    format!("Failed entitlement check for action with name '{name}' during composition.")
+}
+
+// ---- triggers and rules ----------------------------------------------------------------------------------------------
+
+pub const FEED_NAME_INVALID: &str = "Feed name is not valid";
+pub const RULE_INCOMPLETE: &str = "rule requires a valid trigger and a valid action";
+pub const RULE_WITHOUT_TRIGGER: &str = "Only rules with existing triggers can be activated";
+pub const RULE_STATE_MISSING: &str = "'status' must be the string 'active' or 'inactive'";
+
+pub fn unknown_rule_state(state: &str) -> String {
+    format!("requirement failed: {state} is not a recognized rule state")
+}
+
+/// `what`: `trigger` or `action`.
+pub fn referenced_entity_missing(what: &str, name: impl Display) -> String {
+    format!("{what} /{name} does not exist")
+}
+
+/// Not from OpenWhisk, which has no such limit.
+pub fn too_many_rules(trigger: impl Display, allowed: usize) -> String {
+    format!("trigger /{trigger} already has the maximum of {allowed} rules")
+}
+
+pub fn rule_inactive(rule: impl Display, action: impl Display) -> String {
+    format!("Rule '{rule}' is inactive, action '{action}' was not activated.")
 }
 
 // ---- activations -------------------------------------------------------------------------------------------------------

@@ -13,6 +13,7 @@ pub mod invoke;
 pub mod join;
 pub mod leader;
 pub mod lease;
+pub mod level;
 pub mod raft;
 #[cfg(test)]
 mod tests;
@@ -49,6 +50,8 @@ pub trait PeerCall: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// | 60 to 69 | [`lease`] |
     /// | 70 to 79 | whole groups, for backups: [`copy`] |
     /// | 80 to 89 | comparing replicas: [`checksum`] |
+    /// | 90 to 99 | feature levels: [`level`] |
+    /// | 100 to 109 | [`throttle`](crate::throttle) |
     const ID: u16;
     const LANE: Lane;
     type Answer: Serialize + DeserializeOwned + Send + 'static;

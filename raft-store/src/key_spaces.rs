@@ -17,7 +17,9 @@ use protocol::{
     command::{ListEntry, MetaKey, MetaReply},
     entity::Collection,
     ids::NodeId,
+    level::FeatureLevel,
     names::{EntityName, EntityPath, FullyQualifiedName},
+    work::FireInput,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -110,7 +112,7 @@ key_space!(
 key_space!(
     /// The last applied membership.
     MembershipSpace = 0x02: () => StoredMembershipRecord, |_k, _out| {}, |_from| Some(()));
-// 0x03 is reserved for the group's feature level.
+// 0x03 is unused. The feature level is in a data space, because snapshots contain no others.
 
 /// Data of the state machine lies in spaces from here on; below is what each replica says about itself.
 pub const FIRST_DATA_SPACE: u8 = 0x10;
@@ -160,6 +162,7 @@ const SUBJECT: u8 = 3;
 const AUTH_KEY: u8 = 4;
 const LIMITS: u8 = 5;
 const SETTING: u8 = 6;
+const ENFORCED_RATES: u8 = 7;
 
 key_space!(
 /// Values by [`MetaKey`].
@@ -171,6 +174,7 @@ Values = 0x10: MetaKey => StoredValue,
     MetaKey::AuthKey(text) => out.u8(AUTH_KEY).rest(text),
     MetaKey::Limits(name) => out.u8(LIMITS).rest(name.as_str()),
     MetaKey::Setting(text) => out.u8(SETTING).rest(text),
+        MetaKey::EnforcedRates(name) => out.u8(ENFORCED_RATES).rest(name.as_str()),
 },
 |from| Some(match from.u8()? {
     ENTITY => MetaKey::Entity(from.fqn()?),
@@ -179,6 +183,7 @@ Values = 0x10: MetaKey => StoredValue,
     AUTH_KEY => MetaKey::AuthKey(from.rest()?.to_owned()),
     LIMITS => MetaKey::Limits(EntityName::new(from.rest()?).ok()?),
     SETTING => MetaKey::Setting(from.rest()?.to_owned()),
+        ENFORCED_RATES => MetaKey::EnforcedRates(EntityName::new(from.rest()?).ok()?),
     _ => return None,
 }));
 
@@ -369,6 +374,28 @@ key_space!(
     /// Unfinished work by its holder.
     Holders = 0x26: (SessionId, ActivationId) => (),
     |key, out| { out.session(key.0).id(&key.1); }, |from| Some((from.session()?, from.id()?)));
+
+/// What an unfinished activation is part of.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum Parent {
+    /// A fire, whose input it shares.
+    Fire(ActivationId),
+    /// The sequences and compositions that enclose it, as the records they get if it is lost.
+    Flows(Vec<Activation>),
+}
+
+key_space!(
+    /// The shard's feature level; absent at level 1.
+    Level = 0x27: () => FeatureLevel, |_k, _out| {}, |_from| Some(()));
+key_space!(
+    /// The parents of unfinished rule activations and steps.
+    Parents = 0x28: ActivationId => Parent, |key, out| { out.id(key); }, |from| from.id());
+key_space!(
+    /// The inputs of fires that have unfinished activations.
+    FireInputs = 0x29: ActivationId => FireInput, |key, out| { out.id(key); }, |from| from.id());
+key_space!(
+    /// The number of those activations.
+    FireReferences = 0x2a: ActivationId => u64, |key, out| { out.id(key); }, |from| from.id());
 
 // ---- prefixes --------------------------------------------------------------------------------------------------------
 

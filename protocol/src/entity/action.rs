@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     error::Malformed,
-    json::Members,
+    json::{Members, RawJson},
     limits::{LimitsBody, LimitsDocument},
     names::{EntityName, EntityPath, FullyQualifiedName},
     size::ByteSize,
@@ -35,6 +35,11 @@ pub struct Action {
 impl Action {
     pub fn fqn(&self) -> FullyQualifiedName {
         FullyQualifiedName::new(self.path.clone(), self.name.clone())
+    }
+
+    /// Whether invoking it starts a composition.
+    pub fn is_conductor(&self) -> bool {
+        !matches!(self.exec, Exec::Sequence { .. }) && self.annotations.get("conductor").is_some_and(RawJson::is_truthy)
     }
 }
 

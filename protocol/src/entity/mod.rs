@@ -5,13 +5,17 @@ pub mod action;
 pub mod exec;
 pub mod package;
 pub mod parameters;
+pub mod rule;
+pub mod trigger;
 pub mod version;
 
 pub use action::{Action, ActionLimits, CodeRef, Exec};
 pub use exec::{ExecBody, Kinds};
 pub use package::{Binding, Package};
 pub use parameters::{Parameter, Parameters};
+pub use rule::{Rule, RuleStatus};
 use serde::{Deserialize, Serialize};
+pub use trigger::{RuleLink, Trigger};
 pub use version::SemVer;
 
 /// The collections that list entities. Stored numbers: never reuse one.
@@ -40,6 +44,8 @@ impl Collection {
 pub enum Entity {
     Action(Action),
     Package(Package),
+    Trigger(Trigger),
+    Rule(Rule),
 }
 
 #[cfg(test)]

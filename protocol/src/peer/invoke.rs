@@ -6,6 +6,7 @@ use super::{Lane, PeerCall, gossip::NodeLoad};
 use crate::{
     activation::Activation,
     command::AcceptedWork,
+    flow::Flow,
     ids::{ActivationId, ShardId},
 };
 
@@ -25,6 +26,19 @@ pub struct RunHere {
 
 impl PeerCall for RunHere {
     const ID: u16 = 50;
+    const LANE: Lane = Lane::Invocations;
+    type Answer = RanHere;
+}
+
+/// [`RunHere`] for a step of a flow. If the step is or becomes accepted work, the receiver continues the flow.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct RunStep {
+    pub run: RunHere,
+    pub flow: Flow,
+}
+
+impl PeerCall for RunStep {
+    const ID: u16 = 52;
     const LANE: Lane = Lane::Invocations;
     type Answer = RanHere;
 }

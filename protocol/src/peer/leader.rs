@@ -74,6 +74,9 @@ pub enum Query {
     Count { namespace: EntityName, which: Which },
     /// What accepted work runs. Answered with [`Found::Work`].
     Work { id: ActivationId },
+    /// The encoded [`FireInput`](crate::work::FireInput) of a fire with unfinished activations. Answered with
+    /// [`Found::Work`].
+    FireInput { id: ActivationId },
 }
 
 /// Which records of a namespace; `None` is no bound. Times in milliseconds since the epoch, inclusive.

@@ -7,19 +7,19 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
-use protocol::{Activation, ActivationId, EntityName, NodeId, SessionId, ShardId};
+use protocol::{Activation, ActivationId, EntityName, NodeId, SessionId, ShardId, level::FeatureLevel};
 use rocksdb::DBRawIterator;
 
 use crate::{
     apply::{
-        self,
-        activations::{HOUR_MS, hour_of},
+        self, ReadState,
+        activations::{HOUR_MS, hour_of, level},
         scan_prefix,
     },
     error::StoreError,
     key_spaces::{
-        Backlog, ByName, ByStart, CountByHour, CountByName, DAYS, DaySpace, Fences, KeySpace, LogParts, RecordValue,
-        Records, UnfinishedSpace, UnfinishedValue, Work, day_prefix,
+        Backlog, ByName, ByStart, CountByHour, CountByName, DAYS, DaySpace, Fences, FireInputs, KeySpace, LogParts,
+        RecordValue, Records, UnfinishedSpace, UnfinishedValue, Work, day_prefix,
     },
     keys::{KeyReader, KeyWriter},
     store::{Group, Inner},
@@ -177,6 +177,16 @@ impl ShardReader {
     pub fn unfinished_one(&self, id: &ActivationId) -> Result<Option<Unfinished>, StoreError> {
         let view = self.frozen();
         apply::get::<UnfinishedSpace>(&view, id)?.map(|unfinished| with_work(&view, *id, unfinished)).transpose()
+    }
+
+    /// The encoded [`FireInput`](protocol::work::FireInput) of the fire `id`, while it has unfinished activations.
+    pub fn fire_input(&self, id: &ActivationId) -> Result<Option<Vec<u8>>, StoreError> {
+        self.frozen().get(&FireInputs::key(id))
+    }
+
+    /// The shard's feature level.
+    pub fn level(&self) -> Result<FeatureLevel, StoreError> {
+        level(&self.frozen())
     }
 
     /// How many unfinished activations a namespace has.

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use protocol::{ErrorCode, error::Malformed, messages};
+use protocol::{ErrorCode, error::Malformed, level::NotFinalized, messages};
 use raft_store::StoreError;
 
 use crate::{
@@ -99,5 +99,11 @@ impl From<BlobError> for EntityError {
 impl From<Malformed> for EntityError {
     fn from(error: Malformed) -> Self {
         Self::bad_request(messages::malformed_content(error))
+    }
+}
+
+impl From<NotFinalized> for EntityError {
+    fn from(error: NotFinalized) -> Self {
+        Self::bad_request(error.to_string())
     }
 }

@@ -37,7 +37,7 @@ pub fn named_code(meta: &MetaReader) -> Result<NamedCode, EntityError> {
 pub fn code_file(name: &FullyQualifiedName, value: &[u8]) -> Result<Option<CodeRef>, EntityError> {
     Ok(match decode(name, value)? {
         Entity::Action(action) => action.exec.code().filter(|code| !code.inline).cloned(),
-        Entity::Package(_) => None,
+        Entity::Package(_) | Entity::Trigger(_) | Entity::Rule(_) => None,
     })
 }
 

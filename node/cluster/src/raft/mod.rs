@@ -5,6 +5,7 @@
 //! | `requests` | the read and write methods of [`Groups`] |
 //! | [`proposer`] | batching shard ops into log entries |
 //! | `leader` | forwarding requests to a group's leader, with retries |
+//! | `level` | the feature level, which bounds what may be proposed |
 //! | `query` | shard reads on the leader |
 //! | `shared_index` | coalescing concurrent read index requests |
 //! | `group` | opening and initializing one group |
@@ -17,6 +18,7 @@ pub mod backup_snapshots;
 pub mod consistency;
 pub(crate) mod group;
 pub(crate) mod leader;
+mod level;
 pub(crate) mod network;
 pub(crate) mod notifications;
 pub mod proposer;
@@ -28,7 +30,7 @@ use std::{
     collections::HashMap,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicU32, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -39,6 +41,7 @@ use protocol::{
     EntityName, ErrorCode, NodeId, SessionId, ShardId,
     cluster::{ClusterSettings, NodeTable, ShardMap},
     command::MAX_ENTRY,
+    level::FeatureLevel,
     messages,
     peer::{
         copy::OpenCopy,
@@ -181,6 +184,8 @@ struct Inner {
     /// The incarnation of this process; 0 before it has one.
     incarnation: AtomicU64,
     sequence: AtomicU64,
+    /// The highest feature level read so far.
+    feature_level: AtomicU32,
     /// When this node lost contact with the leader, in milliseconds of the boot clock; 0: in contact.
     cut_off: AtomicU64,
     counts: Counts,
@@ -257,6 +262,7 @@ impl Groups {
             proposers: OnceLock::new(),
             incarnation: AtomicU64::new(0),
             sequence: AtomicU64::new(0),
+            feature_level: AtomicU32::new(FeatureLevel::ACTIONS.0),
             cut_off: AtomicU64::new(0),
             counts: Counts::default(),
             stopping: CancellationToken::new(),

@@ -27,7 +27,7 @@ impl LeaderCall for QueryShard {
     }
 }
 
-fn read(reader: &ShardReader, query: Query) -> Result<Found, StoreError> {
+pub(super) fn read(reader: &ShardReader, query: Query) -> Result<Found, StoreError> {
     Ok(match query {
         Query::Record { namespace, id } => Found::Record(reader.activation(&namespace, &id)?.map(Box::new)),
         Query::Summaries { namespace, which, skip, limit } => {
@@ -42,6 +42,7 @@ fn read(reader: &ShardReader, query: Query) -> Result<Found, StoreError> {
         }
         Query::Count { namespace, which } => Found::Count(reader.count(&namespace, &matching(which))?),
         Query::Work { id } => Found::Work(reader.unfinished_one(&id)?.map(|unfinished| unfinished.work)),
+        Query::FireInput { id } => Found::Work(reader.fire_input(&id)?),
     })
 }
 

@@ -8,6 +8,7 @@ use std::{
 use protocol::{
     ActivationId, Revision, ShardId, codec,
     command::{Condition, MetaCommand, MetaKey, MetaOp, MetaReply, MetaTxn, Origin, ShardOp, ShardReply},
+    level::FeatureLevel,
     peer::leader::{Found, ProposeMeta, Query, QueryShard, ReadIndex},
 };
 use raft_store::{GroupId, StoreError};
@@ -19,6 +20,7 @@ use crate::raft::{
     group,
     leader::{has_applied, is_alone},
     proposer::{Outcome, Proposer},
+    query,
 };
 
 const LOG_TARGET: &str = "node::cluster::raft::requests";
@@ -35,6 +37,7 @@ impl Groups {
     /// # Errors
     /// [`ProposeError`]; after [`ProposeError::Timeout`] the outcome is unknown.
     pub async fn propose_meta(&self, command: MetaCommand) -> Result<MetaReply, ProposeError> {
+        self.check_level(command.required_level())?;
         let bytes = codec::encoded_len(&command) as usize;
         if bytes > MAX_COMMAND {
             return Err(ProposeError::TooLarge { bytes });
@@ -117,7 +120,19 @@ impl Groups {
     /// [`ProposeError`]; after [`ProposeError::Timeout`] the outcome is unknown, after [`ProposeError::Busy`] nothing was
     /// proposed. The op may be proposed again.
     pub async fn propose_shard(&self, shard: ShardId, op: ShardOp) -> Result<ShardReply, ProposeError> {
-        self.proposer(shard)?.propose(op).await
+        let (proposer, required) = (self.proposer(shard)?, op.required_level());
+        if required == FeatureLevel::ACTIONS {
+            return proposer.propose(op).await;
+        }
+        self.check_level(required)?;
+        match proposer.propose(op.clone()).await? {
+            // The shard is new, was left out of a backup, or finalization was interrupted before it.
+            ShardReply::LevelTooLow => {
+                proposer.propose(ShardOp::RaiseLevel(required)).await?;
+                proposer.propose(op).await
+            }
+            reply => Ok(reply),
+        }
     }
 
     /// Like [`Self::propose_shard`], but retries until the outcome is known. This is safe because ops are idempotent.
@@ -141,7 +156,7 @@ impl Groups {
     /// Writes to a shard without waiting. `tell` is called with the outcome on the Raft runtime, or inline if the op is
     /// rejected immediately.
     pub fn submit_shard(&self, shard: ShardId, op: ShardOp, tell: impl FnOnce(Outcome) + Send + 'static) {
-        match self.proposer(shard) {
+        match self.check_level(op.required_level()).and_then(|()| self.proposer(shard)) {
             Ok(proposer) => proposer.submit(op, tell),
             Err(error) => tell(Err(error)),
         }
@@ -160,20 +175,34 @@ impl Groups {
     /// # Errors
     /// [`ProposeError`] if neither this node nor the leader can say so in time.
     pub async fn accepted_work(&self, shard: ShardId, id: ActivationId) -> Result<Option<Vec<u8>>, ProposeError> {
+        self.payload(shard, Query::Work { id }).await
+    }
+
+    /// The encoded input of the fire `id`. `None`: all its activations have ended.
+    ///
+    /// # Errors
+    /// As [`Self::accepted_work`].
+    pub async fn fire_input(&self, shard: ShardId, id: ActivationId) -> Result<Option<Vec<u8>>, ProposeError> {
+        self.payload(shard, Query::FireInput { id }).await
+    }
+
+    /// Reads an immutable payload, from the local replica if it is there.
+    async fn payload(&self, shard: ShardId, query: Query) -> Result<Option<Vec<u8>>, ProposeError> {
+        let bytes = |found| match found {
+            Found::Work(bytes) => Ok(bytes),
+            other => Err(ProposeError::Fatal(format!("unexpected reply to a work query: {other:?}"))),
+        };
         if let Some(raft) = self.hosted(GroupId::Shard(shard)) {
-            let reader = self.0.store.shard(shard);
-            let read = tokio::task::spawn_blocking(move || reader.unfinished_one(&id)).await;
-            let here =
-                read.map_err(|_| ProposeError::Stopped)?.map_err(|error| ProposeError::Fatal(error.to_string()))?;
+            let (reader, query) = (self.0.store.shard(shard), query.clone());
+            let read = tokio::task::spawn_blocking(move || query::read(&reader, query)).await;
+            let found = read.map_err(|_| ProposeError::Stopped)?;
+            let here = bytes(found.map_err(|error| ProposeError::Fatal(error.to_string()))?)?;
             // A miss is not conclusive, as the local replica may lag.
             if here.is_some() || is_alone(&raft) {
-                return Ok(here.map(|unfinished| unfinished.work));
+                return Ok(here);
             }
         }
-        match self.query(shard, Query::Work { id }).await? {
-            Found::Work(work) => Ok(work),
-            other => Err(ProposeError::Fatal(format!("unexpected reply to a work query: {other:?}"))),
-        }
+        bytes(self.query(shard, query).await?)
     }
 
     /// Ensures that an invocation starting now sees every acknowledged write. Without a leader, falls back to local

@@ -9,11 +9,11 @@ use protocol::{
 };
 use serde::Serialize;
 
-use super::{Batch, ID_RANGE_MS, ShardChange, records};
+use super::{Batch, ID_RANGE_MS, ShardChange, fires, records, steps};
 use crate::{
     apply::{self, State},
     error::StoreError,
-    key_spaces::{Backlog, Holders, IfLost, KeySpace, UnfinishedSpace, UnfinishedValue, Work},
+    key_spaces::{Backlog, Holders, IfLost, KeySpace, Parent, Parents, UnfinishedSpace, UnfinishedValue, Work},
     mistakes::{Mistake, makes},
 };
 
@@ -31,30 +31,57 @@ pub fn accept(
     accept: &Accept,
     batch: &mut Batch,
 ) -> Result<ShardReply, StoreError> {
-    let id = accept.if_lost.activation_id;
-    if id.unix_ms().abs_diff(now_ms) > ID_RANGE_MS {
-        return Ok(ShardReply::IdOutOfRange);
+    if let Some(refusal) = refusal(state, now_ms, &accept.if_lost, accept.backlog_limit, batch)? {
+        return Ok(refusal);
     }
-    if !batch.is_new(&id) && (apply::get::<UnfinishedSpace>(state, &id)?.is_some() || records::has_ended(state, &id)?) {
-        return Ok(ShardReply::Duplicate);
-    }
-    let namespace = &accept.if_lost.namespace;
-    let backlog = apply::get::<Backlog>(state, namespace)?.unwrap_or(0);
-    if backlog >= accept.backlog_limit {
-        return Ok(ShardReply::BacklogFull { count: backlog });
-    }
-    apply::put::<Backlog>(state, namespace, &(backlog + 1));
-    let unfinished = UnfinishedValue {
-        namespace: namespace.clone(),
-        owner: Some(accept.owner),
-        attempt: 0,
-        started: accept.started.then_some(accept.owner),
-    };
-    apply::put::<UnfinishedSpace>(state, &id, &unfinished);
-    apply::put::<Holders>(state, &(accept.owner, id), &());
-    apply::put_as::<Work>(state, &id, &WorkOf { work: &accept.work });
-    apply::put::<IfLost>(state, &id, &accept.if_lost);
+    insert(state, accept.owner, &accept.work, &accept.if_lost, accept.started, batch)?;
     Ok(ShardReply::Accepted)
+}
+
+/// Why the activation of `record` cannot be accepted, or `None` if it can.
+pub fn refusal(
+    state: &impl State,
+    now_ms: u64,
+    record: &Activation,
+    backlog_limit: u32,
+    batch: &mut Batch,
+) -> Result<Option<ShardReply>, StoreError> {
+    let id = record.activation_id;
+    if id.unix_ms().abs_diff(now_ms) > ID_RANGE_MS {
+        return Ok(Some(ShardReply::IdOutOfRange));
+    }
+    if !batch.is_new(&id) && is_known(state, &id)? {
+        return Ok(Some(ShardReply::Duplicate));
+    }
+    let count = apply::get::<Backlog>(state, &record.namespace)?.unwrap_or(0);
+    Ok((count >= backlog_limit).then_some(ShardReply::BacklogFull { count }))
+}
+
+/// Whether `id` is unfinished or has ended.
+pub fn is_known(state: &impl State, id: &ActivationId) -> Result<bool, StoreError> {
+    Ok(apply::get::<UnfinishedSpace>(state, id)?.is_some() || records::has_ended(state, id)?)
+}
+
+/// Stores a new unfinished activation.
+pub fn insert(
+    state: &mut impl State,
+    owner: SessionId,
+    work: &[u8],
+    if_lost: &Activation,
+    started: bool,
+    batch: &mut Batch,
+) -> Result<(), StoreError> {
+    let (id, namespace) = (if_lost.activation_id, &if_lost.namespace);
+    batch.forget(&id);
+    let backlog = apply::get::<Backlog>(state, namespace)?.unwrap_or(0);
+    apply::put::<Backlog>(state, namespace, &backlog.saturating_add(1));
+    let started = started.then_some(owner);
+    let unfinished = UnfinishedValue { namespace: namespace.clone(), owner: Some(owner), attempt: 0, started };
+    apply::put::<UnfinishedSpace>(state, &id, &unfinished);
+    apply::put::<Holders>(state, &(owner, id), &());
+    apply::put_as::<Work>(state, &id, &WorkOf { work });
+    apply::put::<IfLost>(state, &id, if_lost);
+    Ok(())
 }
 
 /// Grants `session` the right to run `attempt`, once; asking again gives the same answer.
@@ -151,8 +178,10 @@ pub fn fence(
         let unfinished = apply::get::<UnfinishedSpace>(state, &id)?.ok_or_else(|| broken(&id, "a holder"))?;
         if unfinished.started.is_some() {
             let record = apply::get::<IfLost>(state, &id)?.ok_or_else(|| broken(&id, "no record for its loss"))?;
-            remove(state, &id, &unfinished)?;
-            records::store(state, lost_record(record, now_ms, node_name).into(), 0, None)?;
+            let record = lost_record(record, now_ms, node_name);
+            let enclosing = remove(state, &id, &unfinished)?;
+            steps::fail(state, enclosing, &record, batch)?;
+            records::store(state, record.into(), 0, None)?;
             batch.changes.push(ShardChange::Finished(id));
             lost += 1;
         } else {
@@ -163,8 +192,12 @@ pub fn fence(
     Ok(ShardReply::Fenced { taken_back, lost })
 }
 
-/// Removes accepted work that ended.
-pub fn remove(state: &mut impl State, id: &ActivationId, unfinished: &UnfinishedValue) -> Result<(), StoreError> {
+/// Removes accepted work that ended. If it was a step, returns the records of its enclosing flows.
+pub fn remove(
+    state: &mut impl State,
+    id: &ActivationId,
+    unfinished: &UnfinishedValue,
+) -> Result<Vec<Activation>, StoreError> {
     if let Some(holder) = unfinished.holder() {
         apply::delete::<Holders>(state, &(holder, *id));
     }
@@ -175,7 +208,12 @@ pub fn remove(state: &mut impl State, id: &ActivationId, unfinished: &Unfinished
         0 | 1 => apply::delete::<Backlog>(state, &unfinished.namespace),
         n => apply::put::<Backlog>(state, &unfinished.namespace, &(n - 1)),
     }
-    Ok(())
+    let Some(parent) = apply::get::<Parents>(state, id)? else { return Ok(Vec::new()) };
+    apply::delete::<Parents>(state, id);
+    match parent {
+        Parent::Fire(fire) => fires::release_input(state, &fire).map(|()| Vec::new()),
+        Parent::Flows(enclosing) => Ok(enclosing),
+    }
 }
 
 /// Writes `unfinished`, which `before` held until now.

@@ -1,10 +1,12 @@
 //! The state machine of the shards: accepted work, and records of activations.
 
 mod accepted;
+mod fires;
 mod records;
 
 pub use records::{HOUR_MS, hour_of};
 mod retention;
+mod steps;
 #[cfg(test)]
 mod tests;
 
@@ -13,13 +15,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::{
     ActivationId, NodeId, SessionId,
     command::{ShardOp, ShardReply},
+    level::FeatureLevel,
 };
 
 use super::{ReadState, State};
 use crate::{
     apply,
     error::StoreError,
-    key_spaces::{Ended, Fences, KeySpace, Records, UnfinishedSpace},
+    key_spaces::{Ended, Fences, KeySpace, Level, Records, UnfinishedSpace},
     mistakes::{Mistake, makes},
 };
 
@@ -86,6 +89,11 @@ impl Batch {
         self.new.remove(id)
     }
 
+    /// To be called by an op that stores something of `id` without asking [`Self::is_new`].
+    fn forget(&mut self, id: &ActivationId) {
+        self.new.remove(id);
+    }
+
     /// Whether commands of `session` count no more.
     fn is_fenced(&mut self, state: &impl State, session: SessionId) -> Result<bool, StoreError> {
         let highest = match self.fences.get(&session.node) {
@@ -119,6 +127,13 @@ pub fn apply(state: &mut impl State, now_ms: u64, op: &ShardOp, batch: &mut Batc
     {
         return Ok(ShardReply::SessionFenced);
     }
+    let required = op.required_level();
+    if required > FeatureLevel::ACTIONS && required > level(state)? {
+        if !matches!(op, ShardOp::RaiseLevel(_)) {
+            return Ok(ShardReply::LevelTooLow);
+        }
+        apply::put::<Level>(state, &(), &required);
+    }
     match op {
         ShardOp::Accept(accept) => accepted::accept(state, now_ms, accept, batch),
         ShardOp::Start { id, session, attempt } => accepted::start(state, id, *session, *attempt),
@@ -132,7 +147,16 @@ pub fn apply(state: &mut impl State, now_ms: u64, op: &ShardOp, batch: &mut Batc
         }
         // Done beside the state (`checksum.rs`), which stays as it is.
         ShardOp::Checksum => Ok(ShardReply::ChecksumBegun),
+        ShardOp::RaiseLevel(_) => Ok(ShardReply::LevelRaised),
+        ShardOp::Fire(fire) => fires::fire(state, now_ms, fire, batch),
+        ShardOp::AcceptStep(accept) => steps::accept(state, now_ms, accept, batch),
+        ShardOp::Advance(advance) => steps::advance(state, advance, batch),
     }
+}
+
+/// The shard's feature level.
+pub(crate) fn level(state: &impl ReadState) -> Result<FeatureLevel, StoreError> {
+    Ok(apply::get::<Level>(state, &())?.unwrap_or(FeatureLevel::ACTIONS))
 }
 
 /// The session on whose behalf an op acts; a fenced one may do nothing any more.
@@ -140,10 +164,13 @@ fn session_of(op: &ShardOp) -> Option<SessionId> {
     match op {
         ShardOp::Accept(accept) => Some(accept.owner),
         ShardOp::Finish(finish) => Some(finish.session),
+        ShardOp::Fire(fire) => Some(fire.trigger.session),
+        ShardOp::AcceptStep(accept) => Some(accept.owner),
+        ShardOp::Advance(advance) => Some(advance.session),
         ShardOp::Start { session, .. }
         | ShardOp::Assign { session, .. }
         | ShardOp::Release { session, .. }
         | ShardOp::LogPart { session, .. } => Some(*session),
-        ShardOp::Fence { .. } | ShardOp::DropBefore { .. } | ShardOp::Checksum => None,
+        ShardOp::Fence { .. } | ShardOp::DropBefore { .. } | ShardOp::Checksum | ShardOp::RaiseLevel(_) => None,
     }
 }

@@ -10,7 +10,7 @@ use protocol::{
 };
 use serde::Serialize;
 
-use super::{Batch, ShardChange, accepted};
+use super::{Batch, ShardChange, accepted, steps};
 use crate::{
     apply::{self, State},
     error::StoreError,
@@ -27,7 +27,14 @@ pub fn finish(state: &mut impl State, finish: &Finish, batch: &mut Batch) -> Res
     if !batch.is_new(&id) {
         match apply::get::<UnfinishedSpace>(state, &id)? {
             // Then it has not ended: that is not asked too.
-            Some(unfinished) => accepted::remove(state, &id, &unfinished)?,
+            Some(unfinished) => {
+                let enclosing = accepted::remove(state, &id, &unfinished)?;
+                // A step gets a plain `Finish` only from a node that gave up on it. With a record, contact with the
+                // node that runs it was lost. Without one, it was withdrawn, and that node ends the flows itself.
+                if finish.store {
+                    steps::fail(state, enclosing, &finish.record, batch)?;
+                }
+            }
             None if has_ended(state, &id)? => return Ok(ShardReply::Dropped),
             None => {}
         }

@@ -1,5 +1,7 @@
 //! What a shard promises, on a state in memory.
 
+mod flows;
+
 use proptest::prelude::*;
 use protocol::{
     Activation, ActivationId, ActivationStatus, EntityName, RawJson, SessionId,

@@ -1,0 +1,46 @@
+//! The cluster's feature level, and the checks that keep proposals within it.
+
+use std::sync::atomic::Ordering;
+
+use protocol::level::{Feature, FeatureLevel, NotFinalized};
+
+use super::{Groups, LOG_TARGET, ProposeError};
+
+impl Groups {
+    /// The cluster's level as applied on this node. Reads the store only while the level is below the newest.
+    pub fn feature_level(&self) -> FeatureLevel {
+        let known = FeatureLevel(self.0.feature_level.load(Ordering::Relaxed));
+        if known >= FeatureLevel::NEWEST {
+            return known;
+        }
+        match self.setting::<FeatureLevel>(FeatureLevel::SETTING) {
+            Ok(None) => known,
+            Ok(Some(stored)) => {
+                self.0.feature_level.fetch_max(stored.value.0, Ordering::Relaxed);
+                stored.value
+            }
+            Err(error) => {
+                // Levels only rise, so the last known one is safe.
+                tracing::error!(target: LOG_TARGET, %error, "failed to read the feature level");
+                known
+            }
+        }
+    }
+
+    /// Checks that the cluster's level allows `feature`.
+    ///
+    /// # Errors
+    /// [`NotFinalized`], whose text tells the user what to do.
+    pub fn require(&self, feature: Feature) -> Result<(), NotFinalized> {
+        let level = self.feature_level();
+        if level >= feature.required_level() { Ok(()) } else { Err(NotFinalized { feature, level }) }
+    }
+
+    /// Rejects a proposal that an older member could not decode, before it is batched with others.
+    pub(super) fn check_level(&self, required: FeatureLevel) -> Result<(), ProposeError> {
+        if required == FeatureLevel::ACTIONS || required <= self.feature_level() {
+            return Ok(());
+        }
+        Err(ProposeError::Fatal(format!("the command needs feature level {required}; run `whisp cluster finalize`")))
+    }
+}

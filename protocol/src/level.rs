@@ -1,0 +1,173 @@
+//! Feature levels: which stored and wire types a cluster may use.
+//!
+//! A cluster writes only what its level allows, so every binary that supports the level can run on its data. To add a
+//! level, add a constant, point [`FeatureLevel::NEWEST`] at it, and return it for the new features and variants below.
+//! The matches are exhaustive, so a new variant does not compile without a level.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    command::{Condition, MetaCommand, MetaKey, MetaOp, ShardOp},
+    entity::{Collection, Entity, Exec},
+};
+
+/// A set of formats. Also the version of a data directory and of a backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct FeatureLevel(pub u32);
+
+impl FeatureLevel {
+    /// Actions, packages and activations. The level of a cluster or shard that has none stored.
+    pub const ACTIONS: Self = Self(1);
+    /// Triggers, rules, sequences, compositions, web actions and throttling.
+    pub const PROGRAMMING_MODEL: Self = Self(2);
+    /// The highest level that this build supports, and the level of a new cluster.
+    pub const NEWEST: Self = Self::PROGRAMMING_MODEL;
+
+    /// The setting of `meta` that holds the cluster's level.
+    pub const SETTING: &str = "feature-level";
+}
+
+impl fmt::Display for FeatureLevel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// Something that users can ask for and that a cluster refuses below its level.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Feature {
+    Triggers,
+    Rules,
+    Sequences,
+    Compositions,
+    WebActions,
+    Throttling,
+}
+
+impl Feature {
+    pub const fn required_level(self) -> FeatureLevel {
+        match self {
+            Self::Triggers
+            | Self::Rules
+            | Self::Sequences
+            | Self::Compositions
+            | Self::WebActions
+            | Self::Throttling => FeatureLevel::PROGRAMMING_MODEL,
+        }
+    }
+
+    /// A plural noun that can begin a sentence.
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Triggers => "Triggers",
+            Self::Rules => "Rules",
+            Self::Sequences => "Sequences",
+            Self::Compositions => "Compositions",
+            Self::WebActions => "Web actions",
+            Self::Throttling => "Enforced rate limits",
+        }
+    }
+}
+
+/// The cluster's level is too low for a feature.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "{} need feature level {}, but the cluster is at level {level}. Upgrade every node, then run `whisp cluster finalize`.",
+    feature.name(),
+    feature.required_level()
+)]
+pub struct NotFinalized {
+    pub feature: Feature,
+    pub level: FeatureLevel,
+}
+
+impl Entity {
+    /// The feature that this entity uses beyond plain actions and packages.
+    pub fn required_feature(&self) -> Option<Feature> {
+        match self {
+            Self::Action(action) => match action.exec {
+                Exec::Sequence { .. } => Some(Feature::Sequences),
+                Exec::Managed { .. } | Exec::Blackbox { .. } => action.is_conductor().then_some(Feature::Compositions),
+            },
+            Self::Package(_) => None,
+            Self::Trigger(_) => Some(Feature::Triggers),
+            Self::Rule(_) => Some(Feature::Rules),
+        }
+    }
+}
+
+impl MetaCommand {
+    /// Values are opaque here: their writers check [`Entity::required_feature`].
+    pub fn required_level(&self) -> FeatureLevel {
+        match self {
+            Self::Write(txn) => {
+                let conditions = txn.conditions.iter().map(Condition::required_level);
+                conditions.chain(txn.ops.iter().map(MetaOp::required_level)).max().unwrap_or(FeatureLevel::ACTIONS)
+            }
+            Self::OpenSession { .. } | Self::ExpireSession { .. } | Self::Checksum => FeatureLevel::ACTIONS,
+        }
+    }
+}
+
+impl Condition {
+    fn required_level(&self) -> FeatureLevel {
+        match self {
+            Self::Absent(key) | Self::Exists(key) | Self::At(key, _) => key.required_level(),
+            Self::PackageEmpty(_) | Self::Voters(_) => FeatureLevel::ACTIONS,
+        }
+    }
+}
+
+impl MetaOp {
+    fn required_level(&self) -> FeatureLevel {
+        match self {
+            Self::Put { key, list: Some(list), .. } => key.required_level().max(list.collection.required_level()),
+            Self::Put { key, list: None, .. } | Self::Delete(key) => key.required_level(),
+            Self::DeletePackageContents(_) => FeatureLevel::ACTIONS,
+        }
+    }
+}
+
+impl Collection {
+    const fn required_level(self) -> FeatureLevel {
+        match self {
+            Self::Actions | Self::Packages => FeatureLevel::ACTIONS,
+            Self::Triggers | Self::Rules => FeatureLevel::PROGRAMMING_MODEL,
+        }
+    }
+}
+
+impl MetaKey {
+    const fn required_level(&self) -> FeatureLevel {
+        match self {
+            Self::Entity(_)
+            | Self::Code(_)
+            | Self::Subject(_)
+            | Self::AuthKey(_)
+            | Self::Limits(_)
+            | Self::Setting(_) => FeatureLevel::ACTIONS,
+            Self::EnforcedRates(_) => FeatureLevel::PROGRAMMING_MODEL,
+        }
+    }
+}
+
+impl ShardOp {
+    pub const fn required_level(&self) -> FeatureLevel {
+        match self {
+            Self::Accept(_)
+            | Self::Start { .. }
+            | Self::Finish(_)
+            | Self::Fence { .. }
+            | Self::Assign { .. }
+            | Self::DropBefore { .. }
+            | Self::LogPart { .. }
+            | Self::Checksum
+            | Self::Release { .. } => FeatureLevel::ACTIONS,
+            Self::RaiseLevel(level) => *level,
+            Self::Fire(_) | Self::AcceptStep(_) | Self::Advance(_) => FeatureLevel::PROGRAMMING_MODEL,
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! Trigger fires: one record, and accepted activations that share one stored input.
+
+use protocol::{
+    ActivationId, RawJson,
+    command::ShardReply,
+    work::{Fire, FireInput},
+};
+
+use super::{Batch, accepted, records};
+use crate::{
+    apply::{self, State},
+    error::StoreError,
+    key_spaces::{FireInputs, FireReferences, Parent, Parents},
+};
+
+/// Records the fire and accepts its activations, unless it is a duplicate or the backlog is full.
+pub fn fire(state: &mut impl State, now_ms: u64, fire: &Fire, batch: &mut Batch) -> Result<ShardReply, StoreError> {
+    let record = &fire.trigger.record;
+    if let Some(refusal) = accepted::refusal(state, now_ms, record, fire.backlog_limit, batch)? {
+        return Ok(refusal);
+    }
+    records::finish(state, &fire.trigger, batch)?;
+    if fire.activations.is_empty() {
+        return Ok(ShardReply::Accepted);
+    }
+    let id = record.activation_id;
+    let input = FireInput {
+        parameters: fire.parameters.clone(),
+        sealed_headers: fire.sealed_headers.clone(),
+        payload: record.response.result.clone().unwrap_or_else(RawJson::empty_object),
+    };
+    apply::put::<FireInputs>(state, &id, &input);
+    apply::put::<FireReferences>(state, &id, &(fire.activations.len() as u64));
+    for new in &fire.activations {
+        accepted::insert(state, fire.trigger.session, &new.work, &new.if_lost, new.started, batch)?;
+        apply::put::<Parents>(state, &new.if_lost.activation_id, &Parent::Fire(id));
+    }
+    Ok(ShardReply::Accepted)
+}
+
+/// Notes that an activation of the fire `id` has ended. The last one deletes the input.
+pub fn release_input(state: &mut impl State, id: &ActivationId) -> Result<(), StoreError> {
+    match apply::get::<FireReferences>(state, id)?.unwrap_or(0) {
+        0 | 1 => {
+            apply::delete::<FireReferences>(state, id);
+            apply::delete::<FireInputs>(state, id);
+        }
+        references => apply::put::<FireReferences>(state, id, &(references - 1)),
+    }
+    Ok(())
+}

@@ -1,0 +1,91 @@
+//! Steps of sequences and compositions. An accepted flow always has exactly one unfinished step, which is ordinary
+//! accepted work. The flow ends when its step ends without a successor.
+
+use std::sync::Arc;
+
+use protocol::{
+    Activation, SessionId,
+    command::{Finish, ShardReply},
+    work::{AcceptStep, Advance, Step},
+};
+
+use super::{Batch, accepted, records};
+use crate::{
+    apply::{self, State},
+    error::StoreError,
+    key_spaces::{Parent, Parents, UnfinishedSpace},
+};
+
+/// Makes a flow durable at its current step, under the same conditions as any other activation.
+pub fn accept(
+    state: &mut impl State,
+    now_ms: u64,
+    accept: &AcceptStep,
+    batch: &mut Batch,
+) -> Result<ShardReply, StoreError> {
+    if let Some(refusal) = accepted::refusal(state, now_ms, &accept.step.work.if_lost, accept.backlog_limit, batch)? {
+        return Ok(refusal);
+    }
+    insert(state, accept.owner, &accept.step, batch)?;
+    Ok(ShardReply::Accepted)
+}
+
+/// Finishes the current step and accepts the next.
+pub fn advance(state: &mut impl State, advance: &Advance, batch: &mut Batch) -> Result<ShardReply, StoreError> {
+    // Only this op can have created its next step, so a known one identifies a retry.
+    if let Some(next) = &advance.next
+        && accepted::is_known(state, &next.work.if_lost.activation_id)?
+    {
+        return Ok(ShardReply::Advanced);
+    }
+    match apply::get::<UnfinishedSpace>(state, &advance.current)? {
+        Some(unfinished) => drop(accepted::remove(state, &advance.current, &unfinished)?),
+        None if records::has_ended(state, &advance.current)? => return Ok(ShardReply::Dropped),
+        // The step belongs to a blocking call whose acceptance did not commit.
+        None => {}
+    }
+    let mut result = None;
+    for finish in &advance.finished {
+        let mut record = Arc::clone(&finish.record);
+        match &record.response.result {
+            Some(own) => result = Some(own.clone()),
+            None => Arc::make_mut(&mut record).response.result = result.clone(),
+        }
+        records::finish(state, &Finish { record, ..finish.clone() }, batch)?;
+    }
+    if let Some(next) = &advance.next {
+        // A node that lost contact with an earlier step may have recorded the flow as failed.
+        if let Some(outermost) = next.enclosing.last()
+            && records::has_ended(state, &outermost.activation_id)?
+        {
+            return Ok(ShardReply::Dropped);
+        }
+        insert(state, advance.session, next, batch)?;
+    }
+    Ok(ShardReply::Advanced)
+}
+
+/// Ends the flows in `enclosing` with the response of `step`, which ended without a successor.
+pub fn fail(
+    state: &mut impl State,
+    enclosing: Vec<Activation>,
+    step: &Activation,
+    batch: &mut Batch,
+) -> Result<(), StoreError> {
+    for flow in enclosing {
+        batch.forget(&flow.activation_id);
+        if !records::has_ended(state, &flow.activation_id)? {
+            let duration_ms = Some(flow.duration_ms.unwrap_or(0).saturating_add(step.duration_ms.unwrap_or(0)));
+            let record = Activation { end_ms: step.end_ms, duration_ms, response: step.response.clone(), ..flow };
+            records::store(state, record.into(), 0, None)?;
+        }
+    }
+    Ok(())
+}
+
+fn insert(state: &mut impl State, owner: SessionId, step: &Step, batch: &mut Batch) -> Result<(), StoreError> {
+    let new = &step.work;
+    accepted::insert(state, owner, &new.work, &new.if_lost, new.started, batch)?;
+    apply::put::<Parents>(state, &new.if_lost.activation_id, &Parent::Flows(step.enclosing.clone()));
+    Ok(())
+}
