@@ -15,6 +15,7 @@ pub mod invoke;
 pub mod metrics;
 pub mod node;
 pub mod telemetry;
+mod throttle;
 
 pub use whisp_base::clock;
 

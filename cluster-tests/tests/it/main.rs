@@ -3,12 +3,15 @@
 
 mod backup;
 mod chaos;
+mod clients;
 mod cluster;
 mod connections;
 mod crash;
 mod disk;
 mod docker;
 mod escapes;
+mod examples;
+mod flows;
 mod hostile;
 mod leases;
 mod load;
@@ -21,3 +24,5 @@ mod power;
 mod real_functions;
 mod records;
 mod secrets;
+mod throttling;
+mod upgrade;

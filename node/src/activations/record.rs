@@ -95,7 +95,7 @@ pub fn fallback(work: &AcceptedWork, version: Option<SemVer>, response: Response
 }
 
 /// The `causedBy` annotation, if `work` has a parent activation.
-fn caused_by(work: &AcceptedWork) -> Option<Parameter> {
+pub(crate) fn caused_by(work: &AcceptedWork) -> Option<Parameter> {
     work.cause.map(|_| Parameter::new("causedBy", RawJson::string("sequence")))
 }
 

@@ -35,6 +35,8 @@ const WAITING_BYTES: usize = 64 << 20;
 const HELD_BYTES: u64 = 64 << 20;
 /// Minimum charge per record, which limits the number of small records to 4,096.
 const LEAST_BYTES: usize = 16 << 10;
+/// Longest log that stays in the entry of a step, which also holds its result and the next step's input.
+const INLINE_STEP_LOGS: usize = 16 << 10;
 /// Batch size for sending outbox records.
 const SEND_BATCH: usize = 256;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -310,6 +312,27 @@ impl Records {
             }
         }
         self.groups.propose_shard(shard, ShardOp::Finish(Arc::new(finish))).await
+    }
+
+    /// Prepares `finish` to be part of an `Advance`, by committing long logs as parts. Waits while there is no leader.
+    ///
+    /// # Errors
+    /// [`ProposeError`] for permanent failures, including the end of the session.
+    pub(crate) async fn send_logs_ahead(&self, mut finish: Finish) -> Result<Finish, ProposeError> {
+        if lines_len(&finish.record.logs) <= INLINE_STEP_LOGS {
+            return Ok(finish);
+        }
+        let (session, record) = (finish.session, Arc::make_mut(&mut finish.record));
+        let (shard, id) = (self.groups.shard_of(&record.namespace), record.activation_id);
+        for lines in long_logs(&mut record.logs).into_iter().filter(|_| finish.store) {
+            let op =
+                ShardOp::LogPart { session, namespace: record.namespace.clone(), id, part: finish.log_parts, lines };
+            match self.groups.insist_shard(shard, op).await? {
+                ShardReply::LogPartStored => finish.log_parts += 1,
+                refused => return Err(ProposeError::Fatal(format!("shard rejected a log part: {refused:?}"))),
+            }
+        }
+        Ok(finish)
     }
 
     /// Adds a record to the outbox; `until` is dropped once it is sent. Returns `until` if the outbox is full or the

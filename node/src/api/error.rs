@@ -5,6 +5,7 @@ use protocol::{
     ActivationId, ErrorCode, TransactionId,
     error::{ErrorBody, Malformed},
     json::{ObjectError, ObjectWriter},
+    level::NotFinalized,
     messages,
 };
 use whisp_cluster::raft::ProposeError;
@@ -13,7 +14,8 @@ use super::{extract::new_transaction_id, respond};
 use crate::{
     auth::AuthError,
     entities::{EntityError, arguments::ArgumentsError},
-    invoke::InvokeError,
+    invoke::{InvokeError, accepted::FireError},
+    throttle::Throttled,
 };
 
 /// An error response.
@@ -93,6 +95,14 @@ impl ApiError {
         Self::new(code, messages::default_text(code))
     }
 
+    pub fn is_clients_fault(&self) -> bool {
+        status(self.code).is_client_error()
+    }
+
+    pub fn into_text(self) -> String {
+        self.text
+    }
+
     pub fn respond(&self, transaction: &TransactionId) -> HttpResponse {
         let body = ErrorBody { error: &self.text, code: transaction };
         let mut response = respond::json(status(self.code), &body);
@@ -161,6 +171,27 @@ impl From<ArgumentsError> for ApiError {
         match error {
             ArgumentsError::Malformed(error) => error.into(),
             ArgumentsError::Final => Self::bad_request(messages::FINAL_PARAMETERS),
+        }
+    }
+}
+
+impl From<NotFinalized> for ApiError {
+    fn from(error: NotFinalized) -> Self {
+        EntityError::from(error).into()
+    }
+}
+
+impl From<Throttled> for ApiError {
+    fn from(error: Throttled) -> Self {
+        Self::new(ErrorCode::TooManyRequests, error.to_string())
+    }
+}
+
+impl From<FireError> for ApiError {
+    fn from(error: FireError) -> Self {
+        match error {
+            FireError::Refused(error) => error.into(),
+            FireError::Unconfirmed => Self::unavailable(error.to_string()),
         }
     }
 }

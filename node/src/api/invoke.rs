@@ -9,7 +9,10 @@ use protocol::{
 use serde::Serialize;
 
 use super::{body::Body, error::ApiError, extract::Call, respond};
-use crate::invoke::{Invocation, Invoked};
+use crate::{
+    entities::resolved::ResolvedAction,
+    invoke::{Invocation, Invoked},
+};
 
 /// Longest wait for a result.
 const MAX_WAIT_MS: u64 = 60_000;
@@ -21,6 +24,8 @@ pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> R
     if call.state.serving.is_draining() {
         return Err(ApiError::unavailable(messages::NODE_STOPS));
     }
+    // Throttling precedes authorization and existence.
+    let permit = call.state.invoker.throttle().admit_invocation(&call.caller).await?;
     let entities = &call.state.entities;
     let resolved = entities.resolve(&call.caller.namespace, &name).await;
     call.may_read(&name, &resolved).await?;
@@ -43,11 +48,7 @@ pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> R
     let arguments = action.arguments(payload)?;
     // Free the body now: the call may wait for a minute.
     drop(body);
-    let kind = action.action.exec.kind();
-    if entities.kinds().is_deprecated(kind) {
-        return Err(ApiError::bad_request(messages::runtime_deprecated(kind)));
-    }
-
+    check_runnable(call, &action).await?;
     let invocation = Invocation {
         identity: call.caller.clone(),
         action,
@@ -58,10 +59,19 @@ pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> R
         received_ms: call.received_ms,
         extra_logging: call.extra_logging,
     };
-    Ok(match call.state.invoker.invoke(invocation).await? {
+    Ok(match call.state.invoker.invoke_admitted(invocation, permit).await? {
         Invoked::Accepted(id) => accepted(&id),
         Invoked::Done(record) => done(&record, wanted.result_only),
     })
+}
+
+/// Rejects an action of a deprecated kind, and a sequence whose components the caller may not invoke.
+pub async fn check_runnable(call: &Call, action: &ResolvedAction) -> Result<(), ApiError> {
+    let (entities, kind) = (&call.state.entities, action.action.exec.kind());
+    if entities.kinds().is_deprecated(kind) {
+        return Err(ApiError::bad_request(messages::runtime_deprecated(kind)));
+    }
+    Ok(entities.check_invocation(&call.caller.namespace, action).await?)
 }
 
 struct Wanted {
@@ -87,7 +97,7 @@ impl Wanted {
     }
 }
 
-fn accepted(id: &ActivationId) -> HttpResponse {
+pub fn accepted(id: &ActivationId) -> HttpResponse {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct Accepted<'a> {

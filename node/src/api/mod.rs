@@ -9,18 +9,24 @@
 mod actions;
 mod activations;
 mod body;
+mod collections;
 mod connection;
 mod error;
 mod extract;
+mod fire;
 pub mod framing;
 mod info;
 mod invoke;
 mod large;
 mod metrics;
 mod namespaces;
+mod operations;
 mod packages;
 mod respond;
+mod rules;
 mod server;
+mod triggers;
+mod web;
 
 use std::{
     rc::Rc,
@@ -60,6 +66,8 @@ use crate::{
 const MAX_URI: usize = 8 << 10;
 /// The prefix of all authenticated routes.
 const BASE: &str = "/api/v1";
+/// The prefix of web actions, after [`BASE`].
+const WEB: &str = "/web/";
 
 /// What handlers need of the node. Cheap to clone.
 #[derive(Clone)]
@@ -114,6 +122,9 @@ async fn answer_as(
     let under_api = request.uri().path().strip_prefix(BASE).filter(|rest| rest.is_empty() || rest.starts_with('/'));
     let outcome = if request.uri().path_and_query().is_some_and(|uri| uri.as_str().len() > MAX_URI) {
         Err(ApiError::uri_too_long())
+    } else if let Some(path) = under_api.and_then(|path| path.strip_prefix(WEB)) {
+        // Web actions have their own rules for authentication, OPTIONS and CORS.
+        return web::answer(&request, path, body, &state, &transaction, received_ms).await;
     } else if request.method() == Method::OPTIONS {
         Ok(respond::text("OK"))
     } else {
@@ -180,7 +191,7 @@ fn outside(request: &HttpRequest, state: &AppState) -> Result<HttpResponse, ApiE
                 Err(ApiError::default_of(ErrorCode::Internal))
             }
         },
-        _ => Err(ApiError::no_route()),
+        _ => operations::route(request, state),
     }
 }
 
@@ -221,6 +232,10 @@ async fn route(call: &Call, path: &[&str], body: &mut Body) -> Result<HttpRespon
             }
         }
 
+        (&Method::GET, ["triggers"] | ["triggers", ""]) => triggers::list(call, namespace).await,
+        (_, ["triggers", name]) if !name.is_empty() => trigger(call, call.entity(namespace, None, name)?, body).await,
+        (&Method::GET, ["rules"] | ["rules", ""]) => rules::list(call, namespace).await,
+        (_, ["rules", name]) if !name.is_empty() => rule(call, call.entity(namespace, None, name)?, body).await,
         (&Method::GET, ["activations"] | ["activations", ""]) => activations::list(call, namespace).await,
         (&Method::GET, ["activations", id] | ["activations", id, ""]) => {
             activations::get(call, namespace, id, activations::Part::Record).await
@@ -245,6 +260,26 @@ async fn action(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Resul
         Method::PUT => actions::put(call, name, body).await,
         Method::POST => invoke::invoke(call, name, body).await,
         Method::DELETE => actions::delete(call, name).await,
+        _ => Err(ApiError::no_route()),
+    }
+}
+
+async fn trigger(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
+    match *call.method() {
+        Method::GET => triggers::get(call, name).await,
+        Method::PUT => triggers::put(call, name, body).await,
+        Method::POST => fire::fire(call, name, body).await,
+        Method::DELETE => triggers::delete(call, name).await,
+        _ => Err(ApiError::no_route()),
+    }
+}
+
+async fn rule(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
+    match *call.method() {
+        Method::GET => rules::get(call, name).await,
+        Method::PUT => rules::put(call, name, body).await,
+        Method::POST => rules::set_status(call, name, body).await,
+        Method::DELETE => rules::delete(call, name).await,
         _ => Err(ApiError::no_route()),
     }
 }

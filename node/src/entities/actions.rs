@@ -10,6 +10,7 @@ use protocol::{
     EntityName, FullyQualifiedName, Revision,
     command::{Condition, MetaKey, MetaOp, MetaTxn},
     entity::{Action, CodeRef, Collection, Entity, Parameters},
+    level::Feature,
     messages,
 };
 
@@ -79,11 +80,20 @@ impl Entities {
     ///
     /// # Errors
     /// What `PUT` refuses after its body was decoded.
-    pub async fn put_action(&self, name: FullyQualifiedName, put: PutAction) -> Result<ActionWithCode, EntityError> {
+    pub async fn put_action(
+        &self,
+        name: FullyQualifiedName,
+        mut put: PutAction,
+    ) -> Result<ActionWithCode, EntityError> {
         // Check early: large code is stored before the transaction.
         self.check_disk_space()?;
         let limits = self.limits(&name.path.namespace).await?;
         put::check_content(&put, &limits, &self.0.limits)?;
+        put.resolve_components(&name.path.namespace);
+        if let Some(components) = put.components() {
+            self.0.groups.require(Feature::Sequences)?;
+            self.check_component_access(&name.path.namespace, components).await?;
+        }
         // Read and plan small requests on this thread, which saves two thread wakeups.
         let cached = if put.is_brief() { entity_with_code(&CachedSource(&self.0.meta), &name).ok() } else { None };
         let is_brief = cached.is_some();
@@ -103,6 +113,9 @@ impl Entities {
         };
         if known.is_some() && !put.overwrite {
             return Err(EntityError::conflict(messages::ALREADY_EXISTS));
+        }
+        if let Some(components) = put.components() {
+            self.check_sequence(&name, components).await?;
         }
         let package = name.package();
         let plan = move |entities: &Self| entities.plan_put(name, put, known, stored_code, &limits);

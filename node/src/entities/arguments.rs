@@ -11,7 +11,7 @@ use protocol::{
 
 use super::{
     encryption::{Keyring, UnlockError},
-    resolved::ResolvedAction,
+    resolved::{ActionType, ResolvedAction},
 };
 
 /// The arguments of one invocation.
@@ -39,15 +39,49 @@ impl ResolvedAction {
     /// value and goes there too. Those that it does not replace are left out, as are encrypted ones: see
     /// [`ResolvedAction::run_env`] and [`ResolvedAction::run_arguments`].
     ///
+    /// A sequence or conductor gets the bare payload, because each of its steps merges its own parameters.
+    ///
     /// # Errors
     /// [`ArgumentsError`]
     ///
     /// Source: apache/openwhisk `PrimitiveActions.scala`, `Actions.scala` (`isConfigurable`).
     pub fn arguments(&self, payload: &str) -> Result<Arguments, ArgumentsError> {
         let members = Members::parse(payload)?;
+        let is_protected = |key| self.places.get(key).is_some_and(|place| !self.parameters.0[*place].value.is_null());
+        if self.is_final && members.iter().any(|(key, _)| is_protected(key)) {
+            return Err(ArgumentsError::Final);
+        }
+        Ok(self.for_invocation(payload, &members))
+    }
+
+    /// Like [`Self::arguments`], but `payload` may override final parameters.
+    pub(crate) fn arguments_unchecked(&self, payload: &str) -> Result<Arguments, ArgumentsError> {
+        Ok(self.for_invocation(payload, &Members::parse(payload)?))
+    }
+
+    /// The arguments for one step of a sequence or composition. An array replaces all parameters. As in OpenWhisk,
+    /// `input` may override final parameters.
+    pub(crate) fn step_arguments(&self, input: &RawJson) -> Result<Arguments, ArgumentsError> {
+        if input.as_str().trim_start().starts_with('[') {
+            return Ok(Arguments { run: input.clone(), init_env: Vec::new() });
+        }
+        Ok(self.merge(input.as_str(), &Members::parse(input.as_str())?))
+    }
+
+    fn for_invocation(&self, payload: &str, members: &Members<'_>) -> Arguments {
+        match self.action_type {
+            ActionType::Primitive => self.merge(payload, members),
+            ActionType::Sequence | ActionType::Conductor => {
+                Arguments { run: members.to_json(payload), init_env: Vec::new() }
+            }
+        }
+    }
+
+    /// `members` are those of `payload`.
+    fn merge(&self, payload: &str, members: &Members<'_>) -> Arguments {
         let parameters = &self.parameters.0;
         if parameters.is_empty() {
-            return Ok(Arguments { run: members.to_json(payload), init_env: Vec::new() });
+            return Arguments { run: members.to_json(payload), init_env: Vec::new() };
         }
 
         // The payload's values by index in `parameters`. The last duplicate key wins.
@@ -55,9 +89,6 @@ impl ResolvedAction {
         let mut withheld = false;
         for (key, value) in members.iter() {
             if let Some(place) = self.places.get(key) {
-                if self.is_final && !parameters[*place].value.is_null() {
-                    return Err(ArgumentsError::Final);
-                }
                 given[*place] = Some(value.get());
                 withheld |= parameters[*place].init;
             }
@@ -81,7 +112,7 @@ impl ResolvedAction {
         } else {
             run.members_of(payload);
         }
-        Ok(Arguments { run: run.into_json(), init_env })
+        Arguments { run: run.into_json(), init_env }
     }
 
     /// Adds the decrypted parameters that the payload did not override to `arguments` from
@@ -123,6 +154,21 @@ impl ResolvedAction {
         let parameters = self.has_locked.then_some(&self.parameters.0);
         parameters.into_iter().flatten().filter(|parameter| parameter.encryption.is_some())
     }
+}
+
+/// The payload of a rule's action: the trigger's `parameters`, then `__ow_headers`, then the fire's `payload`.
+pub(crate) fn rule_payload(parameters: &RawJson, headers: &RawJson, payload: &RawJson) -> Result<RawJson, ObjectError> {
+    overlay(&overlay(parameters, &RawJson::object([("__ow_headers", headers)]))?, payload)
+}
+
+/// The members of the objects `base` and `over`. Those of `over` win.
+pub(crate) fn overlay(base: &RawJson, over: &RawJson) -> Result<RawJson, ObjectError> {
+    let (base_members, over_members) = (Members::parse(base.as_str())?, Members::parse(over.as_str())?);
+    let overridden: HashSet<&str> = over_members.iter().map(|(key, _)| key).collect();
+    let mut all = ObjectWriter::new(String::with_capacity(base.as_str().len() + over.as_str().len()));
+    base_members.iter().filter(|(key, _)| !overridden.contains(key)).for_each(|(key, value)| all.raw(key, value.get()));
+    all.members_of(over.as_str());
+    Ok(all.into_json())
 }
 
 /// A value as an environment variable: a string is itself, `null` is empty, anything else its compact JSON.

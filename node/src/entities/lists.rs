@@ -2,7 +2,11 @@
 
 use std::{collections::VecDeque, ops::ControlFlow};
 
-use protocol::{FullyQualifiedName, command::MetaKey, entity::Entity};
+use protocol::{
+    EntityName, FullyQualifiedName,
+    command::MetaKey,
+    entity::{Collection, Entity},
+};
 
 use super::{Entities, EntityError};
 
@@ -38,6 +42,27 @@ impl Page {
 }
 
 impl Entities {
+    /// One page of the names in a namespace's `collection`, newest first.
+    pub(crate) async fn list(
+        &self,
+        namespace: EntityName,
+        collection: Collection,
+        skip: usize,
+        limit: usize,
+    ) -> Result<Vec<FullyQualifiedName>, EntityError> {
+        self.reading(move |entities| {
+            let mut page = Page::new(skip, limit);
+            entities.0.meta.visit_names(&namespace, collection, None, &mut |name| page.next(name))?;
+            Ok(page.names())
+        })
+        .await
+    }
+
+    /// The number of entities in a namespace's `collection`.
+    pub(crate) async fn count(&self, namespace: EntityName, collection: Collection) -> Result<u64, EntityError> {
+        self.reading(move |entities| Ok(entities.0.meta.count(&namespace, collection, None)?)).await
+    }
+
     /// Reads one batch from the front of `names` and returns it with the remaining names. Skips deleted entities.
     ///
     /// # Errors

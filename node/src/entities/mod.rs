@@ -2,7 +2,9 @@
 //!
 //! [`Entities`] is the entry point.
 //!
-//! - `actions`, `packages`: operations on a collection; each write is one conditional transaction.
+//! - `actions`, `packages`, `triggers`, `rules`: operations on a collection. Each write is one conditional transaction
+//!   (`transactions`).
+//! - `sequences`, `references`: validation of the names by which entities refer to each other.
 //! - `resolve`, `resolved`, `reach`: name resolution and package access control.
 //! - `arguments`, `encryption`: parameter merging and encryption at rest.
 //! - `cache`, `limits`: the read cache and effective namespace limits.
@@ -20,8 +22,13 @@ mod limits;
 mod lists;
 pub mod packages;
 mod reach;
+mod references;
 pub mod resolve;
 pub mod resolved;
+mod rules;
+mod sequences;
+mod transactions;
+mod triggers;
 
 use std::sync::Arc;
 
@@ -58,7 +65,10 @@ impl EntityCaches {
             match change {
                 MetaChange::Put { key, .. } | MetaChange::Deleted(key) => match key {
                     MetaKey::Entity(name) => self.actions.0.invalidate(name),
-                    MetaKey::Limits(namespace) => self.limits.0.invalidate(namespace),
+                    MetaKey::Limits(namespace) | MetaKey::EnforcedRates(namespace) => {
+                        self.limits.0.invalidate(namespace)
+                    }
+                    MetaKey::Setting(name) if name == protocol::throttle::SETTING => self.limits.0.clear(),
                     // Code changes with the revision of its action only.
                     MetaKey::Code(_) | MetaKey::Subject(_) | MetaKey::AuthKey(_) | MetaKey::Setting(_) => {}
                 },

@@ -158,7 +158,7 @@ pub(super) fn entity_with_code(
         let Some((revision, entity)) = source.entity(name)? else { return Ok(None) };
         let sha256 = match &entity {
             Entity::Action(action) => action.exec.code().filter(|code| code.inline).map(|code| code.sha256),
-            Entity::Package(_) => None,
+            Entity::Package(_) | Entity::Trigger(_) | Entity::Rule(_) => None,
         };
         let Some(sha256) = sha256 else { return Ok(Some((revision, entity, None))) };
         let code = source.inline_code(name)?.unwrap_or_default();

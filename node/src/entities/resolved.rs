@@ -13,7 +13,7 @@ use std::{
 use bytes::Bytes;
 use protocol::{
     EntityName, FullyQualifiedName, RawJson, Revision,
-    entity::{Action, ActionLimits, Parameters},
+    entity::{Action, ActionLimits, Exec, Parameters},
 };
 use serde_json::json;
 
@@ -46,6 +46,27 @@ pub struct ResolvedAction {
     pub full_name: String,
     pub version: String,
     pub pace: Arc<Pace>,
+    pub(crate) action_type: ActionType,
+}
+
+/// What invoking an action does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ActionType {
+    /// Runs it once in a container.
+    Primitive,
+    Sequence,
+    /// Starts a composition.
+    Conductor,
+}
+
+impl ActionType {
+    fn of(action: &Action) -> Self {
+        match action.exec {
+            Exec::Sequence { .. } => Self::Sequence,
+            _ if action.is_conductor() => Self::Conductor,
+            _ => Self::Primitive,
+        }
+    }
 }
 
 /// An action's estimated run time on this node in microseconds; 0 before its first run.
@@ -98,6 +119,7 @@ impl ResolvedAction {
             full_name: format!("/{}", action.fqn()),
             version: action.version.to_string(),
             pace: Arc::default(),
+            action_type: ActionType::of(&action),
             revision,
             inline_code,
             binding,
@@ -131,7 +153,7 @@ impl Recorded {
         Self {
             path: RawJson::string(&action.fqn().to_string()),
             kind: RawJson::string(action.exec.kind()),
-            limits: limits(&action.limits),
+            limits: limits_annotation(&action.limits),
             binding: binding.map(|binding| RawJson::string(&binding.to_string())),
             filter_name: filter_name(action.path.package.as_ref(), binding, &action.name),
         }
@@ -150,7 +172,8 @@ pub fn filter_name(
     }
 }
 
-fn limits(limits: &ActionLimits) -> RawJson {
+/// The `limits` annotation of a record.
+pub(crate) fn limits_annotation(limits: &ActionLimits) -> RawJson {
     let mut shown = json!({
         "timeout": limits.timeout_ms,
         "memory": limits.memory_mb,

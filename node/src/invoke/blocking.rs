@@ -1,13 +1,7 @@
 //! Blocking invocations: acquire a container, run and respond; then collect logs, release the container and write the
 //! record.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::{Duration, Instant},
-};
+use std::{sync::Arc, time::Instant};
 
 use protocol::{
     Activation,
@@ -17,11 +11,11 @@ use tokio::{
     sync::{OwnedSemaphorePermit, oneshot},
     time::sleep_until,
 };
-use whisp_cluster::raft::PROPOSE_TIMEOUT;
+use whisp_cluster::raft::{PROPOSE_TIMEOUT, ProposeError};
 use whisp_containers::{AcquireError, Lease};
 
 use super::{
-    InvokeError, Invoked, Invoker, Parts,
+    InvokeError, Invoked, Invoker, Job, Parts,
     container_wait::Waited,
     detach::DetachOnDrop,
     need, never_ran, no_container, pool_key,
@@ -33,18 +27,41 @@ use crate::{activations::record, entities::resolved::ResolvedAction, telemetry::
 
 type Outcome = Result<Invoked, InvokeError>;
 
+/// Whether a blocking call has become accepted work by outlasting its deadline.
+enum Acceptance {
+    None,
+    /// The acceptance can commit even if its reply was not awaited, so the activation must be finished in its shard.
+    Proposed,
+    /// The call is a step, and its caller got this outcome. The node that ran the step continues the flow.
+    Detached(Outcome),
+}
+
 impl Invoker {
-    /// Runs `work`; `anywhere` allows forwarding to another node. The work continues if the caller disconnects.
+    /// Runs `job` for a caller of this node who waits until `deadline`.
+    pub(super) async fn run_for_caller(
+        &self,
+        job: Box<Job>,
+        action: Arc<ResolvedAction>,
+        deadline: Instant,
+    ) -> Outcome {
+        let permit = self.reserve_arguments(&job.work)?;
+        if self.is_stopping() {
+            return Box::pin(self.run_late(job, action, permit, deadline)).await;
+        }
+        self.run_blocking(job, action, permit, deadline, true).await
+    }
+
+    /// Runs `job`; `anywhere` allows forwarding to another node. The work continues if the caller disconnects.
     pub(super) async fn run_blocking(
         &self,
-        work: Box<AcceptedWork>,
+        job: Box<Job>,
         action: Arc<ResolvedAction>,
         permit: Option<OwnedSemaphorePermit>,
-        wait: Duration,
+        deadline: Instant,
         anywhere: bool,
     ) -> Outcome {
         let (early, accepted_meanwhile) = oneshot::channel();
-        let run = self.clone().blocking(work, action, permit, Instant::now() + wait, early, anywhere);
+        let run = self.clone().blocking(job, action, permit, deadline, early, anywhere);
         tokio::select! {
             biased;
             outcome = DetachOnDrop::new(run, &self.0.tasks) => outcome,
@@ -54,28 +71,27 @@ impl Invoker {
     }
 
     /// Handles a blocking call during shutdown by forwarding it, so that new calls do not delay the shutdown.
-    pub(super) async fn run_late(
+    async fn run_late(
         &self,
-        work: Box<AcceptedWork>,
+        job: Box<Job>,
         action: Arc<ResolvedAction>,
         permit: Option<OwnedSemaphorePermit>,
-        wait: Duration,
+        deadline: Instant,
     ) -> Outcome {
-        let (invoker, deadline) = (self.clone(), Instant::now() + wait);
+        let invoker = self.clone();
         let run = async move {
-            if let Some(outcome) = Box::pin(invoker.run_elsewhere(&work, &action, deadline)).await {
+            if let Some(outcome) = Box::pin(invoker.run_elsewhere(&job, &action, deadline)).await {
                 return outcome;
             }
             if is_over(deadline) {
                 // The wait for a container on the other node timed out.
-                return Box::pin(invoker.accept(*work, action, permit)).await;
+                return Box::pin(invoker.accept(*job, action, permit)).await;
             }
-            if !invoker.is_replaced(&work).await {
+            if !invoker.is_replaced(&job.work).await {
                 return Err(InvokeError::Stopping);
             }
-            // Only this node has that revision still.
-            let wait = deadline.saturating_duration_since(Instant::now());
-            Box::pin(invoker.run_blocking(work, action, permit, wait, true)).await
+            // Only this node still has that revision.
+            Box::pin(invoker.run_blocking(job, action, permit, deadline, true)).await
         };
         DetachOnDrop::new(run, &self.0.tasks).await
     }
@@ -94,103 +110,132 @@ impl Invoker {
     /// `early` receives the response if the work is still running at `deadline`. `permit` covers the arguments' memory.
     async fn blocking(
         self,
-        work: Box<AcceptedWork>,
+        job: Box<Job>,
         action: Arc<ResolvedAction>,
         permit: Option<OwnedSemaphorePermit>,
         deadline: Instant,
         early: oneshot::Sender<Outcome>,
         anywhere: bool,
     ) -> Outcome {
-        if self.may_lose_record(&work) {
+        let work = &job.work;
+        if self.may_lose_record(work) {
             return Err(InvokeError::RecordsWait);
         }
-        if let Some(record) = self.beyond_limits(&work, &action) {
-            return Ok(self.end_without_run(&work, record));
+        if let Some(record) = self.beyond_limits(work, &action) {
+            return Ok(self.end_without_run(work, record));
         }
         let pools = &self.0.parts.pools;
-        let key = pool_key(&work, &action);
+        let key = pool_key(work, &action);
         // With a free core, a local warm container is the fastest choice.
         let warm = if anywhere && self.is_saturated(&action) { None } else { pools.take_warm(&key) };
         if warm.is_none()
             && anywhere
-            && let Some(outcome) = Box::pin(self.run_elsewhere(&work, &action, deadline)).await
+            && let Some(outcome) = Box::pin(self.run_elsewhere(&job, &action, deadline)).await
         {
             return outcome;
         }
         let lease = match warm.or_else(|| pools.take_warm(&key)) {
             Some(lease) => lease,
-            None => match Box::pin(self.wait_for_container(&work, &action, deadline, anywhere)).await {
+            None => match Box::pin(self.wait_for_container(&job, &action, deadline, anywhere)).await {
                 Waited::Left(outcome) => return outcome,
                 Waited::Here(Ok(lease)) => lease,
                 // The wait timed out before the start: the node that received the call accepts it as non-blocking work.
                 Waited::Here(Err(AcquireError::Deadline)) if anywhere => {
-                    return Box::pin(self.accept(*work, action, permit)).await;
+                    return Box::pin(self.accept(*job, action, permit)).await;
                 }
-                Waited::Here(Err(error)) => match no_container(&work, &error) {
-                    Some(response) => return Ok(self.end_without_run(&work, never_ran(&work, &action, response))),
+                Waited::Here(Err(error)) => match no_container(work, &error) {
+                    Some(response) => return Ok(self.end_without_run(work, never_ran(work, &action, response))),
                     None => return Err(error.into()),
                 },
             },
         };
 
-        let mut early = Some(early);
-        let mut running = std::pin::pin!(run::run(&self, &work, &action, lease));
-        // A proposed acceptance can commit even if its reply is not awaited, so the activation must then be finished in
-        // the shard.
-        let accepted = AtomicBool::new(false);
-        let mut late = std::pin::pin!(async {
-            sleep_until(deadline.into()).await;
-            if self.space().is_short() {
-                return Err(InvokeError::StillRunning(work.activation_id));
-            }
-            accepted.store(true, Ordering::Relaxed);
-            Box::pin(self.accept_started(&work, &action)).await
-        });
-        let ran = loop {
-            tokio::select! {
-                biased;
-                ran = &mut running => break ran,
-                outcome = &mut late, if early.is_some() => {
-                    // The send fails only if the caller has gone.
-                    early.take().map(|early| early.send(outcome));
-                }
-            }
-        };
-        let Ran { response, times, used } = ran;
-        let store = self.stores(self.0.parts.config.store_blocking, &work, &response);
-        let ending = Ending { accepted: accepted.load(Ordering::Relaxed), store };
-        let record = Arc::new(record::record(&work, &action, response, &times));
-        let answer = Invoked::Done(Arc::clone(&record));
+        let (Ran { response, times, used }, acceptance) = self.run_until(&job, &action, lease, deadline, early).await;
+        let record = Arc::new(record::record(work, &action, response, &times));
+        let store = self.stores(self.0.parts.config.store_blocking, work, &record);
         // Respond first; logs, record and container are handled in the background.
-        let (invoker, action) = (self.clone(), Arc::clone(&action));
-        let end = async move { run::end(&invoker, used, record, &action, ending, Lease::give_back, ()).await };
-        self.0.tasks.spawn(in_this_transaction(end));
-        Ok(answer)
+        let invoker = self.clone();
+        match (acceptance, job.flow.clone()) {
+            (Acceptance::Detached(outcome), Some(flow)) => {
+                self.0.tasks.spawn(in_this_transaction(async move {
+                    let record = run::end_step(&invoker, used, record, &action, Lease::give_back).await;
+                    Box::pin(invoker.finish_detached_step(&job.work, flow, record, store)).await;
+                }));
+                outcome
+            }
+            (acceptance, _) => {
+                let answer = Invoked::Done(Arc::clone(&record));
+                let ending = Ending { accepted: matches!(acceptance, Acceptance::Proposed), store };
+                let end = async move { run::end(&invoker, used, record, &action, ending, Lease::give_back, ()).await };
+                self.0.tasks.spawn(in_this_transaction(end));
+                Ok(answer)
+            }
+        }
+    }
+
+    /// Runs `job` on `lease` to its end. At `deadline` it is accepted as started, and `early` gets the outcome of that.
+    async fn run_until(
+        &self,
+        job: &Job,
+        action: &ResolvedAction,
+        lease: Lease,
+        deadline: Instant,
+        early: oneshot::Sender<Outcome>,
+    ) -> (Ran, Acceptance) {
+        let mut running = std::pin::pin!(run::run(self, &job.work, action, lease));
+        tokio::select! {
+            biased;
+            ran = &mut running => return (ran, Acceptance::None),
+            () = sleep_until(deadline.into()) => {}
+        }
+        let can_propose = !self.space().is_short();
+        let accepting = Box::pin(async {
+            let still_running = Err(InvokeError::StillRunning(job.work.activation_id));
+            let outcome = if can_propose { self.accept_started(job, action).await } else { still_running };
+            // The send fails only if the caller has gone.
+            let _ = early.send(outcome.clone());
+            outcome
+        });
+        if job.flow.is_some() {
+            // The position may be in the shard from now on, so the caller's node must not continue the flow as well.
+            let (ran, outcome) = tokio::join!(running, accepting);
+            return (ran, Acceptance::Detached(outcome));
+        }
+        let ran = tokio::select! {
+            biased;
+            ran = &mut running => ran,
+            _ = accepting => running.await,
+        };
+        (ran, if can_propose { Acceptance::Proposed } else { Acceptance::None })
     }
 
     /// Waits for a local container, or runs the work on a node that has one sooner. Forwarded work goes back to its
     /// sender instead.
     async fn wait_for_container(
         &self,
-        work: &AcceptedWork,
+        job: &Job,
         action: &ResolvedAction,
         deadline: Instant,
         anywhere: bool,
     ) -> Waited<Result<Lease, AcquireError>, Outcome> {
         let pools = &self.0.parts.pools;
-        let acquire = || pools.acquire(need(pools, work, action), Some(deadline));
+        let acquire = || pools.acquire(need(pools, &job.work, action), Some(deadline));
         let leave = || async move {
-            if anywhere { self.run_elsewhere(work, action, deadline).await } else { Some(Err(InvokeError::SentBack)) }
+            if anywhere { self.run_elsewhere(job, action, deadline).await } else { Some(Err(InvokeError::SentBack)) }
         };
-        self.acquire_or_forward(work, action, acquire, leave).await
+        self.acquire_or_forward(&job.work, action, acquire, leave).await
     }
 
     /// The caller's deadline has passed while the action runs: from now on it must end in a record, whatever happens
     /// to this node.
-    async fn accept_started(&self, work: &AcceptedWork, action: &ResolvedAction) -> Result<Invoked, InvokeError> {
-        let id = work.activation_id;
-        // The activation is already running, so the backlog limit does not apply.
-        match self.propose_accept(work, action, self.0.parts.groups.session(), true, u32::MAX).await {
+    async fn accept_started(&self, job: &Job, action: &ResolvedAction) -> Outcome {
+        let (id, groups) = (job.work.activation_id, &self.0.parts.groups);
+        let accepted = async {
+            // The activation is already running, so the backlog limit does not apply.
+            let op = self.accept_op(job, action, groups.session().ok_or(ProposeError::Stopped)?, true, u32::MAX);
+            groups.propose_shard(groups.shard_of(&job.work.namespace), op).await
+        };
+        match accepted.await {
             // A duplicate is one that has its record by now.
             Ok(ShardReply::Accepted | ShardReply::Duplicate) => Ok(Invoked::Accepted(id)),
             Ok(reply) => {
@@ -208,7 +253,7 @@ impl Invoker {
     pub(super) fn end_without_run(&self, work: &AcceptedWork, record: Activation) -> Invoked {
         let record = Arc::new(record);
         self.0.parts.metrics.ended(&record);
-        if self.stores(self.0.parts.config.store_blocking, work, &record.response) {
+        if self.stores(self.0.parts.config.store_blocking, work, &record) {
             let records = self.0.parts.records.clone();
             let record = Arc::clone(&record);
             self.0.tasks.spawn(in_this_transaction(async move {

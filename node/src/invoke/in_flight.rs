@@ -30,22 +30,21 @@ pub struct ClaimGuard {
 impl InFlight {
     /// Claims the work, or returns `None` if it is already claimed.
     pub fn take(&self, waiting: Waiting) -> Option<ClaimGuard> {
-        self.insert((waiting.id, waiting.attempt), Some(waiting))
-    }
-
-    /// Claims work that is about to be accepted. It is not releasable until [`ClaimGuard::waits`], because another node
-    /// would run it although the call may still be rejected.
-    pub fn take_new(&self, waiting: Waiting) -> Option<ClaimGuard> {
-        self.insert((waiting.id, waiting.attempt), None)
-    }
-
-    fn insert(&self, work: Work, waiting: Option<Waiting>) -> Option<ClaimGuard> {
+        let work = (waiting.id, waiting.attempt);
         let all = &mut self.0.lock().all;
         if all.contains_key(&work) {
             return None;
         }
-        all.insert(work, waiting);
+        all.insert(work, Some(waiting));
         Some(ClaimGuard { all: self.clone(), work })
+    }
+
+    /// Claims work with a new id that is about to be accepted. It is not releasable until [`ClaimGuard::waits`],
+    /// because another node would run it although the call may still be rejected.
+    pub fn take_new(&self, waiting: Waiting) -> ClaimGuard {
+        let work = (waiting.id, waiting.attempt);
+        self.0.lock().all.insert(work, None);
+        ClaimGuard { all: self.clone(), work }
     }
 
     /// Marks the start of shutdown.
@@ -120,7 +119,7 @@ mod tests {
     fn what_may_be_refused_is_not_released() {
         let all = InFlight::default();
         all.stop();
-        let (accepted, refused) = (all.take_new(waiting(0)).expect("it is new"), all.take_new(waiting(1)));
+        let (accepted, refused) = (all.take_new(waiting(0)), all.take_new(waiting(1)));
         assert!(all.take(waiting(0)).is_none());
         assert_eq!(all.release(), []);
         accepted.waits(waiting(0));

@@ -1,10 +1,12 @@
 //! The entry point for running actions. Both [`blocking`] calls and [`accepted`] work lease a container, [`run`] on it
-//! and produce a record. [`placement`] chooses the node and [`remote`] forwards to it.
+//! and produce a record. [`placement`] chooses the node and [`remote`] forwards to it. `flow` breaks sequences and
+//! compositions into steps, which take the same two paths.
 
 pub mod accepted;
 pub mod blocking;
 mod container_wait;
 mod detach;
+mod flow;
 mod in_flight;
 pub mod placement;
 mod queues;
@@ -13,14 +15,17 @@ pub mod run;
 #[cfg(test)]
 mod tests;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use detach::DetachOnDrop;
 use in_flight::InFlight;
 use parking_lot::Mutex;
 use protocol::{
     Activation, ActivationId, ActivationStatus, RawJson, TransactionId, activation::Response, command::AcceptedWork,
-    identity::Identity, messages,
+    flow::Flow, identity::Identity, messages,
 };
 use raft_store::Space;
 use remote::Remote;
@@ -30,14 +35,19 @@ use whisp_base::clock;
 use whisp_cluster::raft::Groups;
 pub use whisp_containers::action_actor;
 use whisp_containers::{AcquireError, Lease, Need, PoolKey, Pools, backend::CreateError};
+use whisp_transport::liveness::Members;
 
 use crate::{
     activations::{metrics::ActivationMetrics, record, record::Times, store::Records},
     auth::Authenticator,
     config,
     config::StoreLevel,
-    entities::{Entities, resolved::ResolvedAction},
+    entities::{
+        Entities,
+        resolved::{ActionType, ResolvedAction},
+    },
     telemetry::Transaction,
+    throttle::{Permit, Throttle},
 };
 
 /// Memory budget for the arguments of waiting and running calls. Request bodies have a separate budget.
@@ -52,7 +62,7 @@ const FULL_PAUSE: Duration = Duration::from_millis(100);
 pub struct Invocation {
     pub identity: Arc<Identity>,
     pub action: Arc<ResolvedAction>,
-    /// Merged; a JSON object (or array) without the init parameters.
+    /// From [`ResolvedAction::arguments`].
     pub arguments: RawJson,
     /// Init parameters: name and text.
     pub init_env: Vec<(String, String)>,
@@ -63,6 +73,20 @@ pub struct Invocation {
     pub received_ms: u64,
     /// `X-OW-EXTRA-LOGGING: on`: the record is stored whatever the level.
     pub extra_logging: bool,
+}
+
+/// One activation of a primitive action.
+#[derive(Debug, Clone)]
+struct Job {
+    work: AcceptedWork,
+    /// The position of the sequence or composition that it is a step of.
+    flow: Option<Arc<Flow>>,
+}
+
+impl Job {
+    fn plain(work: AcceptedWork) -> Self {
+        Self { work, flow: None }
+    }
 }
 
 /// What the caller gets.
@@ -149,6 +173,7 @@ pub struct Parts {
 
 struct Inner {
     parts: Parts,
+    throttle: Throttle,
     /// Every invocation under way; a drain waits for it.
     tasks: TaskTracker,
     accepted: queues::Queues<accepted::OwnedActivation>,
@@ -162,7 +187,9 @@ struct Inner {
 
 impl Invoker {
     pub fn new(parts: Parts) -> Self {
+        let members = parts.remote.members.clone();
         Self(Arc::new(Inner {
+            throttle: Throttle::start(parts.groups.clone(), parts.entities.clone(), members, &parts.background),
             accepted: queues::Queues::new(parts.groups.shards().count()),
             parts,
             tasks: TaskTracker::new(),
@@ -184,8 +211,6 @@ impl Invoker {
         if self.0.tasks.is_closed() {
             return Err(InvokeError::Stopping);
         }
-        let is_late = self.is_stopping();
-        let permit = self.reserve_arguments(&invocation)?;
         let id = ActivationId::new(clock::unix_ms());
         let Invocation { identity, action, arguments, init_env, blocking, transaction_id, received_ms, extra_logging } =
             invocation;
@@ -204,18 +229,55 @@ impl Invoker {
             received_ms,
             extra_logging,
         };
-        match blocking {
-            None => DetachOnDrop::new(self.clone().accept(work, action, permit), &self.0.tasks).await,
-            Some(wait) if is_late => Box::pin(self.run_late(Box::new(work), action, permit, wait)).await,
-            Some(wait) => self.run_blocking(Box::new(work), action, permit, wait, true).await,
+        let deadline = blocking.map(|wait| Instant::now() + wait);
+        let tasks = &self.0.tasks;
+        match (action.action_type, deadline) {
+            (ActionType::Primitive, Some(deadline)) => {
+                self.run_for_caller(Box::new(Job::plain(work)), action, deadline).await
+            }
+            (ActionType::Primitive, None) => {
+                let permit = self.reserve_arguments(&work)?;
+                DetachOnDrop::new(self.clone().accept(Job::plain(work), action, permit), tasks).await
+            }
+            (_, Some(deadline)) => DetachOnDrop::new(self.clone().run_flow(work, action, deadline), tasks).await,
+            (_, None) => DetachOnDrop::new(self.clone().accept_flow(work, action), tasks).await,
         }
     }
 
-    /// Reserves memory for the arguments of `invocation`. Small arguments need no permit.
-    fn reserve_arguments(&self, invocation: &Invocation) -> Result<Option<OwnedSemaphorePermit>, InvokeError> {
-        let Invocation { arguments, init_env, .. } = invocation;
-        let bytes =
-            arguments.as_str().len() + init_env.iter().map(|(name, text)| name.len() + text.len()).sum::<usize>();
+    /// Like [`Self::invoke`], and holds the throttle's `permit` until the outcome, even if this future is dropped.
+    pub(crate) async fn invoke_admitted(
+        &self,
+        invocation: Invocation,
+        permit: Option<Permit>,
+    ) -> Result<Invoked, InvokeError> {
+        let Some(permit) = permit else { return self.invoke(invocation).await };
+        let invoker = self.clone();
+        let invoke = async move {
+            let outcome = invoker.invoke(invocation).await;
+            if matches!(outcome, Ok(Invoked::Done(_))) {
+                permit.release();
+            }
+            outcome
+        };
+        DetachOnDrop::new(invoke, &self.0.tasks).await
+    }
+
+    pub(crate) fn throttle(&self) -> &Throttle {
+        &self.0.throttle
+    }
+
+    pub(crate) fn members(&self) -> &Members {
+        &self.0.parts.remote.members
+    }
+
+    /// Reserves memory for the arguments of `work`.
+    fn reserve_arguments(&self, work: &AcceptedWork) -> Result<Option<OwnedSemaphorePermit>, InvokeError> {
+        let environment: usize = work.init_env.iter().map(|(name, text)| name.len() + text.len()).sum();
+        self.reserve_bytes(work.arguments.len() + environment)
+    }
+
+    /// Reserves `bytes` of the budget for arguments. Small arguments need no permit.
+    fn reserve_bytes(&self, bytes: usize) -> Result<Option<OwnedSemaphorePermit>, InvokeError> {
         if bytes <= UNCOUNTED {
             return Ok(None);
         }
@@ -279,19 +341,17 @@ impl Invoker {
         }
     }
 
-    /// Is a record of this outcome to be stored? Asked once of each activation.
-    fn stores(&self, level: StoreLevel, work: &AcceptedWork, response: &Response) -> bool {
+    /// Whether to store `record`, which has the same caller as `work`. Call it once for each activation.
+    fn stores(&self, level: StoreLevel, work: &AcceptedWork, record: &Activation) -> bool {
         let limits = self.0.parts.entities.limits_in_effect(&work.namespace);
+        let response = &record.response;
         let stores = limits.store_activations.unwrap_or(true) && (work.extra_logging || level.stores(response.status));
         if !stores && self.0.parts.config.log_unstored {
-            let status = response.status.as_str();
+            let path = record.annotations.get("path").and_then(|path| path.read::<String>().ok());
             tracing::info!(
-                activation_id = %work.activation_id,
-                namespace = %work.namespace,
-                action = %work.action,
-                status,
-                response_size = response.size.unwrap_or(0),
-                "the activation is not recorded"
+                activation_id = %record.activation_id, namespace = %work.namespace,
+                action = %path.unwrap_or_else(|| work.action.to_string()), status = response.status.as_str(),
+                response_size = response.size.unwrap_or(0), "the activation is not recorded"
             );
         }
         stores
@@ -312,6 +372,25 @@ impl Invoker {
         let text = limits.check_stored(&action.action.limits).err()?;
         let response = failure(ActivationStatus::ApplicationError, &text);
         Some(record::fallback(work, Some(action.action.version), response, clock::unix_ms()))
+    }
+}
+
+/// An invocation of `action` by the caller of `work`, without arguments. It has the id of `work` and no cause.
+fn by_same_caller(work: &AcceptedWork, action: &ResolvedAction) -> AcceptedWork {
+    AcceptedWork {
+        activation_id: work.activation_id,
+        action: action.action.fqn(),
+        binding: action.binding.clone(),
+        revision: action.revision,
+        subject: work.subject.clone(),
+        namespace: work.namespace.clone(),
+        key_uuid: work.key_uuid.clone(),
+        transaction_id: work.transaction_id.clone(),
+        arguments: String::new(),
+        init_env: Vec::new(),
+        cause: None,
+        received_ms: work.received_ms,
+        extra_logging: work.extra_logging,
     }
 }
 

@@ -11,9 +11,10 @@ use std::{
 use protocol::{
     ActivationStatus, NodeId, ShardId,
     command::AcceptedWork,
+    flow::Flow,
     peer::{
         gossip::NodeLoad,
-        invoke::{RanHere, RunHere, RunOutcome},
+        invoke::{RanHere, RunHere, RunOutcome, RunStep},
     },
 };
 use tokio::sync::Notify;
@@ -21,7 +22,7 @@ use whisp_cluster::sessions::lifecycle::Waiting;
 use whisp_transport::liveness::{Member, Members};
 
 use super::{
-    FULL_PAUSE, InvokeError, Invoked, Invoker, Parts, failure, never_ran,
+    FULL_PAUSE, InvokeError, Invoked, Invoker, Job, Parts, failure, never_ran,
     placement::{self, Known, Wish},
     pool_key, transaction,
 };
@@ -86,41 +87,41 @@ impl Invoker {
             && placement::has_vacancy(&self.containers_load(), others.iter().map(known), &wish(work, action))
     }
 
-    /// Runs `work` on another node if one is better for it. `None`: it is to run here, and nothing ran elsewhere.
+    /// Runs `job` on another node if one is better for it. `None`: it is to run here, and nothing ran elsewhere.
     pub(super) async fn run_elsewhere(
         &self,
-        work: &AcceptedWork,
+        job: &Job,
         action: &ResolvedAction,
         deadline: Instant,
     ) -> Option<Result<Invoked, InvokeError>> {
-        match self.send(work, action, deadline, None).await? {
+        match self.send(job, action, deadline, None).await? {
             Sent::Answered(RunOutcome::Done(record)) => Some(Ok(Invoked::Done(Arc::new(*record)))),
             Sent::Answered(RunOutcome::Accepted(id)) => Some(Ok(Invoked::Accepted(id))),
             Sent::Answered(RunOutcome::StillRunning(id)) => Some(Err(InvokeError::StillRunning(id))),
             Sent::Answered(RunOutcome::Bounced | RunOutcome::Elsewhere | RunOutcome::Started) => None,
-            Sent::LostWith(node) => Some(Ok(self.lost_with(node, work, action))),
+            Sent::LostWith(node) => Some(Ok(self.lost_with(node, &job.work, action))),
         }
     }
 
     /// Starts this node's accepted work on a better node, if any. Returns false if it must be scheduled locally. If the
     /// peer started it anyway, the shard denies the second start.
-    pub(super) async fn start_elsewhere(&self, waiting: Waiting, work: &AcceptedWork, action: &ResolvedAction) -> bool {
-        let work = AcceptedWork { revision: action.revision, ..work.clone() };
+    pub(super) async fn start_elsewhere(&self, waiting: Waiting, job: &Job, action: &ResolvedAction) -> bool {
         let accepted = Some((waiting.shard, waiting.attempt));
-        let sent = self.send(&work, action, Instant::now() + START_TIMEOUT, accepted).await;
+        let sent = self.send(job, action, Instant::now() + START_TIMEOUT, accepted).await;
         matches!(sent, Some(Sent::Answered(RunOutcome::Started)))
     }
 
-    /// Sends `work` to the best peer, then to the next if that one sends it back or cannot run it. Returns `None` if
+    /// Sends `job` to the best peer, then to the next if that one sends it back or cannot run it. Returns `None` if
     /// the work stays on this node.
     async fn send(
         &self,
-        work: &AcceptedWork,
+        job: &Job,
         action: &ResolvedAction,
         deadline: Instant,
         accepted: Option<(ShardId, u32)>,
     ) -> Option<Sent> {
         let Parts { groups, remote, .. } = &self.0.parts;
+        let work = &job.work;
         let more_wait =
             accepted.is_some() && self.0.accepted.has_waiting(&(work.namespace.clone(), work.action.clone()));
         let mut wish = Wish { more_wait, ..wish(work, action) };
@@ -131,8 +132,14 @@ impl Invoker {
             let wait = deadline.saturating_duration_since(Instant::now());
             let (applied, wait_ms, must_stay) =
                 (groups.store().meta().applied(), wait.as_millis() as u64, wish.is_last());
-            let call = RunHere { work: work.clone(), applied, wait_ms, must_stay, accepted };
-            match groups.peers().call(node, &call, wait + GRACE).await {
+            // Accepted work runs the latest revision, which may not be the one that it was accepted for.
+            let sent = AcceptedWork { revision: action.revision, ..work.clone() };
+            let run = RunHere { work: sent, applied, wait_ms, must_stay, accepted };
+            let answer = match &job.flow {
+                None => groups.peers().call(node, &run, wait + GRACE).await,
+                Some(flow) => groups.peers().call(node, &RunStep { run, flow: Flow::clone(flow) }, wait + GRACE).await,
+            };
+            match answer {
                 Ok(RanHere { load, outcome }) => {
                     remote.members.heard(node, load);
                     match outcome {
@@ -185,25 +192,27 @@ impl Invoker {
         self.end_without_run(work, never_ran(work, action, response))
     }
 
-    /// Registers the handler for forwarded activations.
+    /// Registers the handlers for forwarded activations.
     pub fn run_for_others(&self) {
+        let (peers, runtime) = (self.0.parts.groups.peers(), &self.0.parts.background);
         let invoker = self.clone();
-        self.0.parts.groups.peers().serve(&self.0.parts.background, move |_, call: RunHere| {
-            let invoker = invoker.clone();
-            async move {
-                // Register the task before checking for shutdown, as in `invoke`.
-                let _under_way = invoker.0.tasks.token();
-                let outcome = if invoker.is_stopping() {
-                    RunOutcome::Bounced
-                } else {
-                    in_transaction(transaction(&call.work), invoker.run_for(call)).await
-                };
-                RanHere { load: invoker.load().told(), outcome }
-            }
-        });
+        peers.serve(runtime, move |_, call: RunHere| invoker.clone().serve(call, None));
+        let invoker = self.clone();
+        peers.serve(runtime, move |_, call: RunStep| invoker.clone().serve(call.run, Some(Arc::new(call.flow))));
     }
 
-    async fn run_for(&self, call: RunHere) -> RunOutcome {
+    async fn serve(self, call: RunHere, flow: Option<Arc<Flow>>) -> RanHere {
+        // Register the task before checking for shutdown, as in `invoke`.
+        let _under_way = self.0.tasks.token();
+        let outcome = if self.is_stopping() {
+            RunOutcome::Bounced
+        } else {
+            in_transaction(transaction(&call.work), self.run_for(call, flow)).await
+        };
+        RanHere { load: self.load().told(), outcome }
+    }
+
+    async fn run_for(&self, call: RunHere, flow: Option<Arc<Flow>>) -> RunOutcome {
         let RunHere { work, applied, wait_ms, must_stay, accepted } = call;
         let parts = &self.0.parts;
         if parts.groups.applied(applied, CATCH_UP).await.is_err() {
@@ -216,11 +225,12 @@ impl Invoker {
         if !must_stay && self.better_place(&self.load(), &wish(&work, &action), &[]).is_some() {
             return RunOutcome::Elsewhere;
         }
-        let (id, wait) = (work.activation_id, Duration::from_millis(wait_ms));
+        let (id, deadline) = (work.activation_id, Instant::now() + Duration::from_millis(wait_ms));
+        let job = Job { work, flow };
         if let Some((shard, attempt)) = accepted {
-            return self.start_for_owner(Waiting { id, shard, attempt }, work, action, Instant::now() + wait).await;
+            return self.start_for_owner(Waiting { id, shard, attempt }, job, action, deadline).await;
         }
-        match self.run_blocking(Box::new(work), action, None, wait, false).await {
+        match self.run_blocking(Box::new(job), action, None, deadline, false).await {
             Ok(Invoked::Done(record)) => RunOutcome::Done(Box::new(Arc::unwrap_or_clone(record))),
             Ok(Invoked::Accepted(id)) => RunOutcome::Accepted(id),
             Err(InvokeError::StillRunning(_)) => RunOutcome::StillRunning(id),

@@ -326,14 +326,47 @@ async fn init_body(
 pub(super) async fn end(
     invoker: &Invoker,
     used: Used,
-    mut record: Arc<Activation>,
+    record: Arc<Activation>,
     action: &ResolvedAction,
     ending: Ending,
     free: impl FnOnce(Lease),
     until: impl Send + 'static,
 ) {
-    let Used { mut lease, mut reusable } = used;
-    if let Some(lease) = &mut lease {
+    let (record, used) = collect_logs(invoker, used, record, action).await;
+    let records = &invoker.0.parts.records;
+    // Acquire the permit before releasing the container, so that a slow disk applies backpressure.
+    let place = match ending {
+        Ending { accepted: false, store: false } => None,
+        Ending { accepted, .. } => records.place(&record, accepted).await,
+    };
+    release(used, free);
+    if let Some(place) = place {
+        records.finish(record, ending.store, place, until).await;
+    }
+}
+
+/// Like [`end`] for a step of an accepted flow, whose record is returned instead: it commits with the next step. That
+/// needs no permit, because a flow cannot produce another record before this one is committed.
+pub(super) async fn end_step(
+    invoker: &Invoker,
+    used: Used,
+    record: Arc<Activation>,
+    action: &ResolvedAction,
+    free: impl FnOnce(Lease),
+) -> Arc<Activation> {
+    let (record, used) = collect_logs(invoker, used, record, action).await;
+    release(used, free);
+    record
+}
+
+/// Completes and counts `record`. A container whose logs are unreliable is no longer reusable.
+async fn collect_logs(
+    invoker: &Invoker,
+    mut used: Used,
+    mut record: Arc<Activation>,
+    action: &ResolvedAction,
+) -> (Arc<Activation>, Used) {
+    if let Some(lease) = &mut used.lease {
         let developer_error = record.response.status == ActivationStatus::DeveloperError;
         let request = LogRequest {
             limit: ByteSize::mib(action.action.limits.logs_mb.into()),
@@ -344,21 +377,16 @@ pub(super) async fn end(
         if !logs.lines.is_empty() {
             Arc::make_mut(&mut record).logs = logs.lines;
         }
-        reusable &= !logs.unreliable;
+        used.reusable &= !logs.unreliable;
     }
     invoker.0.parts.metrics.ended(&record);
-    let records = &invoker.0.parts.records;
-    // Acquire the permit before releasing the container, so that a slow disk applies backpressure.
-    let place = match ending {
-        Ending { accepted: false, store: false } => None,
-        Ending { accepted, .. } => records.place(&record, accepted).await,
-    };
-    match lease {
-        Some(lease) if reusable => free(lease),
+    (record, used)
+}
+
+fn release(used: Used, free: impl FnOnce(Lease)) {
+    match used.lease {
+        Some(lease) if used.reusable => free(lease),
         // Dropping a lease destroys its container.
         gone => drop(gone),
-    }
-    if let Some(place) = place {
-        records.finish(record, ending.store, place, until).await;
     }
 }

@@ -484,7 +484,8 @@ async fn what_an_ended_session_had_accepted_is_left_to_who_gets_it() {
     let shard = groups.shard_of(&guest());
     let session = groups.session().expect("it has one");
     // The answer is lost on its way, so that the same is proposed again: in this session, and in the next.
-    let lost = rig.invoker.propose_accept(&work, &action, Some(session), false, 10).await;
+    let job = Job::plain(work);
+    let lost = groups.propose_shard(shard, rig.invoker.accept_op(&job, &action, session, false, 10)).await;
     assert_eq!(lost.expect("it is committed"), ShardReply::Accepted);
     let fence = ShardOp::Fence { session, node_name: "one".into() };
     let fenced = groups.propose_shard(shard, fence).await.expect("it is fenced");
@@ -493,8 +494,8 @@ async fn what_an_ended_session_had_accepted_is_left_to_who_gets_it() {
         tokio::time::sleep(Duration::from_millis(100)).await;
         lifecycle::open(groups, "one").await.expect("the next session");
     };
-    let id = work.activation_id;
-    let (told, ()) = tokio::join!(rig.invoker.clone().accept(work, action, None), next);
+    let id = job.work.activation_id;
+    let (told, ()) = tokio::join!(rig.invoker.clone().accept(job, action, None), next);
     assert!(matches!(told, Ok(Invoked::Accepted(accepted)) if accepted == id), "{told:?}");
     rig.until("nothing to be under way", async |rig| rig.invoker.0.in_flight.release().is_empty()).await;
     assert_eq!(rig.backend.runs(), 0, "it may run elsewhere by now");

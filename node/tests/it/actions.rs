@@ -85,15 +85,9 @@ fn bodies_that_are_refused() {
         (
             json!({"exec": {"kind": "sequence", "components": ["/_/a"]}}),
             400,
-            "This build does not run sequences yet: actions of kind 'sequence' cannot be created.".to_owned(),
+            "Sequence may not refer to itself.".to_owned(),
         ),
         (json!({"exec": {"kind": "sequence"}}), 400, malformed("'components' must be defined for sequence kind")),
-        (
-            json!({"exec": {"kind": "nodejs:20", "code": ""}, "annotations": [{"key": "conductor", "value": {}}]}),
-            400,
-            "This build does not run compositions yet: actions with the annotation 'conductor' cannot be created."
-                .to_owned(),
-        ),
     ] {
         user.put("actions/a", &body).refused(status, &text);
     }

@@ -8,8 +8,10 @@ mod activations;
 mod bounds;
 mod cli;
 mod client;
+mod compositions;
 mod http;
 mod invoke;
+mod levels;
 mod limits;
 mod links;
 mod log_targets;
@@ -17,7 +19,11 @@ mod metrics;
 mod openapi;
 mod packages;
 mod public_paths;
+mod sequences;
 mod store_levels;
+mod throttling;
+mod triggers;
+mod web;
 
 use std::{
     net::SocketAddr,
@@ -173,6 +179,9 @@ fn normalize(value: &mut Value) {
             for (key, value) in members {
                 match (key.as_str(), &*value) {
                     ("updated" | "start" | "end" | "duration", Value::Number(_)) => *value = "<number>".into(),
+                    ("build", Value::String(date)) if date.starts_with(|c: char| c.is_ascii_digit()) => {
+                        *value = "<date>".into();
+                    }
                     ("activationId", Value::String(id)) if id.len() == 32 => *value = "<id>".into(),
                     _ => normalize(value),
                 }

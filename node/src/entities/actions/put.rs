@@ -4,10 +4,10 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 use protocol::{
-    ErrorCode, FullyQualifiedName, RawJson, Revision, codec,
+    EntityName, ErrorCode, FullyQualifiedName, RawJson, Revision, codec,
     command::{Condition, ListEntry, MAX_ENTRY, MetaKey, MetaOp, MetaTxn},
     entity::{
-        Action, CodeRef, Collection, Entity, Exec, ExecBody, Parameters, SemVer,
+        Action, CodeRef, Collection, Entity, Exec, ExecBody, Parameter, Parameters, SemVer,
         action::{ActionContent, ActionSettings, INLINE_CODE},
         exec::CodeBody,
     },
@@ -64,6 +64,21 @@ impl PutAction {
         size <= BRIEF && self.settings.del_annotations.is_empty()
     }
 
+    /// The components, if the request defines a sequence.
+    pub(super) fn components(&self) -> Option<&[FullyQualifiedName]> {
+        match &self.content.exec {
+            Some(ExecBody::Sequence { components }) => Some(components),
+            _ => None,
+        }
+    }
+
+    /// Replaces the namespace `_` in the components.
+    pub(super) fn resolve_components(&mut self, namespace: &EntityName) {
+        if let Some(ExecBody::Sequence { components }) = &mut self.content.exec {
+            *components = components.drain(..).map(|name| name.resolved_in(namespace)).collect();
+        }
+    }
+
     /// May it replace what is `stored`?
     pub(super) fn suits(&self, stored: Option<&Entity>) -> bool {
         match stored {
@@ -99,14 +114,18 @@ impl Entities {
         let new_exec = sent.as_ref().map(|(exec, _)| exec.clone());
         let now_ms = clock::unix_ms();
         let mut action = merge(&name, put, new_exec, stored, &self.0.limits, now_ms)?;
-        action.parameters = self.0.keyring.lock(action.parameters);
+        if !matches!(action.exec, Exec::Sequence { .. }) {
+            action.parameters = self.0.keyring.lock(action.parameters);
+        }
         check_instances(&action.limits, limits).map_err(EntityError::bad_request)?;
 
         let code = match sent {
             Some((_, code)) => code.map(Bytes::from),
             None => stored_code,
         };
-        let entry = codec::encode(&Entity::Action(action.clone()));
+        let entity = Entity::Action(action.clone());
+        self.check_level(&entity)?;
+        let entry = codec::encode(&entity);
         if entry.len() > ENTRY_FOR_DATA {
             return Err(EntityError::refused(
                 ErrorCode::TooLarge,
@@ -159,7 +178,7 @@ fn stored_exec(exec: ExecBody) -> Result<(Exec, Option<Vec<u8>>), EntityError> {
             let (code, bytes) = code.map(named).unzip();
             (Exec::Blackbox { image, main, code }, bytes)
         }
-        ExecBody::Sequence { .. } => return Err(EntityError::bad_request(messages::NO_SEQUENCES)),
+        ExecBody::Sequence { components } => (Exec::Sequence { components }, None),
     })
 }
 
@@ -178,13 +197,6 @@ pub(super) fn check_content(
         if !allowed.is_empty() && !allowed.iter().any(|allowed| allowed == kind) {
             return Err(EntityError::refused(ErrorCode::Forbidden, messages::kind_not_allowed(kind)));
         }
-        if matches!(exec, ExecBody::Sequence { .. }) {
-            return Err(EntityError::bad_request(messages::NO_SEQUENCES));
-        }
-    }
-    let annotations = put.content.annotations.as_ref();
-    if annotations.and_then(|annotations| annotations.get("conductor")).is_some_and(RawJson::is_truthy) {
-        return Err(EntityError::bad_request(messages::NO_COMPOSITIONS));
     }
     Ok(())
 }
@@ -218,6 +230,16 @@ fn merge(
         (None, None) => return Err(EntityError::bad_request(messages::EXEC_UNDEFINED)),
     };
     annotations.set("exec", RawJson::string(exec.kind()));
+    let parameters = match (&exec, content.parameters, stored) {
+        // A sequence has no parameters of its own, and shows its components in their place.
+        (Exec::Sequence { components }, ..) => {
+            let names: serde_json::Value = components.iter().map(|name| format!("/{name}")).collect();
+            Parameters(vec![Parameter::new("_actions", names)])
+        }
+        (_, Some(parameters), _) => parameters,
+        (_, None, Some(stored)) if !matches!(stored.exec, Exec::Sequence { .. }) => stored.parameters.clone(),
+        (_, None, _) => Parameters::default(),
+    };
     let limits = stored.map_or_else(|| system.standard(), |stored| stored.limits);
     Ok(Action {
         path: name.path.clone(),
@@ -229,11 +251,7 @@ fn merge(
         },
         publish: settings.publish.unwrap_or(stored.is_some_and(|stored| stored.publish)),
         exec,
-        parameters: match (content.parameters, stored) {
-            (Some(parameters), _) => parameters,
-            (None, Some(stored)) => stored.parameters.clone(),
-            (None, None) => Parameters::default(),
-        },
+        parameters,
         annotations,
         limits: settings.limits.map_or(limits, |given| given.over(limits)),
         updated_ms: now_ms,

@@ -3,11 +3,13 @@
 use std::{sync::Arc, time::Instant};
 
 use protocol::{
-    ActivationStatus, SessionId,
+    Activation, ActivationId, ActivationStatus, SessionId,
     activation::Response,
     codec,
     command::{Accept, AcceptedWork, ShardOp, ShardReply},
+    flow::Flow,
     messages,
+    work::{AcceptStep, NewWork, Step, StoredWork},
 };
 use tokio::sync::OwnedSemaphorePermit;
 use whisp_cluster::{
@@ -15,105 +17,136 @@ use whisp_cluster::{
     sessions::lifecycle::Waiting,
 };
 
-use super::{OwnedActivation, Session};
+use super::{
+    OwnedActivation, Session,
+    dispatch::{Dispatcher, State},
+    reservation::{ReservedContainer, give_back},
+};
 use crate::{
-    entities::resolved::ResolvedAction,
-    invoke::{FULL_PAUSE, InvokeError, Invoked, Invoker, failure, in_flight::ClaimGuard, never_ran, pool_key},
+    entities::resolved::{ActionType, ResolvedAction},
+    invoke::{
+        FULL_PAUSE, InvokeError, Invoked, Invoker, Job, failure, flow, in_flight::ClaimGuard, never_ran, pool_key,
+    },
     telemetry::in_this_transaction,
 };
 
+/// New work that this process has claimed and is about to propose.
+pub(super) struct Candidate {
+    pub job: Job,
+    pub action: Arc<ResolvedAction>,
+    /// Whether the op that accepts the work also starts it, which saves a commit.
+    pub started: bool,
+    /// The warm container that it starts on.
+    pub held: Option<ReservedContainer>,
+    owned: OwnedActivation,
+}
+
+/// The reply to an op that accepts work.
+pub(super) struct Proposed {
+    pub reply: ShardReply,
+    /// The session that the work belongs to. `None` if an earlier attempt was fenced: an attempt whose reply was lost
+    /// may have committed in the ended session.
+    pub session: Option<Session>,
+}
+
 impl Invoker {
-    /// Persists `work` and queues or starts it. Not cancel safe: dropping it between the two steps strands the work.
+    /// Persists `job` and queues or starts it. Not cancel safe: dropping it between the two steps strands the work.
     /// `_permit` covers the arguments' memory until this returns.
     pub(in crate::invoke) async fn accept(
         self,
-        work: AcceptedWork,
+        job: Job,
         action: Arc<ResolvedAction>,
         _permit: Option<OwnedSemaphorePermit>,
     ) -> Result<Invoked, InvokeError> {
         if self.space().is_short() {
             return Err(InvokeError::NoSpace);
         }
-        let id = work.activation_id;
-        let waiting = Waiting { id, shard: self.0.parts.groups.shard_of(&work.namespace), attempt: 0 };
-        // Claim the work before the shard can announce it.
-        let Some(claim) = self.0.in_flight.take_new(waiting) else {
-            return Err(InvokeError::NotRecorded(format!("duplicate activation id {id}")));
-        };
-        let key = (work.namespace.clone(), work.action.clone());
-        // With a warm container, one command both accepts and starts the work.
-        let must_wait =
-            self.0.accepted.has_waiting(&key) || self.is_draining() || self.beyond_limits(&work, &action).is_some();
-        let lease = if must_wait { None } else { self.0.parts.pools.take_warm(&pool_key(&work, &action)) };
-        let (reply, session, was_fenced) = self.accept_in_session(&work, &action, lease.is_some()).await;
-        match reply {
-            Ok(ShardReply::Accepted | ShardReply::Duplicate) => {}
+        let id = job.work.activation_id;
+        // A flow that has already run a step must not be refused.
+        let is_under_way = job.flow.as_ref().is_some_and(|flow| flow.steps > 1);
+        let limit = if is_under_way { u32::MAX } else { self.0.parts.config.backlog_limit };
+        let candidate = self.candidate(job, action);
+        let Candidate { job, action, started, .. } = &candidate;
+        let op = |owner| self.accept_op(job, action, owner, *started, limit);
+        match self.propose_in_session(&job.work, op).await {
+            Ok(Proposed { reply: ShardReply::Accepted | ShardReply::Duplicate, session }) => {
+                tracing::debug!(activation_id = %id, started, "activation accepted");
+                self.launch(candidate, session);
+                Ok(Invoked::Accepted(id))
+            }
             refused => {
-                if let Some(lease) = lease {
-                    lease.give_back();
+                let Candidate { job, action, held, owned, .. } = candidate;
+                give_back(held);
+                if refused.as_ref().is_err_and(may_still_commit) {
+                    self.withdraw(&job.work, &action, owned.claim);
                 }
-                return Err(match refused {
-                    Ok(ShardReply::BacklogFull { count }) => {
-                        InvokeError::BacklogFull { count, allowed: self.0.parts.config.backlog_limit }
-                    }
-                    Ok(reply) => InvokeError::NotRecorded(format!("{reply:?}")),
-                    Err(ProposeError::TooLarge { .. }) => InvokeError::TooLarge,
-                    Err(error) => {
-                        if matches!(error, ProposeError::Timeout | ProposeError::NotLeader(_)) {
-                            self.withdraw(&work, &action, claim);
-                        }
-                        InvokeError::NotRecorded(error.to_string())
-                    }
-                });
+                Err(self.refusal(refused))
             }
         }
-        tracing::debug!(activation_id = %id, started = lease.is_some(), "activation accepted");
-        let Some(session) = session else {
-            if let Some(lease) = lease {
-                lease.give_back();
-            }
-            return Ok(Invoked::Accepted(id));
-        };
-        claim.waits(waiting);
-        let owned = OwnedActivation { waiting, claim };
-        match lease {
-            None => self.enqueue(key, owned),
-            Some(lease) => {
-                let held = self.reserve(&work, &action, lease);
-                if was_fenced {
-                    // An attempt whose reply was lost may have committed in the ended session, so ask the shard.
-                    let invoker = self.clone();
-                    self.background(in_this_transaction(async move {
-                        invoker.start(owned, work, action, held).await;
-                    }));
-                } else {
-                    self.spawn_run(work, action, held, owned.claim, session);
-                }
-            }
-        }
-        Ok(Invoked::Accepted(id))
     }
 
-    /// Proposes `work` in the current session, retrying in the next if it was fenced. Returns the reply, the last
-    /// session used, and whether an earlier attempt was fenced.
-    async fn accept_in_session(
+    /// Claims the new `job` before its shard can announce it, and reserves a warm container if it need not wait.
+    pub(super) fn candidate(&self, job: Job, action: Arc<ResolvedAction>) -> Candidate {
+        let (work, parts) = (&job.work, &self.0.parts);
+        let waiting = Waiting { id: work.activation_id, shard: parts.groups.shard_of(&work.namespace), attempt: 0 };
+        let owned = OwnedActivation { waiting, claim: self.0.in_flight.take_new(waiting) };
+        let must_wait = job.flow.is_none() && action.action_type != ActionType::Primitive
+            || self.0.accepted.has_waiting(&(work.namespace.clone(), work.action.clone()))
+            || self.is_draining()
+            || self.space().was_short()
+            || self.beyond_limits(work, &action).is_some();
+        let lease = if must_wait { None } else { parts.pools.take_warm(&pool_key(work, &action)) };
+        let held = lease.map(|lease| self.reserve(work, &action, lease));
+        Candidate { started: held.is_some(), job, action, held, owned }
+    }
+
+    /// Queues or runs `candidate`, which its shard has accepted. `session` is as in [`Proposed`].
+    pub(super) fn launch(&self, candidate: Candidate, session: Option<Session>) {
+        let Candidate { job, action, started, held, owned } = candidate;
+        owned.claim.waits(owned.waiting);
+        if !started {
+            return self.enqueue((job.work.namespace, job.work.action), owned);
+        }
+        let (held, state) = match (held, session) {
+            (Some(held), Some(session)) => return self.spawn_run(job, action, held, owned.claim, session),
+            (None, Some(session)) => (None, State::Granted(action, session)),
+            // Ask the shard which session has the start.
+            (held, None) => (held, State::Reserved(action)),
+        };
+        Dispatcher { invoker: self.clone(), owned, job, held }.spawn(state);
+    }
+
+    /// Proposes `op` to the shard of `work` in the current session, retrying in the next if that one was fenced.
+    pub(super) async fn propose_in_session(
         &self,
         work: &AcceptedWork,
-        action: &ResolvedAction,
-        started: bool,
-    ) -> (Result<ShardReply, ProposeError>, Option<Session>, bool) {
-        let deadline = Instant::now() + PROPOSE_TIMEOUT;
+        op: impl Fn(SessionId) -> ShardOp,
+    ) -> Result<Proposed, ProposeError> {
+        let (groups, deadline) = (&self.0.parts.groups, Instant::now() + PROPOSE_TIMEOUT);
         let mut was_fenced = false;
         loop {
-            let session = self.session();
-            let (id, limit) = (session.as_ref().map(|session| session.id), self.0.parts.config.backlog_limit);
-            let reply = self.propose_accept(work, action, id, started, limit).await;
-            let is_fenced = matches!(reply, Ok(ShardReply::SessionFenced));
-            if !is_fenced && session.is_some() || self.is_stopping() || Instant::now() >= deadline {
-                return (reply, session, was_fenced);
+            let is_last = self.is_stopping() || Instant::now() >= deadline;
+            match self.session() {
+                Some(session) => match groups.propose_shard(groups.shard_of(&work.namespace), op(session.id)).await? {
+                    ShardReply::SessionFenced if !is_last => was_fenced = true,
+                    reply => return Ok(Proposed { reply, session: (!was_fenced).then_some(session) }),
+                },
+                None if is_last => return Err(ProposeError::Stopped),
+                None => {}
             }
-            was_fenced |= is_fenced;
             tokio::time::sleep(FULL_PAUSE).await;
+        }
+    }
+
+    /// The caller's error for an op that did not accept its work.
+    pub(super) fn refusal(&self, outcome: Result<Proposed, ProposeError>) -> InvokeError {
+        match outcome.map(|proposed| proposed.reply) {
+            Ok(ShardReply::BacklogFull { count }) => {
+                InvokeError::BacklogFull { count, allowed: self.0.parts.config.backlog_limit }
+            }
+            Ok(reply) => InvokeError::NotRecorded(format!("{reply:?}")),
+            Err(ProposeError::TooLarge { .. }) => InvokeError::TooLarge,
+            Err(error) => InvokeError::NotRecorded(error.to_string()),
         }
     }
 
@@ -123,35 +156,60 @@ impl Invoker {
         let response = failure(ActivationStatus::WhiskError, messages::RESOURCE_PROVISION_ERROR);
         let record = never_ran(work, action, response);
         let invoker = self.clone();
-        self.background(async move {
+        self.background(in_this_transaction(async move {
             if let Some(place) = invoker.0.parts.records.place(&record, true).await {
                 invoker.0.parts.records.finish(Arc::new(record), false, place, claim).await;
             }
-        });
+        }));
     }
 
-    /// `started` means that the work already has a container and is never rerun, so its payload is not stored.
-    /// `backlog_limit` caps the namespace's unfinished activations.
-    pub(in crate::invoke) async fn propose_accept(
+    /// The op that accepts `job`. `started` means that the work already has a container and is never rerun, so its
+    /// payload is not stored. `backlog_limit` caps the namespace's unfinished activations.
+    pub(in crate::invoke) fn accept_op(
         &self,
-        work: &AcceptedWork,
+        job: &Job,
         action: &ResolvedAction,
-        owner: Option<SessionId>,
+        owner: SessionId,
         started: bool,
         backlog_limit: u32,
-    ) -> Result<ShardReply, ProposeError> {
-        let parts = &self.0.parts;
-        let owner = owner.ok_or(ProposeError::Stopped)?;
-        // The response is filled in when the node is lost.
-        let pending = Response { status: ActivationStatus::WhiskError, result: None, size: None };
-        let accept = Accept {
-            owner,
-            work: if started { Vec::new() } else { codec::encode(work) },
-            if_lost: never_ran(work, action, pending),
-            started,
-            backlog_limit,
-        };
-        let shard = parts.groups.shard_of(&work.namespace);
-        parts.groups.propose_shard(shard, ShardOp::Accept(Arc::new(accept))).await
+    ) -> ShardOp {
+        if let Some(flow) = &job.flow {
+            let step = self.step(&job.work, flow, action, started);
+            return ShardOp::AcceptStep(Arc::new(AcceptStep { owner, step, backlog_limit }));
+        }
+        let work = if started { Vec::new() } else { codec::encode(&job.work) };
+        let if_lost = record_if_lost(&job.work, action);
+        ShardOp::Accept(Arc::new(Accept { owner, work, if_lost, started, backlog_limit }))
     }
+
+    /// The step `work` of `flow` as its shard stores it. `started` is as in [`Self::accept_op`].
+    pub(super) fn step(&self, work: &AcceptedWork, flow: &Arc<Flow>, action: &ResolvedAction, started: bool) -> Step {
+        let stored = || StoredWork::Step {
+            sealed_arguments: self.seal(work.activation_id, &work.arguments),
+            work: AcceptedWork { arguments: String::new(), ..work.clone() },
+            flow: Arc::clone(flow),
+        };
+        let bytes = if started { Vec::new() } else { stored().encode() };
+        let work = NewWork { work: bytes, if_lost: record_if_lost(work, action), started };
+        Step { work, enclosing: flow::records_if_lost(flow) }
+    }
+
+    /// Encrypts `text`, which belongs to the activation `id`, with the data key.
+    pub(super) fn seal(&self, id: ActivationId, text: &str) -> Vec<u8> {
+        self.0.parts.keys.data_key().seal(&id.to_string(), text)
+    }
+
+    pub(super) fn unseal(&self, id: ActivationId, sealed: &[u8]) -> Option<String> {
+        self.0.parts.keys.data_key().unseal(&id.to_string(), sealed)
+    }
+}
+
+/// Whether an op that failed with `error` may be in a log.
+pub(super) fn may_still_commit(error: &ProposeError) -> bool {
+    matches!(error, ProposeError::Timeout | ProposeError::NotLeader(_))
+}
+
+/// The record of `work` if its node is lost. `apply` fills in the response.
+pub(super) fn record_if_lost(work: &AcceptedWork, action: &ResolvedAction) -> Activation {
+    never_ran(work, action, Response { status: ActivationStatus::WhiskError, result: None, size: None })
 }

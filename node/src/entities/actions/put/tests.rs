@@ -77,21 +77,3 @@ fn an_update_keeps_what_it_does_not_name() {
     assert_eq!((changed.limits.timeout_ms, changed.limits.memory_mb), (100, 512));
     assert_eq!((changed.version.to_string().as_str(), changed.publish), ("0.0.9", false));
 }
-
-#[test]
-fn what_this_build_does_not_run_is_refused() {
-    let limits = EffectiveLimits::of(&SystemLimits::default(), None);
-    let refused = |content: ActionContent| {
-        check_content(&put(content, ActionSettings::default()), &limits, &SystemLimits::default())
-            .err()
-            .map(|e| e.text().to_owned())
-    };
-    let sequence = Some(ExecBody::Sequence { components: vec![name()] });
-    assert_eq!(refused(ActionContent { exec: sequence, ..Default::default() }).unwrap(), messages::NO_SEQUENCES);
-    let conductor = |value: &str| ActionContent {
-        annotations: Some(parameters(&format!(r#"[{{"key":"conductor","value":{value}}}]"#))),
-        ..ActionContent::default()
-    };
-    assert_eq!(refused(conductor(r#"{"type":"action"}"#)).unwrap(), messages::NO_COMPOSITIONS);
-    assert_eq!(refused(conductor("false")), None);
-}

@@ -1,0 +1,114 @@
+//! Which accepted work belongs to this process: its session, work that it takes over, and work that it releases.
+
+use std::convert::Infallible;
+
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use protocol::{command::ShardOp, work::StoredWork};
+use tokio_util::sync::CancellationToken;
+use whisp_cluster::sessions::{lifecycle::Waiting, recovery::Inbox};
+
+use super::{OwnedActivation, Session};
+use crate::{
+    activations::store::LAST_PATIENCE,
+    invoke::{FULL_PAUSE, Invoker},
+};
+
+impl Invoker {
+    /// Schedules work from `inbox`, which ended sessions of this node or others left behind. Returns when scheduling
+    /// stops.
+    pub async fn take_over(self, inbox: Inbox) {
+        loop {
+            let assigned = tokio::select! {
+                biased;
+                () = self.0.stopping.cancelled() => return,
+                assigned = inbox.next() => assigned,
+            };
+            // Use a separate task, so that a leaderless shard does not block later batches.
+            let invoker = self.clone();
+            self.background(async move { invoker.place_all(assigned).await });
+        }
+    }
+
+    /// Payloads are read one by one, and only to learn which action each is for.
+    async fn place_all(&self, assigned: Vec<Waiting>) {
+        for waiting in assigned {
+            let Some(claim) = self.0.in_flight.take(waiting) else { continue };
+            if self.is_stopping() {
+                // The claim above is enough for `release_waiting` to release the work.
+                continue;
+            }
+            if let Some(stored) = self.read(waiting).await {
+                let (StoredWork::Action(work) | StoredWork::Rule { work, .. } | StoredWork::Step { work, .. }) = stored;
+                self.enqueue((work.namespace, work.action), OwnedActivation { waiting, claim });
+            }
+        }
+    }
+
+    /// Releases this node's unstarted activations to their shards for other nodes to run. Never returns, as more may
+    /// arrive.
+    pub async fn release_waiting(&self) -> Infallible {
+        let groups = &self.0.parts.groups;
+        let release = |Waiting { id, shard, attempt }| async move {
+            let Some(session) = groups.session() else { return };
+            if let Err(error) = groups.insist_shard(shard, ShardOp::Release { id, session, attempt }).await {
+                tracing::warn!(
+                    activation_id = %id,
+                    %error,
+                    "failed to release activation; it stays queued until this node's session ends"
+                );
+            }
+        };
+        // Release concurrently, so that a leaderless shard does not block the others.
+        let mut releasing = FuturesUnordered::new();
+        let mut look = tokio::time::interval(FULL_PAUSE);
+        loop {
+            tokio::select! {
+                _ = look.tick() => releasing.extend(self.0.in_flight.release().into_iter().map(release)),
+                Some(()) = releasing.next() => {}
+            }
+        }
+    }
+
+    /// Handles session expiry: aborts accepted work, which this node no longer owns. None starts until a new session
+    /// opens.
+    pub fn end_session(&self) {
+        self.0.session_end.lock().cancel();
+        // Queued work would acquire containers only to have its start denied.
+        drop(self.0.accepted.take_all());
+    }
+
+    /// Another session was opened.
+    pub fn begin_session(&self) {
+        *self.0.session_end.lock() = CancellationToken::new();
+    }
+
+    /// `None` while there is none.
+    pub(super) fn session(&self) -> Option<Session> {
+        // Read the token first: if it belongs to an earlier session, it is cancelled by the time of the check.
+        let end = self.0.session_end.lock().clone();
+        let id = self.0.parts.groups.session()?;
+        (!end.is_cancelled()).then_some(Session { id, end })
+    }
+
+    /// Waits until this process has a session.
+    pub(super) async fn next_session(&self) -> Session {
+        loop {
+            match self.session() {
+                Some(session) => return session,
+                None => tokio::time::sleep(FULL_PAUSE).await,
+            }
+        }
+    }
+
+    /// Awaits `commit`. Returns `None` if shutdown has begun and the timeout for finding a leader has expired.
+    pub(super) async fn unless_given_up<T>(&self, commit: impl Future<Output = T>) -> Option<T> {
+        let given_up = async {
+            self.0.stopping.cancelled().await;
+            tokio::time::sleep(LAST_PATIENCE).await;
+        };
+        tokio::select! {
+            outcome = commit => Some(outcome),
+            () = given_up => None,
+        }
+    }
+}
