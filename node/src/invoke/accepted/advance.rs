@@ -53,7 +53,7 @@ impl Invoker {
         }
     }
 
-    /// Replaces `work`, a granted activation of the flow `action`, by its first step.
+    /// Replaces `work`, an accepted activation of the flow `action`, by its first step.
     pub(super) async fn expand(&self, work: AcceptedWork, action: &ResolvedAction, session: &Session) {
         let transition = flow::begin(&self.0.parts.entities, &work, action, false).await;
         self.advance(&work, None, transition, false, session).await;
@@ -127,8 +127,8 @@ impl Invoker {
                     return self.launch(next, Some(session.clone()));
                 }
             }
-            // Either this is a retry of the last advance, or the step was recorded as lost, which ended the flow.
-            Ok(reply) => tracing::info!(activation_id = %id, ?reply, "step has already ended"),
+            // This is a retry of the last advance, or the activation was recorded as lost or has another owner.
+            Ok(reply) => tracing::info!(activation_id = %id, ?reply, "flow is finished or continues elsewhere"),
             Err(error) => abandoned(id, &error),
         }
         give_back(held);

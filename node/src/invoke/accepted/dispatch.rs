@@ -222,8 +222,10 @@ impl Dispatcher {
                 State::Granted(action, session) => return self.start(action, session).await,
                 State::Expanding(action) => {
                     give_back(self.held.take());
-                    if let Some(session) = self.invoker.grant(self.owned.waiting).await {
-                        self.owned.claim.begins();
+                    // It is not started, so another node expands it if this one fails first.
+                    if !self.invoker.is_stopping()
+                        && let Some(session) = self.invoker.unless_given_up(self.invoker.next_session()).await
+                    {
                         Box::pin(self.invoker.expand(self.job.work, &action, &session)).await;
                     }
                     return Dispatched::NotHere;

@@ -13,7 +13,7 @@ use super::{Batch, accepted, records};
 use crate::{
     apply::{self, State},
     error::StoreError,
-    key_spaces::{Parent, Parents, UnfinishedSpace},
+    key_spaces::{Parent, Parents, UnfinishedSpace, UnfinishedValue},
 };
 
 /// Makes a flow durable at its current step, under the same conditions as any other activation.
@@ -38,7 +38,12 @@ pub fn advance(state: &mut impl State, advance: &Advance, batch: &mut Batch) -> 
     {
         return Ok(ShardReply::Advanced);
     }
-    match apply::get::<UnfinishedSpace>(state, &advance.current)? {
+    let current = apply::get::<UnfinishedSpace>(state, &advance.current)?;
+    // Replacing a flow by its first step runs no code, so it needs no start. Only the owner may do it, and only once.
+    if advance.finished.is_empty() && current.as_ref().and_then(UnfinishedValue::holder) != Some(advance.session) {
+        return Ok(ShardReply::Dropped);
+    }
+    match current {
         Some(unfinished) => drop(accepted::remove(state, &advance.current, &unfinished)?),
         None if records::has_ended(state, &advance.current)? => return Ok(ShardReply::Dropped),
         // The step belongs to a blocking call whose acceptance did not commit.

@@ -171,7 +171,18 @@ fn the_activation_of_a_rule_is_replaced_by_its_first_step() {
     let expand = advance(FLOW, vec![], Some(step(1, false)));
     assert_eq!([shard.run(&expand), shard.run(&expand)], [ShardReply::Advanced, ShardReply::Advanced]);
     assert_eq!((shard.backlog(), shard.run(&start(id(FLOW), ME, 0))), (1, ShardReply::NotGranted));
+    assert_eq!(shard.run(&advance(FLOW, vec![], Some(step(2, false)))), ShardReply::Dropped, "it is replaced once");
     shard.run(&advance(1, vec![ended(1, Some("one")), ended(FLOW, None)], None));
     assert_eq!(record_count(&shard), 3);
     assert!(is_settled(&shard));
+}
+
+#[test]
+fn only_its_owner_replaces_the_activation_of_a_rule() {
+    let mut shard = raised();
+    shard.run(&fire(&[FLOW], 9));
+    shard.run(&release(id(FLOW), ME, 0));
+    let released = shard.state.clone();
+    assert_eq!(shard.run(&advance(FLOW, vec![], Some(step(1, false)))), ShardReply::Dropped);
+    assert_eq!(shard.state, released);
 }
