@@ -177,6 +177,38 @@ impl Api {
         self.put(&format!("/actions/{name}?overwrite=true"), &body).expect(200);
     }
 
+    /// Stores a sequence of actions of the caller's namespace.
+    ///
+    /// # Panics
+    /// If that is refused.
+    #[track_caller]
+    pub fn put_sequence(&self, name: &str, components: &[&str]) {
+        let components: Vec<String> = components.iter().map(|component| format!("/_/{component}")).collect();
+        let body = json!({ "exec": { "kind": "sequence", "components": components } });
+        self.put(&format!("/actions/{name}?overwrite=true"), &body).expect(200);
+    }
+
+    /// Stores a rule between a trigger and an action of the caller's namespace.
+    ///
+    /// # Panics
+    /// If that is refused.
+    #[track_caller]
+    pub fn put_rule(&self, name: &str, trigger: &str, action: &str) {
+        let body = json!({ "trigger": format!("/_/{trigger}"), "action": format!("/_/{action}") });
+        self.put(&format!("/rules/{name}?overwrite=true"), &body).expect(200);
+    }
+
+    /// Fires a trigger, and returns the id of its record.
+    ///
+    /// # Panics
+    /// If the answer is not 202.
+    #[track_caller]
+    pub fn fire_trigger(&self, name: &str, payload: &Value) -> String {
+        let reply = self.post(&format!("/triggers/{name}"), payload);
+        assert_eq!(reply.status, 202, "{}", reply.text);
+        reply.activation_id()
+    }
+
     /// Invokes and waits for the record.
     #[track_caller]
     pub fn invoke(&self, name: &str, arguments: &Value) -> Reply {
@@ -219,15 +251,44 @@ impl Api {
     /// If the API refuses.
     #[track_caller]
     pub fn all_activations(&self) -> Vec<Value> {
+        self.all_pages("/activations?limit=200")
+    }
+
+    /// All records of the namespace, with their results and logs.
+    ///
+    /// # Panics
+    /// If the API refuses.
+    #[track_caller]
+    pub fn all_records(&self) -> Vec<Value> {
+        self.all_pages("/activations?limit=200&docs=true")
+    }
+
+    #[track_caller]
+    fn all_pages(&self, list: &str) -> Vec<Value> {
         let mut all = Vec::new();
         loop {
-            match self.get(&format!("/activations?limit=200&skip={}", all.len())).expect(200) {
+            match self.get(&format!("{list}&skip={}", all.len())).expect(200) {
                 Value::Array(page) if page.is_empty() => return all,
                 Value::Array(page) => all.extend(page),
                 other => panic!("not a list: {other}"),
             }
         }
     }
+}
+
+/// The `logs` of a record. Those of a sequence are the ids of its steps.
+pub fn logs(record: &Value) -> Vec<&str> {
+    record["logs"].as_array().into_iter().flatten().filter_map(Value::as_str).collect()
+}
+
+/// The activations that a trigger's record names, by the simple name of their action. Inactive and refused rules have none.
+pub fn rule_activations(record: &Value) -> HashMap<String, String> {
+    let activation = |line: &str| {
+        let entry: Value = serde_json::from_str(line).ok()?;
+        let action = entry["action"].as_str()?.rsplit('/').next()?;
+        Some((action.to_owned(), entry["activationId"].as_str()?.to_owned()))
+    };
+    logs(record).into_iter().filter_map(activation).collect()
 }
 
 /// The value of one of a record's annotations.

@@ -8,7 +8,7 @@ use std::{
 
 use clap::Parser;
 use cluster_tests::{
-    chaos::{self, Plan, backlog, etcd::Etcd, failover, faults, overload, quorum, rolling, takeover},
+    chaos::{self, Mix, Plan, backlog, etcd::Etcd, failover, faults, overload, quorum, rolling, takeover},
     cluster::{Cluster, USUAL, with_config},
     machine,
     network::Network,
@@ -50,6 +50,9 @@ struct Arguments {
     /// Skip the overload and the crash recovery of a single node
     #[arg(long)]
     without_single_node: bool,
+    /// Send no trigger fires or sequences, for a program that lacks them
+    #[arg(long)]
+    without_flows: bool,
     /// Compare with nothing
     #[arg(long)]
     without_etcd: bool,
@@ -62,6 +65,12 @@ struct Arguments {
     /// The program under test [default: beside this one]
     #[arg(long)]
     whisp: Option<PathBuf>,
+}
+
+impl Arguments {
+    fn mix(&self) -> Mix {
+        if self.without_flows { Mix::Actions } else { Mix::WithFlows }
+    }
 }
 
 fn main() -> ExitCode {
@@ -125,7 +134,8 @@ fn leaders_go(arguments: &Arguments, program: &Path, nodes: usize) -> bool {
     let mut cluster = Cluster::start_on(&network, program.to_owned(), nodes, with_config(USUAL));
     if arguments.requests > 0 {
         println!("  all nodes are restarted, one after the other");
-        let seen = rolling::restart_all(&mut cluster, arguments.rate.into(), arguments.requests, STALE);
+        let seen =
+            rolling::restart_all_with(&mut cluster, arguments.rate.into(), arguments.requests, STALE, arguments.mix());
         println!("{seen}");
         is_well &= seen.wrong.is_empty();
     }
@@ -190,7 +200,7 @@ fn random_faults(arguments: &Arguments, program: &Path, nodes: usize) -> bool {
         return true;
     }
     println!("  random faults");
-    let report = chaos::run(&Plan {
+    let plan = Plan {
         program: program.to_owned(),
         nodes,
         like: with_config(USUAL),
@@ -199,7 +209,8 @@ fn random_faults(arguments: &Arguments, program: &Path, nodes: usize) -> bool {
         stale: STALE,
         recorded_within: RECORDED_WITHIN,
         seed: arguments.seed.unwrap_or_else(rand::random),
-    });
+    };
+    let report = chaos::run_with(&plan, arguments.mix());
     println!("{report}");
     report.wrong.is_empty()
 }

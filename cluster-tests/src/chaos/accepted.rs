@@ -39,6 +39,8 @@ pub(super) struct Work {
     /// The newest version of its action that was acknowledged before it was asked for. `None`: the node said that it might be
     /// out of date.
     pub acknowledged: Option<u64>,
+    /// The `statusCode` of its record if no node is lost.
+    pub status: u64,
     /// Its record, as lists show it, and when that was there.
     pub record: Option<(Instant, Value)>,
 }
@@ -112,7 +114,7 @@ impl Accepted {
                     .violations
                     .push(format!("{id} was accepted for version {used} after {acknowledged} was acknowledged"));
             }
-            let is_lost = record["statusCode"] != 0;
+            let is_lost = record["statusCode"] != work.status;
             if is_lost && let Err(error) = lost_with_its_node(api, &id, hits, work.accepted..*seen) {
                 wrong.misses.push(format!("{id} was accepted and failed: {error}"));
             }

@@ -23,6 +23,12 @@ impl Findings {
         self.violations.is_empty() && self.misses.is_empty()
     }
 
+    pub(super) fn extend(&mut self, other: Self) {
+        self.violations.extend(other.violations);
+        self.misses.extend(other.misses);
+        self.timing.extend(other.timing);
+    }
+
     /// # Panics
     /// If anything but timing was wrong.
     #[track_caller]

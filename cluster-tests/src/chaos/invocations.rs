@@ -21,9 +21,10 @@ use super::{
     Clients, During, Starts,
     accepted::{Accepted, Work},
     faults::{Fault, Hit},
+    flows::{self, Flows},
     lost_with, records, was_never_sent,
 };
-use crate::client::{Api, Reply};
+use crate::client::{Api, Reply, rule_activations};
 
 const ACTION: &str = "work";
 /// One in so many requests that do not wait is the first of a crowd, of which many wait for containers when a node is lost.
@@ -33,8 +34,12 @@ const CROWD: usize = 40;
 const RESTS: u32 = 60;
 /// Between two calls of a client.
 const PAUSE: Duration = Duration::from_millis(10);
+/// Between two fires or sequences. Each runs several actions, so their client causes as much load as any other.
+const FLOW_PAUSE: Duration = Duration::from_millis(150);
+/// The run time of each of their steps, in milliseconds: long enough that some are always in flight when a fault begins.
+const STEP_MS: Range<u64> = 0..150;
 /// Only the loss of a node so soon after its answer may take the record of a blocking call along.
-const UNSAVED: Duration = Duration::from_secs(1);
+pub(super) const UNSAVED: Duration = Duration::from_secs(1);
 /// Timeout for records of answered calls.
 const RECORDED: Duration = Duration::from_secs(60);
 
@@ -204,7 +209,7 @@ impl Invocations {
     fn accept(&self, reply: &Reply, by: usize, asked_ms: u64, acknowledged: u64) {
         let is_stale = reply.headers.contains_key("x-whisp-stale");
         let acknowledged = (!is_stale).then_some(acknowledged);
-        let work = Work { by, asked_ms, accepted: Instant::now(), acknowledged, record: None };
+        let work = Work { by, asked_ms, accepted: Instant::now(), acknowledged, status: 0, record: None };
         self.accepted.add(reply.activation_id(), work);
     }
 
@@ -240,6 +245,29 @@ impl Invocations {
         }
     }
 
+    /// One client that fires a trigger and invokes sequences.
+    pub fn run_flows(&self, flows: &Flows, clients: &Clients, mut rng: StdRng) {
+        for kind in flows::Kind::ALL.into_iter().cycle().take_while(|_| clients.go_on()) {
+            let (by, asked_ms) = (clients.any_place(&mut rng), clock::unix_ms());
+            let step = Duration::from_millis(rng.random_range(STEP_MS));
+            match clients.during(|| flows.send(&clients.apis[by], kind, step)) {
+                (Ok(reply), during) if kind.expects(reply.status) => {
+                    let accepted = Instant::now();
+                    for id in accepted_by(&reply, kind, &clients.hurried[by]) {
+                        let status = u64::from(kind == flows::Kind::Failing);
+                        self.accepted
+                            .add(id, Work { by, asked_ms, accepted, acknowledged: None, status, record: None });
+                    }
+                    let counts = &mut self.seen().counts;
+                    counts.heard(&reply, during);
+                    *if reply.status == 202 { &mut counts.accepted } else { &mut counts.answered } += 1;
+                }
+                (other, during) => self.seen().failed(clients, other, during.peace),
+            }
+            sleep(FLOW_PAUSE);
+        }
+    }
+
     /// Waits for the records of calls that ended, through `api` of a cluster that is whole again, and compares all with what was
     /// seen. `hits`: what nodes were lost with, and all they had not written.
     pub fn check(&mut self, api: &Api, began: Instant, hits: &[Hit]) -> (Counts, Vec<String>) {
@@ -249,14 +277,29 @@ impl Invocations {
         let safe = ended.into_iter().filter(|(_, ended)| !kills.iter().any(|kill| ended.is_excused_by(kill)));
         let told = |ended: Ended| format!("was answered at {:.3}", (ended.call.end - began).as_secs_f64());
         let expected: HashMap<_, _> = safe.map(|(id, ended)| (id, told(ended))).collect();
-        let (records, found) = records::check(api, &expected, RECORDED);
+        let (mut records, found) = records::check(api, &expected, RECORDED);
         wrong.extend(found);
+        // Fires and sequences have their own log of starts.
+        records.retain(|record| record["name"] == ACTION);
         let lost = records.iter().filter(|record| record["statusCode"] == 3).count();
 
         wrong.extend(self.starts.violations(&records));
         let (records, starts) = (records.len(), self.starts.times().len());
         println!("    {records} records, {lost} of them for work that was lost with its node; {starts} starts");
         (counts, wrong)
+    }
+}
+
+/// The accepted work behind `reply`, whose time to its record is measured. The rules of a fire whose record cannot be read right
+/// now are not timed; [`Flows::check`] still requires their records.
+fn accepted_by(reply: &Reply, kind: flows::Kind, api: &Api) -> Vec<String> {
+    match (reply.status, kind) {
+        (202, flows::Kind::Fire) => api
+            .request("GET", &format!("/activations/{}", reply.activation_id()), None)
+            .map(|record| rule_activations(&record.json()).into_values().collect())
+            .unwrap_or_default(),
+        (202, _) => vec![reply.activation_id()],
+        _ => Vec::new(),
     }
 }
 

@@ -5,6 +5,7 @@
 //! | [`faults`] | kills, stops and pauses nodes; cuts, loses and delays what they say to each other; fills their disks |
 //! | [`registers`] | management operations through all nodes; a checker of linearizability judges them |
 //! | [`invocations`] | blocking calls and accepted work |
+//! | [`flows`] | trigger fires and sequences, and their checker |
 //! | [`Starts`] | every start of user code, noted outside the cluster |
 //! | [`accepted`] | when accepted work has its record, and what that says |
 //! | [`records`] | whether each activation has one |
@@ -26,6 +27,7 @@ pub mod etcd;
 pub mod failover;
 pub mod faults;
 mod findings;
+mod flows;
 pub mod invocations;
 pub mod overload;
 pub mod quorum;
@@ -57,6 +59,7 @@ use effects::Effects;
 use failover::Times;
 use faults::{Done, Fault};
 pub use findings::Findings;
+use flows::Flows;
 use invocations::{Counts, Invocations};
 use registers::Registers;
 pub use starts::Starts;
@@ -79,6 +82,15 @@ const UPDATES: f64 = 0.5;
 const MIN_LOAD: Duration = Duration::from_secs(10);
 /// Timeout for that, from the last fault.
 const MIN_LOAD_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// What the clients invoke.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mix {
+    /// Plain actions only, which every feature level has.
+    Actions,
+    /// Trigger fires and sequences take the place of some of those invocations.
+    WithFlows,
+}
 
 /// One run.
 #[derive(Debug, Clone)]
@@ -200,11 +212,19 @@ impl Clients {
     }
 }
 
+/// [`run_with`] plain actions only.
+///
+/// # Panics
+/// As [`run_with`].
+pub fn run(plan: &Plan) -> Report {
+    run_with(plan, Mix::Actions)
+}
+
 /// Runs `plan`. Call it from within [`crate::machine::own`].
 ///
 /// # Panics
 /// If the cluster does not start, or a node does not come back.
-pub fn run(plan: &Plan) -> Report {
+pub fn run_with(plan: &Plan, mix: Mix) -> Report {
     println!("    seed {}", plan.seed);
     let network = Network::with_seed(plan.nodes, plan.seed);
     let like = Options { config: format!("{FREE}{}", plan.like.config), ..plan.like.clone() };
@@ -224,6 +244,7 @@ pub fn run(plan: &Plan) -> Report {
     };
     let registers = Registers::default();
     let mut invocations = Invocations::new(&clients.apis[0]);
+    let flows = (mix == Mix::WithFlows).then(|| Flows::create(&clients.apis[0]));
     let mut effects = Effects::default();
     let mut rng = StdRng::seed_from_u64(plan.seed);
     let done = thread::scope(|scope| {
@@ -233,8 +254,11 @@ pub fn run(plan: &Plan) -> Report {
         for rng in [another(), another(), another(), another()] {
             scope.spawn(move || registers.use_them(clients, rng));
         }
-        for rng in [another(), another(), another()] {
-            callers.push(scope.spawn(move || invocations.call(clients, rng)));
+        for (flows, rng) in [(None, another()), (None, another()), (flows.as_ref(), another())] {
+            callers.push(scope.spawn(move || match flows {
+                Some(flows) => invocations.run_flows(flows, clients, rng),
+                None => invocations.call(clients, rng),
+            }));
         }
         for rng in [another(), another(), another()] {
             callers.push(scope.spawn(move || invocations.fire(clients, rng)));
@@ -245,7 +269,8 @@ pub fn run(plan: &Plan) -> Report {
         let _over = SetOnDrop(&clients.is_over);
         let done = faults::trouble(&mut cluster, &network, clients, plan.faults, &mut effects, &mut rng);
         wait::eventually(MIN_LOAD_TIMEOUT, "the minimum load", || {
-            let lacking = too_few_calls(MIN_LOAD, &invocations.counts());
+            let mut lacking = too_few_calls(MIN_LOAD, &invocations.counts());
+            lacking.extend(flows.iter().flat_map(|flows| flows.lacking(&flows::Kind::ALL)));
             if lacking.is_empty() { Ok(()) } else { Err(lacking.join(", ")) }
         });
         done
@@ -260,6 +285,9 @@ pub fn run(plan: &Plan) -> Report {
     violations.extend(cluster.nodes[0].different_copies().iter().map(|group| format!("copies differ: {group}")));
     let mut wrong = Findings { violations, ..Findings::default() };
     let recorded = invocations.accepted.check(&api, &done.0, plan.recorded_within, &mut wrong);
+    if let Some(flows) = flows {
+        wrong.extend(flows.check(&api, &done.0));
+    }
     let Counts { stale_connected, answered_connected, answered_in_peace, failed_in_peace, .. } = calls;
     if stale_connected as f64 > plan.stale * answered_connected as f64 {
         wrong

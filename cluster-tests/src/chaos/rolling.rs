@@ -1,7 +1,7 @@
 //! All nodes are restarted, one after the other, while requests come at a steady rate.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     fmt,
     sync::{
         Mutex, PoisonError,
@@ -13,7 +13,11 @@ use std::{
 
 use serde_json::json;
 
-use super::{Findings, SetOnDrop, records};
+use super::{
+    Findings, Mix, SetOnDrop,
+    flows::{self, Flows},
+    records,
+};
 use crate::{
     client::{Api, Reply},
     cluster::Cluster,
@@ -36,25 +40,33 @@ const TURN: usize = 20;
 const RUN: Duration = Duration::from_millis(20);
 /// … and about one in a second for longer than a node serves on that has nothing to run when it is told to stop.
 const LONG_RUN: Duration = Duration::from_secs(3);
-const KINDS: [Kind; 4] = [Kind::Write, Kind::Read, Kind::Accepted, Kind::Blocking];
+/// Fires and sequences, one in each turn. Their number is coprime to 3 and 5, so that every node gets each kind.
+const FLOWS: [flows::Kind; 4] =
+    [flows::Kind::Fire, flows::Kind::Accepted, flows::Kind::Blocking, flows::Kind::TimesOut];
+/// The run time of each of their steps.
+const STEP: Duration = Duration::from_millis(5);
 
 /// What a request is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Kind {
     Write,
     Read,
     /// Does not wait for a result.
     Accepted,
     Blocking,
+    /// One of [`FLOWS`].
+    Flow,
 }
 
 impl Kind {
-    /// Of twenty requests one writes, five read, four do not wait for a result, and ten do.
-    fn of(number: usize) -> Self {
-        match number % TURN {
-            0 => Self::Write,
-            1..6 => Self::Read,
-            6..10 => Self::Accepted,
+    /// Of twenty requests one writes, five read, four do not wait for a result, and ten do. A flow runs about three
+    /// actions, so it replaces three invocations, and two more reads fill the turn.
+    fn of(number: usize, mix: Mix) -> Self {
+        match (number % TURN, mix) {
+            (0, _) => Self::Write,
+            (1..6, _) | (10 | 11, Mix::WithFlows) => Self::Read,
+            (9, Mix::WithFlows) => Self::Flow,
+            (6..10, _) => Self::Accepted,
             _ => Self::Blocking,
         }
     }
@@ -84,12 +96,13 @@ impl Rolling {
     }
 
     /// What did not happen, so that the run says little: `rate` requests a second, and each kind at each node.
-    fn missing(&self, rate: usize, nodes: usize) -> Vec<String> {
+    fn missing(&self, rate: usize, nodes: usize, mix: Mix) -> Vec<String> {
         let achieved = self.rate();
         let slow = (achieved < rate as f64).then(|| format!("only {achieved:.1} requests a second came, not {rate}"));
         // Half of what a node that is always ready gets of the rarest kind.
         let few = self.answered.len() / (2 * TURN * nodes);
-        let parts = (0..nodes).flat_map(|node| KINDS.map(|kind| (node, kind)));
+        let kinds: BTreeSet<Kind> = (0..TURN).map(|number| Kind::of(number, mix)).collect();
+        let parts = (0..nodes).flat_map(|node| kinds.iter().map(move |kind| (node, *kind)));
         let rare = parts.filter(|part| self.parts.get(part).is_none_or(|count| *count <= few));
         let rare = rare.map(|(node, kind)| format!("n{} answered {few} {kind:?} requests at most", node + 1));
         slow.into_iter().chain(rare).collect()
@@ -117,16 +130,25 @@ impl fmt::Display for Rolling {
     }
 }
 
+/// [`restart_all_with`] plain actions only.
+///
+/// # Panics
+/// As [`restart_all_with`].
+pub fn restart_all(cluster: &mut Cluster, rate: usize, least: usize, stale: f64) -> Rolling {
+    restart_all_with(cluster, rate, least, stale, Mix::Actions)
+}
+
 /// Restarts every node once while at least `rate` requests a second come, and goes on until there were `least` of them. Each
 /// goes to the next node that is ready, and never twice. Then every activation has one record, of a success. `stale`: the share of
 /// activations that may be out of date, as no node is ever cut off.
 ///
 /// # Panics
 /// If a node does not stop in order or does not come back.
-pub fn restart_all(cluster: &mut Cluster, rate: usize, least: usize, stale: f64) -> Rolling {
+pub fn restart_all_with(cluster: &mut Cluster, rate: usize, least: usize, stale: f64, mix: Mix) -> Rolling {
     let body = json!({ "exec": { "kind": "nodejs:20", "code": "x" } });
     cluster.nodes[0].api().put(&format!("/actions/{ACTION}?overwrite=true"), &body).expect(200);
     let apis: Vec<Api> = cluster.nodes.iter().map(|node| node.api()).collect();
+    let flows = (mix == Mix::WithFlows).then(|| Flows::create(&apis[0]));
     let ready: Vec<AtomicBool> = apis.iter().map(|_| AtomicBool::new(true)).collect();
     let (next, over) = (AtomicUsize::new(0), AtomicBool::new(false));
     let seen = Mutex::new(Rolling::default());
@@ -158,8 +180,8 @@ pub fn restart_all(cluster: &mut Cluster, rate: usize, least: usize, stale: f64)
                             .push("nobody is ready".to_owned());
                         continue;
                     };
-                    let (kind, run) = (Kind::of(number), run_of(number, rate));
-                    let outcome = request(&apis[node], kind, number, run);
+                    let (kind, run) = (Kind::of(number, mix), run_of(number, rate));
+                    let outcome = request(&apis[node], flows.as_ref(), kind, number, run);
                     let at = format!("{:.3} n{}", began.elapsed().as_secs_f64(), node + 1);
                     let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
                     seen.took = seen.took.max(sent);
@@ -167,7 +189,7 @@ pub fn restart_all(cluster: &mut Cluster, rate: usize, least: usize, stale: f64)
                         Ok(reply) => {
                             seen.answered.push(due.elapsed().saturating_sub(run));
                             *seen.parts.entry((node, kind)).or_default() += 1;
-                            if matches!(kind, Kind::Accepted | Kind::Blocking) {
+                            if matches!(kind, Kind::Accepted | Kind::Blocking | Kind::Flow) {
                                 seen.stale += usize::from(reply.headers.contains_key("x-whisp-stale"));
                                 let told = format!("was answered with {} at {at}", reply.status);
                                 seen.activations.insert(reply.activation_id(), told);
@@ -193,9 +215,14 @@ pub fn restart_all(cluster: &mut Cluster, rate: usize, least: usize, stale: f64)
     let mut seen = seen.into_inner().unwrap_or_else(PoisonError::into_inner);
     let (records, found) = records::check(&apis[0], &seen.activations, RECORDED);
     seen.wrong.violations.extend(found);
-    let failed = records.iter().filter(|record| record["statusCode"] != 0);
+    if let Some(flows) = flows {
+        seen.wrong.misses.extend(flows.lacking(&FLOWS));
+        seen.wrong.extend(flows.check(&apis[0], &[]));
+    }
+    // The summary of a trigger's record has no status.
+    let failed = records.iter().filter(|record| record["name"] != flows::TRIGGER && record["statusCode"] != 0);
     seen.wrong.misses.extend(failed.map(|record| format!("an activation failed: {record}")));
-    seen.wrong.timing.extend(seen.missing(rate, apis.len()));
+    seen.wrong.timing.extend(seen.missing(rate, apis.len(), mix));
     seen.wrong.misses.extend(kept_leadership(cluster));
     if seen.stale as f64 > stale * seen.activations.len() as f64 {
         seen.wrong.timing.push(format!(
@@ -231,7 +258,7 @@ fn run_of(number: usize, rate: usize) -> Duration {
 }
 
 /// The answer, if it is the one that `kind` has when all is well.
-fn request(api: &Api, kind: Kind, number: usize, run: Duration) -> Result<Reply, String> {
+fn request(api: &Api, flows: Option<&Flows>, kind: Kind, number: usize, run: Duration) -> Result<Reply, String> {
     let path = format!("/actions/{ACTION}");
     let (reply, wanted) = match kind {
         Kind::Write => {
@@ -243,6 +270,16 @@ fn request(api: &Api, kind: Kind, number: usize, run: Duration) -> Result<Reply,
         Kind::Blocking => {
             let arguments = json!({ "simulate": { "after_ms": run.as_millis() } });
             (api.request("POST", &format!("{path}?blocking=true"), Some(&arguments)), 200)
+        }
+        Kind::Flow => {
+            let kind = FLOWS[number / TURN % FLOWS.len()];
+            let flows = flows.expect("a mix with flows has created them");
+            let reply = flows.send(api, kind, STEP).map_err(|error| error.to_string())?;
+            return if kind.expects(reply.status) {
+                Ok(reply)
+            } else {
+                Err(format!("{} to {kind:?}: {}", reply.status, reply.text))
+            };
         }
     };
     match reply {
@@ -261,10 +298,11 @@ mod tests {
         let mut seen = Rolling { took: Duration::from_secs(2), ..Rolling::default() };
         for number in 0..1_000 {
             seen.answered.push(Duration::ZERO);
-            *seen.parts.entry((0, Kind::of(number))).or_default() += 1;
+            *seen.parts.entry((0, Kind::of(number, Mix::Actions))).or_default() += 1;
         }
-        assert_eq!(seen.missing(500, 1), [""; 0]);
-        assert_eq!(seen.missing(501, 1), ["only 500.0 requests a second came, not 501"]);
-        assert_eq!(seen.missing(500, 2).len(), KINDS.len());
+        assert_eq!(seen.missing(500, 1, Mix::Actions), [""; 0]);
+        assert_eq!(seen.missing(500, 1, Mix::WithFlows), ["n1 answered 25 Flow requests at most"]);
+        assert_eq!(seen.missing(501, 1, Mix::Actions), ["only 500.0 requests a second came, not 501"]);
+        assert_eq!(seen.missing(500, 2, Mix::Actions).len(), 4);
     }
 }

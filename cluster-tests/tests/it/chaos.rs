@@ -5,7 +5,7 @@ use std::{thread::sleep, time::Duration};
 
 use cluster_tests::{
     chaos::{
-        self, Plan, failover,
+        self, Mix, Plan, failover,
         faults::{ALL, Fault},
         rolling, takeover,
     },
@@ -48,7 +48,7 @@ fn plan(seconds: u64, faults: &'static [Fault], like: Options) -> Plan {
 
 fn random_faults(seconds: u64) {
     on_hosts(move || {
-        let report = chaos::run(&plan(seconds, ALL, with_config(UNHURRIED)));
+        let report = chaos::run_with(&plan(seconds, ALL, with_config(UNHURRIED)), Mix::WithFlows);
         println!("{report}");
         report.wrong.assert_correct();
     });
@@ -60,7 +60,7 @@ fn restart_and_kill(rate: usize, requests: usize, kills: usize, losses: usize) {
         let network = Network::new(3);
         let program = program(env!("CARGO_BIN_EXE_whisp-node"));
         let mut cluster = Cluster::start_on(&network, program, 3, with_config(UNHURRIED));
-        let rolling = rolling::restart_all(&mut cluster, rate, requests, 0.2);
+        let rolling = rolling::restart_all_with(&mut cluster, rate, requests, 0.2, Mix::WithFlows);
         println!("{rolling}");
         rolling.wrong.assert_correct();
         let failover = failover::kill_leaders(&mut cluster, kills);
