@@ -12,12 +12,14 @@ use std::{
 };
 
 use cluster_tests::{
-    client::{ActionOptions, Api},
+    client::{ActionOptions, Api, rule_activations},
     cluster::Cluster,
     node::{TestNode, program},
     wait,
 };
 use serde_json::{Value, json};
+
+use crate::flows::fixture::{self, Backlog};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Accepted at once by three nodes, each of which has memory for three beside its stem cells.
@@ -167,6 +169,44 @@ fn a_new_cluster_goes_on_where_a_backup_was_taken() {
     api.invoke("large", &json!({})).expect(200);
     put(&api, "work", 2);
     assert_eq!(new.nodes[0].api().invoke("work", &json!({})).expect(200)["response"]["result"]["version"], 2);
+}
+
+#[test]
+fn a_backup_holds_triggers_rules_sequences_and_their_queued_work() {
+    let program = program(env!("CARGO_BIN_EXE_whisp-node"));
+    let mut old = TestNode::start(program.clone(), fixture::small_node());
+    let (backlog, _) = Backlog::create(std::slice::from_ref(&old));
+    let api = old.api();
+    api.put_rule("disabled", "event", "last");
+    api.post("/rules/disabled", &json!({ "status": "inactive" })).expect(200);
+    let entities = |api: &Api| {
+        ["/rules/disabled", "/rules/to-action", "/rules", "/triggers/event", "/triggers", "/actions/begun", "/actions"]
+            .map(|path| api.get(path).expect(200))
+    };
+    let stored = entities(&api);
+    assert_eq!([&stored[0]["status"], &stored[1]["status"]], ["inactive", "active"]);
+
+    let folder = tempfile::tempdir().expect("a folder");
+    let file = folder.path().join("backup");
+    let file = file.to_str().expect("UTF-8");
+    old.command(&["cluster", "backup", file]);
+    old.kill();
+    let mut new = TestNode::start_on(program.clone(), fixture::small_node(), |data_dir| {
+        let status = Command::new(&program).args(["cluster", "restore", file, "--data-dir"]).arg(data_dir).status();
+        assert!(status.expect("the program can be run").success());
+    });
+    new.use_key(old.key());
+    let api = new.api();
+    assert_eq!(entities(&api), stored);
+    backlog.assert_completes(&api);
+
+    // The restored cluster has the feature level of the backup, and its rules still link the trigger to their actions.
+    api.put("/triggers/another", &json!({})).expect(200);
+    let activations = rule_activations(&api.record(&api.fire_trigger("event", &json!({})), TIMEOUT));
+    assert_eq!(activations.len(), 2, "the disabled rule stays disabled: {activations:?}");
+    for id in activations.values() {
+        assert_eq!(api.record(id, TIMEOUT)["response"]["success"], true);
+    }
 }
 
 #[test]

@@ -2,12 +2,15 @@
 
 use std::{fs, path::Path, process::Command, time::Duration};
 
+use base64::{Engine, engine::general_purpose::STANDARD};
 use cluster_tests::{
-    client::{ActionOptions, Api},
+    client::{ActionOptions, Api, rule_activations},
+    gate,
     node::{Options, TestNode, program},
     wait,
 };
 use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
 
 /// What must not be on the disk: the value of a package's parameter, and of an action's for its environment.
 const PASSWORD: &str = "kQ7vX2m9LpTz4RwB";
@@ -157,6 +160,54 @@ fn an_action_gets_its_callers_key_only_if_it_says_so() {
     let update = json!({ "delAnnotations": ["provide-api-key"] });
     api.put("/actions/whose?overwrite=true", &update).expect(200);
     assert_eq!(api.invoke("whose", &json!({})).expect(200)["response"]["result"]["atRun"], node.key());
+}
+
+#[test]
+fn the_key_of_a_fire_reaches_its_actions_but_not_the_disk() {
+    const MARKER: &str = "pY4sN8dW1gKq6VxC";
+    let soon = Duration::from_secs(60);
+    let options = Options { memory: "256MB", config: "containers.prewarm = []\n".to_owned(), ..Options::default() };
+    let mut node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), options);
+    let api = node.api();
+    let code = "const main = ({ __ow_headers: { authorization } }) =>
+        ({ digest: require('crypto').createHash('sha256').update(authorization).digest('hex') })";
+    api.put_action("digest", "nodejs:default", code, ActionOptions::default());
+    api.put_sequence("in-sequence", &["digest"]);
+    api.put("/triggers/event", &json!({})).expect(200);
+    api.put_rule("plain", "event", "digest");
+    api.put_rule("sequence", "event", "in-sequence");
+
+    let credentials = STANDARD.encode(node.key());
+    let digest = hex::encode(Sha256::digest(format!("Basic {credentials}")));
+    let check_rules = |fire: &str| {
+        let activations = rule_activations(&api.record(fire, soon));
+        for action in ["digest", "in-sequence"] {
+            let record = api.record(&activations[action], soon);
+            assert_eq!(record["response"]["result"], json!({ "digest": digest }), "{record}");
+        }
+    };
+    let secret = node.key().split_once(':').expect("uuid:key").1.to_owned();
+    let check_disk = |node: &TestNode| {
+        for text in [&credentials, &secret] {
+            assert_eq!(files_with(&node.data_dir(), text), Vec::<String>::new(), "{text} is on the disk");
+        }
+    };
+    check_rules(&api.fire_trigger("event", &json!({})));
+
+    // With the node's memory taken, the next fire waits in its shard. A kill leaves it in the uncompressed write-ahead log.
+    let hold = format!("{}const main = () => gate()", gate::NODEJS);
+    api.put_action("hold", "nodejs:default", &hold, ActionOptions::default());
+    api.fire("hold", &json!({}));
+    gate::wait_for(&node, 1);
+    let queued = api.fire_trigger("event", &json!({ "marker": MARKER }));
+    node.kill();
+    assert_ne!(files_with(&node.data_dir(), MARKER), Vec::<String>::new(), "the search misses the stored fire");
+    check_disk(&node);
+
+    node.start_again();
+    check_rules(&queued);
+    node.kill();
+    check_disk(&node);
 }
 
 /// What was accepted before is over without a record.
