@@ -9,12 +9,14 @@ use node::{
     entities::resolved::ResolvedAction,
 };
 use protocol::{
-    EntityName, EntityPath, Revision,
+    EntityName, EntityPath, Revision, codec,
     entity::{
         Action, ActionLimits, Exec, Parameters, SemVer,
         action::{ActionContent, ActionSettings},
         exec::{KindRules, Kinds},
         package::PackageBody,
+        rule::{RuleBody, RuleStatus},
+        trigger::TriggerBody,
     },
     json::{self, Members},
     limits::{EffectiveLimits, SystemLimits},
@@ -45,6 +47,8 @@ fuzz_target!(|input: &[u8]| {
     assert!(Members::parse(&compact).is_ok(), "{compact}");
     put_action(&members);
     put_package(&members);
+    put_trigger(&members);
+    put_rule(&members);
     invoke(text);
 });
 
@@ -93,6 +97,26 @@ fn put_package(members: &Members<'_>) {
         }
         // Refusals have texts; that is all that is asked of them here.
         let _ = content.with_settings(members).map_err(|error| error.to_string());
+    }
+}
+
+fn put_trigger(members: &Members<'_>) {
+    if let Ok(body) = TriggerBody::from_json(members) {
+        [&body.parameters, &body.annotations].into_iter().flatten().for_each(check);
+    }
+}
+
+/// Takes it for a rule, and for a change of a rule's status.
+fn put_rule(members: &Members<'_>) {
+    if let Ok(body) = RuleBody::from_json(members) {
+        body.annotations.iter().for_each(check);
+        // A name that the API accepts must be readable from the store.
+        for name in [body.trigger, body.action].into_iter().flatten() {
+            assert_eq!(codec::decode(&codec::encode(&name)).ok(), Some(name));
+        }
+    }
+    if let Err(refusal) = RuleStatus::from_json(members) {
+        assert!(!refusal.to_string().is_empty());
     }
 }
 

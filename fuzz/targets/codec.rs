@@ -11,16 +11,17 @@ use protocol::{
     entity::Entity,
     identity::{NamespaceLimits, Subject},
     peer::{
-        invoke::{RanHere, RunHere},
+        invoke::{RanHere, RunHere, RunStep},
         leader::ProposeOps,
         lease::Renewed,
     },
+    work::{FireInput, StoredWork},
 };
 use serde::{Serialize, de::DeserializeOwned};
 
 fuzz_target!(|input: &[u8]| {
     let Some((choice, bytes)) = input.split_first() else { return };
-    match choice % 12 {
+    match choice % 15 {
         0 => there_and_back::<Command>(bytes),
         1 => there_and_back::<Reply>(bytes),
         2 => there_and_back::<Activation>(bytes),
@@ -32,9 +33,19 @@ fuzz_target!(|input: &[u8]| {
         8 => there_and_back::<RunHere>(bytes),
         9 => there_and_back::<RanHere>(bytes),
         10 => there_and_back::<ProposeOps>(bytes),
-        _ => there_and_back::<Renewed>(bytes),
+        11 => there_and_back::<Renewed>(bytes),
+        12 => there_and_back::<RunStep>(bytes),
+        13 => there_and_back::<FireInput>(bytes),
+        _ => stored_work(bytes),
     }
 });
+
+/// Accepted work has its own framing, so that a direct invocation keeps the bytes of feature level 1.
+fn stored_work(bytes: &[u8]) {
+    if let Ok(work) = StoredWork::decode(bytes) {
+        assert_eq!(StoredWork::decode(&work.encode()).ok(), Some(work));
+    }
+}
 
 /// One value has one encoding: two would be two answers to whether replicas hold the same.
 fn there_and_back<T: Serialize + DeserializeOwned + Debug>(bytes: &[u8]) {
