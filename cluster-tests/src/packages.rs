@@ -1,5 +1,6 @@
-//! Packages of npm and PyPI, exactly those that the lock files in `packages/` name, fetched once per machine and kept in
-//! `$WHISP_CACHE` (`~/.cache/whisp`), outside the clone.
+//! Packages of npm, PyPI and Go, exactly those that the lock files in `packages/` name, fetched once per machine and kept
+//! in `$WHISP_CACHE` (`~/.cache/whisp`), outside the clone. The npm sets are separate so that a test installs only what it
+//! uses.
 
 use std::{
     ffi::OsStr,
@@ -19,12 +20,67 @@ fn locks() -> &'static Path {
 /// # Errors
 /// Why they could not be installed, in one line.
 pub fn npm() -> Result<PathBuf, String> {
-    install("npm", &["package.json", "package-lock.json"], |folder| {
-        for file in ["package.json", "package-lock.json"] {
-            fs::copy(locks().join(file), folder.join(file)).map_err(|error| error.to_string())?;
+    install("npm", &["package.json", "package-lock.json"], |folder| npm_ci(locks(), folder))
+}
+
+/// The folder whose `node_modules` has the Serverless Framework and Adobe's library: about 800 packages.
+///
+/// # Errors
+/// Why they could not be installed, in one line.
+pub fn deployment_tools() -> Result<PathBuf, String> {
+    let files = ["deploy/package.json", "deploy/package-lock.json"];
+    install("npm-deploy", &files, |folder| npm_ci(&locks().join("deploy"), folder))
+}
+
+/// A Node.js installation prefix: a copy of the machine's `bin/node`, with Composer and the `openwhisk` package installed
+/// globally in `lib/node_modules`. Actions can require those when `bin` comes first in the node's `PATH`.
+///
+/// # Errors
+/// Why it could not be installed, in one line.
+pub fn nodejs_with_composer() -> Result<PathBuf, String> {
+    let program = run(locks(), "node", ["--print", "process.execPath"])?;
+    let mut inputs = read_locks(&["composer/package.json", "composer/package-lock.json"])?;
+    inputs.extend(run(locks(), &program, ["--version"])?.bytes());
+    cache::directory("nodejs-composer", &inputs, |prefix| {
+        for folder in ["bin", "lib"] {
+            fs::create_dir(prefix.join(folder)).map_err(|error| error.to_string())?;
         }
-        run(folder, "npm", ["ci", "--ignore-scripts", "--no-audit", "--no-fund", "--loglevel=error"])
+        // A symlink would not do: the process backend resolves it to find the prefix.
+        run(prefix, "cp", [program.as_str(), "bin/node"])?;
+        npm_ci(&locks().join("composer"), &prefix.join("lib"))
     })
+}
+
+/// Builds the Go program `source` with OpenWhisk's client library and returns the executable.
+///
+/// # Errors
+/// Why Go or the modules are unavailable, in one line.
+///
+/// # Panics
+/// If the source does not compile.
+pub fn go_client(source: &str) -> Result<PathBuf, String> {
+    let mut inputs = read_locks(&["go/go.mod", "go/go.sum"])?;
+    inputs.extend(source.bytes());
+    let folder = cache::directory("go-client", &inputs, |folder| {
+        copy(&locks().join("go"), &["go.mod", "go.sum"], folder)?;
+        fs::write(folder.join("main.go"), source).map_err(|error| error.to_string())?;
+        let go = |arguments: &[&str]| {
+            output(
+                Command::new("go")
+                    .args(arguments)
+                    .current_dir(folder)
+                    .env("GOCACHE", cache::root().join("go"))
+                    .env("GOMODCACHE", cache::root().join("go-modules"))
+                    .env("GOFLAGS", "-mod=readonly -modcacherw -buildvcs=false")
+                    .env("GOTOOLCHAIN", "local")
+                    .env("CGO_ENABLED", "0"),
+            )
+        };
+        go(&["mod", "download"])?;
+        go(&["build", "-o", "client", "."]).expect("the Go program compiles");
+        Ok(())
+    })?;
+    Ok(folder.join("client"))
 }
 
 /// A folder `virtualenv`, as `virtualenv virtualenv && virtualenv/bin/pip install …` makes it with the machine's Python.
@@ -50,27 +106,46 @@ pub fn python() -> Result<PathBuf, String> {
 
 /// A folder below the cache, named by the content of `files`, filled by `fill` if it is not there.
 fn install(what: &str, files: &[&str], fill: impl FnOnce(&Path) -> Result<(), String>) -> Result<PathBuf, String> {
+    cache::directory(what, &read_locks(files)?, fill)
+}
+
+fn read_locks(files: &[&str]) -> Result<Vec<u8>, String> {
     let mut inputs = Vec::new();
     for file in files {
         inputs.extend(fs::read(locks().join(file)).map_err(|error| format!("{file}: {error}"))?);
     }
-    cache::directory(what, &inputs, fill)
+    Ok(inputs)
+}
+
+/// Installs the lock file of `project` in `folder`. Install scripts stay off: some of them report usage.
+fn npm_ci(project: &Path, folder: &Path) -> Result<(), String> {
+    copy(project, &["package.json", "package-lock.json"], folder)?;
+    let quiet = ["--no-audit", "--no-fund", "--no-update-notifier", "--loglevel=error"];
+    run(folder, "npm", ["ci", "--ignore-scripts"].into_iter().chain(quiet)).map(drop)
+}
+
+fn copy(from: &Path, files: &[&str], to: &Path) -> Result<(), String> {
+    for file in files {
+        fs::copy(from.join(file), to.join(file)).map_err(|error| format!("{file}: {error}"))?;
+    }
+    Ok(())
 }
 
 fn run<A: AsRef<OsStr>>(
     folder: &Path,
     program: impl AsRef<OsStr>,
     arguments: impl IntoIterator<Item = A>,
-) -> Result<(), String> {
-    let program = program.as_ref();
-    let output = Command::new(program)
-        .args(arguments)
-        .current_dir(folder)
-        .output()
-        .map_err(|error| format!("{}: {error}", program.display()))?;
+) -> Result<String, String> {
+    output(Command::new(program).args(arguments).current_dir(folder))
+}
+
+/// The trimmed standard output of `command`, or its error output in one line.
+fn output(command: &mut Command) -> Result<String, String> {
+    let program = command.get_program().display().to_string();
+    let output = command.output().map_err(|error| format!("{program}: {error}"))?;
     if output.status.success() {
-        return Ok(());
+        return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
     }
     let text = String::from_utf8_lossy(&output.stderr);
-    Err(format!("{} failed: {}", program.display(), text.trim().replace('\n', "; ")))
+    Err(format!("{program} failed: {}", text.trim().replace('\n', "; ")))
 }

@@ -9,6 +9,8 @@ use cluster_tests::{
 };
 use whisp_testkit::skip;
 
+use crate::clients::{User, stdout};
+
 #[test]
 fn every_method_of_the_npm_client_works_outside_and_inside_an_action() {
     let packages = match packages::npm() {
@@ -41,6 +43,19 @@ fn every_method_of_the_npm_client_works_outside_and_inside_an_action() {
         .output()
         .expect("node is installed, or npm would not have worked");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+#[test]
+fn the_npm_client_manages_sequences_triggers_rules_and_feeds() {
+    let packages = match packages::npm() {
+        Ok(folder) => folder,
+        Err(why) => return skip(&why),
+    };
+    let user = User::start();
+    let printed =
+        stdout(user.program("node").arg(input("client-events.js")).env("NODE_PATH", packages.join("node_modules")));
+    assert_eq!(printed, "sequences\ntriggers\nrules\nfeeds\nnamespaces\nremoval\n");
+    user.assert_namespace_is_empty();
 }
 
 /// The client and what it depends on, as npm resolved it. All lie flat in `node_modules`.

@@ -1,0 +1,3 @@
+const { capitalize } = require('./text');
+
+exports.main = ({ greeting, name }) => ({ text: `${capitalize(greeting)}, ${capitalize(name)}` });

@@ -1,0 +1,121 @@
+//! `openwhisk-composer`: its `compose` and `deploy` commands, and the conductor actions that they generate.
+
+use std::{fs, path::PathBuf, time::Duration};
+
+use cluster_tests::{client::annotation, node::Options, packages};
+use serde_json::{Value, json};
+use whisp_testkit::skip;
+
+use super::{User, stdout};
+
+const RECORD_TIMEOUT: Duration = Duration::from_secs(60);
+
+struct Composer {
+    user: User,
+    commands: PathBuf,
+}
+
+impl Composer {
+    /// Generated conductors require the `openwhisk` package, so the node runs a Node.js that has it installed globally, as
+    /// `docs/clients.md` tells operators to.
+    fn start() -> Result<Self, String> {
+        let prefix = packages::nodejs_with_composer()?;
+        let path = format!("{}/bin:{}", prefix.display(), std::env::var("PATH").expect("PATH is set"));
+        let user = User::with_options(Options { environment: vec![("PATH", path)], ..Options::default() });
+        Ok(Self { user, commands: prefix.join("lib/node_modules/.bin") })
+    }
+
+    fn deploy(&self, name: &str, composition: &str) {
+        let source = format!("const composer = require('openwhisk-composer')\nmodule.exports = {composition}");
+        fs::write(self.user.home().join("composition.js"), source).expect("the home directory is writable");
+        stdout(self.user.command(self.commands.join("compose")).args(["composition.js", "--file"]));
+        let printed = stdout(
+            self.user.command(self.commands.join("deploy")).args([name, "composition.json", "--overwrite"]).args([
+                "--apihost",
+                &self.user.host(),
+                "--auth",
+                self.user.node.key(),
+            ]),
+        );
+        assert!(printed.starts_with("ok: created action") && printed.contains(name), "{printed}");
+    }
+
+    fn invoke(&self, name: &str, arguments: &Value, status: u16) -> Value {
+        self.user.node.api().post(&format!("/actions/{name}?blocking=true"), arguments).expect(status)
+    }
+
+    fn result(&self, name: &str, arguments: &Value) -> Value {
+        self.invoke(name, arguments, 200)["response"]["result"].take()
+    }
+}
+
+#[test]
+fn compositions_branch_loop_nest_and_handle_errors() {
+    let composer = match Composer::start() {
+        Ok(composer) => composer,
+        Err(why) => return skip(&why),
+    };
+    branches_and_loops(&composer);
+    errors(&composer);
+    nesting_and_async(&composer);
+}
+
+fn branches_and_loops(composer: &Composer) {
+    composer.deploy(
+        "collatz",
+        "composer.let({ steps: 0 },
+            composer.while(({ n }) => n !== 1, composer.sequence(
+                composer.if(({ n }) => n % 2 === 0,
+                    composer.action('halve', { action: ({ n }) => ({ n: n / 2 }) }),
+                    composer.action('triple', { action: ({ n }) => ({ n: 3 * n + 1 }) })),
+                () => { steps++ })),
+            () => ({ steps }))",
+    );
+    let record = composer.invoke("collatz", &json!({ "n": 5 }), 200);
+    assert_eq!(record["response"]["result"], json!({ "steps": 5 }));
+    assert_eq!(annotation(&record, "conductor"), Some(&json!(true)));
+
+    let api = composer.user.node.api();
+    let ids = record["logs"].as_array().expect("a composition's logs are activation IDs");
+    let steps: Vec<_> = ids.iter().map(|id| api.record(id.as_str().expect("an ID"), RECORD_TIMEOUT)).collect();
+    assert!(steps.iter().all(|step| step["cause"] == record["activationId"]), "{steps:?}");
+    let names: Vec<_> = steps.iter().filter_map(|step| step["name"].as_str()).collect();
+    assert_eq!(names.join(" "), "collatz triple collatz halve collatz halve collatz halve collatz halve collatz");
+
+    // 27 needs 111 steps, and a composition may run 50 actions.
+    let endless = composer.invoke("collatz", &json!({ "n": 27 }), 502);
+    assert_eq!(endless["response"]["result"], json!({ "error": "Too many actions in the composition." }));
+}
+
+fn errors(composer: &Composer) {
+    composer.deploy(
+        "guarded",
+        "composer.finally(
+            composer.try(
+                composer.action('invert', { action: ({ n }) => n ? { n: 1 / n } : { error: 'division by zero' } }),
+                ({ error }) => ({ caught: error })),
+            result => ({ ...result, finished: true }))",
+    );
+    assert_eq!(composer.result("guarded", &json!({ "n": 4 })), json!({ "n": 0.25, "finished": true }));
+    assert_eq!(
+        composer.result("guarded", &json!({ "n": 0 })),
+        json!({ "caught": "division by zero", "finished": true })
+    );
+
+    // Deploying again replaces the warm conductor. `retry` runs the action once and then twice more.
+    composer.deploy("guarded", "composer.retry(2, 'invert')");
+    let failed = composer.invoke("guarded", &json!({ "n": 0 }), 502);
+    assert_eq!(failed["response"]["result"], json!({ "error": "division by zero" }));
+    assert_eq!(failed["logs"].as_array().map(Vec::len), Some(7), "four conductor runs and three attempts: {failed}");
+}
+
+fn nesting_and_async(composer: &Composer) {
+    composer.deploy("outer", "composer.sequence(composer.repeat(2, 'halve'), composer.merge('collatz'))");
+    assert_eq!(composer.result("outer", &json!({ "n": 32 })), json!({ "n": 8, "steps": 3 }));
+
+    // `async` invokes the composition again through the API, with the key that the conductor is given.
+    composer.deploy("background", "composer.async('triple')");
+    let started = composer.result("background", &json!({ "n": 7 }));
+    let id = started["activationId"].as_str().unwrap_or_else(|| panic!("no activation ID: {started}"));
+    assert_eq!(composer.user.node.api().record(id, RECORD_TIMEOUT)["response"]["result"], json!({ "n": 22 }));
+}
