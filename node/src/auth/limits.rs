@@ -5,9 +5,12 @@
 use protocol::{
     command::{Condition, MetaKey, MetaOp, MetaTxn},
     identity::NamespaceLimits,
+    level::Feature,
     size::SizeText,
+    throttle::{self, EnforcedRates},
 };
 use serde::{Deserialize, Serialize};
+use whisp_cluster::raft::PROPOSE_TIMEOUT;
 
 use super::{
     UserError,
@@ -68,8 +71,10 @@ impl Users {
     }
 
     /// Sets the limits that `update` names and keeps the others. The namespace need not exist yet.
+    /// The rates that it names are enforced from now on, if the cluster's feature level allows throttling.
     pub async fn set_limits(&self, namespace: &str, update: &LimitsUpdate) -> Result<(), UserError> {
-        let key = MetaKey::Limits(namespace_name(namespace)?);
+        let namespace = namespace_name(namespace)?;
+        let (key, marker) = (MetaKey::Limits(namespace.clone()), MetaKey::EnforcedRates(namespace));
         update.check()?;
         self.change(async || {
             let (old, condition) = match self.stored(&key).await? {
@@ -78,24 +83,69 @@ impl Users {
             };
             let limits = update.over(old);
             LimitsUpdate::from(limits.clone()).check()?;
-            Ok((MetaTxn { conditions: vec![condition], ops: vec![put(key.clone(), &limits)] }, ()))
+            let mut ops = vec![put(key.clone(), &limits)];
+            if update.names_a_rate() && self.groups.require(Feature::Throttling).is_ok() {
+                // The marker changes only together with the limits, so their condition covers this read.
+                let marked: EnforcedRates = match self.stored(&marker).await? {
+                    Some(stored) => read("enforced rates", &stored.value)?,
+                    None => EnforcedRates::default(),
+                };
+                ops.push(put(marker.clone(), &marked.union(update.rates())));
+            }
+            Ok((MetaTxn { conditions: vec![condition], ops }, ()))
         })
         .await
     }
 
     /// Gives `namespace` the system's limits again.
     pub async fn delete_limits(&self, namespace: &str) -> Result<(), UserError> {
-        let key = MetaKey::Limits(namespace_name(namespace)?);
+        let namespace = namespace_name(namespace)?;
+        let (key, marker) = (MetaKey::Limits(namespace.clone()), MetaKey::EnforcedRates(namespace));
         self.change(async || {
             let stored = self.stored(&key).await?.ok_or(UserError::NoLimits)?;
             let conditions = vec![Condition::At(key.clone(), stored.revision)];
-            Ok((MetaTxn { conditions, ops: vec![MetaOp::Delete(key.clone())] }, ()))
+            let mut ops = vec![MetaOp::Delete(key.clone())];
+            // Not unconditionally: below the feature level of throttling, no command may name the marker.
+            if self.stored(&marker).await?.is_some() {
+                ops.push(MetaOp::Delete(marker.clone()));
+            }
+            Ok((MetaTxn { conditions, ops }, ()))
+        })
+        .await
+    }
+
+    /// Whether system-wide rates, and rates stored before throttling existed, are enforced too.
+    pub(crate) async fn enforces_all_rates(&self) -> Result<bool, UserError> {
+        let stored = self.stored(&MetaKey::Setting(throttle::SETTING.to_owned())).await?;
+        stored.map_or(Ok(false), |stored| read("throttling setting", &stored.value))
+    }
+
+    /// Sets the switch that [`Self::enforces_all_rates`] reads.
+    ///
+    /// # Errors
+    /// [`UserError::BadLimits`] if the cluster's feature level is too low.
+    pub(crate) async fn enforce_all_rates(&self, on: bool) -> Result<(), UserError> {
+        self.change(async || {
+            // This node may not have applied the finalization yet.
+            Box::pin(self.groups.up_to_date(PROPOSE_TIMEOUT)).await?;
+            self.groups.require(Feature::Throttling).map_err(|error| UserError::BadLimits(error.to_string()))?;
+            let ops = vec![put(MetaKey::Setting(throttle::SETTING.to_owned()), &on)];
+            Ok((MetaTxn { conditions: Vec::new(), ops }, ()))
         })
         .await
     }
 }
 
 impl LimitsUpdate {
+    pub(crate) fn names_a_rate(&self) -> bool {
+        self.rates() != EnforcedRates::default()
+    }
+
+    /// The rates that this update names.
+    fn rates(&self) -> EnforcedRates {
+        EnforcedRates::set_in(&self.over(NamespaceLimits::default()))
+    }
+
     fn check(&self) -> Result<(), UserError> {
         let pairs = [
             ("ActionMemory", self.min_action_memory, self.max_action_memory),

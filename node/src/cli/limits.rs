@@ -1,11 +1,14 @@
-//! `whisp limits`: mirrors the commands and output of OpenWhisk's `wskadmin limits`.
+//! `whisp limits`: mirrors the commands and output of OpenWhisk's `wskadmin limits`, and adds `enforce`.
 
-use clap::Subcommand;
+use clap::{Subcommand, ValueEnum};
 use serde_json::json;
 
 use super::{CliError, Target, client, print};
 use crate::{
-    admin::{Done, OfNamespace, SetLimits},
+    admin::{
+        Done, OfNamespace, SetLimits,
+        throttling::{self, Enforce, Throttling},
+    },
     auth::LimitsUpdate,
 };
 
@@ -27,6 +30,19 @@ pub enum Command {
         #[command(flatten)]
         target: Target,
     },
+    /// Turn enforcement of the system-wide rate limits on or off for the cluster, or show its state
+    Enforce {
+        /// The new state; rates set with `whisp limits set` hold in either
+        state: Option<Switch>,
+        #[command(flatten)]
+        target: Target,
+    },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Switch {
+    On,
+    Off,
 }
 
 /// The flags are named as in OpenWhisk's `wskadmin`.
@@ -35,13 +51,13 @@ pub enum Command {
 pub struct Set {
     /// The namespace
     namespace: String,
-    /// Action invocations per minute; stored, not enforced yet
+    /// Action invocations per minute and API key, across the cluster
     #[arg(long, value_name = "N")]
     invocations_per_minute: Option<u32>,
-    /// Trigger fires per minute; stored, not enforced yet
+    /// Trigger fires per minute and API key, across the cluster
     #[arg(long, value_name = "N")]
     fires_per_minute: Option<u32>,
-    /// Concurrent invocations; stored, not enforced yet
+    /// Unfinished invocations of the namespace, across the cluster
     #[arg(long, value_name = "N")]
     concurrent_invocations: Option<u32>,
     /// Allowed action kinds, such as nodejs:20
@@ -117,8 +133,12 @@ pub fn run(command: Command) -> Result<(), CliError> {
             if limits == LimitsUpdate::default() {
                 return Err(CliError::Usage("no limit is given: see `whisp limits set --help`".to_owned()));
             }
+            let unavailable = if limits.names_a_rate() { why_unenforced(target)? } else { None };
             let request = SetLimits { namespace: set.namespace.clone(), limits };
             let _: Done = client::post(&target.data_dir, "/limits/set", &request)?;
+            if let Some(reason) = unavailable {
+                eprintln!("whisp: warning: the rate is stored but not enforced. {reason} Then set the rate again.");
+            }
             print(target, &format!("Limits successfully set for \"{}\"", set.namespace), &request)
         }
         Command::Get { namespace, target } => {
@@ -130,5 +150,31 @@ pub fn run(command: Command) -> Result<(), CliError> {
             let _: Done = client::post(&target.data_dir, "/limits/delete", &OfNamespace { namespace })?;
             print(&target, "Limits deleted", &json)
         }
+        Command::Enforce { state, target } => {
+            let now: Throttling = match state {
+                Some(state) => client::post(&target.data_dir, throttling::PATH, &Enforce { on: state == Switch::On })?,
+                None => client::get(&target.data_dir, throttling::PATH)?,
+            };
+            let text = match &now {
+                Throttling { unavailable: Some(reason), .. } => format!("off: no rate limit is enforced. {reason}"),
+                Throttling { enforced: true, .. } => "on: all rate limits are enforced".to_owned(),
+                Throttling { enforced: false, .. } => {
+                    "off: only rates set with `whisp limits set` are enforced".to_owned()
+                }
+            };
+            print(&target, &text, &now)
+        }
+    }
+}
+
+/// Why a rate that is set now will not be enforced, if it will not.
+fn why_unenforced(target: &Target) -> Result<Option<String>, CliError> {
+    match client::get::<Throttling>(&target.data_dir, throttling::PATH) {
+        Ok(throttling) => Ok(throttling.unavailable),
+        // A node of the previous release has no such route, but does store limits.
+        Err(CliError::Failed(_)) => Ok(Some(
+            "The node runs an older version. Upgrade every node, then run `whisp cluster finalize`.".to_owned(),
+        )),
+        Err(error) => Err(error),
     }
 }
