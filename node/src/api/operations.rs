@@ -1,0 +1,73 @@
+//! The routes that OpenWhisk's deployment scripts poll. Every node is an invoker.
+//!
+//! They need no credentials, so they show nothing about tenants. For that reason `/activation` is not served.
+//!
+//! Source: apache/openwhisk `Controller.scala`.
+
+use std::collections::BTreeMap;
+
+use actix_web::{HttpRequest, HttpResponse, http::Method};
+use protocol::ErrorCode;
+use serde::Serialize;
+use serde_json::json;
+
+use super::{
+    AppState,
+    error::{self, ApiError},
+    respond,
+};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Health {
+    Up,
+    /// Live, but drained, shutting down or short of disk space.
+    Unhealthy,
+    /// Gossip does not list the node as live.
+    Down,
+}
+
+/// `GET /invokers`, `GET /invokers/healthy/count`: 200. `GET /invokers/ready`: 200 · 500 some node is not up.
+pub fn route(request: &HttpRequest, state: &AppState) -> Result<HttpResponse, ApiError> {
+    match (request.method(), request.uri().path()) {
+        (&Method::GET, "/invokers") => Ok(respond::ok(&invokers(state)?)),
+        (&Method::GET, "/invokers/healthy/count") => Ok(respond::ok(&healthy(&invokers(state)?))),
+        (&Method::GET, "/invokers/ready") => Ok(ready(&invokers(state)?)),
+        _ => Err(ApiError::no_route()),
+    }
+}
+
+/// The members of the cluster as this node sees them, by `invoker<id>/<name>`.
+fn invokers(state: &AppState) -> Result<BTreeMap<String, Health>, ApiError> {
+    let table = state.groups.node_table().map_err(|error| {
+        tracing::error!(%error, "failed to list invokers");
+        ApiError::default_of(ErrorCode::Internal)
+    })?;
+    let live = state.invoker.members().live();
+    let health = |node| {
+        let takes_work = if node == state.groups.node() {
+            Some(!state.invoker.is_draining() && !state.groups.store().space().was_short())
+        } else {
+            live.iter().find(|member| member.node == node).map(|member| member.load.takes_work())
+        };
+        match takes_work {
+            Some(true) => Health::Up,
+            Some(false) => Health::Unhealthy,
+            None => Health::Down,
+        }
+    };
+    let members = table.value.members();
+    Ok(members.map(|entry| (format!("invoker{}/{}", entry.node.0, entry.name), health(entry.node))).collect())
+}
+
+fn healthy(invokers: &BTreeMap<String, Health>) -> usize {
+    invokers.values().filter(|health| **health == Health::Up).count()
+}
+
+fn ready(invokers: &BTreeMap<String, Health>) -> HttpResponse {
+    let (healthy, all) = (healthy(invokers), invokers.len());
+    if all > 0 && healthy == all {
+        return respond::ok(&json!({ "healthy": format!("{healthy}/{all}") }));
+    }
+    respond::json(error::status(ErrorCode::Internal), &json!({ "unhealthy": format!("{}/{all}", all - healthy) }))
+}
