@@ -1,10 +1,13 @@
 //! Unauthenticated endpoints that describe the node and the API.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use actix_web::{HttpResponse, http::StatusCode};
 use serde::Serialize;
-use whisp_containers::kinds::Kind;
+use whisp_containers::{kinds::Kind, logs::rfc3339_nanos};
 
 use super::{AppState, respond};
 
@@ -89,7 +92,7 @@ struct Api {
     description: &'static str,
     api_version: &'static str,
     api_version_path: &'static str,
-    build: &'static str,
+    build: String,
     buildno: &'static str,
     swagger_paths: SwaggerPaths,
 }
@@ -100,14 +103,39 @@ struct SwaggerPaths {
     api_docs: &'static str,
 }
 
+/// The build time in seconds since the epoch, from `build.rs`.
+const BUILD_SECONDS: u32 = match u32::from_str_radix(env!("WHISP_BUILD_SECONDS"), 10) {
+    Ok(seconds) => seconds,
+    Err(_) => panic!("build.rs writes a number"),
+};
+
 /// `GET /api/v1`: 200. Omits upstream's `ui` link, because Swagger UI is not served.
 pub fn api() -> HttpResponse {
     respond::ok(&Api {
         description: "OpenWhisk API",
         api_version: "1.0.0",
         api_version_path: "v1",
-        build: option_env!("WHISP_BUILD_DATE").unwrap_or("unknown"),
+        build: build_date(env!("WHISP_BUILD_TEXT"), BUILD_SECONDS),
         buildno: env!("CARGO_PKG_VERSION"),
         swagger_paths: SwaggerPaths { api_docs: API_DOCS },
     })
+}
+
+/// `text` if there is one, else `seconds` in RFC 3339.
+fn build_date(text: &str, seconds: u32) -> String {
+    if !text.is_empty() {
+        return text.to_owned();
+    }
+    rfc3339_nanos(UNIX_EPOCH + Duration::from_secs(seconds.into())).replace(".000000000", "")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_build_date_is_the_given_text_or_the_build_time() {
+        assert_eq!(build_date("", 1_709_210_096), "2024-02-29T12:34:56Z");
+        assert_eq!(build_date("nightly 7", 1_709_210_096), "nightly 7");
+    }
 }

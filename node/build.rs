@@ -1,0 +1,50 @@
+//! Records the build date that `GET /api/v1` reports: `WHISP_BUILD_DATE` verbatim, else `SOURCE_DATE_EPOCH`, else the
+//! current time. `src/api/info.rs` formats it.
+
+use std::{
+    env,
+    error::Error,
+    time::{SystemTime, UNIX_EPOCH},
+};
+
+/// A change in these recompiles the crate anyway, so renewing the date costs no extra build. Commits do not count.
+const SOURCES: [&str; 8] = [
+    "src",
+    "base/src",
+    "cluster/src",
+    "containers/src",
+    "sandbox/src",
+    "transport/src",
+    "../protocol/src",
+    "../raft-store/src",
+];
+
+fn main() -> Result<(), Box<dyn Error>> {
+    for directory in SOURCES {
+        println!("cargo::rerun-if-changed={directory}");
+    }
+    let date = variable("WHISP_BUILD_DATE").unwrap_or_default();
+    if date.contains(char::is_control) {
+        return Err("WHISP_BUILD_DATE must not contain control characters".into());
+    }
+    let seconds = match variable("SOURCE_DATE_EPOCH") {
+        Some(text) => {
+            text.parse().map_err(|_| format!("SOURCE_DATE_EPOCH must be seconds since 1970, not `{text}`"))?
+        }
+        None => now()?,
+    };
+    println!("cargo::rustc-env=WHISP_BUILD_TEXT={date}");
+    println!("cargo::rustc-env=WHISP_BUILD_SECONDS={seconds}");
+    Ok(())
+}
+
+/// An empty variable counts as unset.
+fn variable(name: &str) -> Option<String> {
+    println!("cargo::rerun-if-env-changed={name}");
+    env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+#[expect(clippy::disallowed_methods, reason = "a build script cannot use the node's clock")]
+fn now() -> Result<u32, Box<dyn Error>> {
+    Ok(SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs().try_into()?)
+}
