@@ -8,6 +8,7 @@ mod docker;
 mod entities;
 mod history;
 mod memory;
+mod model;
 mod warm;
 
 use std::{path::PathBuf, time::Duration};
@@ -39,10 +40,12 @@ pub enum Question {
     Memory,
     /// Getting, listing and counting records of a long history, at rest and while it grows; its restart
     History,
+    /// Web actions, sequences, fires and throttled calls, against plain invocations
+    Model,
 }
 
 impl Question {
-    pub const ALL: [Question; 8] = [
+    pub const ALL: [Question; 9] = [
         Question::Warm,
         Question::Cold,
         Question::Docker,
@@ -51,6 +54,7 @@ impl Question {
         Question::Cluster,
         Question::Memory,
         Question::History,
+        Question::Model,
     ];
 
     /// # Errors
@@ -65,6 +69,7 @@ impl Question {
             Question::Cluster => cluster::measure(bench).await,
             Question::Memory => memory::measure(bench).await,
             Question::History => history::measure(bench).await,
+            Question::Model => model::measure(bench).await,
         }
     }
 }
