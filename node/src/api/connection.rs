@@ -3,7 +3,7 @@
 //! actix-http times out only a connection's first request head, allows heads of 128 KiB, has no write timeout, and
 //! rejects invalid HTTP with an empty body. With pipelining, it frames responses according to the latest request. This
 //! wrapper limits the time and size of every head, disconnects stalled clients, gives every rejection the API's error
-//! body, and passes on a request only after the previous response.
+//! body, and passes on a request only after the previous response has been written.
 
 use std::{
     cell::{Cell, RefCell},
@@ -47,6 +47,10 @@ pub struct Requests {
     open: Cell<u32>,
     /// Further input is the remainder of an unread body.
     closing: Cell<bool>,
+    /// Output is a handler's response until the next flush with no request open. A web action's response can look
+    /// exactly like a rejection by actix-http, so only this state tells them apart. actix-http rejects only
+    /// heads, and the next head is withheld until then.
+    answering: Cell<bool>,
     /// Wakes the connection if it paused reading until a response is sent.
     waiting: RefCell<Option<Waker>>,
 }
@@ -55,7 +59,26 @@ impl Requests {
     pub fn begin(self: &Rc<Self>) -> OpenRequest {
         self.begun.set(self.begun.get() + 1);
         self.open.set(self.open.get() + 1);
+        self.answering.set(true);
         OpenRequest(Rc::clone(self))
+    }
+
+    /// Whether every request that has begun is answered and its response written.
+    fn is_idle(&self) -> bool {
+        self.open.get() == 0 && !self.answering.get()
+    }
+
+    /// Notes that actix-http has written all of its buffered output.
+    fn flushed(&self) {
+        if self.open.get() == 0 && self.answering.replace(false) {
+            self.resume_reading();
+        }
+    }
+
+    fn resume_reading(&self) {
+        if let Some(waiting) = self.waiting.take() {
+            waiting.wake();
+        }
     }
 }
 
@@ -66,9 +89,7 @@ pub struct OpenRequest(Rc<Requests>);
 impl Drop for OpenRequest {
     fn drop(&mut self) {
         self.0.open.set(self.0.open.get() - 1);
-        if let Some(waiting) = self.0.waiting.take() {
-            waiting.wake();
-        }
+        self.0.resume_reading();
     }
 }
 
@@ -214,7 +235,7 @@ impl AsyncRead for Guarded {
             return this.read(cx, buffer);
         }
         let begun = this.requests.begun.get();
-        if this.seen != begun && this.requests.open.get() == 0 {
+        if this.seen != begun && this.requests.is_idle() {
             (this.seen, this.request, this.late) = (begun, Request::default(), None);
         }
         if this.request.is_whole() {
@@ -249,6 +270,9 @@ impl AsyncRead for Guarded {
 impl AsyncWrite for Guarded {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
+        if this.requests.answering.get() {
+            return this.write(cx, bytes);
+        }
         match find_empty_rejection(bytes) {
             None => this.write(cx, bytes),
             Some((0, code)) => {
@@ -262,6 +286,7 @@ impl AsyncWrite for Guarded {
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.requests.flushed();
         Pin::new(&mut self.get_mut().stream).poll_flush(cx)
     }
 
@@ -272,8 +297,8 @@ impl AsyncWrite for Guarded {
     }
 }
 
-/// Finds the start of an error response without a body in `bytes`. Only actix-http generates those, and always as the
-/// last response.
+/// Finds the start of an error response without a body in `bytes`. Outside a handler's response, only actix-http
+/// generates those, and always as the last response.
 fn find_empty_rejection(bytes: &[u8]) -> Option<(usize, ErrorCode)> {
     const START: &[u8] = b"HTTP/1.";
     const STATUS: std::ops::Range<usize> = START.len() + 2..START.len() + 5;
