@@ -219,14 +219,22 @@ impl Body {
         if let ContentType::Other(found) = &self.content_type {
             return Err(unsupported(found));
         }
-        self.check_declared(limit)?;
-        let permit = self.budget.reserve(namespace, self.declared.unwrap_or(0)).await?;
-        let read = timeout(self.budget.wait_timeout, self.read(namespace, limit, permit)).await;
-        let body = read.unwrap_or_else(|_| Err(ApiError::unavailable(messages::BODY_TOO_SLOW)))?;
+        let body = self.bytes(namespace, limit).await?;
         match self.content_type {
             ContentType::Absent if !body.bytes.is_empty() => Err(unsupported("application/octet-stream")),
             _ => Ok(body),
         }
+    }
+
+    /// Reads at most `limit` bytes of any content type for `namespace`.
+    ///
+    /// # Errors
+    /// Too large (413, without reading past the limit), read timeout or exhausted budget (503).
+    pub async fn bytes(&mut self, namespace: &EntityName, limit: ByteSize) -> Result<ReadBody, ApiError> {
+        self.check_declared(limit)?;
+        let permit = self.budget.reserve(namespace, self.declared.unwrap_or(0)).await?;
+        let read = timeout(self.budget.wait_timeout, self.read(namespace, limit, permit)).await;
+        read.unwrap_or_else(|_| Err(ApiError::unavailable(messages::BODY_TOO_SLOW)))
     }
 
     async fn read(

@@ -10,14 +10,15 @@ use actix_web::{
     HttpRequest,
     http::{
         Method,
-        header::{ACCEPT, AUTHORIZATION},
+        header::{ACCEPT, AUTHORIZATION, HeaderMap},
     },
     web,
 };
 use percent_encoding::percent_decode_str;
 use protocol::{
-    EntityName, EntityPath, ErrorCode, FullyQualifiedName, TransactionId,
+    EntityName, EntityPath, ErrorCode, FullyQualifiedName, RawJson, TransactionId,
     identity::Identity,
+    json::ObjectWriter,
     messages,
     names::{MAX_NAME, NameError},
 };
@@ -41,12 +42,32 @@ pub struct Call {
     /// `X-OW-EXTRA-LOGGING: on`
     pub extra_logging: bool,
     pub query: Query,
-    method: Method,
+    request: HttpRequest,
 }
 
 /// `X-OW-EXTRA-LOGGING: on`
 pub fn extra_logging(request: &HttpRequest) -> bool {
     request.headers().get("x-ow-extra-logging").is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"on"))
+}
+
+/// The client's address, which failed logins are counted by.
+pub fn source(request: &HttpRequest) -> IpAddr {
+    request.peer_addr().map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |peer| peer.ip())
+}
+
+/// The `__ow_headers` argument: an object of [`header_members`].
+pub fn headers_json(headers: &HeaderMap) -> RawJson {
+    let mut object = ObjectWriter::new(String::with_capacity(256));
+    header_members(headers).for_each(|(name, value)| object.string(name, &value));
+    object.into_json()
+}
+
+/// Each header once, with its lower-case name and its last value. Invalid UTF-8 becomes U+FFFD.
+pub fn header_members(headers: &HeaderMap) -> impl Iterator<Item = (&str, Cow<'_, str>)> {
+    headers.keys().filter_map(|name| {
+        let value = headers.get_all(name).last()?;
+        Some((name.as_str(), String::from_utf8_lossy(value.as_bytes())))
+    })
 }
 
 impl Call {
@@ -60,19 +81,21 @@ impl Call {
         received_ms: u64,
     ) -> Result<Self, ApiError> {
         let header = request.headers().get(AUTHORIZATION).map(|value| value.as_bytes());
-        let source = request.peer_addr().map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |peer| peer.ip());
-        let caller = state.keys.authenticate(header, source, received_ms)?;
-        if !accepts_json(request) {
+        let caller = state.keys.authenticate(header, source(request), received_ms)?;
+        if !accepts_json(request) && !sets_rule_status(request) {
             return Err(ApiError::default_of(ErrorCode::NotAcceptable));
         }
         let extra_logging = extra_logging(request);
         let query = Query::parse(request.uri().query().unwrap_or_default());
-        let method = request.method().clone();
-        Ok(Self { state, bodies, caller, transaction, received_ms, extra_logging, query, method })
+        Ok(Self { state, bodies, caller, transaction, received_ms, extra_logging, query, request: request.clone() })
     }
 
     pub fn method(&self) -> &Method {
-        &self.method
+        self.request.method()
+    }
+
+    pub fn headers(&self) -> &HeaderMap {
+        self.request.headers()
     }
 
     /// The namespace that a path segment names; `_` is the caller's own.
@@ -149,7 +172,7 @@ pub fn segments(path: &str) -> Result<Vec<Cow<'_, str>>, ApiError> {
 }
 
 /// `None` if an escape is malformed or the result is not UTF-8.
-fn percent_decoded(text: &str, plus_is_space: bool) -> Option<Cow<'_, str>> {
+pub fn percent_decoded(text: &str, plus_is_space: bool) -> Option<Cow<'_, str>> {
     // The library passes malformed escapes through; the API rejects them.
     let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
     if !text.split('%').skip(1).all(is_escape) {
@@ -183,6 +206,12 @@ fn accepts_json(request: &HttpRequest) -> bool {
         || ranges.any(|range| {
             ["*/*", "*", "application/*", "application/json"].iter().any(|json| range.eq_ignore_ascii_case(json))
         })
+}
+
+/// Whether this is `POST …/rules/{name}`, which answers in plain text whatever the client accepts.
+fn sets_rule_status(request: &HttpRequest) -> bool {
+    let segments: Vec<&str> = request.uri().path().split('/').collect();
+    request.method() == Method::POST && matches!(segments[..], ["", "api", "v1", "namespaces", _, "rules", _])
 }
 
 /// The query of a request. Unknown parameters are never looked at.
@@ -329,6 +358,27 @@ mod tests {
         assert_ne!(&*id("sid_x").0, "sid_x");
         let made = transaction_id(&TestRequest::get().to_http_request());
         assert!(made.0.len() == 32 && made.0.bytes().all(|byte| byte.is_ascii_alphanumeric()));
+    }
+
+    #[test]
+    fn the_last_of_repeated_headers_reaches_the_action() {
+        let request = TestRequest::get()
+            .append_header(("X-Twice", "first"))
+            .append_header(("x-twice", "\"second\""))
+            .append_header(("X-Latin", &b"\xe4"[..]))
+            .to_http_request();
+        let headers: serde_json::Value = headers_json(request.headers()).read().unwrap();
+        assert_eq!(headers, serde_json::json!({"x-twice": "\"second\"", "x-latin": "\u{fffd}"}));
+    }
+
+    #[test]
+    fn only_a_post_to_a_rule_is_exempt_from_accepting_json() {
+        let exempt = |request: TestRequest, path: &str| {
+            sets_rule_status(&request.uri(&format!("/api/v1/namespaces/_/{path}")).to_http_request())
+        };
+        assert!(exempt(TestRequest::post(), "rules/r?x=1"));
+        assert!(!exempt(TestRequest::get(), "rules/r"));
+        assert!(!exempt(TestRequest::post(), "actions/rules/r"));
     }
 
     #[test]

@@ -19,18 +19,18 @@ use protocol::{ActivationId, ErrorCode, TransactionId};
 use serde::Serialize;
 use whisp_cluster::raft::Freshness;
 
-use super::error::ApiError;
+use super::{error::ApiError, extract::new_transaction_id};
 
 /// No charset: wskdeploy does not recognize one in lower case.
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=UTF-8");
 pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
-const ACTIVATION_ID: HeaderName = HeaderName::from_static("x-openwhisk-activation-id");
+pub const ACTIVATION_ID: HeaderName = HeaderName::from_static("x-openwhisk-activation-id");
 
 /// Set when the node could not reach a leader and may have used an outdated revision.
-const STALE: HeaderName = HeaderName::from_static("x-whisp-stale");
+pub const STALE: HeaderName = HeaderName::from_static("x-whisp-stale");
 
-const ALLOW_HEADERS: HeaderValue =
+pub const ALLOW_HEADERS: HeaderValue =
     HeaderValue::from_static("Authorization, Origin, X-Requested-With, Content-Type, Accept, User-Agent");
 const API_METHODS: HeaderValue = HeaderValue::from_static("GET, DELETE, POST, PUT, HEAD");
 const ROOT_METHODS: HeaderValue = HeaderValue::from_static("OPTIONS, GET, POST");
@@ -41,20 +41,21 @@ pub fn with_freshness(
     freshness: Freshness,
 ) -> Result<HttpResponse, ApiError> {
     let mut response = response?;
+    mark_if_stale(&mut response, freshness);
+    Ok(response)
+}
+
+pub fn mark_if_stale(response: &mut HttpResponse, freshness: Freshness) {
     if freshness == Freshness::Stale {
         response.headers_mut().insert(STALE, HeaderValue::from_static("true"));
     }
-    Ok(response)
 }
 
 /// `value` as compact JSON.
 pub fn json<T: Serialize + ?Sized>(status: StatusCode, value: &T) -> HttpResponse {
     match serde_json::to_string(value) {
         Ok(text) => json_text(status, text),
-        Err(error) => {
-            json_error(error);
-            HttpResponse::InternalServerError().finish()
-        }
+        Err(error) => json_error(error).respond(&new_transaction_id()),
     }
 }
 
@@ -133,13 +134,17 @@ pub fn challenge(response: &mut HttpResponse) {
     response.headers_mut().insert(WWW_AUTHENTICATE, BASIC);
 }
 
-/// Adds the headers common to all responses.
-pub fn finish(response: &mut HttpResponse, transaction: &TransactionId, under_api: bool) {
-    let headers = response.headers_mut();
+pub fn name_request(response: &mut HttpResponse, transaction: &TransactionId) {
     // A transaction id is made of letters and digits or came in a header.
     if let Ok(id) = HeaderValue::try_from(&*transaction.0) {
-        headers.insert(REQUEST_ID, id);
+        response.headers_mut().insert(REQUEST_ID, id);
     }
+}
+
+/// Adds the headers common to all responses except those of web actions.
+pub fn finish(response: &mut HttpResponse, transaction: &TransactionId, under_api: bool) {
+    name_request(response, transaction);
+    let headers = response.headers_mut();
     headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
     headers.insert(ACCESS_CONTROL_ALLOW_HEADERS, ALLOW_HEADERS);
     headers.insert(ACCESS_CONTROL_ALLOW_METHODS, if under_api { API_METHODS } else { ROOT_METHODS });

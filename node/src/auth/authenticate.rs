@@ -8,6 +8,7 @@ use base64::{
     engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig},
 };
 use protocol::{
+    EntityName,
     error::ErrorCode,
     identity::Identity,
     messages::{self, default_text},
@@ -105,6 +106,29 @@ impl Authenticator {
             Some(credential) if matches && key.chars().count() == KEY_LENGTH => Ok(credential.identity),
             _ => Err(self.refuse(source, &uuid, now_ms)),
         }
+    }
+
+    /// The caller of a web action, if the header holds a valid key. Credentials that cannot be a key may be meant for
+    /// the action itself, so they do not count as failed logins.
+    pub(crate) fn recognize(&self, header: &[u8], source: IpAddr, now_ms: u64) -> Option<Arc<Identity>> {
+        let (_, key) = decode(basic(header)?)?;
+        if key.chars().count() != KEY_LENGTH {
+            return None;
+        }
+        self.authenticate(Some(header), source, now_ms).ok()
+    }
+
+    /// The identity that the web actions of `namespace` run as: of the subjects that have the namespace and are not
+    /// blocked, the first by name.
+    ///
+    /// # Errors
+    /// [`AuthError::Unavailable`]
+    pub(crate) fn owner(&self, namespace: &EntityName) -> Result<Option<Arc<Identity>>, AuthError> {
+        self.directory.owner(namespace).map_err(|_| AuthError::Unavailable)
+    }
+
+    pub(crate) fn data_key(&self) -> &DataKey {
+        &self.key
     }
 
     /// `uuid:key` of `uuid`, for actions that are given their caller's key. `None`: deleted or blocked since.

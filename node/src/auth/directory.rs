@@ -1,14 +1,14 @@
 //! All credentials in memory.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeMap, HashMap, HashSet},
     ops::ControlFlow,
     sync::Arc,
 };
 
 use parking_lot::RwLock;
 use protocol::{
-    codec,
+    EntityName, codec,
     command::MetaKey,
     identity::{Identity, Subject},
 };
@@ -27,8 +27,10 @@ struct State {
     credentials: HashMap<Arc<str>, Credential>,
     /// Blocked subjects, by name: an accepted activation may carry a key that no longer exists.
     blocked: HashSet<Arc<str>>,
-    /// The uuids of each subject in `credentials`.
-    uuids: HashMap<Arc<str>, Vec<Arc<str>>>,
+    /// The identities of each subject in `credentials`.
+    identities: HashMap<Arc<str>, Vec<Arc<Identity>>>,
+    /// The identities in `credentials` by namespace and subject. Sorted, so that every node picks the same owner.
+    owners: HashMap<EntityName, BTreeMap<Arc<str>, Arc<Identity>>>,
     /// A reload failed: what is here may be wrong.
     unusable: bool,
 }
@@ -93,6 +95,14 @@ impl Directory {
         let state = self.state.read();
         if state.unusable { Err(DirectoryError) } else { Ok(state.credentials.get(uuid).cloned()) }
     }
+
+    pub(super) fn owner(&self, namespace: &EntityName) -> Result<Option<Arc<Identity>>, DirectoryError> {
+        let state = self.state.read();
+        if state.unusable {
+            return Err(DirectoryError);
+        }
+        Ok(state.owners.get(namespace).and_then(|subjects| subjects.values().next()).cloned())
+    }
 }
 
 impl State {
@@ -113,17 +123,24 @@ impl State {
         }
         for key in subject.namespaces {
             let uuid: Arc<str> = key.uuid.as_str().into();
-            let identity = Identity { subject: subject.subject.clone(), namespace: key.namespace, uuid: key.uuid };
-            let credential = Credential { identity: Arc::new(identity), mac: key.mac, sealed: key.sealed.into() };
-            self.credentials.insert(Arc::clone(&uuid), credential);
-            self.uuids.entry(Arc::clone(&name)).or_default().push(uuid);
+            let identity =
+                Arc::new(Identity { subject: subject.subject.clone(), namespace: key.namespace, uuid: key.uuid });
+            self.owners.entry(identity.namespace.clone()).or_default().insert(Arc::clone(&name), Arc::clone(&identity));
+            self.identities.entry(Arc::clone(&name)).or_default().push(Arc::clone(&identity));
+            self.credentials.insert(uuid, Credential { identity, mac: key.mac, sealed: key.sealed.into() });
         }
     }
 
     fn remove_subject(&mut self, name: &str) {
         self.blocked.remove(name);
-        for uuid in self.uuids.remove(name).unwrap_or_default() {
-            self.credentials.remove(&uuid);
+        for identity in self.identities.remove(name).unwrap_or_default() {
+            self.credentials.remove(identity.uuid.as_str());
+            if let Some(subjects) = self.owners.get_mut(&identity.namespace) {
+                subjects.remove(name);
+                if subjects.is_empty() {
+                    self.owners.remove(&identity.namespace);
+                }
+            }
         }
     }
 }

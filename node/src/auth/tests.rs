@@ -107,6 +107,43 @@ async fn a_new_users_key_works_at_once_and_after_a_restart() {
 }
 
 #[tokio::test]
+async fn a_namespace_is_owned_by_its_first_subject_that_is_not_blocked() {
+    let fixture = Fixture::new().await;
+    let owner = |fixture: &Fixture| fixture.authenticator.owner(&EntityName::new("team").unwrap()).unwrap();
+    let subject = |fixture: &Fixture| owner(fixture).map(|owner| owner.subject.clone());
+    assert_eq!(subject(&fixture), None);
+    for name in ["carol", "alice", "david"] {
+        fixture.create(name, Some("team")).await.unwrap();
+    }
+    assert_eq!(subject(&fixture).as_deref(), Some("alice"));
+    let fixture = fixture.reopened().await;
+    assert_eq!(subject(&fixture).as_deref(), Some("alice"), "the order of loading must not matter");
+
+    let replaced = fixture.users.create(&NewUser { revoke: true, ..new_user("alice", Some("team")) }).await.unwrap();
+    assert_eq!(owner(&fixture).unwrap().uuid, replaced.credentials.uuid);
+    fixture.users.set_blocked("alice", true).await.unwrap();
+    assert_eq!(subject(&fixture).as_deref(), Some("carol"));
+    fixture.users.delete("carol", Some("team")).await.unwrap();
+    assert_eq!(subject(&fixture).as_deref(), Some("david"));
+    fixture.users.delete("david", None).await.unwrap();
+    assert_eq!(subject(&fixture), None);
+}
+
+#[tokio::test]
+async fn on_web_requests_only_guesses_at_a_key_count_as_failed_logins() {
+    let fixture = Fixture::new().await;
+    let Credentials { uuid, key } = fixture.create("alice", None).await.unwrap().credentials;
+    let recognizes = |password: &str| {
+        let header = format!("Basic {}", STANDARD.encode(format!("{uuid}:{password}")));
+        fixture.authenticator.recognize(header.as_bytes(), HERE, 0).is_some()
+    };
+    assert!((0..20).all(|_| !recognizes("the action's own password")));
+    assert!(recognizes(&key));
+    assert!((0..20).all(|_| !recognizes(&"x".repeat(64))));
+    assert!(!recognizes(&key), "guessing must lock the uuid as it does on the REST API");
+}
+
+#[tokio::test]
 async fn what_is_no_login() {
     let fixture = Fixture::new().await;
     let Credentials { uuid, key } = fixture.create("alice", None).await.unwrap().credentials;

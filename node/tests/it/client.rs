@@ -118,10 +118,15 @@ impl Client {
         head
     }
 
+    pub fn connect(&self) -> TcpStream {
+        let stream = TcpStream::connect(self.addr).expect("the node listens");
+        stream.set_read_timeout(Some(Duration::from_secs(50))).expect("a timeout");
+        stream
+    }
+
     /// Sends bytes as they are and reads to the end.
     pub fn exchange(&self, request: &[u8]) -> Answer {
-        let mut stream = TcpStream::connect(self.addr).expect("the node listens");
-        stream.set_read_timeout(Some(Duration::from_secs(50))).expect("a timeout");
+        let mut stream = self.connect();
         // A refusal may come before all was sent; then the rest cannot be written, and the answer counts.
         let _ = stream.write_all(request);
         let mut bytes = Vec::new();

@@ -1,0 +1,232 @@
+//! Turns a web request into the action's arguments.
+
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, HashSet},
+};
+
+use actix_web::{HttpRequest, http::header::CONTENT_TYPE};
+use base64::{Engine, engine::general_purpose::STANDARD};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode, percent_encode};
+use protocol::{
+    identity::Identity,
+    json::{Members, ObjectError, ObjectWriter},
+};
+
+use super::{media::MediaType, target::Target};
+use crate::{
+    api::extract::header_members,
+    entities::{
+        arguments::{Arguments, ArgumentsError},
+        resolved::ResolvedAction,
+    },
+};
+
+const METHOD: &str = "__ow_method";
+const HEADERS: &str = "__ow_headers";
+const PATH: &str = "__ow_path";
+const USER: &str = "__ow_user";
+const QUERY: &str = "__ow_query";
+const BODY: &str = "__ow_body";
+/// The arguments that a caller cannot set.
+const RESERVED: [&str; 6] = [METHOD, HEADERS, PATH, USER, QUERY, BODY];
+
+/// The bytes that are escaped in `__ow_query`. A space is replaced by `+` afterwards.
+const QUERY_ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b' ')
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~')
+    .remove(b'!')
+    .remove(b'$')
+    .remove(b'\'')
+    .remove(b'(')
+    .remove(b')')
+    .remove(b'*')
+    .remove(b',')
+    .remove(b'/')
+    .remove(b':')
+    .remove(b'?')
+    .remove(b'@');
+
+/// What an action learns about a request.
+pub struct Input<'a> {
+    pub request: &'a HttpRequest,
+    /// The path after the action's name.
+    pub path: &'a str,
+    pub caller: Option<&'a Identity>,
+    pub body: &'a [u8],
+}
+
+/// The type of a request body.
+enum Content {
+    /// Neither a body nor a content type.
+    Absent,
+    Typed(MediaType),
+    /// A missing or invalid content type, treated as binary.
+    Unknown,
+}
+
+impl Input<'_> {
+    /// Merges, from lowest to highest precedence: stored parameters, the `__ow_` context, the query, the body.
+    ///
+    /// # Errors
+    /// Malformed JSON, or a reserved or final name in the query or body. Neither applies in raw mode.
+    pub fn arguments(&self, target: &Target) -> Result<Arguments, ArgumentsError> {
+        let content = match self.request.headers().get(CONTENT_TYPE) {
+            None if self.body.is_empty() => Content::Absent,
+            header => {
+                let media = header.and_then(|header| MediaType::parse(header.to_str().ok()?));
+                media.map_or(Content::Unknown, Content::Typed)
+            }
+        };
+        let mut payload = ObjectWriter::new(String::with_capacity(512 + self.body.len()));
+        self.write_context(&mut payload, &content);
+        if target.is_raw {
+            payload.string(QUERY, &normalized_query(self.request.query_string()));
+            self.write_body(&mut payload, &content);
+        } else {
+            self.write_parameters(&mut payload, &content, &target.action)?;
+        }
+        // `final` restricts only the caller's parameters, not the context.
+        target.action.arguments_unchecked(&payload.finish())
+    }
+
+    fn write_context(&self, payload: &mut ObjectWriter, content: &Content) {
+        payload.string(METHOD, &self.request.method().as_str().to_ascii_lowercase());
+        let mut headers = ObjectWriter::new(String::with_capacity(256));
+        for (name, value) in header_members(self.request.headers()) {
+            match content {
+                Content::Typed(media) if name == "content-type" => headers.string(name, &media.of_request()),
+                _ => headers.string(name, &value),
+            }
+        }
+        payload.raw(HEADERS, &headers.finish());
+        payload.string(PATH, self.path);
+        if let Some(caller) = self.caller {
+            payload.string(USER, caller.namespace.as_str());
+        }
+    }
+
+    /// Writes the query's parameters and the body's, or the body as `__ow_body` if it has none.
+    fn write_parameters(
+        &self,
+        payload: &mut ObjectWriter,
+        content: &Content,
+        action: &ResolvedAction,
+    ) -> Result<(), ArgumentsError> {
+        let mut fields = BTreeMap::new();
+        add_fields(&mut fields, self.request.query_string().as_bytes());
+        let mut members = None;
+        match content {
+            Content::Absent => {}
+            Content::Typed(media) if media.is_json() => members = self.write_json(payload)?,
+            Content::Typed(media) if media.is_form() => add_fields(&mut fields, self.body),
+            _ => self.write_body(payload, content),
+        }
+
+        let mut names: HashSet<&str> = members.iter().flat_map(Members::iter).map(|(name, _)| name).collect();
+        for (name, value) in &fields {
+            // A member of the JSON body replaces the query parameter of the same name.
+            if names.insert(name.as_str()) {
+                payload.string(name, value);
+            }
+        }
+        let overrides_final = action.is_final
+            && action.parameters.0.iter().any(|stored| !stored.value.is_null() && names.contains(&*stored.key));
+        if overrides_final || RESERVED.iter().any(|reserved| names.contains(reserved)) {
+            return Err(ArgumentsError::Final);
+        }
+        Ok(())
+    }
+
+    /// Writes and returns the members of a JSON object. Any other value is written as `__ow_body`, keeping its type.
+    fn write_json(&self, payload: &mut ObjectWriter) -> Result<Option<Members<'_>>, ObjectError> {
+        if self.body.is_empty() {
+            return Ok(None);
+        }
+        let text = std::str::from_utf8(self.body).map_err(<serde_json::Error as serde::de::Error>::custom)?;
+        match Members::parse(text) {
+            Ok(members) => {
+                payload.members_of(text);
+                Ok(Some(members))
+            }
+            Err(ObjectError::NotAnObject) => {
+                payload.raw(BODY, text.trim());
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Writes `__ow_body` as a string: text as it is, everything else in base64.
+    fn write_body(&self, payload: &mut ObjectWriter, content: &Content) {
+        match content {
+            // OpenWhisk encodes `application/json` too, for compatibility with its early releases.
+            Content::Typed(media) if media.is_text() && !media.is_plain_json() => {
+                payload.string(BODY, &String::from_utf8_lossy(self.body));
+            }
+            _ => {
+                let json = payload.value(BODY);
+                json.push('"');
+                STANDARD.encode_string(self.body, json);
+                json.push('"');
+            }
+        }
+    }
+}
+
+/// Adds the fields of a query or form. The last of a repeated name wins.
+fn add_fields(fields: &mut BTreeMap<String, String>, encoded: &[u8]) {
+    let text = |encoded: &[u8]| String::from_utf8_lossy(&decoded(encoded)).into_owned();
+    for (name, value) in pairs(encoded) {
+        fields.insert(text(name), text(value.unwrap_or_default()));
+    }
+}
+
+/// The query with uniform escapes, as OpenWhisk's HTTP library renders it.
+fn normalized_query(query: &str) -> String {
+    let recoded = |encoded: &[u8]| percent_encode(&decoded(encoded), QUERY_ESCAPED).to_string().replace(' ', "+");
+    let rendered = pairs(query.as_bytes()).map(|(name, value)| match value {
+        Some(value) => format!("{}={}", recoded(name), recoded(value)),
+        None => recoded(name),
+    });
+    rendered.collect::<Vec<_>>().join("&")
+}
+
+/// The undecoded names and values of a query or form. A name without `=` has no value.
+fn pairs(encoded: &[u8]) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+    encoded.split(|byte| *byte == b'&').filter(|pair| !pair.is_empty()).map(|pair| match memchr::memchr(b'=', pair) {
+        Some(at) => (&pair[..at], Some(&pair[at + 1..])),
+        None => (pair, None),
+    })
+}
+
+/// Decodes `+` and percent escapes. Malformed escapes stay as they are.
+fn decoded(encoded: &[u8]) -> Cow<'_, [u8]> {
+    if !encoded.contains(&b'+') {
+        return percent_decode(encoded).into();
+    }
+    let spaced: Vec<u8> = encoded.iter().map(|&byte| if byte == b'+' { b' ' } else { byte }).collect();
+    Cow::Owned(percent_decode(&spaced).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fields_are_decoded_and_the_last_wins() {
+        let mut fields = BTreeMap::new();
+        add_fields(&mut fields, b"a=1&&b=x+y%2B%C3%A4&a=2=3&c&d=%zz%FF&%65=");
+        let expected = [("a", "2=3"), ("b", "x y+ä"), ("c", ""), ("d", "%zz\u{fffd}"), ("e", "")];
+        assert_eq!(fields, BTreeMap::from(expected.map(|(name, value)| (name.to_owned(), value.to_owned()))));
+    }
+
+    #[test]
+    fn a_raw_query_keeps_its_meaning_and_order() {
+        assert_eq!(normalized_query(""), "");
+        assert_eq!(normalized_query("b=x%20y&a=%41%2b%26/&b&c=&d=%ff%"), "b=x+y&a=A%2B%26/&b&c=&d=%FF%25");
+    }
+}

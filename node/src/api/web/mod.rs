@@ -1,0 +1,255 @@
+//! Web actions: `/api/v1/web/{namespace}/{package or default}/{action}[.extension][/path]`, callable without a key.
+//!
+//! [`answer`] runs the checks in OpenWhisk's order, which decides the status when several fail.
+//!
+//! - `url`: the action's name and the extension.
+//! - `target`: the owner, the action and its web annotations.
+//! - `input`: the request as the action's arguments.
+//! - `output`, `http_result`: the action's result as a response.
+//! - `media`, `pretty`: media types with content negotiation, and indented JSON.
+//!
+//! Source: apache/openwhisk `WebActions.scala`, `docs/webactions.md`.
+
+mod http_result;
+mod input;
+mod media;
+mod output;
+mod pretty;
+mod target;
+mod url;
+
+use std::{sync::Arc, time::Duration};
+
+use actix_web::{
+    HttpRequest, HttpResponse,
+    body::MessageBody,
+    http::{
+        Method, StatusCode,
+        header::{
+            ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
+            ACCESS_CONTROL_REQUEST_HEADERS, ALLOW, AUTHORIZATION, CONTENT_LENGTH, HeaderValue, TRANSFER_ENCODING,
+            WWW_AUTHENTICATE,
+        },
+    },
+};
+use protocol::{
+    Activation, ByteSize, ErrorCode, TransactionId, error::ErrorBody, identity::Identity, level::Feature, messages,
+};
+
+use self::{
+    input::Input,
+    target::Target,
+    url::{Extension, WebUrl},
+};
+use super::{
+    AppState,
+    body::{Body, ReadBody},
+    error::ApiError,
+    extract, respond,
+};
+use crate::{
+    entities::arguments::{Arguments, ArgumentsError},
+    invoke::{Invocation, InvokeError, Invoked},
+    throttle::Permit,
+};
+
+/// After this long the caller gets 202, and the activation continues.
+const MAX_WAIT: Duration = Duration::from_secs(60);
+/// The methods that reach an action, in the order that OpenWhisk lists them.
+const METHODS: &str = "OPTIONS, GET, DELETE, POST, PUT, HEAD, PATCH";
+const NOT_READY: &str = "Response not yet ready.";
+
+/// Handles a web request. `path` is the undecoded path after `/api/v1/web/`.
+///
+/// The action's response · 200 preflight · 202 still running · 400 bad request, action failure or invalid result ·
+/// 401 `require-whisk-auth` · 403 private provider · 404 missing or not exported · 405 · 406 · 413 · 429 · 503.
+pub async fn answer(
+    request: &HttpRequest,
+    path: &str,
+    body: &mut Body,
+    state: &AppState,
+    transaction: &TransactionId,
+    received_ms: u64,
+) -> HttpResponse {
+    let call = WebCall { request, state, transaction, received_ms };
+    let mut response = call.serve(path, body).await.unwrap_or_else(|error| call.refusal(&error));
+    respond::name_request(&mut response, transaction);
+    response
+}
+
+/// A web request without its body. Errors that its methods return are sent without CORS headers.
+struct WebCall<'a> {
+    request: &'a HttpRequest,
+    state: &'a AppState,
+    transaction: &'a TransactionId,
+    received_ms: u64,
+}
+
+impl WebCall<'_> {
+    async fn serve(&self, path: &str, body: &mut Body) -> Result<HttpResponse, ApiError> {
+        if self.state.serving.is_draining() {
+            return Err(ApiError::unavailable(messages::NODE_STOPS));
+        }
+        let freshness = self.state.groups.fresh(self.state.isolated_serving).await?;
+        self.state.groups.require(Feature::WebActions)?;
+        let url = WebUrl::parse(path).ok_or_else(ApiError::no_route)?;
+        if !METHODS.split(", ").any(|method| method == self.request.method().as_str()) {
+            return Ok(self.method_not_allowed());
+        }
+        let mut response = self.call(&url, body).await?;
+        respond::mark_if_stale(&mut response, freshness);
+        Ok(response)
+    }
+
+    async fn call(&self, url: &WebUrl<'_>, body: &mut Body) -> Result<HttpResponse, ApiError> {
+        let target = Target::find(self.state, &url.action).await?;
+        let mut permit = self.state.invoker.throttle().admit_invocation(&target.owner).await?;
+        let response = self.call_admitted(url, &target, body, &mut permit).await;
+        // Still here if the request ended before the invocation.
+        if let Some(permit) = permit {
+            permit.release();
+        }
+        response
+    }
+
+    async fn call_admitted(
+        &self,
+        url: &WebUrl<'_>,
+        target: &Target,
+        body: &mut Body,
+        permit: &mut Option<Permit>,
+    ) -> Result<HttpResponse, ApiError> {
+        let limit = self.state.entities.limits(&target.owner.namespace).await?.sizes.payload;
+        body.check_declared(limit)?;
+
+        let is_options = self.request.method() == Method::OPTIONS;
+        if is_options && !target.has_custom_options {
+            return Ok(self.with_cors(target, HttpResponse::new(StatusCode::OK)));
+        }
+        let caller = self.caller();
+        // Browsers send no credentials with a preflight.
+        if !is_options && !target.admits(self.request.headers(), caller.as_deref()) {
+            return Ok(self.with_cors(target, self.refusal(&ApiError::default_of(ErrorCode::Unauthenticated))));
+        }
+
+        let content = self.read(body, &target.owner, limit).await?;
+        let input = Input {
+            request: self.request,
+            path: url.rest,
+            caller: caller.as_deref(),
+            body: content.as_ref().map_or(&[], |content| &content.bytes[..]),
+        };
+        let arguments = input.arguments(target);
+        // Free the body now: the call may wait for a minute.
+        drop(content);
+        let response = match arguments {
+            Ok(arguments) => match self.invoke(target, arguments, permit).await {
+                Ok(Invoked::Done(record)) => self.result(&record, url.extension)?,
+                Ok(Invoked::Accepted(id)) => {
+                    let mut response = indented(self.error_shaped(StatusCode::ACCEPTED, NOT_READY));
+                    respond::name_activation(&mut response, &id);
+                    response
+                }
+                Err(error) => self.refusal(&error),
+            },
+            // OpenWhisk's HTTP library sends this error, and it does not indent.
+            Err(error @ ArgumentsError::Malformed(_)) => ApiError::from(error).respond(self.transaction),
+            Err(error) => self.refusal(&error.into()),
+        };
+        Ok(self.with_cors(target, response))
+    }
+
+    /// The identity of a valid key. Other credentials are no error: the request is then anonymous.
+    fn caller(&self) -> Option<Arc<Identity>> {
+        let header = self.request.headers().get(AUTHORIZATION)?;
+        self.state.keys.recognize(header.as_bytes(), extract::source(self.request), self.received_ms)
+    }
+
+    async fn read(&self, body: &mut Body, owner: &Identity, limit: ByteSize) -> Result<Option<ReadBody>, ApiError> {
+        // For `Upgrade: websocket`, actix-http presents the rest of the connection as a body that never ends.
+        let headers = self.request.headers();
+        if !headers.contains_key(CONTENT_LENGTH) && !headers.contains_key(TRANSFER_ENCODING) {
+            return Ok(None);
+        }
+        body.bytes(&owner.namespace, limit).await.map(Some)
+    }
+
+    async fn invoke(
+        &self,
+        target: &Target,
+        arguments: Arguments,
+        permit: &mut Option<Permit>,
+    ) -> Result<Invoked, ApiError> {
+        let kind = target.action.action.exec.kind();
+        if self.state.entities.kinds().is_deprecated(kind) {
+            return Err(ApiError::bad_request(messages::runtime_deprecated(kind)));
+        }
+        let invocation = Invocation {
+            identity: target.owner.clone(),
+            action: target.action.clone(),
+            arguments: arguments.run,
+            init_env: arguments.init_env,
+            blocking: Some(MAX_WAIT),
+            transaction_id: self.transaction.clone(),
+            received_ms: self.received_ms,
+            extra_logging: extract::extra_logging(self.request),
+        };
+        self.state.invoker.invoke_admitted(invocation, permit.take()).await.map_err(|error| match error {
+            InvokeError::Overloaded => ApiError::default_of(ErrorCode::Unavailable),
+            error => error.into(),
+        })
+    }
+
+    /// The response for a finished activation.
+    ///
+    /// # Errors
+    /// 406 if the client does not accept its content type.
+    fn result(&self, record: &Activation, extension: Extension) -> Result<HttpResponse, ApiError> {
+        let mut response = match output::transcode(&record.response, extension) {
+            Ok(reply) => reply.negotiate(self.request.headers())?,
+            Err(error) => self.refusal(&error.into()),
+        };
+        respond::name_activation(&mut response, &record.activation_id);
+        Ok(response)
+    }
+
+    /// Adds the default CORS headers, beside any that the action set, unless the action handles CORS itself.
+    fn with_cors(&self, target: &Target, mut response: HttpResponse) -> HttpResponse {
+        if target.has_custom_options {
+            return response;
+        }
+        let headers = response.headers_mut();
+        headers.append(ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
+        headers.append(ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static(METHODS));
+        let requested = self.request.headers().get(ACCESS_CONTROL_REQUEST_HEADERS);
+        headers.append(ACCESS_CONTROL_ALLOW_HEADERS, requested.cloned().unwrap_or(respond::ALLOW_HEADERS));
+        response
+    }
+
+    /// `error` as OpenWhisk's web routes send it: indented except for a 406, and never prompting for a login.
+    fn refusal(&self, error: &ApiError) -> HttpResponse {
+        let mut response = error.respond(self.transaction);
+        response.headers_mut().remove(WWW_AUTHENTICATE);
+        if response.status() == StatusCode::NOT_ACCEPTABLE { response } else { indented(response) }
+    }
+
+    fn method_not_allowed(&self) -> HttpResponse {
+        let text = format!("HTTP method not allowed, supported methods: {METHODS}");
+        let mut response = self.error_shaped(StatusCode::METHOD_NOT_ALLOWED, &text);
+        response.headers_mut().insert(ALLOW, HeaderValue::from_static(METHODS));
+        response
+    }
+
+    /// An error body under a status that has no [`ErrorCode`].
+    fn error_shaped(&self, status: StatusCode, text: &str) -> HttpResponse {
+        respond::json(status, &ErrorBody { error: text, code: self.transaction })
+    }
+}
+
+/// Indents the body of a JSON response.
+fn indented(response: HttpResponse) -> HttpResponse {
+    response.map_body(|_, body| match body.try_into_bytes() {
+        Ok(json) => pretty::pretty(&String::from_utf8_lossy(&json)).boxed(),
+        Err(stream) => stream,
+    })
+}

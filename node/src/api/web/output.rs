@@ -1,0 +1,157 @@
+//! Turns an activation's result into a response, according to the URL's extension.
+
+use std::borrow::Cow;
+
+use actix_web::{
+    HttpResponse,
+    http::{
+        StatusCode,
+        header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue},
+    },
+    web::Bytes,
+};
+use protocol::{ActivationStatus, ErrorCode, activation::Response, json::Members};
+
+use super::{http_result, media, pretty::pretty, url::Extension};
+use crate::api::error::ApiError;
+
+pub const JSON: &str = "application/json";
+pub const HTML: &str = "text/html; charset=UTF-8";
+const TEXT: &str = "text/plain; charset=UTF-8";
+const SVG: &str = "image/svg+xml";
+
+/// An action's response, before content negotiation.
+#[derive(Debug)]
+pub struct Reply {
+    pub status: StatusCode,
+    pub headers: Vec<(HeaderName, HeaderValue)>,
+    pub entity: Option<Entity>,
+}
+
+/// A body with its content type.
+#[derive(Debug)]
+pub struct Entity {
+    pub content_type: Cow<'static, str>,
+    pub body: Bytes,
+}
+
+/// Why a result cannot be sent. The texts are OpenWhisk's, and reveal nothing of the result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum OutputError {
+    #[error("There was an error processing your request.")]
+    ActionFailed,
+    #[error("Response does not include requested property.")]
+    MissingProperty,
+    /// The result does not have the form that this media type needs.
+    #[error("Response is not valid '{0}'.")]
+    Invalid(&'static str),
+    #[error("Response type in header did not match generated content type.")]
+    TypeMismatch,
+    #[error("Response did not specify a known content-type.")]
+    UnknownType,
+}
+
+impl From<OutputError> for ApiError {
+    fn from(error: OutputError) -> Self {
+        let code = if error == OutputError::MissingProperty { ErrorCode::NotFound } else { ErrorCode::BadRequest };
+        Self::new(code, error.to_string())
+    }
+}
+
+/// Transcodes the result, or the value of `error` for an application error.
+///
+/// # Errors
+/// [`OutputError`]
+pub fn transcode(response: &Response, extension: Extension) -> Result<Reply, OutputError> {
+    let result = response.result.as_ref().map_or("{}", |result| result.as_str().trim());
+    let value = match response.status {
+        ActivationStatus::Success => result,
+        ActivationStatus::ApplicationError => {
+            let error = Members::parse(result).ok().and_then(|members| members.get("error"));
+            error.ok_or(OutputError::MissingProperty)?.get()
+        }
+        ActivationStatus::DeveloperError | ActivationStatus::WhiskError => return Err(OutputError::ActionFailed),
+    };
+    let (content_type, body) = match extension {
+        Extension::Http => return http_result::transcode(value),
+        Extension::Json if value.starts_with(['{', '[']) => (JSON, pretty(value)),
+        Extension::Json => return Err(OutputError::Invalid(JSON)),
+        Extension::Html => (HTML, content(value, "html").and_then(string).ok_or(OutputError::Invalid("text/html"))?),
+        Extension::Svg => (SVG, content(value, "svg").and_then(string).ok_or(OutputError::Invalid(SVG))?),
+        Extension::Text => {
+            let text = content(value, "text").ok_or(OutputError::MissingProperty)?;
+            (TEXT, string(text).unwrap_or_else(|| pretty(text)))
+        }
+    };
+    let entity = Entity { content_type: content_type.into(), body: body.into() };
+    Ok(Reply { status: StatusCode::OK, headers: Vec::new(), entity: Some(entity) })
+}
+
+/// An object's `body`, or else its member `fallback`. Any other value is its own content.
+fn content<'a>(json: &'a str, fallback: &str) -> Option<&'a str> {
+    if !json.starts_with('{') {
+        return Some(json);
+    }
+    let members = Members::parse(json).ok()?;
+    members.get("body").or_else(|| members.get(fallback)).map(|value| value.get())
+}
+
+/// The text of a JSON string; `None` for other values.
+pub fn string(json: &str) -> Option<String> {
+    if !json.starts_with('"') {
+        return None;
+    }
+    // Decoded as bytes because JavaScript can emit unpaired surrogates, which a `String` rejects.
+    let bytes: Vec<u8> = serde_json::from_str::<Bytes>(json).ok()?.into();
+    Some(String::from_utf8(bytes).unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned()))
+}
+
+impl Reply {
+    /// The response for a request with the headers `request`. Errors and empty bodies are sent whatever it accepts.
+    ///
+    /// # Errors
+    /// 406
+    pub fn negotiate(self, request: &HeaderMap) -> Result<HttpResponse, ApiError> {
+        let mut response = HttpResponse::new(self.status);
+        for (name, value) in self.headers {
+            response.headers_mut().append(name, value);
+        }
+        let Some(Entity { content_type, body }) = self.entity else { return Ok(response) };
+        if self.status.as_u16() < 400 && !body.is_empty() && !media::is_accepted(request, &content_type) {
+            let text = format!("Resource representation is only available with these types:\n{content_type}");
+            return Err(ApiError::new(ErrorCode::NotAcceptable, text));
+        }
+        let content_type = HeaderValue::from_bytes(content_type.as_bytes()).map_err(|_| OutputError::UnknownType)?;
+        response.headers_mut().insert(CONTENT_TYPE, content_type);
+        Ok(response.set_body(body).map_into_boxed_body())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::RawJson;
+
+    use super::*;
+
+    fn body(status: ActivationStatus, result: &str, extension: Extension) -> Result<Bytes, OutputError> {
+        let response = Response { status, result: Some(RawJson::checked(result)), size: None };
+        transcode(&response, extension).map(|reply| reply.entity.unwrap().body)
+    }
+
+    #[test]
+    fn platform_failures_and_errors_without_a_value_reveal_nothing() {
+        let result = r#"{"body":"secret"}"#;
+        assert_eq!(body(ActivationStatus::WhiskError, result, Extension::Text), Err(OutputError::ActionFailed));
+        assert_eq!(
+            body(ActivationStatus::ApplicationError, result, Extension::Text),
+            Err(OutputError::MissingProperty)
+        );
+    }
+
+    #[test]
+    fn an_unpaired_surrogate_is_replaced() {
+        let text = body(ActivationStatus::Success, r#"{"text":"a\ud83d \ud83d\ude00"}"#, Extension::Text).unwrap();
+        let text = std::str::from_utf8(&text).unwrap();
+        assert!(text.starts_with("a\u{fffd}") && text.ends_with(" 😀"), "{text}");
+    }
+}
