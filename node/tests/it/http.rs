@@ -23,6 +23,18 @@ pub const ROUTES: &[(&str, &str, bool)] = &[
     ("GET", "packages/p", true),
     ("PUT", "packages/p", true),
     ("DELETE", "packages/p", true),
+    ("GET", "triggers", true),
+    ("GET", "triggers/", true),
+    ("GET", "triggers/t", true),
+    ("PUT", "triggers/t", true),
+    ("POST", "triggers/t", true),
+    ("DELETE", "triggers/t", true),
+    ("GET", "rules", true),
+    ("GET", "rules/", true),
+    ("GET", "rules/r", true),
+    ("PUT", "rules/r", true),
+    ("POST", "rules/r", true),
+    ("DELETE", "rules/r", true),
     ("GET", "activations", true),
     ("GET", "activations/", true),
     ("GET", "activations/0123456789abcdef0123456789abcdef", true),
@@ -47,7 +59,7 @@ fn every_route_wants_its_owner() {
             let named = named.trim_end_matches("/logs").trim_end_matches("/result");
             // A list names the namespace, a package's actions the package, if they are only to be read.
             let resource = match (*method, named) {
-                (_, "/actions" | "/activations" | "/limits") => "it-owner".to_owned(),
+                (_, "/actions" | "/triggers" | "/rules" | "/activations" | "/limits") => "it-owner".to_owned(),
                 ("GET" | "POST", "/actions/p" | "/actions/p/a") => "it-owner/p".to_owned(),
                 (_, named) => {
                     format!("it-owner{}", named.splitn(3, '/').nth(2).map_or(String::new(), |n| format!("/{n}")))
@@ -108,11 +120,14 @@ fn what_is_not_there_is_404_and_never_405() {
         ("PUT", "packages//"),
         ("GET", "/api/v2/namespaces"),
         ("GET", "/api/v11"),
-        // Not in this build, and nothing pretends that it were.
-        ("GET", "triggers"),
-        ("POST", "triggers/t"),
-        ("PUT", "rules/r"),
-        ("GET", "/api/v1/web/guest/default/a.json"),
+        ("POST", "triggers"),
+        ("PATCH", "triggers/t"),
+        ("GET", "triggers/p/t"),
+        ("PUT", "rules/"),
+        ("GET", "rules/r/"),
+        ("GET", "/api/v1/web"),
+        ("GET", "/api/v1/web/guest/default"),
+        ("POST", "/invokers"),
     ] {
         let answer = user.send(method, path, &[("Content-Type", "application/json")], Some(b"{}"));
         if method == "HEAD" {

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::{anonymous, http::ROUTES, user};
 
 const NAMESPACE: &str = "/api/v1/namespaces/{namespace}/";
+const WEB_ACTION: &str = "/api/v1/web/{webNamespace}/{webPackage}/{webAction}";
 const NO_ROUTE: &str = "The requested resource could not be found.";
 const METHODS: [&str; 6] = ["get", "put", "post", "delete", "patch", "head"];
 
@@ -31,6 +32,8 @@ fn template(path: &str) -> String {
         ["actions", "p", ""] => "actions/{packageName}/".to_owned(),
         ["actions", "p", _] => "actions/{packageName}/{actionName}".to_owned(),
         ["actions", "a"] => "actions/{actionName}".to_owned(),
+        ["triggers", "t"] => "triggers/{triggerName}".to_owned(),
+        ["rules", "r"] => "rules/{ruleName}".to_owned(),
         ["packages", "p"] => "packages/{packageName}".to_owned(),
         ["activations", id, ref part @ ..] if id.len() == 32 => {
             let part = part.iter().filter(|part| !part.is_empty()).map(|part| format!("/{part}"));
@@ -68,14 +71,19 @@ fn it_has_every_route_and_no_other() {
     // What is answered decides: each path with each method, and with something more or less behind it.
     let user = user("it-openapi");
     let id = "0123456789abcdef0123456789abcdef";
+    let exported = json!([{"key": "web-export", "value": true}]);
+    user.action("w", &json!({"exec": {"kind": "nodejs:20", "code": "echo"}, "annotations": exported}));
     let concrete = |path: &str| {
+        let path = path.replace("{webNamespace}", "it-openapi").replace("{webPackage}", "default");
+        let path = path.replace("{webAction}", "w").replace("{webPath}", "x");
+        let path = path.replace("{triggerName}", "t").replace("{ruleName}", "r");
         let path = path.replace("{namespace}", "_").replace("{activationId}", id).replace("{entityName}", "x");
         path.replace("{packageName}", "p").replace("{actionName}", "a")
     };
     let slash_allowed = |path: &str| {
         let last = path.rsplit('/').next().unwrap_or_default();
-        ["actions", "packages", "activations", "limits", "namespaces", "v1", "api-docs", "{activationId}"]
-            .contains(&last)
+        let collections = ["actions", "packages", "triggers", "rules", "activations", "namespaces"];
+        collections.contains(&last) || ["limits", "v1", "api-docs", "{activationId}"].contains(&last)
     };
     let paths: BTreeSet<&String> = documented.iter().map(|(_, path)| path).collect();
     // In a path a name is a name, whatever the document calls it.
@@ -93,7 +101,8 @@ fn it_has_every_route_and_no_other() {
             for method in METHODS {
                 let is = |path: &str| unnamed_operations.contains(&(method, unnamed(path)));
                 let slashless = variant.strip_suffix('/').filter(|path| slash_allowed(path)).unwrap_or(&variant);
-                let expected = is(&variant) || is(slashless);
+                // `{webPath}` stands for any number of segments.
+                let expected = is(&variant) || is(slashless) || variant.starts_with(WEB_ACTION) && is(WEB_ACTION);
                 // An empty name is none, whatever stands before it.
                 let path = concrete(&variant);
                 if path.contains("//") || path.is_empty() {
@@ -130,10 +139,16 @@ fn its_references_and_names_are_sound() {
         assert!(ids.insert(item[&method]["operationId"].as_str().unwrap()), "{method} {path}");
         let named: Vec<&str> = path.split('{').skip(1).filter_map(|rest| rest.split('}').next()).collect();
         let declared = item["parameters"].as_array().map_or(&[][..], Vec::as_slice);
-        let declared: Vec<&str> =
-            declared.iter().map(|parameter| parameter["$ref"].as_str().unwrap().rsplit('/').next().unwrap()).collect();
+        let declared = declared.iter().map(|parameter| resolved(&document, parameter));
+        let in_path = declared.filter(|parameter| parameter["in"] == "path");
+        let declared: Vec<&str> = in_path.map(|parameter| parameter["name"].as_str().unwrap()).collect();
         assert_eq!(named, declared, "{path}");
     }
+}
+
+/// The target of `value` if it is a reference, otherwise itself.
+fn resolved<'a>(document: &'a Value, value: &'a Value) -> &'a Value {
+    value["$ref"].as_str().map_or(value, |reference| document.pointer(reference.trim_start_matches('#')).unwrap())
 }
 
 fn visit(value: &Value, seen: &mut impl FnMut(&Value)) {
@@ -154,9 +169,9 @@ fn answers_are_of_its_forms() {
         let path = entry.unwrap().path();
         let name = path.file_stem().unwrap().to_str().unwrap();
         let (schema, is_list) = match name {
-            "action" | "action_updated" | "action_through_binding" => ("Action", false),
+            "action" | "action_updated" | "action_through_binding" | "sequence" => ("Action", false),
             "actions" => ("ActionSummary", true),
-            "activation" | "activation_blocking" => ("Activation", false),
+            "activation" | "activation_blocking" | "sequence_activation" => ("Activation", false),
             "activations" => ("ActivationSummary", true),
             "api" => ("ApiInfo", false),
             "binding" | "package" => ("Package", false),
@@ -164,8 +179,14 @@ fn answers_are_of_its_forms() {
             "bindings" | "packages" => ("PackageSummary", true),
             "limits" | "limits_own" => ("NamespaceLimits", false),
             "root" => ("Root", false),
+            "rule" => ("Rule", false),
+            "rules" => ("RuleSummary", true),
+            "trigger" => ("Trigger", false),
+            "triggers" => ("TriggerSummary", true),
             // No whole answer.
             "activation_beyond_limits" => continue,
+            // Its log lines are stored decoded. The next test checks a trigger's record as it is sent.
+            "trigger_activation" => continue,
             other => panic!("which form has {other}.json?"),
         };
         let body: Value = serde_json::from_str(&std::fs::read_to_string(&path).unwrap()).unwrap();
@@ -182,6 +203,60 @@ fn answers_are_of_its_forms() {
     }
     let refusal = user("it-refusal").get("actions/none").json();
     fits(&document, &json!({"$ref": "#/components/schemas/Error"}), &refusal).unwrap();
+}
+
+#[test]
+fn triggers_rules_sequences_and_invokers_answer_as_documented() {
+    let (document, user) = (document(), user("it-documented"));
+    // Sends a request, and checks the request body, the status and the response body against the operation.
+    let call = |method: &str, path: &str, body: Option<Value>, status: u16| {
+        let text = body.as_ref().map(Value::to_string);
+        let headers = [("Content-Type", "application/json")];
+        let answer = user.send(&method.to_uppercase(), path, &headers, text.as_ref().map(String::as_bytes));
+        assert_eq!(answer.status, status, "{method} {path}: {answer:?}");
+        let path = path.split('?').next().unwrap();
+        let operation =
+            &document["paths"][if path.starts_with('/') { path.to_owned() } else { template(path) }][method];
+        let check = |described: &Value, value: &Value| {
+            let schema = &described["content"]["application/json"]["schema"];
+            assert!(schema.is_object(), "{method} {path} has no schema for {value}");
+            fits(&document, schema, value).unwrap_or_else(|fault| panic!("{method} {path}: {fault}"));
+        };
+        body.inspect(|body| check(&operation["requestBody"], body));
+        let response = resolved(&document, &operation["responses"][status.to_string()]);
+        assert!(response.is_object(), "{method} {path} does not document {status}");
+        if answer.header("content-type").as_deref() == Some("application/json") {
+            check(response, &answer.json());
+        }
+        answer
+    };
+
+    user.action("step", &json!({"exec": {"kind": "nodejs:20", "code": "echo"}}));
+    call("put", "actions/a", Some(json!({"exec": {"kind": "sequence", "components": ["/_/step"]}})), 200);
+    call("get", "actions/a", None, 200);
+    call("put", "triggers/t", Some(json!({"parameters": [{"key": "k", "value": 1}]})), 200);
+    call("post", "triggers/t", Some(json!({})), 204);
+    call("put", "rules/r", Some(json!({"trigger": "/_/t", "action": "/_/a"})), 200);
+    let ran = call("post", "actions/a?blocking=true", Some(json!({})), 200).json();
+    let fired = call("post", "triggers/t", Some(json!({"x": 1})), 202).json();
+    for id in [&ran["activationId"], &ran["logs"][0], &fired["activationId"]] {
+        let id = id.as_str().unwrap();
+        user.record(id);
+        call("get", &format!("activations/{id}"), None, 200);
+    }
+    call("post", "rules/r", Some(json!({"status": "inactive"})), 200);
+    for list in ["actions", "triggers", "rules", "activations"] {
+        assert_ne!(call("get", list, None, 200).json(), json!([]), "{list}");
+        call("get", &format!("{list}?count=true"), None, 200);
+    }
+    for entity in ["rules/r", "triggers/t"] {
+        call("get", entity, None, 200);
+        call("delete", entity, None, 200);
+        call("get", entity, None, 404);
+    }
+    for path in ["/invokers", "/invokers/healthy/count", "/invokers/ready"] {
+        call("get", path, None, 200);
+    }
 }
 
 /// Does `value` have the form `schema`? As much of JSON Schema as the document uses, but for patterns.
@@ -205,10 +280,10 @@ fn fits(document: &Value, schema: &Value, value: &Value) -> Result<(), String> {
     }
     let is = |kind: &str| match kind {
         "object" => value.is_object(),
-        "array" => value.is_array(),
         "string" => value.is_string(),
         "boolean" => value.is_boolean(),
         // As golden files write what differs.
+        "array" => value.is_array() || value == "<ids>",
         "integer" => value.is_u64() || value == "<number>",
         other => panic!("no type {other}"),
     };
