@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use protocol::messages;
+use protocol::{ErrorCode, messages};
 use serde_json::Value;
 
 #[derive(Debug, Clone)]
@@ -36,7 +36,9 @@ pub fn parse(mut bytes: &[u8]) -> Result<Vec<Answer>, String> {
             bytes = rest;
             continue;
         }
-        let (body, used) = if headers.get("transfer-encoding").is_some_and(|value| value == "chunked") {
+        let (body, used) = if [204, 304].contains(&status) {
+            (Vec::new(), 0)
+        } else if headers.get("transfer-encoding").is_some_and(|value| value == "chunked") {
             chunks(rest).ok_or_else(|| format!("broken chunks: {}", text()))?
         } else {
             let length = headers.get("content-length").and_then(|length| length.parse().ok());
@@ -44,8 +46,11 @@ pub fn parse(mut bytes: &[u8]) -> Result<Vec<Answer>, String> {
             let body = rest.get(..length).ok_or_else(|| format!("half a body: {}", text()))?;
             (body.to_vec(), length)
         };
-        let body = String::from_utf8(body).map_err(|_| format!("not UTF-8: {}", text()))?;
-        answers.push(Answer { status, headers, body });
+        let answer = Answer { status, headers, body: String::from_utf8_lossy(&body).into_owned() };
+        if answer.body.as_bytes() != body && !answer.is_of_web_action() {
+            return Err(format!("not UTF-8: {}", text()));
+        }
+        answers.push(answer);
         bytes = &rest[used..];
     }
     Ok(answers)
@@ -67,7 +72,8 @@ fn chunks(bytes: &[u8]) -> Option<(Vec<u8>, usize)> {
 }
 
 /// Why the node may be unable to serve a request that it would serve at another time.
-const REASONS: [&str; 7] = [
+const REASONS: [&str; 8] = [
+    messages::default_text(ErrorCode::Unavailable),
     "System is overloaded, try again later.",
     "The server is handling too many large requests at once. Try again later.",
     "The body of the request took too long to arrive.",
@@ -88,6 +94,12 @@ impl Answer {
         self.header("connection").is_some_and(|value| value.eq_ignore_ascii_case("close"))
     }
 
+    /// True if a web action ran, and so chose the status and the body. Only web routes allow `PATCH`.
+    fn is_of_web_action(&self) -> bool {
+        self.header("x-openwhisk-activation-id").is_some()
+            && self.header("access-control-allow-methods").is_some_and(|methods| methods.ends_with("PATCH"))
+    }
+
     /// What holds for every answer.
     ///
     /// # Errors
@@ -95,6 +107,9 @@ impl Answer {
     pub fn check(&self) -> Result<(), String> {
         let wrong = |what: &str| Err(format!("{what}: {self:?}"));
         let Some(request_id) = self.header("x-request-id") else { return wrong("no X-Request-ID") };
+        if self.is_of_web_action() {
+            return if (200..600).contains(&self.status) { Ok(()) } else { wrong("not a final status") };
+        }
         let is_json = self.header("content-type") == Some("application/json");
         let json: Option<Value> = serde_json::from_str(&self.body).ok();
         // Deeper than a value can be is JSON too.
@@ -103,7 +118,7 @@ impl Answer {
         }
         let of_activation = self.header("x-openwhisk-activation-id").is_some();
         match self.status {
-            200 => return Ok(()),
+            200 | 204 => return Ok(()),
             202 if of_activation => return Ok(()),
             // What the action did is the action's fault, and says so.
             502 if of_activation => {

@@ -3,10 +3,13 @@
 //!
 //! Containers are simulated, so that thousands of requests take seconds, and actions can misbehave in every way.
 
+mod aimed;
 mod answers;
 mod endless;
+mod flows;
 mod requests;
 mod slow_clients;
+mod web;
 
 use std::{
     cell::Cell,
@@ -70,7 +73,12 @@ fn put_actions(api: &Api) {
         ("endless-head", raw(&format!("HTTP/1.1 200 OK\r\nX: {}", "x".repeat(100_000)))),
     ] {
         let code = json!({ "run": run }).to_string();
-        let options = ActionOptions { timeout_ms: Some(300), memory_mb: Some(128), ..ActionOptions::default() };
+        let options = ActionOptions {
+            timeout_ms: Some(300),
+            memory_mb: Some(128),
+            annotations: Some(json!([{ "key": "web-export", "value": true }])),
+            ..ActionOptions::default()
+        };
         api.put_action(name, "nodejs:20", &code, options);
     }
 }
@@ -95,9 +103,11 @@ fn converse_with_a_node(per_client: usize) {
     let seed = whisp_testkit::seed();
     let address = node.address();
     let counts: Vec<Counts> = thread::scope(|scope| {
-        let clients = (seed..).zip(&keys).map(|(seed, key)| {
-            put_actions(&Api::new(address, key));
-            scope.spawn(move || converse(address, key, per_client, seed))
+        let clients = (0..).zip(&keys).map(|(client, key)| {
+            let api = Api::new(address, key);
+            put_actions(&api);
+            flows::put_flows(&api);
+            scope.spawn(move || converse(address, &format!("client{client}"), key, per_client, seed + client))
         });
         // Started before any is waited for.
         let clients: Vec<_> = clients.collect();
@@ -149,24 +159,41 @@ struct Counts {
     answers: Cell<usize>,
 }
 
-fn converse(address: SocketAddr, key: &str, conversations: usize, seed: u64) -> Counts {
-    let config = Config { failure_persistence: None, max_shrink_iters: 200, ..Config::default() };
+fn converse(address: SocketAddr, namespace: &str, key: &str, conversations: usize, seed: u64) -> Counts {
     let counts = Counts::default();
+    for_all(conversations, seed, requests::conversation(namespace, key), |conversation| {
+        let answers = conversation.hold(address);
+        counts.conversations.set(counts.conversations.get() + 1);
+        counts.answers.set(counts.answers.get() + answers.as_ref().map_or(0, Vec::len));
+        conversation.check(answers)
+    });
+    counts
+}
+
+/// Checks `count` generated values, and panics with the first that fails, shrunk.
+fn for_all<S: Strategy>(count: usize, seed: u64, values: S, check: impl Fn(S::Value) -> Result<(), String>) {
+    let config = Config { failure_persistence: None, max_shrink_iters: 200, ..Config::default() };
     let mut runner =
         TestRunner::new_with_rng(config, TestRng::from_seed(RngAlgorithm::ChaCha, &seed.to_le_bytes().repeat(4)));
-    for _ in 0..conversations {
-        let tree = requests::conversation(key.to_owned()).new_tree(&mut runner).expect("a conversation can be made up");
-        let outcome = runner.run_one(tree, |conversation| {
-            let answers = conversation.hold(address);
-            counts.conversations.set(counts.conversations.get() + 1);
-            counts.answers.set(counts.answers.get() + answers.as_ref().map_or(0, Vec::len));
-            conversation.check(answers).map_err(TestCaseError::fail)
-        });
-        if let Err(error) = outcome {
+    for _ in 0..count {
+        let tree = values.new_tree(&mut runner).expect("a value can be generated");
+        if let Err(error) = runner.run_one(tree, |value| check(value).map_err(TestCaseError::fail)) {
             panic!("{error}");
         }
     }
-    counts
+}
+
+/// Sends `bytes` on a new connection, and returns all that comes back.
+fn send(address: SocketAddr, bytes: &[u8]) -> Result<Vec<u8>, String> {
+    let mut received = Vec::new();
+    let mut stream = TcpStream::connect(address).map_err(|error| error.to_string())?;
+    stream.set_read_timeout(Some(TIMEOUT)).map_err(|error| error.to_string())?;
+    // A refusal can close the connection before everything is sent, and reset it after the response.
+    let _ = stream.write_all(bytes).and_then(|()| stream.shutdown(Shutdown::Write));
+    match stream.read_to_end(&mut received) {
+        Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => Err("the connection was left open".to_owned()),
+        _ => Ok(received),
+    }
 }
 
 impl Conversation {

@@ -5,7 +5,7 @@ use std::{fmt, time::Duration};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use proptest::{collection::vec, prelude::*, sample::select};
 
-use super::answers::Answer;
+use super::{answers::Answer, flows, web};
 
 /// Several requests on one connection, and how their bytes come.
 #[derive(Clone)]
@@ -69,7 +69,12 @@ impl Conversation {
     }
 }
 
-pub fn conversation(key: String) -> impl Strategy<Value = Conversation> {
+pub fn conversation(namespace: &str, key: &str) -> impl Strategy<Value = Conversation> {
+    let aimed = prop_oneof![flows::request(), web::request(namespace.to_owned())];
+    let request = prop_oneof![
+        2 => request(key.to_owned()).boxed(),
+        1 => (aimed, Just(key.to_owned())).prop_map(|(aimed, key)| (aimed.bytes(Some(&key)), true)).boxed(),
+    ];
     let damage = prop_oneof![
         4 => Just(Damage::None),
         1 => (0..1000_usize).prop_map(Damage::Cut),
@@ -82,43 +87,41 @@ pub fn conversation(key: String) -> impl Strategy<Value = Conversation> {
         1 => (1..200_usize, 0..3_u64),
         1 => (500..5000_usize, 0..20_u64),
     ];
-    (vec(request(key), 1..6), any::<bool>(), damage, pace).prop_map(
-        |(requests, says_close, damage, (piece, pause_ms))| {
-            let is_valid = requests.iter().all(|(_, is_valid)| *is_valid);
-            let mut requests: Vec<Vec<u8>> = requests.into_iter().map(|(bytes, _)| bytes).collect();
-            if let Some(last) = requests.last_mut().filter(|_| says_close) {
-                // Behind the request line.
-                let at = last.iter().position(|byte| *byte == b'\n').map_or(0, |end| end + 1);
-                last.splice(at..at, *b"Connection: close\r\n");
+    (vec(request, 1..6), any::<bool>(), damage, pace).prop_map(|(requests, says_close, damage, (piece, pause_ms))| {
+        let is_valid = requests.iter().all(|(_, is_valid)| *is_valid);
+        let mut requests: Vec<Vec<u8>> = requests.into_iter().map(|(bytes, _)| bytes).collect();
+        if let Some(last) = requests.last_mut().filter(|_| says_close) {
+            // Behind the request line.
+            let at = last.iter().position(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+            last.splice(at..at, *b"Connection: close\r\n");
+        }
+        let mut bytes = requests.concat();
+        let place = |thousandths: usize| bytes.len() * thousandths / 1000;
+        match damage {
+            Damage::None => {}
+            Damage::Cut(at) => bytes.truncate(place(at)),
+            Damage::Replaced(at, byte) => {
+                let at = place(at);
+                bytes[at] = byte;
             }
-            let mut bytes = requests.concat();
-            let place = |thousandths: usize| bytes.len() * thousandths / 1000;
-            match damage {
-                Damage::None => {}
-                Damage::Cut(at) => bytes.truncate(place(at)),
-                Damage::Replaced(at, byte) => {
-                    let at = place(at);
-                    bytes[at] = byte;
-                }
-                Damage::Removed(at, count) => {
-                    let at = place(at);
-                    bytes.drain(at..(at + count).min(bytes.len()));
-                }
-                Damage::Inserted(at, byte, count) => {
-                    let at = place(at);
-                    bytes.splice(at..at, std::iter::repeat_n(byte, count));
-                }
+            Damage::Removed(at, count) => {
+                let at = place(at);
+                bytes.drain(at..(at + count).min(bytes.len()));
             }
-            Conversation {
-                requests,
-                is_valid,
-                damage,
-                piece: piece.min(bytes.len().max(1)),
-                pause: Duration::from_millis(pause_ms),
-                bytes,
+            Damage::Inserted(at, byte, count) => {
+                let at = place(at);
+                bytes.splice(at..at, std::iter::repeat_n(byte, count));
             }
-        },
-    )
+        }
+        Conversation {
+            requests,
+            is_valid,
+            damage,
+            piece: piece.min(bytes.len().max(1)),
+            pause: Duration::from_millis(pause_ms),
+            bytes,
+        }
+    })
 }
 
 /// The bytes of a request, and whether it is one.
@@ -219,14 +222,20 @@ fn path() -> impl Strategy<Value = String> {
         "p/",
         "p",
         "none/none",
+        "seq",
+        "conductor",
+        "t",
+        "r",
     ]);
     let name = prop_oneof![
         8 => action.prop_map(str::to_owned),
         1 => "[ -~]{0,20}".prop_map(|name| name.replace([' ', '?', '#'], "%20")),
         1 => "(%[0-9a-fA-F]{2}){1,10}",
         1 => "[a-z%/.]{0,300}",
-    ];
+    ]
+    .boxed();
     let namespace = select(vec!["_", "_", "_", "_", "client0", "client1", "nobody", "", "..", "%00", "$"]);
+    let web = (select(vec!["client0", "client1", "nobody", "_", ""]), select(vec!["default/", ""]), name.clone());
     let collection =
         select(vec!["actions", "actions", "actions", "packages", "activations", "limits", "triggers", "rules"]);
     let activation = "[0-9a-f]{32}(/logs|/result)?";
@@ -234,10 +243,11 @@ fn path() -> impl Strategy<Value = String> {
         10 => (namespace, collection, name).prop_map(|(namespace, collection, name)| {
             format!("/api/v1/namespaces/{namespace}/{collection}/{name}")
         }),
-        2 => select(vec!["actions", "actions/", "packages", "activations", "limits", "limits/x"])
+        2 => web.prop_map(|(namespace, package, name)| format!("/api/v1/web/{namespace}/{package}{name}")),
+        2 => select(vec!["actions", "actions/", "packages", "triggers", "rules/", "activations", "limits", "limits/x"])
             .prop_map(|list| format!("/api/v1/namespaces/_/{list}")),
         1 => activation.prop_map(|id| format!("/api/v1/namespaces/_/activations/{id}")),
-        1 => select(vec!["/", "/ping", "/ready", "/metrics", "/api-docs", "/api/v1", "/api/v1/", "/api/v1/web/a/b/c", "//", "*"])
+        1 => select(vec!["/", "/ping", "/ready", "/metrics", "/api-docs", "/api/v1", "/api/v1/", "/invokers", "//", "*"])
             .prop_map(str::to_owned),
         1 => (0..12_000_usize).prop_map(|length| format!("/{}", "x".repeat(length))),
     ]
@@ -353,6 +363,11 @@ fn body() -> impl Strategy<Value = Vec<u8>> {
         1 => (1_000_000..1_100_000_usize).prop_map(|length| format!(r#"{{"a":"{}"}}"#, "x".repeat(length)).into_bytes()),
         1 => Just(br#"{"binding":{"namespace":"_","name":"p"}}"#.to_vec()),
     ]
+}
+
+/// A small JSON value of any type.
+pub fn json_value() -> impl Strategy<Value = serde_json::Value> {
+    json().prop_filter_map("a number is out of range", |text| serde_json::from_slice(&text).ok()).boxed()
 }
 
 fn json() -> impl Strategy<Value = Vec<u8>> {
