@@ -4,7 +4,7 @@
 //! | bytes | numbers are little-endian |
 //! | --- | --- |
 //! | 12 | `whisp-backup` |
-//! | 4 | the version of all data on disk (`data_version.rs`), this form included |
+//! | 4 | the version: the cluster's feature level, which covers this layout too |
 //! | then, as often as there are parts: 4 | length of the part's encoding |
 //! | 4 | CRC-32 of the encodings of all parts up to this one: none can be missing, or in another place |
 //! | as long as it is | an [`About`], then [`Part`]s, the last of them [`Part::End`] |
@@ -13,6 +13,7 @@ use std::io::{self, ErrorKind, Read};
 
 use protocol::{
     codec::{self, DecodeError},
+    level::FeatureLevel,
     peer::{blobs::StoreBlobPart, frame::MAX_MESSAGE},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -54,7 +55,10 @@ pub enum Part {
 pub enum BackupError {
     #[error("not a Whisp backup")]
     Foreign,
-    #[error("unsupported backup version {0}; this build reads version {known}", known = data_version::CURRENT)]
+    #[error(
+        "unsupported backup version {0}; this build reads versions up to {known}, so use a newer whisp",
+        known = data_version::NEWEST
+    )]
     Version(u32),
     #[error("backup is truncated after {0} bytes")]
     CutOff(u64),
@@ -72,11 +76,16 @@ pub enum BackupError {
 pub struct Writer(crc32fast::Hasher);
 
 impl Writer {
-    /// Returns the first bytes, too.
+    /// Begins the backup of a cluster at feature level 1. Returns the first bytes, too.
     pub fn begin(about: &About) -> (Self, Vec<u8>) {
+        Self::begin_at(FeatureLevel::ACTIONS, about)
+    }
+
+    /// Begins the backup of a cluster at `level`. Binaries below that level refuse it.
+    pub fn begin_at(level: FeatureLevel, about: &About) -> (Self, Vec<u8>) {
         let mut writer = Self(crc32fast::Hasher::new());
         let about = writer.framed(about);
-        (writer, [MAGIC.as_slice(), &data_version::CURRENT.to_le_bytes(), &about].concat())
+        (writer, [MAGIC.as_slice(), &level.0.to_le_bytes(), &about].concat())
     }
 
     /// The bytes that come next.
@@ -100,13 +109,14 @@ pub struct Reader<R> {
     from: R,
     sum: crc32fast::Hasher,
     bytes: u64,
+    level: FeatureLevel,
 }
 
 impl<R: Read> Reader<R> {
     /// # Errors
-    /// [`BackupError`], among others if it is none, or one of another version.
+    /// [`BackupError`], among others if it is none, or one of a newer version.
     pub fn open(from: R) -> Result<(About, Self), BackupError> {
-        let mut reader = Self { from, sum: crc32fast::Hasher::new(), bytes: 0 };
+        let mut reader = Self { from, sum: crc32fast::Hasher::new(), bytes: 0, level: FeatureLevel::ACTIONS };
         let (mut magic, mut version) = ([0; MAGIC.len()], [0; 4]);
         match reader.fill(&mut magic) {
             Err(BackupError::CutOff(_)) => return Err(BackupError::Foreign),
@@ -117,7 +127,10 @@ impl<R: Read> Reader<R> {
         }
         reader.fill(&mut version)?;
         match u32::from_le_bytes(version) {
-            data_version::CURRENT => Ok((reader.framed()?, reader)),
+            version @ data_version::FIRST..=data_version::NEWEST => {
+                reader.level = FeatureLevel(version);
+                Ok((reader.framed()?, reader))
+            }
             other => Err(BackupError::Version(other)),
         }
     }
@@ -136,6 +149,11 @@ impl<R: Read> Reader<R> {
             Part::BrokenOff(cause) => Err(BackupError::BrokenOff(cause)),
             part => Ok(Some(part)),
         }
+    }
+
+    /// The feature level of the cluster that was backed up.
+    pub fn level(&self) -> FeatureLevel {
+        self.level
     }
 
     /// Bytes read so far.
@@ -248,9 +266,16 @@ mod tests {
 
     #[test]
     fn other_versions_and_other_files_are_told_apart() {
-        let mut newer = whole();
-        newer[MAGIC.len()] += 1;
-        assert!(matches!(read(&newer), Err(BackupError::Version(version)) if version == data_version::CURRENT + 1));
+        let level_of = |version| {
+            let (_, bytes) = Writer::begin_at(FeatureLevel(version), &About { taken_ms: 6, data_key: [9; 32] });
+            Reader::open(bytes.as_slice()).map(|(_, reader)| reader.level().0)
+        };
+        for version in data_version::FIRST..=data_version::NEWEST {
+            assert_eq!(level_of(version).unwrap(), version);
+        }
+        for unknown in [0, data_version::NEWEST + 1] {
+            assert!(matches!(level_of(unknown), Err(BackupError::Version(version)) if version == unknown));
+        }
         assert!(matches!(read(&[b'x'; 100]), Err(BackupError::Foreign)));
     }
 

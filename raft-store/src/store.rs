@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 use crate::{
     apply::{self, activations::ShardChange, meta::MetaChange},
     checksum::{Checksums, Sum},
-    data_version,
+    data_version::{self, DataVersion},
     error::{OpenError, StoreError},
     flusher::{FlushStats, Flusher},
     key_spaces::{
@@ -82,6 +82,7 @@ pub(crate) struct Inner {
     pub outbox: Waiting,
     pub space: Space,
     pub checksums: Checksums,
+    pub data_version: DataVersion,
     _lock: File,
 }
 
@@ -136,11 +137,11 @@ impl Store {
             );
         }
         let db = open_database(dir, &options)?;
-        data_version::check(&db, dir)?;
+        let data_version = data_version::check(&db, dir)?;
         let db = Arc::new(db);
         let flusher = Flusher::start(db.clone(), options.faults.clone()).map_err(io)?;
         let (groups, outbox, checksums) = (Mutex::default(), Waiting::default(), Checksums::default());
-        let inner = Inner { flusher, db, groups, options, outbox, space, checksums, _lock: lock };
+        let inner = Inner { flusher, db, groups, options, outbox, space, checksums, data_version, _lock: lock };
         let unreadable = |source| OpenError::Store { dir: dir.to_owned(), source };
         inner.load_groups().map_err(unreadable)?;
         let store = Self { inner: Arc::new(inner) };
@@ -397,8 +398,8 @@ fn open_database(dir: &Path, options: &Options) -> Result<DB, OpenError> {
             // Only a newer version has other families. Opening without them fails, so its number is read aside.
             let aside = DB::open_cf_for_read_only(&database, dir, [CF_DEFAULT], false);
             let found = aside.ok().and_then(|db| data_version::read(&db).ok().flatten());
-            let found = found.filter(|found| *found > data_version::CURRENT).unwrap_or(data_version::CURRENT + 1);
-            return Err(OpenError::NewerVersion { dir: dir.to_owned(), found, known: data_version::CURRENT });
+            let found = found.filter(|found| *found > data_version::NEWEST).unwrap_or(data_version::NEWEST + 1);
+            return Err(OpenError::NewerVersion { dir: dir.to_owned(), found, known: data_version::NEWEST });
         }
     }
     DB::open_cf_descriptors(&database, dir, options::families(options)).map_err(|error| open_error(dir, &error))

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | [`raft`] | the Raft groups of this node: proposals, reads, replication |
 //! | [`membership`] | bootstrap, the node registry, voters and shard placement |
+//! | [`upgrade`] | finalizing a rolling upgrade by raising the feature level |
 //! | [`sessions`] | detecting lost nodes and recovering their work |
 //! | [`read_lease`] | linearizable reads of `meta` from the local replica |
 //! | [`blobs`] | action code that is too large for the log |
@@ -19,3 +20,4 @@ pub mod metrics;
 pub mod raft;
 pub mod read_lease;
 pub mod sessions;
+pub mod upgrade;

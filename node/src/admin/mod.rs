@@ -3,7 +3,7 @@
 //!
 //! | request | response |
 //! | --- | --- |
-//! | `GET /status` | [`Status`] |
+//! | `GET /status` | [`Status`], plus the member `upgrade` |
 //! | `GET /metrics` | OpenMetrics text |
 //! | `POST /users/create` [`NewUser`] | [`NamespaceCredentials`] |
 //! | `POST /users/get` [`GetUser`] | list of [`NamespaceCredentials`] |
@@ -13,14 +13,18 @@
 //! | `POST /nodes/drain` [`DrainNode`], `POST /nodes/remove` [`WhichNode`] | `{}` |
 //! | `POST /backup` [`TakeBackup`] | a self-delimiting backup stream ([`crate::backup`]) |
 //! | `POST /cluster/verify` [`CompareReplicas`] | list of [`Compared`] |
+//! | `GET /cluster/finalize`, `POST /cluster/finalize` | what finalizing would change; `{}` after doing it |
 //! | `POST /limits/get` [`OfNamespace`] | [`LimitsUpdate`] |
 //! | `POST /limits/set` [`SetLimits`], `POST /limits/delete` [`OfNamespace`] | `{}` |
+//! | `GET /throttling`, `POST /throttling` | whether throttling is on; see `throttling.rs` |
 //!
 //! Errors are `{"error": text}`, with status 400 for client errors and 503 otherwise.
 
 mod nodes;
 mod socket;
 mod status;
+pub(crate) mod throttling;
+pub(crate) mod upgrade;
 
 use std::{convert::Infallible, path::Path, sync::Arc};
 
@@ -36,6 +40,7 @@ use protocol::ShardId;
 use serde::{Deserialize, Serialize};
 use whisp_cluster::raft::consistency::Compared;
 
+pub(crate) use self::status::FullStatus;
 pub use self::{
     nodes::{CompareReplicas, DrainNode, NodeInfo, NodeState, Nodes, NodesError, Token, WhichNode},
     socket::{SOCKET, connect},
@@ -164,6 +169,8 @@ pub fn serve(data_dir: &Path, admin: Admin) -> std::io::Result<Server> {
             .route("/limits/get", post().to(limits))
             .route("/limits/set", post().to(set_limits))
             .route("/limits/delete", post().to(delete_limits))
+            .configure(throttling::routes)
+            .configure(upgrade::routes)
     };
     // One worker, and the node alone decides when it stops.
     Ok(HttpServer::new(app).workers(1).disable_signals().shutdown_timeout(2).listen_uds(listener)?.run())
@@ -236,14 +243,12 @@ async fn take_backup(admin: Data<Admin>, what: Json<TakeBackup>) -> HttpResponse
     answer
 }
 
-async fn status(admin: Data<Admin>) -> Answer<Status> {
+async fn status(admin: Data<Admin>) -> Result<Json<FullStatus>, NodesError> {
     let source = Arc::clone(&admin.status);
     // Reads the store.
     let status = tokio::task::spawn_blocking(move || source.collect()).await;
-    match status {
-        Ok(status) => Ok(Json(status?)),
-        Err(error) => Err(raft_store::StoreError::Failed(error.to_string()).into()),
-    }
+    let status = status.map_err(|error| raft_store::StoreError::Failed(error.to_string()))??;
+    Ok(Json(FullStatus { status, upgrade: Some(upgrade::progress::collect(&admin.nodes).await?) }))
 }
 
 async fn exposition(admin: Data<Admin>) -> HttpResponse {

@@ -14,7 +14,18 @@ use whisp_base::clock;
 use whisp_cluster::raft::{GroupReport, Groups};
 use whisp_containers::{backend::Backend, pool::Pools, report::PoolReport};
 
+use super::upgrade::progress::Progress;
 use crate::{config::Config, metrics};
+
+/// The response to `GET /status`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct FullStatus {
+    #[serde(flatten)]
+    pub status: Status,
+    /// `None` from a node whose binary has no feature levels.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upgrade: Option<Progress>,
+}
 
 /// A snapshot of a node's state.
 #[derive(Debug, Clone, Serialize, Deserialize)]

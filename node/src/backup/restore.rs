@@ -70,6 +70,7 @@ pub fn restore(file: &Path, data_dir: &Path, tell: &mut dyn FnMut(&str, u64)) ->
 
     let (unfinished, _lock) = claim(data_dir)?;
     let store = Store::open(&unfinished, Options::default())?;
+    store.raise_data_version(reader.level())?;
     DataKey::adopt(data_dir, &about.data_key)?;
     let blobs = Blobs::open(data_dir.join("blobs"))?;
     let founder = bootstrap::founder(uuid::Uuid::new_v4().to_string());

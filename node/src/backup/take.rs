@@ -9,6 +9,7 @@ use bytes::Bytes;
 use protocol::{
     FullyQualifiedName, ShardId,
     entity::action::CodeRef,
+    level::FeatureLevel,
     peer::blobs::{PART, StoreBlobPart},
 };
 use raft_store::{
@@ -20,7 +21,7 @@ use whisp_base::clock;
 use whisp_cluster::{
     blobs::{ShareError, SharedBlobs},
     raft::{
-        Groups, ProposeError,
+        Groups, PROPOSE_TIMEOUT, ProposeError,
         backup_snapshots::{CopyError, GroupCopy},
     },
 };
@@ -34,6 +35,8 @@ use crate::{
 const BUFFERED_PARTS: usize = 4;
 /// Rate limit in bytes per second, so that a backup does not saturate disk or network.
 const RATE: f64 = (64 << 20) as f64;
+/// Timeout for confirming the feature level. It outlasts an election, so that one does not waste a finished backup.
+const LEVEL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What a backup is taken from.
 #[derive(Clone)]
@@ -54,6 +57,10 @@ enum TakeError {
     Entity(#[from] EntityError),
     #[error("failed to read the code of {action} (update or delete the action): {cause}")]
     Code { action: FullyQualifiedName, cause: ShareError },
+    #[error("the cluster was finalized during the backup; run the backup again")]
+    LevelChanged,
+    #[error("failed to confirm the feature level: {0}")]
+    Level(ProposeError),
     #[error("client disconnected")]
     Disconnected,
 }
@@ -66,10 +73,12 @@ impl Source {
     /// [`ProposeError`] if the cluster has no leader.
     pub async fn backup(&self, without: Vec<ShardId>) -> Result<mpsc::Receiver<Bytes>, ProposeError> {
         let taken_ms = clock::unix_ms();
+        // Read before the first snapshot and after the last: if both reads agree, all snapshots have this level.
+        let level = self.level(PROPOSE_TIMEOUT).await?;
         let meta = self.groups.copy(GroupId::Meta).await?;
         let (out, taken) = mpsc::channel(BUFFERED_PARTS);
-        let (writer, first) = Writer::begin(&About { taken_ms, data_key: self.key.bytes() });
-        let mut task = BackupTask { source: self.clone(), writer, out, began: Instant::now(), bytes: 0.0 };
+        let (writer, first) = Writer::begin_at(level, &About { taken_ms, data_key: self.key.bytes() });
+        let mut task = BackupTask { source: self.clone(), level, writer, out, began: Instant::now(), bytes: 0.0 };
         tokio::spawn(async move {
             let last = match task.all(first, &meta, &without).await {
                 Ok(()) => Part::End,
@@ -83,10 +92,21 @@ impl Source {
         });
         Ok(taken)
     }
+
+    /// The cluster's current feature level.
+    async fn level(&self, timeout: Duration) -> Result<FeatureLevel, ProposeError> {
+        // The level cannot rise above the newest while this binary is a member.
+        if self.groups.feature_level() < FeatureLevel::NEWEST {
+            self.groups.up_to_date(timeout).await?;
+        }
+        Ok(self.groups.feature_level())
+    }
 }
 
 struct BackupTask {
     source: Source,
+    /// The version in the backup's header.
+    level: FeatureLevel,
     writer: Writer,
     out: mpsc::Sender<Bytes>,
     began: Instant,
@@ -116,6 +136,9 @@ impl BackupTask {
             while let Some(chunk) = copy.next_chunk().await? {
                 self.state(&copy, chunk).await?;
             }
+        }
+        if self.source.level(LEVEL_TIMEOUT).await.map_err(TakeError::Level)? != self.level {
+            return Err(TakeError::LevelChanged);
         }
         Ok(())
     }

@@ -20,7 +20,12 @@ const MAX_RESPONSE: u64 = 256 << 20;
 
 /// `GET path`.
 pub fn get<T: DeserializeOwned>(data_dir: &Path, path: &str) -> Result<T, CliError> {
-    call(data_dir, &format!("GET {path} HTTP/1.1\r\n"), b"", TIMEOUT)
+    get_within(data_dir, path, TIMEOUT)
+}
+
+/// Like [`get`], with a custom timeout.
+pub fn get_within<T: DeserializeOwned>(data_dir: &Path, path: &str, timeout: Duration) -> Result<T, CliError> {
+    call(data_dir, &format!("GET {path} HTTP/1.1\r\n"), b"", timeout)
 }
 
 /// `POST path` with `body` as JSON.

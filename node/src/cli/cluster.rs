@@ -1,12 +1,14 @@
 //! `whisp cluster`.
 
 mod backup;
+mod finalize;
 mod verify;
 
 use clap::Subcommand;
 
 use self::{
     backup::{Backup, Restore},
+    finalize::Finalize,
     verify::Verify,
 };
 use super::CliError;
@@ -15,8 +17,8 @@ use super::CliError;
 pub enum Command {
     /// Back up a running cluster to one file
     ///
-    /// The backup contains users and their keys, limits, packages, actions with their code, activation records, and
-    /// accepted activations that have not finished. Run this command on any node.
+    /// The backup contains users and their keys, limits, packages, actions with their code, triggers, rules,
+    /// activation records, and accepted activations that have not finished. Run this command on any node.
     ///
     /// THE FILE CONTAINS SECRETS: all keys, parameters and results. It is created readable only by its owner. It does
     /// not contain the [parameter_storage] keys, so back up the configuration file too.
@@ -32,6 +34,12 @@ pub enum Command {
     ///
     /// Every node reads and checksums all of its data while it continues to serve.
     Verify(Verify),
+    /// Finish a rolling upgrade by enabling the new version's features; this cannot be undone
+    ///
+    /// Every node must be running the new version. The command lists the actions that would become public web actions
+    /// and asks for confirmation. Afterwards older versions cannot open the data directories, join the cluster or
+    /// restore new backups. If it is interrupted, run it again.
+    Finalize(Finalize),
 }
 
 pub fn run(command: Command) -> Result<(), CliError> {
@@ -39,5 +47,6 @@ pub fn run(command: Command) -> Result<(), CliError> {
         Command::Backup(command) => command.run(),
         Command::Restore(command) => command.run(),
         Command::Verify(command) => command.run(),
+        Command::Finalize(command) => command.run(),
     }
 }

@@ -44,7 +44,7 @@ enum Command {
     /// List, drain and remove cluster nodes
     #[command(subcommand)]
     Node(nodes::Command),
-    /// Back up, restore and verify the cluster's data
+    /// Back up, restore and verify the cluster's data, and finalize upgrades
     #[command(subcommand)]
     Cluster(cluster::Command),
     /// Print the secret token that nodes need to join the cluster

@@ -3,11 +3,26 @@
 use std::fmt::Write;
 
 use super::{CliError, Target, client, print};
-use crate::admin::Status;
+use crate::admin::{FullStatus, Status, upgrade::progress::Progress};
 
 pub fn run(target: &Target) -> Result<(), CliError> {
-    let status: Status = client::get(&target.data_dir, "/status")?;
-    print(target, &render(&status), &status)
+    let full: FullStatus = client::get(&target.data_dir, "/status")?;
+    let upgrade = full.upgrade.as_ref().map(render_upgrade).unwrap_or_default();
+    print(target, &(render(&full.status) + &upgrade), &full)
+}
+
+fn render_upgrade(progress: &Progress) -> String {
+    let mut lines = Lines(String::new());
+    let members = progress.members.iter().map(|member| {
+        let version = member.version.as_ref().map_or_else(String::new, |version| format!("whisp {version}, "));
+        let level =
+            member.highest_level.map_or_else(|| "no answer".to_owned(), |level| format!("supports level {level}"));
+        format!("{} (id {}): {version}{level}\n", member.name, member.id)
+    });
+    lines.add("versions", members.collect());
+    lines.add("level", format!("the cluster is at feature level {}", progress.level));
+    lines.add("next step", progress.advice.clone());
+    lines.0
 }
 
 fn render(status: &Status) -> String {

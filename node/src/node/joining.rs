@@ -106,6 +106,8 @@ pub(super) async fn join(
         founding: entered.founding(config.raft.shards),
     };
     let groups = on(raft, Groups::start(setup)).await?;
+    // Before gossip starts: a live member that does not serve these calls is taken for a binary of level 1.
+    groups.serve_upgrades(raft.handle());
     let (shards, configured) = (groups.settings().shards, config.raft.shards);
     if shards != configured {
         tracing::warn!(

@@ -41,7 +41,7 @@ impl PeerCall for Follow {
     type Answer = bool;
 }
 
-/// A new node asks a member to let it in.
+/// A new node asks a member to let it in. Accepted at feature level 1 only: see [`super::level::VersionedJoin`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Join {
     /// Made by the asker for its data directory, so that asking again gives the same number.

@@ -353,13 +353,15 @@ async fn newer_versions_and_foreign_databases_are_refused() -> anyhow::Result<()
         options.create_if_missing(true);
         rocksdb::DB::open_cf(&options, dir.path(), ["default", "log", "state"].into_iter().chain(extra))
     };
-    // Version 2 as `data_version.rs` would write it: the codec's version byte and a u32.
-    open(None)?.put(b"data-version", [1, 2, 0, 0, 0])?;
+    // The stored form is the codec's version byte and a u32.
+    assert_eq!(open(None)?.get(b"data-version")?, Some(vec![1, 1, 0, 0, 0]));
+    open(None)?.put(b"data-version", [1, 99, 0, 0, 0])?;
+    const NEWEST: u32 = protocol::level::FeatureLevel::NEWEST.0;
     let error = refused(dir.path());
-    assert!(matches!(error, OpenError::NewerVersion { found: 2, known: 1, .. }), "{error}");
-    drop(open(Some("a-family-of-version-2"))?);
+    assert!(matches!(error, OpenError::NewerVersion { found: 99, known: NEWEST, .. }), "{error}");
+    drop(open(Some("a-family-of-version-99"))?);
     let error = refused(dir.path());
-    assert!(matches!(error, OpenError::NewerVersion { found: 2, known: 1, .. }), "{error}");
+    assert!(matches!(error, OpenError::NewerVersion { found: 99, known: NEWEST, .. }), "{error}");
 
     let foreign = tempfile::tempdir()?;
     let mut options = rocksdb::Options::default();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use protocol::{ActivationId, ShardId, command::ShardOp, ids::NodeId};
+use protocol::{ActivationId, ShardId, command::ShardOp, ids::NodeId, level::FeatureLevel};
 use raft_store::{Identity, Member, Options, Store};
 
 use crate::support::{finish, id, session};
@@ -10,6 +10,22 @@ use crate::support::{finish, id, session};
 fn kept(store: &Store, shard: u16, accepted: bool) -> Vec<ActivationId> {
     let kept = store.kept_for_later(ShardId(shard), accepted, 10).expect("it can be read");
     kept.into_iter().map(|finish| finish.record.activation_id).collect()
+}
+
+#[test]
+fn the_data_version_starts_at_1_and_only_rises() -> anyhow::Result<()> {
+    let dir = tempfile::tempdir()?;
+    let store = Store::open(dir.path(), Options::default())?;
+    assert_eq!(store.data_version(), FeatureLevel::ACTIONS);
+    let error = store.raise_data_version(FeatureLevel(99)).expect_err("the level is unknown");
+    assert!(error.to_string().contains("feature level 99"), "{error}");
+    assert_eq!(store.data_version(), FeatureLevel::ACTIONS);
+    store.raise_data_version(FeatureLevel::NEWEST)?;
+    store.raise_data_version(FeatureLevel::ACTIONS)?;
+    assert_eq!(store.data_version(), FeatureLevel::NEWEST);
+    store.close(Duration::from_secs(10))?;
+    assert_eq!(Store::open(dir.path(), Options::default())?.data_version(), FeatureLevel::NEWEST);
+    Ok(())
 }
 
 #[test]

@@ -15,7 +15,11 @@ use parking_lot::Mutex;
 use protocol::{
     NodeId,
     cluster::{ClusterSettings, NodeTable},
-    peer::join::{Follow, Greet, Greeted, Join},
+    level::FeatureLevel,
+    peer::{
+        join::{Follow, Greet, Greeted, Join},
+        level::{Admission, VersionedJoin},
+    },
 };
 use raft_store::{Identity, Member, Store, Timers};
 use whisp_transport::peers::{Introduction, PeerError, Peers};
@@ -25,6 +29,7 @@ use crate::{
     data_key::{DataKey, DataKeyError},
     raft::group,
     read_lease::{timers, timers::TimersError},
+    upgrade,
 };
 
 const LOG_TARGET: &str = "node::cluster::bootstrap";
@@ -46,7 +51,7 @@ pub enum EnterError {
     DataKey(#[from] DataKeyError),
     #[error(transparent)]
     Timers(#[from] TimersError),
-    /// Every other seed node refused this node.
+    /// Every other seed node refused this node, or its binary is too old for the cluster.
     #[error("{0}")]
     Refused(String),
     #[error("token does not match this node's cluster; use the token that `whisp token` prints on any cluster member")]
@@ -131,30 +136,49 @@ pub async fn enter(
     let Candidate { config, timers, name, address, data_dir, has_data } = candidate;
     if let Some(member) = identity.member {
         if !member.founding && group::setting::<NodeTable>(store, NodeTable::SETTING)?.is_none() {
-            join_again(peers, &config.join, &Join { ticket: identity.ticket, name: name.to_owned(), address }).await;
+            let join = Join { ticket: identity.ticket, name: name.to_owned(), address };
+            join_again(peers, store, &config.join, &join).await?;
         }
         return Ok(Entered { member, key: DataKey::open(data_dir, has_data)?, known: vec![] });
     }
     let entered = if config.join.is_empty() {
         found(data_dir)?
     } else {
-        Newcomer::new(config, timers, name, &identity.ticket, address, peers).enter(data_dir).await?
+        Newcomer::new(config, timers, name, &identity.ticket, address, peers).enter(store, data_dir).await?
     };
     store.set_identity(&Identity { member: Some(entered.member.clone()), ..identity })?;
     Ok(entered)
 }
 
 /// Resends the join request of a node that was admitted but never reached: it may have advertised a wrong address.
-async fn join_again(peers: &Peers, addresses: &[String], join: &Join) {
+async fn join_again(peers: &Peers, store: &Store, addresses: &[String], join: &Join) -> Result<(), EnterError> {
     for address in addresses.iter().filter(|address| **address != join.address) {
-        let answer = peers.call_address(address, join, JOIN_TIMEOUT).await;
-        match answer.unwrap_or_else(|error| Err(error.to_string())) {
-            Ok(_) => return,
-            Err(cause) => {
+        let answer = request_admission(peers, address, join).await;
+        match answer.unwrap_or_else(|error| Admission::Failed(error.to_string())) {
+            Admission::Admitted { level, .. } => return Ok(upgrade::raise_data_version(store, level).await?),
+            Admission::TooOld { required } => return Err(too_old(required)),
+            Admission::Failed(cause) => {
                 tracing::warn!(target: LOG_TARGET, address, cause, "failed to send this node's address to a member")
             }
         }
     }
+    Ok(())
+}
+
+/// Asks the member at `address` to admit this node. A member of level 1 knows only the unversioned call.
+async fn request_admission(peers: &Peers, address: &str, join: &Join) -> Result<Admission, PeerError> {
+    let versioned = VersionedJoin { join: join.clone(), highest: FeatureLevel::NEWEST };
+    match peers.call_address(address, &versioned, JOIN_TIMEOUT).await {
+        Err(PeerError::Unserved(_)) => Ok(match peers.call_address(address, join, JOIN_TIMEOUT).await? {
+            Ok(joined) => Admission::Admitted { joined, level: FeatureLevel::ACTIONS },
+            Err(cause) => Admission::Failed(cause),
+        }),
+        answer => answer,
+    }
+}
+
+fn too_old(required: FeatureLevel) -> EnterError {
+    EnterError::Refused(super::admission::too_old(required, FeatureLevel::NEWEST))
 }
 
 /// Records that the bootstrap started by `member` has completed. Blocks briefly.
@@ -241,7 +265,7 @@ impl<'a> Newcomer<'a> {
         Self { config, timers, join, peers, follows }
     }
 
-    async fn enter(&self, data_dir: &Path) -> Result<Entered, EnterError> {
+    async fn enter(&self, store: &Store, data_dir: &Path) -> Result<Entered, EnterError> {
         let mut next_log = Instant::now() + LOG_DELAYS.0;
         loop {
             let mut waiting = BTreeSet::from([self.join.address.clone()]);
@@ -250,7 +274,7 @@ impl<'a> Newcomer<'a> {
                 let greet = Greet { address: self.join.address.clone() };
                 match self.peers.call_address(address, &greet, ASK_TIMEOUT).await {
                     Ok(Greeted::Member) => {
-                        if let Some(entered) = self.join(address, data_dir).await? {
+                        if let Some(entered) = self.join(address, store, data_dir).await? {
                             return Ok(entered);
                         }
                         // A cluster exists and will admit this node on a retry.
@@ -312,15 +336,18 @@ impl<'a> Newcomer<'a> {
         true
     }
 
-    async fn join(&self, address: &str, data_dir: &Path) -> Result<Option<Entered>, EnterError> {
+    async fn join(&self, address: &str, store: &Store, data_dir: &Path) -> Result<Option<Entered>, EnterError> {
         timers::agree_with(self.peers, address, self.timers).await?;
-        match self.peers.call_address(address, &self.join, JOIN_TIMEOUT).await {
-            Ok(Ok(joined)) => {
+        match request_admission(self.peers, address, &self.join).await {
+            Ok(Admission::Admitted { joined, level }) => {
+                // Before the membership is stored, so that no older binary can ever start as this member.
+                upgrade::raise_data_version(store, level).await?;
                 let key = DataKey::adopt(data_dir, &joined.data_key)?;
                 let member = Member { cluster_id: joined.cluster_id, node: joined.node, founding: false };
                 Ok(Some(Entered { member, key, known: joined.members }))
             }
-            Ok(Err(cause)) => {
+            Ok(Admission::TooOld { required }) => Err(too_old(required)),
+            Ok(Admission::Failed(cause)) => {
                 tracing::warn!(target: LOG_TARGET, address, cause, "member rejected the join request; retrying");
                 Ok(None)
             }

@@ -11,17 +11,12 @@ use openraft::async_runtime::WatchReceiver;
 use protocol::{
     NodeId,
     cluster::{NodeEntry, NodeTable},
-    peer::join::{Greet, Join, Joined},
+    peer::join::Greet,
 };
 use whisp_transport::{liveness::Members, peers::PeerError};
 
 use super::shard_placement;
-use crate::{
-    data_key::DataKey,
-    raft::{Groups, PROPOSE_TIMEOUT, ProposeError, Setting},
-};
-
-const LOG_TARGET: &str = "node::cluster::table";
+use crate::raft::{Groups, PROPOSE_TIMEOUT, ProposeError, Setting};
 
 /// How long a registry update is retried after transient errors.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -61,7 +56,10 @@ impl Groups {
 
     /// Updates the registry by compare-and-swap. `change` must be idempotent: it may run again after it was committed.
     /// Writes nothing if the registry is unchanged.
-    async fn change_table<T>(&self, change: impl Fn(&mut NodeTable) -> Result<T, TableError>) -> Result<T, TableError> {
+    pub(super) async fn change_table<T>(
+        &self,
+        change: impl Fn(&mut NodeTable) -> Result<T, TableError>,
+    ) -> Result<T, TableError> {
         let deadline = Instant::now() + UPDATE_TIMEOUT;
         loop {
             let before = self.node_table()?;
@@ -110,54 +108,6 @@ impl Groups {
             Ok(())
         })
         .await
-    }
-
-    /// Starts serving join requests.
-    pub fn let_in(&self, key: &DataKey) {
-        let (groups, key) = (self.clone(), key.clone());
-        self.peers().serve(&tokio::runtime::Handle::current(), move |_, join: Join| {
-            let (groups, key) = (groups.clone(), key.clone());
-            async move {
-                let joined = groups.admit(&join, &key).await;
-                joined
-                    .inspect(|joined| {
-                        tracing::info!(
-                            target: LOG_TARGET,
-                            node = %joined.node,
-                            name = join.name,
-                            "node joined the cluster"
-                        );
-                    })
-                    .map_err(|error| error.to_string())
-            }
-        });
-    }
-
-    /// Registers a new node and builds its join response. Idempotent: the same ticket gets the same node id.
-    ///
-    /// # Errors
-    /// [`TableError`].
-    async fn admit(&self, join: &Join, key: &DataKey) -> Result<Joined, TableError> {
-        let node = self
-            .change_table(|table| {
-                if let Some(entry) = table.0.iter_mut().find(|entry| entry.ticket == join.ticket) {
-                    join.address.clone_into(&mut entry.address);
-                    return if entry.removed { Err(TableError::Removed(entry.node)) } else { Ok(entry.node) };
-                }
-                let node = table.next();
-                table.0.push(NodeEntry {
-                    node,
-                    name: join.name.clone(),
-                    address: join.address.clone(),
-                    ticket: join.ticket.clone(),
-                    removed: false,
-                });
-                Ok(node)
-            })
-            .await?;
-        let members = self.node_table()?.value;
-        let members = members.members().map(|entry| (entry.node, entry.address.clone())).collect();
-        Ok(Joined { node, cluster_id: self.settings().cluster_id.clone(), data_key: key.bytes(), members })
     }
 
     /// Permanently removes a node. If it is running, it keeps serving until its replicas have moved.
@@ -232,7 +182,7 @@ impl Groups {
     }
 
     /// Whether `node` is a member of a local group, which may need it for a quorum.
-    fn is_member(&self, node: NodeId) -> bool {
+    pub(crate) fn is_member(&self, node: NodeId) -> bool {
         self.hosted_groups().iter().any(|(_, raft)| {
             let metrics = raft.metrics();
             let now = metrics.borrow_watched();

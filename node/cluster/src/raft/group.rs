@@ -10,7 +10,8 @@ use protocol::{
     NodeId, ShardId,
     cluster::{ClusterSettings, NodeEntry, NodeTable, ShardMap},
     codec,
-    command::{CommandBody, Condition, MetaCommand, MetaKey, MetaOp, MetaTxn},
+    command::{CommandBody, Condition, MetaCommand, MetaKey, MetaOp, MetaTxn, ShardOp},
+    level::FeatureLevel,
 };
 use raft_store::{GroupId, Observer, Raft, Store, StoreError};
 use serde::{Serialize, de::DeserializeOwned};
@@ -21,6 +22,7 @@ use super::{
     network::{Hosted, Network},
     notifications::Notifications,
 };
+use crate::upgrade;
 
 const LOG_TARGET: &str = "node::cluster::group";
 
@@ -92,10 +94,24 @@ impl Host {
             wait.map_err(|error| failed(error.to_string()))?;
             // Its first entry commits everything before it, so state is what it was when the earlier process ended.
             raft.wait_for_recovery(Some(START_TIMEOUT)).await.map_err(|error| failed(error.to_string()))?;
+            if let (true, GroupId::Shard(shard)) = (self.founding, group) {
+                self.raise_founded_shard(shard, &raft).await?;
+            }
         } else {
             tokio::spawn(enable_elections(raft.clone(), silence(self), left));
         }
         Ok(raft)
+    }
+
+    /// Raises a shard of a new or restored cluster to the cluster's level.
+    async fn raise_founded_shard(&self, shard: ShardId, raft: &Raft) -> Result<(), StartError> {
+        let Some(Setting { value: level, .. }) = setting(&self.store, FeatureLevel::SETTING)? else { return Ok(()) };
+        if self.store.shard(shard).level()? < level {
+            let written = leader::write(raft, CommandBody::Shard(vec![ShardOp::RaiseLevel(level)])).await;
+            written
+                .map_err(|error| StartError::Group { group: GroupId::Shard(shard), reason: format!("{error:?}") })?;
+        }
+        Ok(())
     }
 }
 
@@ -136,20 +152,29 @@ pub(crate) async fn found(meta: &Raft, host: &Host, wanted: &ClusterSettings) ->
         ticket: String::new(),
         removed: false,
     };
-    write_once(meta, ClusterSettings::SETTING, wanted).await?;
+    // Only a new cluster lacks the settings. A restored one, or one founded by an older binary, keeps its level.
+    if setting::<ClusterSettings>(&host.store, ClusterSettings::SETTING)?.is_none() {
+        upgrade::raise_data_version(&host.store, FeatureLevel::NEWEST).await?;
+        let level = put_setting(FeatureLevel::SETTING, &FeatureLevel::NEWEST);
+        write_once(meta, ClusterSettings::SETTING, wanted, Some(level)).await?;
+    }
     let settings: ClusterSettings = written(&host.store, ClusterSettings::SETTING)?;
-    write_once(meta, NodeTable::SETTING, &NodeTable(vec![me])).await?;
+    write_once(meta, NodeTable::SETTING, &NodeTable(vec![me]), None).await?;
     let map = ShardMap(vec![vec![host.node]; settings.shards.into()]);
-    write_once(meta, ShardMap::SETTING, &map).await?;
+    write_once(meta, ShardMap::SETTING, &map, None).await?;
     Ok(settings)
 }
 
-/// Writes a setting only if it is absent.
-async fn write_once(meta: &Raft, name: &str, value: &impl Serialize) -> Result<(), StartError> {
-    let key = MetaKey::Setting(name.to_owned());
+/// The op that writes the setting `name`.
+pub(crate) fn put_setting(name: &str, value: &impl Serialize) -> MetaOp {
+    MetaOp::Put { key: MetaKey::Setting(name.to_owned()), value: codec::encode(value), list: None }
+}
+
+/// Writes a setting only if it is absent, in one transaction with `also`.
+async fn write_once(meta: &Raft, name: &str, value: &impl Serialize, also: Option<MetaOp>) -> Result<(), StartError> {
     let txn = MetaTxn {
-        conditions: vec![Condition::Absent(key.clone())],
-        ops: vec![MetaOp::Put { key, value: codec::encode(value), list: None }],
+        conditions: vec![Condition::Absent(MetaKey::Setting(name.to_owned()))],
+        ops: std::iter::once(put_setting(name, value)).chain(also).collect(),
     };
     let written = leader::write(meta, CommandBody::Meta { origin: None, command: MetaCommand::Write(txn) }).await;
     written.map(drop).map_err(|error| StartError::Settings(format!("{error:?}")))

@@ -66,9 +66,13 @@ fn a_node_is_started_shown_and_stopped() {
     let node = Node::start(&["--dev", "--node-name", "probe"]);
     let (code, text, _) = told(&node.ask(&["status"]));
     assert_eq!(code, 0);
-    for part in
-        ["node        probe (id 1), whisp 0.1.0", "dev mode: public guest key enabled", "simulated", "meta: leader 1"]
-    {
+    for part in [
+        concat!("node        probe (id 1), whisp ", env!("CARGO_PKG_VERSION")),
+        "dev mode: public guest key enabled",
+        "simulated",
+        "meta: leader 1",
+        "next step   none",
+    ] {
         assert!(text.contains(part), "{part:?} is not in\n{text}");
     }
     let status = node.status();
@@ -369,7 +373,7 @@ fn help_is_there_and_mistakes_are_named() {
         assert!(text.contains(command), "{text}");
     }
     assert!(told(&whisp(&["start", "--help"])).1.contains("--unsafe-no-sandbox"));
-    assert_eq!(told(&whisp(&["--version"])).1, "whisp 0.1.0");
+    assert_eq!(told(&whisp(&["--version"])).1, concat!("whisp ", env!("CARGO_PKG_VERSION")));
     assert_eq!(told(&whisp(&[])).0, 2);
     assert_eq!(told(&whisp(&["fly"])).0, 2);
 }

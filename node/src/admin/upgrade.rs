@@ -1,0 +1,139 @@
+//! The admin routes of `whisp cluster finalize`. [`progress`] has the upgrade's part of `whisp status`.
+
+pub(crate) mod progress;
+
+use std::{
+    hash::{BuildHasher, Hash, Hasher, RandomState},
+    ops::ControlFlow,
+    sync::LazyLock,
+};
+
+use actix_web::{
+    HttpResponse,
+    http::StatusCode,
+    web::{Data, Json, ServiceConfig, get, post},
+};
+use protocol::{
+    entity::Entity,
+    level::{Feature, FeatureLevel},
+};
+use raft_store::{MetaReader, StoreError};
+use serde::{Deserialize, Serialize};
+use whisp_cluster::{
+    entities::{EntityError, decode},
+    raft::Groups,
+    upgrade::FinalizeError,
+};
+
+use super::{Admin, Done, Refusal};
+
+/// Maximum number of action names in a [`Plan`].
+const MAX_LISTED: usize = 1000;
+
+/// Keys the digests of this process, so that users cannot choose action names that collide.
+static DIGEST_KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+
+/// What finalizing would change.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Plan {
+    pub level: FeatureLevel,
+    pub target_level: FeatureLevel,
+    pub public_actions: PublicActions,
+}
+
+/// The actions that finalizing turns into web actions.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct PublicActions {
+    pub count: usize,
+    /// The first [`MAX_LISTED`] fully qualified names.
+    pub names: Vec<String>,
+    /// Identifies the whole list.
+    pub digest: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Confirmation {
+    /// The digest of the list that the operator approved; `None` approves any list.
+    pub public_actions: Option<u64>,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum UpgradeError {
+    #[error(transparent)]
+    Finalize(#[from] FinalizeError),
+    #[error("failed to list the actions that would become public: {0}")]
+    List(#[from] EntityError),
+    #[error("not finalized: the list of actions that would become public has changed; run the command again")]
+    ListChanged,
+}
+
+impl actix_web::ResponseError for UpgradeError {
+    fn status_code(&self) -> StatusCode {
+        match self {
+            Self::ListChanged => StatusCode::BAD_REQUEST,
+            Self::Finalize(_) | Self::List(_) => StatusCode::SERVICE_UNAVAILABLE,
+        }
+    }
+
+    fn error_response(&self) -> HttpResponse {
+        HttpResponse::build(self.status_code()).json(Refusal { error: self.to_string() })
+    }
+}
+
+pub(crate) fn routes(config: &mut ServiceConfig) {
+    config.route("/cluster/finalize", get().to(show_plan)).route("/cluster/finalize", post().to(finalize));
+}
+
+async fn show_plan(admin: Data<Admin>) -> Result<Json<Plan>, UpgradeError> {
+    plan(&admin.nodes.groups).await.map(Json)
+}
+
+async fn finalize(admin: Data<Admin>, confirmation: Json<Confirmation>) -> Result<Json<Done>, UpgradeError> {
+    let groups = &admin.nodes.groups;
+    if let Some(approved) = confirmation.public_actions {
+        // Users can export more actions while the prompt waits.
+        let now = plan(groups).await?.public_actions;
+        if now.count > 0 && now.digest != approved {
+            return Err(UpgradeError::ListChanged);
+        }
+    }
+    groups.finalize().await?;
+    Ok(Json(Done {}))
+}
+
+async fn plan(groups: &Groups) -> Result<Plan, UpgradeError> {
+    let level = groups.check_finalize().await?;
+    let mut public_actions = PublicActions::default();
+    if level < Feature::WebActions.required_level() {
+        let meta = groups.store().meta();
+        let listed = tokio::task::spawn_blocking(move || exported_actions(&meta)).await;
+        public_actions = listed.map_err(|error| EntityError::from(StoreError::Failed(error.to_string())))??;
+    }
+    Ok(Plan { level, target_level: FeatureLevel::NEWEST, public_actions })
+}
+
+/// Scans all entities for actions whose `web-export` annotation is JSON `true`. Blocks.
+fn exported_actions(meta: &MetaReader) -> Result<PublicActions, EntityError> {
+    let (mut exported, mut digest, mut failure) = (PublicActions::default(), DIGEST_KEY.build_hasher(), None);
+    meta.visit_entities(&mut |name, stored| {
+        match decode(&name, &stored.value) {
+            Ok(Entity::Action(action))
+                if action.annotations.get("web-export").is_some_and(|value| value.as_str() == "true") =>
+            {
+                name.hash(&mut digest);
+                exported.count += 1;
+                if exported.names.len() < MAX_LISTED {
+                    exported.names.push(name.to_string());
+                }
+            }
+            Ok(_) => {}
+            Err(error) => {
+                failure = Some(error);
+                return ControlFlow::Break(());
+            }
+        }
+        ControlFlow::Continue(())
+    })?;
+    failure.map_or_else(|| Ok(PublicActions { digest: digest.finish(), ..exported }), Err)
+}

@@ -1,0 +1,95 @@
+//! `whisp cluster finalize`.
+
+use std::{
+    io::{self, BufRead, IsTerminal, Read},
+    time::Duration,
+};
+
+use anyhow::Context;
+use serde_json::{Value, json};
+
+use crate::{
+    admin::{
+        Done,
+        upgrade::{Confirmation, Plan},
+    },
+    cli::{CliError, Target, client, print},
+};
+
+const PATH: &str = "/cluster/finalize";
+/// Longer than the node's own timeouts, so that it can say what failed.
+const TIMEOUT: Duration = Duration::from_secs(180);
+/// Maximum length of the answer to the prompt, in bytes.
+const MAX_ANSWER: u64 = 64;
+
+#[derive(Debug, clap::Args)]
+pub struct Finalize {
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
+impl Finalize {
+    pub fn run(self) -> Result<(), CliError> {
+        let Self { yes, target } = self;
+        let plan: Plan = client::get_within(&target.data_dir, PATH, TIMEOUT)?;
+        // Once the level is committed, the remaining steps change nothing that needs consent.
+        let is_raised = plan.level >= plan.target_level;
+        let mut confirmation = Confirmation { public_actions: None };
+        if !is_raised {
+            let (summary, can_ask) = (summary(&plan), io::stdin().is_terminal());
+            if !yes && !can_ask {
+                print(&target, &summary, &outcome(&plan, false))?;
+                return Err(CliError::Refused("not finalized: confirm with --yes, or run this in a terminal".into()));
+            }
+            if !yes {
+                if !ask(&summary)? {
+                    return Err(CliError::Refused("not finalized: nothing was changed".to_owned()));
+                }
+                confirmation.public_actions = Some(plan.public_actions.digest);
+            } else if !target.json {
+                print(&target, &summary, &())?;
+            }
+        }
+        let _: Done = client::post_within(&target.data_dir, PATH, &confirmation, TIMEOUT)?;
+        let text = format!("Finalized: the cluster is at feature level {}.", plan.target_level);
+        print(&target, &text, &outcome(&plan, true))
+    }
+}
+
+fn summary(plan: &Plan) -> String {
+    let Plan { level, target_level, public_actions } = plan;
+    let mut text = format!(
+        "Finalizing raises the feature level from {level} to {target_level}. \
+         It cannot be undone: older versions can no longer run in this cluster.\n"
+    );
+    if public_actions.count == 0 {
+        return text + "No action becomes public.\n";
+    }
+    text += "These actions have the annotation `web-export` and become public web actions:\n";
+    text.extend(public_actions.names.iter().map(|name| format!("  {name}\n")));
+    match public_actions.count.saturating_sub(public_actions.names.len()) {
+        0 => text,
+        more => format!("{text}  and {more} more\n"),
+    }
+}
+
+fn outcome(plan: &Plan, finalized: bool) -> Value {
+    json!({
+        "finalized": finalized,
+        "previous_level": plan.level,
+        "target_level": plan.target_level,
+        "public_actions": plan.public_actions.names,
+        "public_action_count": plan.public_actions.count,
+    })
+}
+
+/// Prompts on stderr, so that the list is visible even if stdout is redirected.
+fn ask(summary: &str) -> Result<bool, CliError> {
+    eprint!("{summary}Finalize now? [y/N] ");
+    let mut answer = String::new();
+    io::stdin().lock().take(MAX_ANSWER).read_line(&mut answer).context("failed to read the confirmation")?;
+    Ok(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
+}
