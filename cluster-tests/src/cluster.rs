@@ -139,6 +139,15 @@ impl Cluster {
         self.launch(Place::on_loopback()).wait_ready();
     }
 
+    /// Starts one more node on loopback with another binary, and does not wait for it. Later nodes use that binary too.
+    ///
+    /// # Panics
+    /// If it cannot be started.
+    pub fn launch_program(&mut self, program: PathBuf) -> &mut TestNode {
+        self.program = program;
+        self.launch(Place::on_loopback())
+    }
+
     /// Starts one more node on `host`, which joins through the others, and does not wait for it.
     ///
     /// # Panics

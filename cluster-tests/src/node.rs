@@ -166,6 +166,11 @@ impl TestNode {
         fs::write(self.config_file(), config).expect("a configuration file can be written");
     }
 
+    /// Uses another binary for its next start and for commands from now on.
+    pub fn set_program(&mut self, program: PathBuf) {
+        self.program = program;
+    }
+
     /// Gives one of its further arguments another value, for its next start.
     ///
     /// # Panics

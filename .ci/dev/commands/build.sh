@@ -1,4 +1,4 @@
-# ./dev build [--dist]
+# ./dev build [--dist | --previous]
 
 source .ci/dev/binary.sh
 
@@ -6,6 +6,13 @@ main() {
   case $* in
     '') build_binary release ;;
     --dist) WHISP_ROCKSDB=source build_binary dist ;;
-    *) fail "build accepts only --dist, not '$*'" ;;
+    --previous)
+      require_toolchain git
+      use_rocksdb
+      use_shared_target
+      build_previous_release
+      say "built $previous_binary"
+      ;;
+    *) fail "build accepts only --dist or --previous, not '$*'" ;;
   esac
 }

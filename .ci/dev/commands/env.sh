@@ -8,5 +8,5 @@ main() {
   # Wait for a running ./dev only if another clone's artifacts have to be invalidated.
   target_belongs_to_clone || use_shared_target
   printf 'export %s=%q\n' ROCKSDB_LIB_DIR "$ROCKSDB_LIB_DIR" ROCKSDB_STATIC 1 \
-    CARGO_TARGET_DIR "${CARGO_TARGET_DIR:-$shared_target}" PATH "$PATH"
+    CARGO_TARGET_DIR "${CARGO_TARGET_DIR:-$shared_target}" PATH "$PATH" WHISP_PREVIOUS_BIN "$previous_binary"
 }

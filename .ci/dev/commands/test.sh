@@ -13,12 +13,18 @@ main() {
   record_phase setup "$SECONDS" ok
 
   if [[ $selection == filtered ]]; then
+    if [[ ! -s $previous_binary && ($profile == full || ${arguments[*]} =~ upgrade|slow) ]]; then
+      phase "test build" build_tests
+      stop_if_failed
+      phase "previous release" build_previous_release
+    fi
     phase tests run_nextest full "${scope[@]}" "${arguments[@]}"
   else
     lint_phases
     stop_if_failed
     phase "test build" build_tests
     stop_if_failed
+    if [[ $profile == full ]]; then phase "previous release" build_previous_release; fi
     phase tests run_nextest "$profile" --workspace "${arguments[@]}"
     phase "doc tests" cargo test --workspace --locked --doc --quiet
     if [[ $profile == full ]]; then fuzz_phases "$default_fuzz_seconds"; fi
@@ -57,7 +63,7 @@ parse_arguments() {
 }
 
 prepare_tests() {
-  local packages=(git npm python3-venv golang-go procps)
+  local packages=(git jq npm python3-venv golang-go procps)
   if ((EUID == 0)) && ! docker_is_running; then
     require_toolchain "${packages[@]}" docker.io
     docker_is_running || start_docker
@@ -69,6 +75,7 @@ prepare_tests() {
   [[ " ${arguments[*]} " == *' -- '* ]] || cargo-nextest nextest run "${arguments[@]}" --help >/dev/null
   use_rocksdb
   use_shared_target
+  export WHISP_PREVIOUS_BIN=$previous_binary
 }
 
 build_tests() {

@@ -1,0 +1,184 @@
+//! A mixed load behind a load balancer. No request is retried.
+
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
+    },
+    thread::{self, JoinHandle},
+    time::Duration,
+};
+
+use cluster_tests::{
+    client::{ActionOptions, Api, Reply},
+    node::TestNode,
+    wait,
+};
+use serde_json::{Value, json};
+
+use super::TIMEOUT;
+
+/// Each has one request in flight.
+const CLIENTS: usize = 4;
+/// Interval of the load balancer's readiness checks.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// The mix of requests repeats with this period.
+const CYCLE: usize = 20;
+/// Timeout for one phase's share of the requests.
+const PHASE_TIMEOUT: Duration = Duration::from_secs(180);
+
+pub struct Load {
+    shared: Arc<Shared>,
+    threads: Vec<JoinHandle<()>>,
+}
+
+#[derive(Default)]
+struct Shared {
+    /// Each node, and whether its last readiness check passed.
+    nodes: Vec<(Api, AtomicBool)>,
+    sent: AtomicUsize,
+    stopped: AtomicBool,
+    outcomes: Mutex<Outcomes>,
+}
+
+#[derive(Default)]
+struct Outcomes {
+    /// Successful requests by node.
+    served: HashMap<usize, usize>,
+    failures: Vec<String>,
+    /// Numbers of the requests that created an action.
+    writes: Vec<usize>,
+    activations: Vec<String>,
+}
+
+impl Load {
+    pub fn start(nodes: &[TestNode]) -> Self {
+        nodes[0].api().put_action("work", "nodejs:20", "echo", ActionOptions::default());
+        let nodes = nodes.iter().map(|node| (node.api(), AtomicBool::new(true))).collect();
+        let shared = Arc::new(Shared { nodes, ..Shared::default() });
+        let repeat = |step: fn(&Shared)| {
+            let shared = Arc::clone(&shared);
+            thread::spawn(move || {
+                while !shared.stopped.load(SeqCst) {
+                    step(&shared);
+                }
+            })
+        };
+        let mut threads: Vec<_> = (0..CLIENTS).map(|_| repeat(Shared::send_next)).collect();
+        threads.push(repeat(Shared::check_readiness));
+        Self { shared, threads }
+    }
+
+    /// Waits until every node has served `count` more requests, so that each mix of versions is exercised on all nodes.
+    #[track_caller]
+    pub fn wait_for_each_node(&self, count: usize) {
+        let served = || {
+            let outcomes = self.shared.outcomes();
+            assert!(outcomes.failures.is_empty(), "{:#?}", &outcomes.failures[..outcomes.failures.len().min(20)]);
+            (0..self.shared.nodes.len()).map(|node| outcomes.served.get(&node).copied().unwrap_or(0)).collect()
+        };
+        let before: Vec<usize> = served();
+        wait::until(PHASE_TIMEOUT, "every node to serve requests", || {
+            served().iter().zip(&before).all(|(now, before)| *now >= before + count)
+        });
+    }
+
+    /// Stops the load and checks that no request failed and nothing acknowledged is missing. Returns the request count.
+    pub fn finish(mut self) -> usize {
+        self.shared.stopped.store(true, SeqCst);
+        self.threads.drain(..).for_each(|thread| thread.join().expect("no panic"));
+        let (outcomes, api) = (self.shared.outcomes(), &self.shared.nodes[0].0);
+        assert_eq!(outcomes.failures, [""; 0]);
+        for number in &outcomes.writes {
+            let action = api.get(&format!("/actions/written-{number}?code=true")).expect(200);
+            assert_eq!(action["exec"]["code"], code(*number));
+        }
+        wait::eventually(TIMEOUT, "one successful record per activation", || {
+            let records = api.all_activations();
+            let mut statuses: HashMap<&str, Vec<&Value>> = HashMap::new();
+            for record in &records {
+                statuses
+                    .entry(record["activationId"].as_str().expect("an id"))
+                    .or_default()
+                    .push(&record["statusCode"]);
+            }
+            let is_recorded = |id: &&String| statuses.get(id.as_str()).is_some_and(|codes| *codes == [&json!(0)]);
+            let wrong = outcomes.activations.iter().find(|id| !is_recorded(id));
+            wrong.map_or(Ok(()), |id| Err(format!("{id} has the status codes {:?}", statuses.get(id.as_str()))))
+        });
+        outcomes.served.values().sum()
+    }
+}
+
+impl Drop for Load {
+    fn drop(&mut self) {
+        self.shared.stopped.store(true, SeqCst);
+    }
+}
+
+impl Shared {
+    fn outcomes(&self) -> std::sync::MutexGuard<'_, Outcomes> {
+        self.outcomes.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+    }
+
+    fn check_readiness(&self) {
+        for (api, ready) in &self.nodes {
+            ready.store(api.request("GET", "//ready", None).is_ok_and(|reply| reply.status == 200), SeqCst);
+        }
+        thread::sleep(CHECK_INTERVAL);
+    }
+
+    fn send_next(&self) {
+        let number = self.sent.fetch_add(1, SeqCst);
+        let ready: Vec<usize> = (0..self.nodes.len()).filter(|node| self.nodes[*node].1.load(SeqCst)).collect();
+        // Each cycle starts one node further on, so that all nodes get every kind of request.
+        let Some(&node) = ready.get((number / CYCLE + number % CYCLE) % ready.len().max(1)) else {
+            self.outcomes().failures.push(format!("request {number}: no node is ready"));
+            return thread::sleep(CHECK_INTERVAL);
+        };
+        match self.send(&self.nodes[node].0, number) {
+            Ok(()) => *self.outcomes().served.entry(node).or_default() += 1,
+            Err(cause) => self.outcomes().failures.push(format!("request {number} to n{}: {cause}", node + 1)),
+        }
+    }
+
+    /// Of 20 requests, 1 creates an action, 6 read entities, 1 lists records, 4 are accepted and 8 are blocking.
+    fn send(&self, api: &Api, number: usize) -> Result<(), String> {
+        let call = |method, path: &str, body: Option<&Value>, status| -> Result<Reply, String> {
+            let reply = api.request(method, path, body).map_err(|error| format!("{method} {path}: {error}"))?;
+            if reply.status == status { Ok(reply) } else { Err(format!("{method} {path}: {reply:?}")) }
+        };
+        let arguments = json!({ "n": number });
+        match number % CYCLE {
+            0 => {
+                let action = json!({ "exec": { "kind": "nodejs:20", "code": code(number) } });
+                call("PUT", &format!("/actions/written-{number}"), Some(&action), 200)?;
+                self.outcomes().writes.push(number);
+            }
+            1..7 => {
+                // The latest acknowledged write must be visible on whichever node is asked.
+                let latest = self.outcomes().writes.last().map(|write| format!("written-{write}"));
+                call("GET", &format!("/actions/{}", latest.as_deref().unwrap_or("work")), None, 200)?;
+            }
+            7 => drop(call("GET", "/activations?limit=1", None, 200)?),
+            8..12 => {
+                let id = call("POST", "/actions/work", Some(&arguments), 202)?.activation_id();
+                self.outcomes().activations.push(id);
+            }
+            _ => {
+                let reply = call("POST", "/actions/work?blocking=true", Some(&arguments), 200)?;
+                if reply.json()["response"]["result"] != arguments {
+                    return Err(format!("wrong result: {}", reply.text));
+                }
+                self.outcomes().activations.push(reply.activation_id());
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Every 25th write is large enough to be stored as a blob.
+fn code(number: usize) -> String {
+    format!("echo {number}; ").repeat(if number.is_multiple_of(25 * CYCLE) { 10_000 } else { 1 })
+}
