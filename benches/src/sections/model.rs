@@ -54,6 +54,8 @@ pub(super) async fn measure(bench: &Bench) -> anyhow::Result<Section> {
     let cases = deploy(&node).await?;
     for case in &cases {
         case.run(&node, CLIENTS[1], bench.time(WARM_UP)).await?;
+        // Node.js compiles hot code after thousands of calls, and a sequence divides its calls among its steps.
+        case.run(&node, CLIENTS[0], bench.time(WARM_UP) * case.records.max(1) as u32).await?;
     }
     let mut cells =
         CLIENTS.map(|count| cases.iter().map(|case| Rounds::new(case.name, clients(count))).collect::<Vec<_>>());
@@ -112,6 +114,8 @@ async fn deploy(node: &Whisp) -> anyhow::Result<Vec<Case>> {
     }
     let components = STEPS.map(|step| format!("/_/{step}"));
     put("/actions/sequence", json!({ "exec": { "kind": "sequence", "components": components } })).await?;
+    let components = STEPS.map(|_| "/_/noop");
+    put("/actions/repeated", json!({ "exec": { "kind": "sequence", "components": components } })).await?;
     put("/triggers/event", json!({})).await?;
     put("/rules/rule", json!({ "trigger": "/_/event", "action": "/_/noop" })).await?;
 
@@ -129,6 +133,7 @@ async fn deploy(node: &Whisp) -> anyhow::Result<Vec<Case>> {
         case("web action", web, 200, 1, Some(BLOCKING), Some(1.15)),
         case("blocking call, throttled", throttled_invoke(node, &exec).await?, 200, 0, Some(BLOCKING), None),
         case("blocking sequence of 5", node.blocking_invoke("sequence"), 200, 6, Some(BLOCKING), Some(4.0)),
+        case("the same with one action", node.blocking_invoke("repeated"), 200, 6, Some(BLOCKING), None),
         case(ACCEPTED, node.accepted_invoke("noop"), 202, 1, None, None),
         case("fire with one rule", fire, 202, 2, Some(ACCEPTED), Some(1.3)),
     ])
