@@ -4,7 +4,9 @@ use std::sync::atomic::Ordering;
 
 use protocol::level::{Feature, FeatureLevel, NotFinalized};
 
-use super::{Groups, LOG_TARGET, ProposeError};
+use super::{Groups, ProposeError};
+
+const LOG_TARGET: &str = "node::cluster::raft";
 
 impl Groups {
     /// The cluster's level as applied on this node. Reads the store only while the level is below the newest.
