@@ -31,6 +31,9 @@ use crate::entities::{
 /// Maximum nesting at run time. Validation cannot rule out cycles that concurrent updates or conductors create.
 const MAX_DEPTH: usize = 128;
 
+/// Maximum conductor state of all frames together. It is held in memory, and copied with every step.
+const MAX_STATE_BYTES: usize = 2 << 20;
+
 /// What happens between two steps.
 pub(super) struct Transition {
     /// The records of nested flows that ended, the innermost first.
@@ -57,6 +60,12 @@ pub(super) enum Next {
 }
 
 impl Transition {
+    /// Prepends the records of flows that ended earlier.
+    fn after(mut self, earlier: Vec<Activation>) -> Self {
+        self.finished.splice(..0, earlier);
+        self
+    }
+
     /// The records of all flows that ended, the innermost first, and the next step if there is one.
     pub fn split(mut self) -> (Vec<Activation>, Option<NextStep>) {
         match self.next {
@@ -176,6 +185,9 @@ impl Interpreter<'_> {
                     continue;
                 }
             };
+            if frame::state_bytes(&self.flow) > MAX_STATE_BYTES {
+                return abort(self.flow, &application_error(messages::STEP_TOO_LARGE)).after(finished);
+            }
             match action.step_arguments(&input) {
                 Ok(arguments) => {
                     let work = AcceptedWork {

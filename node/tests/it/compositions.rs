@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{
+    TestNode,
     client::Client,
     sequences::{adding, annotation, assert_fails, both_ways, components, names, returning, sequence},
     user,
@@ -100,5 +101,28 @@ fn recursion_shares_one_limit() {
     for name in ["direct", "indirect"] {
         let answer = user.post(&format!("actions/{name}?blocking=true"), &json!({}));
         assert_fails(&answer.json(), "application error", "Too many actions in the composition.");
+    }
+}
+
+#[test]
+fn the_state_of_nested_compositions_is_limited() {
+    let user = user("it-composition-state");
+    let body = json!({"action": "hoarding", "state": {"text": "x".repeat(900 << 10)}});
+    conductor(&user, "hoarding", json!({"then": {"answer": {"status": 200, "body": body}}}));
+    for record in both_ways(&user, "hoarding", &json!({})) {
+        assert_fails(&record, "application error", protocol::messages::STEP_TOO_LARGE);
+        assert_eq!(names(&components(&user, &record)), ["hoarding", "hoarding"]);
+    }
+}
+
+#[test]
+fn a_platform_failure_ends_the_composition_without_its_conductor() {
+    let node = TestNode::start("small", |config| config.containers.memory = protocol::ByteSize::mib(256));
+    let user = node.user("it-composition-platform");
+    conductor(&user, "c", json!({}));
+    user.action("large", &json!({"exec": {"kind": "nodejs:20", "code": "echo it"}, "limits": {"memory": 512}}));
+    for record in both_ways(&user, "c", &json!({"action": "large"})) {
+        assert_fails(&record, "whisk internal error", "Failed to provision resources to run the action.");
+        assert_eq!(names(&components(&user, &record)), ["c", "large"]);
     }
 }

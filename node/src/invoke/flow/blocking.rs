@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Instant};
 
 use protocol::command::AcceptedWork;
 
-use super::{Next, NextStep, abort_unstarted, begin, resume};
+use super::{Next, NextStep, abort_unstarted, begin, frame, resume};
 use crate::{
     entities::resolved::ResolvedAction,
     invoke::{InvokeError, Invoked, Invoker, by_same_caller},
@@ -48,13 +48,14 @@ impl Invoker {
 
     async fn run_step(&self, step: NextStep, deadline: Instant) -> Result<Invoked, InvokeError> {
         let is_first = step.flow.steps == 1;
+        let bytes = step.work.arguments.len() + frame::state_bytes(&step.flow);
         let (job, action) = step.into_job();
         let job = Box::new(job);
         if is_first {
             return self.run_for_caller(job, action, deadline).await;
         }
         // Later steps run even during shutdown, as the flow is already under way.
-        let outcome = match self.reserve_arguments(&job.work) {
+        let outcome = match self.reserve_bytes(bytes) {
             Ok(permit) => self.run_blocking(job.clone(), Arc::clone(&action), permit, deadline, true).await,
             Err(error) => Err(error),
         };

@@ -79,6 +79,15 @@ pub(super) fn add_duration(frame: &mut Frame, component: &Activation) {
     frame.record.duration_ms = Some(total);
 }
 
+/// The size of the conductor state that `flow` has saved.
+pub(super) fn state_bytes(flow: &Flow) -> usize {
+    let bytes = |frame: &Frame| match &frame.progress {
+        Progress::Composition { awaiting: Awaiting::Component { state: Some(state) }, .. } => state.as_str().len(),
+        Progress::Composition { .. } | Progress::Sequence { .. } => 0,
+    };
+    flow.outer.iter().chain([&flow.top]).map(bytes).sum()
+}
+
 pub(super) fn is_sequence(frame: &Frame) -> bool {
     matches!(frame.progress, Progress::Sequence { .. })
 }
