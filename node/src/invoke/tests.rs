@@ -576,3 +576,21 @@ async fn arguments_in_memory_are_bounded_by_their_bytes() {
     with(100 << 10, None).await.expect("there is room again");
     rig.stop().await;
 }
+
+#[test]
+fn a_runtime_can_shut_down_while_accepted_work_is_queued() {
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let rig = runtime.block_on(async {
+        let rig = Rig::start(1).await;
+        let gated = rig.gated_action().await;
+        // More than the container requests of one action can take from the queue.
+        for _ in 0..40 {
+            rig.accept(&gated).await.expect("it is accepted");
+        }
+        rig
+    });
+    // This drops every task, including each container request that a dropped one spawns.
+    drop(runtime);
+    assert_eq!(rig.invoker.running(), 0);
+    assert!(rig.invoker.queued() > 0, "the queue was not empty");
+}

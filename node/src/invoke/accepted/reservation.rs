@@ -90,11 +90,13 @@ impl Drop for Turn {
 struct Asking {
     invoker: Invoker,
     key: QueueKey,
+    /// A runtime that is shutting down drops a new task at once. Replacing that task would recurse without end.
+    has_run: bool,
 }
 
 impl Drop for Asking {
     fn drop(&mut self) {
-        if self.invoker.0.accepted.asked(&self.key) && !self.invoker.is_stopping() {
+        if self.invoker.0.accepted.asked(&self.key) && self.has_run && !self.invoker.is_stopping() {
             self.invoker.ask(self.key.clone());
         }
     }
@@ -126,9 +128,10 @@ impl Invoker {
 
     /// Spawns a task that acquires one container for the queue of `key`.
     fn ask(&self, key: QueueKey) {
-        let asking = Asking { invoker: self.clone(), key };
+        let mut asking = Asking { invoker: self.clone(), key, has_run: false };
         self.background(async move {
-            let Asking { invoker, key } = &asking;
+            let Asking { invoker, key, has_run } = &mut asking;
+            *has_run = true;
             while let Some(owned) = invoker.0.accepted.next(key) {
                 if invoker.is_stopping() || invoker.dispatch(owned, None).await == Dispatched::Here {
                     return;
