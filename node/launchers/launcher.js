@@ -5,6 +5,8 @@
 //
 // Behaviour and texts follow apache/openwhisk-runtime-nodejs (`service.js`, `runner.js`). What is kept here before user
 // code loads cannot be replaced by it.
+resetV8Flags();
+
 const fs = require('fs');
 const net = require('net');
 const path = require('path');
@@ -21,6 +23,11 @@ const SENTINEL = 'XXX_THE_END_OF_A_WHISK_ACTIVATION_XXX\n';
 const LONGEST_BODY = 48 << 20;
 const SHORT_ANSWER = 32 << 10;
 const SOCKET = 3;
+// An ordinary, an empty and a split zip.
+const ZIP_MAGIC = ['504b0304', '504b0506', '504b0708'];
+
+const STOCK = env.__WHISP_STOCK ? env.__WHISP_STOCK.split(',') : [];
+const LIBRARIES = env.__WHISP_LIBRARIES ?? '';
 
 const unpacker = process.argv[2];
 const listens = process.argv[3] === 'listen';
@@ -34,6 +41,21 @@ let latest;
 // What was set last. Most of it stays the same; an action that overwrites one of these variables itself keeps its own value
 // until `/run` brings another.
 const context = { __proto__: null };
+
+// V8 rejects the code cache of Node.js's built-in modules unless its flags have their defaults, which slows a cold start
+// by a quarter or more. The flags of `launch.rs` have done their work by now: the heap has its size, and `gc` exists.
+function resetV8Flags() {
+    let setFlagsFromString;
+    // The deprecated binding comes first, because `require('v8')` would compile some twenty modules without the cache.
+    process.noDeprecation = true;
+    try {
+        ({ setFlagsFromString } = process.binding('v8'));
+    } catch {
+        // removed from this version
+    }
+    delete process.noDeprecation;
+    (setFlagsFromString ?? require('v8').setFlagsFromString)('--no-expose-gc --max-old-space-size=0 --max-semi-space-size=0');
+}
 
 class Refusal {
     constructor(code, error) {
@@ -53,19 +75,22 @@ async function init(message) {
     if (handler !== undefined) return refuse(403, 'Cannot initialize the action more than once.');
     if (status !== 'ready') return refuse(403, `System not ready, status is ${status}.`);
     const { main, code, binary, env: variables } = message.value || {};
-    if (typeof main !== 'string' || typeof code !== 'string' || !main || !code) {
+    const prepared = message.prepared?.directory;
+    if (typeof main !== 'string' || typeof code !== 'string' || !main || !(code || prepared)) {
         return new Refusal(403, 'Missing main/no code to execute.');
     }
     status = 'starting';
     try {
         setInitEnvironment(variables);
-        const loaded = binary ? await loadArchive(code, main) : loadText(code, main);
+        if (binary && !prepared) await unpackArchive(code);
+        const loaded = await (binary ? loadDirectory(prepared || process.cwd(), main) : loadText(code, main));
         if (typeof loaded !== 'function') throw `Action entrypoint '${main}' is not a function.`;
         handler = loaded;
         status = 'ready';
         return { OK: true };
     } catch (error) {
         status = 'stopped';
+        explainMissingLibrary(error);
         report('Error during initialization:', error);
         await writeSentinels();
         const text = error && error.stack ? String(error.stack) : error;
@@ -83,40 +108,126 @@ function setInitEnvironment(variables) {
 
 // A single file is evaluated as text. Its entry is looked up as a symbol of its own top level (or a global one) first,
 // then among its exports.
-function loadText(code, main) {
+function loadText(source, main) {
+    const code = source.replace(/^\uFEFF?#!/, '//');
     const file = path.join(process.cwd(), 'index.js');
     const module = { exports: {}, filename: file, id: '.', loaded: false, children: [], paths: [] };
-    const body = `${code}
+    // The names that OpenWhisk's `eval` leaves in scope. The code has a function of its own, so it may declare them too.
+    const scope = { require: createRequire(file), module, exports: module.exports, fs, path };
+    const compile = (keyword) => new Function(...Object.keys(scope), '__filename', '__dirname', `return (${keyword} () { ${code}
 ;try {
     return ${main};
 } catch (e) {
     if (e.name === 'ReferenceError') return module.exports.${main} || exports.${main};
     throw e;
-}`;
-    const evaluate = new Function('require', 'module', 'exports', '__filename', '__dirname', body);
-    return evaluate(createRequire(file), module, module.exports, file, process.cwd());
+}})()`);
+    let evaluate;
+    try {
+        evaluate = compile('function');
+    } catch {
+        try {
+            // A script with top-level await.
+            evaluate = compile('async function');
+        } catch (error) {
+            const { MODULE_SYNTAX, importText } = require('./es-modules.js');
+            if (!MODULE_SYNTAX.test(error.message)) throw error;
+            return importText(code, main).then(({ declared, exported }) => declared ?? findExport(exported, main));
+        }
+    }
+    return evaluate(...Object.values(scope), file, process.cwd());
 }
 
-async function loadArchive(code, main) {
+async function unpackArchive(code) {
     const archive = Buffer.from(code, 'base64');
     const magic = archive.toString('hex', 0, 4);
-    if (magic === '504b0304') await unpack(archive, 'zip', 'Zip');
-    else if (magic === '1f8b0808' || magic === '1f8b0800') await unpack(archive, 'tar.gz', 'Tar GZ');
+    if (ZIP_MAGIC.includes(magic)) await unpack(archive, 'zip', 'Zip');
+    else if (magic.startsWith('1f8b08')) await unpack(archive, 'tar.gz', 'Tar GZ');
     else throw 'There was an error uncompressing the action archive. The file type is unsupported';
+}
 
+async function loadDirectory(root, main) {
     // `fn`, `module.fn` or `module.a.b`.
     const parts = main.match(/^([^.]+)$|^([^.]+)\.(.+)$/);
     if (!parts) throw 'Name of main function is not valid.';
     const [, simple, index, inModule] = parts;
-    const folder = process.cwd();
-    if (index === undefined && !fs.existsSync('package.json') && !fs.existsSync('index.js')) {
+    const entry = simple || inModule;
+    const folder = findDirectory(root, index);
+    if (index === undefined && !hasEntry(folder, index)) {
         throw 'Zipped actions must contain either package.json or index.js at the root.';
     }
-    await installDependencies();
+    process.chdir(folder);
+    env.PWD = folder;
+    const manifest = readManifest();
+    await installDependencies(manifest);
+
     const load = createRequire(path.join(folder, 'index.js'));
-    let found = load(index === undefined ? folder : path.join(folder, index));
-    for (const name of (simple || inModule).split('.')) found = found[name];
-    return found;
+    let file;
+    try {
+        // The slash keeps a file beside the directory from being taken for it.
+        file = load.resolve(index === undefined ? `${folder}/` : path.join(folder, index));
+    } catch (error) {
+        file = require('./es-modules.js').findFile(index, manifest.exports);
+        if (file === undefined) throw error;
+    }
+    const isModule = file.endsWith('.mjs') || (manifest.type === 'module' && file.endsWith('.js'));
+    if (!isModule) {
+        try {
+            return findExport(load(file), entry);
+        } catch (error) {
+            // A nested `package.json` or the syntax made it a module, which this Node.js cannot `require`.
+            if (error?.code !== 'ERR_REQUIRE_ESM' && error?.code !== 'ERR_REQUIRE_ASYNC_MODULE') throw error;
+        }
+    }
+    return findExport(await require('./es-modules.js').importFile(file), entry);
+}
+
+// Looks among the named exports, then in the default export, which is also where `import` puts CommonJS exports.
+function findExport(exported, entry) {
+    const lookUp = (object) => entry.split('.').reduce((found, name) => found?.[name], object);
+    return lookUp(exported) ?? lookUp(exported?.default);
+}
+
+// `root`, or its only subdirectory if the archive was made from a folder instead of the folder's files.
+function findDirectory(root, index) {
+    if (hasEntry(root, index)) return root;
+    const folders = fs.readdirSync(root, { withFileTypes: true })
+        .filter((entry) => entry.isDirectory() && entry.name !== '__MACOSX' && !entry.name.startsWith('.'));
+    const only = folders.length === 1 ? path.join(root, folders[0].name) : root;
+    return hasEntry(only, index) ? only : root;
+}
+
+function hasEntry(folder, index) {
+    const inDirectory = ['index.js', 'package.json', 'index.mjs', 'index.cjs'];
+    const names = index === undefined
+        ? inDirectory
+        : [...['.js', '.mjs', '.cjs', '.node', ''].map((suffix) => index + suffix), ...inDirectory.map((name) => `${index}/${name}`)];
+    return names.some((name) => {
+        const file = path.join(folder, name);
+        return fs.existsSync(file) && fs.statSync(file).isFile();
+    });
+}
+
+function readManifest() {
+    if (!fs.existsSync('package.json')) return {};
+    try {
+        return parse(fs.readFileSync('package.json', 'utf8').replace(/^\uFEFF/, '')) ?? {};
+    } catch {
+        return {}; // Node.js reports this with the file's name when it resolves the entry.
+    }
+}
+
+// Adds the remedy to `error` if it is the failed import of a stock library. Returns whether it did.
+function explainMissingLibrary(error) {
+    if (error?.code !== 'MODULE_NOT_FOUND' && error?.code !== 'ERR_MODULE_NOT_FOUND') return false;
+    const name = /^Cannot find (?:module|package) '((?:@[^/']+\/)?[^/']+)/.exec(error.message)?.[1];
+    if (!STOCK.includes(name) || fs.existsSync(path.join(LIBRARIES, name))) return false;
+    const remedy = `The stock library '${name}' is not installed: run \`whisp runtimes install\` on the node.`;
+    const { message, stack } = error;
+    // An action may keep the error and throw it again.
+    if (message.includes(remedy)) return true;
+    error.message = `${message}\n${remedy}`;
+    error.stack = String(stack).replace(message, () => error.message);
+    return true;
 }
 
 // Extraction is the node's own code, for all runtimes; it refuses what would leave the folder.
@@ -132,9 +243,8 @@ async function unpack(archive, format, shown) {
     });
 }
 
-async function installDependencies() {
-    if (env.OW_ENABLE_INIT_INSTALL !== 'true' || !fs.existsSync('package.json') || fs.existsSync('node_modules')) return;
-    const { dependencies } = parse(fs.readFileSync('package.json', 'utf8'));
+async function installDependencies({ dependencies }) {
+    if (env.OW_ENABLE_INIT_INSTALL !== 'true' || fs.existsSync('node_modules')) return;
     if (!dependencies || Object.keys(dependencies).length === 0) return;
     const { exec } = require('child_process');
     await new Promise((resolve, reject) => {
@@ -161,6 +271,7 @@ async function run(message) {
     try {
         pending = handler(args);
     } catch (error) {
+        explainMissingLibrary(error);
         report(error);
         status = 'stopped';
         await writeSentinels();
@@ -171,6 +282,7 @@ async function run(message) {
         result = await pending;
         if (result === undefined) result = {};
     } catch (error) {
+        if (explainMissingLibrary(error)) report(error.message);
         // A rejection is an answer of the application.
         result = { error: error ? serializeError(error) : {} };
     }
@@ -321,7 +433,10 @@ function answer(result, send) {
     send(`${head}\r\n\r\n${body}`, length);
 }
 
-process.argv.length = 1;
+// As under OpenWhisk, the script is the runtime's and has no arguments.
+process.argv.length = 2;
+// Node.js queues what a pipe does not take at once, and a timeout, a busy loop or `process.exit` would lose the queue.
+for (const fd of [1, 2]) streamOf(fd)._handle?.setBlocking?.(true);
 defineProperty(process, 'env', {
     get() {
         showEnvironment();

@@ -1,6 +1,7 @@
 """Runs one Python action: the OpenWhisk action-proxy contract over the socket that is inherited as descriptor 3.
 
-Usage: python launcher.py WHISP           WHISP: the program whose `unpack` extracts archives
+Usage: python launcher.py WHISP [ROOT MAIN]     WHISP: the program whose `unpack` extracts archives
+                                                ROOT, MAIN: finish the /init during which the interpreter was restarted
 
 Or forked by `zygote.py`, which calls `serve`.
 
@@ -8,12 +9,27 @@ Behaviour and texts follow apache/openwhisk-runtime-python (`launcher.py`, `comp
 apache/openwhisk-runtime-go. What is kept here before user code loads cannot be replaced by it.
 """
 
-import base64
 import json
 import os
-import socket
 import sys
 import traceback
+
+# OpenWhisk's launcher has loaded these too. For any other module, an action's own file of that name takes precedence.
+LOADED = frozenset(sys.modules)
+
+import base64
+import fcntl
+import socket
+from importlib.util import module_from_spec, spec_from_file_location
+
+# The action must not see this directory or its modules.
+HERE = os.path.dirname(os.path.abspath(__file__))
+sys.path.insert(0, HERE)
+import whisp_layout as layout
+import whisp_process as process
+
+sys.path[:] = [path for path in sys.path if path != HERE]
+del sys.modules["whisp_layout"], sys.modules["whisp_process"], sys.path_importer_cache[HERE]
 
 SENTINEL = b"XXX_THE_END_OF_A_WHISK_ACTIVATION_XXX\n"
 NO_BINARY = "The action failed to generate or locate a binary. See logs for details."
@@ -21,12 +37,11 @@ CANNOT_START = "Cannot start action. Check logs for details."
 NO_DICTIONARY = "The action did not return a dictionary or array."
 EXITED = "command exited"
 LONGEST_HEAD = 65536
+# An ordinary, an empty and a split zip.
+ZIP_MAGIC = (b"PK\x03\x04", b"PK\x05\x06", b"PK\x07\x08")
 
 # `json.dumps` makes an encoder for each call unless all is left at its defaults.
 ENCODE = json.JSONEncoder(ensure_ascii=False).encode
-
-# What this program itself needs. A zygote loads more ahead; an action's own module must win over that.
-LOADED = frozenset(sys.modules)
 
 
 class Refusal(Exception):
@@ -41,9 +56,10 @@ class Refusal(Exception):
 class Launcher:
     """Serves one connection, for one action, until the node closes it or the action ends the process."""
 
-    def __init__(self, connection, unpacker):
+    def __init__(self, connection, unpacker, script):
         self.connection = connection
         self.unpacker = unpacker
+        self.script = script
         self.buffer = b""
         self.main = None
         # What `/run` set last in the environment; most of it stays the same, and setting costs more than comparing.
@@ -59,19 +75,20 @@ class Launcher:
             if request is None:
                 return
             path, body = request
-            try:
-                if path == b"/init":
-                    answer = self.init(body)
-                elif path == b"/run":
-                    answer = self.run(body)
-                else:
-                    raise Refusal(404, "404 page not found")
-                code = 200
-            except Refusal as refusal:
-                code = refusal.code
-                answer = json.dumps({"error": refusal.error}, ensure_ascii=False).encode("utf-8") + b"\n"
-            head = b"HTTP/1.1 %d X\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n" % (code, len(answer))
-            self.connection.sendall(head + answer)
+            self.respond(self.run if path == b"/run" else self.init if path == b"/init" else self.not_found, body)
+
+    def respond(self, handler, *arguments):
+        try:
+            answer = handler(*arguments)
+            code = 200
+        except Refusal as refusal:
+            code = refusal.code
+            answer = json.dumps({"error": refusal.error}, ensure_ascii=False).encode("utf-8") + b"\n"
+        head = b"HTTP/1.1 %d X\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n" % (code, len(answer))
+        self.connection.sendall(head + answer)
+
+    def not_found(self, body):
+        raise Refusal(404, "404 page not found")
 
     def read_request(self):
         """Path and body of the next request, or None at the end of the connection."""
@@ -116,7 +133,8 @@ class Launcher:
             self.log(text)
             raise Refusal(403, text)
         try:
-            value = json.loads(body).get("value") or {}
+            request = json.loads(body)
+            value, prepared = request.get("value") or {}, (request.get("prepared") or {}).get("directory")
             code, main = value.get("code") or "", value.get("main") or "main"
             variables, binary = value.get("env") or {}, value.get("binary")
             del body
@@ -124,19 +142,25 @@ class Launcher:
                 raise ValueError("code and main are strings, env is an object")
         except (ValueError, AttributeError) as error:
             raise Refusal(400, "Error unmarshaling request: %s" % error)
-        if not code:
+        if not code and not prepared:
             raise Refusal(403, "Missing main/no code to execute.")
-        for name, variable in variables.items():
-            os.environ[name] = variable if isinstance(variable, str) else json.dumps(variable)
         if binary:
             try:
-                code = base64.b64decode(code, validate=True)
+                code = base64.b64decode("".join(code.split()), validate=True)
             except ValueError as error:
                 raise Refusal(400, "cannot decode the request: %s" % error)
         else:
             code = code.encode("utf-8", "surrogatepass")
 
-        compiled = self.attempt(NO_BINARY, lambda: self.prepare(code))
+        root = prepared or os.getcwd()
+        main = self.attempt(NO_BINARY, lambda: self.enter(root, main) if prepared else self.write(code, root, main))
+        # Last, because paths in these variables may be relative to the action's directory.
+        self.attempt(CANNOT_START, lambda: self.set_variables(variables, root, main))
+        return self.start(root, main)
+
+    def start(self, root, main):
+        """The part of /init that follows a restart of the interpreter, if there is one."""
+        compiled = self.attempt(NO_BINARY, lambda: self.prepare(root))
         self.main = self.attempt(CANNOT_START, lambda: self.load(compiled, main))
         return b'{"ok":true}\n'
 
@@ -144,38 +168,46 @@ class Launcher:
         """Does one step of /init; its failure goes to the logs, and `text` into the answer."""
         try:
             return step()
-        except Refusal as refusal:
-            self.log(refusal.error)
+        except (Refusal, layout.LayoutError) as error:
+            self.log(str(error))
         except SystemExit:
             self.log("Command exited abruptly during initialization.")
-        except BaseException:
-            self.flush()
-            traceback.print_exc(file=self.stderr)
+        except BaseException as error:
+            text += self.log_error(error)
         self.ending = True
         self.end_logs()
         raise Refusal(502, text)
 
-    def prepare(self, code):
-        """Puts the code into the working directory as `main__.py` and compiles it."""
+    def write(self, code, root, main):
+        """Puts the code into `root`, the working directory. Returns the name of the entry function."""
+        if code[:4] in ZIP_MAGIC or code[:2] == b"\x1f\x8b":
+            self.unpack(code, "zip" if code[:2] == b"PK" else "tar.gz", root)
+            return self.enter(root, main)
+        with open(layout.SOURCE, "wb") as file:
+            file.write(code)
+        return main
+
+    def enter(self, root, main):
+        """Changes to the action's directory in an unpacked archive. Returns the name of the entry function."""
+        folder = layout.find_directory(root)
+        os.chdir(folder)
+        os.environ["PWD"] = folder
+        return layout.link_source(main)
+
+    def set_variables(self, variables, root, main):
+        for name, variable in variables.items():
+            os.environ[name] = variable if isinstance(variable, str) else json.dumps(variable)
+        if not process.apply_variables(variables):
+            process.restart([self.script, self.unpacker, root, main], self.connection.fileno())
+
+    def prepare(self, root):
+        """Sets up imports for the action in the working directory, and compiles its source."""
         folder = os.getcwd()
-        source = os.path.join(folder, "main__.py")
-        if code[:4] == b"PK\x03\x04" or code[:2] == b"\x1f\x8b":
-            self.unpack(code, "zip" if code[:2] == b"PK" else "tar.gz", folder)
-            for name in ("exec", "__main__.py"):
-                if os.path.exists(os.path.join(folder, name)):
-                    os.rename(os.path.join(folder, name), source)
-                    break
-            if not os.path.exists(source):
-                raise Refusal(502, "Zip file does not include main__")
-            with open(source, "rb") as file:
-                code = file.read()
-        else:
-            with open(source, "wb") as file:
-                file.write(code)
-        sys.path.insert(0, folder)
-        self.forget_shadowed(folder)
-        self.activate_virtualenv(os.path.join(folder, "virtualenv"))
-        return source, compile(code, source, "exec", dont_inherit=True)
+        source = os.path.join(folder, layout.SOURCE)
+        process.set_main(source)
+        layout.set_search_path(root, folder, LOADED)
+        with open(source, "rb") as file:
+            return source, compile(file.read(), source, "exec", dont_inherit=True)
 
     def unpack(self, archive, format, folder):
         """Extraction is the node's own code, for all runtimes; it refuses what would leave the folder."""
@@ -185,27 +217,7 @@ class Launcher:
         if done.returncode != 0:
             raise Refusal(502, "There was an error uncompressing the action archive.")
 
-    def forget_shadowed(self, folder):
-        """Makes the action's modules win over those of the same name that were loaded ahead."""
-        own = {name.split(".")[0] for name in os.listdir(folder)}
-        for name in list(sys.modules):
-            if name.split(".")[0] in own and name not in LOADED:
-                del sys.modules[name]
-
-    def activate_virtualenv(self, folder):
-        if not os.path.isdir(folder):
-            return
-        for scripts in ("bin", "Scripts"):
-            script = os.path.join(folder, scripts, "activate_this.py")
-            if os.path.exists(script):
-                with open(script) as file:
-                    exec(compile(file.read(), script, "exec"), {"__file__": script, "__name__": "__main__"})
-                return
-        raise Refusal(502, "Invalid virtualenv. Zip file does not include 'activate_this.py'.")
-
     def load(self, compiled, main):
-        from importlib.util import module_from_spec, spec_from_file_location
-
         source, code = compiled
         module = module_from_spec(spec_from_file_location("main__", source))
         sys.modules["main__"] = module
@@ -225,9 +237,8 @@ class Launcher:
             answer = text.encode("utf-8") + b"\n"
         except SystemExit:
             self.exited()
-        except BaseException:
-            self.flush()
-            traceback.print_exc(file=self.stderr)
+        except BaseException as error:
+            self.log_error(error)
             self.exited()
         self.end_logs()
         if not (result is None or isinstance(result, (dict, list, tuple))):
@@ -251,9 +262,7 @@ class Launcher:
         try:
             return self.main(payload)
         except Exception as error:
-            self.flush()
-            print(traceback.format_exc(), file=self.stderr)
-            return {"error": str(error)}
+            return {"error": str(error) + self.log_error(error, end="\n")}
 
     def exited(self):
         self.ending = True
@@ -264,7 +273,17 @@ class Launcher:
 
     def log(self, line):
         self.flush()
-        print(line, file=self.stderr, flush=True)
+        # Not through `sys.stderr`, which the action may have closed or detached.
+        self.write_log(2, (line + "\n").encode("utf-8", "backslashreplace"))
+
+    def log_error(self, error, end=""):
+        """Logs the exception that is being handled. Returns what to append to the error in the result."""
+        self.log(traceback.format_exc()[:-1] + end)
+        remedy = layout.missing_stock_library(error)
+        if remedy is None:
+            return ""
+        self.log(remedy)
+        return "\n" + remedy
 
     def flush(self):
         for stream in (self.stdout, self.stderr, sys.stdout, sys.stderr):
@@ -276,22 +295,23 @@ class Launcher:
     def end_logs(self):
         """Ends the activation's output, before its answer: whoever reads the answer finds all lines in the pipes."""
         self.flush()
-        for fd in (1, 2):
-            rest = SENTINEL
-            while rest:
-                try:
-                    rest = rest[os.write(fd, rest):]
-                except BlockingIOError:
-                    os.set_blocking(fd, True)
-                except OSError:
-                    break  # closed by the action: nothing can be said there
+        self.write_log(1, SENTINEL)
+        self.write_log(2, SENTINEL)
+
+    def write_log(self, fd, rest):
+        while rest:
+            try:
+                rest = rest[os.write(fd, rest):]
+            except BlockingIOError:
+                os.set_blocking(fd, True)
+            except OSError:
+                break  # closed by the action: nothing can be said there
 
 
-def serve(unpacker):
-    """Runs one action on descriptor 3, then ends the process."""
+def serve(unpacker, folder=HERE, unfinished=()):
+    """Runs one action on descriptor 3, then ends the process. `folder`: where this process can read the launchers."""
+    process.open_streams()
     # Under a number that user code does not expect, and closed in programs that it starts.
-    import fcntl
-
     fd = fcntl.fcntl(3, fcntl.F_DUPFD_CLOEXEC, 200)
     os.close(3)
     connection = socket.socket(fileno=fd)
@@ -303,9 +323,11 @@ def serve(unpacker):
             os.close(inherited)
 
     os.register_at_fork(after_in_child=leave)
-    launcher = Launcher(connection, unpacker)
+    launcher = Launcher(connection, unpacker, os.path.join(folder, "launcher.py"))
     code = 0
     try:
+        if unfinished:
+            launcher.respond(launcher.start, *unfinished)
         launcher.serve()
     except (ConnectionError, OSError):
         code = 1
@@ -315,6 +337,4 @@ def serve(unpacker):
 
 
 if __name__ == "__main__":
-    program = sys.argv[1]
-    sys.argv = [""]
-    serve(program)
+    serve(sys.argv[1], unfinished=sys.argv[2:])

@@ -2,19 +2,18 @@
 
 Usage: python zygote.py WHISP           WHISP: the program whose `unpack` extracts archives, as the forked see it
 
-The other side is `node/src/runtime/zygote.rs`; the steps into a sandbox are described in
-`node/src/containers/backend/sandbox`.
+The other side is `node/containers/src/runtime/zygote.rs`; the steps into a sandbox are described in `node/sandbox`.
 """
 
 import os
 import sys
 
-# It lies beside this file, where isolated mode does not search. First of all, so that it knows what a bare launcher
-# loads; and under no name, so that an action's own module of that name is found.
+# First of all, so that it knows what a bare launcher loads; and under no name, so that an action's own module of that
+# name is found. It takes its directory off the search path again.
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from launcher import serve  # noqa: E402
+from launcher import HERE, process, serve  # noqa: E402
 
-del sys.path[0], sys.modules["launcher"]
+del sys.modules["launcher"]
 
 import array  # noqa: E402
 import base64  # noqa: E402
@@ -26,6 +25,7 @@ import json  # noqa: E402
 import resource  # noqa: E402
 import signal  # noqa: E402
 import socket  # noqa: E402
+import stat  # noqa: E402
 import traceback  # noqa: E402
 
 # What a forked process reports when it is where it belongs.
@@ -88,7 +88,9 @@ def zygote(unpacker):
                 control.detach()
                 os.close(reading)
                 enter(libc, request, fds, writing)
-                serve(unpacker)
+                process.reset_preloaded_modules()
+                # A sandbox has the launchers beside the unpacker.
+                serve(unpacker, os.path.dirname(unpacker) if request["join"]["namespaces"] else HERE)
             except BaseException:
                 try:
                     os.write(writing, json.dumps({"error": traceback.format_exc()}).encode())
@@ -147,6 +149,7 @@ def enter(libc, request, fds, report):
     os.environ.update(request["env"])
     os.environ.update(dict(steps["env"]))
     os.chdir(steps["work_dir"])
+    os.umask(0o022)
     resource.setrlimit(resource.RLIMIT_NOFILE, (steps["nofile"], steps["nofile"]))
     if steps["nproc"] is not None:
         resource.setrlimit(resource.RLIMIT_NPROC, (steps["nproc"], steps["nproc"]))
@@ -165,6 +168,10 @@ def enter(libc, request, fds, report):
 def drop_privileges(libc, steps, fds):
     user = steps["user"]
     if user:
+        # Only a pipe's owner can open it by name, as /dev/stdout or /dev/stderr.
+        for fd in (1, 2):
+            if stat.S_ISFIFO(os.fstat(fd).st_mode):
+                os.fchown(fd, user["uid"], user["gid"])
         os.setgroups([])
         os.setresgid(user["gid"], user["gid"], user["gid"])
         os.setresuid(user["uid"], user["uid"], user["uid"])
@@ -188,6 +195,4 @@ def install_filter(libc, instructions):
 
 
 if __name__ == "__main__":
-    program = sys.argv[1]
-    sys.argv = [""]
-    zygote(program)
+    zygote(sys.argv[1])

@@ -32,7 +32,7 @@ pub fn code(program: Program) -> Option<(String, bool)> {
     }))
 }
 
-fn subject(fixture: &Fixture) -> Subject<'_> {
+pub fn subject(fixture: &Fixture) -> Subject<'_> {
     Subject {
         backend: &fixture.backend,
         kind: fixture.nodejs(),
@@ -188,9 +188,7 @@ async fn entries_are_found_where_they_may_be() {
     assert_eq!(status, ActivationStatus::DeveloperError);
     let expected = "Initialization has failed due to: Action entrypoint 'main' is not a function.";
     assert_eq!(result, json!({"error": expected}));
-    for (code, name) in
-        [("x y", "SyntaxError"), ("missing()", "ReferenceError"), ("import fs from 'fs'", "SyntaxError")]
-    {
+    for (code, name) in [("x y", "SyntaxError"), ("missing()", "ReferenceError")] {
         let (status, result) = once(&subject, text(code), "main", json!({})).await;
         assert_eq!(status, ActivationStatus::DeveloperError);
         let error = result["error"].as_str().expect("a text");
@@ -276,8 +274,8 @@ async fn state_is_kept_between_runs_and_overlapping_output_is_not_lost() {
         let finished = running.run(json!({})).await;
         assert_eq!(finished.result(), json!({ "n": n }));
         assert!(!finished.logs.unreliable, "{:?}", finished.lines().last());
-        // 300,000 bytes in pieces of 16 KiB, the last of which is lost with the sentinel that is glued to it.
-        assert_eq!(finished.lines().len(), 300_000 / (16 << 10));
+        let logged: usize = finished.lines().iter().map(|line| line.matches('z').count()).sum();
+        assert_eq!(logged, 300_000);
     }
     running.destroy().await;
     fixture.stop().await;

@@ -1,43 +1,49 @@
 //! Real packages from the registries, in the archives that their users would send.
 
-use std::{path::Path, process::Command, time::Duration};
+use std::{
+    io::{Cursor, Write},
+    path::Path,
+    process::Command,
+    time::Duration,
+};
 
 use node::runtime::InitVerdict;
 use protocol::ByteSize;
 use serde_json::{Value, json};
 use whisp_testkit::{cache, skip};
+use zip::{ZipWriter, write::SimpleFileOptions};
 
 use crate::{
     suite::{ABNORMAL_INIT, ABNORMAL_RUN, Running, Subject},
-    support::{Fixture, binary, zip},
+    support::{Fixture, binary},
 };
 
 const LONG: Duration = Duration::from_secs(60);
 
-/// Every file below `folder`, by its path from there.
-fn files(folder: &Path) -> Vec<(String, Vec<u8>)> {
-    let mut found = Vec::new();
-    let mut folders = vec![folder.to_owned()];
+/// A zip of the installed `packages` and the action's `own` files. Links stay links, as with `zip -y`.
+fn archive(packages: &Path, own: &[(&str, &[u8])]) -> (String, bool) {
+    let options = SimpleFileOptions::default().unix_permissions(0o755);
+    let mut writer = ZipWriter::new(Cursor::new(Vec::new()));
+    let mut folders = vec![packages.to_owned()];
     while let Some(next) = folders.pop() {
         for entry in std::fs::read_dir(&next).expect("a folder") {
             let path = entry.expect("an entry").path();
-            if path.is_dir() {
+            let name = path.strip_prefix(packages).expect("below it").to_str().expect("UTF-8");
+            if let Ok(target) = path.read_link() {
+                writer.add_symlink(name, target.to_str().expect("UTF-8"), options).expect("a link");
+            } else if path.is_dir() {
                 folders.push(path);
             } else {
-                let name = path.strip_prefix(folder).expect("below it").to_str().expect("UTF-8").to_owned();
-                found.push((name, std::fs::read(&path).expect("a file")));
+                writer.start_file(name, options).expect("an entry");
+                writer.write_all(&std::fs::read(&path).expect("a file")).expect("its content");
             }
         }
     }
-    found
-}
-
-/// A zip of the installed `packages` and the action's `own` files.
-fn archive(packages: &Path, own: &[(&str, &[u8])]) -> (String, bool) {
-    let files = files(packages);
-    let mut entries: Vec<_> = files.iter().map(|(name, content)| (name.as_str(), content.as_slice())).collect();
-    entries.extend(own);
-    binary(zip(&entries))
+    for (name, content) in own {
+        writer.start_file(*name, options).expect("an entry");
+        writer.write_all(content).expect("its content");
+    }
+    binary(writer.finish().expect("a zip").into_inner())
 }
 
 fn install(command: &mut Command) -> Result<(), String> {
@@ -120,4 +126,46 @@ async fn vendored_python_packages_render_a_template() {
     let arguments = json!({"template": template, "items": ["é", "<b>"]});
     let result = run(|_| "python:3.11", &code, arguments).await;
     assert_eq!(result, json!({"page": "<li>1 é</li><li>2 &lt;b&gt;</li>"}));
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn virtual_environments_of_real_tools_work_at_another_path() {
+        const TOOL: &str = "virtualenv==20.26.3";
+        const REQUIREMENT: &str = "six==1.16.0";
+        let installed = cache::directory("python-virtualenvs", format!("{TOOL} {REQUIREMENT}").as_bytes(), |folder| {
+            let tools = tempfile::tempdir().expect("a folder");
+            let python = tools.path().join("bin/python");
+            let pip_install = ["install", "--quiet", "--disable-pip-version-check"];
+            install(Command::new("/usr/bin/python3").args(["-m", "venv"]).arg(tools.path()))?;
+            install(Command::new(&python).args(["-m", "pip"]).args(pip_install).arg(TOOL))?;
+            for (tool, option) in [("venv", "--without-pip"), ("virtualenv", "--no-seed")] {
+                let environment = folder.join(tool).join("virtualenv");
+                install(Command::new(&python).args(["-m", tool, option]).arg(&environment))?;
+                install(
+                    Command::new(&python)
+                        .args(["-m", "pip", "--python"])
+                        .arg(&environment)
+                        .args(pip_install)
+                        .arg(REQUIREMENT),
+                )?;
+            }
+            Ok(())
+        });
+        let folder = match installed {
+            Ok(folder) => folder,
+            Err(reason) => return skip(reason),
+        };
+        let code = "import os, six\n\
+        def main(args):\n    \
+            own = os.path.abspath('virtualenv')\n    \
+            return {'six': six.__version__, 'own': [six.__file__.startswith(own), os.environ['VIRTUAL_ENV'] == own]}";
+        for tool in ["venv", "virtualenv"] {
+            let code = archive(&folder.join(tool), &[("__main__.py", code.as_bytes())]);
+            let result = run(|_| "python:3.11", &code, json!({})).await;
+            assert_eq!(result, json!({"six": "1.16.0", "own": [true, true]}), "{tool}");
+        }
+    }
 }

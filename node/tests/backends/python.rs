@@ -39,7 +39,7 @@ pub fn code(program: Program) -> Option<(String, bool)> {
     }))
 }
 
-fn subject(fixture: &Fixture) -> Subject<'_> {
+pub fn subject(fixture: &Fixture) -> Subject<'_> {
     Subject {
         backend: &fixture.backend,
         kind: "python:3.11",

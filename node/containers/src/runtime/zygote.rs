@@ -3,7 +3,8 @@
 //!
 //! The forked process enters its container's sandbox by itself, before any code of the user's runs, with the steps that
 //! the sandbox describes; the zygote holds no secret and no other container's descriptors. What all its children share,
-//! as on any fork server, is the seed of their string hashes and the layout of their memory.
+//! as on any fork server, is the seed of their string hashes and the layout of their memory. A child whose action
+//! sets a start-up variable, such as `PYTHONHASHSEED`, executes a new interpreter during `/init`.
 //!
 //! The server is `node/launchers/zygote.py`.
 
@@ -154,5 +155,8 @@ pub enum ForkError {
     Step(String),
 }
 
-/// Isolated from the environment and the user's own packages, without byte code files, UTF-8 throughout.
-pub const PYTHON_OPTIONS: [&str; 4] = ["-I", "-B", "-X", "utf8"];
+/// No byte code files, none of the node's user's own packages, unbuffered C streams, UTF-8 throughout.
+///
+/// Isolated mode (`-I`) is not used because `multiprocessing` would pass it on to workers, which would then ignore the
+/// action's variables. The interpreter starts with an environment that the node controls.
+pub const PYTHON_OPTIONS: [&str; 4] = ["-B", "-s", "-u", "-Xutf8"];

@@ -1,0 +1,48 @@
+//! The launcher files and the interpreter options that start them.
+
+use protocol::ByteSize;
+
+/// File names and contents. Containers see them in `/whisp`.
+pub(super) const FILES: [(&str, &str); 6] = [
+    ("launcher.js", include_str!("../../../../launchers/launcher.js")),
+    ("es-modules.js", include_str!("../../../../launchers/es-modules.js")),
+    ("launcher.py", include_str!("../../../../launchers/launcher.py")),
+    ("whisp_layout.py", include_str!("../../../../launchers/whisp_layout.py")),
+    ("whisp_process.py", include_str!("../../../../launchers/whisp_process.py")),
+    ("zygote.py", include_str!("../../../../launchers/zygote.py")),
+];
+
+/// V8's default size of a semi-space on a large machine, in MiB.
+const MAX_SEMI_SPACE_MIB: u64 = 16;
+
+/// Options that precede the launcher on Node.js's command line. `resetV8Flags` in `launcher.js` must list the same.
+///
+/// Node.js cannot see a sandbox's memory limit, and would let garbage grow far beyond it. The heap, which is the old
+/// space and three semi-spaces, gets the whole of `memory`: V8 collects more often as it nears that size, and no
+/// action that fits into its container is refused by V8.
+pub(super) fn node_options(memory: ByteSize) -> Vec<String> {
+    let memory_mib = memory.as_mib();
+    // V8 would round up to a power of two.
+    let semi_space_mib = 1 << (memory_mib / 32).clamp(1, MAX_SEMI_SPACE_MIB).ilog2();
+    // Zero would select the default size.
+    let old_space_mib = memory_mib.saturating_sub(3 * semi_space_mib).max(1);
+    vec![
+        // As in OpenWhisk's images.
+        "--expose-gc".to_owned(),
+        format!("--max-old-space-size={old_space_mib}"),
+        format!("--max-semi-space-size={semi_space_mib}"),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_heap_is_as_large_as_the_memory_limit() {
+        for (memory, old, semi) in [(0, 1, 1), (128, 116, 4), (200, 188, 4), (256, 232, 8), (4096, 4048, 16)] {
+            let expected = [format!("--max-old-space-size={old}"), format!("--max-semi-space-size={semi}")];
+            assert_eq!(node_options(ByteSize::mib(memory))[1..], expected);
+        }
+    }
+}
