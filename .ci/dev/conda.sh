@@ -8,11 +8,17 @@ conda_version() { conda_pin "$1" | cut -d ' ' -f 2; }
 
 conda_supports_host() { [[ $(uname -m) == x86_64 ]]; }
 
+# Sets $conda_client to a virtual environment with the conda client library.
+use_conda_client() {
+  local requirements=$root/.ci/tools/conda-client.txt
+  conda_client=$cache/tools/conda-client-$(digest <"$requirements")
+  install_once "$conda_client" bin/python venv "$requirements"
+}
+
 # Downloads, verifies and unpacks one package, without its dependencies.
 conda_extract() { # NAME DIRECTORY
-  local requirements=$root/.ci/tools/conda-client.txt client pin
-  client=$cache/tools/conda-client-$(digest <"$requirements")
-  install_once "$client" bin/python venv "$requirements"
+  local pin
+  use_conda_client
   read -ra pin < <(conda_pin "$1")
-  "$client/bin/python" "$root/.ci/dev/conda_extract.py" "${pin[@]}" "$2"
+  "$conda_client/bin/python" "$root/.ci/dev/conda_extract.py" "${pin[@]}" "$2"
 }

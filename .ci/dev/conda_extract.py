@@ -18,21 +18,26 @@ from rattler.package_streaming import download_to_path, extract
 DOWNLOAD_TIMEOUT_SECONDS = 300
 
 
-def main() -> None:
-    name, version, build, platform, expected, directory = sys.argv[1:]
+async def download(name: str, version: str, build: str, platform: str, expected: str, directory: Path) -> Path:
+    """Downloads a package into `directory`, or exits if it is unavailable or its SHA-256 is not `expected`."""
     filename = f"{name}-{version}-{build}.conda"
     url = f"{Channel('conda-forge').base_url}{platform}/{filename}"
+    archive = directory / filename
+    try:
+        await download_to_path(Client(timeout=DOWNLOAD_TIMEOUT_SECONDS), url, archive)
+    except Exception as error:  # noqa: BLE001 - rattler's errors have no common base class
+        sys.exit(f"dev: cannot download {filename}: {' '.join(str(error).split())}")
+    actual = hashlib.sha256(archive.read_bytes()).hexdigest()
+    if actual != expected:
+        sys.exit(f"dev: checksum mismatch for {filename}: expected {expected}, got {actual}")
+    return archive
+
+
+def main() -> None:
+    name, version, build, platform, expected, directory = sys.argv[1:]
     destination = Path(directory)
     with tempfile.TemporaryDirectory(dir=destination.parent) as scratch:
-        archive = Path(scratch, filename)
-        try:
-            asyncio.run(download_to_path(Client(timeout=DOWNLOAD_TIMEOUT_SECONDS), url, archive))
-        except Exception as error:  # noqa: BLE001 - rattler's errors have no common base class
-            sys.exit(f"dev: cannot download {filename}: {' '.join(str(error).split())}")
-        actual = hashlib.sha256(archive.read_bytes()).hexdigest()
-        if actual != expected:
-            sys.exit(f"dev: checksum mismatch for {filename}: expected {expected}, got {actual}")
-        extract(archive, destination)
+        extract(asyncio.run(download(name, version, build, platform, expected, Path(scratch))), destination)
 
 
 if __name__ == "__main__":
