@@ -21,7 +21,7 @@ pub struct FeatureLevel(pub u32);
 impl FeatureLevel {
     /// Actions, packages and activations. The level of a cluster or shard that has none stored.
     pub const ACTIONS: Self = Self(1);
-    /// Triggers, rules, sequences, compositions, web actions and throttling.
+    /// Triggers, rules, sequences, compositions, web actions, throttling and rolling changes of Raft timers.
     pub const PROGRAMMING_MODEL: Self = Self(2);
     /// The highest level that this build supports, and the level of a new cluster.
     pub const NEWEST: Self = Self::PROGRAMMING_MODEL;

@@ -17,6 +17,7 @@ pub mod level;
 pub mod raft;
 #[cfg(test)]
 mod tests;
+pub mod timers;
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -41,13 +42,13 @@ impl Lane {
 pub trait PeerCall: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// | ids | calls |
     /// | --- | --- |
-    /// | 1 to 9 | [`raft`] |
+    /// | 1 to 9 | [`raft`], [`timers::Timed`] |
     /// | 10 to 19 | proposals and reads of `meta`: [`leader`] |
     /// | 20 to 29 | ops and queries of shards: [`leader`] |
     /// | 30 to 39 | joining: [`join`] |
     /// | 40 to 49 | code: [`blobs`] |
     /// | 50 to 59 | invocations: [`invoke`] |
-    /// | 60 to 69 | [`lease`] |
+    /// | 60 to 69 | [`lease`], [`timers`] |
     /// | 70 to 79 | whole groups, for backups: [`copy`] |
     /// | 80 to 89 | comparing replicas: [`checksum`] |
     /// | 90 to 99 | feature levels: [`level`] |

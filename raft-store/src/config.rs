@@ -1,8 +1,9 @@
 //! How the groups are to be run.
 
-use std::time::Duration;
+use std::{fmt, time::Duration};
 
 use openraft::{Config, ConfigError, SnapshotPolicy, StepDownPolicy};
+use protocol::peer::lease::MetaTimers;
 
 use crate::types::GroupId;
 
@@ -14,16 +15,20 @@ const NOTE_AFTER: u64 = 5_000;
 /// Raft timers of one kind of group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timers {
+    /// Interval between heartbeats, and the timeout of each.
     pub heartbeat: Duration,
-    /// An election starts after a random time between these without a heartbeat.
+    /// Timeout of a vote request. A failed election is repeated after a random time between this and `election_max`.
     pub election_min: Duration,
+    /// How long a follower rejects candidates after it has heard from its leader.
     pub election_max: Duration,
 }
 
 impl Timers {
-    /// A leader that is gone is replaced after `election_max` and a random time between both: 300 to 400 ms.
+    /// For all groups of a new cluster. Tolerates a round trip of 100 ms together with fsyncs of 200 ms.
+    pub const DEFAULT: Self = Self::ms(200, 800, 900);
+    /// For `meta` in the fast profile, and in clusters founded at feature level 1. Replaces a leader in 300 to 400 ms.
     pub const META: Self = Self::ms(40, 100, 200);
-    /// 360 to 480 ms. There are many shards, most of them quiet: their heartbeats are what an idle cluster costs.
+    /// Like [`Self::META`], for shards: 360 to 480 ms. Their heartbeats dominate the CPU use of an idle cluster.
     pub const SHARD: Self = Self::ms(80, 120, 240);
     /// For tests that are not about failover: no election because a loaded machine was slow.
     pub const RELAXED: Self = Self::ms(250, 1000, 2000);
@@ -36,12 +41,42 @@ impl Timers {
         }
     }
 
-    /// The timers of `group` unless configured otherwise.
+    /// The timers of `group` in the fast profile.
     pub const fn of(group: GroupId) -> Self {
         match group {
             GroupId::Meta => Self::META,
             GroupId::Shard(_) => Self::SHARD,
         }
+    }
+}
+
+impl From<Timers> for MetaTimers {
+    fn from(timers: Timers) -> Self {
+        let us = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+        Self {
+            heartbeat_us: us(timers.heartbeat),
+            election_min_us: us(timers.election_min),
+            election_max_us: us(timers.election_max),
+        }
+    }
+}
+
+impl From<MetaTimers> for Timers {
+    fn from(timers: MetaTimers) -> Self {
+        Self {
+            heartbeat: Duration::from_micros(timers.heartbeat_us),
+            election_min: Duration::from_micros(timers.election_min_us),
+            election_max: Duration::from_micros(timers.election_max_us),
+        }
+    }
+}
+
+/// As in a configuration file.
+impl fmt::Display for Timers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [heartbeat, min, max] =
+            [self.heartbeat, self.election_min, self.election_max].map(|time| time.as_micros() as f64 / 1e3);
+        write!(f, r#"{{ heartbeat = "{heartbeat}ms", election_min = "{min}ms", election_max = "{max}ms" }}"#)
     }
 }
 
@@ -86,7 +121,7 @@ mod tests {
     #[test]
     fn the_timers_of_the_design_are_valid() {
         for group in [GroupId::Meta, GroupId::Shard(ShardId(0))] {
-            for timers in [Timers::of(group), Timers::RELAXED] {
+            for timers in [Timers::of(group), Timers::DEFAULT, Timers::RELAXED] {
                 for sole in [true, false] {
                     let config = config(group, timers, sole).unwrap();
                     assert_eq!(config.enable_tick, !sole);

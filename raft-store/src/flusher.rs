@@ -2,6 +2,7 @@
 //! them. So the number of syncs does not grow with the number of writers or groups.
 
 use std::{
+    collections::VecDeque,
     io,
     sync::{
         Arc, OnceLock,
@@ -9,6 +10,7 @@ use std::{
         mpsc,
     },
     thread::{self, JoinHandle},
+    time::{Duration, Instant},
 };
 
 use openraft::storage::IOFlushed;
@@ -25,6 +27,9 @@ pub(crate) const SYNCED_KEY: &[u8] = b"synced";
 
 /// A larger batch is not copied to be tried first, bytes.
 const LARGE: usize = 64 << 10;
+
+/// Number of recent flushes whose median is the fsync latency.
+const LATENCY_SAMPLES: usize = 9;
 
 /// Who waits for a flush.
 enum Waiter {
@@ -50,6 +55,8 @@ pub struct FlushStats {
 struct Shared {
     flushes: AtomicU64,
     entries: AtomicU64,
+    /// Durations of the last [`LATENCY_SAMPLES`] flushes.
+    latencies: Mutex<VecDeque<Duration>>,
     /// The first failure. Nothing is written after it: what of the page cache reached the disk is unknown, and a later
     /// sync that succeeds would not mean that it did.
     failed: OnceLock<String>,
@@ -126,6 +133,13 @@ impl Flusher {
         }
     }
 
+    /// Median duration of the recent flushes; zero before the first.
+    pub fn latency(&self) -> Duration {
+        let mut latencies = Vec::from(self.shared.latencies.lock().clone());
+        latencies.sort_unstable();
+        latencies.get(latencies.len().saturating_sub(1) / 2).copied().unwrap_or_default()
+    }
+
     #[allow(clippy::result_large_err)] // The waiter comes back to be told.
     fn push(&self, waiter: Waiter) -> Result<(), Waiter> {
         match &self.waiters {
@@ -151,6 +165,12 @@ impl Drop for Flusher {
 }
 
 impl Shared {
+    fn record_latency(&self, latency: Duration) {
+        let mut latencies = self.latencies.lock();
+        latencies.truncate(LATENCY_SAMPLES - 1);
+        latencies.push_front(latency);
+    }
+
     fn fail(&self, cause: &str) {
         if self.failed.set(cause.to_owned()).is_ok() {
             tracing::error!(cause, "disk write failed; all Raft groups on this node have stopped writing");
@@ -161,16 +181,18 @@ impl Shared {
 fn run(db: &DB, receiver: &mpsc::Receiver<Waiter>, shared: &Shared, faults: &Faults) {
     let mut next = receiver.recv().ok();
     while let Some(first) = next {
+        let began = Instant::now();
         if !faults.flush_delay.is_zero() {
             thread::sleep(faults.flush_delay);
         }
         while faults.stalled.load(Ordering::Relaxed) {
-            thread::sleep(std::time::Duration::from_millis(1));
+            thread::sleep(Duration::from_millis(1));
         }
         let waiters: Vec<Waiter> = std::iter::once(first).chain(receiver.try_iter()).collect();
         // Read before the flush: what is written meanwhile may not be covered.
         let sequence = db.latest_sequence_number();
         let result = flush(db, shared, faults);
+        shared.record_latency(began.elapsed());
         tell(waiters, &result, shared);
         if result.is_ok() {
             note_synced(db, sequence, shared);

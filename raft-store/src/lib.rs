@@ -8,7 +8,7 @@
 //! - `snapshot.rs`: sent, received and installed without ever being whole in memory. `checksum.rs`: are replicas equal?
 //! - [`backup`], `restore.rs`: all groups in one file, and in a new cluster.
 //! - `query/`: reads for the node. [`Observer`]: what its caches need to hear.
-//! - `identity.rs`, `outbox.rs`: what is this node's alone.
+//! - `identity.rs`, `outbox.rs`, `timer_record.rs`: what is this node's alone.
 //! - `key_spaces.rs`, `keys.rs`, [`format`]: every byte on disk.
 //! - `config.rs`: how to run a group.
 //!
@@ -55,6 +55,7 @@ mod snapshot;
 mod space;
 mod state_machine;
 mod store;
+mod timer_record;
 mod types;
 mod view;
 mod wal;
@@ -74,6 +75,7 @@ pub use snapshot::{CHUNK_BYTES, SnapshotData, SnapshotReceiver, entities_in};
 pub use space::Space;
 pub use state_machine::{SnapshotBuilder, StateMachine};
 pub use store::{Observer, StillOpen, Store};
+pub use timer_record::TimerRecord;
 pub use types::{
     Entry, GroupId, LeaderId, LogId, Membership, Raft, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, Vote,
 };

@@ -206,6 +206,11 @@ impl Store {
         self.inner.flusher.stats()
     }
 
+    /// Median duration of the recent syncs of the write-ahead log; zero before the first.
+    pub fn fsync_latency(&self) -> Duration {
+        self.inner.flusher.latency()
+    }
+
     /// Waits until all that was written before is durable. Blocks.
     ///
     /// # Errors

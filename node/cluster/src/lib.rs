@@ -7,6 +7,7 @@
 //! | [`upgrade`] | finalizing a rolling upgrade by raising the feature level |
 //! | [`sessions`] | detecting lost nodes and recovering their work |
 //! | [`read_lease`] | linearizable reads of `meta` from the local replica |
+//! | [`timing`] | choosing and changing the Raft timers, and measuring latency |
 //! | [`blobs`] | action code that is too large for the log |
 //! | [`entities`] | decoding stored entities to find the blobs they reference |
 //! | [`data_key`] | the key that protects stored credentials |
@@ -20,4 +21,5 @@ pub mod metrics;
 pub mod raft;
 pub mod read_lease;
 pub mod sessions;
+pub mod timing;
 pub mod upgrade;

@@ -25,9 +25,10 @@ use whisp_cluster::{
         bootstrap::{Candidate, Entered},
         reconciler, shard_placement,
     },
-    raft::{GroupTimers, Groups, Setup},
-    read_lease::timers,
+    raft::{Groups, Setup},
     sessions::{lifecycle, recovery, recovery::Inbox},
+    timing,
+    timing::{Configured, NodeTimers},
 };
 use whisp_transport::{
     liveness::{Members, Myself},
@@ -86,11 +87,12 @@ impl Observer for Caches {
 /// Joins or bootstraps a cluster, or rejoins the one in the data directory. Returns once this node has a session.
 pub(super) async fn join(
     config: &Arc<Config>,
+    timers: Configured,
     api_addr: SocketAddr,
     raft: &Runtime,
     work: &Runtime,
 ) -> Result<Joined, NodeError> {
-    let Admitted { store, peers, address, token, entered } = enter(config, raft, work).await?;
+    let Admitted { store, peers, address, token, entered, timers } = enter(config, timers, raft, work).await?;
     let (node, key) = (entered.member.node, entered.key.clone());
 
     // Create the caches before the groups start, so that they miss no change.
@@ -101,11 +103,11 @@ pub(super) async fn join(
         store: store.clone(),
         peers,
         address: address.clone(),
-        timers: GroupTimers { meta: config.raft.meta, shards: config.raft.shard },
+        timers: timers.groups(),
         observer: Arc::new(Caches { entities: Arc::clone(&entity_caches), directory: Arc::clone(&directory) }),
         founding: entered.founding(config.raft.shards),
     };
-    let groups = on(raft, Groups::start(setup)).await?;
+    let groups = on(raft, Groups::start_with(setup, timers)).await?;
     // Before gossip starts: a live member that does not serve these calls is taken for a binary of level 1.
     groups.serve_upgrades(raft.handle());
     let (shards, configured) = (groups.settings().shards, config.raft.shards);
@@ -136,9 +138,9 @@ pub(super) async fn join(
         async move {
             // Renew the lease from the start: a session without renewals expires.
             tokio::spawn(whisp_cluster::read_lease::keep_lease(groups.clone()));
+            tokio::spawn(groups.clone().monitor_timers());
             let lost = open_session(&groups, &records, &config, &others).await?;
-            // Check the timers again: peers may have been unreachable earlier, and now a majority is up.
-            timers::agree(groups.peers(), groups.store(), groups.node(), &[], config.raft.meta, true).await?;
+            groups.check_timers().await?;
             bootstrap::entered(groups.store(), &entered.member)?;
             groups.let_in(&key);
             let drained = groups.clone();
@@ -185,9 +187,15 @@ struct Admitted {
     address: String,
     token: String,
     entered: Entered,
+    timers: Arc<NodeTimers>,
 }
 
-async fn enter(config: &Arc<Config>, raft: &Runtime, work: &Runtime) -> Result<Admitted, NodeError> {
+async fn enter(
+    config: &Arc<Config>,
+    configured: Configured,
+    raft: &Runtime,
+    work: &Runtime,
+) -> Result<Admitted, NodeError> {
     let store_dir = config.data_dir.join("store");
     let has_data = store_dir.exists();
     let options = raft_store::Options {
@@ -205,7 +213,7 @@ async fn enter(config: &Arc<Config>, raft: &Runtime, work: &Runtime) -> Result<A
             let (name, data_dir) = (&config.node_name, &config.data_dir);
             let timers = config.raft.meta;
             let candidate = Candidate { config: &config.cluster, timers, name, address, data_dir, has_data };
-            bootstrap::enter(candidate, &store, identity, &peers).await
+            bootstrap::enter_with(candidate, configured, &store, identity, &peers).await
         })
         .await?
     };
@@ -216,18 +224,18 @@ async fn enter(config: &Arc<Config>, raft: &Runtime, work: &Runtime) -> Result<A
         async move { bootstrap::welcome(&peers) }
     })
     .await;
-    on(raft, {
-        let (peers, store, known) = (peers.clone(), store.clone(), entered.known.clone());
-        let (me, timers) = (entered.member.node, config.raft.meta);
-        async move { timers::agree(&peers, &store, me, &known, timers, false).await }
+    let (timers, entered) = on(raft, {
+        let (peers, store) = (peers.clone(), store.clone());
+        async move { (timing::choose(configured, &peers, &store, &entered).await, entered) }
     })
-    .await?;
+    .await;
+    let timers = timers?;
     // A new node has just contacted every join address, so only a restarted one needs this check.
     if entered.known.is_empty() && !entered.member.founding {
         let join = config.cluster.join.clone();
         raft.spawn(bootstrap::name_strangers(peers.clone(), store.clone(), address.clone(), join));
     }
-    Ok(Admitted { store, peers, address, token, entered })
+    Ok(Admitted { store, peers, address, token, entered, timers })
 }
 
 /// Opens a session and returns the number of activations lost with the previous process.

@@ -51,7 +51,7 @@ pub struct Leader {
     pub node: NodeId,
 }
 
-/// Asks for the Raft timers of `meta`, which must be the same on all nodes.
+/// Asks for the Raft timers of `meta`, which must be the same on all nodes of a cluster of level 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GetTimers;
 
@@ -61,7 +61,7 @@ impl PeerCall for GetTimers {
     type Answer = MetaTimers;
 }
 
-/// In microseconds.
+/// The Raft timers of one group, in microseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MetaTimers {
     pub heartbeat_us: u64,

@@ -28,7 +28,8 @@ use crate::{
     config::Cluster,
     data_key::{DataKey, DataKeyError},
     raft::group,
-    read_lease::{timers, timers::TimersError},
+    read_lease::timers::TimersError,
+    timing::{Configured, startup},
     upgrade,
 };
 
@@ -36,7 +37,7 @@ const LOG_TARGET: &str = "node::cluster::bootstrap";
 
 /// Timeout of one peer request.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
-/// Longer, because the member commits the join before it responds.
+/// Longer, because the member commits the join before it responds. A repeated request finds that commit.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Delay before the first "waiting" log message, and the interval between later ones.
@@ -133,7 +134,22 @@ pub async fn enter(
     identity: Identity,
     peers: &Peers,
 ) -> Result<Entered, EnterError> {
-    let Candidate { config, timers, name, address, data_dir, has_data } = candidate;
+    let timers = Configured::new(Some(candidate.timers), None);
+    enter_with(candidate, timers, store, identity, peers).await
+}
+
+/// Like [`enter`], with `timers` in place of [`Candidate::timers`], so that the node can adopt those of its cluster.
+///
+/// # Errors
+/// As [`enter`].
+pub async fn enter_with(
+    candidate: Candidate<'_>,
+    timers: Configured,
+    store: &Store,
+    identity: Identity,
+    peers: &Peers,
+) -> Result<Entered, EnterError> {
+    let Candidate { config, name, address, data_dir, has_data, .. } = candidate;
     if let Some(member) = identity.member {
         if !member.founding && group::setting::<NodeTable>(store, NodeTable::SETTING)?.is_none() {
             let join = Join { ticket: identity.ticket, name: name.to_owned(), address };
@@ -236,7 +252,7 @@ pub async fn name_strangers(peers: Peers, store: Store, address: String, join: V
 /// A node without a cluster.
 struct Newcomer<'a> {
     config: &'a Cluster,
-    timers: Timers,
+    timers: Configured,
     join: Join,
     peers: &'a Peers,
     /// The founder that this node has promised to follow.
@@ -244,7 +260,14 @@ struct Newcomer<'a> {
 }
 
 impl<'a> Newcomer<'a> {
-    fn new(config: &'a Cluster, timers: Timers, name: &str, ticket: &str, address: String, peers: &'a Peers) -> Self {
+    fn new(
+        config: &'a Cluster,
+        timers: Configured,
+        name: &str,
+        ticket: &str,
+        address: String,
+        peers: &'a Peers,
+    ) -> Self {
         let follows = Arc::new(Mutex::new(None::<String>));
         let runtime = tokio::runtime::Handle::current();
         let me = address.clone();
@@ -337,7 +360,9 @@ impl<'a> Newcomer<'a> {
     }
 
     async fn join(&self, address: &str, store: &Store, data_dir: &Path) -> Result<Option<Entered>, EnterError> {
-        timers::agree_with(self.peers, address, self.timers).await?;
+        if !startup::adopt(self.timers, self.peers, store, address).await? {
+            return Ok(None);
+        }
         match request_admission(self.peers, address, &self.join).await {
             Ok(Admission::Admitted { joined, level }) => {
                 // Before the membership is stored, so that no older binary can ever start as this member.

@@ -9,6 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures_util::future::join_all;
 use openraft::{BasicNode, ChangeMembers, Instant as _, async_runtime::WatchReceiver};
 use protocol::{
     NodeId, SessionId,
@@ -33,6 +34,8 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_LAG: u64 = 100;
 /// A change that is not committed within this time is retried.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for the successor to take over, beyond its election's round trips and fsyncs.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time to lead before yielding to the preferred leader: a node that has just started is busy.
 const SETTLED: Duration = Duration::from_secs(5);
 
@@ -221,7 +224,7 @@ impl Reconciler {
             }
             let progress = Progress::of(&raft, since.1.elapsed());
             let step = self.step(group, &raft, &progress, prepare);
-            match tokio::time::timeout(STEP_TIMEOUT, step).await {
+            match tokio::time::timeout(self.groups.timers().latency.extend(STEP_TIMEOUT), step).await {
                 Ok(Ok(more)) => busy |= more,
                 Ok(Err(error)) => {
                     tracing::warn!(target: LOG_TARGET, %group, error, "failed to change group membership; retrying");
@@ -385,6 +388,7 @@ pub async fn drain(groups: &Groups, draining: &AtomicBool, on: bool) -> Result<(
 
 /// Transfers leadership wherever possible before shutdown, preferring nodes that `may_lead`.
 pub async fn step_down(groups: &Groups, may_lead: impl Fn(NodeId) -> bool) {
+    let mut transfers = Vec::new();
     for (group, raft) in groups.hosted_groups() {
         if raft.metrics().borrow_watched().current_leader != Some(groups.node().0) || is_alone(&raft) {
             continue;
@@ -392,7 +396,11 @@ pub async fn step_down(groups: &Groups, may_lead: impl Fn(NodeId) -> bool) {
         let progress = Progress::of(&raft, Duration::ZERO);
         let successors = raft.voter_ids().filter(|node| *node != progress.here && progress.has_caught_up(*node));
         let Some(successor) = successors.min_by_key(|node| !may_lead(NodeId(*node))) else { continue };
-        if let Err(error) = transfer(groups, group, &raft, NodeId(successor)).await {
+        transfers.push(async move { (group, transfer(groups, group, &raft, NodeId(successor)).await) });
+    }
+    // Concurrently, because `meta` waits for its leases and each election for several fsyncs.
+    for (group, outcome) in join_all(transfers).await {
+        if let Err(error) = outcome {
             tracing::warn!(
                 target: LOG_TARGET,
                 %group,
@@ -414,7 +422,7 @@ pub(crate) async fn transfer(groups: &Groups, group: GroupId, raft: &Raft, succe
     let _leases = if has_leases { Some(groups.reads().end_all().await) } else { None };
     raft.trigger().transfer_leader(successor.0).await.map_err(|error| error.to_string())?;
     let here = groups.node().0;
-    let wait = raft.wait(Some(Duration::from_secs(1)));
+    let wait = raft.wait(Some(TRANSFER_TIMEOUT + groups.timers().latency.appends(4)));
     let moved =
         wait.metrics(|now| now.current_leader.is_some_and(|leader| leader != here), "leadership transfer").await;
     moved.map(drop).map_err(|_| format!("node {successor} did not take over leadership"))

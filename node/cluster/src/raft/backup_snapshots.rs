@@ -138,7 +138,7 @@ impl LeaderCall for OpenCopy {
     }
 
     async fn lead(&self, groups: &Groups, raft: Raft) -> Result<CopyPlace, NotDone> {
-        linearizable(groups.reads(), &raft).await?;
+        linearizable(groups.reads(), self.group(), &raft).await?;
         let snapshot = raft.get_snapshot().await.map_err(|error| NotDone::Failed(error.to_string()))?;
         // A leader has applied an entry, so it should have a snapshot.
         let Some(snapshot) = snapshot else { return Err(NotDone::Unknown) };

@@ -12,19 +12,14 @@ use protocol::{
     codec,
     command::{CommandBody, Condition, MetaCommand, MetaKey, MetaOp, MetaTxn, ShardOp},
     level::FeatureLevel,
+    peer::timers::ClusterTimers,
 };
 use raft_store::{GroupId, Observer, Raft, Store, StoreError};
 use serde::{Serialize, de::DeserializeOwned};
 use whisp_transport::peers::Peers;
 
-use super::{
-    GroupTimers, Setting, StartError, leader,
-    network::{Hosted, Network},
-    notifications::Notifications,
-};
-use crate::upgrade;
-
-const LOG_TARGET: &str = "node::cluster::group";
+use super::{Setting, StartError, elections, leader, network::Network, notifications::Notifications, server::Hosted};
+use crate::{timing::NodeTimers, upgrade};
 
 /// Timeout for a group to recover its state at startup.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -36,17 +31,11 @@ pub(crate) struct Host {
     pub peers: Peers,
     /// Advertised address; empty if this node does not listen for peers.
     pub address: Arc<str>,
-    pub timers: GroupTimers,
+    pub timers: Arc<NodeTimers>,
     pub hosted: Hosted,
     pub notifications: Arc<Notifications>,
     /// Groups that are not there yet are created, with this node as their only member.
     pub founding: bool,
-}
-
-/// How long a new process neither votes nor campaigns in groups with other members, to honour any promise that the
-/// previous process made to a leader.
-pub(crate) fn silence(host: &Host) -> Duration {
-    host.timers.meta.election_max.max(host.timers.shards.election_max)
 }
 
 impl Host {
@@ -58,11 +47,12 @@ impl Host {
     pub async fn open(&self, group: GroupId) -> Result<Raft, StartError> {
         let failed = |reason: String| StartError::Group { group, reason };
         // Ticks are off at first: the only member needs none, as nothing ever times out.
-        let config =
-            raft_store::config(group, self.timers.of(group), true).map_err(|error| failed(error.to_string()))?;
+        let timers = self.timers.groups().of(group);
+        let config = raft_store::config(group, timers, true).map_err(|error| failed(error.to_string()))?;
+        let has_followed = self.store.holds(group)?;
         let observer: Arc<dyn Observer> = Arc::clone(&self.notifications) as _;
         let state_machine = self.store.state_machine(group, observer);
-        let network = Network { peers: self.peers.clone(), group };
+        let network = Network { peers: self.peers.clone(), group, timers: Arc::clone(&self.timers) };
         let raft = Raft::new(self.node.0, Arc::new(config), network, self.store.log(group), state_machine)
             .await
             .map_err(|error| failed(error.to_string()))?;
@@ -97,8 +87,14 @@ impl Host {
             if let (true, GroupId::Shard(shard)) = (self.founding, group) {
                 self.raise_founded_shard(shard, &raft).await?;
             }
+            tokio::spawn(elections::campaign_promptly(raft.clone(), timers));
         } else {
-            tokio::spawn(enable_elections(raft.clone(), silence(self), left));
+            // An earlier replica of this group may have promised a leader not to campaign.
+            let silence = match has_followed || left.is_some() {
+                true => self.timers.silence().max(timers.election_max),
+                false => Duration::ZERO,
+            };
+            tokio::spawn(elections::enable(raft.clone(), timers, silence, left));
         }
         Ok(raft)
     }
@@ -112,20 +108,6 @@ impl Host {
                 .map_err(|error| StartError::Group { group: GroupId::Shard(shard), reason: format!("{error:?}") })?;
         }
         Ok(())
-    }
-}
-
-/// Enables elections after the startup `silence`, once the replica has applied up to `left`, the index at which it was
-/// last removed. Earlier entries hold outdated memberships, possibly with this node as the only member.
-async fn enable_elections(raft: Raft, silence: Duration, left: Option<u64>) {
-    tokio::time::sleep(silence).await;
-    if raft.wait(None).applied_index_at_least(left, "catch-up to the removal index").await.is_err() {
-        return;
-    }
-    raft.runtime_config().tick(true);
-    let alone_votes = raft.voter_ids().eq([*raft.node_id()]);
-    if alone_votes && let Err(error) = raft.trigger().elect(false).await {
-        tracing::debug!(target: LOG_TARGET, %error, "group stopped before its election");
     }
 }
 
@@ -152,16 +134,17 @@ pub(crate) async fn found(meta: &Raft, host: &Host, wanted: &ClusterSettings) ->
         ticket: String::new(),
         removed: false,
     };
-    // Only a new cluster lacks the settings. A restored one, or one founded by an older binary, keeps its level.
+    // Only a new cluster lacks the settings. A restored one, or one founded by an older binary, keeps its level and timers.
     if setting::<ClusterSettings>(&host.store, ClusterSettings::SETTING)?.is_none() {
         upgrade::raise_data_version(&host.store, FeatureLevel::NEWEST).await?;
         let level = put_setting(FeatureLevel::SETTING, &FeatureLevel::NEWEST);
-        write_once(meta, ClusterSettings::SETTING, wanted, Some(level)).await?;
+        let timers = put_setting(ClusterTimers::SETTING, &ClusterTimers::from(host.timers.groups()));
+        write_once(meta, ClusterSettings::SETTING, wanted, vec![level, timers]).await?;
     }
     let settings: ClusterSettings = written(&host.store, ClusterSettings::SETTING)?;
-    write_once(meta, NodeTable::SETTING, &NodeTable(vec![me]), None).await?;
+    write_once(meta, NodeTable::SETTING, &NodeTable(vec![me]), vec![]).await?;
     let map = ShardMap(vec![vec![host.node]; settings.shards.into()]);
-    write_once(meta, ShardMap::SETTING, &map, None).await?;
+    write_once(meta, ShardMap::SETTING, &map, vec![]).await?;
     Ok(settings)
 }
 
@@ -171,7 +154,7 @@ pub(crate) fn put_setting(name: &str, value: &impl Serialize) -> MetaOp {
 }
 
 /// Writes a setting only if it is absent, in one transaction with `also`.
-async fn write_once(meta: &Raft, name: &str, value: &impl Serialize, also: Option<MetaOp>) -> Result<(), StartError> {
+async fn write_once(meta: &Raft, name: &str, value: &impl Serialize, also: Vec<MetaOp>) -> Result<(), StartError> {
     let txn = MetaTxn {
         conditions: vec![Condition::Absent(MetaKey::Setting(name.to_owned()))],
         ops: std::iter::once(put_setting(name, value)).chain(also).collect(),

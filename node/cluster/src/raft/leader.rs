@@ -18,14 +18,18 @@ use protocol::{
 };
 use raft_store::{GroupId, Raft};
 use whisp_base::clock;
+use whisp_transport::peers::PeerError;
 
 use super::{Groups, PROPOSE_TIMEOUT, ProposeError};
 use crate::read_lease::renewal::Reads;
 
 /// Delay before looking up the leader again.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
-/// Timeout of one attempt. A stalled leader is replaced sooner than this.
+/// Timeout of one attempt. Short, because the leader may have stalled and been replaced.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
+/// Without a local replica, an attempt also gets the time for this many appends: the one in progress, its own, and
+/// those that announce the commit.
+const APPENDS_PER_ATTEMPT: u32 = 4;
 
 /// Where a group is led, as far as this node knows.
 pub(crate) enum Leader {
@@ -51,11 +55,12 @@ pub(crate) trait LeaderCall: PeerCall<Answer = Result<Self::Done, NotDone>> {
 
 impl Groups {
     /// Sends `call` to the group's leader, retrying across leader changes. The call may execute more than once.
+    /// `within` is extended on slow disks and links.
     ///
     /// # Errors
     /// [`ProposeError::Timeout`] if it may have been done, [`ProposeError::NotLeader`] if certainly not.
     pub(crate) async fn ask<C: LeaderCall>(&self, call: &C, within: Duration) -> Result<C::Done, ProposeError> {
-        let (group, deadline) = (call.group(), Instant::now() + within);
+        let (group, deadline) = (call.group(), Instant::now() + self.timers().latency.extend(within));
         let mut unsure = false;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
@@ -68,7 +73,7 @@ impl Groups {
                     Ok(answer) => answer,
                     Err(_elapsed) => Err(NotDone::Unknown),
                 },
-                Leader::There(node) => match self.peers().call(node, call, left.min(call.attempt_timeout())).await {
+                Leader::There(node) => match self.forward(node, call, left).await {
                     Ok(answer) => answer,
                     Err(error) => {
                         unsure |= !error.nothing_done();
@@ -87,6 +92,28 @@ impl Groups {
                 return Err(ProposeError::Stopped);
             }
             tokio::time::sleep(RETRY_DELAY.min(left)).await;
+        }
+    }
+
+    /// One attempt on `node`. It outlasts its timeout while the local replica follows `node`, because a second attempt
+    /// on a leader that is merely slow would start from the beginning.
+    async fn forward<C: LeaderCall>(&self, node: NodeId, call: &C, left: Duration) -> Result<C::Answer, PeerError> {
+        let (group, timeout) = (call.group(), call.attempt_timeout());
+        let abandoned = async {
+            loop {
+                tokio::time::sleep(timeout).await;
+                let Some(raft) = self.hosted(group).filter(|_| self.should_hold(group)) else {
+                    return tokio::time::sleep(self.timers().latency.appends(APPENDS_PER_ATTEMPT)).await;
+                };
+                if raft.metrics().borrow_watched().current_leader != Some(node.0) {
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            answer = self.peers().call(node, call, left) => answer,
+            () = abandoned => Err(PeerError::Timeout(timeout)),
         }
     }
 
@@ -177,28 +204,31 @@ impl LeaderCall for ReadIndex {
     }
 
     async fn lead(&self, groups: &Groups, raft: Raft) -> Result<u64, NotDone> {
-        read_index(groups.reads(), &raft).await
+        read_index(groups.reads(), GroupId::Meta, &raft).await
     }
 }
 
 /// Confirms leadership and returns the read index.
-pub(crate) async fn read_index(reads: &Reads, raft: &Raft) -> Result<u64, NotDone> {
-    linearizer(reads, raft).await.map(|linearizer| linearizer.read_log_id().index())
+pub(crate) async fn read_index(reads: &Reads, group: GroupId, raft: &Raft) -> Result<u64, NotDone> {
+    linearizer(reads, group, raft).await.map(|linearizer| linearizer.read_log_id().index())
 }
 
 /// Confirms leadership and waits until local reads include every acknowledged write.
-pub(crate) async fn linearizable(reads: &Reads, raft: &Raft) -> Result<(), NotDone> {
+pub(crate) async fn linearizable(reads: &Reads, group: GroupId, raft: &Raft) -> Result<(), NotDone> {
     if is_alone(raft) {
         return Ok(());
     }
-    let ready = linearizer(reads, raft).await?.await_ready(raft).await;
+    let ready = linearizer(reads, group, raft).await?.await_ready(raft).await;
     ready.map(drop).map_err(|fatal| NotDone::Failed(fatal.to_string()))
 }
 
-async fn linearizer(reads: &Reads, raft: &Raft) -> Result<Linearizer<raft_store::TypeConfig>, NotDone> {
+async fn linearizer(reads: &Reads, group: GroupId, raft: &Raft) -> Result<Linearizer<raft_store::TypeConfig>, NotDone> {
+    let began = clock::boot_now();
     let leased = raft.get_read_linearizer(ReadPolicy::LeaseRead).await.map_err(not_read)?;
-    // openraft's lease ignores system suspend, during which another leader may have been elected.
-    if reads.quorum(raft).is_some() {
+    // openraft's lease ignores system suspend and followers with shorter timers. Either may have let another leader be
+    // elected.
+    let timers = reads.timers();
+    if reads.quorum(raft).is_some() && timers.refusal(group, began) == timers.groups().of(group).election_max {
         return Ok(leased);
     }
     raft.get_read_linearizer(ReadPolicy::ReadIndex).await.map_err(not_read)

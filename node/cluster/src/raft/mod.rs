@@ -9,14 +9,18 @@
 //! | `query` | shard reads on the leader |
 //! | `shared_index` | coalescing concurrent read index requests |
 //! | `group` | opening and initializing one group |
-//! | `network` | Raft RPCs and snapshot transfer |
+//! | `elections` | when a replica may campaign |
+//! | `heartbeats` | acknowledging heartbeats ahead of a slow disk |
+//! | `network`, `server` | sending and answering Raft RPCs and snapshots |
 //! | `notifications` | notifying caches and watchers of applied changes |
 //! | [`backup_snapshots`] | point-in-time snapshots for backups |
 //! | [`consistency`] | comparing replicas by checksum |
 
 pub mod backup_snapshots;
 pub mod consistency;
+mod elections;
 pub(crate) mod group;
+mod heartbeats;
 pub(crate) mod leader;
 mod level;
 pub(crate) mod network;
@@ -24,6 +28,7 @@ pub(crate) mod notifications;
 pub mod proposer;
 mod query;
 mod requests;
+mod server;
 pub(crate) mod shared_index;
 
 use std::{
@@ -58,18 +63,18 @@ use whisp_transport::peers::Peers;
 use self::{
     backup_snapshots::BackupSnapshots,
     leader::{Leader, is_alone},
-    network::Hosted,
     notifications::Notifications,
     proposer::Proposer,
+    server::Hosted,
     shared_index::SharedIndex,
 };
-use crate::{metrics::Counts, read_lease::renewal::Reads};
+use crate::{metrics::Counts, read_lease::renewal::Reads, timing::NodeTimers};
 
 const LOG_TARGET: &str = "node::cluster::raft";
 
 /// Maximum encoded size of a command or op, in bytes. Leaves space for the entry's envelope.
 pub const MAX_COMMAND: usize = MAX_ENTRY - 1024;
-/// A write that is not answered by then is refused with 503; its outcome is unknown.
+/// A write that is not answered by then is refused with 503; its outcome is unknown. Longer on slow disks and links.
 pub const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between checks for a failed group.
 const FAILURE_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -95,7 +100,7 @@ impl GroupTimers {
 pub enum ProposeError {
     #[error("{what} ({0})", what = messages::NO_LEADER)]
     NotLeader(String),
-    #[error("not committed within {PROPOSE_TIMEOUT:?}; the outcome is unknown")]
+    #[error("not committed in time; the outcome is unknown")]
     Timeout,
     /// Backpressure: writes arrive faster than they commit, and the op was not proposed.
     #[error("proposal queue is full; nothing was proposed")]
@@ -170,7 +175,7 @@ struct Inner {
     store: Store,
     peers: Peers,
     address: Arc<str>,
-    timers: GroupTimers,
+    timers: Arc<NodeTimers>,
     settings: ClusterSettings,
     hosted: Hosted,
     notifications: Arc<Notifications>,
@@ -208,7 +213,16 @@ impl Groups {
     /// # Errors
     /// [`StartError`].
     pub async fn start(setup: Setup) -> Result<Self, StartError> {
-        let Setup { node, store, peers, address, timers, observer, founding } = setup;
+        let timers = Arc::new(NodeTimers::fixed(setup.timers));
+        Self::start_with(setup, timers).await
+    }
+
+    /// Like [`Self::start`], with the timers from [`crate::timing::choose`] in place of [`Setup::timers`].
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub async fn start_with(setup: Setup, timers: Arc<NodeTimers>) -> Result<Self, StartError> {
+        let Setup { node, store, peers, address, observer, founding, .. } = setup;
         let address: Arc<str> = address.into();
         // The local registry may be stale until replication resumes.
         let table = group::setting::<NodeTable>(&store, NodeTable::SETTING)?;
@@ -222,8 +236,8 @@ impl Groups {
         let hosted: Hosted = Arc::new(RwLock::new(HashMap::new()));
         let mut host =
             group::Host { node, store, peers, address, timers, hosted, notifications, founding: founding.is_some() };
-        let reads = Arc::new(Reads::new(node, host.store.meta(), timers.meta.election_max, alone));
-        network::serve(&host.peers, &host.hosted, &host.store, &reads, group::silence(&host), &host.runtime());
+        let reads = Arc::new(Reads::new(node, host.store.meta(), Arc::clone(&host.timers), alone));
+        server::serve(&host, &reads);
         let meta = host.open(GroupId::Meta).await?;
         let settings = match founding {
             Some(wanted) => group::found(&meta, &host, &wanted).await?,
@@ -320,6 +334,10 @@ impl Groups {
         &self.0.notifications
     }
 
+    pub(crate) fn timers(&self) -> &Arc<NodeTimers> {
+        &self.0.timers
+    }
+
     pub(crate) fn reads(&self) -> &Arc<Reads> {
         &self.0.reads
     }
@@ -390,7 +408,7 @@ impl Groups {
             store: store.clone(),
             peers: peers.clone(),
             address: Arc::clone(address),
-            timers: *timers,
+            timers: Arc::clone(timers),
             hosted: Arc::clone(hosted),
             notifications: Arc::clone(notifications),
             founding: false,

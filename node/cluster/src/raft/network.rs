@@ -1,7 +1,6 @@
-//! Raft RPCs and snapshot transfer over the peer transport: client and server.
+//! Raft RPCs and snapshot transfer over the peer transport: the client side.
 
 use std::{
-    collections::HashMap,
     future::poll_fn,
     sync::Arc,
     task::Poll,
@@ -11,7 +10,6 @@ use std::{
 use futures_util::{Stream, StreamExt, stream};
 use openraft::{
     BasicNode, OptionalSend, RaftNetworkFactory,
-    async_runtime::WatchReceiver,
     base::{BoxFuture, BoxStream},
     errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
     network::{Backoff, RPCOption, RPCTypes, stream_append_sequential, v2::RaftNetworkV2},
@@ -20,25 +18,22 @@ use openraft::{
         TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
-use parking_lot::{Mutex, RwLock};
 use protocol::{
     NodeId,
     peer::{
         PeerCall,
+        lease::MetaTimers,
         raft::{RaftCall, RaftRpc, SnapshotPart},
+        timers::Timed,
     },
 };
 use raft_store::{
-    GroupId, Raft, Snapshot, SnapshotData, SnapshotReceiver, Store, TypeConfig, Vote,
-    mistakes::{Mistake, makes},
+    GroupId, Snapshot, SnapshotData, TypeConfig, Vote,
     wire::{Install, Wire},
 };
-use tokio::runtime::Handle;
-use whisp_transport::peers::{Caller, PeerError, Peers};
+use whisp_transport::peers::{PeerError, Peers};
 
-use crate::read_lease::renewal::Reads;
-
-const LOG_TARGET: &str = "node::cluster::raft_network";
+use crate::timing::NodeTimers;
 
 /// Entries may take this long to be on the follower's disk, however short the heartbeats are.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
@@ -46,8 +41,6 @@ const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 const PART_TIMEOUT: Duration = Duration::from_secs(60);
 /// Snapshot rate limit in bytes per second, so that a joining node does not saturate disks or the network.
 const SNAPSHOT_RATE: f64 = (64 << 20) as f64;
-/// How long a follower waits for disk space before it rejects a request. This paces the leader's retries.
-const FULL_PAUSE: Duration = Duration::from_secs(1);
 /// Between two tries to send a snapshot.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(1);
 /// Between two tries to reach a follower that is gone.
@@ -58,6 +51,7 @@ const RETRY: Duration = Duration::from_millis(50);
 pub struct Network {
     pub peers: Peers,
     pub group: GroupId,
+    pub timers: Arc<NodeTimers>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -69,23 +63,52 @@ impl RaftNetworkFactory<TypeConfig> for Network {
         if self.peers.address(to).is_none() && !node.addr.is_empty() {
             self.peers.learn(to, &node.addr);
         }
-        Link { peers: self.peers.clone(), group: self.group.number(), to }
+        Link { peers: self.peers.clone(), group: self.group, to, timers: Arc::clone(&self.timers), is_old: false }
     }
 }
 
 /// RPC client for one member.
 pub struct Link {
     peers: Peers,
-    group: u32,
+    group: GroupId,
     to: NodeId,
+    timers: Arc<NodeTimers>,
+    /// The member runs a binary of level 1, which serves no [`Timed`] calls.
+    is_old: bool,
 }
 
 type Refused = RPCError<TypeConfig>;
 
 impl Link {
-    async fn ask<Q: Wire, A: Wire>(&self, rpc: RaftRpc, question: &Q, within: Duration) -> Result<A, Refused> {
-        let call = RaftCall { group: self.group, rpc, body: question.to_bytes() };
-        let answer = self.peers.call(self.to, &call, within).await;
+    /// Sends a call whose answer Raft counts as an acknowledgement, and first records the follower's timers.
+    async fn call_follower<C, T>(&mut self, call: C, within: Duration) -> Result<Result<T, String>, PeerError>
+    where
+        C: PeerCall<Answer = Result<T, String>>,
+        Timed<C>: PeerCall<Answer = (MetaTimers, Result<T, String>)>,
+    {
+        let call = Timed(call);
+        if !self.is_old || self.timers.may_differ() {
+            match self.peers.call(self.to, &call, within).await {
+                Ok((timers, answer)) => {
+                    self.timers.acknowledged(self.group, timers.into());
+                    return Ok(answer);
+                }
+                Err(PeerError::Unserved(_)) if !self.timers.may_differ() => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let answer = self.peers.call(self.to, &call.0, within).await;
+        // After a failure, the member may be running a newer binary.
+        self.is_old = matches!(answer, Ok(Ok(_)));
+        answer
+    }
+
+    async fn ask<Q: Wire, A: Wire>(&mut self, rpc: RaftRpc, question: &Q, within: Duration) -> Result<A, Refused> {
+        let call = RaftCall { group: self.group.number(), rpc, body: question.to_bytes() };
+        let answer = match rpc {
+            RaftRpc::Append => self.call_follower(call, within).await,
+            RaftRpc::Vote | RaftRpc::PreVote | RaftRpc::TransferLeader => self.peers.call(self.to, &call, within).await,
+        };
         let body = answer.map_err(|error| self.failed(&error, within))?.map_err(|cause| unreachable(&cause))?;
         A::from_bytes(&body).map_err(|error| unreachable(&error.to_string()))
     }
@@ -113,7 +136,11 @@ impl RaftNetworkV2<TypeConfig> for Link {
         call: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, Refused> {
-        let within = if call.entries.is_empty() { option.hard_ttl() } else { option.hard_ttl().max(APPEND_TIMEOUT) };
+        let within = if call.entries.is_empty() {
+            option.hard_ttl()
+        } else {
+            option.hard_ttl().max(APPEND_TIMEOUT) + self.timers.latency.appends(1)
+        };
         self.ask(RaftRpc::Append, &call, within).await
     }
 
@@ -203,7 +230,7 @@ async fn yield_once() {
 }
 
 impl Link {
-    async fn send_snapshot(&self, vote: Vote, snapshot: Snapshot) -> Result<SnapshotResponse<TypeConfig>, String> {
+    async fn send_snapshot(&mut self, vote: Vote, snapshot: Snapshot) -> Result<SnapshotResponse<TypeConfig>, String> {
         let Snapshot { meta, snapshot: mut data } = snapshot;
         let install = Install { vote, meta };
         let (transfer, began, mut bytes) = (rand::random(), Instant::now(), 0.0);
@@ -213,8 +240,8 @@ impl Link {
             bytes += chunk_now.len() as f64;
             next = chunk(&mut data).await?;
             let install = next.is_none().then(|| install.to_bytes());
-            let part = SnapshotPart { group: self.group, transfer, number, chunk: chunk_now, install };
-            let answer = self.peers.call(self.to, &part, PART_TIMEOUT).await.map_err(|error| error.to_string())??;
+            let part = SnapshotPart { group: self.group.number(), transfer, number, chunk: chunk_now, install };
+            let answer = self.call_follower(part, PART_TIMEOUT).await.map_err(|error| error.to_string())??;
             if let Some(answer) = answer {
                 return SnapshotResponse::from_bytes(&answer).map_err(|error| error.to_string());
             }
@@ -228,145 +255,4 @@ impl Link {
 async fn chunk(data: &mut SnapshotData) -> Result<Option<Vec<u8>>, String> {
     // Reads a few hundred kilobytes; the Raft runtime's other tasks go on on another thread meanwhile.
     tokio::task::block_in_place(|| data.next_chunk()).map_err(|error| error.to_string())
-}
-
-/// The groups that run on this node.
-pub type Hosted = Arc<RwLock<HashMap<GroupId, Raft>>>;
-
-/// Serves Raft RPCs for `hosted` on the runtime `on`. Refuses votes during the first `silent_for`, since the previous
-/// process may have promised not to vote. Also refuses votes in `meta` until the leases that this node granted have
-/// expired.
-pub fn serve(peers: &Peers, hosted: &Hosted, store: &Store, reads: &Arc<Reads>, silent_for: Duration, on: &Handle) {
-    let votes = Votes { from: Instant::now() + silent_for, reads: Arc::clone(reads) };
-    let groups = Arc::clone(hosted);
-    let space = store.clone();
-    peers.serve(on, move |_, call: RaftCall| answer(find(&groups, call.group), votes.clone(), space.clone(), call));
-    let incoming = Arc::new(Incoming { store: store.clone(), parts: Mutex::default() });
-    let groups = Arc::clone(hosted);
-    peers.serve(on, move |caller: Caller, part: SnapshotPart| {
-        let (incoming, raft) = (Arc::clone(&incoming), find(&groups, part.group));
-        async move { incoming.take(caller, raft?, part).await }
-    });
-}
-
-/// Whether this node may help to elect others.
-#[derive(Clone)]
-struct Votes {
-    from: Instant,
-    reads: Arc<Reads>,
-}
-
-impl Votes {
-    /// The candidate treats a refusal as a lost message.
-    fn check(&self, call: &RaftCall, raft: &Raft, store: &Store) -> Result<(), String> {
-        if !matches!(call.rpc, RaftRpc::Vote | RaftRpc::PreVote) {
-            return Ok(());
-        }
-        let is_meta = call.group == GroupId::Meta.number();
-        let is_new = Instant::now() < self.from;
-        if is_new && makes(Mistake::VotesAfterStart) {
-            return Ok(());
-        }
-        if is_new || (is_meta && !self.reads.may_vote()) {
-            return Err("vote refused: node has just started or has granted unexpired read leases".to_owned());
-        }
-        let left = match GroupId::of_number(call.group) {
-            Some(group) => store.left(group).map_err(|error| error.to_string())?,
-            None => None,
-        };
-        if raft.metrics().borrow_watched().last_applied.map(|applied| applied.index) < left {
-            return Err("vote refused: replica is behind the index at which it was removed".to_owned());
-        }
-        Ok(())
-    }
-}
-
-fn find(hosted: &Hosted, number: u32) -> Result<Raft, String> {
-    let hosted = hosted.read();
-    let group = GroupId::of_number(number).and_then(|group| hosted.get(&group));
-    group.cloned().ok_or_else(|| format!("group {number} is not on this node"))
-}
-
-async fn answer(raft: Result<Raft, String>, votes: Votes, store: Store, call: RaftCall) -> Result<Vec<u8>, String> {
-    let raft = raft?;
-    votes.check(&call, &raft, &store)?;
-    let body = &call.body;
-    let text = |error: &dyn std::fmt::Display| error.to_string();
-    let answer = match call.rpc {
-        RaftRpc::Append => {
-            let call = AppendEntriesRequest::from_bytes(body).map_err(|error| text(&error))?;
-            // A write to a full disk would stop the node. Accept only heartbeats and catch up once space is free.
-            if !call.entries.is_empty() && store.space().is_full() {
-                wait_for_disk_space(&store).await;
-                return Err("append refused: follower's disk is full".to_owned());
-            }
-            Ok(raft.append_entries(call).await.map_err(|error| text(&error))?.to_bytes())
-        }
-        RaftRpc::Vote => {
-            let call = VoteRequest::from_bytes(body).map_err(|error| text(&error))?;
-            Ok(raft.vote(call).await.map_err(|error| text(&error))?.to_bytes())
-        }
-        RaftRpc::PreVote => {
-            let call = VoteRequest::from_bytes(body).map_err(|error| text(&error))?;
-            Ok(raft.pre_vote(call).await.map_err(|error| text(&error))?.to_bytes())
-        }
-        RaftRpc::TransferLeader => {
-            let call = TransferLeaderRequest::from_bytes(body).map_err(|error| text(&error))?;
-            Ok(raft.handle_transfer_leader(call).await.map_err(|error| text(&error))?.to_bytes())
-        }
-    };
-    // A lease may have been granted meanwhile.
-    votes.check(&call, &raft, &store)?;
-    answer
-}
-
-async fn wait_for_disk_space(store: &Store) {
-    // The leader's retry checks the free space again.
-    let _ = tokio::time::timeout(FULL_PAUSE, store.space().room()).await;
-}
-
-/// Incoming snapshots, at most one per group.
-struct Incoming {
-    store: Store,
-    parts: Mutex<HashMap<u32, Receiving>>,
-}
-
-struct Receiving {
-    transfer: u64,
-    receiver: SnapshotReceiver,
-}
-
-impl Incoming {
-    async fn take(&self, caller: Caller, raft: Raft, part: SnapshotPart) -> <SnapshotPart as PeerCall>::Answer {
-        let group = GroupId::of_number(part.group).ok_or("no such group")?;
-        if self.store.space().is_short() {
-            // Delete the partial snapshot. Retries write nothing while space is low.
-            drop(self.parts.lock().remove(&part.group));
-            wait_for_disk_space(&self.store).await;
-            return Err("snapshot refused: follower is low on disk space".to_owned());
-        }
-        let mut receiving = match self.parts.lock().remove(&part.group) {
-            Some(receiving) if receiving.transfer == part.transfer => receiving,
-            // A new transfer discards the previous one.
-            _ if part.number == 0 => {
-                tracing::info!(target: LOG_TARGET, %group, from = caller.name, "receiving a snapshot");
-                Receiving { transfer: part.transfer, receiver: self.store.receive_snapshot(group) }
-            }
-            _ => return Err("earlier snapshot parts are missing".to_owned()),
-        };
-        let SnapshotPart { chunk, install, .. } = part;
-        let written = tokio::task::spawn_blocking(move || {
-            let outcome = receiving.receiver.write(&chunk);
-            outcome.map(|()| receiving).map_err(|error| error.to_string())
-        });
-        let receiving = written.await.map_err(|error| error.to_string())??;
-        let Some(install) = install else {
-            self.parts.lock().insert(part.group, receiving);
-            return Ok(None);
-        };
-        let Install { vote, meta } = Install::from_bytes(&install).map_err(|error| error.to_string())?;
-        let data = receiving.receiver.finish().map_err(|error| error.to_string())?;
-        let installed = raft.install_full_snapshot(vote, Snapshot { meta, snapshot: data }).await;
-        Ok(Some(installed.map_err(|error| error.to_string())?.to_bytes()))
-    }
 }

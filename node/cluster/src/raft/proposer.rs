@@ -29,6 +29,7 @@ use super::{
     Groups, MAX_COMMAND, PROPOSE_TIMEOUT, ProposeError,
     leader::{Leader, is_alone, not_written},
 };
+use crate::timing::NodeTimers;
 
 /// Most ops in one entry.
 const MAX_OPS: usize = 512;
@@ -98,6 +99,7 @@ pub struct Proposer {
     capacity: Arc<Semaphore>,
     /// Ends the batch linger when an op cannot wait. Records alone cause no wake-up before they are due.
     urgent: Arc<Notify>,
+    timers: Arc<NodeTimers>,
 }
 
 impl Proposer {
@@ -107,10 +109,16 @@ impl Proposer {
         let urgent = Arc::new(Notify::new());
         let (run, stopped) = (run(groups.clone(), shard, receiver, Arc::clone(&urgent)), groups.stopped());
         tokio::spawn(async move { stopped.run_until_cancelled(run).await });
-        Self { queue: sender, capacity: Arc::new(Semaphore::new(QUEUE_BYTES)), urgent }
+        Self {
+            queue: sender,
+            capacity: Arc::new(Semaphore::new(QUEUE_BYTES)),
+            urgent,
+            timers: Arc::clone(groups.timers()),
+        }
     }
 
-    /// Proposes `op` and waits until it is applied, at most [`PROPOSE_TIMEOUT`]. Every op may be proposed again.
+    /// Proposes `op` and waits until it is applied, at most [`PROPOSE_TIMEOUT`] on fast disks and links. Every op may be
+    /// proposed again.
     ///
     /// # Errors
     /// [`ProposeError`]; after [`ProposeError::Timeout`] the outcome is unknown, after [`ProposeError::Busy`] nothing was
@@ -120,7 +128,7 @@ impl Proposer {
         if bytes > MAX_COMMAND {
             return Err(ProposeError::TooLarge { bytes });
         }
-        let deadline = Instant::now() + PROPOSE_TIMEOUT;
+        let deadline = Instant::now() + self.timers.latency.extend(PROPOSE_TIMEOUT);
         // An op is far below 4 GiB.
         let capacity = Arc::clone(&self.capacity).acquire_many_owned((bytes + OP_BYTES) as u32);
         let capacity = timeout_at(deadline, capacity).await.map_err(|_| ProposeError::Busy)?;
@@ -225,7 +233,7 @@ async fn run(groups: Groups, shard: ShardId, mut queue: mpsc::Receiver<Proposal>
         let (groups, late) = (groups.clone(), Arc::clone(&late));
         let written = tokio::spawn(async move {
             let mut finishing = pin!(finish(&groups, shard, begun, responders.len()));
-            let in_time = timeout(COMMIT_TIMEOUT, &mut finishing).await;
+            let in_time = timeout(groups.timers().latency.extend(COMMIT_TIMEOUT), &mut finishing).await;
             let is_late = in_time.is_err();
             match in_time.unwrap_or(Err(ProposeError::Timeout)) {
                 Ok(answers) => {

@@ -18,7 +18,7 @@ impl LeaderCall for QueryShard {
     }
 
     async fn lead(&self, groups: &Groups, raft: Raft) -> Result<Found, NotDone> {
-        linearizable(groups.reads(), &raft).await?;
+        linearizable(groups.reads(), self.group(), &raft).await?;
         let (reader, query) = (groups.store().shard(self.shard), self.query.clone());
         match tokio::task::spawn_blocking(move || read(&reader, query)).await {
             Ok(read) => read.map_err(|error| NotDone::Failed(error.to_string())),

@@ -25,7 +25,7 @@ use crate::raft::{
 
 const LOG_TARGET: &str = "node::cluster::raft::requests";
 
-/// How long an invocation waits for a read index before it uses local state.
+/// How long an invocation waits for a read index before it uses local state, on fast disks and links.
 const READ_INDEX_TIMEOUT: Duration = Duration::from_millis(50);
 /// Backoff of [`Groups::insist_shard`].
 const FIRST_RETRY: Duration = Duration::from_millis(50);
@@ -83,11 +83,15 @@ impl Groups {
     }
 
     /// Waits until this node has applied every write to `meta` that was answered before this call: what is read then is up
-    /// to date. Costs nothing while this node is alone.
+    /// to date. Costs nothing while this node is alone. `within` is extended on slow disks and links.
     ///
     /// # Errors
     /// [`ProposeError`] if this node does not get and apply a read index in time.
     pub async fn up_to_date(&self, within: Duration) -> Result<(), ProposeError> {
+        self.catch_up(self.timers().latency.extend(within)).await
+    }
+
+    async fn catch_up(&self, within: Duration) -> Result<(), ProposeError> {
         let Some(meta) = self.hosted(GroupId::Meta) else { return Err(ProposeError::Stopped) };
         if is_alone(&meta) {
             return Ok(());
@@ -211,7 +215,7 @@ impl Groups {
     /// # Errors
     /// [`ProposeError`] if this node has been cut off for longer than `isolated`.
     pub async fn fresh(&self, isolated: Duration) -> Result<Freshness, ProposeError> {
-        if self.knows_all(READ_INDEX_TIMEOUT).await {
+        if self.has_lease() || self.catch_up(self.read_index_timeout()).await.is_ok() {
             self.not_cut_off();
             return Ok(Freshness::UpToDate);
         }
@@ -220,6 +224,14 @@ impl Groups {
             return Ok(Freshness::Stale);
         }
         Err(ProposeError::NotLeader("this node is cut off from its cluster".to_owned()))
+    }
+
+    /// How long an invocation without a lease waits: two round trips, as it may queue behind another request, and the
+    /// appends that bring the entries. Once the leader seems gone for good, invocations no longer wait for those.
+    fn read_index_timeout(&self) -> Duration {
+        let latency = &self.timers().latency;
+        let appends = if self.cut_off_for() < latency.extend(PROPOSE_TIMEOUT) { 2 } else { 0 };
+        READ_INDEX_TIMEOUT + 2 * latency.round_trip() + latency.appends(appends)
     }
 
     /// Whether this node holds a read lease, so that local reads of `meta` include every acknowledged write. Other

@@ -7,7 +7,7 @@ use protocol::{
     peer::lease::{Leader, ReadLease, Renew, Renewed},
 };
 
-use super::{Lengths, YOUNG};
+use super::{Lengths, Quorum, YOUNG};
 
 /// The lease state of a process. Most of it exists only while the node leads `meta`.
 #[derive(Debug)]
@@ -62,9 +62,9 @@ pub struct Recorded {
 }
 
 impl Grants {
-    /// `alone`: the membership has no other voter or learner, so no earlier lease can be active.
-    pub fn new(lengths: Lengths, alone: bool, now: Duration) -> Self {
-        let quiet_until = if alone { Duration::ZERO } else { now + lengths.refusal };
+    /// `silence`: how long leases that rely on an earlier process of this node may still be active.
+    pub fn new(lengths: Lengths, silence: Duration, now: Duration) -> Self {
+        let quiet_until = if silence.is_zero() { Duration::ZERO } else { now + silence };
         Self { lengths, quiet_until, pauses: 0, leading: None }
     }
 
@@ -117,11 +117,9 @@ impl Grants {
 
     /// Handles a renewal request. If the node is eligible, records the lease; call [`Grants::answer`] next.
     ///
-    /// `quorum`: when the last heartbeat was *sent* that a quorum has answered; `now` if this node is the only voter.
-    ///
     /// # Errors
     /// The answer, if there is nothing to grant.
-    pub fn record(&mut self, renew: &Renew, quorum: Option<Duration>, now: Duration) -> Result<Recorded, Renewed> {
+    pub fn record(&mut self, renew: &Renew, quorum: Option<Quorum>, now: Duration) -> Result<Recorded, Renewed> {
         let quiet = now < self.quiet_until;
         let Some(leading) = &mut self.leading else { return Err(Renewed::NotLeading) };
         let Some(session) = leading.sessions.get_mut(&renew.session) else { return Err(Renewed::Ended) };
@@ -134,8 +132,10 @@ impl Grants {
         session.heard = now;
 
         let keeps_up = session.keeps_up(leading.newest, self.lengths.apply_timeout(), now);
-        let age = quorum.map(|sent_at| now.saturating_sub(sent_at));
-        let length = age.map_or(Duration::ZERO, |age| self.lengths.lease().saturating_sub(age));
+        let length = quorum.map_or(Duration::ZERO, |Quorum { sent_at, refusal }| {
+            let lengths = Lengths { refusal: refusal.min(self.lengths.refusal) };
+            lengths.lease().saturating_sub(now.saturating_sub(sent_at))
+        });
         if quiet || self.pauses > 0 || !keeps_up || length.is_zero() {
             return Err(Renewed::Heard);
         }
@@ -289,15 +289,19 @@ mod tests {
         SessionId { node: NodeId(node), incarnation: 1 }
     }
 
+    fn quorum(sent_at: u64, refusal: u64) -> Option<Quorum> {
+        Some(Quorum { sent_at: ms(sent_at), refusal: ms(refusal) })
+    }
+
     /// Leads since 1,000 ms with two sessions and 10 applied.
     fn leader() -> Grants {
-        let mut grants = Grants::new(LENGTHS, true, ms(0));
+        let mut grants = Grants::new(LENGTHS, ms(0), ms(0));
         grants.lead(LEADER, 10, [session(1), session(2)], ms(1000));
         grants
     }
 
     fn record(grants: &mut Grants, node: u64, applied: u64, now: u64) -> Result<Recorded, Renewed> {
-        grants.record(&Renew { session: session(node), applied }, Some(ms(now)), ms(now))
+        grants.record(&Renew { session: session(node), applied }, quorum(now, 200), ms(now))
     }
 
     fn grant(grants: &mut Grants, node: u64, applied: u64, must_apply: u64, now: u64) -> Renewed {
@@ -327,10 +331,12 @@ mod tests {
                 other => panic!("{other:?}"),
             }
         };
-        assert_eq!(length(Some(ms(2000))), Some(180_000));
-        assert_eq!(length(Some(ms(1960))), Some(140_000));
-        assert_eq!(length(Some(ms(1820))), None);
-        assert_eq!(length(Some(ms(100))), None);
+        assert_eq!(length(quorum(2000, 200)), Some(180_000));
+        assert_eq!(length(quorum(1960, 200)), Some(140_000));
+        assert_eq!(length(quorum(1820, 200)), None);
+        assert_eq!(length(quorum(100, 200)), None);
+        assert_eq!(length(quorum(1960, 100)), Some(50_000), "a follower has shorter timers");
+        assert_eq!(length(quorum(1960, 900)), Some(140_000));
         assert_eq!(length(None), None);
     }
 
@@ -390,7 +396,7 @@ mod tests {
 
     #[test]
     fn a_restarted_process_is_quiet_unless_it_is_alone() {
-        let mut grants = Grants::new(LENGTHS, false, ms(1000));
+        let mut grants = Grants::new(LENGTHS, ms(200), ms(1000));
         grants.lead(LEADER, 10, [session(1)], ms(1050));
         assert!(!grants.may_vote(ms(1199)));
         assert_eq!(grant(&mut grants, 1, 10, 10, 1199), Renewed::Heard);
@@ -399,7 +405,7 @@ mod tests {
         assert_eq!(grants.settled(10, ms(1200)), Ok(()));
         assert!(matches!(grant(&mut grants, 1, 10, 10, 1200), Renewed::Granted(_)));
 
-        let mut alone = Grants::new(LENGTHS, true, ms(1000));
+        let mut alone = Grants::new(LENGTHS, ms(0), ms(1000));
         alone.lead(LEADER, 10, [session(1)], ms(1000));
         assert_eq!(alone.settled(10, ms(1000)), Ok(()));
     }

@@ -7,15 +7,20 @@
 //!
 //! [`Grants`] is the leader's side and [`Holder`] the node's, both without clock or I/O. [`Leases`] adds locking and
 //! waiting to `Grants`, and `renewal` drives both sides. [`RaftClock`] converts Raft's instants to the lease clock.
-//! [`timers`] checks that all nodes use the same Raft timers. `simulation` runs thousands of short histories under
-//! openraft's election rules, and breaks each rule below to show that it is needed. Decision 0011 has the reasons.
+//! [`Promises`] shortens leases while nodes run different timers, which [`timers`] prevents at level 1. `simulation` runs
+//! thousands of short histories under openraft's election rules, and breaks each rule below to show that it is needed.
+//! Decision 0011 has the reasons.
 //!
 //! All times are durations since the machine was started, as [`clock::boot_now`](whisp_base::clock::boot_now) reads them.
 //!
 //! # What is called when
 //!
 //! **Process start.** [`Grants::new`] after the store is open, when the previous process is certainly gone. A restarted
-//! process has forgotten its promises, so it does not vote, grant or acknowledge writes for [`Lengths::refusal`].
+//! process has forgotten its promises, so it does not vote, grant or acknowledge writes for the longest
+//! [`Lengths::refusal`] that it or its predecessors ran.
+//!
+//! **A follower acknowledges** an append or a snapshot: [`Promises::record`] with the timers that it states, *then* Raft
+//! gets the answer. A [`Quorum`] is made in the same order: its time from Raft, *then* [`Promises::refusal`].
 //!
 //! **A node asks**, the leader's own included (a function call):
 //! 1. `let sent_at = boot_now()`, *then* read how far it has applied, caches included, *then* send. The time is kept, not sent.
@@ -46,19 +51,22 @@
 //!
 //! Read in openraft 0.10.0-alpha.37; to be read again with each new version.
 //! - A voter that hears a leader refuses votes and pre-votes to others for `election_timeout_max`, from when it *received* the
-//!   heartbeat (`engine/engine_config.rs`, `engine_impl.rs`). That is [`Lengths::refusal`]. It must be the same on all voters.
+//!   heartbeat (`engine/engine_config.rs`, `engine_impl.rs`). That is [`Lengths::refusal`].
 //! - `last_quorum_acked` is when the heartbeat was *sent* that a quorum has answered (`proposer/leader.rs`). It is right only
 //!   while a follower gets one append at a time, as `stream_append_sequential` sees to: answers are matched by log id, so with
 //!   several under way one counts for a later append that the follower has not seen.
 //! - `removed_leader_step_down = Never`, as it transfers leadership by itself; `enable_leader_restore = false`;
-//!   `trigger().elect()` only for a sole voter, because a node that is told to elect itself forgets what it promised.
+//!   `trigger().elect(false)` only for a sole voter, because a node that is told to elect itself forgets what it promised.
+//!   `trigger().elect(true)` does nothing while a promise is active (`pre_elect`), and a heartbeat cancels the pre-vote.
+//! - A heartbeat may be acknowledged once `vote_last_modified` shows that it renewed the promise (`raft/heartbeats.rs`).
 //! - Voters change through joint configurations (`change_membership`), so each new majority has heard this leader lately.
 //!
-//! With heartbeats every 40 ms (49 ms at worst, as ticks are coarse) and elections after 100 to 200 ms, voters refuse for 200 ms
-//! and leases are 180 ms less the age of the heartbeat: 130 to 180 ms, asked for every 50 ms.
+//! By default, heartbeats are sent every 200 ms (240 ms at worst, as ticks are coarse) and voters refuse for 900 ms. Leases
+//! last 810 ms less the age of the heartbeat, and are requested every 50 ms.
 
 mod grants;
 mod holder;
+mod promises;
 mod raft_clock;
 pub(crate) mod renewal;
 mod shared_grants;
@@ -72,6 +80,7 @@ pub(crate) use grants::Grants;
 #[cfg(test)]
 use grants::Recorded;
 pub(crate) use holder::Holder;
+pub(crate) use promises::Promises;
 pub(crate) use raft_clock::RaftClock;
 pub use renewal::run as keep_lease;
 pub(crate) use shared_grants::{Ended, Leases};
@@ -81,6 +90,15 @@ pub(crate) const RENEW_EVERY: Duration = Duration::from_millis(50);
 
 /// A lease younger than this is not renewed, so the requests after each apply in a busy cluster need no read index.
 const YOUNG: Duration = Duration::from_millis(25);
+
+/// The last heartbeat or append that a quorum has acknowledged.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Quorum {
+    /// When it was *sent*; now, if this node is the only voter.
+    pub sent_at: Duration,
+    /// How long, at least, every follower in the quorum rejects candidates: [`Promises::refusal`].
+    pub refusal: Duration,
+}
 
 /// How long leases are. Clocks may run at different rates, but none more than a tenth faster than another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -22,10 +22,13 @@ use protocol::{
 use raft_store::{GroupId, LogId, MetaReader, Raft};
 use whisp_base::clock::boot_now;
 
-use super::{Ended, Holder, Leases, Lengths, RENEW_EVERY, RaftClock};
-use crate::raft::{
-    Groups, PROPOSE_TIMEOUT,
-    leader::{has_applied, is_alone, read_index, write},
+use super::{Ended, Holder, Leases, Lengths, Quorum, RENEW_EVERY, RaftClock};
+use crate::{
+    raft::{
+        Groups, PROPOSE_TIMEOUT,
+        leader::{has_applied, is_alone, read_index, write},
+    },
+    timing::NodeTimers,
 };
 
 const LOG_TARGET: &str = "node::cluster::reads";
@@ -36,13 +39,14 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
 const FORMER_LEADER_GRACE: Duration = Duration::from_secs(1);
 /// A leader without a quorum acknowledgement for this long may itself be partitioned.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(1);
-/// Timeout of one renewal request.
+/// Timeout of one renewal request, unless two heartbeat intervals are longer.
 const RENEW_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The leases that this node has and grants.
 pub(crate) struct Reads {
     node: NodeId,
     meta: MetaReader,
+    timers: Arc<NodeTimers>,
     leases: Leases,
     holder: Holder,
     raft_clock: Mutex<RaftClock>,
@@ -64,19 +68,25 @@ struct Former {
 }
 
 impl Reads {
-    /// `alone`: no other node was ever a member. `refusal`: how long voters refuse others after a heartbeat.
-    pub fn new(node: NodeId, meta: MetaReader, refusal: Duration, alone: bool) -> Self {
+    /// `alone`: no other node was ever a member.
+    pub fn new(node: NodeId, meta: MetaReader, timers: Arc<NodeTimers>, alone: bool) -> Self {
+        let silence = if alone { Duration::ZERO } else { timers.silence() };
         let (boot, began) = (boot_now(), Instant::now());
         Self {
             node,
             meta,
-            leases: Leases::new(Lengths { refusal }, alone),
+            leases: Leases::new(Lengths { refusal: timers.groups().meta.election_max }, silence),
+            timers,
             holder: Holder::new(),
             raft_clock: Mutex::new(RaftClock::new(boot, Duration::ZERO)),
             former: Mutex::default(),
             began,
             expiring: AtomicBool::new(false),
         }
+    }
+
+    pub fn timers(&self) -> &NodeTimers {
+        &self.timers
     }
 
     /// May a request that has arrived read `meta` here?
@@ -116,8 +126,9 @@ impl Reads {
     }
 
     async fn grant(&self, meta: &Raft, renew: &Renew) -> Renewed {
-        let quorum = self.quorum(meta);
-        self.leases.renew(renew, quorum, || async { read_index(self, meta).await.ok() }).await
+        let quorum =
+            self.quorum(meta).map(|sent_at| Quorum { sent_at, refusal: self.timers.refusal(GroupId::Meta, sent_at) });
+        self.leases.renew(renew, quorum, || async { read_index(self, GroupId::Meta, meta).await.ok() }).await
     }
 
     /// Updates the grants after leadership and session changes.
@@ -142,7 +153,8 @@ impl Reads {
                 self.leases.with(|grants| {
                     grants.lead(leader, applied, open.collect::<Vec<_>>(), now);
                     if let Some(former) = *self.former.lock() {
-                        let earliest = (now + FORMER_LEADER_GRACE).saturating_sub(SESSION_TIMEOUT);
+                        let grace = FORMER_LEADER_GRACE + self.timers.latency.appends(1);
+                        let earliest = (now + grace).saturating_sub(SESSION_TIMEOUT);
                         grants.heard_before(former.node, former.answered.max(earliest));
                     }
                 });
@@ -238,9 +250,10 @@ async fn ask(groups: &Groups, reads: &Reads, meta: &Raft) -> u64 {
     let Some(session) = groups.session() else { return applied };
     let renew = Renew { session, applied };
     let leader = meta.metrics().borrow_watched().current_leader;
+    let timeout = RENEW_TIMEOUT.max(2 * reads.timers.groups().meta.heartbeat);
     let answer = match leader {
         Some(leader) if leader == reads.node.0 => Some(reads.grant(meta, &renew).await),
-        Some(leader) => groups.peers().call(NodeId(leader), &renew, RENEW_TIMEOUT).await.ok(),
+        Some(leader) => groups.peers().call(NodeId(leader), &renew, timeout).await.ok(),
         None => None,
     };
     reads.note_leader(leader.map(NodeId), answer.is_some());
@@ -276,7 +289,7 @@ fn expire_silent(groups: &Groups, reads: &Arc<Reads>, meta: &Raft) {
             );
             // Never forwarded: the next leader must judge liveness from its own observations.
             let body = CommandBody::Meta { origin: None, command: MetaCommand::ExpireSession { session } };
-            let written = tokio::time::timeout(PROPOSE_TIMEOUT, write(&meta, body)).await;
+            let written = tokio::time::timeout(reads.timers.latency.extend(PROPOSE_TIMEOUT), write(&meta, body)).await;
             match written.unwrap_or(Err(NotDone::Unknown)) {
                 Ok((Reply::Meta(MetaReply::SessionExpired(true)), _)) => groups.counts().session_expired(),
                 // Already ended: its node opened several sessions between two updates of the grants.

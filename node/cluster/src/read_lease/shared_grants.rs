@@ -8,7 +8,7 @@ use raft_store::mistakes::{Mistake, makes};
 use tokio::{sync::watch, time::sleep};
 use whisp_base::clock::boot_now;
 
-use super::{Grants, Lengths};
+use super::{Grants, Lengths, Quorum};
 use crate::raft::shared_index::SharedIndex;
 
 /// The leases that this process grants.
@@ -23,8 +23,8 @@ pub struct Leases {
 
 impl Leases {
     /// See [`Grants::new`].
-    pub fn new(lengths: Lengths, alone: bool) -> Self {
-        let grants = Mutex::new(Grants::new(lengths, alone, boot_now()));
+    pub fn new(lengths: Lengths, silence: Duration) -> Self {
+        let grants = Mutex::new(Grants::new(lengths, silence, boot_now()));
         Self { grants, settled: watch::Sender::new(0), read: SharedIndex::default() }
     }
 
@@ -44,7 +44,7 @@ impl Leases {
     /// gives `None` if it does not answer; it is called once for all who wait.
     ///
     /// Cancel safe: the node gets no lease, writes may wait for the one it would have had.
-    pub async fn renew<R>(&self, renew: &Renew, quorum: Option<Duration>, read_index: impl FnOnce() -> R) -> Renewed
+    pub async fn renew<R>(&self, renew: &Renew, quorum: Option<Quorum>, read_index: impl FnOnce() -> R) -> Renewed
     where
         R: Future<Output = Option<u64>>,
     {
@@ -126,15 +126,19 @@ mod tests {
         SessionId { node: NodeId(node), incarnation: 1 }
     }
 
+    fn quorum(sent_at: Duration) -> Option<Quorum> {
+        Some(Quorum { sent_at, refusal: Duration::MAX })
+    }
+
     fn leases(refusal_ms: u64, nodes: u64) -> Leases {
-        let leases = Leases::new(Lengths { refusal: Duration::from_millis(refusal_ms) }, true);
+        let leases = Leases::new(Lengths { refusal: Duration::from_millis(refusal_ms) }, Duration::ZERO);
         let leader = Leader { term: 1, node: NodeId(1) };
         leases.with(|grants| grants.lead(leader, 10, (1..=nodes).map(session), boot_now()));
         leases
     }
 
     async fn renew(leases: &Leases, node: u64, applied: u64, read_index: Option<u64>) -> Renewed {
-        leases.renew(&Renew { session: session(node), applied }, Some(boot_now()), || ready(read_index)).await
+        leases.renew(&Renew { session: session(node), applied }, quorum(boot_now()), || ready(read_index)).await
     }
 
     #[tokio::test]
@@ -171,7 +175,7 @@ mod tests {
             leases.settle(11).await;
             Some(10)
         };
-        let Renewed::Granted(lease) = leases.renew(&asked, Some(sent_at), read_index).await else {
+        let Renewed::Granted(lease) = leases.renew(&asked, quorum(sent_at), read_index).await else {
             panic!("nothing was granted")
         };
         let holder = Holder::new();
@@ -216,7 +220,7 @@ mod tests {
                     Some(10 + call)
                 };
                 let renew = Renew { session: session(node), applied: 10 };
-                leases.renew(&renew, Some(boot_now()), read_index).await
+                leases.renew(&renew, quorum(boot_now()), read_index).await
             }
         };
         // One thread: each runs until it waits before the next does.
@@ -236,7 +240,7 @@ mod tests {
     async fn who_gives_up_asking_keeps_nobody_from_it() {
         let leases = leases(60_000, 2);
         let request = Renew { session: session(1), applied: 10 };
-        let asked = leases.renew(&request, Some(boot_now()), pending::<Option<u64>>);
+        let asked = leases.renew(&request, quorum(boot_now()), pending::<Option<u64>>);
         assert!(timeout(Duration::from_millis(10), asked).await.is_err());
         assert!(matches!(renew(&leases, 2, 10, Some(10)).await, Renewed::Granted(_)));
     }

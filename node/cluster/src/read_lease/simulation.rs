@@ -1,6 +1,6 @@
 //! Thousands of short histories of a cluster: both sides of read leases on top of openraft's rules of election, with clocks
 //! that run at different rates, messages that are late, lost and out of order, processes that stand still or start again,
-//! machines that sleep, and leadership that is handed over.
+//! machines that sleep, leadership that is handed over, and timers that change with each restart.
 //!
 //! Two things must hold. Whoever begins to read under a lease sees every write that was answered before, on every node and at
 //! every moment ([`Wrong::OldRead`]). And no write waits long under a leader that runs ([`Wrong::LongWait`]).
@@ -15,6 +15,8 @@ mod history;
 mod leases;
 mod raft;
 mod world;
+
+use std::ops::Range;
 
 use history::{Count, History};
 
@@ -58,9 +60,23 @@ enum Mistake {
     HandsOverDuringLeases,
     /// A voter is told to elect itself, though it has heard a leader.
     ElectsItself,
+    /// The leader bases leases on its own timers, although a follower states shorter ones.
+    IgnoresShorterTimers,
+    /// A process that restarts with shorter timers is silent only for those.
+    ForgetsEarlierTimers,
 }
 
-/// Every mistake, and a seed that finds it. A change of the histories makes others find it: see [`seeds_of_mistakes`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum TimerMode {
+    Fixed,
+    /// Every process draws its own timers.
+    Changing,
+}
+
+/// Mistakes that only changing timers reveal. They are frequent enough to need no recorded seed.
+const TIMER_MISTAKES: [Mistake; 2] = [Mistake::IgnoresShorterTimers, Mistake::ForgetsEarlierTimers];
+
+/// Every mistake, and a seed that finds it. After a change of the histories, `slow::a_search_finds_every_mistake` prints new ones.
 const MISTAKES: [(Mistake, u64); 19] = [
     (Mistake::ReadsIndexBeforeRecording, 22),
     (Mistake::ForgetsLeaseWhenReadFails, 1),
@@ -99,41 +115,68 @@ impl Mistake {
 
     /// Does this seed find it, and is nothing wrong without it?
     fn is_found_by(self, seed: u64) -> bool {
-        run(seed, Some(self)).is_err_and(|wrong| self.explains(wrong)) && run(seed, None).is_ok()
+        let mode = if TIMER_MISTAKES.contains(&self) { TimerMode::Changing } else { TimerMode::Fixed };
+        run(seed, mode, Some(self)).is_err_and(|wrong| self.explains(wrong)) && run(seed, mode, None).is_ok()
     }
 }
 
-fn run(seed: u64, mistake: Option<Mistake>) -> Result<Count, Wrong> {
-    History::new(seed, mistake).run()
+fn run(seed: u64, mode: TimerMode, mistake: Option<Mistake>) -> Result<Count, Wrong> {
+    History::new(seed, mode, mistake).run()
 }
 
-#[test]
-fn no_read_under_a_lease_is_older_than_what_was_answered() {
+/// Runs histories without a mistake, and sums up what happened in them.
+fn run_all(seeds: Range<u64>, mode: TimerMode) -> Count {
     let mut count = Count::default();
-    for seed in 0..3_000 {
-        match run(seed, None) {
+    for seed in seeds {
+        match run(seed, mode, None) {
             Ok(history) => count.add(&history),
             Err(wrong) => panic!("seed {seed}: {wrong:?}"),
         }
     }
-    // They were about something.
     println!("{count:?}");
+    count
+}
+
+#[test]
+fn no_read_under_a_lease_is_older_than_what_was_answered() {
+    let count = run_all(0..3_000, TimerMode::Fixed);
     assert!(count.leaderships > 5_000 && count.answers > 20_000 && count.reads > 1_000_000, "{count:?}");
+}
+
+#[test]
+fn no_read_is_older_while_timers_change() {
+    let count = run_all(0..1_000, TimerMode::Changing);
+    assert!(count.timer_changes > 500 && count.answers > 5_000 && count.reads > 200_000, "{count:?}");
 }
 
 #[test]
 fn every_mistake_is_found() {
     for (mistake, seed) in MISTAKES {
-        assert!(mistake.is_found_by(seed), "{mistake:?} is not found by seed {seed}, see seeds_of_mistakes");
+        assert!(mistake.is_found_by(seed), "{mistake:?} is not found by seed {seed}");
     }
 }
 
-/// Prints the first seed that finds each mistake, for [`MISTAKES`]. Wants `--release`.
 #[test]
-#[ignore = "looks at many histories"]
-fn seeds_of_mistakes() {
-    for (mistake, _) in MISTAKES {
-        let seed = (0..100_000).find(|seed| mistake.is_found_by(*seed));
-        println!("(Mistake::{mistake:?}, {seed:?}),");
+fn every_mistake_in_a_change_of_timers_is_found() {
+    for mistake in TIMER_MISTAKES {
+        assert!((0..3_000).any(|seed| mistake.is_found_by(seed)), "{mistake:?} is not found");
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn no_read_is_older_in_many_more_histories_with_changing_timers() {
+        assert!(run_all(1_000..20_000, TimerMode::Changing).timer_changes > 10_000);
+    }
+
+    /// Prints the first seed that finds each mistake, for [`MISTAKES`].
+    #[test]
+    fn a_search_finds_every_mistake() {
+        for (mistake, _) in MISTAKES {
+            let seed = (0..30_000).find(|seed| mistake.is_found_by(*seed));
+            println!("(Mistake::{mistake:?}, {}),", seed.unwrap_or_else(|| panic!("{mistake:?} is not found")));
+        }
     }
 }

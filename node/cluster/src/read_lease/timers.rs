@@ -1,5 +1,5 @@
-//! Checks that all nodes use the same Raft timers for `meta`. Read leases depend on that, so a node with different
-//! timers does not start while others run.
+//! Checks that all nodes of a cluster of level 1 use the same Raft timers for `meta`. Their acknowledgements do not
+//! state the timers that read leases depend on, so a node with different ones does not start while others run.
 
 use std::time::Duration;
 
@@ -20,8 +20,8 @@ use crate::raft::group;
 
 const LOG_TARGET: &str = "node::cluster::timers";
 
-/// Short, because the peer may be down.
-const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
+/// Short, because the peer may be down, but enough for the four round trips of a first call.
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why this node must not take part.
 #[derive(Debug, thiserror::Error)]
@@ -30,9 +30,16 @@ pub enum TimersError {
     Store(#[from] StoreError),
     #[error(
         "`raft.meta` is {here} in this node's configuration and {there} on the node at {address}; \
-         all nodes must have the same: to change it, stop them all first"
+         all nodes must have the same: to change it, stop them all first, or upgrade them all and run \
+         `whisp cluster finalize`"
     )]
     Differ { here: String, there: String, address: String },
+}
+
+impl TimersError {
+    pub(crate) fn differ(here: Timers, there: Timers, address: &str) -> Self {
+        Self::Differ { here: here.to_string(), there: there.to_string(), address: address.to_owned() }
+    }
 }
 
 /// Compares `timers` with those of the members in `store` and `known`, skipping unresponsive ones. Serves this node's
@@ -54,20 +61,14 @@ pub async fn agree(
     if makes(Mistake::HasOtherTimers) {
         return Ok(());
     }
-    let mine = to_wire(timers);
-    let table = group::setting::<NodeTable>(store, NodeTable::SETTING)?.map(|table| table.value).unwrap_or_default();
-    let members = table.members().map(|entry| (entry.node, entry.address.clone()));
-    let others = members.chain(known.iter().cloned()).filter(|(node, address)| *node != me && !address.is_empty());
-    let asked = others.map(|(node, address)| async move {
-        peers.learn(node, &address);
-        (peers.call(node, &GetTimers, REQUEST_TIMEOUT).await, address)
-    });
+    let mine = MetaTimers::from(timers);
+    let others = other_members(peers, store, me, known)?.into_iter();
+    let asked =
+        others.map(|(node, address)| async move { (peers.call(node, &GetTimers, REQUEST_TIMEOUT).await, address) });
     let (mut alike, mut differ) = (1, Vec::new());
     for (answer, address) in join_all(asked).await {
         match answer {
-            Ok(theirs) if theirs != mine => {
-                differ.push(TimersError::Differ { here: text(mine), there: text(theirs), address });
-            }
+            Ok(theirs) if theirs != mine => differ.push(TimersError::differ(timers, theirs.into(), &address)),
             Ok(_) => alike += 1,
             Err(error) => tracing::debug!(target: LOG_TARGET, address, %error, "failed to get Raft timers from peer"),
         }
@@ -80,37 +81,17 @@ pub async fn agree(
     Ok(())
 }
 
-/// Compares `timers` with the member at `address` before joining, so that the cluster does not admit a node that cannot
-/// start.
-///
-/// # Errors
-/// [`TimersError::Differ`].
-pub(crate) async fn agree_with(peers: &Peers, address: &str, timers: Timers) -> Result<(), TimersError> {
-    let mine = to_wire(timers);
-    match peers.call_address(address, &GetTimers, REQUEST_TIMEOUT).await {
-        Ok(theirs) if theirs != mine => {
-            Err(TimersError::Differ { here: text(mine), there: text(theirs), address: address.to_owned() })
-        }
-        _ => Ok(()),
-    }
-}
-
-fn to_wire(timers: Timers) -> MetaTimers {
-    let us = |time: Duration| time.as_micros() as u64;
-    MetaTimers {
-        heartbeat_us: us(timers.heartbeat),
-        election_min_us: us(timers.election_min),
-        election_max_us: us(timers.election_max),
-    }
-}
-
-/// As in a configuration file.
-fn text(MetaTimers { heartbeat_us, election_min_us, election_max_us }: MetaTimers) -> String {
-    let ms = |us: u64| us as f64 / 1e3;
-    format!(
-        "{{ heartbeat = \"{}ms\", election_min = \"{}ms\", election_max = \"{}ms\" }}",
-        ms(heartbeat_us),
-        ms(election_min_us),
-        ms(election_max_us)
-    )
+/// The members in `store` and `known` other than `me`. Also tells `peers` their addresses.
+pub(crate) fn other_members(
+    peers: &Peers,
+    store: &Store,
+    me: NodeId,
+    known: &[(NodeId, String)],
+) -> Result<Vec<(NodeId, String)>, StoreError> {
+    let table = group::setting::<NodeTable>(store, NodeTable::SETTING)?.map(|table| table.value).unwrap_or_default();
+    let mut others: Vec<_> = table.members().map(|entry| (entry.node, entry.address.clone())).collect();
+    others.extend_from_slice(known);
+    others.retain(|(node, address)| *node != me && !address.is_empty());
+    others.iter().for_each(|(node, address)| peers.learn(*node, address));
+    Ok(others)
 }

@@ -185,7 +185,9 @@ impl ShardRecovery {
 
     async fn look(&mut self, raft: &Raft) -> Result<(), RecoveryError> {
         // A new leader has to have applied what those before it committed.
-        let index = read_index(self.groups.reads(), raft).await.map_err(|_| RecoveryError::Unsure)?;
+        let index = read_index(self.groups.reads(), GroupId::Shard(self.shard), raft)
+            .await
+            .map_err(|_| RecoveryError::Unsure)?;
         if !has_applied(raft, index, NOTIFY_TIMEOUT).await {
             return Err(RecoveryError::Unsure);
         }

@@ -8,12 +8,12 @@ use protocol::{
 };
 
 use super::{
-    Mistake, Wrong,
+    Mistake, TimerMode, Wrong,
     faults::Weather,
-    raft::{Heard, Message, NODES, REFUSAL, Raft, Rank},
+    raft::{Heard, Message, NODES, Raft, Rank, Timers},
     world::{Agenda, Clocks, Dice, us},
 };
-use crate::read_lease::{Grants, Holder, Lengths, RaftClock, Recorded};
+use crate::read_lease::{Grants, Holder, Lengths, Promises, RaftClock, Recorded};
 
 /// How long a history is.
 const LENGTH: u64 = 1_500_000;
@@ -92,6 +92,9 @@ pub struct Node {
     /// How often openraft was told to hand leadership over since this node last did not lead.
     handed_over: u32,
     pub grants: Grants,
+    pub promises: Promises,
+    /// The startup silence of this process, and when it ends.
+    silence: (u64, u64),
     pub holder: Holder,
     pub raft_clock: RaftClock,
     /// What [`Mistake::LooksBeforeRequest`] has seen.
@@ -108,6 +111,7 @@ pub struct Node {
 pub struct History {
     pub dice: Dice,
     pub mistake: Option<Mistake>,
+    mode: TimerMode,
     pub agenda: Agenda<Event>,
     pub now: u64,
     pub nodes: Vec<Node>,
@@ -126,6 +130,7 @@ pub struct Count {
     pub answers: u64,
     pub leaderships: u64,
     pub reads: u64,
+    pub timer_changes: u64,
 }
 
 impl Count {
@@ -133,11 +138,12 @@ impl Count {
         self.answers += other.answers;
         self.leaderships += other.leaderships;
         self.reads += other.reads;
+        self.timer_changes += other.timer_changes;
     }
 }
 
 impl History {
-    pub fn new(seed: u64, mistake: Option<Mistake>) -> Self {
+    pub fn new(seed: u64, mode: TimerMode, mistake: Option<Mistake>) -> Self {
         let mut dice = Dice(seed);
         let weather = Weather::new(&mut dice);
         let voters = if weather.has_plot { 3 } else { dice.pick(&[1, 3, 3, 3, 3, 5]) };
@@ -147,13 +153,14 @@ impl History {
                 // None a tenth faster than another.
                 let rate = dice.pick(&[1000, 1050, 1099]);
                 let clocks = Clocks { rate, started: dice.between((10_000_000, 20_000_000)), slept: 0 };
-                let raft = Raft::new(me, voters, count, &mut dice);
-                Node::new(clocks, raft, Grants::new(lengths(mistake), true, clocks.boot_time(0)))
+                let raft = Raft::new(me, voters, count, mode.timers(&mut dice), &mut dice);
+                Node::new(clocks, raft, mistake, 0, 0)
             })
             .collect();
         let mut history = Self {
             dice,
             mistake,
+            mode,
             agenda: Agenda::new(),
             now: 0,
             nodes,
@@ -343,22 +350,40 @@ impl History {
             Some(Mistake::QuorumCountsLastSent) => Heard::LastSent,
             _ => Heard::Sent,
         };
+        let ignores_timers = self.has(Mistake::IgnoresShorterTimers) || self.has(Mistake::LeasesOutlastRefusal);
         let this = &mut self.nodes[to];
+        if let Message::Appended { refusal, .. } = message
+            && !ignores_timers
+        {
+            this.promises.record(us(refusal), this.clocks.boot_time(self.now));
+        }
         this.raft.receive(from, message, heard, this.clocks.instant(self.now), &mut self.dice);
         Ok(())
     }
 
     pub fn start(&mut self, node: usize) {
+        let forgets_timers = self.has(Mistake::ForgetsEarlierTimers);
         let this = &mut self.nodes[node];
         if this.runs {
             return;
         }
-        let mut raft = this.raft.restarted(this.clocks.instant(self.now), &mut self.dice);
+        let timers = self.mode.timers(&mut self.dice);
+        self.count.timer_changes += u64::from(timers.refusal != this.raft.timers.refusal);
+        // The record on disk holds a process's silence until that has ended, and its own timers from then on.
+        let (silence, silent_until) = this.silence;
+        let recorded = if self.now < silent_until { silence } else { this.raft.timers.refusal };
+        let silence = if forgets_timers { timers.refusal } else { timers.refusal.max(recorded) };
+        let mut raft = this.raft.restarted(timers, this.clocks.instant(self.now), &mut self.dice);
         raft.commit = this.applied;
-        let grants = Grants::new(lengths(self.mistake), false, this.clocks.boot_time(self.now));
         let raft_clock = RaftClock::new(this.clocks.boot_time(self.now), us(this.clocks.instant(self.now)));
         let (process, applied, slow) = (this.process + 1, this.applied, this.slow);
-        *this = Node { process, applied, slow, raft_clock, ..Node::new(this.clocks, raft, grants) };
+        *this = Node {
+            process,
+            applied,
+            slow,
+            raft_clock,
+            ..Node::new(this.clocks, raft, self.mistake, silence, self.now)
+        };
         self.begin(node);
     }
 
@@ -372,7 +397,9 @@ impl History {
 }
 
 impl Node {
-    fn new(clocks: Clocks, raft: Raft, grants: Grants) -> Self {
+    fn new(clocks: Clocks, raft: Raft, mistake: Option<Mistake>, silence: u64, now: u64) -> Self {
+        let stretch = if mistake == Some(Mistake::LeasesOutlastRefusal) { 2 } else { 1 };
+        let lengths = Lengths { refusal: us(stretch * raft.timers.refusal) };
         Self {
             clocks,
             process: 0,
@@ -385,7 +412,9 @@ impl Node {
             notices: false,
             has_led: false,
             handed_over: 0,
-            grants,
+            grants: Grants::new(lengths, us(stretch * silence), clocks.boot_time(now)),
+            promises: Promises::new(lengths.refusal),
+            silence: (silence, clocks.world(clocks.boot(now) + silence)),
             holder: Holder::new(),
             raft_clock: RaftClock::new(clocks.boot_time(0), us(clocks.instant(0))),
             had_lease: false,
@@ -413,7 +442,12 @@ impl Node {
     }
 }
 
-fn lengths(mistake: Option<Mistake>) -> Lengths {
-    let refusal = if mistake == Some(Mistake::LeasesOutlastRefusal) { 2 * REFUSAL } else { REFUSAL };
-    Lengths { refusal: us(refusal) }
+impl TimerMode {
+    /// The timers of a new process.
+    fn timers(self, dice: &mut Dice) -> Timers {
+        match self {
+            Self::Fixed => Timers::USUAL,
+            Self::Changing => Timers::any(dice),
+        }
+    }
 }

@@ -1,7 +1,5 @@
 //! What nodes do with leases, in the order that `read_lease/mod.rs` specifies, and each [`Mistake`] in its place.
 
-use std::time::Duration;
-
 use protocol::{
     SessionId,
     peer::lease::{Renew, Renewed},
@@ -12,7 +10,7 @@ use super::{
     history::{Asked, Call, Event, History, Job},
     world::us,
 };
-use crate::read_lease::{RENEW_EVERY, Recorded};
+use crate::read_lease::{Quorum, RENEW_EVERY, Recorded};
 
 /// A node may get one more lease after a write, if it kept up so far (90 ms); that lease ends (198 ms); and clocks differ.
 const LONGEST_WAIT: u64 = 350_000;
@@ -79,16 +77,17 @@ impl History {
         Ok(())
     }
 
-    /// When the leader's last append was sent that a quorum answered, on its boot clock.
-    fn quorum(&mut self, node: usize) -> Option<Duration> {
+    /// The leader's last append that a quorum answered, on its boot clock.
+    fn quorum(&mut self, node: usize) -> Option<Quorum> {
         let ignores_sleep = self.has(Mistake::IgnoresSleep);
         let this = &mut self.nodes[node];
         let (boot, instant) = (this.clocks.boot(self.now), this.clocks.instant(self.now));
         let sent_at = this.raft.quorum(instant)?;
-        if ignores_sleep {
-            return Some(us(boot - (instant - sent_at)));
-        }
-        this.raft_clock.boot_time(us(sent_at), us(boot), us(instant))
+        let sent_at = match ignores_sleep {
+            true => us(boot - (instant - sent_at)),
+            false => this.raft_clock.boot_time(us(sent_at), us(boot), us(instant))?,
+        };
+        Some(Quorum { sent_at, refusal: this.promises.refusal(sent_at) })
     }
 
     /// The leader is asked for a lease.

@@ -6,9 +6,8 @@
 
 use super::world::Dice;
 
-/// `election_timeout_min` and `max`; voters refuse others for the latter.
-pub const ELECTION: (u64, u64) = (100_000, 200_000);
-pub const REFUSAL: u64 = ELECTION.1;
+/// The usual `election_timeout_max`, for which voters refuse others. `election_timeout_min` is half of it.
+pub const REFUSAL: u64 = 200_000;
 /// Most nodes in a history.
 pub const NODES: usize = 6;
 
@@ -44,6 +43,8 @@ pub enum Message {
         vote: Vote,
         index: u64,
         sent_at: u64,
+        /// The follower's [`Timers::refusal`].
+        refusal: u64,
     },
     HigherVote {
         vote: Vote,
@@ -86,7 +87,28 @@ pub enum Heard {
     LastSent,
 }
 
+/// The election timers of one process.
+#[derive(Debug, Clone, Copy)]
+pub struct Timers {
+    pub refusal: u64,
+    /// It campaigns as soon as its promise to a leader has expired, as `campaign_promptly` does.
+    pub is_prompt: bool,
+}
+
+impl Timers {
+    pub const USUAL: Self = Self { refusal: REFUSAL, is_prompt: false };
+
+    pub fn any(dice: &mut Dice) -> Self {
+        Self { refusal: dice.pick(&[REFUSAL, REFUSAL, 70_000]), is_prompt: dice.one_in(2) }
+    }
+
+    fn timeout(self, dice: &mut Dice) -> u64 {
+        dice.between((self.refusal / 2, self.refusal))
+    }
+}
+
 pub struct Raft {
+    pub timers: Timers,
     me: usize,
     /// Nodes below this number vote, the others learn.
     voters: usize,
@@ -126,8 +148,9 @@ pub struct Leading {
 }
 
 impl Raft {
-    pub fn new(me: usize, voters: usize, nodes: usize, dice: &mut Dice) -> Self {
+    pub fn new(me: usize, voters: usize, nodes: usize, timers: Timers, dice: &mut Dice) -> Self {
         Self {
+            timers,
             me,
             voters,
             nodes,
@@ -137,7 +160,7 @@ impl Raft {
             voted_at: 0,
             refuses_for: 0,
             refuses: true,
-            timeout: dice.between(ELECTION),
+            timeout: timers.timeout(dice),
             seen_longer_log: false,
             pre_candidate: None,
             candidate: None,
@@ -147,8 +170,8 @@ impl Raft {
     }
 
     /// A new process with the same disk (`startup`, without restoring a leader).
-    pub fn restarted(&self, now: u64, dice: &mut Dice) -> Self {
-        let mut raft = Self::new(self.me, self.voters, self.nodes, dice);
+    pub fn restarted(&self, timers: Timers, now: u64, dice: &mut Dice) -> Self {
+        let mut raft = Self::new(self.me, self.voters, self.nodes, timers, dice);
         let committed = self.vote.committed && self.vote.leader.node != self.me;
         raft.vote = Vote { committed, ..self.vote };
         (raft.tip, raft.voted_at) = (self.tip, now);
@@ -182,7 +205,7 @@ impl Raft {
             self.refuses = true;
         }
         if self.refuses {
-            self.refuses_for = if vote.committed { REFUSAL } else { 0 };
+            self.refuses_for = if vote.committed { self.timers.refusal } else { 0 };
         }
         (self.vote, self.voted_at) = (vote, now);
         if vote.leader.node != self.me {
@@ -204,7 +227,10 @@ impl Raft {
     }
 
     fn patience(&self) -> u64 {
-        self.timeout + if self.seen_longer_log { 2 * ELECTION.1 } else { 0 }
+        if self.timers.is_prompt && self.vote.committed {
+            return 0;
+        }
+        self.timeout + if self.seen_longer_log { 2 * self.timers.refusal } else { 0 }
     }
 
     /// `handle_tick_election`
@@ -223,7 +249,7 @@ impl Raft {
         if self.vote.committed && !self.refusal_is_over(now) {
             return;
         }
-        self.timeout = dice.between(ELECTION);
+        self.timeout = self.timers.timeout(dice);
         let vote = self.next_vote();
         self.pre_candidate = Some(Campaign { vote, since: now, granted: 1 << self.me });
         self.tell_voters(Message::PreVote { vote, tip: self.tip });
@@ -239,7 +265,7 @@ impl Raft {
         if self.leading.is_some() {
             return;
         }
-        self.timeout = dice.between(ELECTION);
+        self.timeout = self.timers.timeout(dice);
         let vote = self.next_vote();
         self.update_vote(vote, now);
         self.candidate = Some(Campaign { vote, since: now, granted: 1 << self.me });
@@ -334,7 +360,7 @@ impl Raft {
 
     /// `is_lease_valid`
     fn has_quorum(&self, now: u64) -> bool {
-        self.quorum(now).is_some_and(|sent_at| now < sent_at + REFUSAL)
+        self.quorum(now).is_some_and(|sent_at| now < sent_at + self.timers.refusal)
     }
 
     /// `handle_get_linearizer` for a `LeaseRead`
@@ -368,9 +394,9 @@ impl Raft {
                 }
                 let index = if self.tip.leader == vote.leader { self.tip.index } else { 0 };
                 self.commit = self.commit.max(commit.min(index));
-                self.out.push((from, Message::Appended { vote, index, sent_at }));
+                self.out.push((from, Message::Appended { vote, index, sent_at, refusal: self.timers.refusal }));
             }
-            Message::Appended { vote, index, sent_at } => {
+            Message::Appended { vote, index, sent_at, .. } => {
                 let Some(leading) = self.leading.as_mut().filter(|leading| leading.vote == vote) else { return };
                 let heard_at = match heard {
                     Heard::Sent => sent_at,

@@ -1,0 +1,227 @@
+//! Answers the Raft RPCs and snapshot transfers that `network` sends.
+
+use std::{
+    collections::HashMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use openraft::{
+    async_runtime::WatchReceiver,
+    raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest},
+};
+use parking_lot::{Mutex, RwLock};
+use protocol::peer::{
+    PeerCall,
+    lease::MetaTimers,
+    raft::{RaftCall, RaftRpc, SnapshotPart},
+    timers::Timed,
+};
+use raft_store::{
+    GroupId, Raft, Snapshot, SnapshotReceiver, Store,
+    mistakes::{Mistake, makes},
+    wire::{Install, Wire},
+};
+use whisp_transport::peers::Caller;
+
+use super::{group::Host, heartbeats::Heartbeats};
+use crate::{read_lease::renewal::Reads, timing::NodeTimers};
+
+const LOG_TARGET: &str = "node::cluster::raft_network";
+
+/// How long a follower waits for disk space before it rejects a request. This paces the leader's retries.
+const FULL_PAUSE: Duration = Duration::from_secs(1);
+
+/// The groups that run on this node.
+pub type Hosted = Arc<RwLock<HashMap<GroupId, Raft>>>;
+
+/// Serves Raft RPCs for the groups of `host`. Refuses votes during the startup silence, since the previous process may
+/// have promised not to vote. Also refuses votes in `meta` until the leases that this node granted have expired.
+pub(crate) fn serve(host: &Host, reads: &Arc<Reads>) {
+    let server = Arc::new(Server {
+        hosted: Arc::clone(&host.hosted),
+        store: host.store.clone(),
+        timers: Arc::clone(&host.timers),
+        votes: Votes { from: Instant::now() + host.timers.silence(), reads: Arc::clone(reads) },
+        heartbeats: Heartbeats::default(),
+        incoming: Incoming { store: host.store.clone(), parts: Mutex::default() },
+    });
+    let (peers, on) = (&host.peers, &host.runtime());
+    let this = Arc::clone(&server);
+    peers.serve(on, move |_, Timed(call): Timed<RaftCall>| {
+        let this = Arc::clone(&this);
+        async move { (this.promised(call.group), this.answer(call).await) }
+    });
+    let this = Arc::clone(&server);
+    peers.serve(on, move |caller, Timed(part): Timed<SnapshotPart>| {
+        let this = Arc::clone(&this);
+        async move { (this.promised(part.group), this.take(caller, part).await) }
+    });
+    let this = Arc::clone(&server);
+    peers.serve(on, move |_, call: RaftCall| {
+        let this = Arc::clone(&this);
+        async move {
+            if call.rpc == RaftRpc::Append {
+                this.check_untimed()?;
+            }
+            this.answer(call).await
+        }
+    });
+    peers.serve(on, move |caller, part: SnapshotPart| {
+        let this = Arc::clone(&server);
+        async move {
+            this.check_untimed()?;
+            this.take(caller, part).await
+        }
+    });
+}
+
+struct Server {
+    hosted: Hosted,
+    store: Store,
+    timers: Arc<NodeTimers>,
+    votes: Votes,
+    heartbeats: Heartbeats,
+    incoming: Incoming,
+}
+
+/// Whether this node may help to elect others.
+struct Votes {
+    from: Instant,
+    reads: Arc<Reads>,
+}
+
+impl Votes {
+    /// The candidate treats a refusal as a lost message.
+    fn check(&self, call: &RaftCall, raft: &Raft, store: &Store) -> Result<(), String> {
+        if !matches!(call.rpc, RaftRpc::Vote | RaftRpc::PreVote) {
+            return Ok(());
+        }
+        let is_meta = call.group == GroupId::Meta.number();
+        let is_new = Instant::now() < self.from;
+        if is_new && makes(Mistake::VotesAfterStart) {
+            return Ok(());
+        }
+        if is_new || (is_meta && !self.reads.may_vote()) {
+            return Err("vote refused: node has just started or has granted unexpired read leases".to_owned());
+        }
+        let left = match GroupId::of_number(call.group) {
+            Some(group) => store.left(group).map_err(|error| error.to_string())?,
+            None => None,
+        };
+        if raft.metrics().borrow_watched().last_applied.map(|applied| applied.index) < left {
+            return Err("vote refused: replica is behind the index at which it was removed".to_owned());
+        }
+        Ok(())
+    }
+}
+
+impl Server {
+    fn find(&self, number: u32) -> Result<(GroupId, Raft), String> {
+        let found = GroupId::of_number(number).and_then(|group| Some((group, self.hosted.read().get(&group)?.clone())));
+        found.ok_or_else(|| format!("group {number} is not on this node"))
+    }
+
+    /// The timers to state in an answer. A call for an invalid group number fails anyway.
+    fn promised(&self, number: u32) -> MetaTimers {
+        self.timers.promised(GroupId::of_number(number).unwrap_or(GroupId::Meta)).into()
+    }
+
+    /// A leader that gets an acknowledgement without timers assumes its own, which is safe only at level 1.
+    fn check_untimed(&self) -> Result<(), String> {
+        if self.timers.may_differ() { Err("call refused: it does not ask for the timers".to_owned()) } else { Ok(()) }
+    }
+
+    async fn take(&self, caller: Caller, part: SnapshotPart) -> <SnapshotPart as PeerCall>::Answer {
+        let (_, raft) = self.find(part.group)?;
+        self.incoming.take(caller, raft, part).await
+    }
+
+    async fn answer(&self, call: RaftCall) -> Result<Vec<u8>, String> {
+        let ((group, raft), store) = (self.find(call.group)?, &self.store);
+        self.votes.check(&call, &raft, store)?;
+        let body = &call.body;
+        let text = |error: &dyn std::fmt::Display| error.to_string();
+        let answer = match call.rpc {
+            RaftRpc::Append => {
+                let call = AppendEntriesRequest::from_bytes(body).map_err(|error| text(&error))?;
+                let answer = if call.entries.is_empty() {
+                    self.heartbeats.answer(group, &raft, call).await
+                } else if store.space().is_full() {
+                    // A write to a full disk would stop the node. Accept only heartbeats and catch up once space is free.
+                    wait_for_disk_space(store).await;
+                    return Err("append refused: follower's disk is full".to_owned());
+                } else {
+                    raft.append_entries(call).await
+                };
+                Ok(answer.map_err(|error| text(&error))?.to_bytes())
+            }
+            RaftRpc::Vote => {
+                let call = VoteRequest::from_bytes(body).map_err(|error| text(&error))?;
+                Ok(raft.vote(call).await.map_err(|error| text(&error))?.to_bytes())
+            }
+            RaftRpc::PreVote => {
+                let call = VoteRequest::from_bytes(body).map_err(|error| text(&error))?;
+                Ok(raft.pre_vote(call).await.map_err(|error| text(&error))?.to_bytes())
+            }
+            RaftRpc::TransferLeader => {
+                let call = TransferLeaderRequest::from_bytes(body).map_err(|error| text(&error))?;
+                Ok(raft.handle_transfer_leader(call).await.map_err(|error| text(&error))?.to_bytes())
+            }
+        };
+        // A lease may have been granted meanwhile.
+        self.votes.check(&call, &raft, store)?;
+        answer
+    }
+}
+
+async fn wait_for_disk_space(store: &Store) {
+    // The leader's retry checks the free space again.
+    let _ = tokio::time::timeout(FULL_PAUSE, store.space().room()).await;
+}
+
+/// Incoming snapshots, at most one per group.
+struct Incoming {
+    store: Store,
+    parts: Mutex<HashMap<u32, Receiving>>,
+}
+
+struct Receiving {
+    transfer: u64,
+    receiver: SnapshotReceiver,
+}
+
+impl Incoming {
+    async fn take(&self, caller: Caller, raft: Raft, part: SnapshotPart) -> <SnapshotPart as PeerCall>::Answer {
+        let group = GroupId::of_number(part.group).ok_or("no such group")?;
+        if self.store.space().is_short() {
+            // Delete the partial snapshot. Retries write nothing while space is low.
+            drop(self.parts.lock().remove(&part.group));
+            wait_for_disk_space(&self.store).await;
+            return Err("snapshot refused: follower is low on disk space".to_owned());
+        }
+        let mut receiving = match self.parts.lock().remove(&part.group) {
+            Some(receiving) if receiving.transfer == part.transfer => receiving,
+            // A new transfer discards the previous one.
+            _ if part.number == 0 => {
+                tracing::info!(target: LOG_TARGET, %group, from = caller.name, "receiving a snapshot");
+                Receiving { transfer: part.transfer, receiver: self.store.receive_snapshot(group) }
+            }
+            _ => return Err("earlier snapshot parts are missing".to_owned()),
+        };
+        let SnapshotPart { chunk, install, .. } = part;
+        let written = tokio::task::spawn_blocking(move || {
+            let outcome = receiving.receiver.write(&chunk);
+            outcome.map(|()| receiving).map_err(|error| error.to_string())
+        });
+        let receiving = written.await.map_err(|error| error.to_string())??;
+        let Some(install) = install else {
+            self.parts.lock().insert(part.group, receiving);
+            return Ok(None);
+        };
+        let Install { vote, meta } = Install::from_bytes(&install).map_err(|error| error.to_string())?;
+        let data = receiving.receiver.finish().map_err(|error| error.to_string())?;
+        let installed = raft.install_full_snapshot(vote, Snapshot { meta, snapshot: data }).await;
+        Ok(Some(installed.map_err(|error| error.to_string())?.to_bytes()))
+    }
+}

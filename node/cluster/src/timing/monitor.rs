@@ -1,0 +1,130 @@
+//! Probes peers for their latency and timers, and confirms a change of timers once all voters run it.
+
+use std::{
+    collections::BTreeSet,
+    sync::atomic::Ordering,
+    time::{Duration, Instant},
+};
+
+use futures_util::future::join_all;
+use protocol::{
+    NodeId,
+    peer::timers::{ClusterTimers, GetTiming, Timing},
+};
+use raft_store::GroupId;
+
+use super::startup::{MIXED_TIMERS, write_record};
+use crate::{
+    raft::{Groups, leader::Leader},
+    read_lease::timers::{TimersError, agree},
+};
+
+const LOG_TARGET: &str = "node::cluster::timers";
+
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Interval between repetitions of the warnings in the log.
+const WARN_INTERVAL: Duration = Duration::from_secs(300);
+
+impl Groups {
+    /// Repeats the startup check that a cluster of level 1 has one set of timers. Call once the session is open: peers
+    /// may have been unreachable at startup, and now a majority is up.
+    ///
+    /// # Errors
+    /// [`TimersError`].
+    pub async fn check_timers(&self) -> Result<(), TimersError> {
+        if self.timers_may_differ() {
+            return Ok(());
+        }
+        agree(self.peers(), self.store(), self.node(), &[], self.timers().groups.meta, true).await
+    }
+
+    /// Measures latencies, logs warnings about them and confirms changed timers, until the groups stop.
+    pub async fn monitor_timers(self) {
+        let work = async { tokio::join!(self.release_earlier_promise(), self.probe_forever()) };
+        self.stopped().run_until_cancelled(work).await;
+    }
+
+    pub(super) fn timers_may_differ(&self) -> bool {
+        if self.feature_level() >= MIXED_TIMERS {
+            self.timers().may_differ.store(true, Ordering::SeqCst);
+        }
+        self.timers().may_differ()
+    }
+
+    /// After the startup silence, the next process only has to keep the promises of this one.
+    async fn release_earlier_promise(&self) {
+        let timers = self.timers();
+        tokio::time::sleep(timers.silence).await;
+        if let Err(error) = write_record(self.store(), timers.groups, timers.groups.longest_refusal()).await {
+            tracing::warn!(target: LOG_TARGET, %error, "failed to record the Raft timers");
+        }
+    }
+
+    async fn probe_forever(&self) {
+        let mut notifications = self.notifications().of_cluster();
+        // When warnings were last logged, and how many.
+        let mut logged: Option<(Instant, usize)> = None;
+        loop {
+            notifications.mark_unchanged();
+            let answers = self.probe().await;
+            self.timers().latency.record(&answers, self.store().fsync_latency(), Instant::now());
+            let is_settled = !self.timers_may_differ() || self.confirm(&answers).await;
+
+            let warnings = self.timer_report().warnings;
+            let already = logged.filter(|(at, _)| at.elapsed() < WARN_INTERVAL).map_or(0, |(_, count)| count);
+            if warnings.len() > already {
+                logged = Some((Instant::now(), warnings.len()));
+                warnings.iter().for_each(|warning| tracing::warn!(target: LOG_TARGET, "{warning}"));
+            }
+
+            let is_alone = self.are_alone() && self.node_table().is_ok_and(|table| table.value.members().count() == 1);
+            if is_alone && is_settled {
+                self.timers().latency.clear();
+                // The sender lives as long as the groups.
+                let _ = notifications.changed().await;
+            } else {
+                tokio::time::sleep(PROBE_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Probes the voters of the local groups. The leader of `meta` probes all members.
+    async fn probe(&self) -> Vec<(NodeId, Duration, Timing)> {
+        let mut nodes = BTreeSet::new();
+        self.hosted_groups().iter().for_each(|(_, raft)| nodes.extend(raft.voter_ids().map(NodeId)));
+        if let (Leader::Here(_), Ok(table)) = (self.leader(GroupId::Meta), self.node_table()) {
+            nodes.extend(table.value.members().map(|entry| entry.node));
+        }
+        nodes.remove(&self.node());
+        let probes = nodes.into_iter().map(|node| async move {
+            let sent = Instant::now();
+            let timing = self.peers().call(node, &GetTiming, PROBE_TIMEOUT).await.ok()?;
+            Some((node, sent.elapsed(), timing))
+        });
+        join_all(probes).await.into_iter().flatten().collect()
+    }
+
+    /// Makes this node's timers the cluster's, if it leads and all voters run them. Returns whether they are.
+    async fn confirm(&self, answers: &[(NodeId, Duration, Timing)]) -> bool {
+        let mine = ClusterTimers::from(self.timers().groups);
+        let Ok(confirmed) = self.setting::<ClusterTimers>(ClusterTimers::SETTING) else { return false };
+        if confirmed.as_ref().is_some_and(|confirmed| confirmed.value == mine) {
+            return true;
+        }
+        let Leader::Here(meta) = self.leader(GroupId::Meta) else { return false };
+        let agrees = |voter: NodeId| answers.iter().any(|(node, _, timing)| *node == voter && timing.running == mine);
+        if !meta.voter_ids().map(NodeId).all(|voter| voter == self.node() || agrees(voter)) {
+            return false;
+        }
+        let revision = confirmed.map(|confirmed| confirmed.revision);
+        // The next round retries after a failure.
+        let is_written = matches!(self.change_setting(ClusterTimers::SETTING, revision, &mine).await, Ok(true));
+        if is_written {
+            let timers = self.timers().groups;
+            let (meta, shard) = (timers.meta, timers.shards);
+            tracing::info!(target: LOG_TARGET, %meta, %shard, "all voters confirmed the Raft timers");
+        }
+        is_written
+    }
+}

@@ -1,0 +1,213 @@
+//! Timers, measured latencies and warnings, for `whisp status` and the log.
+
+use std::time::Duration;
+
+use protocol::{NodeId, peer::timers::ClusterTimers};
+use raft_store::Timers;
+use serde::{Deserialize, Serialize};
+
+use super::latency::{Peer, append_time};
+use crate::raft::{GroupTimers, Groups, PROPOSE_TIMEOUT};
+
+/// The timers of one node, and the latencies that it measures.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TimerReport {
+    /// `default`, `fast` or `custom`.
+    pub profile: String,
+    pub meta: TimersMs,
+    pub shard: TimersMs,
+    /// Whether these are the cluster's timers, which all voters have run. Always false before finalize.
+    pub confirmed: bool,
+    /// Median of this node's recent fsyncs.
+    pub fsync_ms: f64,
+    /// To the slowest peer. `None` if none has answered lately.
+    pub round_trip_ms: Option<f64>,
+    /// How long a write or management read waits before it gets 503.
+    pub request_timeout_ms: f64,
+    /// Each has the form "problem: remedy".
+    pub warnings: Vec<String>,
+}
+
+/// [`Timers`] in milliseconds.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TimersMs {
+    pub heartbeat_ms: f64,
+    pub election_min_ms: f64,
+    pub election_max_ms: f64,
+}
+
+impl From<Timers> for TimersMs {
+    fn from(timers: Timers) -> Self {
+        let [heartbeat_ms, election_min_ms, election_max_ms] =
+            [timers.heartbeat, timers.election_min, timers.election_max].map(ms);
+        Self { heartbeat_ms, election_min_ms, election_max_ms }
+    }
+}
+
+impl Groups {
+    pub fn timer_report(&self) -> TimerReport {
+        let (timers, latency) = (self.timers().groups, &self.timers().latency);
+        let (peers, fsync) = (latency.peers(), self.store().fsync_latency());
+        let table = self.node_table().map(|table| table.value).unwrap_or_default();
+        let name = |node: NodeId| {
+            let entry = table.get(node).filter(|entry| !entry.name.is_empty());
+            entry.map_or_else(|| node.to_string(), |entry| entry.name.clone())
+        };
+        let confirmed = self.setting::<ClusterTimers>(ClusterTimers::SETTING).ok().flatten();
+        let view = View { me: self.node(), timers, fsync, peers: &peers, may_differ: self.timers_may_differ() };
+        TimerReport {
+            profile: profile(timers.into()).unwrap_or("custom").to_owned(),
+            meta: timers.meta.into(),
+            shard: timers.shards.into(),
+            confirmed: confirmed.is_some_and(|confirmed| confirmed.value == timers.into()),
+            fsync_ms: ms(fsync),
+            round_trip_ms: peers.iter().map(|peer| peer.round_trip).max().map(ms),
+            request_timeout_ms: ms(latency.extend(PROPOSE_TIMEOUT)),
+            warnings: [view.latency_warning(&name), view.difference_warning(&name)].into_iter().flatten().collect(),
+        }
+    }
+}
+
+impl GroupTimers {
+    /// A text of the form "problem: remedy" if these latencies are near or beyond what the timers tolerate.
+    pub fn latency_warning(&self, round_trip: Duration, fsync: Duration) -> Option<String> {
+        self.describe_excess((round_trip, ""), (fsync, ""))
+    }
+
+    /// Each latency comes with a phrase that says where it was measured.
+    fn describe_excess(&self, (round_trip, to): (Duration, &str), (fsync, on): (Duration, &str)) -> Option<String> {
+        let heartbeat = self.meta.heartbeat.min(self.shards.heartbeat);
+        let election_min = self.meta.election_min.min(self.shards.election_min);
+        let vote = append_time(round_trip, fsync);
+        let (what, takes, limit) = if is_near(round_trip, heartbeat) {
+            (format!("the round trip{to}"), ms(round_trip), ms(heartbeat))
+        } else if is_near(vote, election_min) {
+            (format!("an fsync{on}"), ms(fsync), ms(election_min.saturating_sub(round_trip) / 2))
+        } else {
+            return None;
+        };
+        let advice = advice(round_trip, vote);
+        Some(format!("{what} takes {takes:.0} ms, and the Raft timers tolerate {limit:.0} ms: {advice} on all nodes"))
+    }
+}
+
+/// What a node knows when it decides whether to warn.
+struct View<'a> {
+    me: NodeId,
+    timers: GroupTimers,
+    fsync: Duration,
+    peers: &'a [Peer],
+    may_differ: bool,
+}
+
+impl View<'_> {
+    fn latency_warning(&self, name: &impl Fn(NodeId) -> String) -> Option<String> {
+        let peers = || self.peers.iter().filter(|peer| peer.is_settled);
+        let farthest = peers().max_by_key(|peer| peer.round_trip)?;
+        let (fsync, slowest) = peers().map(|peer| (peer.fsync, peer.node)).chain([(self.fsync, self.me)]).max()?;
+        let (to, on) = (format!(" to node {}", name(farthest.node)), format!(" on node {}", name(slowest)));
+        let warning = self.timers.describe_excess((farthest.round_trip, &to), (fsync, &on))?;
+        let restart = match self.may_differ {
+            true => "restart them one at a time",
+            false => "restart them together, or one at a time after `whisp cluster finalize`",
+        };
+        Some(format!("{warning}, and {restart}"))
+    }
+
+    fn difference_warning(&self, name: &impl Fn(NodeId) -> String) -> Option<String> {
+        let other = self.peers.iter().find(|peer| peer.timers != self.timers.into())?;
+        let GroupTimers { meta, shards } = other.timers.into();
+        let theirs = profile(other.timers)
+            .map_or_else(|| format!("meta = {meta}, shard = {shards}"), |profile| format!("profile {profile}"));
+        Some(format!(
+            "node {} runs other Raft timers ({theirs}), so read leases follow the shorter ones: \
+             restart the remaining nodes with the same `[raft]` settings",
+            name(other.node)
+        ))
+    }
+}
+
+/// Whether `time` uses more than three quarters of `limit`.
+fn is_near(time: Duration, limit: Duration) -> bool {
+    time > limit / 4 * 3
+}
+
+/// The settings that tolerate these latencies without a warning.
+fn advice(round_trip: Duration, vote: Duration) -> String {
+    let default = Timers::DEFAULT;
+    if !is_near(round_trip, default.heartbeat) && !is_near(vote, default.election_min) {
+        return "replace the timers in `[raft]` with `profile = \"default\"`".to_owned();
+    }
+    let doubled = |time: Duration| Duration::from_millis(100 * (ms(time) / 50.0).ceil().min(1e6) as u64);
+    let heartbeat = doubled(round_trip).max(default.heartbeat);
+    let election_min = doubled(vote).max(4 * heartbeat);
+    let timers = Timers { heartbeat, election_min, election_max: election_min + heartbeat / 2 };
+    format!("set `raft.meta` and `raft.shard` to `{timers}`")
+}
+
+fn profile(timers: ClusterTimers) -> Option<&'static str> {
+    let profiles = [("default", GroupTimers::DEFAULT), ("fast", GroupTimers::FAST)];
+    profiles.into_iter().find(|(_, profile)| timers == (*profile).into()).map(|(name, _)| name)
+}
+
+fn ms(time: Duration) -> f64 {
+    time.as_micros() as f64 / 1e3
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn peer(timers: GroupTimers, round_trip_ms: u64, fsync_ms: u64) -> Peer {
+        let (round_trip, fsync) = (Duration::from_millis(round_trip_ms), Duration::from_millis(fsync_ms));
+        Peer { node: NodeId(2), round_trip, is_settled: true, fsync, timers: timers.into() }
+    }
+
+    fn warning(timers: GroupTimers, peer: Peer, may_differ: bool) -> Option<String> {
+        let view = View { me: NodeId(1), timers, fsync: Duration::from_millis(1), peers: &[peer], may_differ };
+        let name = |node: NodeId| format!("n{}", node.0);
+        view.latency_warning(&name).or_else(|| view.difference_warning(&name))
+    }
+
+    #[test]
+    fn latencies_within_the_limits_of_a_profile_cause_no_warning() {
+        for (timers, round_trip, fsync) in [(GroupTimers::DEFAULT, 100, 200), (GroupTimers::FAST, 20, 25)] {
+            assert_eq!(warning(timers, peer(timers, round_trip, fsync), true), None);
+        }
+        let connecting = Peer { is_settled: false, ..peer(GroupTimers::DEFAULT, 300, 1) };
+        assert_eq!(warning(GroupTimers::DEFAULT, connecting, true), None);
+    }
+
+    #[test]
+    fn a_warning_names_the_node_the_limit_and_the_remedy() {
+        let fast = GroupTimers::FAST;
+        assert_eq!(
+            warning(fast, peer(fast, 35, 1), true).unwrap(),
+            "the round trip to node n2 takes 35 ms, and the Raft timers tolerate 40 ms: replace the timers in `[raft]` \
+             with `profile = \"default\"` on all nodes, and restart them one at a time"
+        );
+        assert_eq!(
+            warning(fast, peer(fast, 2, 120), false).unwrap(),
+            "an fsync on node n2 takes 120 ms, and the Raft timers tolerate 49 ms: replace the timers in `[raft]` with \
+             `profile = \"default\"` on all nodes, and restart them together, or one at a time after \
+             `whisp cluster finalize`"
+        );
+        let differing = warning(GroupTimers::DEFAULT, peer(fast, 1, 1), true).unwrap();
+        assert!(differing.starts_with("node n2 runs other Raft timers (profile fast)"), "{differing}");
+    }
+
+    #[test]
+    fn the_advised_timers_end_the_warning() {
+        let default = GroupTimers::DEFAULT;
+        for (round_trip, fsync, advised) in
+            [(160, 1, Timers::ms(400, 1600, 1800)), (1, 400, Timers::ms(200, 1700, 1800))]
+        {
+            let warned = warning(default, peer(default, round_trip, fsync), true).unwrap();
+            assert!(warned.contains(&format!("to `{advised}`")), "{warned}");
+            let advised = GroupTimers { meta: advised, shards: advised };
+            assert_eq!(warning(advised, peer(advised, round_trip, fsync), true), None);
+        }
+    }
+}
