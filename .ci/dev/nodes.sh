@@ -4,6 +4,7 @@
 sample_key=23bc46b1-71f6-4ed5-8c54-816aa4f8c502:123zO3xZCLrMN6v2BKK1dXYFpXlPkccOFqm12CdAsMgRU4VrNZ9lyGVCGuMDGIwP
 sample_path=/api/v1/namespaces/_/actions/hello
 node_pids=()
+install_pids=()
 
 # Another server at the address would pass the readiness check in place of the new node.
 require_free_address() { # ADDRESS ADVICE
@@ -22,6 +23,36 @@ start_node() { # ARGUMENT...
 stop_nodes() {
   trap - EXIT
   kill "${node_pids[@]}" 2>/dev/null || true
+  stop_installs
+}
+
+# Returns once the default kinds have their stock libraries, and installs those of other kinds in the background.
+# The nodes work without them, so a failure is only a warning.
+install_libraries() { # [RUNTIMES_OPTION...]
+  local pid
+  (require_packages npm python3-venv) || true # `whisp runtimes install` then names what is missing.
+  is_running "${node_pids[0]}" || return 0
+  start_install 0 nodejs:default "$@"
+  start_install 0 python:default "$@"
+  for pid in "${install_pids[@]}"; do wait "$pid" || return 0; done # Ctrl-C interrupts `wait`.
+  install_pids=()
+  start_install 19 "$@"
+}
+
+start_install() { # NICENESS ARGUMENT...
+  # Its own process group lets stop_installs reach npm and pip too.
+  set -m
+  {
+    nice -n "$1" target/release/whisp runtimes install "${@:2}" </dev/null >/dev/null \
+      || say "warning: some stock libraries are missing; try again with: target/release/whisp runtimes install ${*:2}"
+  } &
+  install_pids+=($!)
+  set +m
+}
+
+stop_installs() {
+  local pid
+  for pid in "${install_pids[@]}"; do kill -- "-$pid" 2>/dev/null || true; done
 }
 
 is_running() { kill -0 "$1" 2>/dev/null; }
@@ -42,6 +73,7 @@ await_exit() {
     while is_running "$pid"; do wait "$pid" || true; done # A signal interrupts `wait`.
   done
   trap - EXIT
+  stop_installs
   wait "$pid"
 }
 

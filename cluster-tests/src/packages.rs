@@ -32,23 +32,30 @@ pub fn deployment_tools() -> Result<PathBuf, String> {
     install("npm-deploy", &files, |folder| npm_ci(&locks().join("deploy"), folder))
 }
 
-/// A Node.js installation prefix: a copy of the machine's `bin/node`, with Composer and the `openwhisk` package installed
-/// globally in `lib/node_modules`. Actions can require those when `bin` comes first in the node's `PATH`.
+/// The folder whose `node_modules` has Composer.
 ///
 /// # Errors
 /// Why it could not be installed, in one line.
-pub fn nodejs_with_composer() -> Result<PathBuf, String> {
-    let program = run(locks(), "node", ["--print", "process.execPath"])?;
-    let mut inputs = read_locks(&["composer/package.json", "composer/package-lock.json"])?;
-    inputs.extend(run(locks(), &program, ["--version"])?.bytes());
-    cache::directory("nodejs-composer", &inputs, |prefix| {
-        for folder in ["bin", "lib"] {
-            fs::create_dir(prefix.join(folder)).map_err(|error| error.to_string())?;
-        }
-        // A symlink would not do: the process backend resolves it to find the prefix.
-        run(prefix, "cp", [program.as_str(), "bin/node"])?;
-        npm_ci(&locks().join("composer"), &prefix.join("lib"))
-    })
+pub fn composer() -> Result<PathBuf, String> {
+    let files = ["composer/package.json", "composer/package-lock.json"];
+    install("npm-composer", &files, |folder| npm_ci(&locks().join("composer"), folder))
+}
+
+/// A `[runtimes]` table whose directory has the stock libraries of `kinds`, installed by the Whisp binary `program`.
+/// `settings` are further keys of that table.
+///
+/// # Errors
+/// Why they could not be installed, in one line.
+pub fn stock_libraries(program: &Path, kinds: &[&str], settings: &str) -> Result<String, String> {
+    // Whisp itself skips the sets that are current. The key keeps clones with other pins from replacing them.
+    let pins = ["nodejs/package-lock.json", "python/requirements.txt", "python/optional.txt"];
+    let pins = pins.map(|file| format!("../../node/libraries/{file}"));
+    let folder = install("stock-libraries", &pins.each_ref().map(String::as_str), |_| Ok(()))?;
+    let table = format!("[runtimes]\ndir = {folder:?}\n{settings}\n");
+    let config = tempfile::NamedTempFile::new().and_then(|file| fs::write(&file, &table).map(|()| file));
+    let config = config.map_err(|error| error.to_string())?;
+    output(Command::new(program).args(["runtimes", "install"]).args(kinds).arg("--config").arg(config.path()))?;
+    Ok(table)
 }
 
 /// Builds the Go program `source` with OpenWhisk's client library and returns the executable.

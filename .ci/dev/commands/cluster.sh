@@ -15,8 +15,10 @@ main() {
     require_free_address "$(api_address "$n")" "stop that server first"
     seeds+=${seeds:+,}$(cluster_address "$n")
   done
-  mkdir -p whisp-cluster
   for n in $(seq "$size"); do
+    # All nodes share one copy of the stock libraries.
+    mkdir -p whisp-cluster/runtimes "whisp-cluster/n$n"
+    [[ -e whisp-cluster/n$n/runtimes ]] || ln -s ../runtimes "whisp-cluster/n$n/runtimes"
     start_node --node-name "n$n" --data-dir "whisp-cluster/n$n" --api-addr "$(api_address "$n")" \
       --cluster-addr "$(cluster_address "$n")" --join "$seeds" --bootstrap-expect "$size" \
       --token whisp-cluster-on-one-machine >"whisp-cluster/n$n.log" 2>&1
@@ -31,6 +33,7 @@ main() {
 
   create_sample_action "$(api_address 1)"
   for n in $(seq "$size"); do invoke_sample_action "$(api_address "$n")" "caller of n$n"; done
+  install_libraries --data-dir whisp-cluster/n1
   cat >&2 <<HELP
 
   target/release/whisp node list --data-dir whisp-cluster/n1

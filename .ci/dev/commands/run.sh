@@ -4,10 +4,15 @@ source .ci/dev/binary.sh
 source .ci/dev/nodes.sh
 
 main() {
-  local address=${WHISP_API_ADDR:-127.0.0.1:3233} argument previous=''
+  local address=${WHISP_API_ADDR:-127.0.0.1:3233} argument previous='' location=()
+  local backend=${WHISP_BACKEND:-process}
   for argument; do
-    [[ $previous != --api-addr ]] || address=$argument
-    [[ $argument != --api-addr=* ]] || address=${argument#*=}
+    [[ $previous != --* || $previous == *=* || $argument == --* ]] || argument=$previous=$argument
+    case $argument in
+      --api-addr=*) address=${argument#*=} ;;
+      --backend=*) backend=${argument#*=} ;;
+      --config=* | --data-dir=*) location+=("$argument") ;;
+    esac
     previous=$argument
   done
   [[ $previous != --api-addr && $address =~ :[0-9]+$ ]] || fail "the API address must have the form HOST:PORT"
@@ -19,6 +24,7 @@ main() {
   if await_ready "${node_pids[0]}" "$address"; then
     create_sample_action "$address"
     invoke_sample_action "$address" Whisp
+    [[ ${backend,,} =~ ^(docker|simulated)$ ]] || install_libraries "${location[@]}"
     print_examples "$address"
   elif is_running "${node_pids[0]}"; then
     fail "the node did not become ready within 60 s"

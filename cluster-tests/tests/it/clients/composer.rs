@@ -2,7 +2,11 @@
 
 use std::{fs, path::PathBuf, time::Duration};
 
-use cluster_tests::{client::annotation, node::Options, packages};
+use cluster_tests::{
+    client::annotation,
+    node::{Options, program},
+    packages,
+};
 use serde_json::{Value, json};
 use whisp_testkit::skip;
 
@@ -16,13 +20,11 @@ struct Composer {
 }
 
 impl Composer {
-    /// Generated conductors require the `openwhisk` package, so the node runs a Node.js that has it installed globally, as
-    /// `docs/clients.md` tells operators to.
+    /// Generated conductors require the `openwhisk` package, which is a stock library.
     fn start() -> Result<Self, String> {
-        let prefix = packages::nodejs_with_composer()?;
-        let path = format!("{}/bin:{}", prefix.display(), std::env::var("PATH").expect("PATH is set"));
-        let user = User::with_options(Options { environment: vec![("PATH", path)], ..Options::default() });
-        Ok(Self { user, commands: prefix.join("lib/node_modules/.bin") })
+        let commands = packages::composer()?.join("node_modules/.bin");
+        let config = packages::stock_libraries(&program(env!("CARGO_BIN_EXE_whisp-node")), &["nodejs"], "")?;
+        Ok(Self { user: User::with_options(Options { config, ..Options::default() }), commands })
     }
 
     fn deploy(&self, name: &str, composition: &str) {
