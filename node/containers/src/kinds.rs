@@ -1,8 +1,10 @@
 //! The kinds that can be used here: those of the runtimes manifest that the back end can run.
 
 use std::{
+    borrow::Cow,
     cmp::Reverse,
     collections::{BTreeMap, HashMap},
+    sync::Arc,
 };
 
 use protocol::entity::exec::{self, KindRules};
@@ -45,6 +47,9 @@ pub struct Kinds {
     any_deprecated: bool,
     /// Kinds that accept only precompiled executables.
     executables_only: Vec<String>,
+    /// What these kinds were selected from.
+    manifest: Arc<Manifest>,
+    offered: Vec<String>,
 }
 
 impl Kinds {
@@ -52,6 +57,24 @@ impl Kinds {
     /// unlisted offered kinds are added with their family's settings. A family's default is the manifest's if
     /// available, otherwise the newest usable version.
     pub fn new(manifest: &Manifest, offered: &[String]) -> Self {
+        Self::select(Arc::new(manifest.clone()), offered.to_vec(), |_| None)
+    }
+
+    /// These kinds and those of `others` that the manifest allows. A family keeps its default, if it has one.
+    pub fn including<'a>(&self, others: impl IntoIterator<Item = &'a str>) -> Cow<'_, Self> {
+        let is_new = |kind: &&str| self.offered.iter().all(|offered| offered != kind);
+        let mut offered: Vec<String> = others.into_iter().filter(is_new).map(str::to_owned).collect();
+        if offered.is_empty() {
+            return Cow::Borrowed(self);
+        }
+        offered.extend(self.offered.iter().cloned());
+        let default = |family: &str| self.resolve(&format!("{family}:default"));
+        let all = Self::select(Arc::clone(&self.manifest), offered, default);
+        Cow::Owned(all.with_executables_only(self.executables_only.clone()))
+    }
+
+    /// As [`Kinds::new`]. `default` overrides the default kind of a family.
+    fn select(manifest: Arc<Manifest>, offered: Vec<String>, default: impl Fn(&str) -> Option<String>) -> Self {
         let mut families: BTreeMap<String, Vec<Kind>> = BTreeMap::new();
         for (family, runtimes) in &manifest.runtimes {
             let usable = |runtime: &&Runtime| runtime.deprecated || offered.contains(&runtime.kind);
@@ -79,6 +102,9 @@ impl Kinds {
         let mut positions = HashMap::new();
         for (family, kinds) in &mut families {
             kinds.sort_by_key(|kind| version(&kind.kind));
+            if let Some(default) = default(family) {
+                kinds.iter_mut().for_each(|kind| kind.default = kind.kind == default);
+            }
             if !kinds.iter().any(|kind| kind.default) {
                 let usable = kinds.iter_mut().filter(|kind| !kind.deprecated);
                 let newest = usable.min_by_key(|kind| Reverse(version(&kind.kind)));
@@ -92,7 +118,7 @@ impl Kinds {
             }
         }
         let any_deprecated = families.values().flatten().any(|kind| kind.deprecated);
-        Self { any_deprecated, families, positions, executables_only: Vec::new() }
+        Self { any_deprecated, families, positions, executables_only: Vec::new(), manifest, offered }
     }
 
     /// Marks `kinds` as accepting only executables, because the back end has no compiler for them.
@@ -175,6 +201,18 @@ mod tests {
         let kinds = kinds(&["python:3.9", "python:3.13", "python:3.12"]);
         assert_eq!(kinds.rules("python:default").unwrap().kind, "python:3.13");
         assert_eq!(kinds.families()["python"].iter().filter(|kind| kind.default).count(), 1);
+    }
+
+    #[test]
+    fn the_kinds_of_peers_are_added_without_changing_a_default() {
+        let own = kinds(&["nodejs:22", "go:1.20"]).with_executables_only(vec!["go:1.20".to_owned()]);
+        assert!(matches!(own.including(["nodejs:22"]), Cow::Borrowed(_)));
+        let all = own.including(["nodejs:20", "nodejs:24", "python:3.12", "blackbox"]);
+        assert_eq!(all.names(), ["go:1.20", "nodejs:20", "nodejs:22", "nodejs:24", "python:3.12"]);
+        assert_eq!(all.resolve("nodejs:default").as_deref(), Some("nodejs:22"));
+        assert_eq!(all.families()["nodejs"].iter().filter(|kind| kind.default).count(), 1);
+        assert_eq!(all.resolve("python:default").as_deref(), Some("python:3.12"));
+        assert!(all.needs_executable("go:1.20"));
     }
 
     #[test]

@@ -9,6 +9,7 @@
 //! - `arguments`, `encryption`: parameter merging and encryption at rest.
 //! - `cache`, `limits`: the read cache and effective namespace limits.
 //! - `lists`: pagination.
+//! - `stored_kinds`: the kinds that actions may have, and do have.
 //! - `collect`: garbage collection of code blobs.
 //!
 //! [`manifest`] and [`kinds`] are re-exported from `whisp-containers`, [`code`] from `whisp-cluster`.
@@ -27,11 +28,16 @@ pub mod resolve;
 pub mod resolved;
 mod rules;
 mod sequences;
+mod stored_kinds;
 mod transactions;
 mod triggers;
 
-use std::sync::Arc;
+use std::sync::{
+    Arc, OnceLock,
+    atomic::{AtomicU64, Ordering},
+};
 
+use parking_lot::Mutex;
 use protocol::{
     FullyQualifiedName, Revision,
     command::{MetaCommand, MetaKey, MetaReply, MetaTxn},
@@ -47,14 +53,17 @@ use whisp_cluster::{
 pub use whisp_cluster::{blobs::files as code, entities::EntityError};
 use whisp_containers::kinds::Kinds;
 pub use whisp_containers::{kinds, manifest};
+use whisp_transport::liveness::Members;
 
-use self::{encryption::Keyring, limits::LimitsCache, resolve::ActionCache};
+use self::{encryption::Keyring, limits::LimitsCache, resolve::ActionCache, stored_kinds::StoredKinds};
 
 /// The entity caches. Created before the Raft groups, which notify them of applied changes.
 #[derive(Debug, Default)]
 pub struct EntityCaches {
     actions: ActionCache,
     limits: LimitsCache,
+    /// Incremented whenever an entity may have changed.
+    entity_changes: AtomicU64,
 }
 
 impl EntityCaches {
@@ -64,7 +73,10 @@ impl EntityCaches {
         for change in changes {
             match change {
                 MetaChange::Put { key, .. } | MetaChange::Deleted(key) => match key {
-                    MetaKey::Entity(name) => self.actions.0.invalidate(name),
+                    MetaKey::Entity(name) => {
+                        self.actions.0.invalidate(name);
+                        self.entity_changes.fetch_add(1, Ordering::SeqCst);
+                    }
                     MetaKey::Limits(namespace) | MetaKey::EnforcedRates(namespace) => {
                         self.limits.0.invalidate(namespace)
                     }
@@ -74,6 +86,7 @@ impl EntityCaches {
                 },
                 MetaChange::Reset => {
                     self.actions.0.clear();
+                    self.entity_changes.fetch_add(1, Ordering::SeqCst);
                     self.limits.0.clear();
                 }
                 MetaChange::SessionOpened(_) | MetaChange::SessionExpired(_) => {}
@@ -94,6 +107,9 @@ struct Inner {
     limits: SystemLimits,
     blobs: SharedBlobs,
     keyring: Keyring,
+    members: OnceLock<Members>,
+    /// The last scan, with the value of `entity_changes` before it.
+    stored_kinds: Mutex<Option<(u64, Arc<StoredKinds>)>>,
 }
 
 impl Entities {
@@ -107,9 +123,11 @@ impl Entities {
         keyring: Keyring,
     ) -> Self {
         let meta = groups.store().meta();
-        Self(Arc::new(Inner { groups, meta, caches, kinds, limits, blobs, keyring }))
+        let (members, stored_kinds) = Default::default();
+        Self(Arc::new(Inner { groups, meta, caches, kinds, limits, blobs, keyring, members, stored_kinds }))
     }
 
+    /// The kinds of this node.
     pub fn kinds(&self) -> &Kinds {
         &self.0.kinds
     }

@@ -128,11 +128,13 @@ impl Invoker {
         let key = pool_key(work, &action);
         // With a free core, a local warm container is the fastest choice.
         let warm = if anywhere && self.is_saturated(&action) { None } else { pools.take_warm(&key) };
-        if warm.is_none()
-            && anywhere
-            && let Some(outcome) = Box::pin(self.run_elsewhere(&job, &action, deadline)).await
-        {
-            return outcome;
+        if warm.is_none() && anywhere {
+            if !self.runs_here(&action) {
+                return Box::pin(self.run_on_peer(job, action, permit, deadline)).await;
+            }
+            if let Some(outcome) = Box::pin(self.run_elsewhere(&job, &action, deadline)).await {
+                return outcome;
+            }
         }
         let lease = match warm.or_else(|| pools.take_warm(&key)) {
             Some(lease) => lease,

@@ -1,6 +1,6 @@
 //! The entry point for running actions. Both [`blocking`] calls and [`accepted`] work lease a container, [`run`] on it
-//! and produce a record. [`placement`] chooses the node and [`remote`] forwards to it. `flow` breaks sequences and
-//! compositions into steps, which take the same two paths.
+//! and produce a record. [`placement`] chooses the node and [`remote`] forwards to it; `kinds` limits the choice to
+//! nodes that run the action's kind. `flow` breaks sequences and compositions into steps, which take the same two paths.
 
 pub mod accepted;
 pub mod blocking;
@@ -8,6 +8,7 @@ mod container_wait;
 mod detach;
 mod flow;
 mod in_flight;
+mod kinds;
 pub mod placement;
 mod queues;
 pub mod remote;

@@ -17,6 +17,7 @@ use protocol::{
         invoke::{RanHere, RunHere, RunOutcome, RunStep},
     },
 };
+use rand::seq::IndexedRandom;
 use tokio::sync::Notify;
 use whisp_cluster::sessions::lifecycle::Waiting;
 use whisp_transport::liveness::{Member, Members};
@@ -46,6 +47,16 @@ enum Sent {
     Answered(RunOutcome),
     /// Contact with the peer was lost; the activation may have run.
     LostWith(NodeId),
+}
+
+/// The outcome of offering accepted work to peers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Offered {
+    Started,
+    /// A peer queued it, but found no container within [`START_TIMEOUT`].
+    TimedOut,
+    /// No peer was better or took it, or contact with one was lost.
+    Kept,
 }
 
 /// What placement needs to know.
@@ -82,9 +93,12 @@ impl Invoker {
     /// Whether locally queued `work` should try another node.
     pub(super) fn sees_vacancy(&self, work: &AcceptedWork, action: &ResolvedAction) -> bool {
         let Parts { pools, remote, .. } = &self.0.parts;
-        let others = remote.members.live();
-        (self.is_draining() || pools.lacks_memory(&pool_key(work, action)))
-            && placement::has_vacancy(&self.containers_load(), others.iter().map(known), &wish(work, action))
+        if !self.is_draining() && !pools.lacks_memory(&pool_key(work, action)) {
+            return false;
+        }
+        let live = remote.members.live();
+        let others = self.candidates(live.iter(), action).into_iter().map(known);
+        placement::has_vacancy(&self.containers_load(), others, &wish(work, action))
     }
 
     /// Runs `job` on another node if one is better for it. `None`: it is to run here, and nothing ran elsewhere.
@@ -103,12 +117,15 @@ impl Invoker {
         }
     }
 
-    /// Starts this node's accepted work on a better node, if any. Returns false if it must be scheduled locally. If the
-    /// peer started it anyway, the shard denies the second start.
-    pub(super) async fn start_elsewhere(&self, waiting: Waiting, job: &Job, action: &ResolvedAction) -> bool {
+    /// Starts this node's accepted work on a better node, if any. If a peer started it without saying so, the shard
+    /// denies a second start.
+    pub(super) async fn start_elsewhere(&self, waiting: Waiting, job: &Job, action: &ResolvedAction) -> Offered {
         let accepted = Some((waiting.shard, waiting.attempt));
-        let sent = self.send(job, action, Instant::now() + START_TIMEOUT, accepted).await;
-        matches!(sent, Some(Sent::Answered(RunOutcome::Started)))
+        match self.send(job, action, Instant::now() + START_TIMEOUT, accepted).await {
+            Some(Sent::Answered(RunOutcome::Started)) => Offered::Started,
+            Some(Sent::Answered(RunOutcome::Bounced)) => Offered::TimedOut,
+            _ => Offered::Kept,
+        }
     }
 
     /// Sends `job` to the best peer, then to the next if that one sends it back or cannot run it. Returns `None` if
@@ -128,7 +145,7 @@ impl Invoker {
         let mut unable = Vec::new();
         while unable.len() < MOST_UNABLE {
             // Exclude queued accepted work from the local load, or it would never get local containers.
-            let node = self.better_place(&self.containers_load(), &wish, &unable)?;
+            let node = self.better_place(&self.containers_load(), action, &wish, &unable)?;
             let wait = deadline.saturating_duration_since(Instant::now());
             let (applied, wait_ms, must_stay) =
                 (groups.store().meta().applied(), wait.as_millis() as u64, wish.is_last());
@@ -155,7 +172,7 @@ impl Invoker {
                 }
                 Err(error) if error.nothing_done() => {
                     tracing::debug!(activation_id = %work.activation_id, %node, %error, "failed to forward activation");
-                    if !self.is_draining() {
+                    if !self.is_draining() && self.runs_here(action) {
                         // This node may be the partitioned one, and would time out on every peer.
                         return None;
                     }
@@ -177,9 +194,16 @@ impl Invoker {
     }
 
     /// Another node, none of the `unable`, that is better for `wish` than this one with the load `own`.
-    fn better_place(&self, own: &NodeLoad, wish: &Wish, unable: &[NodeId]) -> Option<NodeId> {
-        let others = self.0.parts.remote.members.live();
-        placement::better_place(own, others.iter().filter(|other| !unable.contains(&other.node)).map(known), wish)
+    fn better_place(&self, own: &NodeLoad, action: &ResolvedAction, wish: &Wish, unable: &[NodeId]) -> Option<NodeId> {
+        let live = self.0.parts.remote.members.live();
+        let others = self.candidates(live.iter().filter(|other| !unable.contains(&other.node)), action);
+        let best = |own| placement::better_place(own, others.iter().copied().map(known), wish);
+        if self.runs_here(action) {
+            return best(own);
+        }
+        // The work cannot stay, so any peer is better than this node, even a draining one.
+        let excluded = NodeLoad { draining: true, ..NodeLoad::default() };
+        best(&excluded).or_else(|| others.choose(&mut rand::rng()).map(|other| other.node))
     }
 
     /// Fails `work` after contact with `node`, which had it, was lost.
@@ -196,39 +220,41 @@ impl Invoker {
     pub fn run_for_others(&self) {
         let (peers, runtime) = (self.0.parts.groups.peers(), &self.0.parts.background);
         let invoker = self.clone();
-        peers.serve(runtime, move |_, call: RunHere| invoker.clone().serve(call, None));
+        peers.serve(runtime, move |caller, call: RunHere| invoker.clone().serve(caller.node, call, None));
         let invoker = self.clone();
-        peers.serve(runtime, move |_, call: RunStep| invoker.clone().serve(call.run, Some(Arc::new(call.flow))));
+        peers.serve(runtime, move |caller, call: RunStep| {
+            invoker.clone().serve(caller.node, call.run, Some(Arc::new(call.flow)))
+        });
     }
 
-    async fn serve(self, call: RunHere, flow: Option<Arc<Flow>>) -> RanHere {
+    async fn serve(self, sender: Option<NodeId>, call: RunHere, flow: Option<Arc<Flow>>) -> RanHere {
         // Register the task before checking for shutdown, as in `invoke`.
         let _under_way = self.0.tasks.token();
         let outcome = if self.is_stopping() {
             RunOutcome::Bounced
         } else {
-            in_transaction(transaction(&call.work), self.run_for(call, flow)).await
+            in_transaction(transaction(&call.work), self.run_for(sender, call, flow)).await
         };
         RanHere { load: self.load().told(), outcome }
     }
 
-    async fn run_for(&self, call: RunHere, flow: Option<Arc<Flow>>) -> RunOutcome {
+    async fn run_for(&self, sender: Option<NodeId>, call: RunHere, flow: Option<Arc<Flow>>) -> RunOutcome {
         let RunHere { work, applied, wait_ms, must_stay, accepted } = call;
         let parts = &self.0.parts;
         if parts.groups.applied(applied, CATCH_UP).await.is_err() {
             return RunOutcome::Bounced;
         }
         let action = match parts.entities.action(&work.action, work.binding.as_ref()).await {
-            Ok(Some(action)) if action.revision == work.revision => action,
+            Ok(Some(action)) if action.revision == work.revision && self.runs_here(&action) => action,
             _ => return RunOutcome::Bounced,
         };
-        if !must_stay && self.better_place(&self.load(), &wish(&work, &action), &[]).is_some() {
+        if !must_stay && self.better_place(&self.load(), &action, &wish(&work, &action), &[]).is_some() {
             return RunOutcome::Elsewhere;
         }
         let (id, deadline) = (work.activation_id, Instant::now() + Duration::from_millis(wait_ms));
         let job = Job { work, flow };
         if let Some((shard, attempt)) = accepted {
-            return self.start_for_owner(Waiting { id, shard, attempt }, job, action, deadline).await;
+            return self.start_for_owner(sender, Waiting { id, shard, attempt }, job, action, deadline).await;
         }
         match self.run_blocking(Box::new(job), action, None, deadline, false).await {
             Ok(Invoked::Done(record)) => RunOutcome::Done(Box::new(Arc::unwrap_or_clone(record))),

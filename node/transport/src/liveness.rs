@@ -1,8 +1,9 @@
-//! This node's view of which other nodes are alive, their addresses and their load.
+//! This node's view of which other nodes are alive, their addresses, load and action kinds.
 //!
 //! Gossip updates the view within a second, and responses to calls carry fresher load reports. The view is
 //! advisory: membership, session expiry and ownership of work are decided in the `meta` group.
 
+mod kinds;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -29,7 +30,11 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use whisp_base::clock;
 
-use self::table::{GOSSIP_DELAY, Table};
+pub use self::kinds::PeerKinds;
+use self::{
+    kinds::KindList,
+    table::{GOSSIP_DELAY, Table},
+};
 use crate::{
     gossip,
     gossip::{
@@ -43,7 +48,7 @@ use crate::{
 
 const LOG_TARGET: &str = "node::cluster::members";
 
-/// The only gossiped key. Its value is an encoded [`NodeNews`] in base64. A new format needs a new key, published
+/// The main gossip key. Its value is an encoded [`NodeNews`] in base64. A new format needs a new key, published
 /// alongside this one until no node reads this one.
 const STATE_KEY: &str = "news.1";
 
@@ -105,6 +110,9 @@ struct Inner {
     changes: watch::Sender<u64>,
     /// This node's load.
     load: watch::Sender<NodeLoad>,
+    /// This node's kinds; `None` until they are published.
+    kinds: watch::Sender<Option<KindList>>,
+    peer_kinds: Mutex<Arc<PeerKinds>>,
     addresses: watch::Sender<Addresses>,
     datagrams: Arc<Datagrams>,
     running: TaskTracker,
@@ -151,6 +159,22 @@ impl Members {
             *shown = load;
             changed
         });
+    }
+
+    /// Publishes the action kinds that this node runs. An unchanged list is not sent.
+    pub fn publish_kinds(&self, kinds: &[String]) {
+        let kinds = Some(KindList::new(kinds));
+        self.0.kinds.send_if_modified(|shown| std::mem::replace(shown, kinds) != *shown);
+    }
+
+    /// Whether `kind` is among this node's published kinds. True if none were published.
+    pub fn runs_here(&self, kind: &str) -> bool {
+        self.0.kinds.borrow().as_ref().is_none_or(|kinds| kinds.contains(kind))
+    }
+
+    /// The action kinds of the other nodes. Cheap.
+    pub fn peer_kinds(&self) -> Arc<PeerKinds> {
+        Arc::clone(&self.0.peer_kinds.lock())
     }
 
     /// The other live nodes, sorted by id. Cheap.
@@ -206,7 +230,12 @@ impl Inner {
                         ended.err().unwrap_or_else(|| anyhow::anyhow!("gossip server stopped"))
                     }
                     _ = async {
-                        tokio::join!(self.publish_load(&me, &gossip), self.follow(me.node, &gossip), self.search(&gossip))
+                        tokio::join!(
+                            self.publish_load(&me, &gossip),
+                            self.publish_kinds(&gossip),
+                            self.follow(me.node, &gossip),
+                            self.search(&gossip),
+                        )
                     } => {
                         anyhow::anyhow!("gossip state channels closed")
                     }
@@ -233,11 +262,27 @@ impl Inner {
         }
     }
 
+    /// Publishes this node's kinds whenever they change.
+    async fn publish_kinds(&self, gossip: &ChitchatHandle) {
+        let mut published = self.kinds.subscribe();
+        loop {
+            let current = published.borrow_and_update().clone();
+            if let Some(current) = current {
+                gossip.with_chitchat(|chitchat| chitchat.self_node_state().set(kinds::KEY, current.encode())).await;
+            }
+            if published.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
     /// Updates the table from chitchat's live nodes and their state.
     async fn follow(&self, me: NodeId, gossip: &ChitchatHandle) {
         let mut living = gossip.with_chitchat(|chitchat| chitchat.live_nodes_watcher()).await;
         loop {
-            let news = read(me, &living.borrow_and_update());
+            let (news, kinds) = read(me, &living.borrow_and_update());
+            let kinds = self.peer_kinds.lock().updated(kinds, now());
+            *self.peer_kinds.lock() = Arc::new(kinds);
             if self.table.lock().apply_gossip(news, now()) {
                 self.live_changed();
             }
@@ -290,13 +335,18 @@ fn write(me: &Myself, load: NodeLoad) -> String {
 
 /// Decodes the state of all live nodes except `me`. A restarted node briefly appears twice; entries are sorted by
 /// generation, so the newer one wins.
-fn read(me: NodeId, living: &BTreeMap<ChitchatId, NodeState>) -> BTreeMap<NodeId, NodeNews> {
-    let news = |(id, state): (&ChitchatId, &NodeState)| {
+fn read(
+    me: NodeId,
+    living: &BTreeMap<ChitchatId, NodeState>,
+) -> (BTreeMap<NodeId, NodeNews>, BTreeMap<NodeId, KindList>) {
+    let decode = |(id, state): (&ChitchatId, &NodeState)| {
         let node = id.node_id.parse().ok().map(NodeId).filter(|node| *node != me)?;
         let bytes = STANDARD_NO_PAD.decode(state.get(STATE_KEY)?).ok()?;
-        Some((node, codec::decode(&bytes).ok()?))
+        Some((node, (codec::decode(&bytes).ok()?, state.get(kinds::KEY).and_then(KindList::decode))))
     };
-    living.iter().filter_map(news).collect()
+    let states: BTreeMap<NodeId, (NodeNews, Option<KindList>)> = living.iter().filter_map(decode).collect();
+    let kinds = states.iter().filter_map(|(node, (_, kinds))| Some((*node, kinds.clone()?))).collect();
+    (states.into_iter().map(|(node, (news, _))| (node, news)).collect(), kinds)
 }
 
 /// The clock that tests can set.

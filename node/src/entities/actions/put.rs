@@ -258,9 +258,9 @@ fn merge(
     })
 }
 
-/// Whether `code` is text without a shebang line.
+/// Whether `code` is text without a shebang line, which may follow a byte order mark.
 fn is_source(code: &CodeBody) -> bool {
-    !code.binary && !code.bytes.starts_with(b"#!")
+    !code.binary && !code.bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&code.bytes).starts_with(b"#!")
 }
 
 fn inline(action: &Action) -> bool {

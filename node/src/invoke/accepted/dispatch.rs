@@ -12,7 +12,7 @@
 use std::{sync::Arc, time::Instant};
 
 use protocol::{
-    Activation, ActivationId, ActivationStatus, RawJson, codec,
+    Activation, ActivationId, ActivationStatus, NodeId, RawJson, codec,
     command::AcceptedWork,
     messages,
     peer::invoke::RunOutcome,
@@ -37,7 +37,13 @@ use crate::{
         resolved::{ActionType, ResolvedAction},
     },
     invoke::{
-        FULL_PAUSE, Invoker, Job, container_wait::Waited, failure, need, never_ran, no_container, pool_key, transaction,
+        FULL_PAUSE, Invoker, Job,
+        container_wait::Waited,
+        failure,
+        kinds::{self, Attempts, Support},
+        need, never_ran, no_container, pool_key,
+        remote::Offered,
+        transaction,
     },
     telemetry::{in_this_transaction, in_transaction},
 };
@@ -87,9 +93,10 @@ impl Invoker {
         in_transaction(transaction(&job.work), Dispatcher { invoker: self.clone(), owned, job, held }.run(state)).await
     }
 
-    /// Starts work that another node owns, or says why not.
+    /// Starts work that the node `owner` owns, or says why not.
     pub(in crate::invoke) async fn start_for_owner(
         &self,
+        owner: Option<NodeId>,
         waiting: Waiting,
         job: Job,
         action: Arc<ResolvedAction>,
@@ -104,6 +111,15 @@ impl Invoker {
         // Only the owner can move the work to another node.
         let held = match self.acquire_or_forward(work, &action, acquire, || async { Some(()) }).await {
             Waited::Here(Ok(lease)) => Some(self.reserve(work, &action, lease)),
+            // An owner that lacks the kind cannot reproduce the failure, and would offer the work forever.
+            Waited::Here(Err(error)) if owner.is_some_and(|owner| self.is_unable(owner, &action)) => {
+                let Some(record) = without_container(work, &action, &error) else { return RunOutcome::Bounced };
+                let Some(session) = self.grant(waiting).await else { return RunOutcome::Bounced };
+                let invoker = self.clone();
+                let end = async move { invoker.end_unstarted(job, record, claim, &session).await };
+                self.background(in_this_transaction(end));
+                return RunOutcome::Started;
+            }
             Waited::Here(Err(_)) => return RunOutcome::Bounced,
             Waited::Left(()) => return RunOutcome::Elsewhere,
         };
@@ -295,7 +311,11 @@ impl Dispatcher {
         }
         // A container that is held here belongs to an earlier revision.
         give_back(self.held.take());
-        let leave = || async { invoker.start_elsewhere(waiting, job, &action).await.then_some(()) };
+        if !invoker.runs_here(&action) {
+            return Box::pin(self.place_on_peer(&action)).await;
+        }
+        let leave =
+            || async { (invoker.start_elsewhere(waiting, job, &action).await == Offered::Started).then_some(()) };
         if leave().await.is_some() {
             return None;
         }
@@ -317,6 +337,34 @@ impl Dispatcher {
                 without_container(&job.work, &action, &error).map(Box::new).map(State::Rejected)
             }
         }
+    }
+
+    /// Offers work whose kind this node lacks to peers, until one starts it or none is left that could.
+    async fn place_on_peer(&self, action: &ResolvedAction) -> Option<State> {
+        let (invoker, job, waiting) = (&self.invoker, &self.job, self.owned.waiting);
+        let mut attempts = Attempts::new();
+        while !invoker.is_stopping() {
+            match invoker.start_elsewhere(waiting, job, action).await {
+                Offered::Started => return None,
+                Offered::TimedOut => attempts = Attempts::new(),
+                Offered::Kept => {}
+            }
+            match invoker.latest_action(&job.work).await {
+                Ok(latest) if latest.revision == action.revision && !invoker.runs_here(action) => {}
+                Ok(_) => return Some(State::Loaded),
+                Err(next) => return next,
+            }
+            // Nobody waits for accepted work, so it can outlast a restart of the only node with its kind.
+            if invoker.support(action, &attempts).await == Support::None
+                && !invoker.members().peer_kinds().may_return(action.action.exec.kind())
+            {
+                return Some(State::Rejected(Box::new(never_ran(&job.work, action, kinds::unsupported(action)))));
+            }
+            attempts.pause().await;
+            // Peers also refuse work that has started or has another owner. That ends when the work is finished.
+            invoker.read(waiting).await?;
+        }
+        None
     }
 
     async fn ask_to_start(&mut self, action: Arc<ResolvedAction>) -> Option<State> {

@@ -172,6 +172,27 @@ async fn the_dead_vanish_after_two_seconds_and_come_back_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn kinds_are_unknown_until_published_and_follow_changes_and_restarts() {
+    let network = Network::default();
+    let first = begin(&network, 1, 1, &[]);
+    let second = begin(&network, 2, 1, &[1]);
+    let runs = |kind| first.peer_kinds().runs(NodeId(2), kind);
+    until("both live", || nodes(&first) == [2]).await;
+    assert_eq!((runs("nodejs:20"), second.runs_here("nodejs:20")), (None, true));
+
+    second.publish_kinds(&["nodejs:20".to_owned(), "python:3.11".to_owned()]);
+    until("the kinds arrive", || runs("nodejs:20") == Some(true)).await;
+    second.publish_kinds(&["python:3.11".to_owned()]);
+    assert!(!second.runs_here("nodejs:20"));
+    until("the change arrives", || runs("nodejs:20") == Some(false)).await;
+
+    second.stop().await;
+    let _second = begin(&network, 2, 2, &[1]);
+    until("the earlier process no longer counts", || runs("python:3.11").is_none()).await;
+    assert!(first.peer_kinds().may_return("python:3.11"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_clock_that_was_set_back_hides_no_node() {
     let network = Network::default();
     let first = begin(&network, 1, 1, &[]);
