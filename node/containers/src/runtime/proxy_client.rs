@@ -25,6 +25,10 @@ use super::{
 };
 use crate::runtime::connection::Connection;
 
+/// A TCP connection that was idle this long is not reused. Node.js closes idle connections after 5 s or more, and a
+/// request that crosses the close would count as lost without having run.
+const TCP_IDLE_LIMIT: Duration = Duration::from_secs(4);
+
 /// Calls `/init` and `/run` of one container, one at a time.
 #[derive(Debug)]
 pub struct ProxyConnection {
@@ -37,6 +41,8 @@ pub struct ProxyConnection {
     last_run: Option<Duration>,
     /// False during a call, and after one that left the connection in an unknown state.
     usable: bool,
+    /// When the connection was opened or its last call ended.
+    idle_since: Instant,
 }
 
 /// What to call.
@@ -114,12 +120,13 @@ impl ProxyConnection {
     /// # Errors
     /// If the socket cannot be made non-blocking.
     pub fn new(connection: Connection) -> io::Result<Self> {
-        Ok(Self { socket: Socket::new(connection)?, buffer: Vec::new(), unread: 0, last_run: None, usable: true })
+        let socket = Socket::new(connection)?;
+        Ok(Self { socket, buffer: Vec::new(), unread: 0, last_run: None, usable: true, idle_since: Instant::now() })
     }
 
     /// True if another call may be made; otherwise the container must be connected anew or destroyed.
     pub fn is_usable(&self) -> bool {
-        self.usable
+        self.usable && !(self.socket.is_tcp() && self.idle_since.elapsed() >= TCP_IDLE_LIMIT)
     }
 
     /// Posts `body`, which is JSON, and reads the answer within `timeout`.
@@ -134,7 +141,8 @@ impl ProxyConnection {
     ) -> CallOutcome {
         let began = Instant::now();
         let last = self.last_run.take();
-        let was_usable = std::mem::replace(&mut self.usable, false);
+        let was_usable = self.is_usable();
+        self.usable = false;
         let mut progress = Progress::default();
         let observed = if was_usable {
             match tokio::time::timeout(timeout, self.exchange(endpoint, body, limits, last, &mut progress)).await {
@@ -150,7 +158,8 @@ impl ProxyConnection {
             Observed::NotSent(io::Error::new(io::ErrorKind::NotConnected, "connection is no longer usable"))
         };
         self.usable = progress.clean;
-        let elapsed = began.elapsed();
+        self.idle_since = Instant::now();
+        let elapsed = self.idle_since - began;
         if endpoint == Endpoint::Run && matches!(observed, Observed::Answer(_)) {
             self.last_run = Some(elapsed);
         }
@@ -182,10 +191,12 @@ impl ProxyConnection {
         let mut answered_early = false;
         let for_both;
         let registered = if request.send(socket.as_fd(), progress)? {
+            socket.acknowledge_promptly()?;
             socket.reader()?
         } else {
             for_both = socket.reader_and_writer()?;
             answered_early = request.send_rest(&for_both, progress).await?;
+            socket.acknowledge_promptly()?;
             &for_both
         };
 

@@ -43,6 +43,19 @@ impl Socket {
         Ok(Self { connection: Arc::new(connection), registered: None })
     }
 
+    pub fn is_tcp(&self) -> bool {
+        matches!(*self.connection, Connection::Tcp(_))
+    }
+
+    /// Disables delayed ACKs until the next send. OpenWhisk's Java runtime writes a response's head and body
+    /// separately, and Nagle's algorithm holds the body until the head is acknowledged, which would take 40 ms.
+    pub fn acknowledge_promptly(&self) -> io::Result<()> {
+        if self.is_tcp() {
+            rustix::net::sockopt::set_tcp_quickack(self, true)?;
+        }
+        Ok(())
+    }
+
     /// Registered for reading with the runtime of this call.
     pub fn reader(&mut self) -> io::Result<&Registered> {
         let runtime = Handle::current().id();

@@ -22,7 +22,7 @@ fn pair() -> (ProxyConnection, UnixStream) {
 }
 
 /// Reads one request and returns its head and body.
-fn read_request(from: &mut UnixStream) -> (String, Vec<u8>) {
+fn read_request(from: &mut impl Read) -> (String, Vec<u8>) {
     let mut bytes = Vec::new();
     let mut byte = [0];
     while !bytes.ends_with(b"\r\n\r\n") {
@@ -300,4 +300,49 @@ async fn tcp_works_as_well() {
     assert_eq!(whole(proxy.call(Endpoint::Run, b"{}", LONG, small()).await), (200, "{}".into()));
     assert!(!proxy.is_usable());
     peer.join().unwrap();
+}
+
+fn tcp_pair() -> (ProxyConnection, std::net::TcpStream) {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let ours = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+    (ProxyConnection::new(Connection::Tcp(ours)).unwrap(), listener.accept().unwrap().0)
+}
+
+#[tokio::test]
+async fn a_response_is_awaited_without_delayed_acknowledgements() {
+    let (mut proxy, mut theirs) = tcp_pair();
+    let ours = proxy.socket.as_fd().try_clone_to_owned().unwrap();
+    for _ in 0..3 {
+        // The kernel enters this mode by itself once requests follow responses closely.
+        rustix::net::sockopt::set_tcp_quickack(&ours, false).unwrap();
+        let mut call = std::pin::pin!(proxy.call(Endpoint::Run, b"{}", LONG, small()));
+        assert!(futures_util::poll!(&mut call).is_pending());
+        read_request(&mut theirs);
+        assert!(rustix::net::sockopt::tcp_quickack(&ours).unwrap());
+        theirs.write_all(&sized(200, "{}")).unwrap();
+        assert_eq!(whole(call.await), (200, "{}".into()));
+    }
+}
+
+#[tokio::test]
+async fn only_tcp_connections_expire_when_idle() {
+    let ((mut tcp, mut theirs), (unix, _theirs)) = (tcp_pair(), pair());
+    tokio::time::pause();
+    // A call restarts the idle time.
+    tokio::time::advance(TCP_IDLE_LIMIT / 2).await;
+    tokio::time::resume();
+    let peer = std::thread::spawn(move || {
+        read_request(&mut theirs);
+        theirs.write_all(&sized(200, "{}")).unwrap();
+        theirs
+    });
+    assert_eq!(whole(tcp.call(Endpoint::Run, b"{}", LONG, small()).await), (200, "{}".into()));
+    tokio::time::pause();
+    tokio::time::advance(TCP_IDLE_LIMIT / 2).await;
+    assert!(tcp.is_usable());
+    tokio::time::advance(TCP_IDLE_LIMIT / 2).await;
+    assert_eq!((tcp.is_usable(), unix.is_usable()), (false, true));
+    let outcome = tcp.call(Endpoint::Run, b"{}", LONG, small()).await;
+    assert!(matches!(outcome.observed, Observed::NotSent(_)), "{outcome:?}");
+    drop(peer.join().unwrap());
 }
