@@ -1,171 +1,140 @@
-//! Minimal rtnetlink client for sandbox networking, which avoids spawning `ip` for each request.
+//! Minimal netlink client, which configures routes and firewalls without spawning a program for each change.
+//!
+//! Source: netlink(7).
+
+pub(crate) mod route;
 
 use std::{
-    ffi::CString,
     io,
-    net::Ipv4Addr,
     os::fd::{AsFd, OwnedFd},
 };
 
-use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, recv, send, socket_with};
+use rustix::{
+    io::Errno,
+    net::{AddressFamily, Protocol, RecvFlags, SendFlags, SocketFlags, SocketType, recv, send, socket_with, sockopt},
+};
 
 const HEADER: usize = 16;
 
-/// A connection to the routing socket of the network namespace in which it was opened.
+/// The kernel sizes the datagrams of a dump by the reader's buffer, up to this.
+const DATAGRAM: usize = 32 << 10;
+
+/// A netlink socket. It addresses the network namespace in which it was opened, whichever process uses it.
+#[derive(Debug)]
 pub(crate) struct Netlink {
     socket: OwnedFd,
     sequence: u32,
 }
 
 impl Netlink {
-    pub(crate) fn open() -> io::Result<Self> {
-        // Protocol 0 is `NETLINK_ROUTE`.
-        let socket = socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, None)?;
-        Ok(Self { socket, sequence: 0 })
-    }
-
-    /// Makes a pair: `name` here, `eth0` in the network namespace of `peer_pid`; this end is up.
-    pub(crate) fn add_veth(&mut self, name: &str, peer_pid: i32) -> io::Result<()> {
-        let mut request = Request::new(libc::RTM_NEWLINK, libc::NLM_F_CREATE | libc::NLM_F_EXCL);
-        request.link(0, libc::IFF_UP as u32);
-        request.text(libc::IFLA_IFNAME, name)?;
-        request.nested(libc::IFLA_LINKINFO, |info| {
-            info.bytes(libc::IFLA_INFO_KIND, b"veth");
-            info.nested(libc::IFLA_INFO_DATA, |data| {
-                const VETH_INFO_PEER: u16 = 1;
-                data.nested(VETH_INFO_PEER, |peer| {
-                    peer.link(0, 0);
-                    peer.bytes(libc::IFLA_IFNAME, b"eth0\0");
-                    peer.bytes(libc::IFLA_NET_NS_PID, &peer_pid.to_ne_bytes());
-                });
-            });
-        });
-        self.ask(request)
-    }
-
-    pub(crate) fn link_up(&mut self, name: &str) -> io::Result<()> {
-        let mut request = Request::new(libc::RTM_NEWLINK, 0);
-        request.link(index(name)?, libc::IFF_UP as u32);
-        self.ask(request)
-    }
-
-    /// Removes an interface, and with it its peer, addresses and routes. One that is gone is no error.
-    pub(crate) fn delete_link(&mut self, name: &str) -> io::Result<()> {
-        let mut request = Request::new(libc::RTM_DELLINK, 0);
-        match index(name) {
-            Ok(index) => request.link(index, 0),
-            Err(error) if error.raw_os_error() == Some(libc::ENODEV) => return Ok(()),
-            Err(error) => return Err(error),
-        }
-        match self.ask(request) {
-            Err(error) if error.raw_os_error() == Some(libc::ENODEV) => Ok(()),
-            other => other,
-        }
-    }
-
-    pub(crate) fn add_address(&mut self, name: &str, address: Ipv4Addr, prefix: u8) -> io::Result<()> {
-        let mut request = Request::new(libc::RTM_NEWADDR, libc::NLM_F_CREATE | libc::NLM_F_REPLACE);
-        // struct ifaddrmsg
-        request.0.extend_from_slice(&[libc::AF_INET as u8, prefix, 0, libc::RT_SCOPE_UNIVERSE]);
-        request.0.extend_from_slice(&index(name)?.to_ne_bytes());
-        request.bytes(libc::IFA_LOCAL, &address.octets());
-        request.bytes(libc::IFA_ADDRESS, &address.octets());
-        self.ask(request)
-    }
-
-    /// Routes `to/prefix` through `name`, straight or `via` a gateway that is there.
-    pub(crate) fn add_route(&mut self, to: Ipv4Addr, prefix: u8, name: &str, via: Option<Ipv4Addr>) -> io::Result<()> {
-        const RTPROT_STATIC: u8 = 4;
-        let scope = if via.is_some() { libc::RT_SCOPE_UNIVERSE } else { libc::RT_SCOPE_LINK };
-        let mut request = Request::new(libc::RTM_NEWROUTE, libc::NLM_F_CREATE | libc::NLM_F_REPLACE);
-        // struct rtmsg
-        request.0.extend_from_slice(&[
-            libc::AF_INET as u8,
-            prefix,
-            0,
-            0,
-            libc::RT_TABLE_MAIN,
-            RTPROT_STATIC,
-            scope,
-            libc::RTN_UNICAST,
-        ]);
-        request.0.extend_from_slice(&0_u32.to_ne_bytes());
-        request.bytes(libc::RTA_DST, &to.octets());
-        request.bytes(libc::RTA_OIF, &index(name)?.to_ne_bytes());
-        if let Some(via) = via {
-            request.bytes(libc::RTA_GATEWAY, &via.octets());
-        }
-        self.ask(request)
+    /// `protocol`: `None` is `NETLINK_ROUTE`.
+    pub(crate) fn open(protocol: Option<Protocol>) -> io::Result<Self> {
+        Ok(socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, protocol)?.into())
     }
 
     /// Sends a request and waits for the kernel's acknowledgement.
-    fn ask(&mut self, request: Request) -> io::Result<()> {
-        self.sequence += 1;
-        send(self.socket.as_fd(), &request.finish(self.sequence), SendFlags::empty())?;
-        let mut answer = [0_u8; 8192];
+    pub(crate) fn execute(&mut self, request: Request) -> io::Result<()> {
+        self.query(request, |_| {})
+    }
+
+    /// Sends a request and passes the body of each reply to `visit`, until the acknowledgement or the end of the dump.
+    pub(crate) fn query(&mut self, request: Request, visit: impl FnMut(&[u8])) -> io::Result<()> {
+        self.sequence = self.sequence.wrapping_add(1);
+        send(&self.socket, &request.acknowledged().finish(self.sequence), SendFlags::empty())?;
+        self.receive(RecvFlags::empty(), visit)
+    }
+
+    /// Sends `requests` in one datagram. Exactly one of them, the last that can fail, must be acknowledged.
+    pub(crate) fn transaction(&mut self, requests: Vec<Request>) -> io::Result<()> {
+        self.sequence = self.sequence.wrapping_add(1);
+        let bytes: Vec<u8> = requests.into_iter().flat_map(|request| request.finish(self.sequence)).collect();
+        if bytes.len() > sockopt::socket_send_buffer_size(&self.socket)? / 2 {
+            // Only the host's root may exceed `net.core.wmem_max`.
+            sockopt::set_socket_send_buffer_size_force(&self.socket, bytes.len())
+                .or_else(|_| sockopt::set_socket_send_buffer_size(&self.socket, bytes.len()))?;
+        }
+        send(&self.socket, &bytes, SendFlags::empty())?;
+        // The kernel has queued all replies, errors first, by the time `send` returns.
+        self.receive(RecvFlags::DONTWAIT, |_| {})
+    }
+
+    fn receive(&mut self, flags: RecvFlags, mut visit: impl FnMut(&[u8])) -> io::Result<()> {
+        let mut buffer = vec![0; DATAGRAM];
         loop {
-            let (length, _) = recv(self.socket.as_fd(), &mut answer[..], RecvFlags::empty())?;
-            let Some(verdict) = verdict(&answer[..length], self.sequence) else { continue };
-            return if verdict == 0 { Ok(()) } else { Err(io::Error::from_raw_os_error(-verdict)) };
+            let (length, _) = match recv(&self.socket, &mut buffer[..], flags) {
+                Err(Errno::INTR) => continue,
+                received => received?,
+            };
+            let mut rest = &buffer[..length];
+            while let Some(message) = word(rest, 0).and_then(|size| rest.get(..size as usize)) {
+                let Some(body) = message.get(HEADER..) else { break };
+                rest = rest.get(message.len().next_multiple_of(4)..).unwrap_or_default();
+                // Skip what is left of the replies to an earlier request that failed.
+                if word(message, 8) != Some(self.sequence) {
+                    continue;
+                }
+                match i32::from(u16::from_ne_bytes([message[4], message[5]])) {
+                    libc::NLMSG_ERROR | libc::NLMSG_DONE => {
+                        let code = word(body, 0).unwrap_or(0).cast_signed();
+                        return if code < 0 { Err(io::Error::from_raw_os_error(-code)) } else { Ok(()) };
+                    }
+                    _ => visit(body),
+                }
+            }
         }
     }
 }
 
-/// The code in an `NLMSG_ERROR` that answers request `sequence`: 0 or a negative errno.
-fn verdict(answer: &[u8], sequence: u32) -> Option<i32> {
-    let word = |at: usize| answer.get(at..at + 4).and_then(|bytes| bytes.try_into().ok());
-    let kind = answer.get(4..6).map(|bytes| u16::from_ne_bytes([bytes[0], bytes[1]]))?;
-    if i32::from(kind) != libc::NLMSG_ERROR || u32::from_ne_bytes(word(8)?) != sequence {
-        return None;
-    }
-    word(HEADER).map(i32::from_ne_bytes)
-}
-
-/// Index of an interface, or `ENODEV`.
-fn index(name: &str) -> io::Result<u32> {
-    let name = CString::new(name)?;
-    // SAFETY: the text ends with a zero byte and lives until the end of the call.
-    match unsafe { libc::if_nametoindex(name.as_ptr()) } {
-        0 => Err(io::Error::last_os_error()),
-        index => Ok(index),
+impl From<OwnedFd> for Netlink {
+    fn from(socket: OwnedFd) -> Self {
+        Self { socket, sequence: 0 }
     }
 }
 
-/// A message being built; its header is filled in at the end.
-struct Request(Vec<u8>);
+impl AsFd for Netlink {
+    fn as_fd(&self) -> std::os::fd::BorrowedFd<'_> {
+        self.socket.as_fd()
+    }
+}
+
+/// The 32-bit number at `offset`, in the machine's byte order.
+fn word(bytes: &[u8], offset: usize) -> Option<u32> {
+    Some(u32::from_ne_bytes(*bytes.get(offset..)?.first_chunk()?))
+}
+
+/// A message being built. Its length and sequence number are filled in when it is sent.
+pub(crate) struct Request(Vec<u8>);
 
 impl Request {
-    fn new(kind: u16, flags: i32) -> Self {
-        let flags = (libc::NLM_F_REQUEST | libc::NLM_F_ACK | flags) as u16;
+    /// `header` is the fixed structure that precedes the attributes in messages of this `kind`.
+    pub(crate) fn new(kind: u16, flags: i32, header: &[u8]) -> Self {
         let mut bytes = vec![0; HEADER];
         bytes[4..6].copy_from_slice(&kind.to_ne_bytes());
-        bytes[6..8].copy_from_slice(&flags.to_ne_bytes());
+        bytes[6..8].copy_from_slice(&((libc::NLM_F_REQUEST | flags) as u16).to_ne_bytes());
+        bytes.extend_from_slice(header);
         Self(bytes)
     }
 
-    /// `struct ifinfomsg`: interface and the flags to set.
-    fn link(&mut self, index: u32, flags: u32) {
-        self.0.extend_from_slice(&[libc::AF_UNSPEC as u8, 0, 0, 0]);
-        self.0.extend_from_slice(&index.to_ne_bytes());
-        self.0.extend_from_slice(&flags.to_ne_bytes());
-        self.0.extend_from_slice(&flags.to_ne_bytes());
+    pub(crate) fn acknowledged(mut self) -> Self {
+        let flags = u16::from_ne_bytes([self.0[6], self.0[7]]) | libc::NLM_F_ACK as u16;
+        self.0[6..8].copy_from_slice(&flags.to_ne_bytes());
+        self
     }
 
-    fn bytes(&mut self, kind: u16, value: &[u8]) {
+    pub(crate) fn bytes(&mut self, kind: u16, value: &[u8]) {
         self.nested(kind, |inner| inner.0.extend_from_slice(value));
     }
 
-    fn text(&mut self, kind: u16, value: &str) -> io::Result<()> {
-        self.bytes(kind, CString::new(value)?.as_bytes_with_nul());
-        Ok(())
+    pub(crate) fn text(&mut self, kind: u16, value: &str) {
+        self.bytes(kind, &[value.as_bytes(), b"\0"].concat());
     }
 
-    fn nested(&mut self, kind: u16, fill: impl FnOnce(&mut Self)) {
+    pub(crate) fn nested(&mut self, kind: u16, fill: impl FnOnce(&mut Self)) {
         let start = self.0.len();
         self.0.extend_from_slice(&[0, 0]);
         self.0.extend_from_slice(&kind.to_ne_bytes());
         fill(self);
-        // An attribute's length is that of its content; the next begins at a multiple of four.
+        // An attribute's length excludes the padding that aligns the next one.
         let length = (self.0.len() - start) as u16;
         self.0[start..start + 2].copy_from_slice(&length.to_ne_bytes());
         self.0.resize(self.0.len().next_multiple_of(4), 0);
@@ -176,5 +145,45 @@ impl Request {
         self.0[0..4].copy_from_slice(&length.to_ne_bytes());
         self.0[8..12].copy_from_slice(&sequence.to_ne_bytes());
         self.0
+    }
+}
+
+/// The attributes of a reply, or those nested in an attribute. Iterates over their kinds and values.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Attributes<'a>(&'a [u8]);
+
+impl<'a> Attributes<'a> {
+    /// Those that follow a fixed structure of `header` bytes.
+    pub(crate) fn after(header: usize, body: &'a [u8]) -> Self {
+        Self(body.get(header..).unwrap_or_default())
+    }
+
+    pub(crate) fn get(&self, wanted: u16) -> Option<&'a [u8]> {
+        self.clone().find_map(|(kind, value)| (kind == wanted).then_some(value))
+    }
+
+    pub(crate) fn array<const N: usize>(&self, kind: u16) -> Option<[u8; N]> {
+        self.get(kind)?.try_into().ok()
+    }
+
+    pub(crate) fn text(&self, kind: u16) -> Option<&'a str> {
+        std::ffi::CStr::from_bytes_until_nul(self.get(kind)?).ok()?.to_str().ok()
+    }
+
+    /// Empty if the attribute is absent.
+    pub(crate) fn nested(&self, kind: u16) -> Self {
+        Self(self.get(kind).unwrap_or_default())
+    }
+}
+
+impl<'a> Iterator for Attributes<'a> {
+    type Item = (u16, &'a [u8]);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let [a, b, c, d] = *self.0.first_chunk()?;
+        let length = usize::from(u16::from_ne_bytes([a, b]));
+        let value = self.0.get(4..length)?;
+        self.0 = self.0.get(length.next_multiple_of(4)..).unwrap_or_default();
+        Some((u16::from_ne_bytes([c, d]) & libc::NLA_TYPE_MASK as u16, value))
     }
 }

@@ -1,19 +1,31 @@
 //! Rootless container networking: `pasta` relays packets between the sandbox and ordinary host sockets.
 //!
-//! Because those sockets belong to the host, firewall rules are installed in the sandbox's network namespace. The
-//! payload has no capabilities and cannot change them. The node's API port is forwarded from the container's
-//! loopback.
+//! Because those sockets belong to the host, firewall rules are loaded into the sandbox's network namespace, through a
+//! netlink socket that init passes to the node. The payload has no capabilities and cannot change them. The node's API
+//! port is forwarded from the container's loopback.
 
 use std::{
     io,
-    net::Ipv4Addr,
-    os::unix::process::CommandExt,
+    os::{fd::OwnedFd, unix::process::CommandExt},
     process::{Child, Command, Stdio},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, Instant},
 };
 
+use parking_lot::Mutex;
+use rustix::net::{RecvFlags, recv};
+use tokio::{
+    io::{Interest, unix::AsyncFd},
+    task::spawn_blocking,
+};
+
 use crate::{
-    network::{FORBIDDEN, local_addresses, run},
+    firewall::{nftables::Table, rules::inner_chain},
+    netlink::route::Routing,
+    network::run,
     spec::{Ipv4Subnet, SandboxConfig},
 };
 
@@ -22,61 +34,79 @@ const LOG_TARGET: &str = "node::containers::backend::sandbox::pasta";
 /// How long `pasta` may take to make the interface.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// `pasta` and the rules for each sandbox.
+/// Starts `pasta` for each sandbox and keeps the sandboxes' rules up to date.
 #[derive(Debug)]
 pub(crate) struct Pasta {
     api_port: u16,
     denied: Vec<Ipv4Subnet>,
-    name_servers: Vec<Ipv4Addr>,
+    /// Locked from reading the host's addresses until the rules are loaded, so that no sandbox misses a change.
+    links: Mutex<Vec<Weak<Mutex<PastaLink>>>>,
+    /// The last sandbox was left unconnected because the host had no default route.
+    is_offline: AtomicBool,
 }
 
-/// One sandbox's `pasta`, ended when it is dropped.
+/// One sandbox's `pasta`, killed when it is dropped.
 #[derive(Debug)]
 pub(crate) struct PastaProcess(Child);
 
+/// One sandbox's `pasta` and firewall.
+#[derive(Debug)]
+pub(crate) struct PastaLink {
+    process: PastaProcess,
+    table: Table,
+    /// The host's addresses when the rules were loaded.
+    host: Vec<Ipv4Subnet>,
+}
+
 impl Pasta {
-    /// `None` if it cannot work here: the program, `iptables` or the tun device is missing.
-    pub(crate) fn find(config: &SandboxConfig, name_servers: &[Ipv4Addr]) -> Option<Self> {
+    /// `None` if the program or the tun device is missing.
+    pub(crate) fn find(config: &SandboxConfig) -> Option<Self> {
         let tun = std::fs::OpenOptions::new().read(true).write(true).open("/dev/net/tun");
-        let usable = run("pasta", &["--version"], None)
-            .map(drop)
-            .and(run("iptables", &["--version"], None).map(drop))
-            .and(tun.map(drop));
-        if let Err(error) = usable {
+        if let Err(error) = run("pasta", &["--version"], None).and(tun) {
             tracing::info!(target: LOG_TARGET, %error, "pasta is unavailable; containers will have no network");
             return None;
         }
         Some(Self {
             api_port: config.api_port,
             denied: config.denied_networks.clone(),
-            name_servers: name_servers.to_vec(),
+            links: Mutex::default(),
+            is_offline: AtomicBool::new(false),
         })
     }
 
-    /// Connects the network namespace of init process `pid`. Its firewall rules must already be loaded.
-    pub(crate) fn connect(&self, pid: i32) -> io::Result<PastaProcess> {
+    /// Connects the network namespace of init process `pid`. No payload may start before [`Pasta::restrict`].
+    /// Returns `None` if the host is offline, which older versions of pasta treat as an error.
+    pub(crate) fn connect(&self, pid: i32) -> io::Result<Option<PastaProcess>> {
+        let process = match self.spawn(pid) {
+            Ok(process) => Some(process),
+            Err(error) if has_default_route()? => return Err(error),
+            Err(_) => None,
+        };
+        self.is_offline.store(process.is_none(), Ordering::Relaxed);
+        Ok(process)
+    }
+
+    pub(crate) fn warning(&self) -> Option<String> {
+        let text = "containers have no network: give this host an IPv4 default route, which pasta needs; containers \
+                    that were prepared without one stay offline";
+        self.is_offline.load(Ordering::Relaxed).then(|| text.to_owned())
+    }
+
+    fn spawn(&self, pid: i32) -> io::Result<PastaProcess> {
         let api = self.api_port.to_string();
         let mut command = Command::new("pasta");
         command
-            .args([
-                "--foreground",
-                "--quiet",
-                "--config-net",
-                "--ipv4-only",
-                "--no-map-gw",
-                "-t",
-                "none",
-                "-u",
-                "none",
-                "-U",
-                "none",
-            ])
-            .args(["-T", &api, "--ns-ifname", "eth0"])
+            .args(["--foreground", "--quiet", "--config-net", "--ipv4-only", "--no-map-gw"])
+            .args(["-t", "none", "-u", "none", "-U", "none", "-T", &api, "--ns-ifname", "eth0"])
             .args(["--userns", &format!("/proc/{pid}/ns/user"), "--netns", &format!("/proc/{pid}/ns/net")])
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .process_group(0);
+        if rustix::process::geteuid().is_root() {
+            // pasta would switch to `nobody`, who cannot enter the sandbox's user namespace.
+            command.args(["--runas", "0:0"]);
+        }
         let mut process = PastaProcess(command.spawn()?);
         let deadline = Instant::now() + START_TIMEOUT;
         let ready = || -> io::Result<bool> {
@@ -106,22 +136,71 @@ impl Pasta {
         }
     }
 
-    /// Firewall rules for one sandbox. Uses the host's current addresses, as a sandbox is prepared shortly before
-    /// use.
-    pub(crate) fn rules(&self) -> String {
-        let mut rules = "*filter\n-A OUTPUT -o lo -j ACCEPT\n".to_owned();
-        for server in &self.name_servers {
-            for protocol in ["udp", "tcp"] {
-                rules += &format!("-A OUTPUT -d {server}/32 -p {protocol} -m {protocol} --dport 53 -j ACCEPT\n");
-            }
-        }
-        let own = local_addresses().into_iter().map(|(_, address)| format!("{address}/32"));
-        let denied = self.denied.iter().map(Ipv4Subnet::to_string);
-        for net in FORBIDDEN.iter().map(|net| (*net).to_owned()).chain(own).chain(denied) {
-            rules += &format!("-A OUTPUT -d {net} -j DROP\n");
-        }
-        rules + "COMMIT\n"
+    /// Loads a sandbox's rules through `socket`, which was opened in its network namespace.
+    pub(crate) fn restrict(&self, process: PastaProcess, socket: OwnedFd) -> io::Result<Arc<Mutex<PastaLink>>> {
+        let mut link = PastaLink { process, table: Table::through(socket), host: Vec::new() };
+        let mut links = self.links.lock();
+        self.load(&mut link, &host_addresses()?)?;
+        let link = Arc::new(Mutex::new(link));
+        links.push(Arc::downgrade(&link));
+        Ok(link)
     }
+
+    /// Updates the rules of all sandboxes if the host's addresses have changed. Blocks.
+    pub(crate) fn check(&self) {
+        let mut links = self.links.lock();
+        links.retain(|link| link.strong_count() > 0);
+        let host = match host_addresses() {
+            Ok(host) => host,
+            Err(error) => return tracing::warn!(target: LOG_TARGET, %error, "failed to read the host's addresses"),
+        };
+        links.retain(|link| {
+            let Some(link) = link.upgrade() else { return false };
+            let mut link = link.lock();
+            let loaded = if link.host == host { Ok(()) } else { self.load(&mut link, &host) };
+            if let Err(error) = &loaded {
+                tracing::error!(target: LOG_TARGET, %error, "failed to update a container's firewall; disconnecting it");
+                let _ = link.process.0.kill();
+            }
+            loaded.is_ok()
+        });
+    }
+
+    /// Calls [`Pasta::check`] as soon as the kernel reports a change of routes or addresses.
+    pub(crate) async fn watch_addresses(self: Arc<Self>) {
+        let Err(error) = self.watch().await;
+        tracing::warn!(target: LOG_TARGET, %error, "failed to watch the host's addresses; polling them instead");
+    }
+
+    async fn watch(self: Arc<Self>) -> io::Result<std::convert::Infallible> {
+        // SAFETY: an `OwnedFd` keeps its descriptor open and unchanged.
+        let events = unsafe { AsyncFd::register_with_interest(Routing::subscribe()?, Interest::READABLE) }?;
+        loop {
+            events.readable().await?.clear_ready();
+            // The content does not matter, and neither does an overflow of the queue.
+            while matches!(
+                recv(&events, &mut [0_u8; 1][..], RecvFlags::DONTWAIT),
+                Ok(_) | Err(rustix::io::Errno::NOBUFS)
+            ) {}
+            let pasta = Arc::clone(&self);
+            spawn_blocking(move || pasta.check()).await?;
+        }
+    }
+
+    fn load(&self, link: &mut PastaLink, host: &[Ipv4Subnet]) -> io::Result<()> {
+        link.table.load(&[inner_chain(host.iter().chain(&self.denied).copied())])?;
+        link.host = host.to_vec();
+        Ok(())
+    }
+}
+
+fn has_default_route() -> io::Result<bool> {
+    let routes = Routing::open()?.routes()?;
+    Ok(routes.iter().any(|route| route.to.prefix_length() == 0 && route.table == u32::from(libc::RT_TABLE_MAIN)))
+}
+
+fn host_addresses() -> io::Result<Vec<Ipv4Subnet>> {
+    Ok(Routing::open()?.local_routes()?.into_iter().map(|route| route.to).collect())
 }
 
 impl Drop for PastaProcess {

@@ -2,7 +2,8 @@
 //!
 //! Without an engine each test reports a skip.
 
-mod engine;
+pub(crate) mod engine;
+mod hosts;
 mod lifecycle;
 mod misbehaving;
 mod pulls;
@@ -24,11 +25,11 @@ use whisp_testkit::images::{Engine, Image, SOCKET};
 use self::engine::Proxy;
 use crate::{
     nodejs, python,
-    suite::{ABNORMAL_INIT, ABNORMAL_RUN, Program, Subject, run_all},
+    suite::{ABNORMAL_INIT, ABNORMAL_RUN, Program, Running, Subject, run_all},
 };
 
 /// A back end with a data directory of its own.
-struct Fixture {
+pub(crate) struct Fixture {
     backend: DockerBackend,
     engine: Engine,
     /// The label that its containers and its network have.
@@ -38,11 +39,15 @@ struct Fixture {
 
 impl Fixture {
     /// With these images by kind.
-    async fn start(engine: Engine, managed: &[(&str, &Image)]) -> Self {
+    pub(crate) async fn start(engine: Engine, managed: &[(&str, &Image)]) -> Self {
         Self::with(engine, managed, |_| {}).await
     }
 
-    async fn with(engine: Engine, managed: &[(&str, &Image)], configure: impl FnOnce(&mut DockerConfig)) -> Self {
+    pub(crate) async fn with(
+        engine: Engine,
+        managed: &[(&str, &Image)],
+        configure: impl FnOnce(&mut DockerConfig),
+    ) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let mut config = config(folder.path());
         for (kind, image) in managed {
@@ -67,7 +72,7 @@ impl Fixture {
     }
 
     /// Ends it; the engine has nothing of it afterwards.
-    async fn stop(self) {
+    pub(crate) async fn stop(self) {
         self.backend.shutdown().await;
         assert_eq!(self.containers(), Vec::<Value>::new());
         let networks = self.engine.must("GET", "/networks", &Value::Null);
@@ -123,6 +128,12 @@ fn spec(kind: &str, image: Option<&str>) -> ContainerSpec {
     }
 }
 
+/// Replaces the connection to a container, as the invoker does when it has been idle too long.
+async fn reconnect(running: &mut Running) {
+    let connection = running.container.connect().await.expect("a connection");
+    running.proxy = node::runtime::ProxyConnection::new(connection).expect("a non-blocking socket");
+}
+
 /// Waits until `probe` is true.
 async fn eventually(what: &str, mut probe: impl FnMut() -> bool) {
     let until = Instant::now() + Duration::from_secs(90);
@@ -132,7 +143,7 @@ async fn eventually(what: &str, mut probe: impl FnMut() -> bool) {
     }
 }
 
-fn subject<'a>(
+pub(crate) fn subject<'a>(
     fixture: &'a Fixture,
     kind: &'a str,
     code: &'a (dyn Fn(Program) -> Option<(String, bool)> + Sync),

@@ -255,7 +255,7 @@ fn what_succeeds_without_a_sandbox_fails_in_one() {
     });
 }
 
-pub const CALLS: &str = "
+const CALLS: &str = "
 import json, socket, sys
 result = {}
 for name, address in json.loads(sys.argv[1]).items():

@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use node::containers::backend::sandbox::{Payload, Sandbox, SandboxConfig, SandboxHost, SandboxSpec};
+use node::containers::backend::sandbox::{NetworkOptions, Payload, Sandbox, SandboxConfig, SandboxHost, SandboxSpec};
 use protocol::ByteSize;
 
 pub const PYTHON: &str = "/usr/bin/python3";
@@ -45,12 +45,16 @@ pub struct World {
 
 impl World {
     pub async fn start(adjust: impl FnOnce(&mut SandboxConfig)) -> Self {
+        Self::start_with(adjust, NetworkOptions::default()).await
+    }
+
+    pub async fn start_with(adjust: impl FnOnce(&mut SandboxConfig), network: NetworkOptions) -> Self {
         let data = tempfile::tempdir().unwrap();
         let mut config = SandboxConfig::new(data.path().join("sandbox"), API_PORT);
         config.init_program = init_program();
         config.ready = 1;
         adjust(&mut config);
-        let host = SandboxHost::start(config).await.unwrap();
+        let host = SandboxHost::start_with(config, network).await.unwrap();
         Self { data, host }
     }
 
@@ -86,13 +90,13 @@ pub async fn assert_nothing_left(data: &Path) {
     assert_eq!(groups, "");
     if rustix::process::geteuid().is_root() {
         let name = node_name(data);
-        eventually("no interface is left", || !tool("ip", &["address"]).contains(&name)).await;
+        eventually("no interface is left", || !tool("ip", &["address"]).contains(&name[1..])).await;
         let rules = tool("iptables-save", &[]);
         assert!(!rules.contains(&name), "{rules}");
     }
 }
 
-/// How interfaces, rules and control groups of the node with this data directory begin.
+/// The name of the node with this data directory. Rules and control groups contain it, interfaces its hex digits.
 pub fn node_name(data: &Path) -> String {
     use sha2::Digest;
     let digest = sha2::Sha256::digest(data.join("sandbox").canonicalize().unwrap().as_os_str().as_encoded_bytes());

@@ -1,18 +1,31 @@
 //! The same without being root: these tests run again as `nobody`, in a process of their own.
 
-use std::{fs, net::TcpListener, os::unix::fs::PermissionsExt, process::Command, time::Duration};
+use std::{
+    fs,
+    io::Read,
+    net::{TcpListener, TcpStream},
+    os::unix::fs::PermissionsExt,
+    process::Command,
+    time::Duration,
+};
 
 use protocol::ByteSize;
 use serde_json::{Value, json};
 
 use super::{
-    escapes::{self, CALLS, NextDoor, Surroundings},
+    dns::{NameServer, look_up},
+    escapes::{self, Surroundings},
     exhaustion::EAT,
     join::join,
-    support::{World, assert_nothing_left, eventually, init_program, isolated, processes_with, python, run, tool},
+    lan::{DENIED, HOST, INTERNET, Lan, METADATA, Prober, accept_all, own_resolv_conf, sh},
+    support::{World, assert_nothing_left, eventually, init_program, isolated, processes_with, python, run},
 };
 
 const NOBODY: &str = "65534";
+
+/// The parent test, which is root, adds [`LATER_ADDRESS`] to the host when a connection arrives here.
+const ADD_ADDRESS: &str = "127.0.0.1:4712";
+const LATER_ADDRESS: &str = "192.0.2.9";
 
 /// Copies a program, by a process of its own: while this one had the copy open for writing, a child that another test
 /// starts would inherit that, and the copy could not be executed ("text file busy").
@@ -54,16 +67,30 @@ fn another_user_has_the_same_walls() {
 #[test]
 fn another_user_has_a_network_through_pasta() {
     isolated(|| async {
-        let next_door = NextDoor::make();
-        // This machine may keep its tun device to root; elsewhere it is everybody's. Only this thread and its children see the change.
-        // SAFETY: takes flags.
-        assert_eq!(unsafe { libc::unshare(libc::CLONE_NEWNS) }, 0, "{}", std::io::Error::last_os_error());
-        tool("mount", &["--make-rprivate", "/"]);
-        tool("mount", &["-t", "tmpfs", "none", "/dev/net"]);
-        tool("mknod", &["-m", "666", "/dev/net/tun", "c", "10", "200"]);
+        let _lan = Lan::make();
+        let _server = NameServer::start("127.0.0.1:53", 1);
+        own_resolv_conf("nameserver 127.0.0.1\n");
+        let requests = TcpListener::bind(ADD_ADDRESS).unwrap();
+        std::thread::spawn(move || {
+            let _request = requests.accept().unwrap();
+            sh(&format!("ip address add {LATER_ADDRESS}/32 dev office"));
+        });
+        share_tun_device();
         as_nobody("sandbox::unprivileged::connected::", 1);
-        drop(next_door);
     });
+}
+
+#[test]
+fn another_user_can_run_actions_on_an_offline_host() {
+    isolated(|| async {
+        share_tun_device();
+        as_nobody("sandbox::unprivileged::offline::", 1);
+    });
+}
+
+/// Some machines keep the tun device to root. Only the test's mount namespace sees the change.
+fn share_tun_device() {
+    sh("mount -t tmpfs none /dev/net; mknod -m 666 /dev/net/tun c 10 200");
 }
 
 /// Refuses to run an ignored test anywhere but in the process that [`as_nobody`] starts.
@@ -75,6 +102,27 @@ fn run_as_nobody(test: impl Future<Output = ()>) {
     run(test);
 }
 
+mod offline {
+    use super::*;
+
+    #[test]
+    #[ignore = "run by `another_user_can_run_actions_on_an_offline_host`"]
+    fn a_container_starts_and_a_missing_interface_is_reported() {
+        run_as_nobody(async {
+            let world = World::start(|_| {}).await;
+            let mut sandbox = world.create("offline", ByteSize::mib(128)).await;
+            let interfaces =
+                python(&mut sandbox, "import socket; print(socket.if_nameindex())", &[], &[]).await.output().await;
+            assert!(interfaces.contains("'lo'"), "{interfaces}");
+            // Newer versions of pasta make an interface even without a route.
+            let warns = world.host.warnings().iter().any(|warning| warning.contains("default route"));
+            assert_eq!(warns, !interfaces.contains("'eth0'"), "{interfaces}");
+            sandbox.destroy().await;
+            world.end().await;
+        });
+    }
+}
+
 mod connected {
     use super::*;
 
@@ -82,34 +130,34 @@ mod connected {
     #[ignore = "run by `another_user_has_a_network_through_pasta`"]
     fn the_internet_and_the_api_are_reached_and_the_host_is_not() {
         run_as_nobody(async {
-            let world = World::start(|config| config.denied_networks.push("203.0.113.77/32".parse().unwrap())).await;
-            assert_eq!(world.host.warnings().len(), 1, "only the memory is watched: {:?}", world.host.warnings());
-            let api = TcpListener::bind(world.host.api_host().unwrap()).unwrap();
-            let other = TcpListener::bind("0.0.0.0:0").unwrap();
-            let port = other.local_addr().unwrap().port();
-            let mut sandbox = world.create("caller", ByteSize::mib(128)).await;
-            let calls = json!({
-                "api": [api.local_addr().unwrap().ip(), api.local_addr().unwrap().port()],
-                "internet": ["203.0.113.1", 80],
-                "metadata": ["169.254.169.254", 80],
-                "loopback of the host": ["127.0.0.1", port],
-                "address of the host": ["203.0.113.2", port],
-                "gateway": ["203.0.113.1", port],
-            });
-            let output = python(&mut sandbox, CALLS, &[&calls.to_string()], &[]).await.output().await;
-            let results: Value = serde_json::from_str(&output).unwrap_or_else(|error| panic!("{error}: {output}"));
-            eprintln!("{results}");
-            assert_eq!(results["api"], "127.0.0.1");
-            assert_eq!(results["internet"], "203.0.113.1");
-            for closed in ["metadata", "loopback of the host", "address of the host", "gateway"] {
-                assert!(results[closed].is_null(), "{closed}: {results}");
+            let world = World::start(|config| config.denied_networks.push(DENIED.parse().unwrap())).await;
+            let warnings = world.host.warnings();
+            assert!(warnings.iter().all(|warning| warning.contains("cgroup")), "{warnings:?}");
+            let api = world.host.api_host().unwrap().to_string();
+            accept_all(TcpListener::bind(&api).unwrap());
+            accept_all(TcpListener::bind("0.0.0.0:2222").unwrap());
+            let mut action = Prober::start(&world, "action").await;
+            // Its first address is a copy of the host's, so connections to that one stay inside.
+            assert!(action.address.starts_with(HOST), "{}", action.address);
+            action
+                .assert_reaches_only(&[&api, INTERNET], &[METADATA, &format!("{DENIED}:80"), "198.51.100.2:2222"])
+                .await;
+            assert_eq!(look_up(&world, &["small.test", "large.test"]).await, ["192.0.2.1", "192.0.2.1"]);
+
+            TcpStream::connect(ADD_ADDRESS).unwrap().read_to_end(&mut Vec::new()).unwrap();
+            let later = format!("{LATER_ADDRESS}:2222");
+            TcpStream::connect(&later).expect("the host has the new address");
+            // The node learns of the address from the kernel, a moment after it was added.
+            let deadline = std::time::Instant::now() + Duration::from_secs(60);
+            while action.reaches(&[INTERNET], &[&later]).await != [INTERNET] {
+                assert!(std::time::Instant::now() < deadline, "the host's new address stays reachable");
             }
-            sandbox.destroy().await;
+            action.end().await;
 
             let around = Surroundings::make(world.data.path());
             let results = escapes::attempt_all(&world, &around).await;
             escapes::assert_closed(&results);
-            drop((api, other, around));
+            drop(around);
             world.end().await;
             let own = rustix::process::getuid().as_raw();
             let pastas = || {

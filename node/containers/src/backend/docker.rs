@@ -9,9 +9,10 @@
 //! | `docker/arguments.rs` | container creation arguments |
 //! | `docker/extra.rs` | the operator's extra arguments |
 //! | `docker/network.rs` | the container network |
+//! | `docker/firewall.rs` | blocking of metadata services and denied networks |
 //! | `docker/container.rs` | one container |
 //! | `docker/logs.rs` | activation log collection |
-//! | `docker/log_file.rs` | reader for the `json-file` log driver |
+//! | `docker/log_file.rs` | reader for the `local` log driver |
 //! | `docker/metrics.rs` | call latencies and failures |
 //! | `docker/removal.rs` | removal of containers, including orphans |
 
@@ -20,6 +21,7 @@ mod container;
 mod credentials;
 mod engine;
 mod extra;
+mod firewall;
 mod images;
 mod log_file;
 mod logs;
@@ -41,6 +43,7 @@ use protocol::{ByteSize, messages};
 use sha2::{Digest, Sha256};
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
+use whisp_sandbox::Ipv4Subnet;
 
 use self::{
     arguments::{Common, arguments},
@@ -48,6 +51,7 @@ use self::{
     credentials::Credentials,
     engine::{Call, Engine},
     extra::Extra,
+    firewall::Firewall,
     images::{Image, Pulls},
     logs::Logs,
     network::Network,
@@ -93,6 +97,16 @@ pub struct DockerConfig {
     pub metrics: DockerMetrics,
 }
 
+/// Settings beyond those in [`DockerConfig`].
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct DockerOptions {
+    /// Port of the node's API, which the node opens to containers in the host's firewall.
+    pub api_port: Option<u16>,
+    /// Networks that containers must not reach, beyond link-local and metadata addresses.
+    pub denied_networks: Vec<Ipv4Subnet>,
+}
+
 /// Why the back end does not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
@@ -120,6 +134,7 @@ struct Shared {
     images: ImageConfig,
     pulls: Pulls,
     network: Network,
+    firewall: Firewall,
     removal: Removal,
     common: Common,
     log_capacity: ByteSize,
@@ -131,8 +146,16 @@ impl DockerBackend {
     /// Connects to the engine, removes orphans of a previous run, and creates the container network.
     ///
     /// # Errors
-    /// If the configuration is invalid, or the engine is unavailable or rejects a request.
+    /// If the configuration is invalid, or the engine is unavailable, unsupported or rejects a request.
     pub async fn start(config: DockerConfig) -> Result<Self, StartError> {
+        Self::start_with(config, DockerOptions::default()).await
+    }
+
+    /// Like [`DockerBackend::start`], with further settings.
+    ///
+    /// # Errors
+    /// As [`DockerBackend::start`].
+    pub async fn start_with(config: DockerConfig, options: DockerOptions) -> Result<Self, StartError> {
         let owner = owner(&config.data_dir).map_err(|source| StartError::DataDir { path: config.data_dir, source })?;
         let extra = Extra::new(&config.extra_args)?;
         let credentials = match config.credentials {
@@ -147,9 +170,16 @@ impl DockerBackend {
             api = version.api,
             "connected to the Docker engine"
         );
+        if version.is_podman {
+            return Err(engine.unsupported("it is Podman, which cannot isolate containers from each other").into());
+        }
+        if engine.is_rootless().await {
+            return Err(engine.unsupported("it is rootless, so the node cannot reach its containers").into());
+        }
         let (removal, sweeper) = Removal::start(engine.clone(), (OWNER, owner.clone())).await;
         let name = format!("whisp-{}", &hex::encode(Sha256::digest(&owner))[..8]);
         let network = Network::start(engine.clone(), config.network, name, (OWNER, owner.clone())).await?;
+        let firewall = Firewall::start(&network, options, &config.dns).await;
         let common = Common {
             label: (OWNER, owner),
             network: network.name().to_owned(),
@@ -165,6 +195,7 @@ impl DockerBackend {
             engine,
             images: config.images,
             network,
+            firewall,
             removal,
             common,
             log_capacity: config.log_capacity,
@@ -288,7 +319,7 @@ impl Backend for DockerBackend {
     }
 
     fn warnings(&self) -> Vec<String> {
-        self.shared.network.warnings()
+        [self.shared.network.warnings(), self.shared.firewall.warnings()].concat()
     }
 
     async fn create(&self, spec: ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
@@ -303,12 +334,14 @@ impl Backend for DockerBackend {
 
     async fn shutdown(&self) {
         self.shared.removal.end().await;
-        if let Err(error) = self.shared.network.remove().await {
-            tracing::warn!(
+        match self.shared.network.remove().await {
+            Ok(()) => self.shared.firewall.stop().await,
+            // Containers may still be running, so their firewall rules stay.
+            Err(error) => tracing::warn!(
                 target: LOG_TARGET,
                 %error,
                 "failed to remove the Docker network; the next start will reuse it"
-            );
+            ),
         }
     }
 }

@@ -19,7 +19,7 @@ use node::{
 use serde_json::{Value, json};
 use whisp_testkit::images::{Engine, Image, SOCKET};
 
-use super::{Fixture, config, eventually, label};
+use super::{Fixture, config, eventually, label, reconnect};
 use crate::suite::Running;
 
 const LONG: Duration = Duration::from_secs(60);
@@ -34,7 +34,7 @@ const HANG: u8 = 2;
 const NONE: &str = "127.0.0.1:1/whisp-test/none:1";
 
 /// A socket in front of the engine's. Behind it containers seem to have their logs elsewhere.
-pub(super) struct Proxy {
+pub(crate) struct Proxy {
     pub path: PathBuf,
     mode: Arc<AtomicU8>,
 }
@@ -86,7 +86,7 @@ fn forward(connection: UnixStream, mode: &AtomicU8) {
 
 /// Spoils the path of a log, without changing the length of what tells it.
 fn hide_logs(answer: &mut [u8]) {
-    const BEFORE: &[u8] = br#""LogPath":""#;
+    const BEFORE: &[u8] = br#""HostnamePath":""#;
     if let Some(at) = answer.windows(BEFORE.len()).position(|bytes| bytes == BEFORE)
         && let Some(slash) = answer.get_mut(at + BEFORE.len()).filter(|byte| **byte == b'/')
     {
@@ -119,15 +119,16 @@ async fn an_engine_that_vanishes_or_hangs_is_survived() {
     let idle = fixture.create("nodejs:20", None).await.expect("a container");
 
     for mode in [REFUSE, HANG] {
+        // Work goes on over an open connection. Replacing one that was idle too long would need the engine.
+        reconnect(&mut warm).await;
+        let before = warm.run(json!({})).await.result()["n"].as_u64().expect("a count");
         proxy.set(mode);
+        assert_eq!(warm.run(json!({})).await.result(), json!({"n": before + 1}));
         let created = tokio::time::timeout(2 * LONG, fixture.create("nodejs:20", None)).await;
         match created.expect("the back end gives up").err() {
             Some(CreateError::Platform(text)) => assert!(text.contains("does not answer: "), "{text}"),
             other => panic!("{other:?}"),
         }
-        // Work on containers that are there goes on without it.
-        let finished = warm.run(json!({})).await;
-        assert!(finished.result()["n"].is_u64(), "{finished:?}");
         proxy.set(FORWARD);
         let again = fixture.create("nodejs:20", None).await.expect("it is back");
         again.destroy().await;

@@ -40,7 +40,7 @@ async fn a_container_is_created_with_openwhisks_arguments() {
     }
     let dropped = host["CapDrop"].to_string();
     assert!(dropped.contains("NET_RAW") && dropped.contains("NET_ADMIN"), "{dropped}");
-    assert_eq!(host["LogConfig"]["Type"], "json-file");
+    assert_eq!(host["LogConfig"]["Type"], "local");
     assert_eq!(host["RestartPolicy"]["MaximumRetryCount"], 0);
     let env = found["Config"]["Env"].as_array().expect("a list");
     assert!(env.contains(&json!("__OW_API_HOST=http://10.0.0.1:3233")), "{env:?}");
@@ -125,7 +125,7 @@ async fn containers_of_a_crashed_node_are_removed_and_no_others() {
     // As after `kill -9`: nobody removes anything.
     std::mem::forget((running, paused, exited));
     let Fixture { backend, folder, label, .. } = fixture;
-    std::mem::forget(backend);
+    drop(backend);
 
     let again = DockerBackend::start(config(folder.path())).await.expect("a back end");
     assert_eq!(engine.containers(&label), Vec::<Value>::new());
@@ -157,6 +157,9 @@ async fn an_inherited_address_is_not_connected_to() {
     let fixture = Fixture::with(engine, &[("nodejs:20", &image)], |config| config.network = Some(name.clone())).await;
     let warnings = fixture.backend.warnings();
     assert!(warnings.iter().any(|warning| warning.contains("can reach each other")), "{warnings:?}");
+    let unprotected =
+        |warning: &String| warning.contains("metadata") && warning.contains("remove containers.docker.network");
+    assert!(warnings.iter().any(unprotected), "{warnings:?}");
     let mut first = fixture.create("nodejs:20", None).await.expect("a container");
     engine.must("POST", &format!("/containers/{}/kill", first.name()), &Value::Null);
     eventually("the end of the first", || fixture.state(&*first)["State"]["Running"] == false).await;

@@ -50,10 +50,11 @@ pub(super) fn arguments(common: &Common, spec: &ContainerSpec, image: &str) -> C
         ulimits: Some(ulimits(extra.host.ulimits.as_deref().unwrap_or_default())),
         pids_limit: Some(1024),
         log_config: Some(HostConfigLogConfig {
-            typ: Some("json-file".to_owned()),
+            typ: Some("local".to_owned()),
             config: Some(HashMap::from([
                 ("max-size".to_owned(), LOG_FILE.to_owned()),
                 ("max-file".to_owned(), LOG_FILES.to_owned()),
+                ("compress".to_owned(), "false".to_owned()),
             ])),
         }),
         ..extra.host.clone()
@@ -144,7 +145,7 @@ mod tests {
                     "CapDrop": ["NET_RAW", "NET_ADMIN"],
                     "Ulimits": [{"Name": "nofile", "Soft": 1024, "Hard": 1024}],
                     "PidsLimit": 1024,
-                    "LogConfig": {"Type": "json-file", "Config": {"max-size": "64m", "max-file": "2"}},
+                    "LogConfig": {"Type": "local", "Config": {"max-size": "64m", "max-file": "2", "compress": "false"}},
                 },
             })
         );

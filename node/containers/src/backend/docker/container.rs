@@ -190,6 +190,7 @@ async fn connect_with_retry(address: SocketAddr) -> io::Result<TcpStream> {
 
 impl State {
     fn of(found: ContainerInspectResponse, network: &str) -> Self {
+        let log = super::log_file::path_of(&found);
         let state = found.state.unwrap_or_default();
         let running = state.running.unwrap_or(false);
         let endpoint = found.network_settings.and_then(|settings| settings.networks?.remove(network));
@@ -200,7 +201,7 @@ impl State {
             incarnation: address.map(incarnation).filter(|_| running),
             killed_for_memory: state.oom_killed.unwrap_or(false),
             exit_code: state.exit_code,
-            log: found.log_path.filter(|path| !path.is_empty()).map(PathBuf::from),
+            log,
         }
     }
 }

@@ -151,6 +151,7 @@ impl fmt::Debug for Engine {
 pub(super) struct Version {
     pub engine: String,
     pub api: String,
+    pub is_podman: bool,
 }
 
 impl Engine {
@@ -166,10 +167,31 @@ impl Engine {
     /// Queries the engine's version.
     pub async fn version(&self) -> Result<Version, EngineError> {
         let version = self.call(Call::Version, |docker| async move {
-            let engine = docker.version().await?.version.unwrap_or_default();
-            Ok(Version { engine, api: docker.client_version().to_string() })
+            let found = docker.version().await?;
+            // Source: containers/podman `pkg/api/handlers/compat/version.go`.
+            let is_podman = found.components.iter().flatten().any(|component| component.name == "Podman Engine");
+            Ok(Version {
+                engine: found.version.unwrap_or_default(),
+                api: docker.client_version().to_string(),
+                is_podman,
+            })
         });
         version.await
+    }
+
+    /// Whether the engine says that it is rootless. One that does not answer is recognized later, by its network.
+    pub async fn is_rootless(&self) -> bool {
+        let options = self.call(Call::Version, |docker| async move { Ok(docker.info().await?.security_options) });
+        options.await.is_ok_and(|options| options.iter().flatten().any(|option| option == "name=rootless"))
+    }
+
+    /// The error for an engine that the back end cannot use. It is not a refusal, so `--backend auto` falls back.
+    pub fn unsupported(&self, reason: &str) -> EngineError {
+        EngineError::NotAsked(format!(
+            "the Docker engine at {} is not supported: {reason}; use `--backend process`, or a Docker engine that runs as \
+             root on this host",
+            self.0.socket
+        ))
     }
 
     /// Runs a call with its timeout. Dropping the future does not cancel the call.

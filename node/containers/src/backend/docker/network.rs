@@ -3,10 +3,14 @@
 //!
 //! The node reaches containers by IP address, and they reach its API at the gateway.
 
-use std::{collections::HashMap, net::IpAddr};
+use std::{
+    collections::HashMap,
+    net::{IpAddr, Ipv4Addr},
+};
 
 use bollard::models::{Ipam, IpamConfig, NetworkCreateRequest, NetworkInspect};
 use parking_lot::Mutex;
+use whisp_sandbox::BridgeFirewall;
 
 use super::{
     StartError,
@@ -18,6 +22,9 @@ const LOG_TARGET: &str = "node::containers::backend::docker::network";
 /// Bridge option that enables inter-container communication.
 const ENABLE_ICC: &str = "com.docker.network.bridge.enable_icc";
 
+/// Bridge option that names the host's interface.
+const BRIDGE_NAME: &str = "com.docker.network.bridge.name";
+
 #[derive(Debug)]
 pub(super) struct Network {
     engine: Engine,
@@ -27,6 +34,14 @@ pub(super) struct Network {
     /// Address range at startup, reused if the network has to be recreated.
     subnet: Mutex<Option<IpamConfig>>,
     icc_enabled: bool,
+    bridge: Option<Bridge>,
+}
+
+/// The host's side of the network.
+#[derive(Debug, Clone)]
+pub(super) struct Bridge {
+    pub interface: String,
+    pub gateway: Ipv4Addr,
 }
 
 impl Network {
@@ -45,7 +60,7 @@ impl Network {
                 reason: "each container needs its own IP address; use a bridge network".to_owned(),
             });
         }
-        let network = Self { engine, name, own, subnet: Mutex::default(), icc_enabled: false };
+        let network = Self { engine, name, own, subnet: Mutex::default(), icc_enabled: false, bridge: None };
         let found = match network.inspect().await {
             Err(error) if error.is_not_found() && network.own.is_some() => {
                 network.create().await?;
@@ -62,7 +77,38 @@ impl Network {
         let icc_enabled =
             found.options.as_ref().and_then(|options| options.get(ENABLE_ICC)).is_none_or(|on| on != "false");
         let subnet = found.ipam.and_then(|ipam| ipam.config?.into_iter().find(|subnet| address(subnet).is_some()));
-        Ok(Self { subnet: Mutex::new(subnet), icc_enabled, ..network })
+        let bridge = match subnet.as_ref().and_then(address) {
+            Some(IpAddr::V4(gateway)) => network.find_bridge(gateway).await?,
+            _ => None,
+        };
+        Ok(Self { subnet: Mutex::new(subnet), icc_enabled, bridge, ..network })
+    }
+
+    /// Looks for the interface that has the address `gateway`. The operator's network need not have one, because the
+    /// node may itself be a container on it.
+    async fn find_bridge(&self, gateway: Ipv4Addr) -> Result<Option<Bridge>, StartError> {
+        let interface = BridgeFirewall::interface_of(gateway).map_err(|error| StartError::Network {
+            name: self.name.clone(),
+            reason: format!("cannot read this host's addresses: {error}"),
+        })?;
+        if interface.is_none() && self.is_own() {
+            self.remove().await?;
+            let reason = format!(
+                "its gateway {gateway} is not an address of this host, as with Docker Desktop or a rootless engine, so the \
+                 node cannot reach its containers"
+            );
+            return Err(self.engine.unsupported(&reason).into());
+        }
+        Ok(interface.map(|interface| Bridge { interface, gateway }))
+    }
+
+    /// Whether the node created the network, as opposed to the operator.
+    pub fn is_own(&self) -> bool {
+        self.own.is_some()
+    }
+
+    pub fn bridge(&self) -> Option<&Bridge> {
+        self.bridge.as_ref()
     }
 
     pub fn name(&self) -> &str {
@@ -78,11 +124,17 @@ impl Network {
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         if self.icc_enabled {
-            warnings.push(format!("containers on the Docker network '{}' can reach each other", self.name));
+            warnings.push(format!(
+                "containers on the Docker network '{}' can reach each other: remove containers.docker.network, or create \
+                 that network with `--opt {ENABLE_ICC}=false`",
+                self.name
+            ));
         }
         if self.gateway().is_none() {
-            let name = &self.name;
-            warnings.push(format!("actions cannot call the API: the Docker network '{name}' has no IPv4 gateway"));
+            warnings.push(format!(
+                "actions cannot call the API: the Docker network '{}' has no IPv4 gateway; select a bridge network with one",
+                self.name
+            ));
         }
         warnings
     }
@@ -117,10 +169,13 @@ impl Network {
 
     async fn create(&self) -> Result<(), EngineError> {
         let subnet = self.subnet.lock().clone();
+        // Firewall rules, the operator's too, match the interface, so its name must be the same each time.
+        let interface = self.bridge.as_ref().map_or(&self.name, |bridge| &bridge.interface).clone();
+        let options = HashMap::from([(ENABLE_ICC.to_owned(), "false".to_owned()), (BRIDGE_NAME.to_owned(), interface)]);
         let request = NetworkCreateRequest {
             name: self.name.clone(),
             driver: Some("bridge".to_owned()),
-            options: Some(HashMap::from([(ENABLE_ICC.to_owned(), "false".to_owned())])),
+            options: Some(options),
             labels: self.own.clone().map(|(key, value)| HashMap::from([(key.to_owned(), value)])),
             ipam: subnet.map(|subnet| Ipam { config: Some(vec![subnet]), ..Ipam::default() }),
             ..NetworkCreateRequest::default()

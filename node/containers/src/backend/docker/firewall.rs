@@ -1,0 +1,78 @@
+//! Keeps containers from metadata services and denied networks, or says why that is not possible.
+
+use std::{net::Ipv4Addr, sync::Arc};
+
+use tokio::task::spawn_blocking;
+use tokio_util::task::AbortOnDropHandle;
+use whisp_sandbox::{BridgeFirewall, Ipv4Subnet};
+
+use super::{
+    DockerOptions,
+    network::{Bridge, Network},
+};
+
+#[derive(Debug)]
+pub(super) enum Firewall {
+    Enforced { rules: Arc<BridgeFirewall>, _upkeep: AbortOnDropHandle<()> },
+    Missing { warning: String },
+}
+
+impl Firewall {
+    /// `dns`: the name servers configured for containers.
+    pub async fn start(network: &Network, options: DockerOptions, dns: &[String]) -> Self {
+        let missing =
+            |reason: &str, remedy| Self::Missing { warning: warning(reason, remedy, network.bridge(), &options) };
+        // Rules for the operator's network would also apply to the other containers on it.
+        let Some(Bridge { interface, gateway }) = network.bridge().filter(|_| network.is_own()).cloned() else {
+            let reason = format!("the node does not manage the Docker network '{}'", network.name());
+            return missing(&reason, "remove containers.docker.network");
+        };
+        let (name, api_port, denied) = (network.name().to_owned(), options.api_port, options.denied_networks.clone());
+        let servers: Vec<Ipv4Addr> = dns.iter().filter_map(|server| server.parse().ok()).collect();
+        let started =
+            spawn_blocking(move || BridgeFirewall::start(&name, (&interface, gateway), api_port, denied, servers));
+        match started.await.unwrap_or_else(|error| Err(error.into())).map(Arc::new) {
+            Ok(rules) => {
+                let upkeep = tokio::spawn(Arc::clone(&rules).maintain());
+                Self::Enforced { rules, _upkeep: AbortOnDropHandle::new(upkeep) }
+            }
+            Err(error) if rustix::process::geteuid().is_root() => {
+                missing(&error.to_string(), "install iptables and give the node CAP_NET_ADMIN")
+            }
+            Err(_) => missing("only root can change the firewall", "run the node as root"),
+        }
+    }
+
+    pub fn warnings(&self) -> Vec<String> {
+        match self {
+            Self::Enforced { rules, .. } => rules.warnings(),
+            Self::Missing { warning } => vec![warning.clone()],
+        }
+    }
+
+    pub async fn stop(&self) {
+        if let Self::Enforced { rules, .. } = self {
+            let rules = Arc::clone(rules);
+            // Rules that stay behind match only this bridge, and the next start replaces them.
+            let _ = spawn_blocking(move || rules.stop()).await;
+        }
+    }
+}
+
+fn warning(reason: &str, remedy: &str, bridge: Option<&Bridge>, options: &DockerOptions) -> String {
+    let mut text = format!(
+        "containers are not kept from cloud metadata services and containers.denied_networks ({reason}): {remedy}"
+    );
+    let Some(Bridge { interface, gateway }) = bridge else { return text };
+    let networks = BridgeFirewall::always_denied().into_iter().chain(options.denied_networks.iter().copied());
+    let networks = networks.map(|network: Ipv4Subnet| network.to_string()).collect::<Vec<_>>().join(",");
+    text += &format!(", or run `iptables -I DOCKER-USER -i {interface} -d {networks} -j DROP`");
+    // Unlike its rules, this file of ufw is readable by every user.
+    let ufw = std::fs::read_to_string("/etc/ufw/ufw.conf").unwrap_or_default();
+    if let Some(port) = options.api_port.filter(|_| ufw.lines().any(|line| line.trim() == "ENABLED=yes")) {
+        text += &format!(
+            "; ufw is enabled, so actions reach the API only after `ufw allow in on {interface} to {gateway} port {port} proto tcp`"
+        );
+    }
+    text
+}

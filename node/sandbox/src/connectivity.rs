@@ -1,0 +1,228 @@
+//! How a node connects its sandboxes to the network: veth pairs, pasta, or loopback only.
+
+use std::{
+    io,
+    net::{Ipv4Addr, SocketAddr},
+    os::fd::{BorrowedFd, OwnedFd},
+    sync::Arc,
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::{
+    control::{self, Address, Answer, Order},
+    dns::{self, Resolver},
+    network::{Network, missing},
+    pasta::{Pasta, PastaLink},
+    spec::{Ipv4Subnet, SandboxConfig, SandboxError},
+};
+
+/// Interval between checks of the host's firewall, addresses and name servers.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Network settings beyond those in [`SandboxConfig`].
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NetworkOptions {
+    /// Becomes [`SandboxConfig::network`].
+    pub subnet: Option<Ipv4Subnet>,
+    /// Name servers for sandboxes, at most [`NetworkOptions::MAX_DNS_SERVERS`]. If empty, those of the host.
+    pub dns: Vec<SocketAddr>,
+}
+
+impl NetworkOptions {
+    pub const MAX_DNS_SERVERS: usize = dns::MAX_SERVERS;
+}
+
+/// Tells init how its network namespace will be connected.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum InnerPolicy {
+    Veth,
+    Pasta,
+    Loopback,
+}
+
+#[derive(Debug)]
+pub(crate) struct Connectivity {
+    connection: Connection,
+    api_port: u16,
+    sandboxed: bool,
+    resolver: Arc<Resolver>,
+}
+
+#[derive(Debug)]
+enum Connection {
+    Veth(Box<Network>),
+    Pasta(Arc<Pasta>),
+    /// Loopback only, or the host's own without a sandbox.
+    None,
+}
+
+/// Network resources owned by one sandbox. They keep its network namespace alive.
+#[derive(Debug, Default)]
+pub(crate) struct NetworkGuard {
+    _relay: Option<AbortOnDropHandle<()>>,
+    _pasta: Option<Arc<Mutex<PastaLink>>>,
+}
+
+impl Connectivity {
+    /// Must be called within a tokio runtime, which then runs the DNS relays.
+    pub(crate) fn start(
+        name: &str,
+        seed: u64,
+        config: &SandboxConfig,
+        options: &NetworkOptions,
+        as_root: bool,
+    ) -> Result<Self, SandboxError> {
+        let config = &SandboxConfig { network: options.subnet.or(config.network), ..config.clone() };
+        let connection = if config.unsafe_no_sandbox {
+            Connection::None
+        } else if as_root {
+            Connection::Veth(Box::new(Network::start(name, seed, config)?))
+        } else {
+            Pasta::find(config).map(Arc::new).map_or(Connection::None, Connection::Pasta)
+        };
+        let resolver = Arc::new(Resolver::new(&options.dns));
+        Ok(Self { connection, api_port: config.api_port, sandboxed: !config.unsafe_no_sandbox, resolver })
+    }
+
+    /// Follows changes on the host. The host aborts this task before it calls [`Connectivity::stop`].
+    pub(crate) async fn maintain(self: Arc<Self>) {
+        let this = Arc::clone(&self);
+        let checks = repeat(move || this.check());
+        match &self.connection {
+            Connection::Veth(_) => checks.await,
+            Connection::Pasta(pasta) => ((), ()) = tokio::join!(checks, Arc::clone(pasta).watch_addresses()),
+            Connection::None => {}
+        }
+    }
+
+    fn check(&self) {
+        self.resolver.refresh();
+        match &self.connection {
+            Connection::Veth(network) => network.check(),
+            Connection::Pasta(pasta) => pasta.check(),
+            Connection::None => {}
+        }
+    }
+
+    pub(crate) fn stop(&self) {
+        if let Connection::Veth(network) = &self.connection {
+            network.stop();
+        }
+    }
+
+    /// Number of addresses for sandboxes, if that is limited.
+    pub(crate) fn capacity(&self) -> Option<u64> {
+        match &self.connection {
+            Connection::Veth(network) => Some(network.capacity()),
+            Connection::Pasta(_) | Connection::None => None,
+        }
+    }
+
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let mut warnings = match &self.connection {
+            Connection::Veth(network) => network.warnings(),
+            Connection::None if self.sandboxed => {
+                let remedy = match rustix::process::geteuid().is_root() {
+                    true => "pass /dev/net/tun into the node's container",
+                    false => "allow /dev/net/tun, or run as root",
+                };
+                vec![format!("containers have no network: install `pasta` (Debian: passt) and {remedy}")]
+            }
+            Connection::Pasta(pasta) => pasta.warning().into_iter().collect(),
+            Connection::None => Vec::new(),
+        };
+        warnings.extend(self.resolver.warning());
+        warnings
+    }
+
+    pub(crate) fn gateway(&self) -> Option<SocketAddr> {
+        match &self.connection {
+            Connection::Veth(network) => Some((network.gateway(), self.api_port).into()),
+            // Forwarded to the host's loopback.
+            Connection::Pasta(_) => Some((Ipv4Addr::LOCALHOST, self.api_port).into()),
+            Connection::None => None,
+        }
+    }
+
+    pub(crate) fn api_host(&self) -> Option<SocketAddr> {
+        if self.sandboxed { self.gateway() } else { Some((Ipv4Addr::LOCALHOST, self.api_port).into()) }
+    }
+
+    /// Contents of `/etc/resolv.conf` for a new sandbox.
+    pub(crate) fn resolv_conf(&self) -> String {
+        self.resolver.refresh()
+    }
+
+    pub(crate) fn inner_policy(&self) -> InnerPolicy {
+        match &self.connection {
+            Connection::Veth(_) => InnerPolicy::Veth,
+            Connection::Pasta(_) => InnerPolicy::Pasta,
+            Connection::None => InnerPolicy::Loopback,
+        }
+    }
+
+    /// Connects the network namespace of init process `pid`, whose control socket is `control`. Blocks.
+    pub(crate) fn connect(&self, slot: u64, pid: i32, control: BorrowedFd<'_>) -> Result<NetworkGuard, SandboxError> {
+        let relay = |udp, tcp| self.resolver.relay(udp, tcp).map_err(SandboxError::step("start the DNS relay"));
+        match &self.connection {
+            Connection::Veth(network) => {
+                let address = network.plug(slot, pid).map_err(SandboxError::step("connect the network"))?;
+                send_address(control, Some(address))?;
+                let [udp, tcp] = receive_sockets(control)?;
+                Ok(NetworkGuard { _relay: Some(relay(udp, tcp)?), _pasta: None })
+            }
+            Connection::Pasta(pasta) => {
+                let process = pasta.connect(pid).map_err(SandboxError::step("connect the network through pasta"))?;
+                send_address(control, None)?;
+                let [udp, tcp, firewall] = receive_sockets(control)?;
+                let Some(process) = process else { return Ok(NetworkGuard::default()) };
+                let link = pasta.restrict(process, firewall).map_err(|error| {
+                    let error = io::Error::other(format!("failed to load the firewall rules: {error}"));
+                    missing("load the kernel module nf_tables")(error)
+                })?;
+                Ok(NetworkGuard { _relay: Some(relay(udp, tcp)?), _pasta: Some(link) })
+            }
+            Connection::None => send_address(control, None).map(|()| NetworkGuard::default()),
+        }
+    }
+
+    pub(crate) fn unplug(&self, slot: u64) {
+        if let Connection::Veth(network) = &self.connection {
+            network.unplug(slot);
+        }
+    }
+}
+
+fn send_address(control: BorrowedFd<'_>, address: Option<Address>) -> Result<(), SandboxError> {
+    control::send(control, &Order::Network(address), &[]).map_err(SandboxError::step("send the network configuration"))
+}
+
+/// Receives the answer of [`crate::init_network::connect`].
+fn receive_sockets<const N: usize>(control: BorrowedFd<'_>) -> Result<[OwnedFd; N], SandboxError> {
+    let failed = SandboxError::step("receive the network sockets");
+    match control::receive::<Answer>(control) {
+        Ok(Some((Answer::Failed(failure), _))) => {
+            let error = io::Error::other(format!("failed to {}: {}", failure.step, failure.why));
+            Err(missing("grant the node CAP_NET_ADMIN and CAP_NET_BIND_SERVICE in new network namespaces")(error))
+        }
+        Ok(Some((_, sockets))) => sockets.try_into().map_err(|_| failed(io::ErrorKind::InvalidData.into())),
+        Ok(None) => Err(SandboxError::Gone),
+        Err(error) => Err(failed(error)),
+    }
+}
+
+/// Calls `check`, which may block, after every [`CHECK_INTERVAL`] until the future is dropped.
+pub(crate) async fn repeat(check: impl Fn() + Send + Sync + 'static) {
+    let check = Arc::new(check);
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let check = Arc::clone(&check);
+        // A panic has been reported by the panic hook, and the next check may succeed.
+        let _ = tokio::task::spawn_blocking(move || check()).await;
+    }
+}

@@ -1,0 +1,170 @@
+//! What containers may reach, as rules that can be loaded into both nftables and iptables. No I/O.
+
+use std::net::Ipv4Addr;
+
+use crate::spec::Ipv4Subnet;
+
+/// Networks that no container may reach.
+const FORBIDDEN: [([u8; 4], u8); 8] = [
+    ([0, 0, 0, 0], 8),
+    ([127, 0, 0, 0], 8),
+    // Link-local, which includes the metadata service of most clouds.
+    ([169, 254, 0, 0], 16),
+    // The metadata services of Alibaba, Azure and Oracle.
+    ([100, 100, 100, 200], 32),
+    ([168, 63, 129, 16], 32),
+    ([192, 0, 0, 192], 32),
+    // Multicast, reserved and broadcast.
+    ([224, 0, 0, 0], 4),
+    ([240, 0, 0, 0], 4),
+];
+
+pub(crate) fn forbidden() -> impl Iterator<Item = Ipv4Subnet> {
+    FORBIDDEN.into_iter().filter_map(|(address, prefix)| Ipv4Subnet::containing(address.into(), prefix))
+}
+
+/// Rules for the packets that match `scope`. The first rule that matches decides; without one, the packet passes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Chain {
+    pub name: &'static str,
+    pub stage: Stage,
+    pub scope: Match,
+    pub rules: Vec<Rule>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Stage {
+    /// Before other tools' port forwarding can rewrite the destination.
+    Prerouting,
+    Input,
+    Forward,
+    Output,
+    Nat,
+    /// At the top of iptables' `filter` table, where `Accept` overrides the policies of Docker and ufw. nftables has
+    /// no equivalent, because a packet must pass all of its tables.
+    AdmitInput,
+    AdmitForward,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Rule {
+    pub matches: Vec<Match>,
+    pub verdict: Verdict,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Match {
+    In(Interfaces),
+    Out(Interfaces),
+    From(Ipv4Subnet),
+    NotFrom(Ipv4Subnet),
+    To(Ipv4Subnet),
+    /// The destination is an address that the host has when the packet arrives.
+    ToHost,
+    TcpPort(u16),
+    UdpPort(u16),
+    /// The packet belongs to an existing connection, or reports an error of one.
+    Established,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Interfaces {
+    Named(String),
+    Prefix(String),
+}
+
+impl Interfaces {
+    /// As a firewall tool writes it: iptables and firewalld with the wildcard `+`, nft with `*`.
+    pub(crate) fn pattern(&self, wildcard: char) -> String {
+        match self {
+            Self::Named(name) => name.clone(),
+            Self::Prefix(prefix) => format!("{prefix}{wildcard}"),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Accept,
+    Drop,
+    Masquerade,
+}
+
+/// How a node's containers appear to the host.
+#[derive(Debug, Clone)]
+pub(crate) struct Containers {
+    pub interfaces: Interfaces,
+    /// The host's address on their network.
+    pub gateway: Ipv4Addr,
+    pub api_port: Option<u16>,
+    pub denied: Vec<Ipv4Subnet>,
+}
+
+impl Containers {
+    /// The host's rules for sandboxes that have veth pairs and addresses in `subnet`.
+    pub(crate) fn sandbox_chains(&self, subnet: Ipv4Subnet) -> Vec<Chain> {
+        let (from, to) = (Match::In(self.interfaces.clone()), Match::Out(self.interfaces.clone()));
+        let mut destinations = vec![rule([Match::NotFrom(subnet)], Verdict::Drop)];
+        destinations.extend(self.accept_api());
+        destinations.push(rule([Match::ToHost], Verdict::Drop));
+        destinations.extend(drop_to(self.denied.iter().copied()));
+        // Broadcasts to the host's networks, and packets that another tool has redirected to the host.
+        let host = self.accept_api().chain([rule([], Verdict::Drop)]).collect();
+        vec![
+            chain("PRE", Stage::Prerouting, from.clone(), destinations),
+            chain("HOST", Stage::Input, from.clone(), host),
+            self.only_replies(),
+            chain("POST", Stage::Nat, Match::From(subnet), vec![rule([], Verdict::Masquerade)]),
+            self.admit_api(),
+            chain("FROM", Stage::AdmitForward, from, vec![rule([], Verdict::Accept)]),
+            chain("TO", Stage::AdmitForward, to, vec![rule([], Verdict::Accept)]),
+        ]
+    }
+
+    /// The host's rules for containers on a Docker bridge, which query `name_servers` directly.
+    pub(crate) fn bridge_chains(&self, name_servers: &[Ipv4Addr]) -> Vec<Chain> {
+        // The node connects to these containers, and its address on the bridge may lie in a denied network.
+        let mut destinations = vec![rule([Match::Established], Verdict::Accept)];
+        destinations.extend(self.accept_api());
+        for server in name_servers.iter().filter_map(|server| Ipv4Subnet::containing(*server, 32)) {
+            let ports = [Match::UdpPort(53), Match::TcpPort(53)];
+            destinations.extend(ports.map(|port| rule([Match::To(server), port], Verdict::Accept)));
+        }
+        destinations.extend(drop_to(self.denied.iter().copied()));
+        let from = Match::In(self.interfaces.clone());
+        vec![chain("PRE", Stage::Prerouting, from, destinations), self.only_replies(), self.admit_api()]
+    }
+
+    fn accept_api(&self) -> impl Iterator<Item = Rule> {
+        let api = Ipv4Subnet::containing(self.gateway, 32).zip(self.api_port);
+        api.map(|(gateway, port)| rule([Match::To(gateway), Match::TcpPort(port)], Verdict::Accept)).into_iter()
+    }
+
+    fn admit_api(&self) -> Chain {
+        chain("IN", Stage::AdmitInput, Match::In(self.interfaces.clone()), self.accept_api().collect())
+    }
+
+    /// Keeps other containers, of any node, and other hosts from opening connections to these containers.
+    fn only_replies(&self) -> Chain {
+        let rules = vec![rule([Match::Established], Verdict::Accept), rule([], Verdict::Drop)];
+        chain("MID", Stage::Forward, Match::Out(self.interfaces.clone()), rules)
+    }
+}
+
+/// The rules inside a sandbox that pasta connects through `eth0`.
+pub(crate) fn inner_chain(denied: impl Iterator<Item = Ipv4Subnet>) -> Chain {
+    chain("OUT", Stage::Output, Match::Out(Interfaces::Named("eth0".to_owned())), drop_to(denied).collect())
+}
+
+/// Drops packets to the forbidden networks and to `denied`.
+fn drop_to(denied: impl Iterator<Item = Ipv4Subnet>) -> impl Iterator<Item = Rule> {
+    forbidden().chain(denied).map(|network| rule([Match::To(network)], Verdict::Drop))
+}
+
+fn rule(matches: impl Into<Vec<Match>>, verdict: Verdict) -> Rule {
+    Rule { matches: matches.into(), verdict }
+}
+
+fn chain(name: &'static str, stage: Stage, scope: Match, rules: Vec<Rule>) -> Chain {
+    Chain { name, stage, scope, rules }
+}

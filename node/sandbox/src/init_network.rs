@@ -1,0 +1,57 @@
+//! The part of `whisp sandbox-init` that configures the sandbox's network namespace.
+
+use std::{
+    fs, io,
+    net::{Ipv4Addr, TcpListener, UdpSocket},
+    os::fd::{AsFd, BorrowedFd},
+};
+
+use crate::{
+    connectivity::InnerPolicy,
+    control::{self, Address, Answer, Failure, Layer, Order},
+    dns::RELAY,
+    firewall::nftables,
+    init::failed,
+    netlink::route::Routing,
+};
+
+/// Disables IPv6, which the firewall does not cover, on the interface that the namespace is about to get. `::1` stays.
+pub(crate) fn prepare(policy: &InnerPolicy) -> io::Result<()> {
+    // Absent if the kernel has no IPv6.
+    let file = "/proc/sys/net/ipv6/conf/default/disable_ipv6";
+    if *policy != InnerPolicy::Loopback && fs::exists(file)? {
+        fs::write(file, "1")?;
+    }
+    Ok(())
+}
+
+/// Configures the interfaces. Unless there is only loopback, then answers with the sockets that the node needs in this
+/// namespace: UDP and TCP for the DNS relay and, with pasta, one to nf_tables.
+pub(crate) fn connect(control: BorrowedFd<'_>, policy: &InnerPolicy) -> Result<(), Failure> {
+    configure_interfaces(control).map_err(failed(Layer::Network, "configure the sandbox network"))?;
+    if *policy == InnerPolicy::Loopback {
+        return Ok(());
+    }
+    let udp = UdpSocket::bind(RELAY).map_err(failed(Layer::Network, "bind the DNS port"))?;
+    let tcp = TcpListener::bind(RELAY).map_err(failed(Layer::Network, "bind the DNS port"))?;
+    let firewall = (*policy == InnerPolicy::Pasta).then(nftables::open).transpose();
+    let firewall = firewall.map_err(failed(Layer::Network, "open a socket to nf_tables"))?;
+    let sockets: Vec<_> = [udp.as_fd(), tcp.as_fd()].into_iter().chain(firewall.as_ref().map(AsFd::as_fd)).collect();
+    control::send(control, &Answer::Done, &sockets).map_err(failed(Layer::Network, "pass the network sockets"))
+}
+
+fn configure_interfaces(control: BorrowedFd<'_>) -> io::Result<()> {
+    let mut routing = Routing::open()?;
+    routing.link_up("lo")?;
+    match control::receive::<Order>(control)? {
+        Some((Order::Network(None), _)) => Ok(()),
+        Some((Order::Network(Some(Address { own, gateway })), _)) => {
+            routing.link_up("eth0")?;
+            routing.add_address("eth0", own)?;
+            routing.add_route(gateway, 32, "eth0", None)?;
+            routing.add_route(Ipv4Addr::UNSPECIFIED, 0, "eth0", Some(gateway))
+        }
+        Some(_) => Err(io::ErrorKind::InvalidInput.into()),
+        None => Err(io::ErrorKind::BrokenPipe.into()),
+    }
+}
