@@ -30,9 +30,11 @@ meta = { heartbeat = "250ms", election_min = "1s", election_max = "2s" }
 shard = { heartbeat = "250ms", election_min = "1s", election_max = "2s" }
 "#;
 
-/// As clusters run.
+/// No timers are set: a new cluster has the default ones, and other nodes have their cluster's.
 pub const USUAL: &str = "[raft]\nshards = 4\n";
-/// Three times as slow: for a debug build beside other tests, where nodes are to miss a leader that is gone, but not one that
+/// Too short for a debug build beside other tests.
+pub const FAST: &str = "[raft]\nshards = 4\nprofile = \"fast\"\n";
+/// Three times as slow as [`FAST`]: a debug build beside other tests notices a failed leader soon, but tolerates one that
 /// waits for a processor.
 pub const UNHURRIED: &str = r#"
 [raft]
@@ -125,7 +127,15 @@ impl Cluster {
     /// # Panics
     /// If it does not start.
     pub fn begin_with(program: PathBuf, key: &str, fill: impl FnOnce(&Path)) -> Self {
-        let (like, places) = (with_config(RELAXED), vec![Place::on_loopback()]);
+        Self::begin_like(program, with_config(RELAXED), key, fill)
+    }
+
+    /// The same with nodes that are `like` this in all but name and addresses.
+    ///
+    /// # Panics
+    /// If it does not start.
+    pub fn begin_like(program: PathBuf, like: Options, key: &str, fill: impl FnOnce(&Path)) -> Self {
+        let places = vec![Place::on_loopback()];
         let mut node = TestNode::start_on(program.clone(), options(&like, 0, &places, 1), fill);
         node.use_key(key);
         Self { nodes: vec![node], program, like, places }
@@ -217,7 +227,7 @@ impl Cluster {
     }
 }
 
-/// Nodes without containers, with [`RELAXED`], [`USUAL`] or [`UNHURRIED`] groups.
+/// Nodes without containers, with a configuration such as [`RELAXED`] or [`USUAL`].
 pub fn with_config(config: &str) -> Options {
     Options { backend: "simulated", config: config.to_owned(), ..Options::default() }
 }

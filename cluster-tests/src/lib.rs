@@ -5,6 +5,7 @@
 //! | [`node`] | a node as a process: start, kill, restart, stop; gone with its value, whatever the test did |
 //! | [`cluster`] | several nodes that found a cluster together |
 //! | [`network`] | hosts for them, and links that fail |
+//! | [`slow_disks`] | slow fsyncs for them |
 //! | [`chaos`] | a cluster under load while everything fails, and what must hold nevertheless |
 //! | [`client`] | the API over HTTP |
 //! | [`placement`] | a cluster in simulation, to see how well activations are placed |
@@ -30,6 +31,7 @@ pub mod node;
 pub mod packages;
 pub mod placement;
 pub mod proc;
+pub mod slow_disks;
 pub mod wait;
 
 /// May this process do what root does?

@@ -6,16 +6,21 @@ use std::{
     time::Duration,
 };
 
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use cluster_tests::{
-    chaos::{self, Mix, Plan, backlog, etcd::Etcd, failover, faults, overload, quorum, rolling, takeover},
-    cluster::{Cluster, USUAL, with_config},
+    chaos::{
+        self, Mix, Plan, backlog,
+        etcd::Etcd,
+        failover, faults,
+        latency::{self, Latency},
+        overload, quorum, rolling, takeover,
+    },
+    cluster::{Cluster, FAST, USUAL, with_config},
     machine,
     network::Network,
+    node::Options,
 };
 
-/// How long nobody may take a write after its leader was killed: half of the times, and ever.
-const NO_LEADER: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(1)];
 /// How long after a fault accepted work has its record at the latest, beside its run.
 const RECORDED_WITHIN: Duration = Duration::from_secs(5);
 /// A node without a quorum refuses writes within 2 s. The rest allows for the round trip.
@@ -32,6 +37,9 @@ struct Arguments {
     /// Sizes of cluster, each with all that follows
     #[arg(long, value_delimiter = ',', default_values_t = [3, 5], value_parser = clap::value_parser!(u8).range(3..=5))]
     nodes: Vec<u8>,
+    /// Raft timers of the clusters
+    #[arg(long, value_enum, default_value_t = Profile::Default)]
+    profile: Profile,
     /// Seconds of random faults
     #[arg(long, default_value_t = 300)]
     seconds: u64,
@@ -44,6 +52,9 @@ struct Arguments {
     /// How often nodes are lost with accepted work
     #[arg(long, default_value_t = 2 * takeover::CASES)]
     losses: usize,
+    /// How often leaders are killed on slow disks, on slow links and on both; 0: skip these, as the fast profile does
+    #[arg(long, default_value_t = 5)]
+    slow_kills: usize,
     /// Skip the loss of a majority
     #[arg(long)]
     without_quorum_loss: bool,
@@ -65,6 +76,29 @@ struct Arguments {
     /// The program under test [default: beside this one]
     #[arg(long)]
     whisp: Option<PathBuf>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Profile {
+    Default,
+    Fast,
+}
+
+impl Profile {
+    fn options(self) -> Options {
+        with_config(match self {
+            Self::Default => USUAL,
+            Self::Fast => FAST,
+        })
+    }
+
+    /// Limits on the median and the longest time from a leader's death to the next write.
+    fn failover_limits(self) -> [Duration; 2] {
+        match self {
+            Self::Default => [1000, 1500].map(Duration::from_millis),
+            Self::Fast => [500, 1000].map(Duration::from_millis),
+        }
+    }
 }
 
 impl Arguments {
@@ -103,8 +137,35 @@ fn run(arguments: &Arguments, program: &Path) -> bool {
         println!("{nodes} nodes");
         let nodes = usize::from(*nodes);
         // Each tells more, whatever the other said.
-        is_well & leaders_go(arguments, program, nodes) & random_faults(arguments, program, nodes)
+        is_well
+            & leaders_go(arguments, program, nodes)
+            & slow_hardware(arguments, program, nodes)
+            & random_faults(arguments, program, nodes)
     })
+}
+
+/// Slow disks, slow links, then both.
+fn slow_hardware(arguments: &Arguments, program: &Path, nodes: usize) -> bool {
+    if arguments.slow_kills == 0 || arguments.profile == Profile::Fast {
+        return true;
+    }
+    let both = Latency::TOLERATED;
+    let mut is_well = true;
+    for latency in [Latency { round_trip: Duration::ZERO, ..both }, Latency { fsync: Duration::ZERO, ..both }, both] {
+        println!("  {:?} per fsync, {:?} per round trip", latency.fsync, latency.round_trip);
+        let report = latency::run(&latency::Plan {
+            program: program.to_owned(),
+            nodes,
+            like: arguments.profile.options(),
+            latency,
+            from_start: true,
+            requests: 30,
+            kills: arguments.slow_kills,
+        });
+        println!("{report}");
+        is_well &= report.wrong.is_empty();
+    }
+    is_well
 }
 
 /// Overload, then a crash with a backlog.
@@ -131,7 +192,7 @@ fn leaders_go(arguments: &Arguments, program: &Path, nodes: usize) -> bool {
     }
     let mut is_well = true;
     let network = Network::new(nodes);
-    let mut cluster = Cluster::start_on(&network, program.to_owned(), nodes, with_config(USUAL));
+    let mut cluster = Cluster::start_on(&network, program.to_owned(), nodes, arguments.profile.options());
     if arguments.requests > 0 {
         println!("  all nodes are restarted, one after the other");
         let seen =
@@ -139,8 +200,12 @@ fn leaders_go(arguments: &Arguments, program: &Path, nodes: usize) -> bool {
         println!("{seen}");
         is_well &= seen.wrong.is_empty();
     }
+    let mut median = None;
     if arguments.kills > 0 {
-        is_well &= are_hardly_missed(&mut cluster, arguments.kills);
+        println!("  leaders are killed");
+        let seen = failover::kill_leaders(&mut cluster, arguments.kills);
+        is_well &= are_hardly_missed(&seen, arguments.profile);
+        median = seen.writes.median().max(seen.accepted.median());
     }
     if arguments.losses > 0 {
         println!("  nodes are lost with accepted work");
@@ -155,8 +220,8 @@ fn leaders_go(arguments: &Arguments, program: &Path, nodes: usize) -> bool {
         println!("  the logs of the nodes are in {}", chaos::keep_logs(&cluster, rand::random()).display());
     }
     drop(cluster);
-    if arguments.kills > 0 {
-        is_well &= arguments.without_etcd || can_be_compared(&network, arguments.kills.min(20));
+    if let Some(median) = median {
+        is_well &= arguments.without_etcd || beats_etcd(&network, arguments.kills.min(20), median);
     }
     is_well
 }
@@ -172,12 +237,9 @@ fn refuses_in_time(cluster: &mut Cluster) -> bool {
     in_time
 }
 
-/// Kills leaders.
-fn are_hardly_missed(cluster: &mut Cluster, kills: usize) -> bool {
-    println!("  leaders are killed");
-    let seen = failover::kill_leaders(cluster, kills);
+fn are_hardly_missed(seen: &failover::Failover, profile: Profile) -> bool {
     println!("{seen}");
-    let [half, all] = NO_LEADER;
+    let [half, all] = profile.failover_limits();
     let in_time = [&seen.writes, &seen.accepted].iter().all(|times| times.are_within(half, all));
     if !in_time {
         println!("  TOO LATE: half of these times may be {half:?}, and none more than {all:?}");
@@ -185,14 +247,19 @@ fn are_hardly_missed(cluster: &mut Cluster, kills: usize) -> bool {
     in_time && seen.wrong.is_empty()
 }
 
-/// Kills etcd's, on the same hosts.
-fn can_be_compared(network: &Network, kills: usize) -> bool {
+/// Kills etcd's leaders on the same hosts, and compares its median failover time with Whisp's.
+fn beats_etcd(network: &Network, kills: usize, median: Duration) -> bool {
     let Some(mut etcd) = Etcd::start(network.hosts()) else {
         println!("  NOTHING TO COMPARE WITH: there is no etcd here (--without-etcd does without)");
         return false;
     };
-    println!("  etcd's first write: {}", etcd.kill_leaders(kills));
-    true
+    let times = etcd.kill_leaders(kills);
+    println!("  etcd's first write: {times}");
+    let is_faster = times.median() > Some(median);
+    if !is_faster {
+        println!("  TOO LATE: etcd's median is lower");
+    }
+    is_faster
 }
 
 fn random_faults(arguments: &Arguments, program: &Path, nodes: usize) -> bool {
@@ -203,7 +270,7 @@ fn random_faults(arguments: &Arguments, program: &Path, nodes: usize) -> bool {
     let plan = Plan {
         program: program.to_owned(),
         nodes,
-        like: with_config(USUAL),
+        like: arguments.profile.options(),
         faults: faults::ALL,
         time: Duration::from_secs(arguments.seconds),
         stale: STALE,

@@ -43,6 +43,12 @@ const RETURNED: Duration = Duration::from_secs(1);
 pub struct Times(pub Vec<Duration>);
 
 impl Times {
+    pub fn median(&self) -> Option<Duration> {
+        let mut sorted = self.0.clone();
+        sorted.sort_unstable();
+        sorted.get(sorted.len() / 2).copied()
+    }
+
     /// Is half of them at most `half`, and none more than `all`?
     pub fn are_within(&self, half: Duration, all: Duration) -> bool {
         let later = |than: Duration| self.0.iter().filter(|time| **time > than).count();
@@ -52,15 +58,10 @@ impl Times {
 
 impl fmt::Display for Times {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut sorted = self.0.clone();
-        sorted.sort_unstable();
-        match sorted[..] {
-            [] => formatter.write_str("no kills"),
-            [.., most] => {
-                let middle = sorted[sorted.len() / 2];
-                write!(formatter, "p50 {} ms, max {} ms of {}", middle.as_millis(), most.as_millis(), sorted.len())
-            }
-        }
+        let Some((median, max)) = self.median().zip(self.0.iter().max()) else {
+            return formatter.write_str("no kills");
+        };
+        write!(formatter, "p50 {} ms, max {} ms of {}", median.as_millis(), max.as_millis(), self.0.len())
     }
 }
 

@@ -21,6 +21,7 @@ use crate::{
     machine::Disk,
     network::{Link, Network},
     node::TestNode,
+    slow_disks::SlowDisks,
 };
 
 /// One thing that can be the matter with a node.
@@ -44,6 +45,8 @@ pub enum Fault {
     Delay,
     /// Others fill its disk.
     Full,
+    /// Each of its fsyncs takes [`SLOW_FSYNC`].
+    SlowDisk,
 }
 
 impl Fault {
@@ -64,6 +67,7 @@ pub const ALL: &[Fault] = &[
     Fault::Loss,
     Fault::Delay,
     Fault::Full,
+    Fault::SlowDisk,
 ];
 /// What every run begins with, and how long it lasts, each at who leads `meta` then.
 const FIRST: &[(Fault, Duration)] = &[
@@ -82,8 +86,10 @@ const FIRST: &[(Fault, Duration)] = &[
 /// A run of at least this duration must include every planned fault.
 const ALL_WITHIN: Duration = Duration::from_secs(110);
 
-/// How long a fault lasts, in milliseconds: shorter than a lease (180 ms), longer, and longer than a session (3 s).
+/// How long a fault lasts, in milliseconds: shorter than any lease, about as long as a failover, and longer than a session
+/// (3 s).
 const LENGTHS: [Range<u64>; 3] = [20..180, 200..1_500, 3_500..6_000];
+const SLOW_FSYNC: Duration = Duration::from_millis(200);
 /// Between two rounds of faults.
 const PEACE: Range<u64> = 300..4_000;
 /// So long after a fault things may still be on the mend.
@@ -134,6 +140,7 @@ struct Trouble {
 pub(super) fn trouble(
     cluster: &mut Cluster,
     network: &Network,
+    slow_disks: &SlowDisks,
     clients: &Clients,
     faults: &[Fault],
     effects: &mut Effects,
@@ -166,7 +173,7 @@ pub(super) fn trouble(
             let hits = nodes.filter_map(|(place, (node, disk))| {
                 let trouble = troubles.iter().find(|trouble| trouble.victim == place)?;
                 let links = &links;
-                Some(scope.spawn(move || trouble.happen(node, disk, links)))
+                Some(scope.spawn(move || trouble.happen(node, disk, slow_disks, links)))
             });
             let hits: Vec<_> = hits.collect();
             hits.into_iter().map(|hit| hit.join().expect("the node comes back")).collect::<Vec<_>>()
@@ -231,19 +238,20 @@ impl Trouble {
             Fault::Mute => [fine, cut],
             Fault::Loss => [Link { loss: rng.random_range(0.05..0.3), ..fine }; 2],
             Fault::Delay => [Link { delay: Duration::from_millis(rng.random_range(1..80)), ..fine }; 2],
-            Fault::Kill | Fault::Stop | Fault::Pause | Fault::Full => [fine; 2],
+            Fault::Kill | Fault::Stop | Fault::Pause | Fault::Full | Fault::SlowDisk => [fine; 2],
         };
         Self { victim, fault, lasts, links }
     }
 
     /// Returns when `node` serves again.
-    fn happen(&self, node: &mut TestNode, disk: &Disk, links: &Links<'_>) -> Hit {
+    fn happen(&self, node: &mut TestNode, disk: &Disk, slow_disks: &SlowDisks, links: &Links<'_>) -> Hit {
         links.set(self.victim, Some(*self));
         match self.fault {
             Fault::Kill => node.kill(),
             Fault::Stop => node.stop(),
             Fault::Pause => node.signal(Signal::STOP),
             Fault::Full => disk.fill(),
+            Fault::SlowDisk => slow_disks.set(node, SLOW_FSYNC),
             Fault::Cut | Fault::Split | Fault::Deaf | Fault::Mute | Fault::Loss | Fault::Delay => {}
         }
         let began = Instant::now();
@@ -252,6 +260,7 @@ impl Trouble {
             Fault::Kill | Fault::Stop => node.launch(),
             Fault::Pause => node.signal(Signal::CONT),
             Fault::Full => disk.clear(),
+            Fault::SlowDisk => slow_disks.set(node, Duration::ZERO),
             Fault::Cut | Fault::Split | Fault::Deaf | Fault::Mute | Fault::Loss | Fault::Delay => {}
         }
         links.set(self.victim, None);

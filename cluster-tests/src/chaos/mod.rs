@@ -2,7 +2,7 @@
 //!
 //! | module | what it does |
 //! | --- | --- |
-//! | [`faults`] | kills, stops and pauses nodes; cuts, loses and delays what they say to each other; fills their disks |
+//! | [`faults`] | kills, stops and pauses nodes; cuts, loses and delays what they say to each other; fills and slows their disks |
 //! | [`registers`] | management operations through all nodes; a checker of linearizability judges them |
 //! | [`invocations`] | blocking calls and accepted work |
 //! | [`flows`] | trigger fires and sequences, and their checker |
@@ -13,6 +13,7 @@
 //! | [`failover`] | leaders are killed, and it is measured how long nobody takes a write |
 //! | [`takeover`] | nodes are lost with accepted work, and it is measured when that has its records |
 //! | [`rolling`] | all nodes are restarted under load |
+//! | [`latency`] | all disks and links are slow, and the cluster must stay stable |
 //! | [`quorum`] | a majority is killed, and the remaining node must refuse writes |
 //! | [`overload`] | a single node is offered ten times its capacity |
 //! | [`backlog`] | a single node is killed with a backlog of accepted work |
@@ -29,6 +30,7 @@ pub mod faults;
 mod findings;
 mod flows;
 pub mod invocations;
+pub mod latency;
 pub mod overload;
 pub mod quorum;
 mod records;
@@ -53,6 +55,7 @@ use crate::{
     cluster::Cluster,
     network::Network,
     node::{Options, TestNode},
+    slow_disks::SlowDisks,
     wait,
 };
 use effects::Effects;
@@ -67,8 +70,8 @@ pub use starts::Starts;
 /// The disk of each node, in megabytes, of which so much is to stay free.
 const DISK: u32 = 1024;
 const FREE: &str = "min_free_disk = \"64MB\"\n";
-/// Timeout for a client with one call. Nodes refuse what they cannot do within 2 s.
-const TIMEOUT: Duration = Duration::from_secs(8);
+/// Timeout for a client with one call. Nodes refuse what they cannot do within 2 s, or 10 s on slow hardware.
+const TIMEOUT: Duration = Duration::from_secs(12);
 /// The same of who asks another node then.
 const HURRY: Duration = Duration::from_secs(2);
 /// What a run is about, at least: seconds without a lease …
@@ -227,7 +230,8 @@ pub fn run(plan: &Plan) -> Report {
 pub fn run_with(plan: &Plan, mix: Mix) -> Report {
     println!("    seed {}", plan.seed);
     let network = Network::with_seed(plan.nodes, plan.seed);
-    let like = Options { config: format!("{FREE}{}", plan.like.config), ..plan.like.clone() };
+    let slow_disks = SlowDisks::build();
+    let like = slow_disks.preload(Options { config: format!("{FREE}{}", plan.like.config), ..plan.like.clone() });
     let mut cluster = Cluster::start_on_disks(&network, plan.program.clone(), plan.nodes, like, DISK);
     let apis = |timeout| {
         let with_timeout = |node: &TestNode| Api::with_timeout(node.address(), node.key(), timeout);
@@ -267,7 +271,7 @@ pub fn run_with(plan: &Plan, mix: Mix) -> Report {
         scope.spawn(move || invocations.update(clients, updates));
         scope.spawn(move || invocations.accepted.watch(clients, || callers.iter().all(|caller| caller.is_finished())));
         let _over = SetOnDrop(&clients.is_over);
-        let done = faults::trouble(&mut cluster, &network, clients, plan.faults, &mut effects, &mut rng);
+        let done = faults::trouble(&mut cluster, &network, &slow_disks, clients, plan.faults, &mut effects, &mut rng);
         wait::eventually(MIN_LOAD_TIMEOUT, "the minimum load", || {
             let mut lacking = too_few_calls(MIN_LOAD, &invocations.counts());
             lacking.extend(flows.iter().flat_map(|flows| flows.lacking(&flows::Kind::ALL)));

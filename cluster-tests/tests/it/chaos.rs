@@ -10,7 +10,7 @@ use cluster_tests::{
         rolling, takeover,
     },
     client::Api,
-    cluster::{Cluster, UNHURRIED, with_config},
+    cluster::{Cluster, UNHURRIED, USUAL, with_config},
     is_root, machine,
     network::{Link, Network},
     node::{Options, program},
@@ -48,7 +48,7 @@ fn plan(seconds: u64, faults: &'static [Fault], like: Options) -> Plan {
 
 fn random_faults(seconds: u64) {
     on_hosts(move || {
-        let report = chaos::run_with(&plan(seconds, ALL, with_config(UNHURRIED)), Mix::WithFlows);
+        let report = chaos::run_with(&plan(seconds, ALL, with_config(USUAL)), Mix::WithFlows);
         println!("{report}");
         report.wrong.assert_correct();
     });
@@ -59,7 +59,7 @@ fn restart_and_kill(rate: usize, requests: usize, kills: usize, losses: usize) {
     on_hosts(move || {
         let network = Network::new(3);
         let program = program(env!("CARGO_BIN_EXE_whisp-node"));
-        let mut cluster = Cluster::start_on(&network, program, 3, with_config(UNHURRIED));
+        let mut cluster = Cluster::start_on(&network, program, 3, with_config(USUAL));
         let rolling = rolling::restart_all_with(&mut cluster, rate, requests, 0.2, Mix::WithFlows);
         println!("{rolling}");
         rolling.wrong.assert_correct();

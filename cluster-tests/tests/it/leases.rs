@@ -24,8 +24,6 @@ shards = 4
 meta = { heartbeat = "100ms", election_min = "9s", election_max = "10s" }
 shard = { heartbeat = "250ms", election_min = "1s", election_max = "2s" }
 "#;
-/// So long nodes that have started give no votes.
-const NO_VOTES: Duration = Duration::from_secs(10);
 /// The same for a node that wants to lead as soon as it hears nobody.
 const EAGER: &str = r#"
 [raft]
@@ -85,7 +83,6 @@ fn hand_over(network: &Network, cluster: &mut Cluster) -> bool {
     assert!(!runs_another(&api, &write(&api)));
     let leader = cluster.leader_of("meta").expect("somebody leads");
     assert!(leader < 3, "the fourth node does not vote");
-    sleep(NO_VOTES);
     (1..4).for_each(|other| {
         network.set(other, 4, CUT);
         network.set(4, other, CUT);
@@ -168,4 +165,52 @@ fn a_leader_that_hears_nobody_gives_up_nobody() {
         sleep(Duration::from_secs(4));
         assert_eq!(others(cluster), before);
     });
+}
+
+mod slow {
+    use super::*;
+
+    /// The `election_max` of [`LONG_LEASES`], for which a node is silent after a restart with shorter timers.
+    const SILENCE: Duration = Duration::from_secs(10);
+
+    /// Both followers restart with short timers, and after `pause` they no longer hear the leader, which has long ones.
+    fn shorten_timers(network: &Network, cluster: &mut Cluster, mistake: Option<Mistake>, pause: Duration) -> bool {
+        let leader = cluster.leader_of("meta").expect("somebody leads");
+        let followers = [(leader + 1) % 3, (leader + 2) % 3];
+        for follower in followers {
+            cluster.nodes[follower].set_environment(long_leases(mistake).environment);
+            crate::timers::restart_with(&mut cluster.nodes[follower], EAGER);
+        }
+        sleep(pause);
+        let api = cluster.nodes[leader].api();
+        assert!(!runs_another(&api, &write(&api)));
+        assert_eq!(cluster.leader_of("meta"), Some(leader), "another leads too early");
+        for follower in followers {
+            network.set(leader + 1, follower + 1, CUT);
+            network.set(follower + 1, leader + 1, CUT);
+        }
+        let written = write(&cluster.nodes[followers[0]].api());
+        runs_another(&api, &written)
+    }
+
+    #[test]
+    fn followers_with_shorter_timers_keep_their_earlier_promise() {
+        with_nodes(long_leases(None), |network, cluster| {
+            assert!(!shorten_timers(network, cluster, None, Duration::ZERO), "an old version ran under a lease");
+        });
+    }
+
+    #[test]
+    fn leases_follow_the_shorter_timers_of_followers() {
+        with_nodes(long_leases(None), |network, cluster| {
+            assert!(!shorten_timers(network, cluster, None, SILENCE), "an old version ran under a lease");
+        });
+    }
+
+    #[test]
+    fn followers_that_hide_their_shorter_timers_are_found() {
+        with_nodes(long_leases(None), |network, cluster| {
+            assert!(shorten_timers(network, cluster, Some(Mistake::HasOtherTimers), SILENCE), "no old version ran");
+        });
+    }
 }

@@ -184,24 +184,17 @@ fn who_was_removed_while_it_was_down_is_told_so_at_its_start() {
     ends_as_removed(&mut cluster.nodes[2]);
 }
 
-/// Others count on how long it waits for a leader.
 #[test]
-fn who_has_other_timers_does_not_start_while_others_run() {
+fn timers_can_be_changed_while_all_nodes_are_down() {
     let mut cluster = start(3);
-    cluster.nodes[2].stop();
-    cluster.nodes[2].configure(USUAL);
-    cluster.nodes[2].launch();
-    assert_eq!(cluster.nodes[2].ended(TIMEOUT).code(), Some(1));
-    let log = cluster.nodes[2].log();
-    assert!(log.contains("all nodes must have the same: to change it, stop them all first"), "{log}");
-
-    cluster.nodes[..2].iter_mut().for_each(TestNode::kill);
+    cluster.nodes.iter_mut().for_each(TestNode::kill);
     for node in &mut cluster.nodes {
-        node.configure(USUAL);
+        node.configure(&format!("{USUAL}profile = 'default'"));
         node.launch();
     }
     cluster.nodes.iter_mut().for_each(TestNode::wait_ready);
     assert!(write(&cluster.nodes[1].api(), "work", 1));
+    crate::timers::wait_for_timers(&cluster.nodes[1], "default", true);
 }
 
 /// With two nodes the founder alone votes in `meta`, and each shard needs both.

@@ -16,6 +16,7 @@ use std::{
 
 use cluster_tests::{
     client::{ActionOptions, Api},
+    cluster::{Cluster, USUAL, with_config},
     node::{TestNode, program},
     wait,
 };
@@ -24,6 +25,7 @@ use raft_store::{Store, backup::Reader};
 use serde_json::{Value, json};
 
 use self::fixture::Fixture;
+use crate::timers::{restart_with, wait_for_timers};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const NEWEST: u32 = FeatureLevel::NEWEST.0;
@@ -140,6 +142,7 @@ fn upgrade_single_node(fixture: &Fixture, node: &mut TestNode) {
     let upgrade = wait_for_stage(node, 1, "finalize");
     assert_eq!(upgrade["members"][0]["version"], env!("CARGO_PKG_VERSION"));
     assert_new_features_refused(node);
+    wait_for_timers(node, "fast", false);
 
     // Without a terminal or --yes, the command only lists the actions.
     let unconfirmed = node.try_command(&["cluster", "finalize"]);
@@ -168,6 +171,7 @@ fn upgrade_single_node(fixture: &Fixture, node: &mut TestNode) {
     assert_eq!(with_store(node, Store::data_version), FeatureLevel::NEWEST);
     node.start_again();
     wait_for_stage(node, NEWEST, "none");
+    wait_for_timers(node, "fast", true);
     fixture.assert_content(node);
     assert_new_features_work(node);
 }
@@ -182,6 +186,33 @@ fn a_data_directory_of_level_1_is_opened_and_finalized() {
 fn a_backup_of_level_1_is_restored_and_finalized() {
     let fixture = Fixture::committed();
     upgrade_single_node(&fixture, &mut fixture.start_on_backup());
+}
+
+#[test]
+fn timers_may_differ_only_after_finalize() {
+    let mut cluster = Fixture::committed().start_cluster();
+    cluster.join();
+    wait_for_timers(&cluster.nodes[1], "fast", false);
+
+    let default = format!("{}raft.profile = 'default'", fixture::CONFIG);
+    let joiner = &mut cluster.nodes[1];
+    joiner.kill();
+    joiner.configure(&default);
+    joiner.launch();
+    assert_eq!(joiner.ended(TIMEOUT).code(), Some(1));
+    assert!(
+        joiner.log().contains("all nodes must have the same: to change it, stop them all first"),
+        "{}",
+        joiner.log()
+    );
+    joiner.configure(fixture::CONFIG);
+    joiner.start_again();
+
+    finalize(&cluster.nodes[0]);
+    restart_with(&mut cluster.nodes[1], &default);
+    wait_for_timers(&cluster.nodes[1], "default", false);
+    wait_for_timers(&cluster.nodes[0], "fast", true);
+    cluster.nodes.iter_mut().for_each(TestNode::kill);
 }
 
 #[test]
@@ -268,8 +299,9 @@ fn the_prompt_finalizes_only_the_list_that_was_approved() {
 
 #[test]
 fn a_new_cluster_and_its_joiners_start_at_the_newest_level() {
-    let mut cluster = cluster_tests::cluster::Cluster::start(current(), 1);
+    let mut cluster = Cluster::start_like(current(), 1, with_config(USUAL));
     cluster.join();
+    wait_for_timers(&cluster.nodes[1], "default", true);
     wait::eventually(TIMEOUT, "both data versions", || {
         let upgrade = wait_for_stage(&cluster.nodes[1], NEWEST, "none");
         let is_raised = [0, 1].iter().all(|member| upgrade["members"][member]["data_version"] == NEWEST);

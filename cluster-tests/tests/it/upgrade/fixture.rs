@@ -12,7 +12,7 @@ use std::{
 use cluster_tests::{
     archive::Zip,
     client::{ActionOptions, Api},
-    cluster::with_config,
+    cluster::{Cluster, with_config},
     node::{Options, TestNode},
     wait,
 };
@@ -23,7 +23,7 @@ use super::{TIMEOUT, current, put_annotated, start_restored, text};
 
 const ARCHIVE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/level-1.zip");
 /// The retention outlasts the fixture, and without a disk reserve the directory stays small.
-const CONFIG: &str = r#"
+pub const CONFIG: &str = r#"
 min_free_disk = "0MB"
 activations.retention = "15000d"
 containers.prewarm = []
@@ -120,6 +120,12 @@ impl Fixture {
         let mut node = TestNode::start_on(current(), options(), fill);
         node.use_key(self.text("key"));
         node
+    }
+
+    /// The first node of a cluster, on the data directory.
+    pub fn start_cluster(&self) -> Cluster {
+        let fill = |data_dir: &Path| copy_directory(&self.folder.path().join("data"), data_dir);
+        Cluster::begin_like(current(), options(), self.text("key"), fill)
     }
 
     pub fn start_on_backup(&self) -> TestNode {

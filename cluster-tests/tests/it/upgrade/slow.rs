@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, process::Command};
 
-use cluster_tests::cluster::{Cluster, RELAXED};
+use cluster_tests::cluster::RELAXED;
 use protocol::command::MetaKey;
 
 use super::{load::Load, *};
@@ -88,11 +88,35 @@ fn three_nodes_go_old_new_old_new_and_are_finalized_under_load() {
     create_new_entities(&cluster.nodes[2]);
     cluster.nodes.iter().for_each(assert_new_features_work);
     load.wait_for_each_node(REQUESTS_PER_PHASE);
+    for node in &mut cluster.nodes {
+        println!("a node changes to the default timers");
+        restart_with(node, &format!("{USUAL}profile = 'default'"));
+        load.wait_for_each_node(REQUESTS_PER_PHASE / 4);
+    }
+    wait_for_timers(&cluster.nodes[0], "default", true);
     let requests = load.finish();
     println!("{requests} requests, none failed");
     assert!(requests >= 20_000, "only {requests} requests");
     cluster.nodes.iter().for_each(|node| drop(wait_for_stage(node, NEWEST, "none")));
     assert_equal_replicas(&cluster.nodes[0]);
+}
+
+#[test]
+fn a_cluster_without_timer_settings_keeps_its_timers_until_it_is_told() {
+    let Some(previous) = previous() else { return };
+    let mut cluster = Cluster::start_like(previous, 2, with_config(USUAL));
+    cluster.launch_program(current()).wait_ready();
+    cluster.settle();
+    cluster.nodes[..2].iter_mut().for_each(|node| restart_as(node, &current()));
+    cluster.nodes.iter().for_each(|node| drop(wait_for_timers(node, "fast", false)));
+    finalize(&cluster.nodes[0]);
+    cluster.nodes.iter().for_each(|node| drop(wait_for_timers(node, "fast", true)));
+
+    cluster.nodes.iter_mut().for_each(|node| restart_with(node, &format!("{USUAL}profile = 'default'")));
+    cluster.nodes.iter().for_each(|node| drop(wait_for_timers(node, "default", true)));
+    cluster.join();
+    wait_for_timers(&cluster.nodes[3], "default", true);
+    assert_equal_replicas(&cluster.nodes[3]);
 }
 
 #[test]
