@@ -63,24 +63,37 @@ pub struct CodeBody {
 }
 
 impl CodeBody {
-    /// Finds out if `text` is base64, and decodes it if so. The client's own opinion does not count.
+    /// Decodes `text` if it is base64. The client's `binary` flag is ignored, as in OpenWhisk.
     pub fn new(text: String) -> Self {
         let sent = text.len() as u64;
-        match decode_base64(&text) {
+        match decode_base64(text.trim().as_bytes()).or_else(|| decode_wrapped_base64(&text)) {
             Some(bytes) => Self { bytes, binary: true, sent },
             None => Self { bytes: text.into_bytes(), binary: false, sent },
         }
     }
 }
 
-/// Upstream asks a regular expression: non-empty groups of four of the alphabet, padded. So any word of four letters
-/// is "binary".
-fn decode_base64(text: &str) -> Option<Vec<u8>> {
-    /// Java's decoder ignores bits that padding leaves over, and so must we: upstream's expression lets them pass.
+/// OpenWhisk's rule: non-empty, padded groups of four base64 characters. Any four-letter word is therefore binary.
+fn decode_base64(text: &[u8]) -> Option<Vec<u8>> {
+    /// OpenWhisk's pattern and Java's decoder both accept non-zero bits before the padding.
     const LENIENT: GeneralPurpose =
         GeneralPurpose::new(&alphabet::STANDARD, GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true));
-    let text = text.trim();
     if text.is_empty() || !text.len().is_multiple_of(4) { None } else { LENIENT.decode(text).ok() }
+}
+
+/// Decodes base64 that contains whitespace, as `base64` and `openssl base64` write it. OpenWhisk treats that as source
+/// text. Requiring the magic number of an archive or executable keeps real source text from being reclassified.
+fn decode_wrapped_base64(text: &str) -> Option<Vec<u8>> {
+    const MAGIC_NUMBERS: [&[u8]; 6] =
+        [b"PK\x03\x04", b"PK\x05\x06", b"\x1f\x8b\x08", b"\x7fELF", b"#!", b"\xef\xbb\xbf#!"];
+    let characters = || text.bytes().filter(|byte| !byte.is_ascii_whitespace());
+    let start = decode_base64(&characters().take(8).collect::<Vec<_>>())?;
+    if !MAGIC_NUMBERS.iter().any(|magic| start.starts_with(magic)) {
+        return None;
+    }
+    let mut unwrapped = Vec::with_capacity(text.len());
+    unwrapped.extend(characters());
+    decode_base64(&unwrapped)
 }
 
 impl ExecBody {

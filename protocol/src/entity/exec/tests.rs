@@ -52,6 +52,23 @@ fn binary_is_computed_from_the_text() {
 }
 
 #[test]
+fn wrapped_base64_of_an_archive_or_executable_is_binary() {
+    for magic in [b"PK\x03\x04".as_slice(), b"\x1f\x8b\x08", b"\x7fELF", b"#!/bin/sh\n"] {
+        let bytes: Vec<u8> = magic.iter().copied().chain(0..=255).collect();
+        let encoded = STANDARD.encode(&bytes);
+        for (width, separator) in [(76, "\n"), (64, "\r\n"), (76, " "), (3, "\n\t")] {
+            let lines = encoded.as_bytes().chunks(width).map(|line| std::str::from_utf8(line).unwrap());
+            let text = lines.collect::<Vec<_>>().join(separator) + separator;
+            let expected = CodeBody { bytes: bytes.clone(), binary: true, sent: text.len() as u64 };
+            assert_eq!(CodeBody::new(text), expected, "{width} {separator:?}");
+        }
+    }
+    for text in ["pass\npass\n", "UEsDBAAA\nAA", "UEsDBAAA\n= main()"] {
+        assert_eq!(CodeBody::new(text.into()), CodeBody { bytes: text.into(), binary: false, sent: text.len() as u64 });
+    }
+}
+
+#[test]
 fn what_is_refused() {
     for (json, text) in [
         ("3", "'kind' must be a string defined in 'exec'"),
