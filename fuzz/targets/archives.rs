@@ -1,12 +1,13 @@
-//! Archives of actions: whatever they hold, nothing is made outside of their folder, no more than is allowed inside it,
-//! and nothing but files, folders and links that stay there.
+//! Whatever an archive holds, unpacking changes nothing outside its folder, stays within the limits, and creates only
+//! files, directories and links. Symbolic links may point anywhere.
 
 #![no_main]
 
 use std::{
+    collections::HashSet,
     fs,
     io::{Cursor, Write},
-    os::unix::fs::FileTypeExt,
+    os::unix::fs::MetadataExt,
     path::Path,
 };
 
@@ -20,6 +21,8 @@ use zip::{CompressionMethod, write::SimpleFileOptions};
 
 /// Small, so that short inputs exceed them.
 const LIMITS: Limits = Limits { bytes: 4 << 10, entries: 12, depth: 6 };
+
+const NEIGHBOUR: &str = "neighbour";
 
 #[derive(Debug, Arbitrary)]
 enum Input<'a> {
@@ -51,6 +54,8 @@ enum Part {
     A,
     B,
     Long,
+    /// The file beside the folder.
+    Neighbour,
     Raw([u8; 2]),
 }
 
@@ -77,29 +82,44 @@ fuzz_target!(|input: Input| {
     let outer = tempfile::tempdir().expect("a folder");
     let folder = outer.path().join("in");
     fs::create_dir(&folder).expect("a folder");
-    // Refused or not, the same holds.
+    let neighbour = outer.path().join(NEIGHBOUR);
+    fs::write(&neighbour, "kept").expect("a file");
+    let state = || {
+        let file = fs::symlink_metadata(&neighbour).expect("the file");
+        (file.ino(), file.nlink(), file.mode(), file.mtime(), fs::read(&neighbour).expect("the file"))
+    };
+    let before = state();
+    // The same must hold whether or not the archive is rejected.
     let _ = unpack(format, Cursor::new(bytes), &folder, LIMITS);
+    assert_eq!(state(), before);
     let beside: Vec<_> = fs::read_dir(outer.path()).expect("a folder").flatten().collect();
-    assert_eq!(beside.len(), 1, "{beside:?}");
-    let mut bytes = 0;
-    look(&folder.canonicalize().expect("a folder"), &folder, &mut bytes);
-    // One entry may be cut off where the limit is seen.
-    assert!(bytes <= LIMITS.bytes + 1, "{bytes} bytes");
+    assert_eq!(beside.len(), 2, "{beside:?}");
+    let mut usage = Usage::default();
+    usage.add(&folder, 1);
+    assert!(usage.bytes <= LIMITS.bytes && usage.entries <= LIMITS.entries, "{usage:?}");
 });
 
-fn look(root: &Path, folder: &Path, bytes: &mut u64) {
-    for entry in fs::read_dir(folder).expect("a folder").flatten() {
-        let kind = entry.file_type().expect("a type");
-        assert!(!kind.is_char_device() && !kind.is_block_device() && !kind.is_fifo() && !kind.is_socket(), "{entry:?}");
-        if kind.is_symlink() {
-            // Dangling links lead nowhere.
-            if let Ok(target) = entry.path().canonicalize() {
-                assert!(target.starts_with(root), "{entry:?} leads to {target:?}");
+#[derive(Debug, Default)]
+struct Usage {
+    bytes: u64,
+    entries: u64,
+    /// Hard links share their bytes.
+    inodes: HashSet<u64>,
+}
+
+impl Usage {
+    /// Adds what is below `folder`, whose entries are at `depth`, without following links.
+    fn add(&mut self, folder: &Path, depth: usize) {
+        for entry in fs::read_dir(folder).expect("a folder").flatten() {
+            let metadata = entry.metadata().expect("an entry");
+            assert!(depth <= LIMITS.depth && metadata.mode() & 0o7000 == 0, "{entry:?}");
+            self.entries += 1;
+            if metadata.is_dir() {
+                self.add(&entry.path(), depth + 1);
+            } else if self.inodes.insert(metadata.ino()) {
+                assert!(metadata.is_file() || metadata.is_symlink(), "{entry:?}");
+                self.bytes += metadata.len();
             }
-        } else if kind.is_dir() {
-            look(root, &entry.path(), bytes);
-        } else {
-            *bytes += entry.metadata().expect("a file").len();
         }
     }
 }
@@ -117,6 +137,7 @@ fn path(parts: &[Part]) -> Vec<u8> {
             Part::A => path.push(b'a'),
             Part::B => path.push(b'b'),
             Part::Long => path.extend([b'x'; 300]),
+            Part::Neighbour => path.extend(NEIGHBOUR.as_bytes()),
             Part::Raw(bytes) => path.extend(bytes),
         }
     }
