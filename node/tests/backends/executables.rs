@@ -73,7 +73,7 @@ fn skeleton_code(program: Program) -> Option<(String, bool)> {
     Some(text(&format!("#!/bin/sh\n{body}\n")))
 }
 
-fn subject<'a>(fixture: &'a Fixture, skeleton: bool) -> Subject<'a> {
+pub fn subject<'a>(fixture: &'a Fixture, skeleton: bool) -> Subject<'a> {
     Subject {
         backend: &fixture.backend,
         kind: if skeleton { "blackbox" } else { "go:1.20" },
@@ -104,7 +104,7 @@ async fn the_contract_holds_for_a_process_per_activation() {
     }
 }
 
-async fn once(subject: &Subject<'_>, code: (String, bool), arguments: Value) -> (ActivationStatus, Value, String) {
+pub async fn once(subject: &Subject<'_>, code: (String, bool), arguments: Value) -> (ActivationStatus, Value, String) {
     let mut running = Running::start(subject).await;
     let outcome = match running.init(&code, LONG).await {
         InitVerdict::Failed { response, .. } => {
@@ -316,7 +316,15 @@ async fn what_is_no_executable_fails_in_the_words_of_the_reference() {
     let cases = [
         (text("package main"), NO_BINARY, "neither an executable nor an archive"),
         (binary(zip(&[("other", b"")])), NO_BINARY, "the archive holds no `exec`"),
-        (binary(zip(&[("exec", b"#!/bin/sh\n"), ("/evil", b"")])), NO_BINARY, "outside of the action's folder"),
+        (binary(zip(&[("exec", b"#!/bin/sh\n"), ("../evil", b"")])), NO_BINARY, "outside of the action's folder"),
+        (binary(zip(&[])), NO_BINARY, "the archive holds no `exec`"),
+        (
+            binary(zip(&[("a/exec", b"#!/bin/sh\n"), ("b/exec", b"#!/bin/sh\n")])),
+            NO_BINARY,
+            "the archive holds no `exec`",
+        ),
+        (binary(zip(&[("exec", b"\xcf\xfa\xed\xfe")])), NO_BINARY, "built for macOS; build it for Linux"),
+        (binary(b"MZ\x90\0"), NO_BINARY, "built for Windows; build it for Linux"),
         (binary(zip(&[("exec", b"#!/no/such/interpreter\n")])), CANNOT_START, "cannot start action: "),
     ];
     for (code, error, log) in cases {
@@ -345,6 +353,65 @@ async fn a_process_per_activation_gets_its_argument_twice_and_its_context() {
     assert!(logs.starts_with("stdout: one\nstdout: no json\n"), "{logs}");
     let (_, result, _) = once(&subject, text(""), json!({})).await;
     assert_eq!(result, json!({"error": "This is a stub action. Replace it with custom logic."}));
+    fixture.stop().await;
+}
+
+#[tokio::test]
+async fn scripts_saved_on_windows_run() {
+    let fixture = Fixture::start().await;
+    let per_activation = "#!/bin/sh\nif true; then\n  echo '{\"ran\":true}'\nfi\n";
+    let looping = "#!/bin/sh\nwhile read -r line; do\n  echo '{\"ran\":true}' >&3\ndone\n";
+    for (skeleton, script) in [(true, per_activation), (false, looping)] {
+        let crlf = script.replace('\n', "\r\n");
+        for code in [
+            text(&crlf),
+            text(&format!("\u{feff}{script}")),
+            binary(zip(&[("exec", format!("\u{feff}{crlf}").as_bytes())])),
+        ] {
+            let (_, result, logs) = once(&subject(&fixture, skeleton), code.clone(), json!({})).await;
+            assert_eq!(result, json!({"ran": true}), "{code:?}: {logs}");
+        }
+    }
+    fixture.stop().await;
+}
+
+#[tokio::test]
+async fn a_zipped_folder_runs_in_that_folder() {
+    let fixture = Fixture::start().await;
+    let script = b"#!/bin/sh\necho \"[\\\"${PWD##*/}\\\", $(cat data), $(cat /action/data)]\"";
+    let archive = zip(&[("app/exec", script), ("app/data", b"7"), ("__MACOSX/app/._exec", b""), (".git/HEAD", b"")]);
+    let (_, result, logs) = once(&subject(&fixture, true), binary(archive), json!({})).await;
+    assert_eq!(result, json!(["app", 7, 7]), "{logs}");
+    fixture.stop().await;
+}
+
+#[tokio::test]
+async fn prepared_code_runs_in_its_directory() {
+    let fixture = Fixture::with_sandbox(false).await;
+    let report = r#"echo "[\"${PWD##*/}\", $(cat data)]""#;
+    for (skeleton, script) in [(true, report.to_owned()), (false, format!("read -r line; {report} >&3; read -r line"))]
+    {
+        let parent = tempfile::tempdir().expect("a folder");
+        let directory = parent.path().join("prepared");
+        std::fs::create_dir(&directory).expect("a folder");
+        std::fs::write(directory.join("exec"), format!("#!/bin/sh\n{script}\n")).expect("a script");
+        std::fs::write(directory.join("data"), "7").expect("a file");
+        let mut running = Running::start(&subject(&fixture, skeleton)).await;
+        let body = json!({"value": {"code": "", "binary": true}, "prepared": {"directory": directory}});
+        assert_eq!(running.init_body(&body, LONG).await, InitVerdict::Initialized);
+        assert_eq!(running.run(json!({})).await.result(), json!(["prepared", 7]));
+        running.destroy().await;
+    }
+    fixture.stop().await;
+}
+
+#[tokio::test]
+async fn a_precompiled_program_gets_the_environment_it_was_built_for() {
+    let fixture = Fixture::start().await;
+    let script = b"#!/bin/sh\nwhile read -r line; do echo \"[\\\"$__OW_EXECUTION_ENV\\\"]\" >&3; done";
+    let archive = zip(&[("exec", script), ("exec.env", b"openwhisk/action-golang-v1.20\n")]);
+    let (_, result, logs) = once(&subject(&fixture, false), binary(archive), json!({})).await;
+    assert_eq!(result, json!(["openwhisk/action-golang-v1.20"]), "{logs}");
     fixture.stop().await;
 }
 

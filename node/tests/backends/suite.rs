@@ -12,7 +12,7 @@ use std::{
 
 use node::{
     containers::backend::{
-        Backend, CONNECT_RETRY, CollectedLogs, Container, ContainerSpec, LogRequest, Loss, has_ended,
+        Backend, CONNECT_RETRY, CollectedLogs, Connection, Container, ContainerSpec, LogRequest, Loss, has_ended,
     },
     runtime::{
         AnswerLimits, CallOutcome, Endpoint, InitVerdict, Observed, ProxyConnection, RunVerdict, classify_init,
@@ -143,7 +143,11 @@ impl Running {
     }
 
     pub async fn init_value(&mut self, value: Value, timeout: Duration) -> InitVerdict {
-        let body = json!({ "value": value }).to_string();
+        self.init_body(&json!({ "value": value }), timeout).await
+    }
+
+    pub async fn init_body(&mut self, body: &Value, timeout: Duration) -> InitVerdict {
+        let body = body.to_string();
         let outcome = self.call(Endpoint::Init, body.as_bytes(), timeout, AnswerLimits::default()).await;
         let loss = self.loss(Endpoint::Init, &outcome).await;
         classify_init(&outcome, timeout, loss)
@@ -158,6 +162,12 @@ impl Running {
 
     /// Calls the proxy as the invoker does, with the logs flowing.
     pub async fn call(&mut self, to: Endpoint, body: &[u8], timeout: Duration, limits: AnswerLimits) -> CallOutcome {
+        // An idle TCP connection expires, and the invoker then reconnects.
+        if !self.proxy.is_usable()
+            && let Ok(connection @ Connection::Tcp(_)) = self.container.connect().await
+        {
+            self.proxy = ProxyConnection::new(connection).expect("a non-blocking socket");
+        }
         tokio::select! {
             never = self.container.drain_logs() => match never {},
             outcome = self.proxy.call(to, body, timeout, limits) => outcome,

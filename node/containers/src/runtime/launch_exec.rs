@@ -12,17 +12,17 @@
 //! `actionproxy.py`.
 
 mod action_loop;
+mod executable;
 mod first_request;
+mod last_line;
 mod poll;
 mod server;
 mod skeleton;
 
 use std::{
     collections::BTreeMap,
-    fs::{self, OpenOptions},
     io::{self, Write},
-    os::unix::fs::{OpenOptionsExt, PermissionsExt},
-    path::Path,
+    path::PathBuf,
     process::ExitCode,
 };
 
@@ -31,17 +31,18 @@ use protocol::messages::{CANNOT_START, COMMAND_EXITED};
 use serde::Deserialize;
 use serde_json::{Value, value::RawValue};
 
-use self::{action_loop::ActionLoop, server::Server, skeleton::Skeleton};
-use super::archive::{self, Format, Limits};
+use self::{
+    action_loop::ActionLoop,
+    executable::{Code, EXECUTABLE},
+    server::Server,
+    skeleton::Skeleton,
+};
 use crate::logs::SENTINEL;
 
 const NO_BINARY: &str = "The action failed to generate or locate a binary. See logs for details.";
 const NO_CODE: &str = "Missing main/no code to execute.";
 const TWICE: &str = "Cannot initialize the action more than once.";
 const NO_DICTIONARY: &str = "The action did not return a dictionary or array.";
-
-/// Name of the executable in the working directory.
-const EXECUTABLE: &str = "exec";
 
 /// What `openwhisk/dockerskeleton` runs when it gets no code.
 const STUB: &str = "#!/bin/sh
@@ -94,6 +95,13 @@ enum Protocol {
 struct InitBody {
     #[serde(default)]
     value: InitValue,
+    prepared: Option<Prepared>,
+}
+
+/// Sent instead of code when the node has unpacked the archive.
+#[derive(Deserialize)]
+struct Prepared {
+    directory: PathBuf,
 }
 
 #[derive(Deserialize, Default)]
@@ -120,27 +128,31 @@ impl Launcher {
             eprintln!("{TWICE}");
             return Err(error(403, TWICE));
         }
-        let InitBody { value } = serde_json::from_slice(body)
+        let InitBody { value, prepared } = serde_json::from_slice(body)
             .map_err(|cause| error(400, &format!("Error unmarshaling request: {cause}")))?;
-        let mut code = if value.binary {
-            STANDARD.decode(&value.code).map_err(|cause| error(400, &format!("cannot decode the request: {cause}")))?
-        } else {
-            value.code.into_bytes()
+        let code = match (prepared, &self.protocol) {
+            (Some(prepared), _) => Code::Prepared(prepared.directory),
+            (None, Protocol::Loop(_)) if value.code.is_empty() => return Err(error(403, NO_CODE)),
+            (None, Protocol::Skeleton(_)) if value.code.is_empty() => Code::Inline(STUB.into()),
+            (None, _) if value.binary => Code::Inline(
+                STANDARD
+                    .decode(value.code)
+                    .map_err(|cause| error(400, &format!("cannot decode the request: {cause}")))?,
+            ),
+            (None, _) => Code::Inline(value.code.into_bytes()),
         };
-        if code.is_empty() {
-            match self.protocol {
-                Protocol::Loop(_) => return Err(error(403, NO_CODE)),
-                Protocol::Skeleton(_) => code = STUB.as_bytes().to_vec(),
-            }
-        }
+        let directory = executable::install(code).map_err(|reason| failed_init(&reason, NO_BINARY))?;
         let variables = value.env.into_iter().map(|(name, value)| (name, as_variable(value)));
-        install_executable(code).map_err(|reason| failed_init(&reason, NO_BINARY))?;
         match &mut self.protocol {
             Protocol::Loop(action) => {
-                let started = ActionLoop::start(EXECUTABLE, variables);
+                let image = executable::execution_environment().map(|name| ("__OW_EXECUTION_ENV".to_owned(), name));
+                let started = ActionLoop::start(EXECUTABLE, image.into_iter().chain(variables));
                 *action = Some(started.map_err(|reason| failed_init(&reason, CANNOT_START))?);
             }
-            Protocol::Skeleton(skeleton) => skeleton.set_variables(variables),
+            Protocol::Skeleton(skeleton) => {
+                let directory = ("PWD".to_owned(), directory.to_string_lossy().into_owned());
+                skeleton.set_variables(std::iter::once(directory).chain(variables));
+            }
         }
         self.initialized = true;
         Ok((200, b"{\"ok\":true}\n".to_vec()))
@@ -180,25 +192,6 @@ fn checked_line(line: Vec<u8>) -> Answer {
         Ok(b'{' | b'[' | b'n') => (200, line),
         _ => error(502, NO_DICTIONARY),
     }
-}
-
-/// Makes `code` the executable of the working directory.
-fn install_executable(code: Vec<u8>) -> Result<(), String> {
-    let folder = Path::new(".");
-    if let Some(format) = Format::of(&code) {
-        archive::unpack(format, io::Cursor::new(code), folder, Limits::default()).map_err(|error| error.to_string())?;
-    } else if code.starts_with(b"\x7fELF") || code.starts_with(b"#!") {
-        let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o755).open(EXECUTABLE);
-        file.and_then(|mut file| file.write_all(&code)).map_err(|error| format!("cannot write the action: {error}"))?;
-    } else {
-        return Err(
-            "the code is neither an executable nor an archive that holds `exec`, and cannot be compiled here".into()
-        );
-    }
-    let executable = fs::metadata(EXECUTABLE).map_err(|_| "the archive holds no `exec`".to_owned())?;
-    let mode = executable.permissions().mode() | 0o500;
-    fs::set_permissions(EXECUTABLE, fs::Permissions::from_mode(mode))
-        .map_err(|error| format!("cannot make `exec` executable: {error}"))
 }
 
 /// `reason` goes to the logs, `text` into the answer.

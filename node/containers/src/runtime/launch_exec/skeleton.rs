@@ -1,16 +1,21 @@
 //! A process per activation: arguments in, the last line of its output is the answer.
 
 use std::{
-    io::{self, Read, Write},
+    io::{self, Write},
     process::{Command, Stdio},
+    time::{Duration, Instant},
 };
 
 use serde_json::{Value, value::RawValue};
+use whisp_base::clock;
 
-use super::{Answer, EXECUTABLE, NO_DICTIONARY, error};
+use super::{Answer, EXECUTABLE, NO_DICTIONARY, error, last_line};
 
-/// Linux allows an argument of so many bytes, its end included (`MAX_ARG_STRLEN`).
+/// Longest command-line argument that Linux accepts, in bytes (`MAX_ARG_STRLEN` less the terminator).
 const MAX_ARGUMENT: usize = 131_071;
+
+/// How long before the activation's deadline a withheld line is logged.
+const DEADLINE_MARGIN: Duration = Duration::from_millis(50);
 
 #[derive(Default)]
 pub(super) struct Skeleton {
@@ -36,16 +41,10 @@ impl Skeleton {
                 serde_json::from_str::<Value>(value.get()).map_or_else(|_| value.get().to_owned(), super::as_variable);
             (format!("__OW_{}", key.to_uppercase()), text)
         });
-        match self.execute(argument, context) {
-            Ok(last_line) => match serde_json::from_slice::<&RawValue>(&last_line) {
-                Ok(value) if value.get().starts_with(['{', '[']) => (200, last_line),
-                _ => {
-                    // A last line that is not a result goes to the logs.
-                    let _ = io::stdout().write_all(&last_line);
-                    let _ = io::stdout().write_all(b"\n");
-                    error(502, NO_DICTIONARY)
-                }
-            },
+        let flush_at = request.get("deadline").and_then(|deadline| shortly_before(deadline));
+        match self.execute(argument, context, flush_at) {
+            Ok(Some(result)) => (200, result),
+            Ok(None) => error(502, NO_DICTIONARY),
             Err(reason) => {
                 println!("{reason}");
                 error(502, NO_DICTIONARY)
@@ -53,9 +52,13 @@ impl Skeleton {
         }
     }
 
-    /// Runs the executable and returns the last line of its stdout without the newline. Forwards earlier lines to the
-    /// logs.
-    fn execute(&self, argument: &str, context: impl Iterator<Item = (String, String)>) -> io::Result<Vec<u8>> {
+    /// Runs the executable and returns its result, if the last line of its stdout is one. Logs all other output.
+    fn execute(
+        &self,
+        argument: &str,
+        context: impl Iterator<Item = (String, String)>,
+        flush_at: Option<Instant>,
+    ) -> io::Result<Option<Vec<u8>>> {
         let mut command = Command::new(format!("./{EXECUTABLE}"));
         if argument.len() <= MAX_ARGUMENT {
             command.arg(argument);
@@ -64,76 +67,22 @@ impl Skeleton {
         let mut child = command.spawn()?;
         let input = child.stdin.take().ok_or_else(|| io::Error::other("no stdin"))?;
         let output = child.stdout.take().ok_or_else(|| io::Error::other("no stdout"))?;
-        let last_line = std::thread::scope(|scope| {
+        let result = std::thread::scope(|scope| {
             scope.spawn(move || {
                 let mut input = input;
                 // Executables that take their argument from the command line do not read it.
                 let _ = input.write_all(argument.as_bytes());
             });
-            forward_all_but_last_line(output, &mut io::stdout().lock())
+            last_line::read_result(output, &mut io::stdout().lock(), flush_at)
         });
         child.wait()?;
-        last_line
+        result
     }
 }
 
-/// Copies complete lines from `output` to `to` until nothing is left but the last one, which it returns.
-fn forward_all_but_last_line(mut output: impl Read, to: &mut impl Write) -> io::Result<Vec<u8>> {
-    let mut held = Vec::new();
-    let mut buffer = vec![0; 64 << 10];
-    loop {
-        let read = match output.read(&mut buffer) {
-            Ok(0) => break,
-            Ok(read) => read,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            Err(error) => return Err(error),
-        };
-        let looked = held.len().saturating_sub(1);
-        held.extend_from_slice(&buffer[..read]);
-        // The line end at the very end may be that of the last line.
-        let end = held.len() - 1;
-        if let Some(last) = memchr::memrchr(b'\n', &held[looked..end]) {
-            to.write_all(&held[..=looked + last])?;
-            held.drain(..=looked + last);
-        }
-    }
-    if held.ends_with(b"\n") {
-        held.pop();
-    }
-    Ok(held)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Gives out its pieces one by one.
-    struct Pieces<'a>(std::slice::Iter<'a, &'a [u8]>);
-
-    impl Read for Pieces<'_> {
-        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-            let Some(piece) = self.0.next() else { return Ok(0) };
-            buffer[..piece.len()].copy_from_slice(piece);
-            Ok(piece.len())
-        }
-    }
-
-    #[test]
-    fn the_last_line_is_held_back_whatever_the_pieces() {
-        type Case = (&'static [&'static [u8]], &'static [u8], &'static [u8]);
-        let cases: [Case; 7] = [
-            (&[b"a\nb\n{}\n"], b"a\nb\n", b"{}"),
-            (&[b"a\nb\n{}"], b"a\nb\n", b"{}"),
-            (&[b"a\n", b"{}\n"], b"a\n", b"{}"),
-            (&[b"a", b"\n", b"{", b"}", b"\n"], b"a\n", b"{}"),
-            (&[b"{}"], b"", b"{}"),
-            (&[b"a\n\n"], b"a\n", b""),
-            (&[], b"", b""),
-        ];
-        for (pieces, before, last) in cases {
-            let mut to = Vec::new();
-            let held = forward_all_but_last_line(Pieces(pieces.iter()), &mut to).unwrap();
-            assert_eq!((to.as_slice(), held.as_slice()), (before, last), "{pieces:?}");
-        }
-    }
+/// The instant [`DEADLINE_MARGIN`] before `deadline`, a string of milliseconds since the epoch, unless that has passed.
+fn shortly_before(deadline: &RawValue) -> Option<Instant> {
+    let deadline_ms: u64 = deadline.get().trim_matches('"').parse().ok()?;
+    let remaining = Duration::from_millis(deadline_ms.checked_sub(clock::unix_ms())?);
+    Instant::now().checked_add(remaining.checked_sub(DEADLINE_MARGIN)?)
 }
