@@ -33,10 +33,11 @@ pub struct CollectedLogs {
     pub unreliable: bool,
 }
 
-/// Written by the runtime as a line of its own on both streams after each activation.
+/// Written by the runtime, with a newline, on both streams after each activation. It shares a line with output that
+/// did not end in a newline.
 pub const SENTINEL: &str = "XXX_THE_END_OF_A_WHISK_ACTIVATION_XXX";
 
-/// Longest message; longer ones are split.
+/// Size at which a line is split into several messages, in bytes.
 const MAX_MESSAGE: usize = 16 << 10;
 
 /// Quiet period after which collection stops waiting for a missing sentinel.
@@ -72,8 +73,10 @@ pub struct LogBuffer {
     kept: u64,
     /// The capacity was exceeded, so all further lines are dropped.
     overflowed: bool,
-    /// The unfinished line of each stream, shorter than [`MAX_MESSAGE`].
+    /// The end of each stream that is not in `lines` yet, shorter than [`MAX_MESSAGE`].
     partial: [Vec<u8>; 2],
+    /// The stream's last message did not end its line.
+    mid_line: [bool; 2],
     sentinels: [bool; 2],
 }
 
@@ -93,6 +96,7 @@ impl LogBuffer {
             kept: 0,
             overflowed: false,
             partial: [Vec::new(), Vec::new()],
+            mid_line: [false; 2],
             sentinels: [false; 2],
         }
     }
@@ -120,8 +124,7 @@ impl LogBuffer {
                     partial.extend_from_slice(&rest[..take]);
                     rest = &rest[take..];
                     if partial.len() == MAX_MESSAGE {
-                        // A sentinel that follows output without a line end is not cut in two.
-                        let split = MAX_MESSAGE - begun_sentinel(&partial);
+                        let split = split_point(&partial);
                         self.message(stream, &partial[..split], false, &mut stamp);
                         partial.drain(..split);
                     }
@@ -131,14 +134,28 @@ impl LogBuffer {
         self.partial[stream as usize] = partial;
     }
 
-    /// Appends a complete or partial line that a log driver has already split and timestamped.
+    /// Appends a complete or partial line that a log driver has already split and timestamped. A character or sentinel
+    /// that the driver cut in two moves to the next entry.
     pub fn push_entry(&mut self, stream: Stream, time: &str, message: &[u8]) {
-        let (message, ended) = match message.strip_suffix(b"\n") {
-            Some(line) => (line, true),
-            None => (message, false),
-        };
         let mut stamp = Stamp { now: UNIX_EPOCH, text: Some(time.to_owned()) };
-        self.message(stream, message, ended, &mut stamp);
+        let mut joined = std::mem::take(&mut self.partial[stream as usize]);
+        joined.extend_from_slice(message);
+        if let Some(line) = joined.strip_suffix(b"\n") {
+            self.message(stream, line, true, &mut stamp);
+            joined.clear();
+        } else {
+            // A short entry may end its line: the log stream of Docker 20.10 omits the newline after a split line.
+            let is_full = message.len() >= MAX_MESSAGE;
+            let split = if is_full { split_point(&joined) } else { joined.len() - incomplete_character(&joined) };
+            self.message(stream, &joined[..split], false, &mut stamp);
+            joined.drain(..split);
+        }
+        self.partial[stream as usize] = joined;
+    }
+
+    /// Whether one of the last 100 uncollected lines contains `text`.
+    pub(crate) fn recently_logged(&self, text: &str) -> bool {
+        self.lines.iter().rev().take(100).any(|line| line.text.contains(text))
     }
 
     /// True once both streams have had their sentinel since the last collection.
@@ -151,7 +168,8 @@ impl LogBuffer {
     /// `missing`: the sentinels were expected but did not arrive.
     pub fn collect(&mut self, request: LogRequest, missing: bool, now: SystemTime) -> CollectedLogs {
         let mut stamp = Stamp { now, text: None };
-        if !self.is_complete() {
+        // Output after the sentinels belongs to the next activation, but after a developer error there is none.
+        if !self.is_complete() || request.developer_error {
             for stream in [Stream::Stdout, Stream::Stderr] {
                 let rest = std::mem::take(&mut self.partial[stream as usize]);
                 if !rest.is_empty() {
@@ -163,6 +181,7 @@ impl LogBuffer {
         let overflowed = std::mem::take(&mut self.overflowed);
         self.kept = 0;
         self.sentinels = [false; 2];
+        self.mid_line = [false; 2];
         let limit = request.limit.bytes();
         if limit == 0 {
             return CollectedLogs::default();
@@ -191,11 +210,25 @@ impl LogBuffer {
         CollectedLogs { lines: collected, unreliable: truncated || missing }
     }
 
-    fn message(&mut self, stream: Stream, message: &[u8], ended: bool, stamp: &mut Stamp) {
-        if memmem::find(message, SENTINEL.as_bytes()).is_some() {
+    /// Records a sentinel in `message` and keeps the text around it.
+    fn message(&mut self, stream: Stream, mut message: &[u8], ended: bool, stamp: &mut Stamp) {
+        let mut is_remainder = std::mem::replace(&mut self.mid_line[stream as usize], !ended);
+        while let Some(start) = memmem::find(message, SENTINEL.as_bytes()) {
             self.sentinels[stream as usize] = true;
-            return;
+            if start > 0 {
+                self.keep(stream, &message[..start], true, stamp);
+            }
+            message = &message[start + SENTINEL.len()..];
+            is_remainder = true;
         }
+        // The newline after a sentinel or after a full message is not an empty line.
+        let is_only_line_ending = is_remainder && matches!(message, b"" | b"\r");
+        if !is_only_line_ending {
+            self.keep(stream, message, ended, stamp);
+        }
+    }
+
+    fn keep(&mut self, stream: Stream, message: &[u8], ended: bool, stamp: &mut Stamp) {
         if self.overflowed {
             return;
         }
@@ -215,10 +248,17 @@ fn format_line(stream: Stream, message: &str, stamp: &str) -> String {
     format!("{stamp:<30} {}: {message}", stream.name())
 }
 
-/// Bytes at the end of `message` that could be the beginning of a sentinel.
-fn begun_sentinel(message: &[u8]) -> usize {
-    let longest = message.len().min(SENTINEL.len() - 1);
-    (1..=longest).rev().find(|&length| message.ends_with(&SENTINEL.as_bytes()[..length])).unwrap_or(0)
+/// Where to split a full message so that neither a character nor a sentinel is separated from its remainder.
+fn split_point(message: &[u8]) -> usize {
+    let sentinel = (1..=SENTINEL.len()).rev().find(|&length| message.ends_with(&SENTINEL.as_bytes()[..length]));
+    message.len() - sentinel.unwrap_or_else(|| incomplete_character(message))
+}
+
+/// Bytes at the end of `message` that start a UTF-8 sequence without finishing it.
+fn incomplete_character(message: &[u8]) -> usize {
+    let is_incomplete =
+        |tail| str::from_utf8(tail).is_err_and(|error| error.valid_up_to() == 0 && error.error_len().is_none());
+    (1..=message.len().min(3)).find(|length| is_incomplete(&message[message.len() - length..])).unwrap_or(0)
 }
 
 /// Length of `{"log":"message\n","stream":"stdout","time":"…"}`, and one more.

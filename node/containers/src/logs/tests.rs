@@ -45,27 +45,77 @@ fn lines_are_formatted_in_the_order_of_arrival() {
 }
 
 #[test]
-fn output_glued_to_a_sentinel_is_lost_with_it() {
+fn output_on_the_line_of_a_sentinel_is_kept() {
     let mut buffer = buffer();
-    buffer.push(Stream::Stdout, format!("kept\nlost{SENTINEL}\n").as_bytes(), now());
-    buffer.push(Stream::Stderr, format!("{SENTINEL}\n").as_bytes(), now());
+    buffer.push(Stream::Stdout, format!("first\nunfinished{SENTINEL}\n").as_bytes(), now());
+    buffer.push(Stream::Stderr, format!("{SENTINEL}\r\n").as_bytes(), now());
     assert!(buffer.is_complete());
-    assert_eq!(texts(&buffer.collect(request(1000), false, now())), ["stdout: kept"]);
+    assert_eq!(texts(&buffer.collect(request(1000), false, now())), ["stdout: first", "stdout: unfinished"]);
+}
+
+/// Delivers a line to stdout in each way that a back end can, and returns the messages that each way yields.
+fn messages_by_transport(line: &str) -> [Vec<String>; 3] {
+    let from_pipe = |buffer: &mut LogBuffer| {
+        format!("{line}\n").as_bytes().chunks(1024).for_each(|chunk| buffer.push(Stream::Stdout, chunk, now()));
+    };
+    let from_driver = |buffer: &mut LogBuffer, line_ending: &[u8]| {
+        let full = line.as_bytes().chunks_exact(MAX_MESSAGE);
+        let last = [full.remainder(), line_ending].concat();
+        full.chain([last.as_slice()]).for_each(|entry| buffer.push_entry(Stream::Stdout, NOW, entry));
+    };
+    let mut buffers = [buffer(), buffer(), buffer()];
+    from_pipe(&mut buffers[0]);
+    from_driver(&mut buffers[1], b"\n");
+    from_driver(&mut buffers[2], b"");
+    buffers.map(|mut buffer| {
+        assert_eq!(buffer.sentinels[0], line.ends_with(SENTINEL));
+        assert!(buffer.partial[0].is_empty());
+        let logs = buffer.collect(request(1 << 20), false, now());
+        texts(&logs).iter().map(|text| text["stdout: ".len()..].to_owned()).collect()
+    })
 }
 
 #[test]
 fn a_sentinel_is_found_wherever_long_output_is_split() {
     for length in MAX_MESSAGE - 40..MAX_MESSAGE + 4 {
-        let mut buffer = buffer();
-        let line = format!("{}{SENTINEL}\n", "y".repeat(length));
-        for piece in line.as_bytes().chunks(1000) {
-            buffer.push(Stream::Stdout, piece, now());
+        for filler in ["y", "X"] {
+            let output = filler.repeat(length);
+            for messages in messages_by_transport(&format!("{output}{SENTINEL}")) {
+                assert!(messages.concat() == output && !messages.contains(&String::new()), "{length} times {filler}");
+            }
         }
-        buffer.push(Stream::Stderr, format!("{SENTINEL}\n").as_bytes(), now());
-        assert!(buffer.is_complete(), "{length}");
-        let logs = buffer.collect(request(1 << 20), false, now());
-        assert!(logs.lines.iter().all(|line| !line.contains("XXX")), "{length}");
     }
+}
+
+#[test]
+fn long_lines_are_split_between_characters() {
+    for character in ["é", "€", "𝄞"] {
+        for offset in 0..4 {
+            let line = "a".repeat(offset) + &character.repeat(40_000 / character.len());
+            for messages in messages_by_transport(&line) {
+                assert!(messages.len() == 3 && messages.concat() == line, "{character} after {offset} bytes");
+            }
+        }
+    }
+}
+
+#[test]
+fn invalid_utf8_is_replaced_and_not_withheld() {
+    let mut buffer = buffer();
+    buffer.push(Stream::Stdout, b"a\xffb\xe2\x82\n", now());
+    buffer.push_entry(Stream::Stderr, NOW, b"c\x82");
+    end(&mut buffer);
+    let logs = buffer.collect(request(1000), false, now());
+    assert_eq!(texts(&logs), ["stdout: a\u{fffd}b\u{fffd}", "stderr: c\u{fffd}"]);
+}
+
+#[test]
+fn output_after_the_sentinels_of_a_failed_activation_is_kept() {
+    let mut buffer = buffer();
+    end(&mut buffer);
+    buffer.push(Stream::Stderr, b"fatal", now());
+    let logs = buffer.collect(LogRequest { developer_error: true, ..request(1000) }, false, now());
+    assert_eq!(texts(&logs)[0], "stderr: fatal");
 }
 
 #[test]
@@ -79,7 +129,7 @@ fn long_lines_are_split_at_16_kib() {
     end(&mut buffer);
     let logs = buffer.collect(request(1 << 20), false, now());
     let lengths: Vec<_> = texts(&logs).iter().map(|text| text.len() - "stdout: ".len()).collect();
-    assert_eq!(lengths, [MAX_MESSAGE, MAX_MESSAGE, 5, MAX_MESSAGE, 0, 4]);
+    assert_eq!(lengths, [MAX_MESSAGE, MAX_MESSAGE, 5, MAX_MESSAGE, 4]);
 }
 
 #[test]
@@ -196,7 +246,7 @@ fn what_a_driver_has_split_and_stamped_keeps_its_times() {
     buffer.push_entry(Stream::Stderr, time, b"oops\r\n");
     buffer.push_entry(Stream::Stdout, NOW, &[b'x'; MAX_MESSAGE]);
     buffer.push_entry(Stream::Stdout, NOW, b"rest\n");
-    buffer.push_entry(Stream::Stdout, NOW, format!("lost {SENTINEL}\n").as_bytes());
+    buffer.push_entry(Stream::Stdout, NOW, format!("last{SENTINEL}\n").as_bytes());
     assert!(!buffer.is_complete());
     buffer.push_entry(Stream::Stderr, NOW, format!("{SENTINEL}\n").as_bytes());
     assert!(buffer.is_complete());
@@ -204,7 +254,12 @@ fn what_a_driver_has_split_and_stamped_keeps_its_times() {
     let long = "x".repeat(MAX_MESSAGE);
     assert_eq!(
         logs.lines,
-        [format!("{time} stderr: oops"), format!("{NOW} stdout: {long}"), format!("{NOW} stdout: rest")]
+        [
+            format!("{time} stderr: oops"),
+            format!("{NOW} stdout: {long}"),
+            format!("{NOW} stdout: rest"),
+            format!("{NOW} stdout: last")
+        ]
     );
     assert!(!logs.unreliable);
 }

@@ -1,12 +1,15 @@
 //! Collects each activation's logs from the Docker engine, continuing where the previous activation ended.
 //!
-//! The `json-file` driver splits, timestamps and orders lines. Its file is read directly if accessible. Otherwise one
-//! API log stream is followed for the container's lifetime, which costs the engine far more. Either way no line is
-//! duplicated or lost between activations.
+//! The log driver splits, timestamps and orders lines. The file of the `local` driver is read directly if accessible.
+//! Otherwise one API log stream is followed for the container's lifetime, which costs the engine far more. Either way no
+//! line is duplicated or lost between activations.
 
 use std::{convert::Infallible, path::PathBuf, pin::pin, time::Duration};
 
-use bollard::{container::LogOutput, query_parameters::LogsOptionsBuilder};
+use bollard::{
+    container::LogOutput,
+    query_parameters::{KillContainerOptions, LogsOptionsBuilder},
+};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use protocol::ByteSize;
@@ -36,6 +39,9 @@ const QUIET_PERIOD: (Duration, Duration) = (Duration::from_millis(5), Duration::
 
 /// Capacity of the log stream channel, in entries of at most 16 KiB.
 const STREAM_CAPACITY: usize = 64;
+
+/// Entries that are requested again after a log stream has ended.
+const FINAL_TAIL: usize = 1000;
 
 /// Initial and maximum interval for polling the log file. Starts short because a write is likely imminent.
 const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(64));
@@ -78,13 +84,13 @@ pub(super) enum End {
 #[derive(Debug)]
 struct Broken;
 
-/// What the driver writes as one line of its file: a line of output, or 16 KiB of a longer one.
+/// One record of the log driver: a line of output, or 16 KiB of a longer one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Entry {
     pub stream: Stream,
-    /// As the engine writes it: at most 30 characters.
+    /// RFC 3339, at most 30 characters.
     pub time: String,
-    /// With its line end, if it has one.
+    /// Includes the newline if the entry ends a line.
     pub message: Bytes,
 }
 
@@ -123,7 +129,7 @@ impl Logs {
         }
         let longest = longest_wait(request.limit);
         self.has_exited |= end == End::OfContainer;
-        let complete = match end {
+        let mut complete = match end {
             End::Sentinels => self.read_to_sentinels(longest).await,
             // The log is certain to end, so a quiet period only means that the engine is slow.
             End::OfContainer => time::timeout(longest, self.read_to_end()).await.is_ok_and(|whole| whole),
@@ -132,7 +138,7 @@ impl Logs {
                 // File contents are readable at once; streamed entries may still be in flight.
                 let newest = match self.entries() {
                     Entries::File(_) => Ok(None),
-                    Entries::Stream(_) => self.newest().await,
+                    Entries::Stream(_) => self.tail(1).await.map(|mut newest| newest.pop()),
                 };
                 match newest {
                     Ok(newest) => time::timeout(longest, self.read_to(newest, settled)).await.is_ok_and(|whole| whole),
@@ -140,7 +146,28 @@ impl Logs {
                 }
             }
         };
-        self.buffer.collect(request, !complete, clock::now())
+        // The engine withholds a line without a newline until the container exits.
+        let was_interrupted = end == End::Now && request.developer_error && !self.buffer.is_complete();
+        let must_exit = was_interrupted && request.limit.bytes() > 0;
+        if must_exit && self.kill().await {
+            self.has_exited = true;
+            complete &= time::timeout(longest, self.read_to_end()).await.is_ok_and(|whole| whole);
+        }
+        let mut logs = self.buffer.collect(request, !complete, clock::now());
+        logs.unreliable |= must_exit;
+        logs
+    }
+
+    /// Kills the container and waits for its exit. Returns false if that failed, for example because it has exited.
+    async fn kill(&self) -> bool {
+        let container = self.container.clone();
+        let killed = self.engine.call(Call::Remove, |docker| async move {
+            docker.kill_container(&container, None::<KillContainerOptions>).await
+        });
+        let killed = killed.await.inspect_err(|error| {
+            tracing::debug!(target: LOG_TARGET, container = self.container, %error, "failed to kill container");
+        });
+        killed.is_ok()
     }
 
     /// Reads until both sentinels arrive. Gives up after a quiet period, since they may never come.
@@ -159,7 +186,15 @@ impl Logs {
             let Ok(entry) = next else { return false };
             self.take(entry);
         }
-        true
+        if matches!(self.entries, Some(Entries::File(_))) {
+            return true;
+        }
+        // The engine may end a followed stream before it has sent what the container wrote last.
+        let Ok(tail) = self.tail(FINAL_TAIL).await else { return false };
+        let seen = tail.iter().rposition(|entry| self.last.as_ref() == Some(entry)).map_or(0, |last| last + 1);
+        let has_gap = seen == 0 && tail.len() == FINAL_TAIL;
+        tail.into_iter().skip(seen).for_each(|entry| self.take(entry));
+        !has_gap
     }
 
     /// Reads through `newest`, then until the log has been quiet for `settled`.
@@ -175,17 +210,18 @@ impl Logs {
         true
     }
 
-    /// The newest entry that there is.
-    async fn newest(&self) -> Result<Option<Entry>, EngineError> {
+    /// The last `count` entries.
+    async fn tail(&self, count: usize) -> Result<Vec<Entry>, EngineError> {
         let container = self.container.clone();
-        let options = LogsOptionsBuilder::new().stdout(true).stderr(true).timestamps(true).tail("1").build();
+        let options =
+            LogsOptionsBuilder::new().stdout(true).stderr(true).timestamps(true).tail(&count.to_string()).build();
         let read = self.engine.call(Call::Logs, |docker| async move {
-            let mut newest = None;
+            let mut tail = Vec::new();
             let mut entries = pin!(docker.logs(&container, Some(options)));
             while let Some(entry) = entries.next().await {
-                newest = Entry::parse(entry?);
+                tail.extend(Entry::parse(entry?));
             }
-            Ok(newest)
+            Ok(tail)
         });
         read.await
     }

@@ -115,6 +115,12 @@ impl Output {
         self.logs.push(stream, format!("{line}\n").as_bytes(), clock::now());
     }
 
+    /// Whether one of the last uncollected lines contains `text`.
+    pub fn recently_logged(&mut self, text: &str) -> bool {
+        self.read_available();
+        self.logs.recently_logged(text)
+    }
+
     fn ended(&self) -> bool {
         self.stdout.ended && self.stderr.ended
     }
