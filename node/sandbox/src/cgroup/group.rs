@@ -1,0 +1,127 @@
+//! The cgroups of one sandbox.
+
+use std::{
+    fs, io,
+    os::fd::OwnedFd,
+    path::PathBuf,
+    time::{Duration, Instant},
+};
+
+use super::{
+    Controller, Version,
+    cleanup::{kill_members, remove_folder},
+    write_if_exists,
+};
+
+/// Paths of one sandbox's cgroups. Dropping this does not remove them.
+#[derive(Debug, Clone)]
+pub(crate) struct Cgroup {
+    pub(super) memory: Option<Controller>,
+    pub(super) cpu: Option<Controller>,
+    pub(super) freezer: Option<Controller>,
+    pub(super) folders: Vec<PathBuf>,
+}
+
+impl Cgroup {
+    /// Moves process `pid` (and what it will fork) into the groups.
+    pub(crate) fn add(&self, pid: i32) -> io::Result<()> {
+        self.folders.iter().try_for_each(|folder| fs::write(folder.join("cgroup.procs"), pid.to_string()))
+    }
+
+    /// Opens the `cgroup.procs` files. A process joins by writing `0` to each.
+    pub(crate) fn procs_files(&self) -> io::Result<Vec<OwnedFd>> {
+        let open = |folder: &PathBuf| Ok(fs::OpenOptions::new().write(true).open(folder.join("cgroup.procs"))?.into());
+        self.folders.iter().map(open).collect()
+    }
+
+    /// Sets the memory limit, which includes tmpfs files, and the CPU weight. Swap cannot be used to exceed the
+    /// limit.
+    pub(crate) fn limit(&self, bytes: u64, cpu_shares: Option<u32>) -> io::Result<()> {
+        if let Some(Controller { version, folder }) = &self.memory {
+            match version {
+                Version::V1 => {
+                    fs::write(folder.join("memory.limit_in_bytes"), bytes.to_string())?;
+                    write_if_exists(&folder.join("memory.memsw.limit_in_bytes"), &bytes.to_string())?;
+                }
+                Version::V2 => {
+                    fs::write(folder.join("memory.max"), bytes.to_string())?;
+                    write_if_exists(&folder.join("memory.swap.max"), "0")?;
+                    write_if_exists(&folder.join("memory.oom.group"), "1")?;
+                }
+            }
+        }
+        if let (Some(cpu), Some(shares)) = (&self.cpu, cpu_shares) {
+            cpu.set_weight(shares)?;
+        }
+        Ok(())
+    }
+
+    /// Whether the OOM killer has killed a process in this cgroup.
+    pub(crate) fn killed_for_memory(&self) -> bool {
+        let Some(Controller { version, folder }) = &self.memory else { return false };
+        let file = match version {
+            Version::V1 => "memory.oom_control",
+            Version::V2 => "memory.events",
+        };
+        let text = fs::read_to_string(folder.join(file)).unwrap_or_default();
+        text.lines().filter_map(|line| line.strip_prefix("oom_kill ")).any(|count| count.trim() != "0")
+    }
+
+    pub(crate) fn can_freeze(&self) -> bool {
+        self.freezer.is_some()
+    }
+
+    /// Freezes or thaws all processes; returns when it is done.
+    pub(crate) fn freeze(&self, frozen: bool) -> io::Result<()> {
+        let Some(Controller { version, folder }) = &self.freezer else { return Err(io::ErrorKind::Unsupported.into()) };
+        let deadline = Instant::now() + Duration::from_secs(2);
+        let v1 = (folder.join("freezer.state"), if frozen { "FROZEN" } else { "THAWED" });
+        let v2 = (folder.join("cgroup.freeze"), if frozen { "1" } else { "0" });
+        let (file, word) = if *version == Version::V1 { v1 } else { v2 };
+        fs::write(&file, word)?;
+        loop {
+            let done = match version {
+                Version::V1 => fs::read_to_string(&file)?.trim() == word,
+                Version::V2 => fs::read_to_string(folder.join("cgroup.events"))?
+                    .lines()
+                    .any(|line| line == format!("frozen {word}")),
+            };
+            if done {
+                return Ok(());
+            }
+            if Instant::now() > deadline {
+                return Err(io::ErrorKind::TimedOut.into());
+            }
+            if *version == Version::V1 {
+                // A concurrent fork can leave the freeze incomplete, so repeat the request.
+                fs::write(&file, word)?;
+            }
+            std::thread::sleep(Duration::from_micros(200));
+        }
+    }
+
+    /// Requests a thaw without waiting for it to complete.
+    pub(crate) fn thaw_soon(&self) {
+        let (file, word) = match &self.freezer {
+            Some(Controller { version: Version::V1, folder }) => (folder.join("freezer.state"), "THAWED"),
+            Some(Controller { version: Version::V2, folder }) => (folder.join("cgroup.freeze"), "0"),
+            None => return,
+        };
+        // A failure surfaces in the removal that follows.
+        let _ = fs::write(file, word);
+    }
+
+    /// Kills all remaining processes. Used for containers that have no init process.
+    pub(crate) fn kill(&self) {
+        if let Some(folder) = self.folders.first() {
+            kill_members(folder, self.freezer.as_ref());
+        }
+    }
+
+    /// Removes the groups, whose processes are dead or dying.
+    pub(crate) fn remove(&self) {
+        for folder in &self.folders {
+            remove_folder(folder, Duration::from_secs(2));
+        }
+    }
+}
