@@ -131,7 +131,7 @@ fn decode(
     overwrite: Result<bool, ApiError>,
 ) -> Result<PutAction, ApiError> {
     let members = Members::parse(body.text()?)?;
-    let content = ActionContent::from_json(&members, entities.kinds())?;
+    let content = ActionContent::from_json(&members, &*entities.cluster_kinds())?;
     let measured = [
         ("exec", content.exec.as_ref().map(|exec| exec.size()), sizes.exec),
         ("parameters", content.parameters.as_ref().map(|parameters| parameters.size()), sizes.parameters),

@@ -1,4 +1,4 @@
-//! Request bodies: content type checks, size limits and the shared memory budget.
+//! Request bodies: content type checks, decompression, size limits and the shared memory budget.
 
 use std::{
     collections::HashMap,
@@ -20,7 +20,10 @@ use tokio::{
     time::timeout,
 };
 
-use super::error::ApiError;
+use super::{
+    encoding::{self, ContentEncoding},
+    error::ApiError,
+};
 
 /// Maximum body size: 48 MiB of code plus the other fields.
 pub const MAX_BODY: ByteSize = ByteSize::mib(50);
@@ -28,6 +31,8 @@ pub const MAX_BODY: ByteSize = ByteSize::mib(50);
 pub const LARGE: usize = 64 << 10;
 /// Bodies up to this size bypass the budget; the connection limit bounds their total.
 const UNCOUNTED: u64 = 64 << 10;
+/// Larger gzip bodies are always inflated on the blocking pool: crafted input can be slow without producing output.
+const MAX_INLINE_GZIP: usize = 4 << 10;
 /// Bytes per semaphore permit.
 const PERMIT: u64 = 1 << 10;
 /// Maximum concurrent reads of unknown size, for entities and for each of the [`SHARD_GROUPS`].
@@ -52,8 +57,16 @@ pub struct BodyBudget {
 /// Memory for one body.
 #[derive(Debug)]
 pub struct BodyPermit {
-    _share: OwnedSemaphorePermit,
-    _all: OwnedSemaphorePermit,
+    share: OwnedSemaphorePermit,
+    all: OwnedSemaphorePermit,
+}
+
+impl BodyPermit {
+    /// Returns everything beyond `bytes` to the budget.
+    fn shrink_to(&mut self, bytes: u64) {
+        let excess = self.all.num_permits().saturating_sub(permits(ByteSize(bytes)) as usize);
+        drop((self.share.split(excess), self.all.split(excess)));
+    }
 }
 
 impl BodyBudget {
@@ -94,7 +107,7 @@ impl BodyBudget {
             // Acquire the namespace's share first, so that waiting for it blocks no other namespace.
             let share = share.acquire_many_owned(permits).await?;
             let all = Arc::clone(&self.all).acquire_many_owned(permits).await?;
-            Ok::<_, tokio::sync::AcquireError>(BodyPermit { _share: share, _all: all })
+            Ok::<_, tokio::sync::AcquireError>(BodyPermit { share, all })
         });
         match reserved.await {
             Ok(Ok(permit)) => Ok(Some(permit)),
@@ -127,6 +140,7 @@ pub struct Body {
     is_unread: bool,
     budget: Data<BodyBudget>,
     content_type: ContentType,
+    encoding: ContentEncoding,
     declared: Option<u64>,
 }
 
@@ -178,7 +192,8 @@ impl Body {
         let headers = request.headers();
         let declared = headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
         let is_unread = !matches!(payload, Payload::None);
-        Self { payload, is_unread, budget, content_type: content_type(headers), declared }
+        let encoding = if is_unread { ContentEncoding::of(headers) } else { ContentEncoding::Identity };
+        Self { payload, is_unread, budget, content_type: content_type(headers), encoding, declared }
     }
 
     /// True if it was not read to its end.
@@ -213,26 +228,72 @@ impl Body {
     /// Reads JSON of at most `limit` bytes for `namespace`. Without content type there must be no body.
     ///
     /// # Errors
-    /// Wrong content type (415), too large (413, without reading past the limit), read timeout or exhausted budget
-    /// (503).
+    /// Wrong content type (415), and those of [`Self::json_of_any_type`].
     pub async fn json(&mut self, namespace: &EntityName, limit: ByteSize) -> Result<ReadBody, ApiError> {
         if let ContentType::Other(found) = &self.content_type {
             return Err(unsupported(found));
         }
-        let body = self.bytes(namespace, limit).await?;
-        match self.content_type {
-            ContentType::Absent if !body.bytes.is_empty() => Err(unsupported("application/octet-stream")),
-            _ => Ok(body),
+        if matches!(self.content_type, ContentType::Json) {
+            return self.json_of_any_type(namespace, limit).await;
         }
+        let body = self.bytes(namespace, limit).await?;
+        if body.bytes.is_empty() { Ok(body) } else { Err(unsupported("application/octet-stream")) }
     }
 
-    /// Reads at most `limit` bytes of any content type for `namespace`.
+    /// Reads a body that the caller knows to be JSON: inflates gzip and removes a byte order mark. `limit` applies both
+    /// before and after inflating.
+    ///
+    /// # Errors
+    /// Unsupported content coding (415), corrupt gzip or UTF-16 (400), and those of [`Self::bytes`].
+    pub async fn json_of_any_type(&mut self, namespace: &EntityName, limit: ByteSize) -> Result<ReadBody, ApiError> {
+        let body = match &self.encoding {
+            ContentEncoding::Identity => self.bytes(namespace, limit).await?,
+            // Boxed to keep this path out of every request's future.
+            ContentEncoding::Gzip => Box::pin(self.inflated(namespace, limit)).await?,
+            ContentEncoding::Unsupported(codings) => return Err(encoding::unsupported(codings)),
+        };
+        Ok(ReadBody { bytes: encoding::without_bom(body.bytes)?, permit: body.permit })
+    }
+
+    /// The inflated size is unknown, so this reserves `limit` and returns the excess afterwards. It reserves only once:
+    /// requests that wait for memory while holding some could deadlock.
+    async fn inflated(&mut self, namespace: &EntityName, limit: ByteSize) -> Result<ReadBody, ApiError> {
+        let reserved = if self.declared.is_some_and(|declared| declared > UNCOUNTED) { limit.bytes() } else { 0 };
+        let gzip = self.receive(namespace, limit, reserved).await?;
+        if gzip.bytes.is_empty() {
+            return Ok(gzip);
+        }
+        if gzip.bytes.len() <= MAX_INLINE_GZIP
+            && let Some(bytes) = encoding::inflate(&gzip.bytes, UNCOUNTED.min(limit.bytes()))?
+        {
+            return Ok(ReadBody { bytes, permit: None });
+        }
+        let mut permit = match gzip.permit {
+            Some(permit) => Some(permit),
+            None => self.budget.reserve(namespace, limit.bytes()).await?,
+        };
+        // The task owns the permit, because it keeps running if the client disconnects.
+        let inflate = move || {
+            let bytes = encoding::inflate(&gzip.bytes, limit.bytes())?.ok_or_else(|| too_large_inflated(limit))?;
+            if let Some(permit) = &mut permit {
+                permit.shrink_to(bytes.len() as u64);
+            }
+            Ok(ReadBody { bytes, permit })
+        };
+        blocking(inflate).await?
+    }
+
+    /// Reads at most `limit` bytes of any content type for `namespace`, exactly as they were sent.
     ///
     /// # Errors
     /// Too large (413, without reading past the limit), read timeout or exhausted budget (503).
     pub async fn bytes(&mut self, namespace: &EntityName, limit: ByteSize) -> Result<ReadBody, ApiError> {
+        self.receive(namespace, limit, self.declared.unwrap_or(0)).await
+    }
+
+    async fn receive(&mut self, namespace: &EntityName, limit: ByteSize, reserved: u64) -> Result<ReadBody, ApiError> {
         self.check_declared(limit)?;
-        let permit = self.budget.reserve(namespace, self.declared.unwrap_or(0)).await?;
+        let permit = self.budget.reserve(namespace, reserved).await?;
         let read = timeout(self.budget.wait_timeout, self.read(namespace, limit, permit)).await;
         read.unwrap_or_else(|_| Err(ApiError::unavailable(messages::BODY_TOO_SLOW)))
     }
@@ -286,3 +347,11 @@ fn unsupported(found: &str) -> ApiError {
 fn too_large(size: u64, limit: ByteSize) -> ApiError {
     ApiError::too_large("Request", size, limit)
 }
+
+fn too_large_inflated(limit: ByteSize) -> ApiError {
+    let text = format!("Request larger than allowed: more than {} bytes after decompression.", limit.bytes());
+    ApiError::new(ErrorCode::TooLarge, text)
+}
+
+#[cfg(test)]
+mod tests;

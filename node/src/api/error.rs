@@ -95,6 +95,10 @@ impl ApiError {
         Self::new(code, messages::default_text(code))
     }
 
+    pub fn code(&self) -> ErrorCode {
+        self.code
+    }
+
     pub fn is_clients_fault(&self) -> bool {
         status(self.code).is_client_error()
     }

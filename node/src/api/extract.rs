@@ -1,10 +1,6 @@
 //! Extracts the caller's identity, path segments and query parameters from a request.
 
-use std::{
-    borrow::Cow,
-    net::{IpAddr, Ipv4Addr},
-    sync::Arc,
-};
+use std::{borrow::Cow, sync::Arc};
 
 use actix_web::{
     HttpRequest,
@@ -24,7 +20,7 @@ use protocol::{
 };
 use rand::{Rng, distr::Alphanumeric};
 
-use super::{AppState, body::BodyBudget, error::ApiError, respond::REQUEST_ID};
+use super::{AppState, body::BodyBudget, error::ApiError, proxies::client_address, respond::REQUEST_ID};
 use crate::entities::EntityError;
 
 /// Longer ids than this are not adopted: they are stored with queued work and go into containers.
@@ -48,11 +44,6 @@ pub struct Call {
 /// `X-OW-EXTRA-LOGGING: on`
 pub fn extra_logging(request: &HttpRequest) -> bool {
     request.headers().get("x-ow-extra-logging").is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"on"))
-}
-
-/// The client's address, which failed logins are counted by.
-pub fn source(request: &HttpRequest) -> IpAddr {
-    request.peer_addr().map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |peer| peer.ip())
 }
 
 /// The `__ow_headers` argument: an object of [`header_members`].
@@ -81,7 +72,7 @@ impl Call {
         received_ms: u64,
     ) -> Result<Self, ApiError> {
         let header = request.headers().get(AUTHORIZATION).map(|value| value.as_bytes());
-        let caller = state.keys.authenticate(header, source(request), received_ms)?;
+        let caller = state.keys.authenticate_from(header, || client_address(request), received_ms)?;
         if !accepts_json(request) && !sets_rule_status(request) {
             return Err(ApiError::default_of(ErrorCode::NotAcceptable));
         }

@@ -50,6 +50,7 @@ struct Limits {
 /// `GET /`: 200. Clients compare the whole document, so it has no Whisp-specific fields.
 pub fn root(state: &AppState) -> HttpResponse {
     let limits = state.entities.system_limits();
+    let kinds = state.entities.cluster_kinds();
     let bytes = |mb: u32| u64::from(mb) << 20;
     respond::ok(&Root {
         description: "OpenWhisk",
@@ -73,7 +74,7 @@ pub fn root(state: &AppState) -> HttpResponse {
             min_action_logs: bytes(limits.logs_mb.min),
             max_action_logs: bytes(limits.logs_mb.max),
         },
-        runtimes: state.entities.kinds().families(),
+        runtimes: kinds.families(),
     })
 }
 

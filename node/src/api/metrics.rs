@@ -65,6 +65,10 @@ impl HttpMetrics {
         self.connections.inc();
         OpenConnection(self.connections.clone())
     }
+
+    pub(super) fn open_connections(&self) -> i64 {
+        self.connections.get()
+    }
 }
 
 /// Counts a connection as open until dropped.

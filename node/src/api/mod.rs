@@ -11,20 +11,26 @@ mod activations;
 mod body;
 mod collections;
 mod connection;
+mod encoding;
 mod error;
 mod extract;
 mod fire;
 pub mod framing;
+mod health;
 mod info;
 mod invoke;
 mod large;
+mod listeners;
 mod metrics;
 mod namespaces;
 mod operations;
 mod packages;
+mod pollers;
+mod proxies;
 mod respond;
 mod rules;
 mod server;
+mod serving;
 mod triggers;
 mod web;
 
@@ -36,7 +42,7 @@ use std::{
 
 use actix_web::{
     HttpRequest, HttpResponse,
-    http::{Method, Version},
+    http::{ConnectionType, Method, Version},
     web::{Data, Payload},
 };
 use prometheus_client::registry::Registry;
@@ -50,10 +56,8 @@ use self::{
     error::ApiError,
     extract::{Call, segments, transaction_id},
 };
-pub use self::{
-    metrics::HttpMetrics,
-    server::{Serving, serve},
-};
+pub(crate) use self::{listeners::Listeners, server::serve_with};
+pub use self::{metrics::HttpMetrics, server::serve, serving::Serving};
 use crate::{
     activations::query::Activations,
     auth::Authenticator,
@@ -102,6 +106,10 @@ async fn answer(
     if version < Version::HTTP_11 {
         respond::without_chunks(&mut response);
     }
+    if counting.serving.is_stopping() {
+        // A client that is told to close cannot send a request just as the node closes the idle connection.
+        response.head_mut().set_connection_type(ConnectionType::Close);
+    }
     counting.metrics.answered(&method, response.status(), began.elapsed());
     if request_body.has_more() {
         // Let actix-http deliver buffered data: responding to a partly read request closes the connection.
@@ -125,6 +133,8 @@ async fn answer_as(
     } else if let Some(path) = under_api.and_then(|path| path.strip_prefix(WEB)) {
         // Web actions have their own rules for authentication, OPTIONS and CORS.
         return web::answer(&request, path, body, &state, &transaction, received_ms).await;
+    } else if let Some(outcome) = under_api.is_none().then(|| health::route(&request, &state)).flatten() {
+        outcome
     } else if request.method() == Method::OPTIONS {
         Ok(respond::text("OK"))
     } else {
@@ -173,17 +183,11 @@ fn is_api_docs(path: &str) -> bool {
     path.strip_suffix('/').unwrap_or(path) == info::API_DOCS
 }
 
-/// Paths outside the API: no credentials.
+/// Paths outside the API, except for the [`health`] routes. They need no credentials.
 fn outside(request: &HttpRequest, state: &AppState) -> Result<HttpResponse, ApiError> {
     match (request.method(), request.uri().path()) {
         (&Method::GET, "/") => Ok(info::root(state)),
         (&Method::GET, path) if is_api_docs(path) => Ok(info::api_docs()),
-        (&Method::GET, "/ping") => Ok(respond::text("pong")),
-        // A signal for load balancers; a drained node still serves requests.
-        (&Method::GET, "/ready") if !state.serving.is_ready() || state.invoker.is_draining() => {
-            Err(ApiError::unavailable("node is drained or shutting down; send requests to another node"))
-        }
-        (&Method::GET, "/ready") => Ok(respond::text("ready")),
         (&Method::GET, "/metrics") => match crate::metrics::render(&state.registry) {
             Ok(text) => Ok(respond::with_type(crate::metrics::CONTENT_TYPE, text)),
             Err(error) => {
@@ -191,7 +195,7 @@ fn outside(request: &HttpRequest, state: &AppState) -> Result<HttpResponse, ApiE
                 Err(ApiError::default_of(ErrorCode::Internal))
             }
         },
-        _ => operations::route(request, state),
+        _ => Err(ApiError::no_route()),
     }
 }
 

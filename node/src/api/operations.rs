@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use actix_web::{HttpRequest, HttpResponse, http::Method};
+use actix_web::HttpResponse;
 use protocol::ErrorCode;
 use serde::Serialize;
 use serde_json::json;
@@ -27,14 +27,19 @@ enum Health {
     Down,
 }
 
-/// `GET /invokers`, `GET /invokers/healthy/count`: 200. `GET /invokers/ready`: 200 · 500 some node is not up.
-pub fn route(request: &HttpRequest, state: &AppState) -> Result<HttpResponse, ApiError> {
-    match (request.method(), request.uri().path()) {
-        (&Method::GET, "/invokers") => Ok(respond::ok(&invokers(state)?)),
-        (&Method::GET, "/invokers/healthy/count") => Ok(respond::ok(&healthy(&invokers(state)?))),
-        (&Method::GET, "/invokers/ready") => Ok(ready(&invokers(state)?)),
-        _ => Err(ApiError::no_route()),
-    }
+/// `/invokers`: 200.
+pub fn list(state: &AppState) -> Result<HttpResponse, ApiError> {
+    Ok(respond::ok(&invokers(state)?))
+}
+
+/// `/invokers/healthy/count`: 200.
+pub fn count_healthy(state: &AppState) -> Result<HttpResponse, ApiError> {
+    Ok(respond::ok(&healthy(&invokers(state)?)))
+}
+
+/// `/invokers/ready`: 200 · 500 some node is not up.
+pub fn all_healthy(state: &AppState) -> Result<HttpResponse, ApiError> {
+    Ok(ready(&invokers(state)?))
 }
 
 /// The members of the cluster as this node sees them, by `invoker<id>/<name>`.
@@ -46,7 +51,8 @@ fn invokers(state: &AppState) -> Result<BTreeMap<String, Health>, ApiError> {
     let live = state.invoker.members().live();
     let health = |node| {
         let takes_work = if node == state.groups.node() {
-            Some(!state.invoker.is_draining() && !state.groups.store().space().was_short())
+            let is_leaving = state.serving.is_stopping() || state.invoker.is_draining();
+            Some(!is_leaving && !state.groups.store().space().was_short())
         } else {
             live.iter().find(|member| member.node == node).map(|member| member.load.takes_work())
         };

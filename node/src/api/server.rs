@@ -1,13 +1,6 @@
-//! The HTTP server and its readiness state.
+//! The HTTP server.
 
-use std::{
-    net::TcpListener,
-    sync::{
-        Arc,
-        atomic::{AtomicU8, Ordering},
-    },
-    time::Duration,
-};
+use std::{net::TcpListener, time::Duration};
 
 use actix_http::{Extensions, HttpService};
 use actix_server::ServerBuilder;
@@ -18,14 +11,16 @@ use actix_web::{
     web::{self, Data},
 };
 use protocol::ByteSize;
-use tokio::net::TcpStream;
+use tokio::{net::TcpStream, sync::watch};
 
 use super::{
     AppState, answer,
     body::BodyBudget,
     connection::{Guarded, Timeouts},
+    listeners::Listeners,
+    proxies::TrustedProxies,
 };
-use crate::config::Http;
+use crate::config::{Http, Proxy};
 
 /// Memory for large bodies; about three of the largest action uploads at once, each of which takes three times its size.
 const LARGE_BODIES: ByteSize = ByteSize::mib(160);
@@ -34,41 +29,24 @@ const SHUTDOWN_SECONDS: u64 = 5;
 /// Time for a client that is still sending a rejected body to read the response.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The node's shared readiness state.
-#[derive(Debug, Clone, Default)]
-pub struct Serving(Arc<AtomicU8>);
-
-const STARTING: u8 = 0;
-const READY: u8 = 1;
-const DRAINING: u8 = 2;
-
-impl Serving {
-    /// Marks startup as complete.
-    pub fn ready(&self) {
-        // A draining node stays draining.
-        let _ = self.0.compare_exchange(STARTING, READY, Ordering::SeqCst, Ordering::SeqCst);
-    }
-
-    /// The node stops: no new invocations.
-    pub fn drain(&self) {
-        self.0.store(DRAINING, Ordering::SeqCst);
-    }
-
-    pub fn is_ready(&self) -> bool {
-        self.0.load(Ordering::SeqCst) == READY
-    }
-
-    pub fn is_draining(&self) -> bool {
-        self.0.load(Ordering::SeqCst) == DRAINING
-    }
-}
-
 /// Serves the API on `listeners`. The server runs once it is awaited or spawned on an actix system, and stops through its
 /// handle only.
 ///
 /// # Errors
 /// If a listener cannot be used.
 pub fn serve(config: &Http, state: AppState, listeners: Vec<TcpListener>) -> std::io::Result<Server> {
+    serve_with(config, &Proxy::default(), state, listeners).map(|(server, _)| server)
+}
+
+/// Like [`serve`], with proxy settings and a way to close the listeners before the server stops.
+pub fn serve_with(
+    config: &Http,
+    proxy: &Proxy,
+    state: AppState,
+    listeners: Vec<TcpListener>,
+) -> std::io::Result<(Server, Listeners)> {
+    let sockets = listeners.iter().map(TcpListener::try_clone).collect::<Result<_, _>>()?;
+    let closing = watch::Sender::new(false);
     let metrics = state.metrics.clone();
     let (state, bodies) = (Data::new(state), Data::new(BodyBudget::new(LARGE_BODIES, config.body_timeout)));
     let timeouts = Timeouts { head: config.head_timeout, answer: config.body_timeout };
@@ -81,15 +59,26 @@ pub fn serve(config: &Http, state: AppState, listeners: Vec<TcpListener>) -> std
     let stopping = server.graceful_shutdown_signal();
     for listener in listeners {
         let (state, bodies, stopping) = (state.clone(), bodies.clone(), stopping.clone());
-        let metrics = metrics.clone();
+        let (metrics, closing, trusted) = (metrics.clone(), closing.clone(), proxy.trusted_proxies.clone());
         // Equivalent to `actix_web::HttpServer`, with each connection wrapped in `Guarded`.
         server = server.listen("api", listener, move || {
-            let app = App::new().app_data(state.clone()).app_data(bodies.clone()).default_service(web::to(answer));
-            let stopping = stopping.clone();
+            let app = App::new()
+                .app_data(state.clone())
+                .app_data(bodies.clone())
+                .app_data(TrustedProxies(trusted.clone()))
+                .default_service(web::to(answer));
+            // Relay the server's own signal, so that each connection polls only one.
+            let (stopping, relay) = (stopping.clone(), closing.clone());
+            actix_web::rt::spawn(async move {
+                stopping.notified().await;
+                relay.send_replace(true);
+            });
+            let closing = closing.clone();
             let http = HttpService::build()
                 .graceful_shutdown_signal(move || {
-                    let stopping = stopping.clone();
-                    async move { stopping.notified().await }
+                    let mut closing = closing.subscribe();
+                    // Cannot fail while the service exists, as it holds a sender.
+                    async move { drop(closing.wait_for(|closing| *closing).await) }
                 })
                 .keep_alive(keep_alive)
                 // Disabled: `Guarded` applies a timeout to every head.
@@ -110,7 +99,9 @@ pub fn serve(config: &Http, state: AppState, listeners: Vec<TcpListener>) -> std
             .and_then(http)
         })?;
     }
-    Ok(server.run())
+    let server = server.run();
+    let listeners = Listeners { server: server.handle(), sockets, closing, metrics };
+    Ok((server, listeners))
 }
 
 /// The configured limit, capped so that half of the file `descriptors` remain for other uses: the node exits if its
@@ -149,16 +140,5 @@ mod tests {
         for (descriptors, connections) in [(u64::MAX, 100), (800, 100), (792, 99), (4, 1)] {
             assert_eq!(connections_per_worker(&config, descriptors), connections, "{descriptors}");
         }
-    }
-
-    #[test]
-    fn a_node_that_drains_is_never_ready_again() {
-        let serving = Serving::default();
-        assert!(!serving.is_ready() && !serving.is_draining());
-        serving.ready();
-        assert!(serving.is_ready());
-        serving.clone().drain();
-        serving.ready();
-        assert!(!serving.is_ready() && serving.is_draining());
     }
 }

@@ -47,7 +47,7 @@ pub enum AuthError {
     NoCredentials,
     /// Wrong, malformed, unknown or blocked: the caller is not told which.
     Invalid,
-    /// Too many failures from this address.
+    /// Like `Invalid`, after too many failures from this address.
     TooManyFailures,
     /// The users cannot be read.
     Unavailable,
@@ -92,30 +92,45 @@ impl Authenticator {
     /// # Errors
     /// [`AuthError`].
     pub fn authenticate(&self, header: Option<&[u8]>, source: IpAddr, now_ms: u64) -> Result<Arc<Identity>, AuthError> {
+        self.authenticate_from(header, || source, now_ms)
+    }
+
+    /// Like [`Self::authenticate`], but calls `source` only after a failure.
+    ///
+    /// A correct key is accepted whatever has failed before: any lockout would let one client deny service to others at
+    /// its address. The length of keys is what prevents guessing.
+    pub(crate) fn authenticate_from(
+        &self,
+        header: Option<&[u8]>,
+        source: impl FnOnce() -> IpAddr,
+        now_ms: u64,
+    ) -> Result<Arc<Identity>, AuthError> {
         let encoded = header.and_then(basic).ok_or(AuthError::NoCredentials)?;
         let Some((uuid, key)) = decode(encoded) else {
-            return Err(self.refuse(source, "", now_ms));
+            return Err(self.refuse(source(), now_ms));
         };
-        if self.failures.refuses(source, &uuid, now_ms) {
-            return Err(AuthError::TooManyFailures);
-        }
         let credential = self.directory.credential(&uuid).map_err(|_| AuthError::Unavailable)?;
         let expected = credential.as_ref().map_or(&self.decoy, |credential| &credential.mac);
         let matches = bool::from(self.key.mac(&key).ct_eq(expected));
         match credential {
             Some(credential) if matches && key.chars().count() == KEY_LENGTH => Ok(credential.identity),
-            _ => Err(self.refuse(source, &uuid, now_ms)),
+            _ => Err(self.refuse(source(), now_ms)),
         }
     }
 
     /// The caller of a web action, if the header holds a valid key. Credentials that cannot be a key may be meant for
     /// the action itself, so they do not count as failed logins.
-    pub(crate) fn recognize(&self, header: &[u8], source: IpAddr, now_ms: u64) -> Option<Arc<Identity>> {
+    pub(crate) fn recognize(
+        &self,
+        header: &[u8],
+        source: impl FnOnce() -> IpAddr,
+        now_ms: u64,
+    ) -> Option<Arc<Identity>> {
         let (_, key) = decode(basic(header)?)?;
         if key.chars().count() != KEY_LENGTH {
             return None;
         }
-        self.authenticate(Some(header), source, now_ms).ok()
+        self.authenticate_from(Some(header), source, now_ms).ok()
     }
 
     /// The identity that the web actions of `namespace` run as: of the subjects that have the namespace and are not
@@ -146,8 +161,8 @@ impl Authenticator {
         self.directory.is_blocked(subject)
     }
 
-    fn refuse(&self, source: IpAddr, uuid: &str, now_ms: u64) -> AuthError {
-        if self.failures.failed(source, uuid, now_ms) { AuthError::TooManyFailures } else { AuthError::Invalid }
+    fn refuse(&self, source: IpAddr, now_ms: u64) -> AuthError {
+        if self.failures.failed(source, now_ms) { AuthError::TooManyFailures } else { AuthError::Invalid }
     }
 }
 

@@ -135,12 +135,13 @@ async fn on_web_requests_only_guesses_at_a_key_count_as_failed_logins() {
     let Credentials { uuid, key } = fixture.create("alice", None).await.unwrap().credentials;
     let recognizes = |password: &str| {
         let header = format!("Basic {}", STANDARD.encode(format!("{uuid}:{password}")));
-        fixture.authenticator.recognize(header.as_bytes(), HERE, 0).is_some()
+        fixture.authenticator.recognize(header.as_bytes(), || HERE, 0).is_some()
     };
     assert!((0..20).all(|_| !recognizes("the action's own password")));
-    assert!(recognizes(&key));
+    assert_eq!(fixture.header("Basic !!!", 0), Err(AuthError::Invalid));
     assert!((0..20).all(|_| !recognizes(&"x".repeat(64))));
-    assert!(!recognizes(&key), "guessing must lock the uuid as it does on the REST API");
+    assert_eq!(fixture.header("Basic !!!", 0), Err(AuthError::TooManyFailures));
+    assert!(recognizes(&key));
 }
 
 #[tokio::test]
@@ -185,7 +186,7 @@ async fn what_is_no_login() {
 }
 
 #[tokio::test]
-async fn failures_of_one_address_end_in_429_and_spare_the_others() {
+async fn failures_end_in_429_and_never_lock_out_the_correct_key() {
     let fixture = Fixture::new().await;
     let made = fixture.create("alice", None).await.unwrap().credentials;
     let wrong = format!("Basic {}", STANDARD.encode(format!("{}:{}", made.uuid, "x".repeat(64))));
@@ -194,16 +195,9 @@ async fn failures_of_one_address_end_in_429_and_spare_the_others() {
         assert_eq!(fixture.header(&wrong, 0), Err(AuthError::Invalid));
     }
     assert_eq!(fixture.header(&wrong, 0), Err(AuthError::TooManyFailures));
-    assert_eq!(fixture.header(&right, 0), Err(AuthError::TooManyFailures), "or guessing would go on unseen");
-    assert!(fixture.authenticator.authenticate(Some(right.as_bytes()), "192.0.2.1".parse().unwrap(), 0).is_ok());
-    // One in 64 uuids shares a counter with alice's; not all of these do.
-    let mut spared = 0;
-    for name in ["bobby", "carol", "david", "erika", "fredy"] {
-        let own = fixture.create(name, None).await.unwrap().credentials;
-        spared += u32::from(fixture.header(&format!("Basic {}", STANDARD.encode(own.to_string())), 0).is_ok());
-    }
-    assert!(spared > 0);
-    assert!(fixture.header(&right, 60_000).is_ok(), "a minute later all is forgotten");
+    assert!(fixture.header(&right, 0).is_ok());
+    assert_eq!(fixture.header(&wrong, 0), Err(AuthError::TooManyFailures), "a success must not reset the count");
+    assert_eq!(fixture.header(&wrong, 60_000), Err(AuthError::Invalid));
 }
 
 #[tokio::test]

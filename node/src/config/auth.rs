@@ -5,8 +5,7 @@ use serde::Deserialize;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Auth {
     /// Failed logins allowed per minute and source address (IPv6: per /64). Further failures get 429 instead of 401. A
-    /// UUID that reaches the limit is refused from that address until the minute ends, even with the correct key; other
-    /// valid credentials are not affected. 0 disables the limit. Default 120.
+    /// correct key is always accepted. 0 disables the limit. Default 120.
     pub failed_logins_per_minute: u32,
 }
 

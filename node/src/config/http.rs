@@ -7,7 +7,9 @@ use std::{
 
 use serde::Deserialize;
 
-use super::{ConfigError, HumanDuration};
+use super::{ConfigError, HumanDuration, IpNetwork};
+
+const MAX_SHUTDOWN_DELAY: Duration = Duration::from_secs(3600);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Http {
@@ -29,18 +31,41 @@ pub struct Http {
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Raw {
-    pub api_addr: Option<SocketAddr>,
+    pub api_addr: Option<super::Address>,
     workers: Option<usize>,
     connections_per_worker: Option<usize>,
     keep_alive: Option<HumanDuration>,
     head_timeout: Option<HumanDuration>,
     body_timeout: Option<HumanDuration>,
+    trusted_proxies: Vec<String>,
+    shutdown_delay: Option<HumanDuration>,
+}
+
+/// Settings for running behind a load balancer.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Proxy {
+    /// The peers whose `X-Forwarded-For` header is believed. Default: none.
+    pub trusted_proxies: Vec<IpNetwork>,
+    /// How long a stopping node keeps serving after `/ready` turns 503. Default `None`: until the load balancers that
+    /// poll `/ready` have noticed, which takes no time if there are none.
+    pub shutdown_delay: Option<Duration>,
 }
 
 impl Raw {
+    pub fn proxy(&self) -> Result<Proxy, ConfigError> {
+        let trusted_proxies = self.trusted_proxies.iter().map(|network| network.parse()).collect::<Result<_, String>>();
+        let trusted_proxies = trusted_proxies.map_err(|reason| ConfigError::invalid("http.trusted_proxies", reason))?;
+        let shutdown_delay = self.shutdown_delay.map(Duration::from);
+        if shutdown_delay.is_some_and(|delay| delay > MAX_SHUTDOWN_DELAY) {
+            return Err(ConfigError::invalid("http.shutdown_delay", "must be at most 1h"));
+        }
+        Ok(Proxy { trusted_proxies, shutdown_delay })
+    }
+
     pub fn checked(self) -> Result<Http, ConfigError> {
         let http = Http {
-            api_addr: self.api_addr.unwrap_or((Ipv4Addr::LOCALHOST, 3233).into()),
+            api_addr: self.api_addr.map_or(Ok((Ipv4Addr::LOCALHOST, 3233).into()), |it| it.listen("http.api_addr"))?,
             workers: self.workers.unwrap_or_else(cores),
             connections_per_worker: self.connections_per_worker.unwrap_or(10_000),
             keep_alive: self.keep_alive.map_or(Duration::from_secs(70), Duration::from),
@@ -64,4 +89,25 @@ impl Raw {
 
 pub(super) fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn proxy(text: &str) -> Result<Proxy, String> {
+        toml::from_str::<Raw>(text).unwrap().proxy().map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn proxy_settings_are_checked() {
+        assert_eq!(proxy(""), Ok(Proxy::default()));
+        let trusted_proxies = vec!["10.0.0.0/8".parse().unwrap(), "::1".parse().unwrap()];
+        assert_eq!(
+            proxy("trusted_proxies = ['10.0.0.0/8', '::1']\nshutdown_delay = '0s'"),
+            Ok(Proxy { trusted_proxies, shutdown_delay: Some(Duration::ZERO) })
+        );
+        assert!(proxy("trusted_proxies = ['lb']").unwrap_err().starts_with("http.trusted_proxies: \"lb\" is not"));
+        assert_eq!(proxy("shutdown_delay = '61m'").unwrap_err(), "http.shutdown_delay: must be at most 1h");
+    }
 }

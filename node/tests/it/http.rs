@@ -92,7 +92,7 @@ fn what_is_not_there_is_404_and_never_405() {
     let user = user("it-routes");
     for (method, path) in [
         ("PATCH", "actions/a"),
-        ("HEAD", "/ping"),
+        ("HEAD", "/metrics"),
         ("POST", "/ping"),
         ("GET", "/nothing"),
         ("PUT", "actions/"),

@@ -56,16 +56,28 @@ pub struct Input<'a> {
     /// The path after the action's name.
     pub path: &'a str,
     pub caller: Option<&'a Identity>,
+    pub content: &'a Content,
     pub body: &'a [u8],
 }
 
 /// The type of a request body.
-enum Content {
-    /// Neither a body nor a content type.
+pub enum Content {
+    /// No content type. If there is a body, it is treated as `Unknown`.
     Absent,
     Typed(MediaType),
-    /// A missing or invalid content type, treated as binary.
+    /// An invalid content type, treated as binary.
     Unknown,
+}
+
+impl Content {
+    pub fn of(request: &HttpRequest) -> Self {
+        let Some(header) = request.headers().get(CONTENT_TYPE) else { return Self::Absent };
+        header.to_str().ok().and_then(MediaType::parse).map_or(Self::Unknown, Self::Typed)
+    }
+
+    pub fn is_json(&self) -> bool {
+        matches!(self, Self::Typed(media) if media.is_json())
+    }
 }
 
 impl Input<'_> {
@@ -74,20 +86,17 @@ impl Input<'_> {
     /// # Errors
     /// Malformed JSON, or a reserved or final name in the query or body. Neither applies in raw mode.
     pub fn arguments(&self, target: &Target) -> Result<Arguments, ArgumentsError> {
-        let content = match self.request.headers().get(CONTENT_TYPE) {
-            None if self.body.is_empty() => Content::Absent,
-            header => {
-                let media = header.and_then(|header| MediaType::parse(header.to_str().ok()?));
-                media.map_or(Content::Unknown, Content::Typed)
-            }
+        let content = match self.content {
+            Content::Absent if !self.body.is_empty() => &Content::Unknown,
+            content => content,
         };
         let mut payload = ObjectWriter::new(String::with_capacity(512 + self.body.len()));
-        self.write_context(&mut payload, &content);
+        self.write_context(&mut payload, content);
         if target.is_raw {
             payload.string(QUERY, &normalized_query(self.request.query_string()));
-            self.write_body(&mut payload, &content);
+            self.write_body(&mut payload, content);
         } else {
-            self.write_parameters(&mut payload, &content, &target.action)?;
+            self.write_parameters(&mut payload, content, &target.action)?;
         }
         // `final` restricts only the caller's parameters, not the context.
         target.action.arguments_unchecked(&payload.finish())

@@ -37,7 +37,7 @@ use protocol::{
 };
 
 use self::{
-    input::Input,
+    input::{Content, Input},
     target::Target,
     url::{Extension, WebUrl},
 };
@@ -45,7 +45,9 @@ use super::{
     AppState,
     body::{Body, ReadBody},
     error::ApiError,
-    extract, respond,
+    extract,
+    proxies::client_address,
+    respond,
 };
 use crate::{
     entities::arguments::{Arguments, ArgumentsError},
@@ -62,7 +64,8 @@ const NOT_READY: &str = "Response not yet ready.";
 /// Handles a web request. `path` is the undecoded path after `/api/v1/web/`.
 ///
 /// The action's response · 200 preflight · 202 still running · 400 bad request, action failure or invalid result ·
-/// 401 `require-whisk-auth` · 403 private provider · 404 missing or not exported · 405 · 406 · 413 · 429 · 503.
+/// 401 `require-whisk-auth` · 403 private provider · 404 missing or not exported · 405 · 406 · 413 · 415 · 429 ·
+/// 503.
 pub async fn answer(
     request: &HttpRequest,
     path: &str,
@@ -132,16 +135,25 @@ impl WebCall<'_> {
             return Ok(self.with_cors(target, self.refusal(&ApiError::default_of(ErrorCode::Unauthenticated))));
         }
 
-        let content = self.read(body, &target.owner, limit).await?;
+        let content = Content::of(self.request);
+        let received = match self.read(body, target, &content, limit).await {
+            Ok(received) => received,
+            // A body that cannot be decoded is reported like malformed JSON.
+            Err(error) if matches!(error.code(), ErrorCode::BadRequest | ErrorCode::UnsupportedMediaType) => {
+                return Ok(self.with_cors(target, error.respond(self.transaction)));
+            }
+            Err(error) => return Err(error),
+        };
         let input = Input {
             request: self.request,
             path: url.rest,
             caller: caller.as_deref(),
-            body: content.as_ref().map_or(&[], |content| &content.bytes[..]),
+            content: &content,
+            body: received.as_ref().map_or(&[], |received| &received.bytes[..]),
         };
         let arguments = input.arguments(target);
         // Free the body now: the call may wait for a minute.
-        drop(content);
+        drop(received);
         let response = match arguments {
             Ok(arguments) => match self.invoke(target, arguments, permit).await {
                 Ok(Invoked::Done(record)) => self.result(&record, url.extension)?,
@@ -162,16 +174,27 @@ impl WebCall<'_> {
     /// The identity of a valid key. Other credentials are no error: the request is then anonymous.
     fn caller(&self) -> Option<Arc<Identity>> {
         let header = self.request.headers().get(AUTHORIZATION)?;
-        self.state.keys.recognize(header.as_bytes(), extract::source(self.request), self.received_ms)
+        self.state.keys.recognize(header.as_bytes(), || client_address(self.request), self.received_ms)
     }
 
-    async fn read(&self, body: &mut Body, owner: &Identity, limit: ByteSize) -> Result<Option<ReadBody>, ApiError> {
+    /// Decodes only a body that the node parses as JSON. The action gets any other body as it was sent.
+    async fn read(
+        &self,
+        body: &mut Body,
+        target: &Target,
+        content: &Content,
+        limit: ByteSize,
+    ) -> Result<Option<ReadBody>, ApiError> {
         // For `Upgrade: websocket`, actix-http presents the rest of the connection as a body that never ends.
         let headers = self.request.headers();
         if !headers.contains_key(CONTENT_LENGTH) && !headers.contains_key(TRANSFER_ENCODING) {
             return Ok(None);
         }
-        body.bytes(&owner.namespace, limit).await.map(Some)
+        let namespace = &target.owner.namespace;
+        if content.is_json() && !target.is_raw {
+            return body.json_of_any_type(namespace, limit).await.map(Some);
+        }
+        body.bytes(namespace, limit).await.map(Some)
     }
 
     async fn invoke(
