@@ -1,10 +1,12 @@
 //! `whisp start`.
 
-use std::{net::SocketAddr, path::PathBuf};
+use std::path::PathBuf;
 
-use super::CliError;
+use clap::builder::EnumValueParser;
+
+use super::{CliError, lenient::Trimmed};
 use crate::{
-    config::{BackendChoice, Config, HumanSize, LogFormat, Overrides},
+    config::{Address, BackendChoice, HumanSize, ListenOverrides, LogFormat, Overrides, Settings},
     node::{Node, NodeError},
     telemetry,
 };
@@ -24,25 +26,25 @@ pub struct Arguments {
     /// Development mode: enable the well-known guest key. Requires a loopback API address
     #[arg(long, env = "WHISP_DEV", num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
     dev: Option<bool>,
-    /// Listen address of the HTTP API [default: 127.0.0.1:3233]
-    #[arg(long, value_name = "IP:PORT", env = "WHISP_API_ADDR")]
-    api_addr: Option<SocketAddr>,
+    /// Listen address of the HTTP API; :3233 means all interfaces [default: 127.0.0.1:3233]
+    #[arg(long, value_name = "HOST:PORT", env = "WHISP_API_ADDR")]
+    api_addr: Option<Address>,
     /// Container backend that runs actions [default: process]
-    #[arg(long, value_enum, env = "WHISP_BACKEND")]
+    #[arg(long, value_parser = Trimmed(EnumValueParser::<BackendChoice>::new()), env = "WHISP_BACKEND")]
     backend: Option<BackendChoice>,
     /// Run actions even if a sandbox layer is unavailable; they may then read anything the node can
     #[arg(long, env = "WHISP_UNSAFE_NO_SANDBOX", num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
     unsafe_no_sandbox: Option<bool>,
     /// Memory budget for containers, counted as the sum of their limits [default: 2GB]
-    #[arg(long, value_name = "SIZE", env = "WHISP_MEMORY")]
+    #[arg(long, value_name = "SIZE", allow_hyphen_values = true, env = "WHISP_MEMORY")]
     memory: Option<HumanSize>,
     /// Log format; set the level with WHISP_LOG, such as WHISP_LOG=debug [default: text]
-    #[arg(long, value_enum, env = "WHISP_LOG_FORMAT")]
+    #[arg(long, value_parser = Trimmed(EnumValueParser::<LogFormat>::new()), env = "WHISP_LOG_FORMAT")]
     log_format: Option<LogFormat>,
 
     /// Listen address for cluster traffic, TCP and UDP [default: none (single node); 127.0.0.1:7233 with --join]
-    #[arg(long, value_name = "IP:PORT", env = "WHISP_CLUSTER_ADDR")]
-    cluster_addr: Option<SocketAddr>,
+    #[arg(long, value_name = "HOST:PORT", env = "WHISP_CLUSTER_ADDR")]
+    cluster_addr: Option<Address>,
     /// Address advertised to other nodes; needed if --cluster-addr is 0.0.0.0 or behind NAT
     #[arg(long, value_name = "HOST:PORT", env = "WHISP_ADVERTISE_ADDR")]
     advertise_addr: Option<String>,
@@ -58,14 +60,14 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn config(self) -> Result<Config, CliError> {
+    pub(super) fn settings(self) -> Result<Settings, CliError> {
         let overrides = Overrides {
             data_dir: self.data_dir,
             node_name: self.node_name,
             dev: self.dev,
             log_format: self.log_format,
-            api_addr: self.api_addr,
-            cluster_addr: self.cluster_addr,
+            api_addr: None,
+            cluster_addr: None,
             advertise_addr: self.advertise_addr,
             join: self.join,
             bootstrap_expect: self.bootstrap_expect,
@@ -74,15 +76,17 @@ impl Arguments {
             unsafe_no_sandbox: self.unsafe_no_sandbox,
             memory: self.memory,
         };
-        Config::load(self.config.as_deref(), overrides).map_err(|error| CliError::Usage(error.to_string()))
+        let listen = ListenOverrides { api_addr: self.api_addr, cluster_addr: self.cluster_addr };
+        Settings::load_with(self.config.as_deref(), overrides, listen)
+            .map_err(|error| CliError::Usage(error.to_string()))
     }
 }
 
 /// Runs a node until it is told to stop.
 pub fn run(arguments: Arguments) -> Result<(), CliError> {
-    let config = arguments.config()?;
-    telemetry::init(config.log_format).map_err(|error| CliError::Usage(error.to_string()))?;
-    Node::run(config).map_err(|error| match error {
+    let settings = arguments.settings()?;
+    telemetry::init(settings.config.log_format).map_err(|error| CliError::Usage(error.to_string()))?;
+    Node::run_with(settings).map_err(|error| match error {
         NodeError::Removed(_) => CliError::Removed(error.to_string()),
         error => CliError::Failed(error.into()),
     })
@@ -93,6 +97,7 @@ mod tests {
     use clap::Parser;
 
     use super::*;
+    use crate::{cli::lenient, config::Config};
 
     #[derive(Parser)]
     struct Alone {
@@ -102,8 +107,8 @@ mod tests {
 
     fn config(arguments: &[&str]) -> Result<Config, String> {
         let arguments = ["start"].iter().chain(arguments);
-        let alone = Alone::try_parse_from(arguments).map_err(|error| error.to_string())?;
-        alone.arguments.config().map_err(|error| error.to_string())
+        let alone = lenient::parse::<Alone>(arguments).map_err(|error| error.to_string())?;
+        alone.arguments.settings().map(|settings| settings.config).map_err(|error| error.to_string())
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::{
 use serde::Deserialize;
 use whisp_cluster::config::Cluster;
 
-use super::{ConfigError, HumanDuration};
+use super::{Address, ConfigError, HumanDuration, address};
 
 /// Default cluster address when `join` is set.
 const DEFAULT_ADDR: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7233);
@@ -18,7 +18,7 @@ const SHORTEST_TOKEN: usize = 16;
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Raw {
-    pub addr: Option<SocketAddr>,
+    pub addr: Option<Address>,
     pub advertise_addr: Option<String>,
     pub join: Option<Vec<String>>,
     pub bootstrap_expect: Option<usize>,
@@ -29,12 +29,11 @@ pub(super) struct Raw {
 
 impl Raw {
     pub fn checked(self) -> Result<Cluster, ConfigError> {
-        let join = self.join.unwrap_or_default();
-        let addr = self.addr.or((!join.is_empty()).then_some(DEFAULT_ADDR));
+        let join = seeds(self.join.unwrap_or_default())?;
+        let addr = self.addr.map(|addr| addr.listen("cluster.addr")).transpose()?;
+        let addr = addr.or((!join.is_empty()).then_some(DEFAULT_ADDR));
         let cluster = Cluster {
-            advertise_addr: self
-                .advertise_addr
-                .unwrap_or_else(|| addr.map_or_else(String::new, |addr| addr.to_string())),
+            advertise_addr: advertised(self.advertise_addr, addr)?,
             addr,
             join,
             bootstrap_expect: self.bootstrap_expect.unwrap_or(0),
@@ -42,29 +41,6 @@ impl Raw {
             evict_after: self.evict_after.map_or(Duration::from_secs(600), Duration::from),
             isolated_serving: self.isolated_serving.map_or(Duration::from_secs(3600), Duration::from),
         };
-        let is_address = |text: &String| {
-            text.rsplit_once(':')
-                .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0))
-        };
-        if let Some(address) = cluster.join.iter().find(|address| !is_address(address)) {
-            return Err(ConfigError::invalid("cluster.join", format!("{address:?} is not a valid host:port")));
-        }
-        if let Some(addr) = cluster.addr {
-            if addr.ip().is_unspecified() && cluster.advertise_addr == addr.to_string() {
-                return Err(ConfigError::invalid(
-                    "cluster.advertise_addr",
-                    format!("is required when listening on {addr}; set it to an address that peers can reach"),
-                ));
-            }
-            // Port 0 selects a free port, for tests.
-            if addr.port() > 0 && !is_address(&cluster.advertise_addr) {
-                let address = &cluster.advertise_addr;
-                return Err(ConfigError::invalid(
-                    "cluster.advertise_addr",
-                    format!("{address:?} is not a valid host:port"),
-                ));
-            }
-        }
         if let Some(other) = cluster.join.iter().find(|other| !is_loopback(other))
             && cluster.addr.is_some()
             && is_loopback(&cluster.advertise_addr)
@@ -92,9 +68,36 @@ impl Raw {
     }
 }
 
+/// Validates `cluster.join`. Stray commas are ignored, but a list of only blanks is an error: it usually comes from an
+/// unset variable, and the node would create a cluster of its own.
+fn seeds(mut written: Vec<String>) -> Result<Vec<String>, ConfigError> {
+    let is_given = |text: &String| !text.trim().is_empty();
+    if written.iter().any(is_given) {
+        written.retain(is_given);
+    }
+    written.iter().map(|text| address::peer("cluster.join", text, Ipv4Addr::LOCALHOST.into())).collect()
+}
+
+/// The address that peers connect to. Its host and port default to those of `listen`.
+fn advertised(written: Option<String>, listen: Option<SocketAddr>) -> Result<String, ConfigError> {
+    const KEY: &str = "cluster.advertise_addr";
+    let Some(listen) = listen else { return Ok(written.unwrap_or_default()) };
+    let advertised = match written {
+        // Port 0 selects a free port, for tests; the node then advertises the address that it is bound to.
+        Some(text) if listen.port() == 0 => text,
+        Some(text) => address::peer(KEY, &text, listen.ip())?,
+        None => listen.to_string(),
+    };
+    if advertised.parse().is_ok_and(|address: SocketAddr| address.ip().is_unspecified()) {
+        let reason = format!("is required when listening on {listen}; set it to an address that peers can reach");
+        return Err(ConfigError::invalid(KEY, reason));
+    }
+    Ok(advertised)
+}
+
 /// Whether `address`, a `host:port`, is a loopback address.
 fn is_loopback(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
-    host == "localhost" || ip.is_ok_and(|ip| ip.is_loopback())
+    host.eq_ignore_ascii_case("localhost") || ip.is_ok_and(|ip| ip.is_loopback())
 }

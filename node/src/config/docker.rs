@@ -42,7 +42,7 @@ impl Raw {
         Ok(Docker {
             socket: given(self.socket).unwrap_or_else(|| SOCKET.to_owned()),
             network: given(self.network),
-            dns: self.dns,
+            dns: self.dns.iter().map(|server| server.trim().to_owned()).collect(),
             dns_search: self.dns_search,
             dns_options: self.dns_options,
             cpus: self.cpus,

@@ -5,17 +5,21 @@
 //! [`crate::cli`] passes the last two as [`Overrides`]. `node/whisp.example.toml` lists every key with its default.
 
 mod activations;
+mod address;
 mod auth;
 mod cluster;
 mod containers;
 mod docker;
+mod file;
 mod http;
+mod ip_network;
 mod limits;
 mod parameter_storage;
 mod raft;
+mod runtimes;
 
 use std::{
-    net::SocketAddr,
+    net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -24,13 +28,19 @@ use protocol::{ByteSize, limits::SystemLimits};
 use serde::Deserialize;
 pub use whisp_base::units::{HumanDuration, HumanSize};
 pub use whisp_cluster::config::Cluster;
+use whisp_containers::backend::process::ProcessOptions;
 pub use whisp_containers::config::{BackendChoice, Containers, Docker, Prewarm};
 
 pub use self::{
     activations::{Activations, StoreLevel},
     auth::Auth,
-    http::Http,
-    raft::Raft,
+    http::{Http, Proxy},
+    ip_network::IpNetwork,
+    raft::{Raft, TimerSettings},
+};
+pub(crate) use self::{
+    address::Address,
+    file::{BOOLEANS, boolean},
 };
 use crate::entities::encryption::Keyring;
 
@@ -59,6 +69,16 @@ pub struct Config {
     pub activations: Activations,
     pub parameter_storage: Keyring,
     pub auth: Auth,
+}
+
+/// All settings of a node. [`Config`] has only public fields and so cannot grow; further settings go here.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Settings {
+    pub config: Config,
+    pub proxy: Proxy,
+    pub timers: TimerSettings,
+    pub process: ProcessOptions,
 }
 
 /// Log output format.
@@ -105,6 +125,7 @@ struct Raw {
     raft: raft::Raw,
     containers: containers::Raw,
     limits: limits::Raw,
+    runtimes: runtimes::Raw,
     activations: activations::Raw,
     parameter_storage: parameter_storage::Raw,
     auth: auth::Raw,
@@ -128,6 +149,13 @@ pub struct Overrides {
     pub memory: Option<HumanSize>,
 }
 
+/// Listen addresses from flags or the environment, which may be forms that [`Overrides`] cannot hold.
+#[derive(Debug, Default)]
+pub(crate) struct ListenOverrides {
+    pub api_addr: Option<Address>,
+    pub cluster_addr: Option<Address>,
+}
+
 /// The store needs this much to finish writes in progress: it flushes tables of up to 16 MB in addition to its log.
 const LEAST_FREE_DISK: ByteSize = ByteSize::mib(32);
 
@@ -135,37 +163,53 @@ const LEAST_FREE_DISK: ByteSize = ByteSize::mib(32);
 pub const DEFAULT_DATA_DIR: &str = "whisp-data";
 
 impl Config {
+    /// Like [`Settings::load`], but keeps only [`Settings::config`].
+    ///
+    /// # Errors
+    /// [`ConfigError`] names the file or the key.
+    pub fn load(file: Option<&Path>, overrides: Overrides) -> Result<Self, ConfigError> {
+        Settings::load(file, overrides).map(|settings| settings.config)
+    }
+}
+
+impl From<Config> for Settings {
+    fn from(config: Config) -> Self {
+        let mut process = ProcessOptions::default();
+        process.runtimes = runtimes::defaults(&config.data_dir);
+        Self { proxy: Proxy::default(), timers: TimerSettings::of(&config.raft), process, config }
+    }
+}
+
+impl Settings {
     /// Reads `file`, if there is one, puts `overrides` over it, fills in defaults and checks the whole.
     ///
     /// # Errors
     /// [`ConfigError`] names the file or the key.
     pub fn load(file: Option<&Path>, overrides: Overrides) -> Result<Self, ConfigError> {
-        let written = match file {
-            None => Raw::default(),
-            Some(path) => {
-                let text = std::fs::read_to_string(path)
-                    .map_err(|source| ConfigError::Unreadable { path: path.to_owned(), source })?;
-                toml::from_str(&text)
-                    .map_err(|source| ConfigError::Malformed { path: path.to_owned(), source: Box::new(source) })?
-            }
-        };
-        written.overridden(overrides).checked()
+        Self::load_with(file, overrides, ListenOverrides::default())
+    }
+
+    /// Like [`Settings::load`], with listen addresses that take precedence over those in `overrides`.
+    pub(crate) fn load_with(
+        file: Option<&Path>,
+        overrides: Overrides,
+        listen: ListenOverrides,
+    ) -> Result<Self, ConfigError> {
+        let mut written = file.map_or_else(|| Ok(Raw::default()), file::read)?.overridden(overrides);
+        put(&mut written.http.api_addr, listen.api_addr);
+        put(&mut written.cluster.addr, listen.cluster_addr);
+        written.settings()
     }
 }
 
 impl Raw {
     fn overridden(mut self, over: Overrides) -> Self {
-        fn put<T>(place: &mut Option<T>, value: Option<T>) {
-            if value.is_some() {
-                *place = value;
-            }
-        }
         put(&mut self.data_dir, over.data_dir);
         put(&mut self.node_name, over.node_name);
         put(&mut self.dev, over.dev);
         put(&mut self.log_format, over.log_format);
-        put(&mut self.http.api_addr, over.api_addr);
-        put(&mut self.cluster.addr, over.cluster_addr);
+        put(&mut self.http.api_addr, over.api_addr.map(Address::Ip));
+        put(&mut self.cluster.addr, over.cluster_addr.map(Address::Ip));
         put(&mut self.cluster.advertise_addr, over.advertise_addr);
         put(&mut self.cluster.join, over.join);
         put(&mut self.cluster.bootstrap_expect, over.bootstrap_expect);
@@ -176,7 +220,24 @@ impl Raw {
         self
     }
 
-    fn checked(self) -> Result<Config, ConfigError> {
+    fn settings(self) -> Result<Settings, ConfigError> {
+        let mut process = ProcessOptions::default();
+        process.network = self.containers.network_options()?;
+        process.pip_index_url = self.containers.pip_index_url()?;
+        process.code_cache = self.containers.code_cache()?;
+        let (proxy, timers, runtimes) = (self.http.proxy()?, self.raft.timer_settings()?, self.runtimes.clone());
+        let config = self.checked()?;
+        process.runtimes = runtimes.checked(&config.data_dir)?;
+        Ok(Settings { config, proxy, timers, process })
+    }
+
+    fn checked(mut self) -> Result<Config, ConfigError> {
+        if self.dev == Some(true) {
+            // Development mode is local, so `:3233` means loopback instead of every interface.
+            for address in [&mut self.http.api_addr, &mut self.cluster.addr] {
+                *address = address.take().map(|address| address.or_host(Ipv4Addr::LOCALHOST.into()));
+            }
+        }
         let config = Config {
             data_dir: self.data_dir.unwrap_or_else(|| DEFAULT_DATA_DIR.into()),
             min_free_disk: self.min_free_disk.map_or(ByteSize::mib(256), ByteSize::from),
@@ -225,6 +286,12 @@ impl Raw {
             ));
         }
         Ok(config)
+    }
+}
+
+fn put<T>(place: &mut Option<T>, value: Option<T>) {
+    if value.is_some() {
+        *place = value;
     }
 }
 

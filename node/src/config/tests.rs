@@ -3,7 +3,7 @@ use super::*;
 const EXAMPLE: &str = include_str!("../../whisp.example.toml");
 
 pub(crate) fn parse(text: &str) -> Result<Config, String> {
-    let written: Raw = toml::from_str(text).map_err(|error| error.to_string())?;
+    let written: Raw = file::parse(text).map_err(|error| error.to_string())?;
     written.checked().map_err(|error| error.to_string())
 }
 
@@ -26,8 +26,8 @@ fn the_example_names_every_key() {
     parse(&table.to_string()).unwrap();
     // serde names all fields of a struct when it refuses an unknown one.
     fn check(table: &toml::Table, prefix: &str) {
-        if prefix == "containers.docker.extra_args" {
-            return; // its keys are flags of another program
+        if ["containers.docker.extra_args", "runtimes.interpreters"].contains(&prefix) {
+            return; // their keys are flags of another program, and kinds
         }
         let unknown = toml::from_str::<Raw>(&if prefix.is_empty() {
             "nonsense = 1".to_owned()

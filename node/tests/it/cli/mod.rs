@@ -1,7 +1,7 @@
 //! The program `whisp` as a person uses it: real processes, their output and their exit codes.
 
 mod kinds;
-mod node;
+pub mod node;
 
 use std::{
     io::{Read, Write},
@@ -17,20 +17,25 @@ use serde_json::{Value, json};
 
 use self::node::{Node, WHISP};
 
-const GUEST: &str =
+pub const GUEST: &str =
     "23bc46b1-71f6-4ed5-8c54-816aa4f8c502:123zO3xZCLrMN6v2BKK1dXYFpXlPkccOFqm12CdAsMgRU4VrNZ9lyGVCGuMDGIwP";
 
 /// Runs `whisp` to its end, with nothing of ours in its environment.
 fn whisp(arguments: &[&str]) -> Output {
-    let mut command = Command::new(WHISP);
+    command(WHISP).args(arguments).output().expect("the program runs")
+}
+
+/// A command that inherits no `WHISP_` variable.
+pub fn command(program: &str) -> Command {
+    let mut command = Command::new(program);
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("WHISP_")) {
         command.env_remove(name);
     }
-    command.args(arguments).output().expect("the program runs")
+    command
 }
 
 /// Exit code, stdout, stderr.
-fn told(output: &Output) -> (i32, String, String) {
+pub fn told(output: &Output) -> (i32, String, String) {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).expect("UTF-8").trim_end().to_owned();
     (output.status.code().unwrap_or(-1), text(&output.stdout), text(&output.stderr))
 }
@@ -45,7 +50,7 @@ fn get(address: &str, path: &str, key: &str) -> (u16, Value) {
 }
 
 /// The same with a body. `transaction`: what the caller calls the request.
-fn request(address: &str, what: &str, key: &str, transaction: &str, body: &str) -> (u16, Value) {
+pub fn request(address: &str, what: &str, key: &str, transaction: &str, body: &str) -> (u16, Value) {
     let mut stream = TcpStream::connect(address).unwrap();
     let (key, length) = (STANDARD.encode(key), body.len());
     write!(

@@ -13,7 +13,7 @@ use serde_json::Value;
 pub const WHISP: &str = env!("CARGO_BIN_EXE_whisp");
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A running node with the simulated back end; killed when dropped.
+/// A running node, by default with the simulated back end; killed when dropped.
 pub struct Node {
     child: Child,
     data: Rc<tempfile::TempDir>,
@@ -27,27 +27,37 @@ impl Node {
 
     /// Starts on data that is there already, and waits until it answers.
     pub fn start_on(data: Rc<tempfile::TempDir>, arguments: &[&str]) -> Self {
+        let mut command = Command::new(WHISP);
+        command.args(["start", "--backend", "simulated", "--api-addr", "127.0.0.1:0"]).args(arguments);
+        Self::spawn(data, &mut command).ready()
+    }
+
+    /// Runs `command`, a `whisp start`, on `data` without waiting for it.
+    pub fn spawn(data: Rc<tempfile::TempDir>, command: &mut Command) -> Self {
         let log = tempfile::NamedTempFile::new().unwrap();
-        let child = Command::new(WHISP)
-            .args(["start", "--backend", "simulated", "--api-addr", "127.0.0.1:0", "--data-dir"])
+        let child = command
+            .arg("--data-dir")
             .arg(data.path())
-            .args(arguments)
             .env_remove("WHISP_LOG")
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(File::create(log.path()).unwrap())
             .spawn()
             .expect("the program starts");
-        let mut node = Self { child, data, log };
+        Self { child, data, log }
+    }
+
+    /// Waits until the node answers.
+    pub fn ready(mut self) -> Self {
         let deadline = Instant::now() + TIMEOUT;
-        while !node.ask(&["status"]).status.success() {
-            if let Some(status) = node.child.try_wait().unwrap() {
-                panic!("the node ended with {status}:\n{}", node.log());
+        while !self.ask(&["status"]).status.success() {
+            if let Some(status) = self.child.try_wait().unwrap() {
+                panic!("the node ended with {status}:\n{}", self.log());
             }
-            assert!(Instant::now() < deadline, "the node does not answer:\n{}", node.log());
+            assert!(Instant::now() < deadline, "the node does not answer:\n{}", self.log());
             std::thread::sleep(Duration::from_millis(20));
         }
-        node
+        self
     }
 
     /// Runs a command against this node.

@@ -1,0 +1,63 @@
+//! Makes flags and environment variables accept what people type.
+
+use std::{
+    convert::Infallible,
+    ffi::{OsStr, OsString},
+};
+
+use clap::{
+    Arg, Command, Parser,
+    builder::{PossibleValue, TypedValueParser, ValueParser},
+};
+use protocol::size::SizeText;
+
+use crate::config::{self, HumanSize};
+
+/// Like [`Parser::try_parse_from`], but the enumerations and booleans of every subcommand may have any letter case.
+pub(super) fn parse<P: Parser>(
+    arguments: impl IntoIterator<Item = impl Into<OsString> + Clone>,
+) -> Result<P, clap::Error> {
+    let mut command = any_case(P::command());
+    let mut matches = command.try_get_matches_from_mut(arguments)?;
+    P::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
+}
+
+fn any_case(command: Command) -> Command {
+    command.mut_subcommands(any_case).mut_args(|argument| {
+        if !argument.get_action().takes_values() {
+            argument
+        } else if argument.get_value_parser().type_id() == ValueParser::bool().type_id() {
+            argument.value_parser(|text: &str| config::boolean(text).ok_or(format!("expected {}", config::BOOLEANS)))
+        } else {
+            argument.ignore_case(true)
+        }
+    })
+}
+
+/// A value parser that ignores surrounding white space, such as the carriage return in a Windows environment file.
+#[derive(Clone)]
+pub(super) struct Trimmed<P>(pub P);
+
+impl<P: TypedValueParser> TypedValueParser for Trimmed<P> {
+    type Value = P::Value;
+
+    fn parse_ref(&self, command: &Command, argument: Option<&Arg>, value: &OsStr) -> Result<P::Value, clap::Error> {
+        self.0.parse_ref(command, argument, value.to_str().map_or(value, |text| text.trim().as_ref()))
+    }
+
+    fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
+        self.0.possible_values()
+    }
+}
+
+/// Rewrites a size such as `0.5MiB` in the stricter syntax of OpenWhisk's API. Other text is left for the node to judge.
+pub(super) fn api_size(text: &str) -> Result<String, Infallible> {
+    Ok(match (text.parse::<SizeText>(), text.parse()) {
+        (Err(_), Ok(HumanSize(size))) => match size.bytes() {
+            bytes if bytes.is_multiple_of(1 << 20) => format!("{} MB", bytes >> 20),
+            bytes if bytes.is_multiple_of(1 << 10) => format!("{} KB", bytes >> 10),
+            bytes => format!("{bytes} B"),
+        },
+        _ => text.to_owned(),
+    })
+}
