@@ -1,0 +1,109 @@
+//! Finds the node that runs on the data directory, and reports its own warnings.
+
+use std::{
+    fs::{File, TryLockError},
+    io::ErrorKind,
+    path::Path,
+    time::Duration,
+};
+
+use raft_store::Timers;
+use whisp_cluster::{raft::GroupTimers, timing::TimersMs};
+
+use super::report::Report;
+use crate::{
+    admin::{self, FullStatus},
+    cli::client,
+    config::{BackendChoice, Config},
+};
+
+const CHECK: &str = "node";
+const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) enum NodeState {
+    Absent,
+    Running(Box<FullStatus>),
+    /// A node may be running, but its status is unavailable for this reason.
+    Unknown(String),
+}
+
+pub(super) fn find(data_dir: &Path) -> NodeState {
+    let has_socket = match admin::connect(data_dir) {
+        Ok(_) => true,
+        Err(error) => error.kind() == ErrorKind::PermissionDenied && data_dir.is_dir(),
+    };
+    if has_socket {
+        client::get_within(data_dir, "/status", STATUS_TIMEOUT)
+            .map_or_else(|error| NodeState::Unknown(error.to_string()), NodeState::Running)
+    } else if is_locked(data_dir) {
+        let dir = data_dir.display();
+        NodeState::Unknown(format!("a node uses {dir} but is not ready; it may be waiting for its cluster"))
+    } else {
+        NodeState::Absent
+    }
+}
+
+/// Whether a process has the store open. A starting node retries the lock for a second, so this cannot make it fail.
+fn is_locked(data_dir: &Path) -> bool {
+    let lock = File::open(data_dir.join("store/whisp.lock"));
+    lock.is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
+}
+
+/// The Raft timers in effect: the running node's, or else the configured ones.
+pub(super) fn timers(node: &NodeState, config: &Config) -> GroupTimers {
+    let of = |timers: TimersMs| {
+        let [heartbeat, election_min, election_max] =
+            [timers.heartbeat_ms, timers.election_min_ms, timers.election_max_ms]
+                .map(|ms| Duration::from_micros((ms * 1e3).round() as u64));
+        Timers { heartbeat, election_min, election_max }
+    };
+    match node {
+        NodeState::Running(full) if let Some(timers) = &full.timers => {
+            GroupTimers { meta: of(timers.meta), shards: of(timers.shard) }
+        }
+        _ => GroupTimers { meta: config.raft.meta, shards: config.raft.shard },
+    }
+}
+
+pub(super) fn check(node: &NodeState, config: &Config, report: &mut Report) {
+    let full = match node {
+        NodeState::Absent => return report.ok(CHECK, format!("none runs on {}", config.data_dir.display())),
+        NodeState::Unknown(reason) => return report.warning(CHECK, reason, "see the node's log"),
+        NodeState::Running(full) => full,
+    };
+    let status = &full.status;
+    report.ok(CHECK, format!("{} runs as process {}, whisp {}", status.node_name, status.pid, status.version));
+    for warning in status.backend.warnings.iter().chain(full.timers.iter().flat_map(|timers| &timers.warnings)) {
+        report.relay(CHECK, warning.clone());
+    }
+    if status.disk.is_short {
+        let problem = "its disk is almost full, so it refuses writes and non-blocking invocations";
+        report.error(CHECK, problem, "free some space; the node then recovers by itself");
+    }
+    let leaderless: Vec<&str> =
+        status.groups.iter().filter(|group| group.leader.is_none()).map(|group| group.group.as_str()).collect();
+    if !leaderless.is_empty() {
+        report.warning(
+            CHECK,
+            format!("it knows no leader of {}", leaderless.join(", ")),
+            "start or reconnect the other nodes; `whisp node list` shows which are silent",
+        );
+    }
+    if status.containers.draining {
+        report.warning(CHECK, "it is drained and takes no new work", "run `whisp node undrain`");
+    }
+    let running = status.backend.name.as_str();
+    let is_configured = match config.containers.backend {
+        BackendChoice::Auto => running != "simulated",
+        BackendChoice::Docker => running == "docker",
+        BackendChoice::Process => running == "process",
+        BackendChoice::Simulated => running == "simulated",
+    };
+    if !is_configured {
+        report.warning(
+            CHECK,
+            format!("it uses the {running} back end, but the settings that are checked here select another"),
+            "give doctor the flags, environment and --config of the node",
+        );
+    }
+}
