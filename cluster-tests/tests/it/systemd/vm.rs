@@ -1,0 +1,165 @@
+//! A Debian virtual machine with systemd and cgroup v2, emulated by QEMU. `.ci/dev/vm.sh` builds its image.
+
+use std::{
+    fs::{self, File},
+    io::{BufRead, BufReader, Write},
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    process::{Child, ChildStdin, Command, Stdio},
+    sync::mpsc::{Receiver, sync_channel},
+    time::{Duration, Instant},
+};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use cluster_tests::{
+    node::{free_address, program},
+    wait,
+};
+use tempfile::TempDir;
+
+/// Limit for any one step. Emulation is about twenty times slower than the host.
+pub const TIMEOUT: Duration = Duration::from_secs(300);
+
+/// The agent is the boot target, so only what it depends on is started.
+const AGENT_UNIT: &str = "[Unit]
+Wants=dbus.service systemd-journald.service
+[Service]
+ExecStart=/usr/local/bin/agent
+StandardInput=tty
+TTYPath=/dev/ttyS1
+";
+
+/// The second disk is a tar archive of the files under test. The usual early services would double the boot time.
+const INIT: &str = "mount -t devtmpfs none /dev; tar -xf /dev/nvme0n2 -C /; \
+                    rm /lib/systemd/system/sysinit.target.wants/*; exec /lib/systemd/systemd";
+
+/// Dropping it ends QEMU and discards the guest's changes.
+pub struct Vm {
+    qemu: Child,
+    requests: ChildStdin,
+    replies: Receiver<String>,
+    folder: TempDir,
+    /// Forwarded to the guest's port 3233. The guest cannot open connections to the outside.
+    pub api_address: SocketAddr,
+    pub booted: Instant,
+}
+
+impl Vm {
+    /// Boots with `whisp` in `/usr/local/bin` and the repository's `deploy/systemd` in `/deploy`. `None` if the test is
+    /// skipped.
+    pub fn boot(kernel_options: &str) -> Option<Self> {
+        let image = std::env::var_os("WHISP_VM_IMAGE").map(PathBuf::from);
+        let Some(image) = image.filter(|image| image.join("root.ext4").exists()) else {
+            whisp_testkit::skip("there is no virtual machine image; `./dev test --full` builds it as root");
+            return None;
+        };
+        let folder = tempfile::tempdir().unwrap();
+        write_files(folder.path());
+        for file in ["vmlinuz", "root.ext4"] {
+            // QEMU's options cannot hold every path.
+            std::os::unix::fs::symlink(image.join(file), folder.path().join(file)).unwrap();
+        }
+        let api_address = free_address();
+        let command_line = format!(
+            "root=/dev/nvme0n1 rw rootwait console=ttyS0 quiet panic=-1 mitigations=off cryptomgr.notests \
+             systemd.unit=agent.service systemd.journald.forward_to_console=1 {kernel_options} \
+             init=/bin/sh -- -c \"{INIT}\""
+        );
+        let mut qemu = Command::new("qemu-system-x86_64")
+            .args(["-nodefaults", "-display", "none", "-no-reboot", "-accel", "tcg", "-m", "1536"])
+            // Five-level paging and bytewise string instructions are slow to emulate.
+            .args(["-cpu", "max,la57=off,erms=off,fsrm=off"])
+            // The guest's clock counts instructions, so a slow or busy host cannot trigger the node's timeouts.
+            .args(["-icount", "shift=0,sleep=on"])
+            .args(["-kernel", "vmlinuz", "-append", &command_line, "-serial", "file:console", "-serial", "stdio"])
+            .args(["-device", "nvme,serial=disks"])
+            .args(["-drive", "id=root,file=root.ext4,format=raw,if=none,snapshot=on", "-device", "nvme-ns,drive=root"])
+            .args(["-drive", "id=files,file=files.tar,format=raw,if=none", "-device", "nvme-ns,drive=files"])
+            .args(["-netdev", &format!("user,id=net,restrict=on,ipv6=off,hostfwd=tcp:{api_address}-10.0.2.15:3233")])
+            .args(["-device", "virtio-net-pci,netdev=net,romfile="])
+            .current_dir(folder.path())
+            .env("TMPDIR", folder.path())
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("QEMU is installed");
+        let (requests, output) = (qemu.stdin.take().unwrap(), qemu.stdout.take().unwrap());
+        let (sender, replies) = sync_channel(1);
+        std::thread::spawn(move || {
+            BufReader::new(output).lines().map_while(Result::ok).try_for_each(|it| sender.send(it))
+        });
+        let vm = Self { qemu, requests, replies, folder, api_address, booted: Instant::now() };
+        assert!(vm.replies.recv_timeout(TIMEOUT).expect("the guest boots").ends_with("ready"));
+        vm.run(
+            "modprobe -a virtio_pci virtio_net tun
+            chmod 666 /dev/net/tun # as udev would
+            ip address add 10.0.2.15/24 dev eth0
+            ip link set eth0 up
+            ip route add default via 10.0.2.2
+            echo nameserver 10.0.2.3 >/etc/resolv.conf",
+        );
+        Some(vm)
+    }
+
+    /// Runs a shell script as root and returns its output. Panics if a command fails.
+    #[track_caller]
+    pub fn run(&self, script: &str) -> String {
+        match self.try_run(script) {
+            Ok(output) => output,
+            Err(error) => panic!("{script}\n{error}"),
+        }
+    }
+
+    /// Repeats a script until it succeeds.
+    #[track_caller]
+    pub fn wait_for(&self, script: &str) -> String {
+        wait::eventually(TIMEOUT, script, || self.try_run(script))
+    }
+
+    fn try_run(&self, script: &str) -> Result<String, String> {
+        writeln!(&self.requests, "{}", STANDARD.encode(script)).map_err(|error| error.to_string())?;
+        let reply = self.replies.recv_timeout(TIMEOUT).map_err(|error| format!("no reply: {error}"))?;
+        let (status, output) = reply.split_once(' ').ok_or_else(|| format!("invalid reply: {reply}"))?;
+        let output = String::from_utf8_lossy(&STANDARD.decode(output).map_err(|error| error.to_string())?).into_owned();
+        if status == "0" { Ok(output) } else { Err(format!("exit status {status}: {output}")) }
+    }
+
+    pub fn write(&self, path: &str, content: &str) {
+        self.run(&format!("cat >{path} <<'END'\n{content}\nEND"));
+    }
+}
+
+impl Drop for Vm {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("console:\n{}", fs::read_to_string(self.folder.path().join("console")).unwrap_or_default());
+        }
+        let _ = self.qemu.kill();
+        let _ = self.qemu.wait();
+    }
+}
+
+/// Writes `files.tar`.
+fn write_files(folder: &Path) {
+    let binary = folder.join("whisp");
+    let original = program(env!("CARGO_BIN_EXE_whisp-node"));
+    assert!(Command::new("strip").arg("-o").args([&binary, &original]).status().unwrap().success());
+    let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/systemd");
+    let mut archive = tar::Builder::new(File::create(folder.join("files.tar")).unwrap());
+    for (path, mode, content) in [
+        ("usr/local/bin/whisp", 0o755, fs::read(&binary).unwrap()),
+        ("usr/local/bin/agent", 0o755, include_bytes!("agent.sh").to_vec()),
+        ("etc/systemd/system/agent.service", 0o644, AGENT_UNIT.into()),
+        ("deploy/whisp.service", 0o644, fs::read(deploy.join("whisp.service")).unwrap()),
+        ("deploy/unprivileged.conf", 0o644, fs::read(deploy.join("unprivileged.conf")).unwrap()),
+    ] {
+        let mut header = tar::Header::new_gnu();
+        header.set_mode(mode);
+        header.set_uid(0);
+        header.set_gid(0);
+        header.set_size(content.len() as u64);
+        archive.append_data(&mut header, path, content.as_slice()).unwrap();
+    }
+    archive.finish().unwrap();
+    fs::remove_file(binary).unwrap();
+}
