@@ -16,7 +16,10 @@ use rustix::net::{
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::spec::{ReadOnlyPath, User};
+use crate::{
+    connectivity::InnerPolicy,
+    spec::{ReadOnlyPath, User},
+};
 
 /// Most descriptors in one message; Linux allows 253.
 const MAX_FDS: usize = 16;
@@ -26,13 +29,16 @@ const MAX_FDS: usize = 16;
 pub(crate) struct Setup {
     /// The payload's user, as seen inside the sandbox.
     pub user: User,
-    /// Make a user namespace in which `user` is the calling user.
+    /// Make a user namespace. Unless `switch_user` is set, `user` is the calling user there.
     pub user_namespace: bool,
+    /// `user` is a host user that differs from init's.
+    pub switch_user: bool,
+    /// Whether payloads must be restricted with Landlock.
+    pub landlock: bool,
     /// An empty folder to build the root on.
     pub mount_point: PathBuf,
     pub read_only: Vec<ReadOnlyPath>,
-    /// `iptables-restore` input for the sandbox's network namespace, loaded before it is connected.
-    pub rules: Option<String>,
+    pub network: InnerPolicy,
     /// Lines of `/etc/resolv.conf`.
     pub resolv_conf: String,
 }
@@ -66,8 +72,8 @@ pub(crate) enum Answer {
     Started {
         pid: i32,
     },
-    /// Prepared. Descriptors: the Landlock ruleset, the scratch folder, a `/proc` that shows all processes, then the namespaces in the order
-    /// in which to enter them.
+    /// Prepared. Descriptors: the scratch directory, a `/proc` that shows all processes, the Landlock ruleset if one
+    /// was requested, then the namespaces in the order in which to enter them.
     Ready,
     Done,
     Failed(Failure),

@@ -19,6 +19,7 @@ use tokio::{
 use crate::{
     control::Order,
     host::Shared,
+    mounts::{self, CodeMount, Mounted},
     plain::Plain,
     prepared::{JoinFds, PreparedSandbox},
     seccomp,
@@ -95,6 +96,40 @@ impl Sandbox {
         &self.work_dir
     }
 
+    /// Mounts host directories at [`CODE_DIR`](crate::CODE_DIR). A sandbox takes one such mount, and it must be made
+    /// before any untrusted code has run there, because the mount point is in a directory that payloads can change.
+    ///
+    /// # Errors
+    /// Without a sandbox, on a second call, or if mounting fails. The sandbox remains usable without the mount.
+    pub async fn mount_code(&mut self, mount: CodeMount) -> Result<Mounted, SandboxError> {
+        let failed = || SandboxError::step("mount the action's code");
+        let Some(Kind::Prepared(sandbox)) = &mut self.kind else {
+            return Err(failed()(io::ErrorKind::Unsupported.into()));
+        };
+        let namespace = sandbox.inside().mounts.take().ok_or(SandboxError::InUse)?;
+        let user = self.shared.privileges.switches_user().then_some(sandbox.user());
+        let program = self.shared.config.init_program.clone();
+        let request = mounts::Request { mount, user, user_namespace: !self.shared.as_root };
+        let mounted = spawn_blocking(move || mounts::run_helper(&program, namespace.as_fd(), &request)).await;
+        mounted.map_err(io::Error::other).flatten().map_err(failed())
+    }
+
+    /// Makes later calls of [`Sandbox::mount_code`] fail, and releases the descriptor that they would need.
+    pub fn seal_mounts(&mut self) {
+        if let Some(Kind::Prepared(sandbox)) = &mut self.kind {
+            sandbox.inside().mounts = None;
+        }
+    }
+
+    /// The exit code of a spawned payload, once [`Sandbox::exited`] has returned. `None` without a sandbox, or if init
+    /// was killed.
+    pub fn exit_code(&self) -> Option<i32> {
+        match self.kind.as_ref()? {
+            Kind::Prepared(sandbox) => sandbox.exit_code(),
+            Kind::Plain(_) => None,
+        }
+    }
+
     /// Starts the payload; returns when its program runs. A sandbox takes one payload or one join.
     ///
     /// # Errors
@@ -169,10 +204,10 @@ impl Sandbox {
                     let index = number(&mut join, namespace);
                     join.steps.namespaces.push(index);
                 }
-                join.steps.ruleset = Some(number(&mut join, ruleset));
+                join.steps.ruleset = ruleset.map(|ruleset| number(&mut join, ruleset));
                 join.steps.seccomp = Some(base64::engine::general_purpose::STANDARD.encode(seccomp::program_bytes()));
                 join.steps.nproc = Some(PIDS_LIMIT);
-                join.steps.user = self.shared.as_root.then_some(sandbox.user());
+                join.steps.user = self.shared.privileges.switches_user().then_some(sandbox.user());
                 join.steps.drop_privileges = true;
                 let channel = sandbox.channel();
                 let give = move || channel.send(&Order::AwaitJoin, &[]);

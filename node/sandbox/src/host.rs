@@ -23,25 +23,20 @@ use tokio_util::task::TaskTracker;
 
 use crate::{
     cgroup::Cgroups,
-    control::Address,
+    connectivity::{Connectivity, NetworkOptions},
     handle::Sandbox,
-    network,
-    network::Network,
-    pasta::{Pasta, PastaProcess},
+    landlock,
     plain::Plain,
     prepared::PreparedSandbox,
+    privileges::Privileges,
     spec::{SandboxConfig, SandboxError, SandboxSpec, User, visible_path},
     watch::Watch,
 };
 
 const LOG_TARGET: &str = "node::containers::backend::sandbox::host";
 
-/// Container uids come from a range that systemd's conventions leave unused. Each node gets 65,536.
-const FIRST_UID: u32 = 0x7000_0000;
-const UIDS: u64 = 65_536;
-
-/// Sandboxes in user namespaces need no host uid or address, so memory is their practical limit.
-const UNPRIVILEGED_SLOTS: u64 = 65_536;
+/// Upper bound on the sandboxes of one node.
+const MAX_SLOTS: u64 = 65_536;
 
 /// Delay before background preparation is retried after a failure.
 const RETRY: Duration = Duration::from_secs(1);
@@ -61,36 +56,20 @@ pub struct SandboxHost {
 pub(crate) struct Shared {
     pub(crate) config: SandboxConfig,
     pub(crate) as_root: bool,
+    /// Landlock is the one optional layer, since it only backs up the read-only mounts.
+    pub(crate) landlock: bool,
     pub(crate) mount_point: PathBuf,
-    pub(crate) resolv_conf: String,
     pub(crate) cgroups: Cgroups,
     pub(crate) watch: Arc<Watch>,
     /// Removals in progress, which shutdown waits for.
     pub(crate) removals: TaskTracker,
     pub(crate) runtime: Handle,
-    network: Connection,
-    first_uid: u32,
+    pub(crate) network: Arc<Connectivity>,
+    pub(crate) privileges: Privileges,
     slots: Mutex<Slots>,
     ready: Mutex<Vec<PreparedSandbox>>,
     wanted: Notify,
     stopping: AtomicBool,
-}
-
-/// How containers are connected to the network.
-#[derive(Debug)]
-enum Connection {
-    Veth(Network),
-    Pasta(Pasta),
-    /// Loopback only, or the host's own without a sandbox.
-    None,
-}
-
-/// Network resources owned by one sandbox.
-#[derive(Debug)]
-#[allow(dead_code, reason = "held for its Drop")]
-pub(crate) enum NetworkGuard {
-    Pasta(PastaProcess),
-    None,
 }
 
 #[derive(Debug)]
@@ -106,10 +85,18 @@ impl SandboxHost {
     /// # Errors
     /// [`SandboxError::Missing`] names what this machine or user lacks.
     pub async fn start(config: SandboxConfig) -> Result<Arc<Self>, SandboxError> {
+        Self::start_with(config, NetworkOptions::default()).await
+    }
+
+    /// Like [`SandboxHost::start`], with further network settings.
+    ///
+    /// # Errors
+    /// As [`SandboxHost::start`].
+    pub async fn start_with(config: SandboxConfig, network: NetworkOptions) -> Result<Arc<Self>, SandboxError> {
         let runtime = Handle::current();
-        let shared = spawn_blocking(move || Shared::set_up(config, runtime)).await.map_err(panicked)??;
+        let shared = spawn_blocking(move || Shared::set_up(config, &network, runtime)).await.map_err(panicked)??;
         let shared = Arc::new(shared);
-        let mut tasks = Vec::new();
+        let mut tasks = vec![tokio::spawn(Arc::clone(&shared.network).maintain())];
         if !shared.cgroups.limits_memory() {
             tasks.push(tokio::spawn(Arc::clone(&shared.watch).run()));
         }
@@ -119,7 +106,11 @@ impl SandboxHost {
             match sandbox {
                 Ok(sandbox) => shared.ready.lock().push(sandbox),
                 Err(error) => {
-                    tasks.iter().for_each(JoinHandle::abort);
+                    let error = shared.privileges.explain(error);
+                    for task in tasks {
+                        task.abort();
+                        let _ = task.await;
+                    }
                     let _ = spawn_blocking(move || shared.tear_down()).await;
                     return Err(error);
                 }
@@ -137,39 +128,23 @@ impl SandboxHost {
             warnings.push(
                 "no sandbox: actions can read the node's data and harm this machine (--unsafe-no-sandbox)".to_owned(),
             );
+        } else {
+            warnings.extend((!shared.landlock).then(|| landlock::MISSING.to_owned()));
+            warnings.extend(shared.privileges.warnings());
         }
-        if !shared.cgroups.limits_memory() {
-            warnings.push("no writable memory cgroup: container memory limits are enforced only by polling".to_owned());
-        }
-        if !shared.config.unsafe_no_sandbox && matches!(shared.network, Connection::None) {
-            warnings.push(
-                "containers have no network: install `pasta` (Debian: passt) and allow /dev/net/tun, or run as root"
-                    .to_owned(),
-            );
-        }
+        warnings.extend(shared.cgroups.warnings());
+        warnings.extend(shared.network.warnings());
         warnings
     }
 
     /// The additional address, if any, on which the node must serve its API (and nothing else) to containers.
     pub fn gateway(&self) -> Option<SocketAddr> {
-        match &self.shared.network {
-            Connection::Veth(network) => Some((network.gateway(), self.shared.config.api_port).into()),
-            // Forwarded to the host's loopback.
-            Connection::Pasta(_) => Some((std::net::Ipv4Addr::LOCALHOST, self.shared.config.api_port).into()),
-            Connection::None => None,
-        }
+        self.shared.network.gateway()
     }
 
     /// The address at which containers reach the node's API, for `__OW_API_HOST`. `None`: not at all.
     pub fn api_host(&self) -> Option<SocketAddr> {
-        let port = self.shared.config.api_port;
-        match &self.shared.network {
-            Connection::Veth(_) | Connection::Pasta(_) => self.gateway(),
-            Connection::None if self.shared.config.unsafe_no_sandbox => {
-                Some((std::net::Ipv4Addr::LOCALHOST, port).into())
-            }
-            Connection::None => None,
-        }
+        self.shared.network.api_host()
     }
 
     /// The path under which payloads see a path of the host; without a sandbox they see the same.
@@ -289,7 +264,7 @@ fn panicked(error: tokio::task::JoinError) -> SandboxError {
 }
 
 impl Shared {
-    fn set_up(config: SandboxConfig, runtime: Handle) -> Result<Self, SandboxError> {
+    fn set_up(config: SandboxConfig, network: &NetworkOptions, runtime: Handle) -> Result<Self, SandboxError> {
         let failed = |step: &str| SandboxError::step(format!("{step} {}", config.state_dir.display()));
         fs::create_dir_all(&config.state_dir).map_err(failed("create directory"))?;
         let state_dir = config.state_dir.canonicalize().map_err(failed("resolve directory"))?;
@@ -297,35 +272,29 @@ impl Shared {
         let seed = u64::from_be_bytes([0, 0, 0, 0, digest[0], digest[1], digest[2], digest[3]]);
         // Interfaces have 15 characters: these 7, a `v` and a slot.
         let name = format!("w{:02x}{:02x}{:02x}", digest[0], digest[1], digest[2]);
-        let as_root = rustix::process::geteuid().is_root();
+        let privileges = Privileges::detect(seed);
+        if !config.unsafe_no_sandbox {
+            privileges.check()?;
+        }
+        let as_root = privileges.is_privileged();
         let mount_point = state_dir.join("root");
         Plain::remove_leftovers(&state_dir);
         fs::create_dir_all(&mount_point).map_err(failed("create the mount point in"))?;
         Cgroups::remove_leftovers(&format!("whisp-{name}"));
         let cgroups = Cgroups::find(&format!("whisp-{name}"));
-        let (name_servers, resolv_conf) = network::name_servers();
-        let network = if config.unsafe_no_sandbox {
-            Connection::None
-        } else if as_root {
-            Connection::Veth(Network::start(&name, seed, &config, &name_servers)?)
-        } else {
-            Pasta::find(&config, &name_servers).map_or(Connection::None, Connection::Pasta)
-        };
-        let count = match &network {
-            Connection::Veth(network) => network.capacity().min(UIDS),
-            _ => UNPRIVILEGED_SLOTS,
-        };
+        let network = Connectivity::start(&name, seed, &config, network, as_root).inspect_err(|_| cgroups.remove())?;
+        let count = network.capacity().unwrap_or(MAX_SLOTS).min(MAX_SLOTS);
         Ok(Self {
             config: SandboxConfig { state_dir, ..config },
             as_root,
+            landlock: landlock::is_available(),
             mount_point,
-            resolv_conf,
             cgroups,
             watch: Arc::default(),
             removals: TaskTracker::new(),
             runtime,
-            network,
-            first_uid: FIRST_UID + ((seed % 4096) as u32) * UIDS as u32,
+            network: Arc::new(network),
+            privileges,
             // A random start would hide reuse of names in tests; what matters is that a slot is not reused soon.
             slots: Mutex::new(Slots { taken: HashSet::new(), next: 0, count }),
             ready: Mutex::default(),
@@ -336,17 +305,14 @@ impl Shared {
 
     /// Takes down what [`Shared::set_up`] made.
     fn tear_down(&self) {
-        if let Connection::Veth(network) = &self.network {
-            network.stop();
-        }
+        self.network.stop();
         self.cgroups.remove();
         let _ = fs::remove_dir(&self.mount_point);
         Plain::remove_leftovers(&self.config.state_dir);
     }
 
     pub(crate) fn user(&self, slot: u64) -> User {
-        let id = self.first_uid + slot as u32;
-        User { uid: id, gid: id }
+        self.privileges.user(slot)
     }
 
     /// Allocates a free slot round-robin. This delays reuse of an address while packets for its previous owner may
@@ -365,35 +331,6 @@ impl Shared {
 
     pub(crate) fn free_slot(&self, slot: u64) {
         self.slots.lock().taken.remove(&slot);
-    }
-
-    /// Connects the network namespace of init process `pid`. Returns the address, if any, that init must configure.
-    pub(crate) fn plug(&self, slot: u64, pid: i32) -> Result<(NetworkGuard, Option<Address>), SandboxError> {
-        match &self.network {
-            Connection::Veth(network) => {
-                let address = network.plug(slot, pid).map_err(SandboxError::step("connect the network"))?;
-                Ok((NetworkGuard::None, Some(address)))
-            }
-            Connection::Pasta(pasta) => {
-                let process = pasta.connect(pid).map_err(SandboxError::step("connect the network through pasta"))?;
-                Ok((NetworkGuard::Pasta(process), None))
-            }
-            Connection::None => Ok((NetworkGuard::None, None)),
-        }
-    }
-
-    /// Firewall rules to load inside the sandbox when the node cannot install rules on the host.
-    pub(crate) fn inner_rules(&self) -> Option<String> {
-        match &self.network {
-            Connection::Pasta(pasta) => Some(pasta.rules()),
-            Connection::Veth(_) | Connection::None => None,
-        }
-    }
-
-    pub(crate) fn unplug(&self, slot: u64) {
-        if let Connection::Veth(network) = &self.network {
-            network.unplug(slot);
-        }
     }
 
     /// Removes a sandbox in the background; it is killed at once.

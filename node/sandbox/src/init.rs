@@ -6,20 +6,16 @@ use std::{
     ffi::CString,
     fs,
     io::{self, Write},
-    net::Ipv4Addr,
-    os::{
-        fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd},
-        unix::process::CommandExt,
-    },
-    process::{Command, ExitCode, Stdio},
+    os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd},
+    process::ExitCode,
 };
 
 use rustix::event::{PollFd, PollFlags, poll};
 
 use crate::{
     confine, control,
-    control::{Address, Answer, Failure, Layer, Order, Setup},
-    landlock, netlink, root,
+    control::{Answer, Failure, Layer, Order, Setup},
+    init_network, landlock, privileges, root,
     spec::{User, WORK_DIR},
     sys,
 };
@@ -37,6 +33,8 @@ pub fn init_main() -> ExitCode {
     if sys::close_from(3).is_err() {
         return ExitCode::from(EXIT_INIT_FAILURE);
     }
+    // The node's umask must not make the root inaccessible to the container's user. Payloads inherit this one.
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     // SAFETY: descriptor 0 is the control socket by contract, and nothing else in this process uses it.
     let control = unsafe { OwnedFd::from_raw_fd(0) };
     match begin(control.as_fd()) {
@@ -49,7 +47,7 @@ pub fn init_main() -> ExitCode {
     }
 }
 
-fn failed<E: Into<io::Error>>(layer: Layer, step: &str) -> impl FnOnce(E) -> Failure {
+pub(crate) fn failed<E: Into<io::Error>>(layer: Layer, step: &str) -> impl FnOnce(E) -> Failure {
     move |error| Failure { layer, step: step.to_owned(), why: error.into().to_string() }
 }
 
@@ -60,11 +58,13 @@ fn begin(control: BorrowedFd<'_>) -> Result<u8, Failure> {
     else {
         return Ok(EXIT_INIT_FAILURE);
     };
-    if setup.user_namespace {
+    if setup.user_namespace && setup.switch_user {
+        privileges::unshare_with_user(setup.user).map_err(failed(Layer::UserNamespace, "create the user namespace"))?;
+    } else if setup.user_namespace {
         enter_user_namespace(setup.user)?;
     }
     unshare(libc::CLONE_NEWNS | libc::CLONE_NEWIPC | libc::CLONE_NEWUTS | libc::CLONE_NEWNET)?;
-    prepare_network(setup.rules.as_deref()).map_err(failed(Layer::Network, "restrict network access"))?;
+    init_network::prepare(&setup.network).map_err(failed(Layer::Network, "restrict network access"))?;
     // Last: the next process to be forked is PID 1.
     unshare(libc::CLONE_NEWPID)?;
     match sys::fork(true).map_err(failed(Layer::Namespaces, "fork the init process"))? {
@@ -104,49 +104,23 @@ fn enter_user_namespace(user: User) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Disables IPv6 and loads firewall rules. Must run before the namespace gets an interface.
-fn prepare_network(rules: Option<&str>) -> io::Result<()> {
-    // New interfaces have no IPv6, so nothing can leave through it; `::1` stays. Absent if the kernel has no IPv6 at all.
-    let file = "/proc/sys/net/ipv6/conf/default/disable_ipv6";
-    if fs::exists(file)? {
-        fs::write(file, "1")?;
-    }
-    let Some(rules) = rules else { return Ok(()) };
-    let mut command = Command::new("iptables-restore");
-    command
-        .env("PATH", "/usr/sbin:/sbin:/usr/bin:/bin")
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped());
-    // SAFETY: system calls only; this process has one thread.
-    unsafe { command.pre_exec(sys::keep_network_administration) };
-    let mut child = command.spawn()?;
-    if let Some(mut stdin) = child.stdin.take() {
-        // If it stops reading early, its stderr gives the reason.
-        let _ = stdin.write_all(rules.as_bytes());
-    }
-    let output = child.wait_with_output()?;
-    if output.status.success() {
-        return Ok(());
-    }
-    Err(io::Error::other(format!("iptables-restore: {}", String::from_utf8_lossy(&output.stderr).trim())))
-}
-
 /// Runs as PID 1: finishes setup, handles control commands, then reaps children.
 fn run_init(control: BorrowedFd<'_>, setup: &Setup) -> Result<u8, Failure> {
     let namespaces = namespaces(setup.user_namespace).map_err(failed(Layer::Namespaces, "open the namespaces"))?;
-    connect_network(control)?;
-    let processes = root::enter(setup).map_err(|(step, error)| failed(Layer::Mounts, step)(error))?;
-    let ruleset = landlock::ruleset().map_err(failed(Layer::Landlock, "create the Landlock ruleset"))?;
+    init_network::connect(control, &setup.network)?;
+    let root::Root { processes, hosts } =
+        root::enter(setup).map_err(|(step, error)| failed(Layer::Mounts, step)(error))?;
+    let mut hosts = Some(hosts);
+    let ruleset = setup.landlock.then(landlock::ruleset).transpose();
+    let ruleset = ruleset.map_err(failed(Layer::Landlock, "create the Landlock ruleset"))?;
     let scratch = fs::File::open("/tmp").map_err(failed(Layer::Mounts, "open the scratch directory"))?;
     // Prevent other processes of this user from inspecting or tracing init.
     sys::prctl(libc::PR_SET_DUMPABLE, 0).map_err(failed(Layer::Identity, "make the init process non-dumpable"))?;
-    let mut fds = vec![ruleset.as_fd(), scratch.as_fd(), processes.as_fd()];
-    fds.extend(namespaces.iter().map(AsFd::as_fd));
+    let mut fds = vec![scratch.as_fd(), processes.as_fd()];
+    fds.extend(ruleset.iter().chain(&namespaces).map(AsFd::as_fd));
     control::send(control, &Answer::Ready, &fds).map_err(failed(Layer::Namespaces, "report readiness"))?;
     drop((scratch, processes, namespaces));
-    // A user namespace has just this one user, who cannot become another.
-    let user = (!setup.user_namespace).then_some(setup.user);
+    let user = setup.switch_user.then_some(setup.user);
     let mut payload = None;
     loop {
         let Some((order, fds)) =
@@ -160,10 +134,10 @@ fn run_init(control: BorrowedFd<'_>, setup: &Setup) -> Result<u8, Failure> {
                     io::ErrorKind::InvalidInput,
                 )))
             }
-            Order::Adopt { host_name, scratch_bytes } => adopt(&host_name, scratch_bytes).map(|()| false),
+            Order::Adopt { host_name, scratch_bytes } => adopt(hosts.take(), &host_name, scratch_bytes).map(|()| false),
             Order::Exec { argv, env, nproc, nofile } => {
                 let exec = Exec { argv: &argv, env: &env, nproc, nofile, owner: setup.user };
-                start(&exec, fds, user, &ruleset).map(|pid| {
+                start(&exec, fds, user, ruleset.as_ref()).map(|pid| {
                     payload = Some(pid);
                     true
                 })
@@ -198,27 +172,10 @@ fn namespaces(with_user: bool) -> io::Result<Vec<OwnedFd>> {
         .collect()
 }
 
-/// Brings up loopback and configures the veth interface, if the node attached one.
-fn connect_network(control: BorrowedFd<'_>) -> Result<(), Failure> {
-    let error = |error: io::Error| failed(Layer::Network, "configure the sandbox network")(error);
-    let mut socket = netlink::Netlink::open().map_err(error)?;
-    socket.link_up("lo").map_err(error)?;
-    match control::receive::<Order>(control).map_err(error)? {
-        Some((Order::Network(None), _)) => Ok(()),
-        Some((Order::Network(Some(Address { own, gateway })), _)) => {
-            socket.link_up("eth0").map_err(error)?;
-            socket.add_address("eth0", own, 32).map_err(error)?;
-            socket.add_route(gateway, 32, "eth0", None).map_err(error)?;
-            socket.add_route(Ipv4Addr::UNSPECIFIED, 0, "eth0", Some(gateway)).map_err(error)
-        }
-        Some(_) => Err(error(io::ErrorKind::InvalidInput.into())),
-        None => Err(error(io::ErrorKind::BrokenPipe.into())),
-    }
-}
-
-fn adopt(host_name: &str, scratch_bytes: u64) -> Result<(), Failure> {
-    let name = &host_name.as_bytes()[..host_name.len().min(63)];
-    rustix::system::sethostname(name).map_err(failed(Layer::Namespaces, "set the hostname"))?;
+fn adopt(hosts: Option<fs::File>, host_name: &str, scratch_bytes: u64) -> Result<(), Failure> {
+    let hosts =
+        hosts.ok_or(io::ErrorKind::InvalidInput).map_err(failed(Layer::Namespaces, "assign the sandbox twice"))?;
+    root::set_host_name(hosts, host_name).map_err(failed(Layer::Namespaces, "set the hostname"))?;
     root::resize_scratch(scratch_bytes).map_err(failed(Layer::Mounts, "resize the scratch tmpfs"))
 }
 
@@ -231,7 +188,7 @@ struct Exec<'a> {
 }
 
 /// Forks and executes the payload; returns its process id when the new program runs.
-fn start(exec: &Exec<'_>, fds: Vec<OwnedFd>, user: Option<User>, ruleset: &OwnedFd) -> Result<i32, Failure> {
+fn start(exec: &Exec<'_>, fds: Vec<OwnedFd>, user: Option<User>, ruleset: Option<&OwnedFd>) -> Result<i32, Failure> {
     let invalid = |what: &str| failed(Layer::Exec, what)(io::Error::from(io::ErrorKind::InvalidInput));
     if fds.len() != 4 {
         return Err(invalid("receive the four payload descriptors"));
@@ -276,10 +233,12 @@ fn execute(
     env: &[CString],
     fds: Vec<OwnedFd>,
     user: Option<User>,
-    ruleset: &OwnedFd,
+    ruleset: Option<&OwnedFd>,
     writer: OwnedFd,
 ) -> io::Result<()> {
-    let ruleset = ruleset.try_clone()?;
+    let has_ruleset = ruleset.is_some();
+    // Without Landlock, a copy of the pipe takes the ruleset's descriptor number. Both close on exec.
+    let ruleset = ruleset.unwrap_or(&writer).try_clone()?;
     own_pipes(&fds, exec.owner, user.is_some());
     let [ruleset, writer] = confine::arrange_descriptors(&fds, [ruleset, writer])?;
     // Their numbers belong to the payload now.
@@ -289,10 +248,9 @@ fn execute(
     let prepared = (|| {
         rustix::process::setsid().map_err(|error| (Layer::Exec, "start a session", error.into()))?;
         sys::reset_signals();
-        rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
         confine::limit(exec.nofile, exec.nproc)?;
         // Only the container's user may enter the working directory, so switch user first.
-        confine::drop_privileges(user, Some(ruleset.as_fd()))?;
+        confine::drop_privileges(user, has_ruleset.then(|| ruleset.as_fd()))?;
         std::env::set_current_dir(WORK_DIR).map_err(|error| (Layer::Exec, "enter the working directory", error))
     })();
     let failure = match prepared {

@@ -18,6 +18,28 @@ const WRITABLE: [&str; 3] = [WORK_DIR, "/tmp", "/dev/shm"];
 /// Devices that may be opened for writing.
 const DEVICES: [&str; 5] = ["/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom"];
 
+/// Pseudo-terminals, which also need `ioctl`.
+const TERMINALS: [&str; 2] = ["/dev/pts", "/dev/tty"];
+
+/// Shown while the kernel has no Landlock.
+pub(crate) const MISSING: &str = "Landlock is unavailable, so the sandbox relies on its other layers (namespaces, \
+     read-only mounts, seccomp): run Linux 5.13 or later with `landlock` in the kernel parameter lsm=";
+
+/// Whether this process can use Landlock.
+pub(crate) fn is_available() -> bool {
+    const LANDLOCK_CREATE_RULESET_VERSION: u32 = 1;
+    // SAFETY: with this flag the call takes no attributes and only returns the ABI version.
+    let version = unsafe {
+        libc::syscall(
+            libc::SYS_landlock_create_ruleset,
+            std::ptr::null::<u8>(),
+            0_usize,
+            LANDLOCK_CREATE_RULESET_VERSION,
+        )
+    };
+    version >= 1
+}
+
 /// The rules, for a process that sees the sandbox's root as `/`.
 ///
 /// Requires ABI v1 (Linux 5.13) and handles newer access rights where the kernel supports them.
@@ -42,7 +64,9 @@ pub(crate) fn ruleset() -> io::Result<OwnedFd> {
     let readable = [("/", AccessFs::from_read(newest))].into_iter();
     let writable = WRITABLE.into_iter().map(|path| (path, all));
     let devices = DEVICES.into_iter().map(|path| (path, AccessFs::ReadFile | AccessFs::WriteFile));
-    for (path, access) in readable.chain(writable).chain(devices) {
+    let terminals =
+        TERMINALS.into_iter().map(|path| (path, AccessFs::ReadFile | AccessFs::WriteFile | AccessFs::IoctlDev));
+    for (path, access) in readable.chain(writable).chain(devices).chain(terminals) {
         let file = PathFd::new(path).map_err(io::Error::other)?;
         rules = rules.add_rule(PathBeneath::new(file, access)).map_err(io::Error::other)?;
     }

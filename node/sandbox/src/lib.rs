@@ -15,16 +15,19 @@
 //! User code has read-only access to `/usr`, the system libraries, a few files in `/etc` and
 //! [`SandboxConfig::read_only`]. It can write to `/action`, `/tmp` and `/dev/shm`, which share one size-limited
 //! tmpfs that counts towards its memory. It sees only its own processes and loopback interface. The tmpfs has no
-//! path on the host, so the launcher unpacks code inside the sandbox. No file outlives the container.
+//! path on the host, and no file on it outlives the container. [`Sandbox::mount_code`] adds shared, read-only code under a
+//! writable layer on that tmpfs.
 //!
 //! | layer | file |
 //! | --- | --- |
 //! | init process and its control protocol | `init.rs`, `control.rs` |
-//! | root file system | `root.rs` |
+//! | root file system, code mounts | `root.rs`, `mounts.rs` |
 //! | uid, capabilities, limits, descriptors | `confine.rs` |
 //! | Landlock, seccomp | `landlock.rs`, `seccomp.rs` |
 //! | memory, processes, freezing | `cgroup.rs`, else `watch.rs` |
-//! | network as root; as another user | `network.rs`, `netlink.rs`; `pasta.rs` |
+//! | root or user namespaces | `privileges.rs` |
+//! | network as root; as another user | `network.rs`, `firewall.rs`; `pasta.rs` |
+//! | DNS relay | `dns.rs` |
 //! | prepared sandboxes, containers, host | `prepared.rs`, `handle.rs`, `host.rs` |
 //! | without a sandbox | `plain.rs` |
 //!
@@ -37,25 +40,35 @@
 
 mod cgroup;
 mod confine;
+mod connectivity;
 mod control;
+mod dns;
+mod firewall;
 mod handle;
 mod host;
 mod init;
+mod init_network;
 mod landlock;
+mod mounts;
 mod netlink;
 mod network;
 mod pasta;
 mod plain;
 mod prepared;
+mod privileges;
 mod root;
 mod seccomp;
 mod spec;
 mod sys;
 mod watch;
 
+pub use connectivity::NetworkOptions;
+#[doc(hidden)]
+pub use firewall::BridgeFirewall;
 pub use handle::Sandbox;
 pub use host::SandboxHost;
 pub use init::init_main;
+pub use mounts::{CODE_DIR, CodeMount, Mounted, mount_main};
 pub use spec::{
     Ipv4Subnet, Join, JoinSteps, NOFILE_LIMIT, PIDS_LIMIT, Payload, ReadOnlyPath, SandboxConfig, SandboxError,
     SandboxSpec, User, WORK_DIR,
@@ -63,3 +76,6 @@ pub use spec::{
 
 /// The hidden subcommand of `whisp` that becomes a sandbox's PID 1: `main` calls [`init_main`] for it before anything else.
 pub const INIT_COMMAND: &str = "sandbox-init";
+
+/// The hidden subcommand that mounts code into a sandbox: `main` calls [`mount_main`] for it before anything else.
+pub const MOUNT_COMMAND: &str = "sandbox-mount";

@@ -45,7 +45,7 @@ pub(crate) struct PreparedSandbox {
     user: User,
     inside: SandboxFds,
     /// Dropped after the processes exit, which disconnects the network.
-    plug: crate::host::NetworkGuard,
+    plug: crate::connectivity::NetworkGuard,
 }
 
 /// Descriptors received from init. Each is closed as early as possible, because a node has many containers.
@@ -53,6 +53,8 @@ pub(crate) struct PreparedSandbox {
 pub(crate) struct SandboxFds {
     /// Until the sandbox is used.
     pub(crate) join_fds: Option<JoinFds>,
+    /// The mount namespace, until code is mounted.
+    pub(crate) mounts: Option<OwnedFd>,
     /// Until it is adopted.
     pub(crate) scratch: Option<OwnedFd>,
     /// A `/proc` with all its processes; for those that others join.
@@ -62,7 +64,7 @@ pub(crate) struct SandboxFds {
 /// Descriptors that a zygote's child needs to join the sandbox.
 #[derive(Debug)]
 pub(crate) struct JoinFds {
-    pub(crate) ruleset: OwnedFd,
+    pub(crate) ruleset: Option<OwnedFd>,
     pub(crate) namespaces: Vec<OwnedFd>,
 }
 
@@ -74,17 +76,20 @@ impl PreparedSandbox {
     }
 
     fn make_in(shared: &Arc<Shared>, slot: u64) -> Result<Self, SandboxError> {
-        let user = if shared.as_root { shared.user(slot) } else { USER_INSIDE };
+        let switch_user = shared.privileges.switches_user();
+        let user = if switch_user { shared.user(slot) } else { USER_INSIDE };
         let (control, theirs) = control::pair().map_err(SandboxError::step("create the control socket"))?;
         control::set_timeout(control.as_fd(), CONTROL_TIMEOUT)
             .map_err(SandboxError::step("set the control socket timeout"))?;
         let setup = Setup {
             user,
             user_namespace: !shared.as_root,
+            switch_user,
+            landlock: shared.landlock,
             mount_point: shared.mount_point.clone(),
             read_only: shared.config.read_only.clone(),
-            rules: shared.inner_rules(),
-            resolv_conf: shared.resolv_conf.clone(),
+            network: shared.network.inner_policy(),
+            resolv_conf: shared.network.resolv_conf(),
         };
         let mut first = Command::new(&shared.config.init_program)
             .arg(crate::INIT_COMMAND)
@@ -108,9 +113,7 @@ impl PreparedSandbox {
         let guard = InitGuard { pidfd: Some(pidfd) };
         let cgroup = shared.cgroups.create(&format!("s{slot}")).map_err(SandboxError::step("create cgroups"))?;
         let rest = cgroup.add(pid).map_err(SandboxError::step("join cgroups")).and_then(|()| {
-            let (plug, address) = shared.plug(slot, pid)?;
-            control::send(control.as_fd(), &Order::Network(address), &[])
-                .map_err(SandboxError::step("send the network configuration"))?;
+            let plug = shared.network.connect(slot, pid, control.as_fd())?;
             let (answer, fds) = expect(&control)?;
             Ok((plug, answer, fds))
         });
@@ -124,9 +127,17 @@ impl PreparedSandbox {
                 }));
             }
         };
-        let namespaces = fds.split_off(3);
-        let (Some(processes), Some(scratch), Some(ruleset)) = (fds.pop(), fds.pop(), fds.pop()) else {
-            return Err(SandboxError::step("read the ready message")(io::ErrorKind::InvalidData.into()));
+        let namespaces = fds.split_off(2 + usize::from(shared.landlock));
+        let mut fds = fds.into_iter();
+        let (scratch, processes, ruleset) = (fds.next(), fds.next(), fds.next());
+        // The mount namespace is the last one.
+        let mounts = match namespaces.last().map(OwnedFd::try_clone).transpose() {
+            Ok(mounts) => mounts,
+            Err(error) => {
+                drop(guard);
+                cgroup.remove();
+                return Err(SandboxError::step("keep the mount namespace")(error));
+            }
         };
         let pidfd = guard.finish();
         let channel = ControlChannel { control: Arc::new(control) };
@@ -137,11 +148,7 @@ impl PreparedSandbox {
             cgroup,
             channel,
             user,
-            inside: SandboxFds {
-                join_fds: Some(JoinFds { ruleset, namespaces }),
-                scratch: Some(scratch),
-                processes: Some(processes),
-            },
+            inside: SandboxFds { join_fds: Some(JoinFds { ruleset, namespaces }), mounts, scratch, processes },
             plug,
         })
     }
@@ -173,6 +180,12 @@ impl PreparedSandbox {
     /// Whether PID 1 lives.
     pub(crate) fn is_alive(&self) -> bool {
         !ended_within(&self.pidfd, Duration::ZERO)
+    }
+
+    /// The exit code of init, which passes on its payload's. `None` while it runs or if it was killed.
+    pub(crate) fn exit_code(&self) -> Option<i32> {
+        let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        waitid(WaitId::PidFd(self.pidfd.as_fd()), options).ok()??.exit_status()
     }
 
     /// Sends SIGKILL to init, which kills every process in the sandbox.
@@ -211,13 +224,13 @@ impl PreparedSandbox {
                     pid = self.pid,
                     "abandoning container that did not exit after SIGKILL; restart the node to free its slot"
                 );
-                shared.unplug(self.slot);
+                shared.network.unplug(self.slot);
                 return;
             }
             self.kill();
         }
         reap(&self.pidfd);
-        shared.unplug(self.slot);
+        shared.network.unplug(self.slot);
         drop(self.plug);
         self.cgroup.remove();
         shared.free_slot(self.slot);

@@ -3,7 +3,9 @@
 //! Runs as PID 1 in a new mount namespace, while the host's files are still there.
 
 use std::{
-    fs, io,
+    ffi::CStr,
+    fs,
+    io::{self, Write},
     os::{
         fd::OwnedFd,
         unix::{
@@ -27,14 +29,17 @@ use crate::{
 /// Folders of the system; absent ones are left out and links stay links.
 const SYSTEM: [&str; 8] = ["/usr", "/bin", "/sbin", "/lib", "/lib32", "/lib64", "/libx32", "/nix/store"];
 
-/// What programs need of `/etc`: the dynamic linker, certificates, name services. None of it is private to the host.
-const ETC: [&str; 20] = [
+/// Host configuration that programs need: the dynamic linker, time zones, name services, and the CA stores of Debian,
+/// Red Hat, SUSE and Alpine. None of it is secret.
+const ETC: &[&str] = &[
     "/etc/ld.so.cache",
     "/etc/ld.so.conf",
     "/etc/ld.so.conf.d",
     "/etc/alternatives",
     "/etc/localtime",
     "/etc/timezone",
+    "/etc/zoneinfo",
+    "/etc/os-release",
     "/etc/nsswitch.conf",
     "/etc/host.conf",
     "/etc/gai.conf",
@@ -47,11 +52,24 @@ const ETC: [&str; 20] = [
     "/etc/ca-certificates",
     "/etc/pki/ca-trust/extracted",
     "/etc/pki/tls/certs",
+    "/etc/pki/tls/cert.pem",
+    "/etc/pki/tls/openssl.cnf",
+    "/etc/ssl/ca-bundle.pem",
+    "/var/lib/ca-certificates",
     "/etc/crypto-policies",
     "/etc/fonts",
 ];
 
-const DEVICES: [&str; 5] = ["null", "zero", "full", "random", "urandom"];
+/// `tty` opens only a pseudo-terminal of the container, because payloads start in a new session.
+const DEVICES: [&str; 6] = ["null", "zero", "full", "random", "urandom", "tty"];
+
+/// Options of the private `/dev/pts`. The limit keeps one container from using up the host's pseudo-terminals.
+const PTS_OPTIONS: &CStr = c"newinstance,ptmxmode=0666,mode=0620,max=32";
+
+/// The stock Node.js libraries. Linked at `/node_modules` as in OpenWhisk's images, where `import` finds them too.
+const NODE_MODULES: &str = "/whisp/libraries/nodejs/node_modules";
+
+const HOSTS: &str = "127.0.0.1 localhost\n::1 localhost ip6-localhost\n";
 
 /// Files in `/proc` that expose the host's kernel state or keys.
 const MASKED: [&str; 7] = [
@@ -72,10 +90,16 @@ const INITIAL_SCRATCH: u64 = 1 << 20;
 
 type Step = (&'static str, io::Error);
 
+/// What init keeps of the root that it built.
+pub(crate) struct Root {
+    /// A detached `/proc` mount through which the node can see all of the sandbox's processes.
+    pub processes: OwnedFd,
+    /// A writable descriptor of `/etc/hosts`, which is mounted read-only.
+    pub hosts: fs::File,
+}
+
 /// Builds the root and pivots into it. Afterwards only the mounted host paths are reachable.
-///
-/// Returns a detached `/proc` mount through which the node can see all of the sandbox's processes.
-pub(crate) fn enter(setup: &Setup) -> Result<OwnedFd, Step> {
+pub(crate) fn enter(setup: &Setup) -> Result<Root, Step> {
     let root = setup.mount_point.as_path();
     mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)
         .map_err(at("make the mounts private"))?;
@@ -89,12 +113,14 @@ pub(crate) fn enter(setup: &Setup) -> Result<OwnedFd, Step> {
             bind_read_only(root, &ReadOnlyPath::same(path)).map_err(at("mount files from /etc"))?;
         }
     }
-    for entry in &setup.read_only {
+    // An interpreter that was uninstalled while the node runs must not break the other kinds.
+    for entry in setup.read_only.iter().filter(|entry| !matches!(entry.host.try_exists(), Ok(false))) {
         bind_read_only(root, entry).map_err(at("mount the configured read-only paths"))?;
     }
     etc(root, setup).map_err(at("write /etc"))?;
     devices(root).map_err(at("create /dev"))?;
-    scratch(root, setup.user).map_err(at("create the scratch directories"))?;
+    symlink(NODE_MODULES, root.join("node_modules")).map_err(at("link the stock libraries"))?;
+    let hosts = scratch(root, setup.user).map_err(at("create the scratch directories"))?;
     let processes = proc(root).map_err(at("mount /proc"))?;
     switch(root).map_err(at("pivot to the new root"))?;
     for path in MASKED {
@@ -109,7 +135,14 @@ pub(crate) fn enter(setup: &Setup) -> Result<OwnedFd, Step> {
         }
     }
     sys::make_read_only(Path::new("/"), false).map_err(|error| ("make the root read-only", error))?;
-    Ok(processes)
+    Ok(Root { processes, hosts })
+}
+
+/// Sets the host name and makes it resolve.
+pub(crate) fn set_host_name(mut hosts: fs::File, name: &str) -> io::Result<()> {
+    let name = &name.as_bytes()[..name.len().min(63)];
+    rustix::system::sethostname(name)?;
+    hosts.write_all(&[b"127.0.0.1 ", name, b"\n"].concat())
 }
 
 /// Changes how much the container may store in its folders together.
@@ -173,7 +206,8 @@ fn etc(root: &Path, setup: &Setup) -> io::Result<()> {
     for (name, content) in [
         ("passwd", passwd.as_str()),
         ("group", &format!("root:x:0:\naction:x:{gid}:\nnogroup:x:65534:\n")),
-        ("hosts", "127.0.0.1 localhost\n::1 localhost ip6-localhost\n"),
+        // A mount point; see `scratch`.
+        ("hosts", ""),
         ("resolv.conf", &setup.resolv_conf),
     ] {
         fs::write(folder.join(name), content)?;
@@ -193,7 +227,10 @@ fn devices(root: &Path) -> io::Result<()> {
         fs::File::create(&mount_point)?;
         mount_bind_recursive(Path::new("/dev").join(name), &mount_point)?;
     }
+    make_folders(&folder.join("pts"))?;
+    mount("devpts", folder.join("pts"), "devpts", MountFlags::NOSUID | MountFlags::NOEXEC, Some(PTS_OPTIONS))?;
     for (name, target) in [
+        ("ptmx", "pts/ptmx"),
         ("fd", "/proc/self/fd"),
         ("stdin", "/proc/self/fd/0"),
         ("stdout", "/proc/self/fd/1"),
@@ -205,11 +242,17 @@ fn devices(root: &Path) -> io::Result<()> {
 }
 
 /// Mounts one tmpfs for all writable directories, so that they share a size limit.
-fn scratch(root: &Path, user: User) -> io::Result<()> {
+///
+/// Returns the open `/etc/hosts`. It is stored on this tmpfs because the host name is added after the root has become
+/// read-only.
+fn scratch(root: &Path, user: User) -> io::Result<fs::File> {
     let whole = root.join("tmp");
     make_folders(&whole)?;
     let options = std::ffi::CString::new(format!("mode=0755,size={INITIAL_SCRATCH}")).map_err(io::Error::other)?;
     mount("tmpfs", &whole, "tmpfs", MountFlags::NOSUID | MountFlags::NODEV, Some(options.as_c_str()))?;
+    let mut hosts = fs::File::create(whole.join("hosts"))?;
+    hosts.write_all(HOSTS.as_bytes())?;
+    bind_read_only(root, &ReadOnlyPath { host: whole.join("hosts"), inside: "/etc/hosts".into() })?;
     for (name, mount_point, mode) in [("action", WORK_DIR, 0o700), ("shm", "/dev/shm", 0o1777), ("tmp", "/tmp", 0o1777)]
     {
         let part = whole.join(name);
@@ -224,7 +267,8 @@ fn scratch(root: &Path, user: User) -> io::Result<()> {
     for folder in ["run", "var", "home", "root"] {
         make_folders(&root.join(folder))?;
     }
-    symlink("/tmp", root.join("var/tmp"))
+    symlink("/tmp", root.join("var/tmp"))?;
+    Ok(hosts)
 }
 
 /// Mounts `/proc` with `hidepid` to hide init. Returns a second, unfiltered mount for the node.

@@ -1,11 +1,11 @@
 //! `io::Result` wrappers for raw system calls.
 
 use std::{
-    ffi::CString,
+    ffi::{CStr, CString},
     io,
     mem::size_of,
     os::{
-        fd::{FromRawFd, OwnedFd},
+        fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd},
         unix::ffi::OsStrExt,
     },
     path::Path,
@@ -16,36 +16,81 @@ fn check(result: impl Into<i64>) -> io::Result<i64> {
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) }
 }
 
-/// Makes the mount at `path` (and, with `recursive`, those below it) read-only, without set-uid programs and without devices.
-pub(crate) fn make_read_only(path: &Path, recursive: bool) -> io::Result<()> {
-    /// `struct mount_attr` of Linux 5.12.
-    #[repr(C)]
-    struct MountAttr {
-        set: u64,
-        clear: u64,
-        propagation: u64,
-        user_namespace: u64,
-    }
-    let attributes = MountAttr {
-        set: libc::MOUNT_ATTR_RDONLY | libc::MOUNT_ATTR_NOSUID | libc::MOUNT_ATTR_NODEV,
-        clear: 0,
-        propagation: 0,
-        user_namespace: 0,
-    };
-    let path = CString::new(path.as_os_str().as_bytes())?;
-    let flags = if recursive { libc::AT_RECURSIVE } else { 0 };
+/// `struct mount_attr` of Linux 5.12.
+#[repr(C)]
+struct MountAttr {
+    set: u64,
+    clear: u64,
+    propagation: u64,
+    user_namespace: u64,
+}
+
+fn mount_setattr(directory: RawFd, path: &CStr, flags: i32, attributes: &MountAttr) -> io::Result<()> {
+    let (path, attributes) = (path.as_ptr(), std::ptr::from_ref(attributes));
     // SAFETY: both pointers are valid for the call and the size is that of the struct.
     check(unsafe {
-        libc::syscall(
-            libc::SYS_mount_setattr,
-            libc::AT_FDCWD,
-            path.as_ptr(),
-            flags,
-            &raw const attributes,
-            size_of::<MountAttr>(),
-        )
+        libc::syscall(libc::SYS_mount_setattr, directory, path, flags, attributes, size_of::<MountAttr>())
     })?;
     Ok(())
+}
+
+/// Makes the mount at `path` (and, with `recursive`, those below it) read-only, nosuid and nodev.
+pub(crate) fn make_read_only(path: &Path, recursive: bool) -> io::Result<()> {
+    let set = libc::MOUNT_ATTR_RDONLY | libc::MOUNT_ATTR_NOSUID | libc::MOUNT_ATTR_NODEV;
+    let path = CString::new(path.as_os_str().as_bytes())?;
+    let flags = if recursive { libc::AT_RECURSIVE } else { 0 };
+    mount_setattr(libc::AT_FDCWD, &path, flags, &MountAttr { set, clear: 0, propagation: 0, user_namespace: 0 })
+}
+
+/// Makes a detached mount private, nosuid and nodev, and sets the further `MOUNT_ATTR_*` flags in `set`. With `id_map`,
+/// file owners are translated by that user namespace.
+pub(crate) fn restrict_detached(mount: BorrowedFd<'_>, set: u64, id_map: Option<BorrowedFd<'_>>) -> io::Result<()> {
+    let attributes = MountAttr {
+        set: set | libc::MOUNT_ATTR_NOSUID | libc::MOUNT_ATTR_NODEV | id_map.map_or(0, |_| libc::MOUNT_ATTR_IDMAP),
+        clear: 0,
+        propagation: libc::MS_PRIVATE,
+        user_namespace: id_map.map_or(0, |fd| fd.as_raw_fd() as u64),
+    };
+    mount_setattr(mount.as_raw_fd(), c"", libc::AT_EMPTY_PATH, &attributes)
+}
+
+/// Creates a user namespace with the given `uid_map` and `gid_map`. The calling process must have one thread.
+pub(crate) fn user_namespace(uid_map: &str, gid_map: &str) -> io::Result<OwnedFd> {
+    let (reader, writer) = rustix::pipe::pipe()?;
+    // SAFETY: as in `fork`.
+    let child = check(unsafe { libc::syscall(libc::SYS_clone, libc::CLONE_NEWUSER | libc::SIGCHLD, 0, 0, 0, 0) })?;
+    if child == 0 {
+        // The child keeps the namespace alive until the parent closes the pipe.
+        drop(writer);
+        let _ = rustix::io::read(&reader, &mut [0_u8]);
+        // SAFETY: exits without running the parent's destructors.
+        unsafe { libc::_exit(0) }
+    }
+    let namespace = std::fs::write(format!("/proc/{child}/uid_map"), uid_map)
+        .and_then(|()| std::fs::write(format!("/proc/{child}/gid_map"), gid_map))
+        .and_then(|()| std::fs::File::open(format!("/proc/{child}/ns/user")));
+    drop(writer);
+    // SAFETY: a null status pointer is allowed.
+    check(unsafe { libc::waitpid(child as i32, std::ptr::null_mut(), 0) })?;
+    Ok(namespace?.into())
+}
+
+/// The user namespace that owns `namespace`.
+pub(crate) fn owner_of(namespace: BorrowedFd<'_>) -> io::Result<OwnedFd> {
+    // SAFETY: the request takes no argument and returns a new descriptor.
+    unsafe { Ok(OwnedFd::from_raw_fd(check(libc::ioctl(namespace.as_raw_fd(), libc::NS_GET_USERNS))? as RawFd)) }
+}
+
+/// Enters `namespace`, of any type. The calling process must have one thread.
+pub(crate) fn enter(namespace: BorrowedFd<'_>) -> io::Result<()> {
+    // SAFETY: takes two integers.
+    check(unsafe { libc::setns(namespace.as_raw_fd(), 0) }).map(drop)
+}
+
+/// Moves this process into a copy of its mount namespace.
+pub(crate) fn unshare_mounts() -> io::Result<()> {
+    // SAFETY: takes flags.
+    check(unsafe { libc::unshare(libc::CLONE_NEWNS) }).map(drop)
 }
 
 /// Which side of a [`fork`] this is.
@@ -106,28 +151,6 @@ pub(crate) fn drop_capabilities() -> io::Result<()> {
     let sets = [0_u32; 6];
     // SAFETY: version 3 reads two triples of 32 bits.
     check(unsafe { libc::syscall(libc::SYS_capset, &raw const header, sets.as_ptr()) })?;
-    Ok(())
-}
-
-/// Lets the next program that this process executes keep `CAP_NET_ADMIN` although its user is not root.
-pub(crate) fn keep_network_administration() -> io::Result<()> {
-    const CAP_NET_ADMIN: u32 = 12;
-    let header = CapabilityHeader { version: CAPABILITY_VERSION_3, pid: 0 };
-    // Effective, permitted, inheritable: the low 32 capabilities, then the high ones.
-    let mut sets = [0_u32; 6];
-    // SAFETY: version 3 writes and reads two triples of 32 bits.
-    unsafe {
-        check(libc::syscall(libc::SYS_capget, &raw const header, sets.as_mut_ptr()))?;
-        sets[2] |= 1 << CAP_NET_ADMIN;
-        check(libc::syscall(libc::SYS_capset, &raw const header, sets.as_ptr()))?;
-        check(libc::prctl(
-            libc::PR_CAP_AMBIENT,
-            libc::PR_CAP_AMBIENT_RAISE as libc::c_ulong,
-            CAP_NET_ADMIN as libc::c_ulong,
-            0,
-            0,
-        ))?;
-    }
     Ok(())
 }
 

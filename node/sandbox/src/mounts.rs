@@ -1,0 +1,217 @@
+//! Mounts code into a running sandbox.
+//!
+//! Init has dropped its privileges by then, and a multi-threaded process cannot enter a user namespace. So the node
+//! runs a short-lived helper, `whisp sandbox-mount`, which carries detached mounts into the sandbox's mount namespace.
+
+use std::{
+    ffi::{CString, OsString},
+    fs, io,
+    os::{
+        fd::{AsFd, BorrowedFd, OwnedFd},
+        unix::fs::{MetadataExt, chown, symlink},
+    },
+    path::{Path, PathBuf},
+    process::{Command, ExitCode, Stdio},
+    time::Duration,
+};
+
+use rustix::{
+    fs::CWD,
+    io::Errno,
+    mount::{MountFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags, mount, move_mount, open_tree, unmount},
+};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    control,
+    spec::{User, WORK_DIR},
+    sys,
+};
+
+/// Where mounted code appears. It is not [`WORK_DIR`] itself, because Landlock ignores the rules of a directory that
+/// a later mount covers.
+pub const CODE_DIR: &str = "/action/1";
+
+const HELPER_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Top-level entries of the code that are also linked from [`WORK_DIR`], which is `$HOME`.
+const MAX_LINKS: usize = 256;
+
+/// Overlay options, tried in order. The first set needs the host's root; with it, `chmod` and renaming a directory
+/// copy no data into memory.
+const OVERLAY_OPTIONS: [&str; 2] = ["redirect_dir=on,metacopy=on", "userxattr"];
+
+/// What to mount at [`CODE_DIR`]. All mounts are nosuid and nodev.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum CodeMount {
+    /// Host directories, topmost first, read-only under a private writable layer on the scratch tmpfs.
+    Overlay(Vec<PathBuf>),
+    /// A host directory that the payload may fill. It becomes the property of the sandbox's user.
+    Writable(PathBuf),
+}
+
+/// The outcome of a mount.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Mounted {
+    /// The files appear as the sandbox user's own.
+    Owned,
+    /// The kernel or file system has no ID-mapped mounts, so the files appear as another user's.
+    Foreign,
+    /// Nothing was mounted, because overlayfs is unavailable for this reason.
+    Unsupported(String),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Request {
+    pub mount: CodeMount,
+    /// The payload's host user, if it is not the node's.
+    pub user: Option<User>,
+    pub user_namespace: bool,
+}
+
+/// Runs the helper for the sandbox whose mount namespace is `namespace`. Blocks for a few milliseconds.
+pub(crate) fn run_helper(program: &Path, namespace: BorrowedFd<'_>, request: &Request) -> io::Result<Mounted> {
+    let (socket, theirs) = control::pair()?;
+    control::set_timeout(socket.as_fd(), HELPER_TIMEOUT)?;
+    control::send(socket.as_fd(), request, &[namespace])?;
+    let mut helper = Command::new(program)
+        .arg(crate::MOUNT_COMMAND)
+        .env_clear()
+        .current_dir("/")
+        .stdin(theirs)
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()?;
+    let reply = control::receive::<Result<Mounted, String>>(socket.as_fd());
+    if reply.is_err() {
+        helper.kill()?;
+    }
+    let status = helper.wait()?;
+    let (reply, _) = reply?.ok_or_else(|| io::Error::other(format!("the mount helper ended with {status}")))?;
+    reply.map_err(io::Error::other)
+}
+
+/// Entry point of `whisp sandbox-mount`. `main` calls it before starting any thread.
+pub fn mount_main() -> ExitCode {
+    let stdin = io::stdin();
+    let Ok(Some((request, fds))) = control::receive::<Request>(stdin.as_fd()) else { return ExitCode::FAILURE };
+    let [namespace] = fds.as_slice() else { return ExitCode::FAILURE };
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
+    let reply = serve(&request, namespace.as_fd()).map_err(|error| error.to_string());
+    control::send(stdin.as_fd(), &reply, &[]).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+}
+
+fn serve(request: &Request, namespace: BorrowedFd<'_>) -> io::Result<Mounted> {
+    if request.user_namespace {
+        // Cloning a mount needs privileges over the current mount namespace, so make one that the sandbox's user
+        // namespace owns.
+        sys::enter(sys::owner_of(namespace)?.as_fd())?;
+        sys::unshare_mounts()?;
+    }
+    match &request.mount {
+        CodeMount::Overlay(layers) => overlay(layers, request, namespace),
+        CodeMount::Writable(directory) => {
+            set_owner(directory, request.user)?;
+            let tree = detach(directory)?;
+            sys::restrict_detached(tree.as_fd(), libc::MOUNT_ATTR_NOEXEC, None)?;
+            sys::enter(namespace)?;
+            attach(&tree, Path::new(CODE_DIR)).map(|()| Mounted::Owned)
+        }
+    }
+}
+
+fn overlay(layers: &[PathBuf], request: &Request, namespace: BorrowedFd<'_>) -> io::Result<Mounted> {
+    // Everything that needs the host's files happens before entering the sandbox.
+    let (mut names, mut foreign_to) = (Vec::new(), None);
+    for layer in layers {
+        let owner = fs::metadata(layer)?.uid();
+        foreign_to = foreign_to.or(request.user.filter(|user| user.uid != owner));
+        names.extend(fs::read_dir(layer)?.flatten().map(|entry| entry.file_name()).take(MAX_LINKS - names.len()));
+    }
+    let plain = layers.iter().map(|layer| read_only(layer, None)).collect::<io::Result<Vec<_>>>()?;
+    let mapped = foreign_to
+        .and_then(|user| layers.iter().map(|layer| read_only(layer, Some(user)).ok()).collect::<Option<Vec<_>>>());
+    sys::enter(namespace)?;
+
+    // The overlay covers its own layers, so the payload cannot change them directly.
+    let directory = Path::new(CODE_DIR);
+    for name in ["upper", "work"] {
+        fs::create_dir_all(directory.join(name))?;
+    }
+    set_owner(&directory.join("upper"), request.user)?;
+    let unmapped = if foreign_to.is_some() { Mounted::Foreign } else { Mounted::Owned };
+    let options = &OVERLAY_OPTIONS[usize::from(request.user_namespace)..];
+    let mut refusal = Errno::INVAL;
+    for (trees, outcome) in mapped.map(|trees| (trees, Mounted::Owned)).into_iter().chain([(plain, unmapped)]) {
+        match stack(&trees, options)? {
+            Ok(()) => return link_entries(&names).map(|()| outcome),
+            Err(error @ (Errno::NODEV | Errno::INVAL | Errno::PERM | Errno::ACCESS | Errno::OPNOTSUPP)) => {
+                refusal = error
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+    fs::remove_dir_all(directory)?;
+    Ok(Mounted::Unsupported(refusal.to_string()))
+}
+
+/// Mounts an overlay of `trees` at [`CODE_DIR`]. The inner result is that of the last `mount` call.
+fn stack(trees: &[OwnedFd], options: &[&str]) -> io::Result<Result<(), Errno>> {
+    // The layers are attached in the sandbox only while the overlay is being created, which copies their mounts.
+    let lower: Vec<_> = (0..trees.len()).map(|index| format!("{WORK_DIR}/lower{index}")).collect();
+    for (tree, path) in trees.iter().zip(&lower) {
+        attach(tree, Path::new(path))?;
+    }
+    let mut mounted = Err(Errno::INVAL);
+    for extra in options {
+        let data = format!("lowerdir={},upperdir={CODE_DIR}/upper,workdir={CODE_DIR}/work,{extra}", lower.join(":"));
+        let data = CString::new(data)?;
+        mounted = mount("overlay", CODE_DIR, "overlay", MountFlags::NOSUID | MountFlags::NODEV, Some(data.as_c_str()));
+        if mounted.is_ok() {
+            break;
+        }
+    }
+    for path in &lower {
+        unmount(path.as_str(), UnmountFlags::DETACH)?;
+        fs::remove_dir(path)?;
+    }
+    Ok(mounted)
+}
+
+/// Makes `/action/NAME` and `~/NAME` lead to the code's top-level entries.
+fn link_entries(names: &[OsString]) -> io::Result<()> {
+    for name in names {
+        match symlink(Path::new(CODE_DIR).join(name), Path::new(WORK_DIR).join(name)) {
+            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// A detached read-only mount of `layer`. With `user`, the layer's owner appears as that user.
+fn read_only(layer: &Path, user: Option<User>) -> io::Result<OwnedFd> {
+    let tree = detach(layer)?;
+    let owner = fs::metadata(layer)?;
+    let map = |user: User| {
+        sys::user_namespace(&format!("{} {} 1", owner.uid(), user.uid), &format!("{} {} 1", owner.gid(), user.gid))
+    };
+    let id_map = user.map(map).transpose()?;
+    sys::restrict_detached(tree.as_fd(), libc::MOUNT_ATTR_RDONLY, id_map.as_ref().map(AsFd::as_fd))?;
+    Ok(tree)
+}
+
+fn detach(directory: &Path) -> io::Result<OwnedFd> {
+    Ok(open_tree(CWD, directory, OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC)?)
+}
+
+fn attach(tree: &OwnedFd, mount_point: &Path) -> io::Result<()> {
+    fs::create_dir(mount_point)?;
+    Ok(move_mount(tree, "", CWD, mount_point, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?)
+}
+
+fn set_owner(path: &Path, user: Option<User>) -> io::Result<()> {
+    user.map_or(Ok(()), |user| chown(path, Some(user.uid), Some(user.gid)))
+}
