@@ -8,6 +8,7 @@
 use std::{convert::Infallible, io, sync::Arc};
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::{
     runtime::Handle,
@@ -15,7 +16,7 @@ use tokio::{
 };
 
 use crate::{
-    backend::{CollectedLogs, Connection, Container, LogRequest, Loss},
+    backend::{BinaryCode, CollectedLogs, Connection, Container, CreateError, LogRequest, Loss, PreparedCode},
     runtime::{Endpoint, proxy_client::ProxyConnection},
 };
 
@@ -32,6 +33,12 @@ pub(crate) struct Common {
 
 /// A request to the owner task.
 enum Command {
+    PrepareCode {
+        sha256: [u8; 32],
+        namespace: String,
+        bytes: Option<Bytes>,
+        reply: oneshot::Sender<Result<PreparedCode, CreateError>>,
+    },
     Connect(oneshot::Sender<io::Result<Connection>>),
     WhyLost(Endpoint, oneshot::Sender<Loss>),
     Pause(oneshot::Sender<io::Result<()>>),
@@ -84,6 +91,14 @@ async fn own(mut container: Box<dyn Container>, mut commands: mpsc::Receiver<Com
         // Ignore send errors: the requester may have been cancelled.
         match command {
             None => return,
+            Some(Command::PrepareCode { sha256, namespace, bytes, mut reply }) => {
+                let code = BinaryCode { sha256: &sha256, namespace: &namespace, bytes: bytes.as_ref() };
+                // Preparation can take minutes, and must not delay the removal of an abandoned container.
+                tokio::select! {
+                    prepared = container.prepare_code(code) => drop(reply.send(prepared)),
+                    () = reply.closed() => {}
+                }
+            }
             Some(Command::Connect(reply)) => drop(reply.send(container.connect_beside().await)),
             Some(Command::WhyLost(during, reply)) => drop(reply.send(container.why_lost(during).await)),
             Some(Command::Pause(reply)) => drop(reply.send(container.pause().await)),
@@ -108,6 +123,12 @@ fn gone() -> io::Error {
 impl Container for Part {
     fn name(&self) -> &str {
         &self.0.name
+    }
+
+    async fn prepare_code(&mut self, code: BinaryCode<'_>) -> Result<PreparedCode, CreateError> {
+        let (sha256, namespace, bytes) = (*code.sha256, code.namespace.to_owned(), code.bytes.cloned());
+        let prepared = self.0.ask(|reply| Command::PrepareCode { sha256, namespace, bytes, reply }).await;
+        prepared.unwrap_or_else(|| Err(CreateError::Platform(gone().to_string())))
     }
 
     async fn connect(&mut self) -> io::Result<Connection> {

@@ -1,15 +1,13 @@
 //! Runs one activation on a leased container: `/init` if needed, then `/run`. Afterwards collects logs, releases the
 //! container and writes the record.
 
+mod init;
+
 use std::{io::ErrorKind, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use futures_util::FutureExt;
 use protocol::{
-    Activation, ActivationStatus, ByteSize,
-    action_proxy::{Init, InitCode, Run},
-    activation::Response,
-    command::AcceptedWork,
-    messages,
+    Activation, ActivationStatus, ByteSize, action_proxy::Run, activation::Response, command::AcceptedWork, messages,
 };
 use whisp_base::clock;
 use whisp_containers::{
@@ -131,16 +129,17 @@ async fn attempt(invoker: &Invoker, work: &AcceptedWork, action: &ResolvedAction
             Ok(env) => env,
             Err(error) => return unreadable(work, &error, times),
         };
-        let body = match Box::pin(init_body(invoker, work, action, env, api_key.as_deref(), timeout)).await {
-            Ok(body) => body,
-            Err(reason) => {
-                tracing::error!(activation_id = %work.activation_id, %reason, "failed to read action code");
+        let code = match Box::pin(init::code(invoker, work, action, lease)).await {
+            Ok(code) => code,
+            Err(response) => {
                 let now_ms = clock::unix_ms();
                 times = Times { start_ms: now_ms, end_ms: now_ms, ..times };
-                let response = failure(ActivationStatus::WhiskError, messages::ACTION_FETCH_ERROR);
                 return Attempt::Ran { response, times, reusable: false };
             }
         };
+        // Fetching and unpacking code is waiting time, like an image pull: it does not count towards the timeout.
+        times.wait_ms = clock::unix_ms().saturating_sub(work.received_ms);
+        let body = init::body(work, action, code, env, api_key.as_deref());
         times.start_ms = clock::unix_ms();
         let system = invoker.0.parts.entities.system_limits();
         let system = AnswerLimits { limit: system.payload, truncation: system.truncation };
@@ -290,35 +289,6 @@ async fn connect(lease: &mut Lease, endpoint: Endpoint, timeout: Duration) -> st
             Err(_) => tokio::time::sleep(whisp_containers::backend::CONNECT_RETRY).await,
         }
     }
-}
-
-async fn init_body(
-    invoker: &Invoker,
-    work: &AcceptedWork,
-    action: &ResolvedAction,
-    mut env: Vec<(String, String)>,
-    api_key: Option<&str>,
-    timeout: Duration,
-) -> Result<String, String> {
-    let stored = &action.action;
-    let bytes = invoker.0.parts.entities.code(action).await.map_err(|error| error.to_string())?;
-    let binary = stored.exec.code().is_some_and(|code| code.binary);
-    let code = match &bytes {
-        None => None,
-        Some(bytes) if binary => Some(InitCode::Binary(bytes)),
-        Some(bytes) => Some(InitCode::Text(std::str::from_utf8(bytes).map_err(|error| error.to_string())?)),
-    };
-    let mut context = |name: &str, value: String| env.push((name.to_owned(), value));
-    context("__OW_NAMESPACE", work.namespace.to_string());
-    context("__OW_ACTION_NAME", action.full_name.clone());
-    context("__OW_ACTION_VERSION", action.version.clone());
-    context("__OW_ACTIVATION_ID", work.activation_id.to_string());
-    context("__OW_TRANSACTION_ID", work.transaction_id.clone());
-    context("__OW_DEADLINE", (clock::unix_ms() + timeout.as_millis() as u64).to_string());
-    if let Some(key) = api_key {
-        context("__OW_API_KEY", key.to_owned());
-    }
-    Ok(Init { name: stored.name.as_str(), main: stored.exec.main(), code, env: &env }.body())
 }
 
 /// Work deferred until after the response: collects logs, passes a reusable container to `free` and submits the record.

@@ -129,7 +129,7 @@ fn a_killed_node_leaves_no_process_and_the_next_start_removes_the_rest() {
         eventually("the container has died with the node's socket", || processes_with(&marker).len() == 1).await;
         assert_eq!(processes_with(&colder).len(), 1);
         let World { data, host } = world;
-        std::mem::forget(host);
+        drop(host);
         let mut config = SandboxConfig::new(config, super::support::API_PORT);
         config.init_program = super::support::init_program();
         let host = SandboxHost::start(config).await.unwrap();

@@ -3,9 +3,14 @@
 //! Each test runs in private namespaces that stand in for the host, so it reaches neither the network nor the processes of
 //! this machine.
 
+mod dns;
 mod escapes;
 mod exhaustion;
+mod firewall;
+mod hosts;
 mod join;
+pub mod lan;
 mod lifecycle;
-mod support;
+mod privileges;
+pub mod support;
 mod unprivileged;

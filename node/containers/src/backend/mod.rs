@@ -3,11 +3,13 @@
 pub mod docker;
 pub mod interpreters;
 pub mod process;
+pub mod runtimes;
 pub mod simulated;
 
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use protocol::ByteSize;
 
 use crate::runtime::Endpoint;
@@ -22,7 +24,7 @@ pub trait Backend: Send + Sync + 'static {
     /// `process`, `docker` or `simulated`.
     fn name(&self) -> &'static str;
 
-    /// Kinds of the manifest that can run here (`nodejs:20`, `python:3.11`, `go:1.20`, …). Read at start.
+    /// Kinds of the manifest that can run here (`nodejs:20`, `python:3.11`, `go:1.20`, …). Read every second; may block briefly.
     fn kinds(&self) -> Vec<String>;
 
     /// Kinds whose actions must be precompiled, because the back end has no compiler.
@@ -69,10 +71,41 @@ pub struct ContainerSpec {
     pub env: Vec<(String, String)>,
 }
 
+/// An action's archive or executable.
+#[derive(Debug, Clone, Copy)]
+pub struct BinaryCode<'a> {
+    pub sha256: &'a [u8; 32],
+    /// The namespace that owns the action.
+    pub namespace: &'a str,
+    /// `None` at first, so that cached code is not read from the store.
+    pub bytes: Option<&'a Bytes>,
+}
+
+/// How a container gets its code.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PreparedCode {
+    /// In the body of `/init`.
+    Inline,
+    /// It is unpacked in this directory of the container; `/init` names the directory instead of carrying the code.
+    Directory(&'static str),
+    /// It is not cached. Offer it again with its bytes.
+    NeedsBytes,
+}
+
 /// A started container. Dropping it without [`Container::destroy`] must kill it all the same.
 #[async_trait]
 pub trait Container: Send + Sync {
     fn name(&self) -> &str;
+
+    /// Offers binary code before `/init`, so that the back end can provide it from a cache. Call it once, or a second
+    /// time after [`PreparedCode::NeedsBytes`].
+    ///
+    /// # Errors
+    /// The container must not be used. Its logs hold the details of a developer error.
+    async fn prepare_code(&mut self, _code: BinaryCode<'_>) -> Result<PreparedCode, CreateError> {
+        Ok(PreparedCode::Inline)
+    }
 
     /// Opens the connection for `/init` and `/run`. Called once after start and once after each resume.
     ///

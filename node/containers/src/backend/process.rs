@@ -4,13 +4,18 @@
 //!
 //! | file | contents |
 //! | --- | --- |
+//! | `process/code.rs` | the disk cache of unpacked archives and installed requirements |
 //! | `process/container.rs` | one container |
+//! | `process/files.rs`, `process/launch.rs` | the launchers and how they are started |
 //! | `process/launcher_socket.rs` | the socket to its launcher |
 //! | `process/output.rs` | its stdout and stderr pipes |
 //! | `process/zygotes.rs` | fork servers, one per Python version |
-//! | `interpreters.rs` | interpreter discovery |
+//! | `runtimes.rs`, `interpreters.rs` | interpreters and stock libraries |
 
+mod code;
 mod container;
+mod files;
+mod launch;
 mod launcher_socket;
 mod output;
 mod zygotes;
@@ -19,28 +24,50 @@ use std::{
     collections::BTreeMap,
     ffi::OsString,
     io,
-    os::{fd::OwnedFd, unix::fs::DirBuilderExt},
+    os::fd::OwnedFd,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
 use async_trait::async_trait;
 use protocol::ByteSize;
-use whisp_sandbox::{Payload, ReadOnlyPath, SandboxConfig, SandboxError, SandboxHost, SandboxSpec};
+use whisp_sandbox::{NetworkOptions, Payload, SandboxConfig, SandboxError, SandboxHost, SandboxSpec};
 
 use self::{
+    code::{CodeCache, Jobs, Launcher, Python},
     container::ProcessContainer,
+    files::Files,
     launcher_socket::{LauncherSocket, SocketDir},
     output::Output,
     zygotes::Zygotes,
 };
 use super::{
-    Backend, Container, ContainerSpec, CreateError, interpreters,
+    Backend, Container, ContainerSpec, CreateError,
     interpreters::{Interpreter, Language},
+    runtimes::{RuntimeOptions, Runtimes},
 };
 use crate::runtime::zygote::PYTHON_OPTIONS;
 
 const LOG_TARGET: &str = "node::containers::backend::process";
+
+const DEFAULT_CODE_CACHE: ByteSize = ByteSize::mib(4096);
+
+/// Free disk space that the code cache leaves above the level at which the node refuses writes.
+const DISK_MARGIN: ByteSize = ByteSize::mib(256);
+
+/// Settings of the process back end beyond those in [`ProcessConfig`].
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct ProcessOptions {
+    pub network: NetworkOptions,
+    pub runtimes: RuntimeOptions,
+    /// Disk space for unpacked archives and installed requirements. Default 4 GB.
+    pub code_cache: Option<ByteSize>,
+    /// The package index for `requirements.txt`. Default: pip's.
+    pub pip_index_url: Option<String>,
+    /// Free disk space below which the node refuses writes.
+    pub min_free_disk: Option<ByteSize>,
+}
 
 /// Settings of the process back end.
 #[derive(Debug, Clone)]
@@ -95,7 +122,9 @@ pub enum StartError {
 /// The back end.
 pub struct ProcessBackend {
     host: Arc<SandboxHost>,
-    interpreters: BTreeMap<String, Interpreter>,
+    runtimes: Runtimes,
+    /// `None` without a sandbox.
+    code: Option<Arc<CodeCache>>,
     /// Paths as they are seen inside.
     launchers: Launchers,
     zygotes: Arc<Zygotes>,
@@ -109,8 +138,6 @@ pub struct ProcessBackend {
 struct Launchers {
     node: PathBuf,
     python: PathBuf,
-    /// Runs outside of containers, beside `python`.
-    zygote: PathBuf,
     program: PathBuf,
 }
 
@@ -123,36 +150,56 @@ const UPSTREAM_PYTHON: &str = "python:3.10";
 /// The only blackbox image that is emulated without Docker, with one process per activation.
 const SKELETON_IMAGE: &str = "openwhisk/dockerskeleton";
 
-/// `PATH` inside containers. The interpreter's directory is prepended if missing.
-const SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-
 impl ProcessBackend {
     /// Finds interpreters, lays out launchers, and sets up the sandbox.
     ///
     /// # Errors
     /// If a layer of the sandbox is missing, or a file cannot be written.
-    pub async fn start(mut config: ProcessConfig) -> Result<Self, StartError> {
-        let (path, pyenv) = (config.search_path.clone(), config.pyenv_root.clone());
-        let interpreters = tokio::task::spawn_blocking(move || interpreters::find(&path, pyenv.as_deref()))
-            .await
-            .map_err(|error| StartError::Files { path: config.state_dir.clone(), source: io::Error::other(error) })?;
-        let launchers = write_launchers(&config.state_dir, &config.program)?;
-        config.sandbox.read_only.extend(visible_files(&launchers, &interpreters));
-        let log_capacity = config.log_capacity;
-        let socket_dir = config.overlap.then(|| SocketDir::open(&config.state_dir)).transpose();
-        let socket_dir = socket_dir.map_err(|source| StartError::Files { path: config.state_dir.clone(), source })?;
-        let host = SandboxHost::start(config.sandbox).await?;
-        let inside = Launchers {
-            node: host.visible(&launchers.node),
-            python: host.visible(&launchers.python),
-            zygote: launchers.zygote.clone(),
-            program: host.visible(&launchers.program),
+    pub async fn start(config: ProcessConfig) -> Result<Self, StartError> {
+        Self::start_with(config, ProcessOptions::default()).await
+    }
+
+    /// Like [`ProcessBackend::start`], with further settings.
+    ///
+    /// # Errors
+    /// As [`ProcessBackend::start`].
+    pub async fn start_with(mut config: ProcessConfig, options: ProcessOptions) -> Result<Self, StartError> {
+        let failed = |source| StartError::Files { path: config.state_dir.clone(), source };
+        let sandboxed = !config.sandbox.unsafe_no_sandbox;
+        let (path, pyenv, wanted) = (config.search_path.clone(), config.pyenv_root.clone(), options.runtimes);
+        let discover = move || Runtimes::discover(&path, pyenv.as_deref(), &wanted, sandboxed);
+        let runtimes =
+            tokio::task::spawn_blocking(discover).await.map_err(io::Error::other).flatten().map_err(failed)?;
+        let files = Files::write(&config.state_dir, &config.program)?;
+        config.sandbox.read_only.extend(files.mounts().chain(runtimes.read_only()));
+        let socket_dir = config.overlap.then(|| SocketDir::open(&config.state_dir)).transpose().map_err(failed)?;
+        let host = SandboxHost::start_with(config.sandbox, options.network).await?;
+        let inside = |name| host.visible(&files.path(name));
+        let launchers = Launchers {
+            node: inside("launcher.js"),
+            python: inside("launcher.py"),
+            program: host.visible(&files.program),
         };
-        let zygotes = Arc::new(Zygotes::new(launchers.zygote, inside.program.clone()));
-        if let Some(python) = default_python(&interpreters).filter(|_| config.warm_zygote) {
+        let open_cache = || {
+            let jobs =
+                Jobs::new(Arc::clone(&host), &launchers.program, &inside(files::INSTALLER.0), options.pip_index_url);
+            let reserve =
+                ByteSize(options.min_free_disk.map_or(0, ByteSize::bytes).saturating_add(DISK_MARGIN.bytes()));
+            let capacity = options.code_cache.unwrap_or(DEFAULT_CODE_CACHE);
+            CodeCache::open(&config.state_dir.join("code"), capacity, reserve, jobs).map(Arc::new)
+        };
+        let code = match sandboxed.then(open_cache).transpose() {
+            Ok(code) => code,
+            Err(error) => {
+                host.shutdown().await;
+                return Err(failed(error));
+            }
+        };
+        let zygotes = Arc::new(Zygotes::new(files.path("zygote.py"), launchers.program.clone()));
+        if let Some(python) = default_python(runtimes.interpreters()).filter(|_| config.warm_zygote) {
             zygotes.warm(python.clone());
         }
-        Ok(Self { host, interpreters, launchers: inside, zygotes, log_capacity, socket_dir })
+        Ok(Self { host, runtimes, code, launchers, zygotes, log_capacity: config.log_capacity, socket_dir })
     }
 
     /// The sandboxes: where containers find the API, and where the node must listen for them.
@@ -177,12 +224,14 @@ impl ProcessBackend {
                 )))
             };
         }
-        if let Some(interpreter) = self.interpreters.get(&spec.kind) {
+        if let Some(interpreter) = self.runtimes.interpreters().get(&spec.kind) {
+            self.runtimes.check(&spec.kind)?;
             return match interpreter.language {
                 Language::Python => Ok(Start::Fork(interpreter)),
                 Language::Node => {
-                    let paths = [&interpreter.program, &self.launchers.node, &self.launchers.program];
-                    let mut argv = paths.into_iter().map(|path| text(path)).collect::<Result<Vec<_>, _>>()?;
+                    let mut argv = vec![text(&interpreter.program)?];
+                    argv.extend(launch::node_options(spec.memory));
+                    argv.extend([text(&self.launchers.node)?, text(&self.launchers.program)?]);
                     argv.extend(self.socket_dir.is_some().then(|| "listen".to_owned()));
                     Ok(Start::Spawn(argv))
                 }
@@ -196,6 +245,13 @@ impl ProcessBackend {
 
     async fn try_create(&self, spec: &ContainerSpec) -> Result<Box<dyn Container>, Failure> {
         let start = self.command(spec)?;
+        let launcher = match start {
+            Start::Fork(python) => {
+                Launcher::Python(Python { program: text(&python.program)?, env: self.runtimes.environment(&spec.kind) })
+            }
+            Start::Spawn(_) if self.runtimes.interpreters().contains_key(&spec.kind) => Launcher::Node,
+            Start::Spawn(_) => Launcher::Executable,
+        };
         let sandbox_spec = SandboxSpec {
             name: spec.name.clone(),
             memory: spec.memory,
@@ -212,13 +268,12 @@ impl ProcessBackend {
         let stdin: OwnedFd = std::fs::File::open("/dev/null").map_err(platform)?.into();
         let payload = |argv| Payload {
             argv,
-            env: self.environment(spec),
+            env: [self.runtimes.environment(&spec.kind), spec.env.clone()].concat(),
             stdin,
             stdout: writers.stdout,
             stderr: writers.stderr,
             connection: theirs,
         };
-        let is_python = matches!(start, Start::Fork(_));
         let started = match start {
             Start::Spawn(argv) => sandbox.spawn(payload(argv)).await.map_err(|error| platform(error).into()),
             Start::Fork(python) => match self.zygotes.get(python).await {
@@ -242,25 +297,14 @@ impl ProcessBackend {
             sandbox.destroy().await;
             return Err(failure);
         }
-        Ok(Box::new(ProcessContainer::new(spec.name.clone(), sandbox, launcher_socket, output, is_python)))
-    }
-
-    fn environment(&self, spec: &ContainerSpec) -> Vec<(String, String)> {
-        let interpreter = self.interpreters.get(&spec.kind);
-        let own = interpreter.and_then(|found| found.program.parent()?.to_str());
-        let path = match own {
-            Some(own) if !SEARCH_PATH.split(':').any(|folder| folder == own) => format!("{own}:{SEARCH_PATH}"),
-            _ => SEARCH_PATH.to_owned(),
-        };
-        let mut env = vec![("PATH".to_owned(), path), ("LANG".to_owned(), "C.UTF-8".to_owned())];
-        if let Some(node) = interpreter.filter(|found| found.language == Language::Node)
-            && let Some(global) = node.prefix.join("lib/node_modules").to_str()
-        {
-            // Packages that the operator installed for all actions, as the stock images bring some.
-            env.push(("NODE_PATH".to_owned(), global.to_owned()));
-        }
-        env.extend(spec.env.iter().cloned());
-        env
+        Ok(Box::new(ProcessContainer::new(
+            spec.name.clone(),
+            sandbox,
+            launcher_socket,
+            output,
+            launcher,
+            self.code.clone(),
+        )))
     }
 }
 
@@ -294,7 +338,7 @@ impl Backend for ProcessBackend {
 
     fn kinds(&self) -> Vec<String> {
         let compiled = COMPILED_KINDS.map(str::to_owned);
-        self.interpreters.keys().cloned().chain(compiled).chain(["blackbox".to_owned()]).collect()
+        self.runtimes.available_kinds().into_iter().chain(compiled).chain(["blackbox".to_owned()]).collect()
     }
 
     fn executables_only(&self) -> Vec<String> {
@@ -303,7 +347,7 @@ impl Backend for ProcessBackend {
 
     fn overlaps(&self, kind: &str) -> bool {
         let is_node = |interpreter: &Interpreter| interpreter.language == Language::Node;
-        self.socket_dir.is_some() && self.interpreters.get(kind).is_some_and(is_node)
+        self.socket_dir.is_some() && self.runtimes.interpreters().get(kind).is_some_and(is_node)
     }
 
     fn gateway(&self) -> Option<std::net::IpAddr> {
@@ -311,7 +355,8 @@ impl Backend for ProcessBackend {
     }
 
     fn warnings(&self) -> Vec<String> {
-        self.host.warnings()
+        let code = self.code.iter().flat_map(|code| code.warnings());
+        self.host.warnings().into_iter().chain(self.runtimes.warnings()).chain(code).collect()
     }
 
     async fn create(&self, spec: ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
@@ -327,6 +372,9 @@ impl Backend for ProcessBackend {
     }
 
     async fn shutdown(&self) {
+        if let Some(code) = &self.code {
+            code.stop().await;
+        }
         self.zygotes.stop().await;
         self.host.shutdown().await;
     }
@@ -353,53 +401,6 @@ fn is_skeleton(image: &str) -> bool {
 fn text(path: &Path) -> Result<String, CreateError> {
     let text = path.to_str().ok_or_else(|| CreateError::Platform(format!("{path:?} is not UTF-8")))?;
     Ok(text.to_owned())
-}
-
-/// Writes the launchers below `state_dir`, so that a new binary always brings its own.
-fn write_launchers(state_dir: &Path, program: &Path) -> Result<Launchers, StartError> {
-    let folder = state_dir.join("launchers");
-    let failed = |path: &Path| {
-        let path = path.to_owned();
-        move |source| StartError::Files { path, source }
-    };
-    std::fs::DirBuilder::new().recursive(true).mode(0o755).create(&folder).map_err(failed(&folder))?;
-    let folder = folder.canonicalize().map_err(failed(&folder))?;
-    let write = |name: &str, content: &str| -> Result<PathBuf, StartError> {
-        let path = folder.join(name);
-        // Replace atomically: a container may be starting from this file.
-        let new = folder.join(format!("{name}.new"));
-        std::fs::write(&new, content).and_then(|()| std::fs::rename(&new, &path)).map_err(failed(&path))?;
-        Ok(path)
-    };
-    Ok(Launchers {
-        node: write("launcher.js", include_str!("../../../launchers/launcher.js"))?,
-        python: write("launcher.py", include_str!("../../../launchers/launcher.py"))?,
-        zygote: write("zygote.py", include_str!("../../../launchers/zygote.py"))?,
-        program: program.canonicalize().map_err(failed(program))?,
-    })
-}
-
-/// Read-only mounts that containers need in addition to the system directories.
-fn visible_files(launchers: &Launchers, interpreters: &BTreeMap<String, Interpreter>) -> Vec<ReadOnlyPath> {
-    let at = |host: &Path, inside: &str| ReadOnlyPath { host: host.to_owned(), inside: PathBuf::from(inside) };
-    let mut files = vec![
-        at(&launchers.node, "/whisp/launcher.js"),
-        at(&launchers.python, "/whisp/launcher.py"),
-        at(&launchers.program, "/whisp/whisp"),
-    ];
-    for interpreter in interpreters.values().filter(|interpreter| !interpreter.prefix.starts_with("/usr")) {
-        // Do not mount the whole prefix: it may be a home directory.
-        let programs = interpreter.program.parent().map(Path::to_owned);
-        // The last two are the CA bundles of a Python that ships its own OpenSSL.
-        let others = ["lib", "lib64", "ssl/cert.pem", "ssl/cacert.pem"].map(|name| interpreter.prefix.join(name));
-        for path in programs.into_iter().chain(others).filter(|path| path.exists()) {
-            let path = ReadOnlyPath::same(path);
-            if !files.contains(&path) {
-                files.push(path);
-            }
-        }
-    }
-    files
 }
 
 #[cfg(test)]

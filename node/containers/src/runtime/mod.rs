@@ -24,6 +24,7 @@ pub use proxy_client::{Answer, AnswerBody, AnswerLimits, CallOutcome, Endpoint, 
 pub fn run_helper(arguments: &[String]) -> Option<ExitCode> {
     match arguments.split_first() {
         Some((program, _)) if program == whisp_sandbox::INIT_COMMAND => Some(whisp_sandbox::init_main()),
+        Some((program, _)) if program == whisp_sandbox::MOUNT_COMMAND => Some(whisp_sandbox::mount_main()),
         Some((program, rest)) if program == "unpack" => Some(archive::main(rest)),
         Some((program, rest)) if program == "launch-exec" => Some(launch_exec::main(rest)),
         _ => None,

@@ -1,17 +1,21 @@
 //! One container: a sandbox, a socket and two pipes.
 
-use std::{convert::Infallible, io, time::Duration};
+use std::{convert::Infallible, io, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use protocol::messages;
 use tokio::time::Instant;
 use whisp_sandbox::Sandbox;
 
-use super::{launcher_socket::LauncherSocket, output::Output};
+use super::{
+    code::{CodeCache, CodeError, Launcher, Layer},
+    launcher_socket::LauncherSocket,
+    output::Output,
+};
 use crate::{
-    backend::{CollectedLogs, Connection, Container, LogRequest, Loss},
+    backend::{BinaryCode, CollectedLogs, Connection, Container, CreateError, LogRequest, Loss, PreparedCode},
     logs::Stream,
-    runtime::Endpoint,
+    runtime::{Endpoint, archive::Format},
 };
 
 const LOG_TARGET: &str = "node::containers::backend::process::container";
@@ -27,8 +31,10 @@ pub(super) struct ProcessContainer {
     sandbox: Sandbox,
     launcher_socket: LauncherSocket,
     output: Output,
-    /// One process is both action and proxy, whereas OpenWhisk's runtime has a separate proxy process.
-    is_its_own_proxy: bool,
+    launcher: Launcher,
+    code_cache: Option<Arc<CodeCache>>,
+    /// The mounted layers, held to protect them from eviction.
+    layers: Vec<Arc<Layer>>,
     paused: bool,
 }
 
@@ -38,9 +44,29 @@ impl ProcessContainer {
         sandbox: Sandbox,
         launcher_socket: LauncherSocket,
         output: Output,
-        is_its_own_proxy: bool,
+        launcher: Launcher,
+        code_cache: Option<Arc<CodeCache>>,
     ) -> Self {
-        Self { name, sandbox, launcher_socket, output, is_its_own_proxy, paused: false }
+        Self { name, sandbox, launcher_socket, output, launcher, code_cache, layers: Vec::new(), paused: false }
+    }
+
+    fn log(&mut self, text: &str) {
+        text.lines().for_each(|line| self.output.add(Stream::Stderr, line));
+    }
+
+    /// The error that OpenWhisk's runtime gives for an archive that it cannot unpack.
+    fn unpack_error(&self, format: Format) -> String {
+        let format = if format == Format::Zip { "Zip" } else { "Tar GZ" };
+        match self.launcher {
+            Launcher::Node => {
+                format!(
+                    "Initialization has failed due to: There was an error uncompressing the action {format} archive."
+                )
+            }
+            Launcher::Python(_) | Launcher::Executable => {
+                "The action failed to generate or locate a binary. See logs for details.".to_owned()
+            }
+        }
     }
 
     async fn killed_for_memory(&mut self) -> bool {
@@ -65,7 +91,29 @@ impl Container for ProcessContainer {
         &self.name
     }
 
+    async fn prepare_code(&mut self, code: BinaryCode<'_>) -> Result<PreparedCode, CreateError> {
+        let Some(cache) = &self.code_cache else { return Ok(PreparedCode::Inline) };
+        match cache.provide(&mut self.sandbox, &self.launcher, code).await {
+            Ok(provided) => {
+                self.layers = provided.layers;
+                self.log(provided.note.as_deref().unwrap_or_default());
+                Ok(provided.code)
+            }
+            // The error text depends on the archive's format, which only its bytes tell.
+            Err(CodeError::Refused(reason)) => match code.bytes.and_then(|bytes| Format::of(bytes)) {
+                None => Ok(PreparedCode::NeedsBytes),
+                Some(format) => {
+                    self.log(&reason);
+                    Err(CreateError::Developer(self.unpack_error(format)))
+                }
+            },
+            Err(CodeError::Platform(reason)) => Err(CreateError::Platform(reason)),
+        }
+    }
+
     async fn connect(&mut self) -> io::Result<Connection> {
+        // The connection will carry `/init`, after which user code runs.
+        self.sandbox.seal_mounts();
         self.launcher_socket.connect().map(Connection::Unix)
     }
 
@@ -92,7 +140,12 @@ impl Container for ProcessContainer {
         if self.killed_for_memory().await {
             return Loss::OutOfMemory;
         }
-        if !self.is_its_own_proxy {
+        // V8 aborts with this message if it reaches its heap limit before the container reaches its memory limit.
+        if matches!(self.launcher, Launcher::Node) && self.output.recently_logged("JavaScript heap out of memory") {
+            return Loss::OutOfMemory;
+        }
+        // The Python launcher is both action and proxy, whereas OpenWhisk's runtime has a separate proxy process.
+        if !matches!(self.launcher, Launcher::Python(_)) {
             return Loss::Unexplained;
         }
         if during == Endpoint::Init {
@@ -113,11 +166,12 @@ impl Container for ProcessContainer {
     }
 
     async fn destroy(self: Box<Self>) {
-        let Self { name, sandbox, paused, .. } = *self;
+        let Self { name, sandbox, paused, layers, .. } = *self;
         // A frozen process handles the kill signal only after it is thawed.
         if paused && let Err(error) = sandbox.thaw().await {
             tracing::warn!(target: LOG_TARGET, container = name, %error, "failed to unpause container before removal");
         }
         sandbox.destroy().await;
+        drop(layers);
     }
 }

@@ -1,0 +1,207 @@
+//! Provides action code to containers from a disk cache, so that code does not count as their memory.
+//!
+//! An archive is unpacked once per hash, and a Python action's `requirements.txt` is installed once per hash, namespace
+//! and kind. Containers mount the results as overlay layers. Whenever the cache cannot help, the launcher unpacks the
+//! archive into the container's scratch space instead.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `code/cache.rs` | which layers exist, and their eviction |
+//! | `code/disk.rs` | the cache directory |
+//! | `code/jobs.rs` | the sandboxes that fill a layer |
+
+mod cache;
+mod disk;
+mod jobs;
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::{Arc, OnceLock},
+};
+
+use protocol::ByteSize;
+use sha2::{Digest, Sha256};
+use whisp_sandbox::{CODE_DIR, CodeMount, Mounted, Sandbox};
+
+pub(super) use self::{
+    cache::Layer,
+    jobs::{Jobs, Python},
+};
+use self::{
+    cache::{Cache, FillError},
+    disk::Disk,
+};
+use crate::{
+    backend::{BinaryCode, PreparedCode},
+    runtime::archive::Format,
+};
+
+const LOG_TARGET: &str = "node::containers::backend::process::code";
+
+/// Which launcher a container runs.
+#[derive(Debug, Clone)]
+pub(super) enum Launcher {
+    Node,
+    Python(Python),
+    Executable,
+}
+
+/// Why a container did not get its code.
+#[derive(Debug)]
+pub(super) enum CodeError {
+    /// The archive is invalid or exceeds a limit.
+    Refused(String),
+    Platform(String),
+}
+
+/// The outcome of [`CodeCache::provide`].
+pub(super) struct Provided {
+    pub code: PreparedCode,
+    /// The container must hold these for as long as it lives, which protects them from eviction.
+    pub layers: Vec<Arc<Layer>>,
+    /// A message for the activation's logs.
+    pub note: Option<String>,
+}
+
+impl From<PreparedCode> for Provided {
+    fn from(code: PreparedCode) -> Self {
+        Self { code, layers: Vec::new(), note: None }
+    }
+}
+
+pub(super) struct CodeCache {
+    cache: Arc<Cache>,
+    jobs: Arc<Jobs>,
+    /// Why overlay mounts do not work here, once that is known.
+    unsupported: OnceLock<String>,
+}
+
+impl CodeCache {
+    /// Opens the cache in `directory`. It stays below `capacity` and leaves `reserve` free on the disk.
+    pub fn open(directory: &Path, capacity: ByteSize, reserve: ByteSize, jobs: Jobs) -> io::Result<Self> {
+        let cache = Cache::start(Disk::open(directory, reserve.bytes())?, capacity.bytes())?;
+        Ok(Self { cache, jobs: Arc::new(jobs), unsupported: OnceLock::new() })
+    }
+
+    pub fn warnings(&self) -> Vec<String> {
+        let unsupported = self.unsupported.get().map(|reason| {
+            format!(
+                "overlay mounts fail ({reason}), so archives are unpacked into each container's memory and \
+                 requirements.txt is ignored: load the `overlay` kernel module and keep the data directory on ext4, \
+                 XFS or Btrfs"
+            )
+        });
+        unsupported.into_iter().chain(self.cache.warning()).collect()
+    }
+
+    pub async fn stop(&self) {
+        self.cache.stop().await;
+    }
+
+    /// Mounts `code` in `sandbox`, which must not have run any of it yet.
+    pub async fn provide(
+        &self,
+        sandbox: &mut Sandbox,
+        launcher: &Launcher,
+        code: BinaryCode<'_>,
+    ) -> Result<Provided, CodeError> {
+        if self.unsupported.get().is_some() {
+            return Ok(PreparedCode::Inline.into());
+        }
+        let hash = hex::encode(code.sha256);
+        let executable = matches!(launcher, Launcher::Executable).then(|| format!("{hash}x"));
+        let cached = self.cache.get(&hash).or_else(|| self.cache.get(executable.as_ref()?));
+        let jobs = Arc::clone(&self.jobs);
+        let pending = match (cached, code.bytes.cloned()) {
+            (Some(pending), _) => pending,
+            (None, None) => return Ok(PreparedCode::NeedsBytes.into()),
+            (None, Some(bytes)) => match (Format::of(&bytes), executable) {
+                (Some(format), _) => {
+                    self.cache.fill(&hash, move |into| async move { jobs.unpack(format, bytes, into).await })
+                }
+                (None, Some(key)) if bytes.starts_with(b"\x7fELF") => {
+                    self.cache.fill(&key, |into| jobs::write_executable(bytes, into))
+                }
+                (None, _) => return Ok(PreparedCode::Inline.into()),
+            },
+        };
+        let layer = match pending.await {
+            Ok(layer) => layer,
+            Err(FillError::Refused(reason)) => return Err(CodeError::Refused(reason)),
+            Err(FillError::Failed(reason)) => return Err(CodeError::Platform(reason)),
+            Err(FillError::NoSpace) => return Ok(PreparedCode::Inline.into()),
+        };
+        let mut provided = Provided { code: PreparedCode::Directory(CODE_DIR), layers: vec![layer], note: None };
+        if let Launcher::Python(python) = launcher {
+            // An archive may bundle its packages as well as list them, so a failed installation is not fatal.
+            match self.requirements(&provided.layers[0], python, &hash, code.namespace).await {
+                Ok(packages) => provided.layers.splice(0..0, packages).for_each(drop),
+                Err(error) => provided.note = Some(format!("requirements.txt was not installed: {error}")),
+            }
+        }
+        self.mount(sandbox, provided).await
+    }
+
+    /// The layer with the packages that `code` lists, if it lists any.
+    async fn requirements(
+        &self,
+        code: &Arc<Layer>,
+        python: &Python,
+        hash: &str,
+        namespace: &str,
+    ) -> Result<Option<Arc<Layer>>, FillError> {
+        let root = code.path().to_owned();
+        let project = tokio::task::spawn_blocking(move || project_with_requirements(&root)).await;
+        let Some(project) = project.map_err(FillError::failed)? else { return Ok(None) };
+        // Installation runs the archive's own build scripts, so its result is never shared between namespaces.
+        let key = hex::encode(Sha256::digest(format!("{hash}\0{namespace}\0{}", python.program)));
+        let (jobs, code, python) = (Arc::clone(&self.jobs), Arc::clone(code), python.clone());
+        let install = |into| async move { jobs.install(&python, &code, &project, into).await };
+        self.cache.fill(&format!("{key}r"), install).await.map(Some)
+    }
+
+    async fn mount(&self, sandbox: &mut Sandbox, provided: Provided) -> Result<Provided, CodeError> {
+        match mount_layers(sandbox, &provided.layers).await.map_err(|error| CodeError::Platform(error.to_string()))? {
+            None => Ok(provided),
+            Some(reason) => {
+                tracing::warn!(target: LOG_TARGET, reason, "overlay mounts are unavailable; disabling the code cache");
+                self.unsupported.get_or_init(|| reason);
+                Ok(PreparedCode::Inline.into())
+            }
+        }
+    }
+}
+
+/// Mounts `layers` writable for the sandbox's user. Returns the reason if the host has no overlay mounts.
+async fn mount_layers(sandbox: &mut Sandbox, layers: &[Arc<Layer>]) -> io::Result<Option<String>> {
+    let paths = layers.iter().map(|layer| layer.path().to_owned()).collect();
+    match sandbox.mount_code(CodeMount::Overlay(paths)).await.map_err(io::Error::other)? {
+        Mounted::Unsupported(reason) => return Ok(Some(reason)),
+        Mounted::Foreign => {
+            for layer in layers {
+                layer.make_world_writable().await?;
+            }
+        }
+        _ => {}
+    }
+    Ok(None)
+}
+
+/// The directory, relative to `root`, of a project that has requirements and no virtualenv. Follows no links.
+fn project_with_requirements(root: &Path) -> Option<PathBuf> {
+    let has = |project: &Path, name: &str| root.join(project).join(name).symlink_metadata().is_ok();
+    let mut project = PathBuf::new();
+    if !["__main__.py", "main__.py", "exec"].iter().any(|name| has(&project, name)) {
+        // The archive may hold the project's directory instead of its contents.
+        let mut directories = root.read_dir().ok()?.flatten().filter(|entry| {
+            let name = entry.file_name();
+            entry.file_type().is_ok_and(|kind| kind.is_dir())
+                && name != "__MACOSX"
+                && !name.as_encoded_bytes().starts_with(b".")
+        });
+        project = directories.next().filter(|_| directories.next().is_none())?.file_name().into();
+    }
+    let requirements = root.join(&project).join("requirements.txt").symlink_metadata().ok()?;
+    (requirements.len() > 0 && !has(&project, "virtualenv")).then_some(project)
+}

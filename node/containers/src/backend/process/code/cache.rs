@@ -1,0 +1,303 @@
+//! A bounded set of layers. Each is filled once, however many containers wait for it, and evicted least recently used
+//! first once no container holds it.
+
+use std::{
+    collections::HashMap,
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures_util::future::{self, BoxFuture, FutureExt, Shared};
+use parking_lot::Mutex;
+use tokio::{
+    sync::{OnceCell, oneshot},
+    task::spawn_blocking,
+    time::Instant,
+};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+use super::disk::{self, Disk, Stored};
+
+const LOG_TARGET: &str = "node::containers::backend::process::code";
+
+/// Layers that no container has used for this long are removed, so deleted actions do not stay on disk.
+const IDLE_EXPIRY: Duration = Duration::from_secs(24 * 3600);
+
+/// How long a refusal or a lack of space is remembered, so that repeated invocations do not repeat the work.
+const FAILURE_EXPIRY: Duration = Duration::from_secs(120);
+
+/// Timeout for filling a layer, including the wait for other fills.
+const FILL_TIMEOUT: Duration = Duration::from_secs(600);
+
+const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How often free disk space is checked during a fill.
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// A directory of the cache. It is not evicted while anyone else holds it.
+#[derive(Debug)]
+pub(in super::super) struct Layer {
+    stored: Stored,
+    world_writable: OnceCell<()>,
+}
+
+impl Layer {
+    pub(super) fn path(&self) -> &Path {
+        &self.stored.path
+    }
+
+    /// Lets containers that do not own the files replace them in their private layer. The mount stays read-only.
+    pub(super) async fn make_world_writable(&self) -> io::Result<()> {
+        let path = self.path().to_owned();
+        let change = || async { spawn_blocking(move || disk::make_world_writable(&path)).await? };
+        self.world_writable.get_or_try_init(change).await.copied()
+    }
+}
+
+/// Why there is no layer.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(super) enum FillError {
+    /// The action's fault.
+    #[error("{0}")]
+    Refused(String),
+    #[error("the node's code cache has no space")]
+    NoSpace,
+    /// The platform's fault.
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl FillError {
+    pub fn failed(error: impl std::fmt::Display) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+type Outcome = Result<Arc<Layer>, FillError>;
+pub(super) type Pending = BoxFuture<'static, Outcome>;
+
+enum Slot {
+    Filling(Shared<Pending>),
+    Ready { layer: Arc<Layer>, used: Instant },
+    Failed { error: FillError, at: Instant },
+}
+
+impl Slot {
+    fn ready(stored: Stored) -> (Arc<Layer>, Self) {
+        let layer = Arc::new(Layer { stored, world_writable: OnceCell::new() });
+        (Arc::clone(&layer), Self::Ready { layer, used: Instant::now() })
+    }
+
+    fn outcome(&mut self) -> Pending {
+        match self {
+            Self::Filling(pending) => pending.clone().boxed(),
+            Self::Ready { layer, used } => {
+                *used = Instant::now();
+                future::ready(Ok(Arc::clone(layer))).boxed()
+            }
+            Self::Failed { error, .. } => future::ready(Err(error.clone())).boxed(),
+        }
+    }
+}
+
+pub(super) struct Cache {
+    disk: Disk,
+    capacity: u64,
+    slots: Mutex<HashMap<String, Slot>>,
+    tasks: TaskTracker,
+    stopping: CancellationToken,
+}
+
+impl Cache {
+    /// Adopts the layers on `disk` and starts evicting in the background.
+    pub fn start(disk: Disk, capacity: u64) -> io::Result<Arc<Self>> {
+        let (layers, garbage) = disk.scan()?;
+        let slots = layers.into_iter().map(|stored| (stored.key.clone(), Slot::ready(stored).1)).collect();
+        let (tasks, stopping) = (TaskTracker::new(), CancellationToken::new());
+        let cache = Arc::new(Self { disk, capacity, slots: Mutex::new(slots), tasks, stopping });
+        cache.tasks.spawn_blocking(move || garbage.iter().for_each(|path| disk::remove(path)));
+        let weak = Arc::downgrade(&cache);
+        cache.tasks.spawn(cache.stopping.clone().run_until_cancelled_owned(async move {
+            while let Some(cache) = weak.upgrade() {
+                cache.evict().await;
+                drop(cache);
+                tokio::time::sleep(SWEEP_INTERVAL).await;
+            }
+        }));
+        Ok(cache)
+    }
+
+    /// Cancels the fills in progress and waits until their files are removed.
+    pub async fn stop(&self) {
+        self.stopping.cancel();
+        self.tasks.close();
+        self.tasks.wait().await;
+    }
+
+    pub fn warning(&self) -> Option<String> {
+        let full =
+            self.slots.lock().values().any(|slot| matches!(slot, Slot::Failed { error: FillError::NoSpace, .. }));
+        let text = "the code cache is full, so some archives are unpacked into their containers' memory: raise \
+                    containers.code_cache or free disk space";
+        full.then(|| text.to_owned())
+    }
+
+    /// The layer `key`, if it exists, is being filled, or has just failed.
+    pub fn get(&self, key: &str) -> Option<Pending> {
+        self.slots.lock().get_mut(key).map(Slot::outcome)
+    }
+
+    /// Like [`Cache::get`], but creates a missing layer by calling `fill` with an empty directory. The fill continues
+    /// if the caller stops waiting.
+    pub fn fill<F>(self: &Arc<Self>, key: &str, fill: impl FnOnce(PathBuf) -> F + Send + 'static) -> Pending
+    where
+        F: Future<Output = Result<(), FillError>> + Send,
+    {
+        let mut slots = self.slots.lock();
+        let slot = slots.entry(key.to_owned()).or_insert_with(|| {
+            let (cache, key) = (Arc::clone(self), key.to_owned());
+            let (sender, receiver) = oneshot::channel();
+            self.tasks.spawn(async move {
+                let stored = cache.build(&key, fill).await;
+                // All waiters may have been cancelled.
+                let _ = sender.send(cache.admit(key, stored).await);
+            });
+            Slot::Filling(
+                receiver.map(|outcome| outcome.unwrap_or_else(|error| Err(FillError::failed(error)))).boxed().shared(),
+            )
+        });
+        slot.outcome()
+    }
+
+    async fn build<F>(self: &Arc<Self>, key: &str, fill: impl FnOnce(PathBuf) -> F) -> Result<Stored, FillError>
+    where
+        F: Future<Output = Result<(), FillError>>,
+    {
+        let directory = self.disk.create().map_err(FillError::failed)?;
+        let filled = tokio::select! {
+            biased;
+            () = self.stopping.cancelled() => Err(FillError::failed("the node is stopping")),
+            () = self.out_of_space() => Err(FillError::NoSpace),
+            () = tokio::time::sleep(FILL_TIMEOUT) => {
+                Err(FillError::Failed(format!("preparing the code took more than {} s", FILL_TIMEOUT.as_secs())))
+            }
+            filled = fill(directory.clone()) => filled,
+        };
+        let (cache, key) = (Arc::clone(self), key.to_owned());
+        let finish = move || {
+            let stored = filled.and_then(|()| cache.disk.commit(&directory, &key).map_err(FillError::failed));
+            stored.inspect_err(|_| disk::remove(&directory))
+        };
+        spawn_blocking(finish).await.map_err(FillError::failed)?
+    }
+
+    /// Returns once the disk is short of space and eviction cannot free enough.
+    async fn out_of_space(self: &Arc<Self>) {
+        loop {
+            if self.disk.shortfall() > 0 && !self.evict().await {
+                return;
+            }
+            tokio::time::sleep(SPACE_CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Records the outcome of a fill. A layer is kept only if it fits beside the layers in use.
+    async fn admit(self: &Arc<Self>, key: String, stored: Result<Stored, FillError>) -> Outcome {
+        let mut rejected = None;
+        let outcome = {
+            let mut slots = self.slots.lock();
+            slots.remove(&key);
+            let in_use: u64 =
+                layers(&slots).filter(|(layer, _)| is_held(layer)).map(|(layer, _)| layer.stored.bytes).sum();
+            let outcome = stored.and_then(|stored| {
+                if in_use + stored.bytes > self.capacity {
+                    rejected = Some(stored.path);
+                    return Err(FillError::NoSpace);
+                }
+                let (layer, slot) = Slot::ready(stored);
+                slots.insert(key.clone(), slot);
+                Ok(layer)
+            });
+            if let Err(error @ (FillError::Refused(_) | FillError::NoSpace)) = &outcome {
+                slots.insert(key.clone(), Slot::Failed { error: error.clone(), at: Instant::now() });
+            }
+            outcome
+        };
+        match &outcome {
+            Ok(layer) => tracing::info!(target: LOG_TARGET, key, bytes = layer.stored.bytes, "added code to the cache"),
+            Err(FillError::Refused(_)) => {}
+            Err(error) => tracing::warn!(target: LOG_TARGET, key, %error, "failed to cache code"),
+        }
+        let rejected = rejected.and_then(|path| self.discard(&path));
+        remove(rejected.into_iter().collect()).await;
+        self.evict().await;
+        outcome
+    }
+
+    /// Removes expired entries, and unused layers while the cache or the disk is too full. Returns whether it removed
+    /// a layer.
+    async fn evict(self: &Arc<Self>) -> bool {
+        let shortfall = self.disk.shortfall();
+        let garbage = {
+            let mut slots = self.slots.lock();
+            let now = Instant::now();
+            slots.retain(|_, slot| match slot {
+                Slot::Failed { at, .. } => now - *at < FAILURE_EXPIRY,
+                Slot::Ready { layer, used } if is_held(layer) => {
+                    *used = now;
+                    true
+                }
+                Slot::Ready { .. } | Slot::Filling(_) => true,
+            });
+            let total: u64 = layers(&slots).map(|(layer, _)| layer.stored.bytes).sum();
+            let mut excess = total.saturating_sub(self.capacity).max(shortfall);
+            let mut unused: Vec<_> = layers(&slots).filter(|(layer, _)| !is_held(layer)).collect();
+            unused.sort_by_key(|(_, used)| *used);
+            let mut victims = Vec::new();
+            for (layer, used) in unused {
+                if excess == 0 && now - used < IDLE_EXPIRY {
+                    break;
+                }
+                excess = excess.saturating_sub(layer.stored.bytes);
+                victims.push(Arc::clone(layer));
+            }
+            // Rename under the lock, so that a new fill of the same key cannot collide with the old directory.
+            let discard = |layer: &Arc<Layer>| slots.remove(&layer.stored.key).and_then(|_| self.discard(layer.path()));
+            victims.iter().filter_map(discard).collect::<Vec<_>>()
+        };
+        let removed = !garbage.is_empty();
+        remove(garbage).await;
+        removed
+    }
+
+    fn discard(&self, layer: &Path) -> Option<PathBuf> {
+        let discarded = self.disk.discard(layer);
+        discarded.inspect_err(|error| tracing::warn!(target: LOG_TARGET, %error, "failed to evict cached code")).ok()
+    }
+}
+
+fn layers(slots: &HashMap<String, Slot>) -> impl Iterator<Item = (&Arc<Layer>, Instant)> {
+    slots.values().filter_map(|slot| match slot {
+        Slot::Ready { layer, used } => Some((layer, *used)),
+        Slot::Filling(_) | Slot::Failed { .. } => None,
+    })
+}
+
+/// Whether anyone but the cache holds `layer`.
+fn is_held(layer: &Arc<Layer>) -> bool {
+    Arc::strong_count(layer) > 1
+}
+
+async fn remove(garbage: Vec<PathBuf>) {
+    if garbage.is_empty() {
+        return;
+    }
+    if let Err(error) = spawn_blocking(move || garbage.iter().for_each(|path| disk::remove(path))).await {
+        tracing::warn!(target: LOG_TARGET, %error, "failed to remove cached code");
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,68 @@
+//! The node's own files that containers see in `/whisp`.
+
+use std::{
+    fs::{self, DirBuilder, Permissions},
+    io,
+    os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt},
+    path::{Path, PathBuf},
+};
+
+use whisp_sandbox::ReadOnlyPath;
+
+use super::{StartError, launch};
+
+pub(super) const INSTALLER: (&str, &str) =
+    ("install_requirements.py", include_str!("../../../../launchers/install_requirements.py"));
+
+/// Host paths of the launchers and of the `whisp` binary.
+#[derive(Debug)]
+pub(super) struct Files {
+    directory: PathBuf,
+    pub program: PathBuf,
+}
+
+impl Files {
+    /// Writes the launchers below `state_dir`, so that a new binary always brings its own.
+    pub fn write(state_dir: &Path, program: &Path) -> Result<Self, StartError> {
+        let failed = |path: &Path| {
+            let path = path.to_owned();
+            move |source| StartError::Files { path, source }
+        };
+        let directory = state_dir.join("launchers");
+        DirBuilder::new().recursive(true).mode(0o755).create(&directory).map_err(failed(&directory))?;
+        let directory = directory.canonicalize().map_err(failed(&directory))?;
+        for (name, content) in scripts() {
+            let path = directory.join(name);
+            replace(&path, 0o644, |new| fs::write(new, content)).map_err(failed(&path))?;
+        }
+        let mut program = program.canonicalize().map_err(failed(program))?;
+        // Containers run as other users, who cannot execute a binary that was installed under a strict umask.
+        if fs::metadata(&program).map_err(failed(&program))?.mode() & 0o005 != 0o005 {
+            let copy = directory.join("whisp");
+            replace(&copy, 0o755, |new| fs::copy(&program, new).map(drop)).map_err(failed(&copy))?;
+            program = copy;
+        }
+        Ok(Self { directory, program })
+    }
+
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.directory.join(name)
+    }
+
+    pub fn mounts(&self) -> impl Iterator<Item = ReadOnlyPath> {
+        let files = scripts().map(|(name, _)| (self.path(name), name)).chain([(self.program.clone(), "whisp")]);
+        files.map(|(host, name)| ReadOnlyPath { host, inside: Path::new("/whisp").join(name) })
+    }
+}
+
+fn scripts() -> impl Iterator<Item = (&'static str, &'static str)> {
+    launch::FILES.iter().copied().chain([INSTALLER])
+}
+
+/// Replaces `path` atomically, because a container may be starting from it. The mode does not depend on the umask.
+fn replace(path: &Path, mode: u32, write: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
+    let new = path.with_added_extension("new");
+    write(&new)?;
+    fs::set_permissions(&new, Permissions::from_mode(mode))?;
+    fs::rename(&new, path)
+}
