@@ -243,7 +243,7 @@ mod tests {
             .map(|_| {
                 let (cache, stored, answered) = (Arc::clone(&cache), Arc::clone(&stored), Arc::clone(&answered));
                 thread::spawn(move || {
-                    let mut hits = 0_u64;
+                    let (mut hits, mut late_misses) = (0_u64, 0);
                     loop {
                         let at_least = answered.load(SeqCst);
                         let found = match cache.get(&"key") {
@@ -260,9 +260,12 @@ mod tests {
                             }
                         };
                         assert!(found >= at_least, "found {found} after {at_least} was answered");
-                        if at_least == WRITES {
-                            return hits;
+                        // The writer may finish before any hit, so continue until this reader has had one.
+                        if at_least == WRITES && hits > 0 {
+                            return;
                         }
+                        late_misses += u32::from(at_least == WRITES);
+                        assert!(late_misses < 100, "the cache has no hits even without writes");
                     }
                 })
             })
@@ -272,7 +275,6 @@ mod tests {
             cache.invalidate(&"key");
             answered.store(value, SeqCst);
         }
-        let hits: u64 = readers.into_iter().map(|reader| reader.join().unwrap()).sum();
-        assert!(hits > 0, "the cache was never of use");
+        readers.into_iter().for_each(|reader| reader.join().unwrap());
     }
 }
