@@ -13,6 +13,7 @@ has_package() { # NAME
     libclang-dev) has_libclang ;;
     libsnappy-dev) [[ -f $(static_library snappy) ]] ;;
     libzstd-dev) [[ -f $(static_library zstd) ]] ;;
+    nftables) have nft ;;
     nodejs) have node ;;
     passt) have pasta ;;
     procps) have ps ;;

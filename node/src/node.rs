@@ -1,8 +1,8 @@
 //! Assembles a node: startup order, draining and shutdown.
 
-mod backends;
+pub(crate) mod backends;
 mod joining;
-mod system;
+pub(crate) mod system;
 mod threads;
 
 use std::{
@@ -47,11 +47,11 @@ use crate::{
     admin,
     admin::{Admin, Nodes, StatusSource},
     api,
-    api::{AppState, HttpMetrics, Serving},
+    api::{AppState, HttpMetrics, Listeners, Serving},
     auth,
     auth::{Authenticator, Users},
     backup,
-    config::Config,
+    config::{Config, Settings},
     entities::{Entities, collect},
     invoke::{InvokeConfig, Invoker, Parts, remote::Remote},
     metrics,
@@ -63,9 +63,8 @@ const LEASE_GRACE: Duration = Duration::from_secs(2);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Length of the TCP accept queue.
 const LISTEN_BACKLOG: i32 = 1024;
-/// How long a cluster node keeps serving after it announces that it is draining. Load balancers poll about once a
-/// second.
-const LINGER: Duration = Duration::from_secs(2);
+/// The shortest shutdown delay of a node with peers, which learn through gossip that it is draining.
+const MIN_CLUSTER_DELAY: Duration = Duration::from_secs(2);
 
 /// Why a node failed to start or stopped.
 #[derive(Debug, thiserror::Error)]
@@ -119,6 +118,9 @@ pub struct Node {
     config: Arc<Config>,
     api_addr: SocketAddr,
     serving: Serving,
+    listeners: Listeners,
+    /// `http.shutdown_delay`.
+    shutdown_delay: Option<Duration>,
     invoker: Invoker,
     pools: Pools,
     backend: Arc<dyn Backend>,
@@ -143,11 +145,19 @@ impl Node {
     /// # Errors
     /// [`NodeError`] if it does not start, or its disk failed.
     pub fn run(config: Config) -> Result<(), NodeError> {
+        Self::run_with(config.into())
+    }
+
+    /// Like [`Node::run`], with all settings.
+    ///
+    /// # Errors
+    /// As [`Node::run`].
+    pub fn run_with(settings: Settings) -> Result<(), NodeError> {
         system::disable_huge_pages();
         system::raise_file_limit();
         let system = actix_web::rt::System::new();
         let (outcome, store) = system.block_on(async {
-            let node = Self::start(config).await?;
+            let node = Self::start_with(settings).await?;
             let store = node.groups.store().clone();
             node.announce();
             let outcome = tokio::select! {
@@ -200,8 +210,16 @@ impl Node {
     /// # Errors
     /// [`NodeError`]; nothing is left running.
     pub async fn start(config: Config) -> Result<Self, NodeError> {
+        Self::start_with(config.into()).await
+    }
+
+    /// Like [`Node::start`], with all settings.
+    ///
+    /// # Errors
+    /// As [`Node::start`].
+    pub async fn start_with(settings: Settings) -> Result<Self, NodeError> {
         let started_ms = clock::unix_ms();
-        let config = Arc::new(config);
+        let config = Arc::new(settings.config.clone());
         let manifest = match &config.containers.runtimes_manifest {
             None => Manifest::upstream(),
             Some(path) => Manifest::read(path)?,
@@ -235,12 +253,12 @@ impl Node {
             draining,
             own_code,
             lost,
-        } = joining::join(&config, api_addr, &raft, &work).await?;
+        } = joining::join(&config, settings.timers.configured(&config.raft), api_addr, &raft, &work).await?;
 
         // Container backend and pools.
         let mut registry = metrics::registry(&config.node_name, started_ms);
         metrics::register_store(&mut registry, store);
-        let backend = backends::start(&config, &manifest, api_addr, &work, &mut registry).await?;
+        let backend = backends::start(&settings, &manifest, api_addr, &work, &mut registry).await?;
         let kinds = Kinds::new(&manifest, &backend.kinds()).with_executables_only(backend.executables_only());
         backends::warn_of_missing(&manifest, &kinds);
         let usable_kinds = kinds.usable(backend.kinds());
@@ -283,6 +301,10 @@ impl Node {
             metrics: ActivationMetrics::register(&mut registry),
             background: work.handle().clone(),
         });
+        // Kinds must be known before any work is placed.
+        entities.allow_kinds_of(members.clone());
+        work.spawn(invoker.publish_kinds(Arc::clone(&backend)));
+        work.spawn(invoker.clone().log_kind_warnings());
         if lost > 0 {
             tracing::info!(lost, "activations interrupted by the restart were recorded as lost");
         }
@@ -353,7 +375,8 @@ impl Node {
                 Err(error) => return Err(error),
             }
         }
-        let api_server = api::serve(&config.http, state, listeners).map_err(NodeError::io("cannot serve the API"))?;
+        let (api_server, listeners) = api::serve_with(&config.http, &settings.proxy, state, listeners)
+            .map_err(NodeError::io("cannot serve the API"))?;
         let servers = vec![api_server.handle(), admin_server.handle()];
         actix_web::rt::spawn(api_server);
         actix_web::rt::spawn(admin_server);
@@ -362,6 +385,8 @@ impl Node {
             config,
             api_addr,
             serving,
+            listeners,
+            shutdown_delay: settings.proxy.shutdown_delay,
             invoker,
             pools,
             backend,
@@ -407,23 +432,28 @@ impl Node {
         }
     }
 
-    /// Stops starting work and waits up to `drain_timeout` for running activations. Accepted activations that have not
-    /// started move to other nodes, or stay in their shard until the restart. With live peers, the node keeps accepting
-    /// and forwarding invocations for as long as any activation runs locally.
+    /// Fails `/ready` and keeps serving for `http.shutdown_delay`. Then stops starting work and waits up to
+    /// `drain_timeout` for running activations. Accepted activations that have not started move to other nodes, or stay
+    /// in their shard until the restart. With live peers, the node keeps accepting and forwarding invocations for as
+    /// long as any activation runs locally, and then refuses connections.
     pub async fn drain(&self) {
+        self.serving.leave();
         let has_peers = !self.members.live().is_empty();
         if has_peers {
             // Transfer leadership first, then give traffic time to move to the peers.
             self.draining.store(true, Ordering::SeqCst);
             let (groups, members) = (self.groups.clone(), self.members.clone());
             on(&self.raft, async move { reconciler::step_down(&groups, |node| members.takes_work(node)).await }).await;
-            tokio::time::sleep(LINGER).await;
         }
+        let minimum = if has_peers { MIN_CLUSTER_DELAY } else { Duration::ZERO };
+        self.serving.shutdown_delay(self.shutdown_delay, minimum).await;
         self.invoker.stop_placing();
         let ended = async {
             if has_peers {
                 // Actions call the API of the node that runs them.
                 self.invoker.containers_idle().await;
+                // Refuse connections before refusing invocations: a load balancer can retry only the former.
+                self.listeners.close().await;
             }
             self.serving.drain();
             self.invoker.drained().await;
@@ -448,6 +478,8 @@ impl Node {
     /// finish.
     pub async fn stop(self, drained: bool) {
         self.serving.drain();
+        // Its descriptors would keep the API's sockets listening after the server has stopped.
+        drop(self.listeners);
         for server in &self.servers {
             server.stop(drained).await;
         }
@@ -487,7 +519,7 @@ fn listen(address: SocketAddr) -> Result<TcpListener, NodeError> {
 }
 
 /// Binds `address` without listening, so that connections are refused until [`open`].
-fn bind(address: SocketAddr) -> Result<OwnedFd, NodeError> {
+pub(crate) fn bind(address: SocketAddr) -> Result<OwnedFd, NodeError> {
     let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let bound = net::socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC, None).and_then(|socket| {
         net::sockopt::set_socket_reuseaddr(&socket, true)?;

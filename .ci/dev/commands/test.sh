@@ -1,15 +1,22 @@
 # ./dev test [--full] [FILTER...] [NEXTEST_OPTION...]
 
+source .ci/dev/cgroup.sh
 source .ci/dev/docker.sh
 source .ci/dev/fuzz.sh
+source .ci/dev/interpreters.sh
+source .ci/dev/haproxy.sh
 source .ci/dev/lint.sh
 source .ci/dev/nextest.sh
 source .ci/dev/phases.sh
+source .ci/dev/vm.sh
 
 main() {
   local profile=default selection=all scope=(--workspace) arguments=()
   parse_arguments "$@"
+  use_delegated_cgroup "$root/dev" test "$@"
   prepare_tests
+  if [[ $profile == full || ${arguments[*]} =~ slow|environment|pinned|interpreter|backends ]]; then install_interpreters; fi
+  if [[ $profile == full || ${arguments[*]} =~ slow|systemd ]]; then build_vm_image; fi
   record_phase setup "$SECONDS" ok
 
   if [[ $selection == filtered ]]; then
@@ -63,19 +70,22 @@ parse_arguments() {
 }
 
 prepare_tests() {
-  local packages=(git jq npm python3-venv golang-go procps)
+  local packages=(git jq npm zip python3-venv golang-go nftables procps)
   if ((EUID == 0)) && ! docker_is_running; then
     require_toolchain "${packages[@]}" docker.io
     docker_is_running || start_docker
   else
     require_toolchain "${packages[@]}"
   fi
+  require_haproxy
   use_tool cargo-nextest
   # Reject a misspelled option before anything is compiled: nextest parses the arguments that precede --help.
   [[ " ${arguments[*]} " == *' -- '* ]] || cargo-nextest nextest run "${arguments[@]}" --help >/dev/null
   use_rocksdb
   use_shared_target
   export WHISP_PREVIOUS_BIN=$previous_binary
+  export WHISP_VM_IMAGE=$vm_image
+  export WHISP_TEST_INTERPRETERS=$pinned_interpreters
 }
 
 build_tests() {

@@ -81,8 +81,8 @@ fn an_activation_ends_in_its_record_though_the_client_resets_the_connection() {
         finished(&api, "slow-python").len() == 3 + 6
     });
     wait::until(Duration::from_secs(30), "their connections to be closed", || {
-        // New containers may have stayed warm, with a few descriptors each.
-        proc::descriptors(node.pid()).len() < before + 6 * 8
+        // New containers may have stayed warm, with nine descriptors each.
+        proc::descriptors(node.pid()).len() < before + 6 * 10
     });
     let reply = api.invoke("slow-python", &json!({ "ms": 1 }));
     assert_eq!(reply.status, 200, "{}", reply.text);

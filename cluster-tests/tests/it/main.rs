@@ -2,9 +2,11 @@
 //! which may run together. Tests in a module named `slow` run only in `./dev test --full`.
 
 mod backup;
+mod balancer;
 mod chaos;
 mod clients;
 mod cluster;
+mod code_cache;
 mod connections;
 mod crash;
 mod disk;
@@ -12,8 +14,11 @@ mod docker;
 mod escapes;
 mod examples;
 mod flows;
+mod functions;
 mod hostile;
+mod kinds;
 mod leases;
+mod libraries;
 mod load;
 mod members;
 mod npm_client;
@@ -24,5 +29,7 @@ mod power;
 mod real_functions;
 mod records;
 mod secrets;
+mod systemd;
 mod throttling;
+mod timers;
 mod upgrade;

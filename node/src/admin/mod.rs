@@ -3,7 +3,7 @@
 //!
 //! | request | response |
 //! | --- | --- |
-//! | `GET /status` | [`Status`], plus the member `upgrade` |
+//! | `GET /status` | [`Status`], plus the members `upgrade` and `timers` |
 //! | `GET /metrics` | OpenMetrics text |
 //! | `POST /users/create` [`NewUser`] | [`NamespaceCredentials`] |
 //! | `POST /users/get` [`GetUser`] | list of [`NamespaceCredentials`] |
@@ -247,8 +247,10 @@ async fn status(admin: Data<Admin>) -> Result<Json<FullStatus>, NodesError> {
     let source = Arc::clone(&admin.status);
     // Reads the store.
     let status = tokio::task::spawn_blocking(move || source.collect()).await;
-    let status = status.map_err(|error| raft_store::StoreError::Failed(error.to_string()))??;
-    Ok(Json(FullStatus { status, upgrade: Some(upgrade::progress::collect(&admin.nodes).await?) }))
+    let mut status = status.map_err(|error| raft_store::StoreError::Failed(error.to_string()))??;
+    status.backend.warnings.extend(admin.nodes.invoker.kind_warnings().await);
+    let timers = Some(admin.status.groups.timer_report());
+    Ok(Json(FullStatus { status, upgrade: Some(upgrade::progress::collect(&admin.nodes).await?), timers }))
 }
 
 async fn exposition(admin: Data<Admin>) -> HttpResponse {

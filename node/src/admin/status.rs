@@ -25,6 +25,9 @@ pub(crate) struct FullStatus {
     /// `None` from a node whose binary has no feature levels.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upgrade: Option<Progress>,
+    /// `None` from a node whose binary does not report them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timers: Option<whisp_cluster::timing::TimerReport>,
 }
 
 /// A snapshot of a node's state.

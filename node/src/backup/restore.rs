@@ -101,8 +101,10 @@ pub fn restore(file: &Path, data_dir: &Path, tell: &mut dyn FnMut(&str, u64)) ->
 /// Rejects a non-empty directory, unless it holds an interrupted restore.
 fn check_empty(data_dir: &Path) -> Result<(), RestoreError> {
     let is_empty = match fs::read_dir(data_dir) {
-        // A fresh file system has only `lost+found`.
-        Ok(mut found) => found.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found")),
+        // A fresh file system has `lost+found`, and `whisp runtimes install` may precede the restore.
+        Ok(mut found) => found.all(|entry| {
+            entry.is_ok_and(|entry| matches!(entry.file_name().to_str(), Some("lost+found" | "runtimes")))
+        }),
         Err(error) if error.kind() == io::ErrorKind::NotFound => true,
         Err(error) => return Err(failed(data_dir)(error)),
     };

@@ -91,13 +91,13 @@ pub struct Set {
     #[arg(long, value_name = "N")]
     max_action_concurrency: Option<u32>,
     /// Maximum size of an entity's parameters, such as "1 MB"
-    #[arg(long, value_name = "SIZE")]
+    #[arg(long, value_name = "SIZE", value_parser = super::lenient::api_size)]
     max_parameter_size: Option<String>,
     /// Maximum size of an invocation's arguments, such as "1 MB"
-    #[arg(long, value_name = "SIZE")]
+    #[arg(long, value_name = "SIZE", value_parser = super::lenient::api_size)]
     max_payload_size: Option<String>,
     /// Size to which an oversized result is truncated, such as "1 MB"
-    #[arg(long, value_name = "SIZE")]
+    #[arg(long, value_name = "SIZE", value_parser = super::lenient::api_size)]
     truncation_size: Option<String>,
     #[command(flatten)]
     target: Target,

@@ -5,8 +5,11 @@
 
 mod client;
 mod cluster;
+mod doctor;
+mod lenient;
 mod limits;
 mod nodes;
+mod runtimes;
 mod start;
 mod status;
 mod table;
@@ -49,6 +52,11 @@ enum Command {
     Cluster(cluster::Command),
     /// Print the secret token that nodes need to join the cluster
     Token(Target),
+    /// Install and list the interpreters and stock libraries that actions use
+    #[command(subcommand)]
+    Runtimes(runtimes::Command),
+    /// Check this machine and print each problem with its fix
+    Doctor(Box<doctor::Arguments>),
 }
 
 /// The node to contact and the output format.
@@ -106,7 +114,7 @@ impl CliError {
 
 /// Runs the command that `arguments` (with the program's name) ask for.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let cli = match Cli::try_parse_from(arguments) {
+    let cli = match lenient::parse::<Cli>(arguments) {
         Ok(cli) => cli,
         Err(error) => {
             // --help goes to stdout with exit code 0, usage errors to stderr with 2. A closed pipe is ignored.
@@ -123,6 +131,8 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         Command::Node(command) => nodes::run(command),
         Command::Cluster(command) => cluster::run(command),
         Command::Token(target) => nodes::token(&target),
+        Command::Runtimes(command) => runtimes::run(command),
+        Command::Doctor(arguments) => doctor::run(*arguments),
     };
     let code = match done {
         Ok(()) => 0,

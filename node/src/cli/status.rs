@@ -2,13 +2,35 @@
 
 use std::fmt::Write;
 
+use whisp_cluster::timing::{TimerReport, TimersMs};
+
 use super::{CliError, Target, client, print};
 use crate::admin::{FullStatus, Status, upgrade::progress::Progress};
 
 pub fn run(target: &Target) -> Result<(), CliError> {
     let full: FullStatus = client::get(&target.data_dir, "/status")?;
     let upgrade = full.upgrade.as_ref().map(render_upgrade).unwrap_or_default();
-    print(target, &(render(&full.status) + &upgrade), &full)
+    let timers = full.timers.as_ref().map(render_timers).unwrap_or_default();
+    print(target, &(render(&full.status) + &timers + &upgrade), &full)
+}
+
+fn render_timers(report: &TimerReport) -> String {
+    let mut lines = Lines(String::new());
+    let group = |timers: &TimersMs| {
+        let TimersMs { heartbeat_ms, election_min_ms, election_max_ms, .. } = timers;
+        format!("heartbeat {heartbeat_ms} ms, election {election_min_ms} to {election_max_ms} ms")
+    };
+    let (profile, meta, shard) = (&report.profile, group(&report.meta), group(&report.shard));
+    let confirmed = if report.confirmed { "confirmed by all voters" } else { "not confirmed as the cluster's" };
+    lines.add("timers", format!("{profile}, {confirmed}\nmeta: {meta}\nshards: {shard}"));
+    let round_trip = report.round_trip_ms.map_or_else(String::new, |ms| format!(", round trip {ms:.1} ms"));
+    let timeout = report.request_timeout_ms / 1e3;
+    lines
+        .add("latency", format!("fsync {:.1} ms{round_trip}; requests time out after {timeout:.1} s", report.fsync_ms));
+    for warning in &report.warnings {
+        lines.add("WARNING", warning.clone());
+    }
+    lines.0
 }
 
 fn render_upgrade(progress: &Progress) -> String {

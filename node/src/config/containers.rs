@@ -1,10 +1,15 @@
 //! `[containers]`: the backend and pool sizes.
 
-use std::{path::PathBuf, time::Duration};
+use std::{
+    net::{IpAddr, SocketAddr},
+    path::PathBuf,
+    time::Duration,
+};
 
 use protocol::ByteSize;
 use serde::Deserialize;
 use whisp_containers::config::{BackendChoice, Containers, Prewarm};
+use whisp_sandbox::{Ipv4Subnet, NetworkOptions};
 
 use super::{ConfigError, HumanDuration, HumanSize, docker, http::cores};
 
@@ -18,10 +23,14 @@ pub(super) struct Raw {
     creations: Option<usize>,
     pause_grace: Option<HumanDuration>,
     idle_timeout: Option<HumanDuration>,
-    runtimes_manifest: Option<PathBuf>,
+    pub runtimes_manifest: Option<PathBuf>,
     prewarm: Option<Vec<RawPrewarm>>,
     prewarm_interval: Option<HumanDuration>,
     denied_networks: Vec<String>,
+    network: Option<String>,
+    dns: Vec<String>,
+    code_cache: Option<HumanSize>,
+    pip_index_url: Option<String>,
     docker: docker::Raw,
 }
 
@@ -34,13 +43,54 @@ struct RawPrewarm {
 }
 
 impl Raw {
+    pub fn network_options(&self) -> Result<NetworkOptions, ConfigError> {
+        let mut options = NetworkOptions::default();
+        let subnet = self.network.as_deref().map(|network| network.trim().parse::<Ipv4Subnet>()).transpose();
+        options.subnet = subnet.map_err(|reason| ConfigError::invalid("containers.network", reason))?;
+        if options.subnet.is_some_and(|subnet| subnet.size() < 4) {
+            return Err(ConfigError::invalid(
+                "containers.network",
+                "must be a /30 or larger, such as 192.168.192.0/18",
+            ));
+        }
+        if self.dns.len() > NetworkOptions::MAX_DNS_SERVERS {
+            let reason = format!("must list at most {} servers", NetworkOptions::MAX_DNS_SERVERS);
+            return Err(ConfigError::invalid("containers.dns", reason));
+        }
+        for text in self.dns.iter().map(|text| text.trim()) {
+            let server = text.parse::<IpAddr>().map(|address| SocketAddr::new(address, 53)).or_else(|_| text.parse());
+            options.dns.push(server.ok().filter(|server| server.port() != 0).ok_or_else(|| {
+                ConfigError::invalid("containers.dns", format!("`{text}` is not an IP address with an optional port"))
+            })?);
+        }
+        Ok(options)
+    }
+
+    pub fn pip_index_url(&self) -> Result<Option<String>, ConfigError> {
+        match &self.pip_index_url {
+            Some(url) if !url.contains("://") || url.contains(char::is_control) => {
+                Err(ConfigError::invalid("containers.pip_index_url", "must be a URL such as https://pypi.org/simple"))
+            }
+            url => Ok(url.clone()),
+        }
+    }
+
+    pub fn code_cache(&self) -> Result<Option<ByteSize>, ConfigError> {
+        match self.code_cache.map(ByteSize::from) {
+            Some(size) if size < ByteSize::mib(1) => {
+                Err(ConfigError::invalid("containers.code_cache", "must be at least 1 MB"))
+            }
+            size => Ok(size),
+        }
+    }
+
     pub fn checked(self) -> Result<Containers, ConfigError> {
         let memory = self.memory.map_or(ByteSize::mib(2048), ByteSize::from);
         let prewarm = match self.prewarm {
             None => None,
             Some(written) => Some(written.into_iter().map(RawPrewarm::checked).collect::<Result<Vec<_>, _>>()?),
         };
-        let denied = self.denied_networks.iter().map(|network| network.parse()).collect::<Result<_, String>>();
+        let denied = self.denied_networks.iter().map(|network| network.trim().parse()).collect::<Result<_, String>>();
         let containers = Containers {
             backend: self.backend.unwrap_or_default(),
             unsafe_no_sandbox: self.unsafe_no_sandbox.unwrap_or(false),
@@ -108,6 +158,22 @@ mod tests {
 
     fn cell(kind: &str, mib: u64, count: usize) -> StemCell {
         StemCell { kind: kind.to_owned(), memory: ByteSize::mib(mib), count, reactive: None }
+    }
+
+    #[test]
+    fn network_settings_are_checked() {
+        let options =
+            |text: &str| toml::from_str::<Raw>(text).unwrap().network_options().map_err(|error| error.to_string());
+        let given = options("network = ' 192.168.192.0/18'\ndns = ['192.0.2.53 ', '127.0.0.1:5353', '::1']").unwrap();
+        assert_eq!(given.subnet.unwrap().to_string(), "192.168.192.0/18");
+        assert_eq!(format!("{:?}", given.dns), "[192.0.2.53:53, 127.0.0.1:5353, [::1]:53]");
+        assert_eq!(options(""), Ok(NetworkOptions::default()));
+        for wrong in ["network = 'bridge'", "network = '10.0.0.0/31'", "dns = ['dns.example']", "dns = ['192.0.2.1:0']"]
+        {
+            let key = format!("containers.{}", wrong.split(' ').next().unwrap());
+            assert!(options(wrong).unwrap_err().contains(&key), "{wrong}");
+        }
+        assert!(options("dns = ['::1', '::2', '::3', '::4']").unwrap_err().contains("at most 3"));
     }
 
     #[test]

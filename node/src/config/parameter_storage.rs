@@ -25,7 +25,8 @@ impl std::fmt::Debug for Raw {
 
 impl Raw {
     pub fn checked(self) -> Result<Keyring, ConfigError> {
-        Keyring::new(self.current.as_deref(), &self.keys).map_err(|error| {
+        let is_off = |id: &&str| ["off", "noop"].iter().any(|off| id.trim().eq_ignore_ascii_case(off));
+        Keyring::new(self.current.as_deref().filter(|id| !is_off(id)), &self.keys).map_err(|error| {
             let key = match error {
                 KeyringError::Missing(_) => "parameter_storage.current",
                 KeyringError::Id(_) | KeyringError::Key { .. } => "parameter_storage.keys",

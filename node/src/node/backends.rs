@@ -8,7 +8,7 @@ use tokio::runtime::Runtime;
 use whisp_containers::{
     backend::{
         Backend, docker,
-        docker::{DockerBackend, DockerConfig, DockerMetrics, ImageConfig},
+        docker::{DockerBackend, DockerConfig, DockerMetrics, DockerOptions, ImageConfig},
         process::{ProcessBackend, ProcessConfig},
         simulated::{SimulatedBackend, SimulatedConfig},
     },
@@ -18,31 +18,35 @@ use whisp_containers::{
 use whisp_sandbox::SandboxConfig;
 
 use super::{NodeError, threads::on};
-use crate::config::{BackendChoice, Config};
+use crate::config::{BackendChoice, Config, Settings};
 
-pub(super) async fn start(
-    config: &Config,
+pub(crate) async fn start(
+    settings: &Settings,
     manifest: &Manifest,
     api_addr: SocketAddr,
     work: &Runtime,
     registry: &mut Registry,
 ) -> Result<Arc<dyn Backend>, NodeError> {
+    let config = &settings.config;
     let mut docker = async || {
+        let mut options = DockerOptions::default();
+        options.api_port = Some(api_addr.port());
+        options.denied_networks.clone_from(&config.containers.denied_networks);
         let config = docker_config(config, manifest);
         let metrics = config.metrics.clone();
-        let backend = on(work, DockerBackend::start(config)).await?;
+        let backend = on(work, DockerBackend::start_with(config, options)).await?;
         metrics.register(registry);
         Ok::<_, docker::StartError>(backend)
     };
     match config.containers.backend {
         BackendChoice::Simulated => Ok(Arc::new(SimulatedBackend::new(SimulatedConfig::default()))),
-        BackendChoice::Process => process_backend(config, api_addr, work).await,
+        BackendChoice::Process => process_backend(settings, api_addr, work).await,
         BackendChoice::Docker => Ok(Arc::new(docker().await?)),
         BackendChoice::Auto => match docker().await {
             Ok(backend) => Ok(Arc::new(backend)),
             Err(docker::StartError::Engine(error)) if !error.is_refusal() => {
                 tracing::info!(%error, "Docker is unavailable; using the process backend");
-                process_backend(config, api_addr, work).await
+                process_backend(settings, api_addr, work).await
             }
             // A reachable but misconfigured engine is an error, not a reason to fall back.
             Err(error) => Err(error.into()),
@@ -50,7 +54,12 @@ pub(super) async fn start(
     }
 }
 
-async fn process_backend(config: &Config, api_addr: SocketAddr, work: &Runtime) -> Result<Arc<dyn Backend>, NodeError> {
+async fn process_backend(
+    settings: &Settings,
+    api_addr: SocketAddr,
+    work: &Runtime,
+) -> Result<Arc<dyn Backend>, NodeError> {
+    let config = &settings.config;
     let mut sandbox = SandboxConfig::new(config.data_dir.join("sandbox"), api_addr.port());
     sandbox.unsafe_no_sandbox = config.containers.unsafe_no_sandbox;
     sandbox.denied_networks.clone_from(&config.containers.denied_networks);
@@ -58,7 +67,9 @@ async fn process_backend(config: &Config, api_addr: SocketAddr, work: &Runtime) 
         .map_err(NodeError::io("cannot find the path of the whisp executable"))?;
     process.log_capacity = ByteSize::mib(config.limits.logs_mb.max.into());
     process.overlap = config.limits.concurrency.max > 1;
-    let backend = on(work, ProcessBackend::start(process)).await?;
+    let mut options = settings.process.clone();
+    options.min_free_disk = Some(config.min_free_disk);
+    let backend = on(work, ProcessBackend::start_with(process, options)).await?;
     Ok(Arc::new(backend))
 }
 

@@ -10,7 +10,7 @@ pub(super) fn disable_huge_pages() {
 
 /// Raises the soft limit on open files to the hard limit. The usual 1024 is too low for connections and containers
 /// (about six descriptors each). Containers get their own limit.
-pub(super) fn raise_file_limit() {
+pub(crate) fn raise_file_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum }) {

@@ -1,7 +1,10 @@
 //! The container contract on every back end and runtime, and what is particular to each.
 
+mod archives;
 mod docker;
+mod environment;
 mod executables;
+mod logs;
 mod nodejs;
 mod packages;
 mod python;

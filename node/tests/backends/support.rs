@@ -9,7 +9,7 @@ use std::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use node::containers::backend::{
     Backend,
-    process::{ProcessBackend, ProcessConfig},
+    process::{ProcessBackend, ProcessConfig, ProcessOptions},
     sandbox::SandboxConfig,
 };
 use zip::write::SimpleFileOptions;
@@ -39,6 +39,11 @@ impl Fixture {
 
     /// As it runs in earnest, but for what `configure` changes.
     pub async fn with(configure: impl FnOnce(&mut ProcessConfig)) -> Self {
+        Self::with_options(ProcessOptions::default(), configure).await
+    }
+
+    /// Like [`Fixture::with`], with further settings.
+    pub async fn with_options(options: ProcessOptions, configure: impl FnOnce(&mut ProcessConfig)) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let program = program();
         let mut sandbox = SandboxConfig::new(folder.path().join("sandbox"), 3233);
@@ -46,7 +51,7 @@ impl Fixture {
         let mut config = ProcessConfig::from_environment(sandbox, folder.path().join("process")).expect("a config");
         config.program = program;
         configure(&mut config);
-        let backend = ProcessBackend::start(config).await.expect("a back end");
+        let backend = ProcessBackend::start_with(config, options).await.expect("a back end");
         let kinds = backend.kinds();
         Self { backend, kinds, folder }
     }

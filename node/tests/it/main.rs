@@ -9,6 +9,8 @@ mod bounds;
 mod cli;
 mod client;
 mod compositions;
+mod doctor;
+mod encodings;
 mod http;
 mod invoke;
 mod levels;
@@ -18,8 +20,10 @@ mod log_targets;
 mod metrics;
 mod openapi;
 mod packages;
+mod proxies;
 mod public_paths;
 mod sequences;
+mod settings;
 mod store_levels;
 mod throttling;
 mod triggers;
@@ -36,7 +40,7 @@ use std::{
 use node::{
     auth::{LimitsUpdate, NewUser, Users},
     cluster::raft::Groups,
-    config::{BackendChoice, Config, Overrides},
+    config::{BackendChoice, Config, Overrides, Settings},
     node::Node,
 };
 use serde_json::Value;
@@ -84,6 +88,10 @@ fn node() -> Arc<TestNode> {
 impl TestNode {
     /// `configure` changes the defaults.
     fn start(name: &str, configure: impl FnOnce(&mut Config)) -> Self {
+        Self::start_with(name, |settings| configure(&mut settings.config))
+    }
+
+    fn start_with(name: &str, configure: impl FnOnce(&mut Settings)) -> Self {
         // Shown with a test that fails.
         let _ = tracing_subscriber::fmt().with_test_writer().with_ansi(false).try_init();
         let folder = tempfile::tempdir().expect("a folder");
@@ -94,14 +102,14 @@ impl TestNode {
             backend: Some(BackendChoice::Simulated),
             ..Overrides::default()
         };
-        let mut config = Config::load(None, overrides).expect("a valid configuration");
-        configure(&mut config);
+        let mut settings = Settings::load(None, overrides).expect("a valid configuration");
+        configure(&mut settings);
         let (started, start) = mpsc::channel();
         let (running, ended) = oneshot::channel();
         let thread = std::thread::spawn(move || {
             let system = actix_web::rt::System::new();
             let store = system.block_on(async {
-                let node = Node::start(config).await.expect("a node");
+                let node = Node::start_with(settings).await.expect("a node");
                 let admin = node.admin();
                 let groups = admin.nodes.groups.clone();
                 let store = groups.store().clone();

@@ -14,7 +14,7 @@ fn an_old_kernel_and_few_open_files_are_warnings() {
     let data = tempfile::tempdir().unwrap();
     Findings::of(doctor_through(&["setarch", "--uname-2.6", "prlimit", "--nofile=256:512"], &data, QUICK))
         .has("warning", "kernel", &["Linux 2.6.", "upgrade to Linux 5.13"])
-        .has("warning", "open files", &["the limit is 512", "need 11120", "LimitNOFILE="]);
+        .has("warning", "open files", &["the limit is 512", "need 11184", "LimitNOFILE="]);
 
     // A node raises its soft limit, so only the hard one counts.
     let config = data.path().join("whisp.toml");
