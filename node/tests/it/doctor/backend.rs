@@ -48,7 +48,7 @@ fn host_state() -> String {
     shell(
         "iptables -S; iptables -t nat -S; iptables -t mangle -S; nft list tables | grep whisp || true
          ip -br address; ip route; ip rule; grep -r . /proc/sys/net/ipv4/conf/*/forwarding
-         find /tmp; cat /proc/[0-9]*/comm",
+         find /tmp; sort /proc/[0-9]*/comm",
     )
 }
 
