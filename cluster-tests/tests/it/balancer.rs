@@ -34,6 +34,11 @@ fn whisp() -> PathBuf {
     program(env!("CARGO_BIN_EXE_whisp-node"))
 }
 
+/// A node stops like a single one until gossip has shown it a live peer.
+fn wait_for_gossip(node: &TestNode) {
+    wait::until(TIMEOUT, "all peers to be live", || node.api().get("//invokers/ready").status == 200);
+}
+
 fn create_echo(node: &TestNode) {
     node.api().put_action("echo", "nodejs:20", "echo", ActionOptions::default());
 }
@@ -50,6 +55,7 @@ fn under_load(config: &str, check: Check, operate: impl FnOnce(&mut Cluster, &Ha
     let Some(program) = haproxy::program() else { return };
     let mut cluster = Cluster::start_like(whisp(), 3, with_config(config));
     create_echo(&cluster.nodes[0]);
+    cluster.nodes.iter().for_each(wait_for_gossip);
     let haproxy = Haproxy::start(program, &cluster.nodes, check);
     let (api, stopped) = (Api::new(haproxy.address, cluster.nodes[0].key()), AtomicBool::new(false));
     assert_eq!(api.get("//metrics").status, 403);
@@ -125,6 +131,7 @@ fn a_node_with_peers_refuses_connections_instead_of_invocations() {
     let mut cluster = Cluster::start(whisp(), 2);
     let node = &mut cluster.nodes[1];
     create_echo(node);
+    wait_for_gossip(node);
     // This request stays in progress until the test sends its body.
     let mut unfinished = TcpStream::connect(node.address()).unwrap();
     let key = STANDARD.encode(node.key());

@@ -19,7 +19,7 @@ use cluster_tests::{
 use serde_json::{Map, Value, json};
 use tempfile::TempDir;
 
-use super::{TIMEOUT, current, put_annotated, start_restored, text};
+use super::{TIMEOUT, current, put_annotated, restore, start_restored, text};
 
 const ARCHIVE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/level-1.zip");
 /// The retention outlasts the fixture, and without a disk reserve the directory stays small.
@@ -122,9 +122,12 @@ impl Fixture {
         node
     }
 
-    /// The first node of a cluster, on the data directory.
+    /// The first node of a cluster, restored from the backup, since the data directory has a token of its own.
     pub fn start_cluster(&self) -> Cluster {
-        let fill = |data_dir: &Path| copy_directory(&self.folder.path().join("data"), data_dir);
+        let fill = |data_dir: &Path| {
+            let output = restore(&current(), &self.folder.path().join("backup"), data_dir);
+            assert!(output.status.success(), "{output:?}");
+        };
         Cluster::begin_like(current(), options(), self.text("key"), fill)
     }
 
