@@ -9,18 +9,22 @@ use std::{
     time::{Duration, Instant},
 };
 
-use openraft::BasicNode;
+use openraft::{
+    BasicNode,
+    storage::{IOFlushed, RaftLogStorage},
+    type_config::TypeConfigExt,
+};
 use protocol::{
     ShardId,
     command::{MetaCommand, MetaReply, Reply, ShardReply},
     ids::NodeId,
 };
-use raft_store::{Faults, GroupId, MetaChange, Observer, Options, ShardChange, Store};
+use raft_store::{Faults, GroupId, MetaChange, Observer, Options, ShardChange, Store, TypeConfig};
 use tempfile::TempDir;
 
 use crate::{
-    network::{Net, Node, SHARDS, groups},
-    support::{accept, finish, id, meta, put, session, shard},
+    network::{Net, Node, groups},
+    support::{accept, entry, finish, id, meta, put, session, shard},
 };
 
 const DEADLINE: Duration = Duration::from_secs(40);
@@ -227,34 +231,25 @@ fn first_of(group: GroupId) -> protocol::command::Command {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn concurrent_groups_share_fsyncs() -> anyhow::Result<()> {
-    let dir = tempfile::tempdir()?;
-    let net = Net::default();
-    let faults = Faults { flush_delay: Duration::from_millis(2), ..Faults::default() };
-    let node = Arc::new(Node::start(1, dir.path(), Options { faults, ..Options::default() }, &net, true).await?);
-    node.lead_alone().await?;
-    let before = node.store.flush_stats();
-    let mut writers = tokio::task::JoinSet::new();
-    for writer in 0..32u64 {
-        let node = node.clone();
-        writers.spawn(async move {
-            let group = GroupId::Shard(ShardId(u16::try_from(writer).expect("few writers") % SHARDS));
-            for n in 0..30 {
-                let op = accept("ns", id(0, writer * 1000 + n), session(1, 1));
-                assert_eq!(node.write(group, shard(vec![op])).await?, Reply::Shard(vec![ShardReply::Accepted]));
-            }
-            anyhow::Ok(())
-        });
+    let (dir, faults) = (tempfile::tempdir()?, Faults::default());
+    let store = Store::open(dir.path(), Options { faults: faults.clone(), ..Options::default() })?;
+    let before = store.flush_stats();
+    // Stalling the disk makes the appends overlap, however the threads are scheduled.
+    faults.stalled.store(true, Ordering::SeqCst);
+    let mut flushed = Vec::new();
+    for (group, index) in groups().flat_map(|group| (1..=3).map(move |index| (group, index))) {
+        let (sender, receiver) = TypeConfig::oneshot();
+        store.log(group).append([entry(index, first_of(group))], IOFlushed::signal(sender)).await?;
+        flushed.push(receiver);
     }
-    while let Some(done) = writers.join_next().await {
-        done??;
+    faults.stalled.store(false, Ordering::SeqCst);
+    for receiver in flushed {
+        receiver.await??;
     }
-    let after = node.store.flush_stats();
-    let (entries, flushes) = (after.entries - before.entries, after.flushes - before.flushes);
-    assert!(entries >= 32 * 30);
-    assert!(entries > 4 * flushes, "{entries} entries took {flushes} flushes");
-    Arc::into_inner(node).expect("all writers ended").stop(&net).await?;
+    let after = store.flush_stats();
+    assert_eq!((after.entries - before.entries, after.flushes - before.flushes), (3 * groups().count() as u64, 1));
     Ok(())
 }
 
