@@ -14,7 +14,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
     control::{self, Address, Answer, Order},
-    dns::{self, Resolver},
+    destination::Destination,
+    dns::{self, Resolver, resolv_conf},
     network::{Network, missing},
     pasta::{Pasta, PastaLink},
     spec::{Ipv4Subnet, SandboxConfig, SandboxError},
@@ -31,6 +32,10 @@ pub struct NetworkOptions {
     pub subnet: Option<Ipv4Subnet>,
     /// Name servers for sandboxes, at most [`NetworkOptions::MAX_DNS_SERVERS`]. If empty, those of the host.
     pub dns: Vec<SocketAddr>,
+    /// Destinations that sandboxes may reach although another rule blocks them.
+    pub allowed: Vec<Destination>,
+    /// Sandboxes use the host's network namespace, without any rules. For development only.
+    pub host_network: bool,
 }
 
 impl NetworkOptions {
@@ -43,6 +48,8 @@ pub(crate) enum InnerPolicy {
     Veth,
     Pasta,
     Loopback,
+    /// The sandbox has no network namespace of its own.
+    Host,
 }
 
 #[derive(Debug)]
@@ -57,6 +64,7 @@ pub(crate) struct Connectivity {
 enum Connection {
     Veth(Box<Network>),
     Pasta(Arc<Pasta>),
+    Host,
     /// Loopback only, or the host's own without a sandbox.
     None,
 }
@@ -80,10 +88,12 @@ impl Connectivity {
         let config = &SandboxConfig { network: options.subnet.or(config.network), ..config.clone() };
         let connection = if config.unsafe_no_sandbox {
             Connection::None
+        } else if options.host_network {
+            Connection::Host
         } else if as_root {
-            Connection::Veth(Box::new(Network::start(name, seed, config)?))
+            Connection::Veth(Box::new(Network::start(name, seed, config, &options.allowed)?))
         } else {
-            Pasta::find(config).map(Arc::new).map_or(Connection::None, Connection::Pasta)
+            Pasta::find(config, &options.allowed).map(Arc::new).map_or(Connection::None, Connection::Pasta)
         };
         let resolver = Arc::new(Resolver::new(&options.dns));
         Ok(Self { connection, api_port: config.api_port, sandboxed: !config.unsafe_no_sandbox, resolver })
@@ -96,7 +106,7 @@ impl Connectivity {
         match &self.connection {
             Connection::Veth(_) => checks.await,
             Connection::Pasta(pasta) => ((), ()) = tokio::join!(checks, Arc::clone(pasta).watch_addresses()),
-            Connection::None => {}
+            Connection::Host | Connection::None => {}
         }
     }
 
@@ -105,7 +115,7 @@ impl Connectivity {
         match &self.connection {
             Connection::Veth(network) => network.check(),
             Connection::Pasta(pasta) => pasta.check(),
-            Connection::None => {}
+            Connection::Host | Connection::None => {}
         }
     }
 
@@ -119,7 +129,7 @@ impl Connectivity {
     pub(crate) fn capacity(&self) -> Option<u64> {
         match &self.connection {
             Connection::Veth(network) => Some(network.capacity()),
-            Connection::Pasta(_) | Connection::None => None,
+            Connection::Pasta(_) | Connection::Host | Connection::None => None,
         }
     }
 
@@ -134,7 +144,7 @@ impl Connectivity {
                 vec![format!("containers have no network: install `pasta` (Debian: passt) and {remedy}")]
             }
             Connection::Pasta(pasta) => pasta.warning().into_iter().collect(),
-            Connection::None => Vec::new(),
+            Connection::Host | Connection::None => Vec::new(),
         };
         warnings.extend(self.resolver.warning());
         warnings
@@ -144,7 +154,7 @@ impl Connectivity {
         match &self.connection {
             Connection::Veth(network) => Some((network.gateway(), self.api_port).into()),
             // Forwarded to the host's loopback.
-            Connection::Pasta(_) => Some((Ipv4Addr::LOCALHOST, self.api_port).into()),
+            Connection::Pasta(_) | Connection::Host => Some((Ipv4Addr::LOCALHOST, self.api_port).into()),
             Connection::None => None,
         }
     }
@@ -155,13 +165,17 @@ impl Connectivity {
 
     /// Contents of `/etc/resolv.conf` for a new sandbox.
     pub(crate) fn resolv_conf(&self) -> String {
-        self.resolver.refresh()
+        match self.connection {
+            Connection::Host => resolv_conf::read(resolv_conf::HOST_FILE),
+            _ => self.resolver.refresh(),
+        }
     }
 
     pub(crate) fn inner_policy(&self) -> InnerPolicy {
         match &self.connection {
             Connection::Veth(_) => InnerPolicy::Veth,
             Connection::Pasta(_) => InnerPolicy::Pasta,
+            Connection::Host => InnerPolicy::Host,
             Connection::None => InnerPolicy::Loopback,
         }
     }
@@ -187,7 +201,7 @@ impl Connectivity {
                 })?;
                 Ok(NetworkGuard { _relay: Some(relay(udp, tcp)?), _pasta: Some(link) })
             }
-            Connection::None => send_address(control, None).map(|()| NetworkGuard::default()),
+            Connection::Host | Connection::None => send_address(control, None).map(|()| NetworkGuard::default()),
         }
     }
 

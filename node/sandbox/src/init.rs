@@ -13,7 +13,9 @@ use std::{
 use rustix::event::{PollFd, PollFlags, poll};
 
 use crate::{
-    confine, control,
+    confine,
+    connectivity::InnerPolicy,
+    control,
     control::{Answer, Failure, Layer, Order, Setup},
     init_network, landlock, privileges, root,
     spec::{User, WORK_DIR},
@@ -63,7 +65,8 @@ fn begin(control: BorrowedFd<'_>) -> Result<u8, Failure> {
     } else if setup.user_namespace {
         enter_user_namespace(setup.user)?;
     }
-    unshare(libc::CLONE_NEWNS | libc::CLONE_NEWIPC | libc::CLONE_NEWUTS | libc::CLONE_NEWNET)?;
+    let network = if setup.network == InnerPolicy::Host { 0 } else { libc::CLONE_NEWNET };
+    unshare(libc::CLONE_NEWNS | libc::CLONE_NEWIPC | libc::CLONE_NEWUTS | network)?;
     init_network::prepare(&setup.network).map_err(failed(Layer::Network, "restrict network access"))?;
     // Last: the next process to be forked is PID 1.
     unshare(libc::CLONE_NEWPID)?;

@@ -19,7 +19,7 @@ use crate::{
 pub(crate) fn prepare(policy: &InnerPolicy) -> io::Result<()> {
     // Absent if the kernel has no IPv6.
     let file = "/proc/sys/net/ipv6/conf/default/disable_ipv6";
-    if *policy != InnerPolicy::Loopback && fs::exists(file)? {
+    if matches!(policy, InnerPolicy::Veth | InnerPolicy::Pasta) && fs::exists(file)? {
         fs::write(file, "1")?;
     }
     Ok(())
@@ -28,6 +28,10 @@ pub(crate) fn prepare(policy: &InnerPolicy) -> io::Result<()> {
 /// Configures the interfaces. Unless there is only loopback, then answers with the sockets that the node needs in this
 /// namespace: UDP and TCP for the DNS relay and, with pasta, one to nf_tables.
 pub(crate) fn connect(control: BorrowedFd<'_>, policy: &InnerPolicy) -> Result<(), Failure> {
+    if *policy == InnerPolicy::Host {
+        // The message also says that the node has moved init into its cgroups.
+        return control::receive::<Order>(control).map(drop).map_err(failed(Layer::Network, "wait for the node"));
+    }
     configure_interfaces(control).map_err(failed(Layer::Network, "configure the sandbox network"))?;
     if *policy == InnerPolicy::Loopback {
         return Ok(());

@@ -42,6 +42,7 @@ mod cgroup;
 mod confine;
 mod connectivity;
 mod control;
+mod destination;
 mod dns;
 mod firewall;
 mod handle;
@@ -63,6 +64,7 @@ mod sys;
 mod watch;
 
 pub use connectivity::NetworkOptions;
+pub use destination::Destination;
 #[doc(hidden)]
 pub use firewall::BridgeFirewall;
 pub use handle::Sandbox;

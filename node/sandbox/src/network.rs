@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use self::forwarding::Forwarding;
 use crate::{
     control::Address,
+    destination::Destination,
     firewall::{
         Firewall,
         rules::{Containers, Interfaces},
@@ -55,10 +56,15 @@ struct HostChanges {
 
 impl Network {
     /// Removes what a crashed node of this name left, then sets everything up.
-    pub(crate) fn start(name: &str, seed: u64, config: &SandboxConfig) -> Result<Self, SandboxError> {
+    pub(crate) fn start(
+        name: &str,
+        seed: u64,
+        config: &SandboxConfig,
+        allowed: &[Destination],
+    ) -> Result<Self, SandboxError> {
         remove_interfaces(name);
         let subnet = subnet::claim(&label(name), config.network, seed).map_err(missing(SUBNET_REMEDY))?;
-        let changes = HostChanges::make(name, subnet, config).inspect_err(|_| remove_interfaces(name))?;
+        let changes = HostChanges::make(name, subnet, config, allowed).inspect_err(|_| remove_interfaces(name))?;
         let warnings = Mutex::new(changes.firewall.warnings());
         Ok(Self { name: name.to_owned(), subnet, changes: Mutex::new(Some(changes)), warnings })
     }
@@ -130,12 +136,18 @@ impl Network {
 }
 
 impl HostChanges {
-    fn make(name: &str, subnet: Ipv4Subnet, config: &SandboxConfig) -> Result<Self, SandboxError> {
+    fn make(
+        name: &str,
+        subnet: Ipv4Subnet,
+        config: &SandboxConfig,
+        allowed: &[Destination],
+    ) -> Result<Self, SandboxError> {
         let containers = Containers {
             interfaces: Interfaces::Prefix(interface_prefix(name)),
             gateway: subnet.nth(1),
             api_port: Some(config.api_port),
             denied: config.denied_networks.clone(),
+            allowed: allowed.to_vec(),
         };
         let forwarding = Forwarding::new(subnet, interface_prefix(name))
             .map_err(SandboxError::step("open the network namespace"))?;

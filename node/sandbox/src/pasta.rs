@@ -23,6 +23,7 @@ use tokio::{
 };
 
 use crate::{
+    destination::Destination,
     firewall::{nftables::Table, rules::inner_chain},
     netlink::route::Routing,
     network::run,
@@ -39,6 +40,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Pasta {
     api_port: u16,
     denied: Vec<Ipv4Subnet>,
+    allowed: Vec<Destination>,
     /// Locked from reading the host's addresses until the rules are loaded, so that no sandbox misses a change.
     links: Mutex<Vec<Weak<Mutex<PastaLink>>>>,
     /// The last sandbox was left unconnected because the host had no default route.
@@ -60,7 +62,7 @@ pub(crate) struct PastaLink {
 
 impl Pasta {
     /// `None` if the program or the tun device is missing.
-    pub(crate) fn find(config: &SandboxConfig) -> Option<Self> {
+    pub(crate) fn find(config: &SandboxConfig, allowed: &[Destination]) -> Option<Self> {
         let tun = std::fs::OpenOptions::new().read(true).write(true).open("/dev/net/tun");
         if let Err(error) = run("pasta", &["--version"], None).and(tun) {
             tracing::info!(target: LOG_TARGET, %error, "pasta is unavailable; containers will have no network");
@@ -69,6 +71,7 @@ impl Pasta {
         Some(Self {
             api_port: config.api_port,
             denied: config.denied_networks.clone(),
+            allowed: allowed.to_vec(),
             links: Mutex::default(),
             is_offline: AtomicBool::new(false),
         })
@@ -188,7 +191,7 @@ impl Pasta {
     }
 
     fn load(&self, link: &mut PastaLink, host: &[Ipv4Subnet]) -> io::Result<()> {
-        link.table.load(&[inner_chain(host.iter().chain(&self.denied).copied())])?;
+        link.table.load(&[inner_chain(&self.allowed, host.iter().chain(&self.denied).copied())])?;
         link.host = host.to_vec();
         Ok(())
     }

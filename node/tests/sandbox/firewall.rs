@@ -77,6 +77,25 @@ fn a_reload_opens_nothing_even_while_the_rules_cannot_be_restored() {
 }
 
 #[test]
+fn allowed_destinations_open_only_themselves() {
+    isolated(|| async {
+        let _lan = Lan::make();
+        sh("iptables -P INPUT DROP");
+        let [service, other_port] = [SERVICE_PORT, SERVICE_PORT + 1].map(|port| {
+            accept_all(TcpListener::bind(("0.0.0.0", port)).unwrap());
+            format!("{HOST}:{port}")
+        });
+        let mut network = NetworkOptions::default();
+        network.allowed = vec![service.parse().unwrap(), DENIED.parse().unwrap()];
+        let world = World::start_with(|it| it.denied_networks.push("203.0.113.0/24".parse().unwrap()), network).await;
+        let mut worker = Prober::start(&world, "worker").await;
+        worker.assert_reaches_only(&[&service, &format!("{DENIED}:80")], &[&other_port, INTERNET, METADATA]).await;
+        worker.end().await;
+        world.end().await;
+    });
+}
+
+#[test]
 fn traffic_returns_after_a_flush_on_a_host_whose_iptables_policy_is_drop() {
     isolated(|| async {
         let _lan = Lan::make();

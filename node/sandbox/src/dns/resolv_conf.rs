@@ -11,7 +11,7 @@ use std::{
 use super::{MAX_SERVERS, RELAY};
 use crate::netlink::route::interface_index;
 
-pub(super) const HOST_FILE: &str = "/etc/resolv.conf";
+pub(crate) const HOST_FILE: &str = "/etc/resolv.conf";
 
 /// Lists the servers behind systemd-resolved's stub.
 const RESOLVED_FILE: &str = "/run/systemd/resolve/resolv.conf";
@@ -19,7 +19,7 @@ const RESOLVED_FILE: &str = "/run/systemd/resolve/resolv.conf";
 const MAX_BYTES: u64 = 16 << 10;
 
 /// The text of a file; empty if it cannot be read, which the C library treats alike.
-pub(super) fn read(path: &str) -> String {
+pub(crate) fn read(path: &str) -> String {
     let mut bytes = Vec::new();
     let _ = File::open(path).and_then(|file| file.take(MAX_BYTES).read_to_end(&mut bytes));
     String::from_utf8_lossy(&bytes).into_owned()

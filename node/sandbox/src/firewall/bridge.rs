@@ -55,7 +55,8 @@ impl BridgeFirewall {
         denied: Vec<Ipv4Subnet>,
         name_servers: Vec<Ipv4Addr>,
     ) -> io::Result<Self> {
-        let containers = Containers { interfaces: Interfaces::Named(interface.to_owned()), gateway, api_port, denied };
+        let interfaces = Interfaces::Named(interface.to_owned());
+        let containers = Containers { interfaces, gateway, api_port, denied, allowed: Vec::new() };
         let chains = containers.bridge_chains(&or_those_of_the_host(&name_servers));
         let firewall = Firewall::start(name, containers.clone(), chains)?;
         let warnings = Mutex::new(firewall.warnings());

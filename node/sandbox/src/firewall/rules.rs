@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use crate::spec::Ipv4Subnet;
+use crate::{destination::Destination, spec::Ipv4Subnet};
 
 /// Networks that no container may reach.
 const FORBIDDEN: [([u8; 4], u8); 8] = [
@@ -98,6 +98,8 @@ pub(crate) struct Containers {
     pub gateway: Ipv4Addr,
     pub api_port: Option<u16>,
     pub denied: Vec<Ipv4Subnet>,
+    /// Exceptions to every rule about destinations.
+    pub allowed: Vec<Destination>,
 }
 
 impl Containers {
@@ -105,11 +107,11 @@ impl Containers {
     pub(crate) fn sandbox_chains(&self, subnet: Ipv4Subnet) -> Vec<Chain> {
         let (from, to) = (Match::In(self.interfaces.clone()), Match::Out(self.interfaces.clone()));
         let mut destinations = vec![rule([Match::NotFrom(subnet)], Verdict::Drop)];
-        destinations.extend(self.accept_api());
+        destinations.extend(self.exceptions());
         destinations.push(rule([Match::ToHost], Verdict::Drop));
         destinations.extend(drop_to(self.denied.iter().copied()));
         // Broadcasts to the host's networks, and packets that another tool has redirected to the host.
-        let host = self.accept_api().chain([rule([], Verdict::Drop)]).collect();
+        let host = self.exceptions().chain([rule([], Verdict::Drop)]).collect();
         vec![
             chain("PRE", Stage::Prerouting, from.clone(), destinations),
             chain("HOST", Stage::Input, from.clone(), host),
@@ -125,7 +127,7 @@ impl Containers {
     pub(crate) fn bridge_chains(&self, name_servers: &[Ipv4Addr]) -> Vec<Chain> {
         // The node connects to these containers, and its address on the bridge may lie in a denied network.
         let mut destinations = vec![rule([Match::Established], Verdict::Accept)];
-        destinations.extend(self.accept_api());
+        destinations.extend(self.exceptions());
         for server in name_servers.iter().filter_map(|server| Ipv4Subnet::containing(*server, 32)) {
             let ports = [Match::UdpPort(53), Match::TcpPort(53)];
             destinations.extend(ports.map(|port| rule([Match::To(server), port], Verdict::Accept)));
@@ -135,13 +137,15 @@ impl Containers {
         vec![chain("PRE", Stage::Prerouting, from, destinations), self.only_replies(), self.admit_api()]
     }
 
-    fn accept_api(&self) -> impl Iterator<Item = Rule> {
+    /// Accepts packets to the node's API and to the allowed destinations.
+    fn exceptions(&self) -> impl Iterator<Item = Rule> {
         let api = Ipv4Subnet::containing(self.gateway, 32).zip(self.api_port);
-        api.map(|(gateway, port)| rule([Match::To(gateway), Match::TcpPort(port)], Verdict::Accept)).into_iter()
+        let api = api.map(|(network, port)| Destination { network, port: Some(port) });
+        api.into_iter().chain(self.allowed.iter().copied()).map(accept)
     }
 
     fn admit_api(&self) -> Chain {
-        chain("IN", Stage::AdmitInput, Match::In(self.interfaces.clone()), self.accept_api().collect())
+        chain("IN", Stage::AdmitInput, Match::In(self.interfaces.clone()), self.exceptions().collect())
     }
 
     /// Keeps other containers, of any node, and other hosts from opening connections to these containers.
@@ -152,8 +156,14 @@ impl Containers {
 }
 
 /// The rules inside a sandbox that pasta connects through `eth0`.
-pub(crate) fn inner_chain(denied: impl Iterator<Item = Ipv4Subnet>) -> Chain {
-    chain("OUT", Stage::Output, Match::Out(Interfaces::Named("eth0".to_owned())), drop_to(denied).collect())
+pub(crate) fn inner_chain(allowed: &[Destination], denied: impl Iterator<Item = Ipv4Subnet>) -> Chain {
+    let rules = allowed.iter().copied().map(accept).chain(drop_to(denied)).collect();
+    chain("OUT", Stage::Output, Match::Out(Interfaces::Named("eth0".to_owned())), rules)
+}
+
+fn accept(destination: Destination) -> Rule {
+    let matches = [Match::To(destination.network)].into_iter().chain(destination.port.map(Match::TcpPort));
+    rule(matches.collect::<Vec<_>>(), Verdict::Accept)
 }
 
 /// Drops packets to the forbidden networks and to `denied`.

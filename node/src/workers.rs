@@ -1,0 +1,13 @@
+//! The hidden subcommands that run in sandboxes instead of the command line.
+
+use std::process::ExitCode;
+
+/// Runs the worker that `arguments` (without the program's name) ask for, if any.
+pub fn run(arguments: &[String]) -> Option<ExitCode> {
+    match arguments.split_first()? {
+        (command, _) if command == whisp_feeds::CONNECTOR_COMMAND => Some(whisp_feeds::connector_main()),
+        (command, _) if command == whisp_catalog::WORKER_COMMAND => Some(whisp_catalog::worker_main()),
+        (command, _) if command == whisp_egress::FETCH_COMMAND => Some(whisp_egress::fetch_main()),
+        _ => whisp_containers::runtime::run_helper(arguments),
+    }
+}
