@@ -10,11 +10,13 @@
 //! | [`timing`] | choosing and changing the Raft timers, and measuring latency |
 //! | [`blobs`] | action code that is too large for the log |
 //! | [`entities`] | decoding stored entities to find the blobs they reference |
+//! | [`documents`] | tables of `meta` for feeds, the gateway and certificates |
 //! | [`data_key`] | the key that protects stored credentials |
 
 pub mod blobs;
 pub mod config;
 pub mod data_key;
+pub mod documents;
 pub mod entities;
 pub mod membership;
 pub mod metrics;

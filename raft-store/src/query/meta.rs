@@ -5,7 +5,9 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
-use protocol::{EntityName, FullyQualifiedName, Revision, SessionId, command::MetaKey, entity::Collection};
+use protocol::{
+    EntityName, FullyQualifiedName, Revision, SessionId, command::MetaKey, document::Table, entity::Collection,
+};
 use rocksdb::{ReadOptions, ReadTier};
 
 use crate::{
@@ -136,6 +138,20 @@ impl MetaReader {
     ) -> Result<(), StoreError> {
         self.visit_values(&entities_prefix(), &mut |key, stored| match key {
             MetaKey::Entity(name) => visit(name, stored),
+            _ => ControlFlow::Continue(()),
+        })
+    }
+
+    /// Visits the documents of `table` whose keys begin with `prefix`, by key.
+    pub fn visit_documents(
+        &self,
+        table: Table,
+        prefix: &str,
+        visit: &mut dyn FnMut(String, Stored) -> ControlFlow<()>,
+    ) -> Result<(), StoreError> {
+        let prefix = Values::key(&MetaKey::Document(table, prefix.to_owned()));
+        self.visit_values(&prefix, &mut |key, stored| match key {
+            MetaKey::Document(_, key) => visit(key, stored),
             _ => ControlFlow::Continue(()),
         })
     }

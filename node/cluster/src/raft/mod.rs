@@ -517,6 +517,7 @@ impl Groups {
             }
         }
         self.0.hosted.write().clear();
+        self.0.notifications.remove_observers();
     }
 }
 

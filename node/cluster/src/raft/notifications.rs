@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use protocol::{ShardId, command::MetaKey};
 use raft_store::{MetaChange, Observer, ShardChange, Store};
 use serde::de::DeserializeOwned;
@@ -9,9 +10,13 @@ use tokio::sync::watch;
 
 use super::{StartError, group};
 
+type MetaObserver = Box<dyn Fn(&[MetaChange]) + Send + Sync>;
+
 /// Distributes applied changes.
 pub(crate) struct Notifications {
     caches: Arc<dyn Observer>,
+    /// Observers that were added after the groups started.
+    observers: Mutex<Vec<MetaObserver>>,
     /// Counts changes of settings and sessions.
     cluster: watch::Sender<u64>,
     /// Counts work that lost its owner.
@@ -20,7 +25,20 @@ pub(crate) struct Notifications {
 
 impl Notifications {
     pub fn new(caches: Arc<dyn Observer>) -> Self {
-        Self { caches, cluster: watch::Sender::new(0), unowned: watch::Sender::new(0) }
+        Self { caches, observers: Mutex::default(), cluster: watch::Sender::new(0), unowned: watch::Sender::new(0) }
+    }
+
+    pub fn observe(&self, observer: MetaObserver) {
+        // Holding the lock delays concurrent changes until the observer has loaded its state and is registered.
+        let mut observers = self.observers.lock();
+        observer(&[MetaChange::Reset]);
+        observers.push(observer);
+    }
+
+    /// Drops the observers, which may own handles to the groups and would keep the store open.
+    pub fn remove_observers(&self) {
+        let observers = std::mem::take(&mut *self.observers.lock());
+        drop(observers);
     }
 
     /// Changes with every setting of the cluster and every session. What changed is read from the store.
@@ -53,6 +71,7 @@ impl Notifications {
 impl Observer for Notifications {
     fn meta_applied(&self, changes: &[MetaChange]) {
         self.caches.meta_applied(changes);
+        self.observers.lock().iter().for_each(|observer| observer(changes));
         let of_cluster = |change: &MetaChange| match change {
             MetaChange::Put { key, .. } | MetaChange::Deleted(key) => matches!(key, MetaKey::Setting(_)),
             MetaChange::SessionOpened(_) | MetaChange::SessionExpired(_) | MetaChange::Reset => true,

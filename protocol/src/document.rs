@@ -1,0 +1,61 @@
+//! Documents: values of `meta` that are not OpenWhisk entities, grouped into tables and ordered by a text key.
+
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use crate::{
+    Revision, codec,
+    command::{Condition, MetaKey, MetaOp},
+    level::FeatureLevel,
+};
+
+/// A table of documents. The numbers are stored, so none is ever reused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Table(pub u8);
+
+impl Table {
+    pub const FEEDS: Self = Self(1);
+    /// Deleted feeds whose resources at the source are not released yet.
+    pub const FEED_RELEASES: Self = Self(2);
+    /// Which entities of `/whisk.system` the cluster installed.
+    pub const CATALOG: Self = Self(3);
+    pub const APIS: Self = Self(4);
+    pub const API_KEYS: Self = Self(5);
+    pub const DOMAINS: Self = Self(6);
+    pub const TLS_AUTHORITY: Self = Self(7);
+    pub const ACME_ACCOUNTS: Self = Self(8);
+    pub const ACME_CERTIFICATES: Self = Self(9);
+    pub const ACME_CHALLENGES: Self = Self(10);
+    pub const ADMIN_TOKENS: Self = Self(11);
+    /// The number of APIs of each namespace.
+    pub const API_COUNTS: Self = Self(12);
+
+    pub(crate) const fn required_level(self) -> FeatureLevel {
+        FeatureLevel::PROGRAMMING_MODEL
+    }
+}
+
+/// The type of a table's values. It is stored through [`codec`], so it must not need a self-describing format.
+pub trait Document: Serialize + DeserializeOwned {
+    const TABLE: Table;
+
+    fn meta_key(key: &str) -> MetaKey {
+        MetaKey::Document(Self::TABLE, key.to_owned())
+    }
+
+    /// Holds if the document still has `revision`, or is still absent.
+    fn unchanged(key: &str, revision: Option<Revision>) -> Condition {
+        match revision {
+            Some(revision) => Condition::At(Self::meta_key(key), revision),
+            None => Condition::Absent(Self::meta_key(key)),
+        }
+    }
+
+    fn put(&self, key: &str) -> MetaOp {
+        MetaOp::Put { key: Self::meta_key(key), value: codec::encode(self), list: None }
+    }
+
+    fn delete(key: &str) -> MetaOp {
+        MetaOp::Delete(Self::meta_key(key))
+    }
+}
