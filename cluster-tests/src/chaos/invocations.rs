@@ -279,6 +279,7 @@ impl Invocations {
         let expected: HashMap<_, _> = safe.map(|(id, ended)| (id, told(ended))).collect();
         let (mut records, found) = records::check(api, &expected, RECORDED);
         wrong.extend(found);
+        wrong.extend(super::usage::check(api, RECORDED));
         // Fires and sequences have their own log of starts.
         records.retain(|record| record["name"] == ACTION);
         let lost = records.iter().filter(|record| record["statusCode"] == 3).count();

@@ -4,6 +4,11 @@ use comfy_table::{CellAlignment, Table, presets::NOTHING};
 
 /// Aligns `rows` in columns two spaces apart. The columns numbered in `numeric` are aligned to the right.
 pub(super) fn render<const N: usize>(rows: impl IntoIterator<Item = [String; N]>, numeric: &[usize]) -> String {
+    render_rows(rows.into_iter().map(Vec::from), numeric)
+}
+
+/// Like [`render`], for a number of columns that varies at run time.
+pub(super) fn render_rows(rows: impl IntoIterator<Item = Vec<String>>, numeric: &[usize]) -> String {
     let mut table = Table::new();
     table.load_style(NOTHING).add_rows(rows);
     for column in table.column_iter_mut() {

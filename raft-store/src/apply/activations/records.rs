@@ -10,7 +10,7 @@ use protocol::{
 };
 use serde::Serialize;
 
-use super::{Batch, ShardChange, accepted, steps};
+use super::{Batch, ShardChange, accepted, steps, usage};
 use crate::{
     apply::{self, State},
     error::StoreError,
@@ -77,6 +77,7 @@ pub fn store(
     let (namespace, name, start_ms) = (record.namespace.clone(), record.filter_name.clone(), record.start_ms);
     let hour = hour_of(start_ms);
 
+    usage::count(state, &record)?;
     apply::put_as::<ByStart>(state, &(day, namespace.clone(), start_ms, id), &Summary::of(&record));
     apply::put::<ByName>(state, &(day, namespace.clone(), name.clone(), start_ms, id), &());
     apply::count_up::<CountByHour>(state, &(day, namespace.clone(), hour))?;

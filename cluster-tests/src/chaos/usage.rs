@@ -1,0 +1,41 @@
+//! Usage totals equal the sum of the records, whatever nodes were lost.
+
+use std::{
+    thread::sleep,
+    time::{Duration, Instant},
+};
+
+use jiff::{Timestamp, tz::TimeZone};
+use serde_json::Value;
+
+use crate::client::Api;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Describes the difference that remains after `within`. The two are read apart, so late activations cause a brief one.
+pub(super) fn check(api: &Api, within: Duration) -> Option<String> {
+    let deadline = Instant::now() + within;
+    let yesterday = Timestamp::now().to_zoned_datetime(TimeZone::UTC).date().yesterday().expect("a recent date");
+    loop {
+        let recorded = sum(&api.all_activations());
+        let report = api.get(&format!("/usage?by=none&from={yesterday}")).expect(200);
+        let totals = ["activations", "durationMs", "billedMs"].map(|name| report["total"][name].as_u64());
+        if totals == recorded.map(Some) {
+            return None;
+        }
+        if Instant::now() > deadline {
+            return Some(format!("usage has {totals:?} activations, ms and billed ms, but the records {recorded:?}"));
+        }
+        sleep(POLL_INTERVAL);
+    }
+}
+
+fn sum(records: &[Value]) -> [u64; 3] {
+    let is_action = |record: &&Value| {
+        let mut annotations = record["annotations"].as_array().into_iter().flatten();
+        annotations.any(|annotation| annotation["key"] == "kind" && annotation["value"] != "sequence")
+    };
+    let durations = records.iter().filter(is_action).map(|record| record["duration"].as_u64().unwrap_or(0));
+    durations
+        .fold([0; 3], |[count, exact, billed], ms| [count + 1, exact + ms, billed + ms.max(1).next_multiple_of(100)])
+}

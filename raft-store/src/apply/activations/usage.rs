@@ -1,0 +1,47 @@
+//! Usage totals.
+
+use protocol::{
+    Activation,
+    command::ShardReply,
+    level::Feature,
+    usage::{AddUsage, EXTRA_RETENTION_DAYS, Totals, UsageKey, usage_of},
+};
+
+use super::level;
+use crate::{
+    apply::{self, State},
+    error::StoreError,
+    key_spaces::{Usage, UsageBatches, usage_prefix},
+};
+
+/// Counts a record that is being stored.
+pub fn count(state: &mut impl State, record: &Activation) -> Result<(), StoreError> {
+    // Replicas of the previous release do not count, and all replicas must hold the same state.
+    if level(state)? < Feature::Usage.required_level() {
+        return Ok(());
+    }
+    usage_of(record).map_or(Ok(()), |(key, totals)| increase(state, &key, &totals))
+}
+
+/// Adds a batch, unless it or a later one of its process has been added.
+pub fn add(state: &mut impl State, add: &AddUsage) -> Result<ShardReply, StoreError> {
+    let last = apply::get::<UsageBatches>(state, &add.session.node)?;
+    if last.is_some_and(|last| last.process == add.batch.process && last.sequence >= add.batch.sequence) {
+        return Ok(ShardReply::Duplicate);
+    }
+    apply::put::<UsageBatches>(state, &add.session.node, &add.batch);
+    add.rows.iter().try_for_each(|(key, totals)| increase(state, key, totals))?;
+    Ok(ShardReply::Accepted)
+}
+
+/// Deletes the totals that expire when records before `day` do.
+pub fn expire(state: &mut impl State, day: u32) {
+    state.delete_range(usage_prefix(0, None), usage_prefix(day.saturating_sub(EXTRA_RETENTION_DAYS), None));
+}
+
+fn increase(state: &mut impl State, key: &UsageKey, amount: &Totals) -> Result<(), StoreError> {
+    let mut totals = apply::get::<Usage>(state, key)?.unwrap_or_default();
+    totals.add(amount);
+    apply::put::<Usage>(state, key, &totals);
+    Ok(())
+}
