@@ -1,0 +1,138 @@
+//! `postgres/changes`: row changes from a logical replication slot, exactly once.
+//!
+//! The slot is read with PostgreSQL's SQL functions rather than the streaming protocol. A session then holds the slot
+//! only while the server decodes, so neither a paused owner nor backpressure occupies it, and the server can cut off an
+//! oversized row before sending it.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | `config` | the parameters |
+//! | `session` | a connection, with TLS |
+//! | `publication`, `slot` | the feed's two objects on the server |
+//! | `stream` | the polling loop, gaps and batches |
+//! | `progress` | the position |
+//! | `decode`, `values` | `pgoutput` messages to events |
+
+mod config;
+mod decode;
+mod progress;
+mod publication;
+mod session;
+mod slot;
+mod stream;
+mod values;
+
+use async_trait::async_trait;
+use serde_json::Value;
+use tokio_postgres::error::SqlState;
+
+use self::{
+    config::Config,
+    progress::Progress,
+    session::{Error, Session},
+    slot::Slot,
+};
+use crate::source::{
+    Connector, Delivery, Dialect, Feed, Invalid, Parameters, Position, Request, Sink, Source, SourceError,
+};
+
+pub struct Postgres;
+
+impl Source for Postgres {
+    fn name(&self) -> &'static str {
+        "postgres"
+    }
+
+    fn actions(&self) -> &'static [&'static str] {
+        &["postgres/changes"]
+    }
+
+    fn dialect(&self) -> Dialect {
+        Dialect::Kafka
+    }
+
+    fn delivery(&self) -> Delivery {
+        Delivery::Stream
+    }
+
+    fn connector(&self) -> Option<&'static dyn Connector> {
+        Some(&Postgres)
+    }
+
+    fn configure(&self, request: &Request<'_>) -> Result<Value, Invalid> {
+        let config = match request.current {
+            None => Config::parse(request.parameters)?,
+            Some(current) => Config::stored(current)?.updated(request.parameters)?,
+        };
+        Ok(config.to_parameters().into())
+    }
+
+    fn describe(&self, feed: &Feed, public_url: &str) -> Parameters {
+        let mut shown = feed.config.as_object().cloned().unwrap_or_default();
+        shown.remove("password");
+        shown.extend(self.created(feed, public_url));
+        shown
+    }
+
+    fn created(&self, feed: &Feed, _public_url: &str) -> Parameters {
+        let name = Value::from(object_name(feed));
+        let publication = feed.config.get("publication").unwrap_or(&name).clone();
+        Parameters::from_iter([("slot".into(), name), ("publication".into(), publication)])
+    }
+
+    fn secrets(&self, config: &Value) -> Vec<String> {
+        config["password"].as_str().map(str::to_owned).into_iter().collect()
+    }
+}
+
+#[async_trait]
+impl Connector for Postgres {
+    async fn prepare(&self, feed: &Feed) -> Result<Position, SourceError> {
+        let session = Session::open(feed).await?;
+        session.check_server().await?;
+        // The slot decodes with the catalog of each change's time, so the publication must be the older of the two.
+        publication::apply(&session).await?;
+        match Slot(&session).create().await {
+            Ok(lsn) => Ok(Progress::at(lsn).to_string()),
+            Err(error) => {
+                // The cause of the first failure is the useful one.
+                let _ = publication::drop(&session).await;
+                Err(error.into())
+            }
+        }
+    }
+
+    async fn update(&self, feed: &Feed, _position: &Position) -> Result<(), SourceError> {
+        Ok(publication::apply(&Session::open(feed).await?).await?)
+    }
+
+    async fn stream(&self, feed: &Feed, position: Position, sink: &mut dyn Sink) -> SourceError {
+        let Err(error) = stream::run(feed, &position, sink).await;
+        error.into()
+    }
+
+    async fn release(&self, feed: &Feed) -> Result<(), SourceError> {
+        let session = match Session::open(feed).await {
+            // Dropping a database drops its slots and publications.
+            Err(error) if error.is(&SqlState::INVALID_CATALOG_NAME) => return Ok(()),
+            session => session?,
+        };
+        Slot(&session).drop().await?;
+        Ok(publication::drop(&session).await?)
+    }
+
+    fn needs_release(&self) -> bool {
+        true
+    }
+}
+
+/// The name of the feed's slot, of its sessions, and of the publication that it creates.
+fn object_name(feed: &Feed) -> String {
+    format!("whisp_{}", feed.id)
+}
+
+impl From<Error> for SourceError {
+    fn from(error: Error) -> Self {
+        Self(error.to_string())
+    }
+}

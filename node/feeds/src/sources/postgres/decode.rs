@@ -1,0 +1,234 @@
+//! Turns the `pgoutput` messages of one read into events, skipping those that the position covers.
+
+use std::{collections::HashMap, sync::Arc};
+
+use pg_walstream::{ColumnData, LogicalReplicationMessage as Message, LogicalReplicationParser, TupleData};
+use protocol::json::{Members, ObjectWriter};
+use tokio_postgres::types::{PgLsn, Type};
+
+use super::{progress::Progress, values::Format};
+use crate::source::{Event, MAX_PAYLOAD};
+
+/// 2000-01-01 in Unix microseconds.
+const POSTGRES_EPOCH_US: i64 = 946_684_800_000_000;
+
+pub(super) struct Decoder {
+    parser: LogicalReplicationParser,
+    tables: HashMap<u32, Table>,
+    /// The formats of user-defined types, by OID.
+    formats: HashMap<u32, Format>,
+    transaction: Option<Transaction>,
+    progress: Progress,
+}
+
+struct Table {
+    schema: Arc<str>,
+    name: Arc<str>,
+    columns: Vec<Column>,
+}
+
+struct Column {
+    name: Arc<str>,
+    format: Format,
+    is_key: bool,
+}
+
+struct Transaction {
+    /// The commit LSN, and the number of changes seen.
+    progress: Progress,
+    xid: u32,
+    commit_time: String,
+}
+
+struct Change {
+    operation: &'static str,
+    table: u32,
+    new: Option<TupleData>,
+    old: Option<TupleData>,
+    /// The server sends null for the other columns of `old`.
+    old_is_key: bool,
+}
+
+impl Change {
+    fn new(operation: &'static str, table: u32) -> Self {
+        Self { operation, table, new: None, old: None, old_is_key: false }
+    }
+}
+
+impl Decoder {
+    pub(super) fn after(progress: Progress) -> Self {
+        let parser = LogicalReplicationParser::with_protocol_version(1);
+        Self { parser, tables: HashMap::new(), formats: HashMap::new(), transaction: None, progress }
+    }
+
+    /// The position after the messages decoded so far.
+    pub(super) fn progress(&self) -> Progress {
+        self.progress
+    }
+
+    /// The new events in `data`, each with the position after it. `length` exceeds that of `data` if the server cut the
+    /// message off.
+    ///
+    /// # Errors
+    /// If transaction boundaries are invalid, so that no position can be computed.
+    pub(super) fn decode(&mut self, data: &[u8], length: usize) -> Result<Vec<(Event, Progress)>, String> {
+        let mut events = Vec::new();
+        for change in self.changes(data, length)? {
+            let transaction = self.transaction.as_mut().ok_or("the server sent a change outside a transaction")?;
+            let index = transaction.progress.changes;
+            transaction.progress.changes += 1;
+            if transaction.progress <= self.progress {
+                continue;
+            }
+            self.progress = transaction.progress;
+            let (table, change) = match change {
+                Ok(change) => (self.tables.get(&change.table), Ok(change)),
+                Err(cause) => (table_id(data).and_then(|id| self.tables.get(&id)), Err(cause)),
+            };
+            let event =
+                change.and_then(|change| fire(&change, table.ok_or("its table is unknown")?, transaction, index));
+            let event = event.unwrap_or_else(|cause| {
+                let table = table.map(|table| format!(" to {}.{}", table.schema, table.name)).unwrap_or_default();
+                let lsn = PgLsn::from(transaction.progress.lsn);
+                Event::Failed(format!("skipped change {index}{table} of the transaction at LSN {lsn}: {cause}"))
+            });
+            events.push((event, self.progress));
+        }
+        Ok(events)
+    }
+
+    /// Records what a message says about transactions, tables and types, and returns its changes.
+    fn changes(&mut self, data: &[u8], length: usize) -> Result<Vec<Result<Change, String>>, String> {
+        let parsed = if length > data.len() {
+            Err(too_large(length))
+        } else {
+            self.parser.parse_wal_message(data).map_err(|error| error.to_string())
+        };
+        let message = match (parsed, data.first()) {
+            (Ok(parsed), _) => parsed.message,
+            (Err(cause), Some(b'I' | b'U' | b'D' | b'T')) => return Ok(vec![Err(cause)]),
+            // A name is not UTF-8. The table's changes then fail one by one.
+            (Err(_), Some(b'R')) => {
+                self.tables.remove(&table_id(data).unwrap_or_default());
+                return Ok(Vec::new());
+            }
+            (Err(_), Some(b'Y' | b'O')) => return Ok(Vec::new()),
+            (Err(cause), _) => return Err(format!("the server sent an invalid pgoutput message: {cause}")),
+        };
+        let mut changes = Vec::new();
+        match message {
+            Message::Begin { final_lsn, timestamp, xid } => {
+                let time = jiff::Timestamp::from_microsecond(timestamp.saturating_add(POSTGRES_EPOCH_US));
+                let commit_time = time.unwrap_or_default().to_string();
+                self.transaction = Some(Transaction { progress: Progress::at(final_lsn), xid, commit_time });
+            }
+            Message::Commit { end_lsn, .. } => {
+                self.transaction = None;
+                self.progress = self.progress.max(Progress::at(end_lsn));
+            }
+            // For a domain, the name is that of its base type.
+            Message::Type { type_id, namespace, type_name } => {
+                let format = if namespace.is_empty() { Format::built_in(&type_name) } else { Format::user(&type_name) };
+                self.formats.insert(type_id, format);
+            }
+            Message::Relation { relation_id, namespace, relation_name, columns, .. } => {
+                let columns = columns.into_iter().map(|column| Column {
+                    format: self.format(column.type_id),
+                    is_key: column.is_key(),
+                    name: column.name,
+                });
+                let table = Table { schema: namespace, name: relation_name, columns: columns.collect() };
+                self.tables.insert(relation_id, table);
+            }
+            Message::Insert { relation_id, tuple } => {
+                changes.push(Ok(Change { new: Some(tuple), ..Change::new("insert", relation_id) }));
+            }
+            Message::Update { relation_id, old_tuple: old, new_tuple, key_type } => {
+                let (new, old_is_key) = (Some(new_tuple), key_type == Some('K'));
+                changes.push(Ok(Change { new, old, old_is_key, ..Change::new("update", relation_id) }));
+            }
+            Message::Delete { relation_id, old_tuple, key_type } => {
+                let (old, old_is_key) = (Some(old_tuple), key_type == 'K');
+                changes.push(Ok(Change { old, old_is_key, ..Change::new("delete", relation_id) }));
+            }
+            Message::Truncate { relation_ids, .. } => {
+                changes.extend(relation_ids.into_iter().map(|table| Ok(Change::new("truncate", table))));
+            }
+            _ => {}
+        }
+        Ok(changes)
+    }
+
+    fn format(&self, type_id: u32) -> Format {
+        match Type::from_oid(type_id) {
+            Some(built_in) => Format::built_in(built_in.name()),
+            None => self.formats.get(&type_id).copied().unwrap_or_default(),
+        }
+    }
+}
+
+/// Row and relation messages have the table's OID after their type byte.
+fn table_id(data: &[u8]) -> Option<u32> {
+    Some(u32::from_be_bytes(data.get(1..5)?.try_into().ok()?))
+}
+
+fn too_large(bytes: usize) -> String {
+    format!("it has {bytes} bytes, and a payload may have {MAX_PAYLOAD}")
+}
+
+fn fire(change: &Change, table: &Table, transaction: &Transaction, index: u64) -> Result<Event, String> {
+    if [&change.new, &change.old].into_iter().flatten().any(|row| row.columns.len() != table.columns.len()) {
+        return Err("its columns differ from the table's".into());
+    }
+    let mut payload = ObjectWriter::new(String::new());
+    payload.string("operation", change.operation);
+    payload.string("schema", &table.schema);
+    payload.string("table", &table.name);
+    let old = |at: usize| {
+        let value = change.old.as_ref()?.columns.get(at)?;
+        (!value.is_unchanged() && (table.columns[at].is_key || !change.old_is_key)).then_some(value)
+    };
+    if let Some(row) = &change.new {
+        // The log omits a large (TOAST) value that an update did not change, unless the old row has it.
+        let new = |at: usize| row.columns.get(at).filter(|value| !value.is_unchanged()).or_else(|| old(at));
+        payload.raw("new", &object(table, new)?);
+        let columns = table.columns.iter().enumerate();
+        let unchanged: Vec<&str> = columns.filter(|(at, _)| new(*at).is_none()).map(|(_, c)| &*c.name).collect();
+        if !unchanged.is_empty() {
+            payload.raw("unchanged", &serde_json::json!(unchanged).to_string());
+        }
+    }
+    if change.old.is_some() {
+        payload.raw("old", &object(table, old)?);
+    }
+    payload.string("lsn", &PgLsn::from(transaction.progress.lsn).to_string());
+    payload.raw("index", &index.to_string());
+    payload.raw("xid", &transaction.xid.to_string());
+    payload.string("commitTime", &transaction.commit_time);
+    let payload = payload.into_json();
+    if payload.as_str().len() > MAX_PAYLOAD {
+        return Err(too_large(payload.as_str().len()));
+    }
+    // A JSON column can be nested deeper than an action's arguments may be.
+    Members::parse(payload.as_str()).map_err(|error| error.to_string())?;
+    Ok(Event::Fire(payload))
+}
+
+/// The columns for whose index `value` has one, as a JSON object.
+fn object<'a>(table: &Table, value: impl Fn(usize) -> Option<&'a ColumnData>) -> Result<String, String> {
+    let mut row = ObjectWriter::new(String::new());
+    for (at, column) in table.columns.iter().enumerate() {
+        match value(at) {
+            None => {}
+            Some(value) if value.is_null() => row.raw(&column.name, "null"),
+            Some(value) => {
+                let text = value.as_str().ok_or_else(|| format!("column {} is not UTF-8", column.name))?;
+                column.format.write(&text, row.value(&column.name));
+            }
+        }
+    }
+    Ok(row.finish())
+}
+
+#[cfg(test)]
+mod tests;
