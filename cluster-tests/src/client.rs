@@ -15,6 +15,7 @@ pub struct Api {
     base: String,
     /// `None`: nobody in particular.
     authorization: Option<String>,
+    headers: Vec<(String, String)>,
 }
 
 /// An answer, whatever its status.
@@ -84,7 +85,16 @@ impl Api {
             agent: config.into(),
             base: format!("http://{address}"),
             authorization: (!key.is_empty()).then(|| format!("Basic {}", STANDARD.encode(key))),
+            headers: Vec::new(),
         }
+    }
+
+    /// A client that also sends this header.
+    #[must_use]
+    pub fn with_header(&self, name: &str, value: &str) -> Self {
+        let mut api = self.clone();
+        api.headers.push((name.to_owned(), value.to_owned()));
+        api
     }
 
     /// `path` begins with a slash; below `/api/v1/namespaces/_` unless it begins with `//`.
@@ -99,6 +109,9 @@ impl Api {
         let mut request = Request::builder().method(method).uri(url);
         if let Some(authorization) = &self.authorization {
             request = request.header("Authorization", authorization);
+        }
+        for (name, value) in &self.headers {
+            request = request.header(name, value);
         }
         let mut response = match body {
             Some(body) => self.agent.run(request.header("Content-Type", "application/json").body(body.to_string())?)?,

@@ -1,0 +1,57 @@
+// A stand-in OpenID Connect issuer whose tokens are signed by Node.js. Usage: node issuer.js PORT
+const crypto = require('crypto');
+const http = require('http');
+
+const issuer = `http://127.0.0.1:${process.argv[2]}`;
+const keyTypes = {
+  rsa: ['rsa', { modulusLength: 2048 }],
+  p256: ['ec', { namedCurve: 'P-256' }],
+  p384: ['ec', { namedCurve: 'P-384' }],
+  ed: ['ed25519'],
+};
+const pairs = new Map();
+let published = Object.keys(keyTypes);
+let downloads = 0;
+
+// A name is a key type, optionally followed by a dash and any text.
+function pair(name) {
+  if (!pairs.has(name)) pairs.set(name, crypto.generateKeyPairSync(...keyTypes[name.split('-')[0]]));
+  return pairs.get(name);
+}
+
+function signature(alg, name, data) {
+  const { privateKey: key, publicKey } = pair(name);
+  const hash = `sha${alg.slice(2)}`;
+  const pss = { padding: crypto.constants.RSA_PKCS1_PSS_PADDING, saltLength: crypto.constants.RSA_PSS_SALTLEN_DIGEST };
+  switch (alg.slice(0, 2)) {
+    case 'RS': return crypto.sign(hash, data, key);
+    case 'PS': return crypto.sign(hash, data, { key, ...pss });
+    case 'ES': return crypto.sign(hash, data, { key, dsaEncoding: 'ieee-p1363' });
+    case 'Ed': return crypto.sign(null, data, key);
+    case 'HS': return crypto.createHmac(hash, publicKey.export({ type: 'spki', format: 'pem' })).update(data).digest();
+    default: return Buffer.alloc(0);
+  }
+}
+
+const routes = {
+  '/.well-known/openid-configuration': () => ({ issuer, jwks_uri: `${issuer}/keys` }),
+  '/keys': () => {
+    downloads += 1;
+    return { keys: published.map((kid) => ({ kid, use: 'sig', ...pair(kid).publicKey.export({ format: 'jwk' }) })) };
+  },
+  '/downloads': () => downloads,
+  '/publish': (names) => (published = names),
+  '/sign': ({ key, header, claims }) => {
+    const data = [header, claims].map((part) => Buffer.from(JSON.stringify(part)).toString('base64url')).join('.');
+    return `${data}.${signature(header.alg, key, Buffer.from(data)).toString('base64url')}`;
+  },
+};
+
+published.forEach(pair);
+http.createServer(async (request, response) => {
+  let body = '';
+  for await (const chunk of request) body += chunk;
+  const route = routes[request.url];
+  response.writeHead(route ? 200 : 404, { 'content-type': 'application/json', connection: 'close' });
+  response.end(JSON.stringify(route ? route(JSON.parse(body || 'null')) : null));
+}).listen(Number(process.argv[2]), '127.0.0.1');

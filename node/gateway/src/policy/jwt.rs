@@ -1,0 +1,138 @@
+//! Validates bearer tokens: JWTs that an issuer signed with an asymmetric key.
+
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use jsonwebtoken::{Algorithm, AlgorithmFamily, Validation, errors::ErrorKind};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use serde_json::{Map, Value};
+
+use super::{
+    Rejection,
+    issuers::{Issuer, Issuers, MIN_REFRESH_INTERVAL},
+};
+
+const MAX_TOKEN_BYTES: usize = 16 << 10;
+/// Allowance for the difference between the issuer's clock and this node's.
+const LEEWAY_SECONDS: u64 = 60;
+/// Signature checks for one token. More than one key fits only if the token or the keys have no id.
+const MAX_CANDIDATES: usize = 4;
+/// Bytes that are percent-encoded in identity headers, besides all non-ASCII ones.
+const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
+
+type Object = Map<String, Value>;
+
+/// Which tokens a security definition accepts.
+#[derive(Debug)]
+pub(super) struct TokenPolicy {
+    pub issuer: Issuer,
+    /// A token must be meant for one of them.
+    pub audiences: Vec<String>,
+}
+
+/// Checks the value of an `Authorization` header, and returns the identity headers for the action.
+pub(super) async fn check(
+    issuers: &Issuers,
+    policy: &TokenPolicy,
+    required_scopes: &[String],
+    authorization: Option<&str>,
+) -> Result<Vec<(&'static str, String)>, Rejection> {
+    let Some(authorization) = authorization else {
+        return Err(Rejection { challenge: Some("Bearer"), ..Rejection::new(401, "No Authorization header provided") });
+    };
+    // OpenWhisk's gateway also accepts a token without the scheme.
+    let token = match authorization.split_once(' ') {
+        Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => token.trim_start(),
+        _ => authorization,
+    };
+    let claims = verified_claims(issuers, policy, token).await?;
+    let scopes = scopes(&claims);
+    if let Some(missing) = required_scopes.iter().find(|scope| !scopes.contains(&scope.as_str())) {
+        let rejection = Rejection::new(403, format!("The token lacks the scope '{missing}'."));
+        return Err(Rejection { challenge: Some(r#"Bearer error="insufficient_scope""#), ..rejection });
+    }
+    let scopes = scopes.join(" ");
+    let claim = |name| claims.get(name).and_then(Value::as_str);
+    let is_email_unverified =
+        claims.get("email_verified").is_some_and(|verified| verified != true && verified != "true");
+    let identity = [
+        ("x-oidc-iss", claim("iss")),
+        ("x-oidc-sub", claim("sub")),
+        ("x-oidc-email", claim("email").filter(|_| !is_email_unverified)),
+        ("x-oidc-scope", Some(scopes.as_str()).filter(|scopes| !scopes.is_empty())),
+    ];
+    let header = |(name, value): (_, Option<&str>)| Some((name, utf8_percent_encode(value?, ESCAPED).to_string()));
+    Ok(identity.into_iter().filter_map(header).collect())
+}
+
+async fn verified_claims(issuers: &Issuers, policy: &TokenPolicy, token: &str) -> Result<Object, Rejection> {
+    if token.len() > MAX_TOKEN_BYTES {
+        return Err(invalid(&format!("it exceeds {MAX_TOKEN_BYTES} bytes")));
+    }
+    let (header, unverified) = split(token).ok_or_else(|| invalid("it is not a signed JWT"))?;
+    let algorithm = header.get("alg").and_then(Value::as_str).and_then(|name| name.parse::<Algorithm>().ok());
+    let algorithm = algorithm.filter(|algorithm| algorithm.family() != AlgorithmFamily::Hmac).ok_or_else(|| {
+        invalid("its algorithm must be RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384 or EdDSA")
+    })?;
+    if header.contains_key("crit") {
+        return Err(invalid("it requires an extension ('crit')"));
+    }
+    // Checked first, so that another issuer's token causes no download. The signature covers these claims.
+    if unverified.get("iss").and_then(Value::as_str) != Some(&policy.issuer.url) {
+        return Err(invalid(&format!("its issuer is not '{}'", policy.issuer.url)));
+    }
+    let key_id = header.get("kid").and_then(Value::as_str);
+    let keys = issuers.keys(&policy.issuer, key_id).await.map_err(|_| Rejection {
+        retry_after_seconds: Some(MIN_REFRESH_INTERVAL.as_secs()),
+        ..Rejection::new(503, "The keys of the token's issuer are unavailable.")
+    })?;
+
+    let mut validation = Validation::new(algorithm);
+    validation.set_required_spec_claims(&["exp", "aud"]);
+    validation.set_audience(&policy.audiences);
+    validation.validate_nbf = true;
+    validation.leeway = LEEWAY_SECONDS;
+    let mut cause = "the issuer publishes no key with its key id and algorithm";
+    for key in keys.iter().filter(|key| key.fits(key_id, algorithm)).take(MAX_CANDIDATES) {
+        match jsonwebtoken::decode(token, &key.decoding, &validation).map_err(|error| error.into_kind()) {
+            Ok(data) => return Ok(data.claims),
+            Err(ErrorKind::InvalidSignature | ErrorKind::Base64(_)) => cause = "its signature is wrong",
+            Err(error) => return Err(invalid(&describe(&error))),
+        }
+    }
+    Err(invalid(cause))
+}
+
+/// The header and the claims, neither verified.
+fn split(token: &str) -> Option<(Object, Object)> {
+    let decode = |part: &str| serde_json::from_slice(&URL_SAFE_NO_PAD.decode(part).ok()?).ok();
+    match token.splitn(4, '.').collect::<Vec<_>>()[..] {
+        [header, claims, _] => Some((decode(header)?, decode(claims)?)),
+        _ => None,
+    }
+}
+
+/// Issuers use `scope` or `scp`, with a space-separated string or an array.
+fn scopes(claims: &Object) -> Vec<&str> {
+    match claims.get("scope").or_else(|| claims.get("scp")) {
+        Some(Value::String(scopes)) => scopes.split_ascii_whitespace().collect(),
+        Some(Value::Array(scopes)) => scopes.iter().filter_map(Value::as_str).collect(),
+        _ => Vec::new(),
+    }
+}
+
+fn describe(error: &ErrorKind) -> String {
+    match error {
+        ErrorKind::ExpiredSignature => "it has expired".to_owned(),
+        ErrorKind::ImmatureSignature => "it is not valid yet".to_owned(),
+        ErrorKind::InvalidAudience => "it is meant for another audience".to_owned(),
+        ErrorKind::MissingRequiredClaim(claim) | ErrorKind::InvalidClaimFormat(claim) => {
+            format!("its '{claim}' claim is missing or malformed")
+        }
+        ErrorKind::Json(_) => "its header or claims are malformed".to_owned(),
+        _ => "it cannot be checked with the issuer's key".to_owned(),
+    }
+}
+
+fn invalid(cause: &str) -> Rejection {
+    let rejection = Rejection::new(401, format!("Invalid token: {cause}."));
+    Rejection { challenge: Some(r#"Bearer error="invalid_token""#), ..rejection }
+}
