@@ -1,6 +1,8 @@
 //! `GET /metrics`: the registry and the process-wide collectors. Other modules register their own metrics; [`list`]
 //! defines them all.
 
+pub(crate) mod classic;
+
 use std::fmt;
 
 use prometheus_client::{
@@ -22,7 +24,9 @@ pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; cha
 /// A registry with the metrics of the process. Modules register theirs before the node serves.
 pub fn registry(node_name: &str, started_ms: u64) -> Registry {
     let mut registry = Registry::default();
-    let labels = vec![("version", env!("CARGO_PKG_VERSION").to_owned()), ("node", node_name.to_owned())];
+    // prometheus-client writes label values without escaping them.
+    let node_name = node_name.replace('\\', r"\\").replace('"', r#"\""#);
+    let labels = vec![("version", env!("CARGO_PKG_VERSION").to_owned()), ("node", node_name)];
     list::INFO.register(&mut registry, Info::new(labels));
     registry.register_collector(Box::new(Process { started_ms }));
     registry

@@ -1,6 +1,13 @@
 //! Logging: output, format, and the transaction ID that correlates the lines of a request.
 //!
 //! Messages are constant text with fields. Parameters, results and keys are never logged.
+//!
+//! Traces are separate from logs: `context` carries a trace with its work, `tracer` builds spans, and `export` sends
+//! them.
+
+pub(crate) mod context;
+pub(crate) mod export;
+pub(crate) mod tracer;
 
 use std::{fmt, io::IsTerminal};
 
@@ -23,6 +30,7 @@ use tracing_subscriber::{
     util::SubscriberInitExt,
 };
 
+use self::context::{TraceContext, transaction_id};
 use crate::config::LogFormat;
 
 /// Environment variable that chooses what is logged, such as `debug` or `info,node::containers=trace`.
@@ -63,6 +71,7 @@ fn filter(value: Option<String>) -> Result<EnvFilter, FilterError> {
 /// The logging context of one request.
 #[derive(Debug, Clone)]
 pub struct Transaction {
+    /// May be followed by a trace context, which log lines leave out.
     pub id: TransactionId,
     /// `X-OW-EXTRA-LOGGING: on`: lines at `debug` are logged, too.
     pub extra_logging: bool,
@@ -82,6 +91,11 @@ pub fn in_transaction<F: Future>(transaction: Transaction, future: F) -> TaskLoc
 /// Propagates the current transaction to `future`, for spawning it as a task.
 pub fn in_this_transaction<F: Future>(future: F) -> TaskLocalFuture<Option<Transaction>, F> {
     TRANSACTION.scope(this_transaction(), future)
+}
+
+/// The trace context of the current transaction.
+pub(crate) fn current_trace() -> Option<TraceContext> {
+    TRANSACTION.try_with(|this| TraceContext::carried_by(&this.as_ref()?.id.0)).ok().flatten()
 }
 
 fn this_transaction() -> Option<Transaction> {
@@ -164,16 +178,16 @@ where
 struct Lines<F> {
     one: F,
     /// Appends the ID to a line. The client can choose the ID, so it is quoted.
-    name: fn(&str, &TransactionId) -> String,
+    name: fn(&str, &str) -> String,
 }
 
-fn name_in_text(line: &str, transaction: &TransactionId) -> String {
-    format!("{line} transid={:?}", transaction.0)
+fn name_in_text(line: &str, transaction: &str) -> String {
+    format!("{line} transid={transaction:?}")
 }
 
-fn name_in_json(line: &str, transaction: &TransactionId) -> String {
+fn name_in_json(line: &str, transaction: &str) -> String {
     let object = line.strip_suffix('}').unwrap_or(line);
-    format!("{object},\"transid\":{}}}", serde_json::Value::from(&*transaction.0))
+    format!("{object},\"transid\":{}}}", serde_json::Value::from(transaction))
 }
 
 impl<S, N, F> FormatEvent<S, N> for Lines<F>
@@ -188,7 +202,7 @@ where
         };
         let mut line = String::new();
         self.one.format_event(context, Writer::new(&mut line), event)?;
-        writeln!(writer, "{}", (self.name)(line.trim_end_matches('\n'), &transaction.id))
+        writeln!(writer, "{}", (self.name)(line.trim_end_matches('\n'), transaction_id(&transaction.id.0)))
     }
 }
 
@@ -214,7 +228,8 @@ mod tests {
     }
 
     fn transaction(extra_logging: bool) -> Transaction {
-        Transaction { id: TransactionId("t\"1".into()), extra_logging }
+        let id = TraceContext { trace: 1, span: 1, sampled: true }.appended_to("t\"1");
+        Transaction { id: TransactionId(id.into()), extra_logging }
     }
 
     #[test]

@@ -20,8 +20,10 @@ use protocol::{
 };
 use rand::{Rng, distr::Alphanumeric};
 
-use super::{AppState, body::BodyBudget, error::ApiError, proxies::client_address, respond::REQUEST_ID};
-use crate::entities::EntityError;
+use super::{
+    AppState, body::BodyBudget, error::ApiError, proxies::client_address, respond::REQUEST_ID, traces::TRACEPARENT,
+};
+use crate::{entities::EntityError, telemetry::current_trace};
 
 /// Longer ids than this are not adopted: they are stored with queued work and go into containers.
 const MAX_TRANSACTION_ID: usize = 4096;
@@ -53,12 +55,16 @@ pub fn headers_json(headers: &HeaderMap) -> RawJson {
     object.into_json()
 }
 
-/// Each header once, with its lower-case name and its last value. Invalid UTF-8 becomes U+FFFD.
+/// Each header once, with its lower-case name and its last value. Invalid UTF-8 becomes U+FFFD. If the request is
+/// traced, `traceparent` names its span.
 pub fn header_members(headers: &HeaderMap) -> impl Iterator<Item = (&str, Cow<'_, str>)> {
-    headers.keys().filter_map(|name| {
+    let traceparent = current_trace().map(|context| (TRACEPARENT, Cow::Owned(context.to_string())));
+    let is_traced = traceparent.is_some();
+    let received = headers.keys().filter(move |name| !is_traced || name.as_str() != TRACEPARENT).filter_map(|name| {
         let value = headers.get_all(name).last()?;
         Some((name.as_str(), String::from_utf8_lossy(value.as_bytes())))
-    })
+    });
+    received.chain(traceparent)
 }
 
 impl Call {
@@ -79,6 +85,10 @@ impl Call {
         let extra_logging = extra_logging(request);
         let query = Query::parse(request.uri().query().unwrap_or_default());
         Ok(Self { state, bodies, caller, transaction, received_ms, extra_logging, query, request: request.clone() })
+    }
+
+    pub fn request(&self) -> &HttpRequest {
+        &self.request
     }
 
     pub fn method(&self) -> &Method {
@@ -226,7 +236,7 @@ impl Paging {
 }
 
 impl Query {
-    fn parse(query: &str) -> Self {
+    pub fn parse(query: &str) -> Self {
         let decoded = |text| percent_decoded(text, true).unwrap_or(Cow::Borrowed(text)).into_owned();
         let pairs = query.split('&').filter(|pair| !pair.is_empty()).map(|pair| {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));

@@ -55,8 +55,8 @@ impl HttpMetrics {
 
     pub(super) fn answered(&self, method: &Method, status: StatusCode, took: Duration) {
         // Clients can send any method, so bound the label's cardinality.
-        let known = ["GET", "HEAD", "PUT", "POST", "DELETE", "OPTIONS"].into_iter();
-        let method = known.clone().find(|known| *known == method.as_str()).unwrap_or("other");
+        let mut known = ["GET", "HEAD", "PUT", "POST", "DELETE", "OPTIONS"].into_iter();
+        let method = known.find(|known| *known == method.as_str()).unwrap_or("other");
         self.requests.get_or_create(&Answered { method, status: status.as_u16() }).inc();
         self.duration.get_or_create(&Asked { method }).observe(took.as_secs_f64());
     }

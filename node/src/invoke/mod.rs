@@ -15,9 +15,10 @@ pub mod remote;
 pub mod run;
 #[cfg(test)]
 mod tests;
+mod traces;
 
 use std::{
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
 
@@ -47,8 +48,9 @@ use crate::{
         Entities,
         resolved::{ActionType, ResolvedAction},
     },
-    telemetry::Transaction,
+    telemetry::{Transaction, tracer::Tracer},
     throttle::{Permit, Throttle},
+    usage::Meter,
 };
 
 /// Memory budget for the arguments of waiting and running calls. Request bodies have a separate budget.
@@ -175,6 +177,8 @@ pub struct Parts {
 struct Inner {
     parts: Parts,
     throttle: Throttle,
+    meter: Meter,
+    tracer: OnceLock<Tracer>,
     /// Every invocation under way; a drain waits for it.
     tasks: TaskTracker,
     accepted: queues::Queues<accepted::OwnedActivation>,
@@ -191,6 +195,8 @@ impl Invoker {
         let members = parts.remote.members.clone();
         Self(Arc::new(Inner {
             throttle: Throttle::start(parts.groups.clone(), parts.entities.clone(), members, &parts.background),
+            meter: Meter::start(&parts.groups, &parts.background),
+            tracer: OnceLock::new(),
             accepted: queues::Queues::new(parts.groups.shards().count()),
             parts,
             tasks: TaskTracker::new(),
@@ -223,7 +229,7 @@ impl Invoker {
             subject: identity.subject.clone(),
             namespace: identity.namespace.clone(),
             key_uuid: identity.uuid.clone(),
-            transaction_id: transaction_id.to_string(),
+            transaction_id: self.with_trace(&transaction_id),
             arguments: arguments.as_str().to_owned(),
             init_env,
             cause: None,
@@ -316,7 +322,7 @@ impl Invoker {
     pub async fn drained(&self) {
         self.0.tasks.close();
         self.0.tasks.wait().await;
-        self.0.parts.records.settled().await;
+        tokio::join!(self.0.parts.records.settled(), self.0.meter.flush());
     }
 
     /// Invocations under way on this node.
@@ -342,11 +348,18 @@ impl Invoker {
         }
     }
 
-    /// Whether to store `record`, which has the same caller as `work`. Call it once for each activation.
+    /// Whether to store `record`, which has the same caller as `work`. Meters its usage if not, and records its
+    /// span, so call it once for each activation.
     fn stores(&self, level: StoreLevel, work: &AcceptedWork, record: &Activation) -> bool {
+        if let Some(tracer) = self.tracer() {
+            tracer.activation(&work.transaction_id, record);
+        }
         let limits = self.0.parts.entities.limits_in_effect(&work.namespace);
         let response = &record.response;
         let stores = limits.store_activations.unwrap_or(true) && (work.extra_logging || level.stores(response.status));
+        if !stores {
+            self.0.meter.add(record);
+        }
         if !stores && self.0.parts.config.log_unstored {
             let path = record.annotations.get("path").and_then(|path| path.read::<String>().ok());
             tracing::info!(
@@ -369,6 +382,10 @@ impl Invoker {
     /// Returns a failure record if the action's stored limits now exceed those of the invoking namespace. The action
     /// must not run then.
     fn beyond_limits(&self, work: &AcceptedWork, action: &ResolvedAction) -> Option<Activation> {
+        // Namespaces cannot choose the limits of built-in actions.
+        if action.action.exec.kind() == whisp_containers::kinds::BUILTIN {
+            return None;
+        }
         let limits = self.0.parts.entities.limits_in_effect(&work.namespace);
         let text = limits.check_stored(&action.action.limits).err()?;
         let response = failure(ActivationStatus::ApplicationError, &text);

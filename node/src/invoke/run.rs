@@ -24,6 +24,7 @@ use super::{Invoker, failure, no_container};
 use crate::{
     activations::record::Times,
     entities::{encryption::UnlockError, resolved::ResolvedAction},
+    telemetry::context::transaction_id,
 };
 
 /// Maximum containers tried per activation. Dead warm containers do not count, because one event, such as a Docker
@@ -165,17 +166,18 @@ async fn attempt(invoker: &Invoker, work: &AcceptedWork, action: &ResolvedAction
     let run_began_ms = clock::unix_ms();
     tracing::debug!(activation_id = %work.activation_id, action = %work.action, container = lease.container.name(),
         start = ?lease.start, wait_ms = times.wait_ms, "activation started");
-    let body = Run {
+    let mut body = Run {
         value: &arguments,
         namespace: work.namespace.as_str(),
         action_name: &action.full_name,
         action_version: &action.version,
         activation_id: &work.activation_id.to_string(),
-        transaction_id: &work.transaction_id,
+        transaction_id: transaction_id(&work.transaction_id),
         deadline_ms: run_began_ms + u64::from(limits.timeout_ms),
         api_key: api_key.as_deref(),
     }
     .body();
+    invoker.add_traceparent(&mut body, work);
     let sizes = invoker.0.parts.entities.limits_in_effect(&work.namespace).sizes;
     let answer_limits = AnswerLimits { limit: sizes.payload, truncation: sizes.truncation };
     let called = call(lease, Endpoint::Run, body.as_bytes(), timeout, answer_limits).await;

@@ -5,7 +5,6 @@ use std::{sync::Arc, time::Instant};
 use protocol::{
     Activation, ActivationId, ActivationStatus, SessionId,
     activation::Response,
-    codec,
     command::{Accept, AcceptedWork, ShardOp, ShardReply},
     flow::Flow,
     messages,
@@ -177,7 +176,7 @@ impl Invoker {
             let step = self.step(&job.work, flow, action, started);
             return ShardOp::AcceptStep(Arc::new(AcceptStep { owner, step, backlog_limit }));
         }
-        let work = if started { Vec::new() } else { codec::encode(&job.work) };
+        let work = if started { Vec::new() } else { self.encode_work(&job.work, action) };
         let if_lost = record_if_lost(&job.work, action);
         ShardOp::Accept(Arc::new(Accept { owner, work, if_lost, started, backlog_limit }))
     }

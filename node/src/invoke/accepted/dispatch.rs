@@ -133,7 +133,10 @@ impl Invoker {
     /// The job of `waiting` and its first state. `None` if it is unreadable or has finished.
     async fn load_job(&self, waiting: Waiting) -> Option<(Job, State)> {
         match self.read(waiting).await? {
-            StoredWork::Action(work) => Some((Job::plain(work), State::Loaded)),
+            StoredWork::Action(mut work) => {
+                let state = if self.unseal_arguments(&mut work) { State::Loaded } else { undecryptable(&work) };
+                Some((Job::plain(work), state))
+            }
             StoredWork::Step { work, sealed_arguments, flow } => {
                 let (arguments, state) = match self.unseal(work.activation_id, &sealed_arguments) {
                     Some(arguments) => (arguments, State::Loaded),

@@ -17,6 +17,7 @@ use whisp_containers::{
 use crate::{
     entities::resolved::ResolvedAction,
     invoke::{Invoker, failure},
+    telemetry::context::transaction_id,
 };
 
 /// The code as `/init` presents it.
@@ -82,7 +83,7 @@ pub(super) fn body(
     context("__OW_ACTION_NAME", action.full_name.clone());
     context("__OW_ACTION_VERSION", action.version.clone());
     context("__OW_ACTIVATION_ID", work.activation_id.to_string());
-    context("__OW_TRANSACTION_ID", work.transaction_id.clone());
+    context("__OW_TRANSACTION_ID", transaction_id(&work.transaction_id).to_owned());
     context("__OW_DEADLINE", (clock::unix_ms() + u64::from(stored.limits.timeout_ms)).to_string());
     if let Some(key) = api_key {
         context("__OW_API_KEY", key.to_owned());

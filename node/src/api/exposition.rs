@@ -1,0 +1,115 @@
+//! `GET /metrics` in either text format, and the listener that serves nothing else.
+
+use std::{io, net::TcpListener, sync::Arc};
+
+use actix_web::{
+    App, HttpRequest, HttpResponse, HttpServer,
+    dev::Server,
+    http::{
+        KeepAlive, Method,
+        header::{ACCEPT, HeaderValue, VARY},
+    },
+    web::{self, Data},
+};
+use prometheus_client::registry::Registry;
+use protocol::ErrorCode;
+
+use super::{error::ApiError, extract::transaction_id, respond};
+use crate::metrics::{self, classic};
+
+const CLASSIC_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+/// Of the metrics listener.
+const MAX_CONNECTIONS: usize = 64;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Format {
+    OpenMetrics,
+    Classic,
+}
+
+/// 200 · 400 unknown `format`.
+pub(super) fn get(request: &HttpRequest, registry: &Registry) -> Result<HttpResponse, ApiError> {
+    let format = format(request)?;
+    let text = metrics::render(registry).map_err(|error| {
+        tracing::error!(%error, "failed to encode metrics");
+        ApiError::default_of(ErrorCode::Internal)
+    })?;
+    let mut response = match format {
+        Format::OpenMetrics => respond::with_type(metrics::CONTENT_TYPE, text),
+        Format::Classic => respond::with_type(CLASSIC_CONTENT_TYPE, classic::convert(&text)),
+    };
+    response.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));
+    Ok(response)
+}
+
+/// Like [`get`], for servers other than the API's.
+pub(crate) fn metrics_response(request: &HttpRequest, registry: &Registry) -> HttpResponse {
+    get(request, registry).unwrap_or_else(|error| error.respond(&transaction_id(request)))
+}
+
+/// Serves only `/metrics` on `listener`, once the server is spawned.
+pub(crate) fn serve_metrics(listener: TcpListener, registry: Arc<Registry>) -> io::Result<Server> {
+    async fn answer(request: HttpRequest, registry: Data<Registry>) -> HttpResponse {
+        if request.method() == Method::GET && request.path() == "/metrics" {
+            return metrics_response(&request, &registry);
+        }
+        ApiError::no_route().respond(&transaction_id(&request))
+    }
+    let app = move || App::new().app_data(Data::from(Arc::clone(&registry))).default_service(web::to(answer));
+    // actix applies its head timeout only to a connection's first request, so there must be no second.
+    let server = HttpServer::new(app).keep_alive(KeepAlive::Disabled).workers(1).max_connections(MAX_CONNECTIONS);
+    Ok(server.disable_signals().shutdown_timeout(1).listen(listener)?.run())
+}
+
+fn format(request: &HttpRequest) -> Result<Format, ApiError> {
+    match request.query_string().split('&').find_map(|pair| pair.strip_prefix("format=")) {
+        Some("openmetrics") => Ok(Format::OpenMetrics),
+        Some("prometheus") => Ok(Format::Classic),
+        Some(_) => Err(ApiError::query("format", "it must be openmetrics or prometheus")),
+        None => {
+            let accept = request.headers().get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
+            let is_classic = quality(accept, "text/plain") > quality(accept, "application/openmetrics-text");
+            Ok(if is_classic { Format::Classic } else { Format::OpenMetrics })
+        }
+    }
+}
+
+/// How much `accept` wants `media_type`, from 0 to 1. A range that names the type overrides `*/*`.
+fn quality(accept: &str, media_type: &str) -> f32 {
+    let best = |wanted: &str| {
+        let qualities = accept.split(',').filter_map(|range| {
+            let mut parts = range.split(';').map(str::trim);
+            parts.next().filter(|name| name.eq_ignore_ascii_case(wanted))?;
+            Some(parts.find_map(|part| part.strip_prefix("q=")?.parse().ok()).unwrap_or(1.0))
+        });
+        qualities.reduce(f32::max)
+    };
+    best(media_type).or_else(|| best("*/*")).unwrap_or(0.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use actix_web::test::TestRequest;
+
+    use super::*;
+
+    #[test]
+    fn the_classic_format_is_served_only_if_it_is_preferred() {
+        let chosen = |query: &str, accept: &str| {
+            let request = TestRequest::with_uri(&format!("/metrics{query}")).insert_header((ACCEPT, accept));
+            format(&request.to_http_request()).ok()
+        };
+        let prometheus = "application/openmetrics-text;version=1.0.0,application/openmetrics-text;version=0.0.1;q=0.75,\
+                          text/plain;version=0.0.4;q=0.5,*/*;q=0.1";
+        for accept in ["", "*/*", "application/json, text/plain, */*", "text/html", "text/plain;q=0", prometheus] {
+            assert_eq!(chosen("", accept), Some(Format::OpenMetrics), "{accept}");
+        }
+        for accept in ["text/plain", "Text/Plain; version=0.0.4; q=0.3, application/x-protobuf", "text/plain,*/*;q=0.1"]
+        {
+            assert_eq!(chosen("", accept), Some(Format::Classic), "{accept}");
+        }
+        assert_eq!(chosen("?a=b&format=prometheus", prometheus), Some(Format::Classic));
+        assert_eq!(chosen("?format=openmetrics", "text/plain"), Some(Format::OpenMetrics));
+        assert_eq!(chosen("?format=json", ""), None);
+    }
+}
