@@ -58,6 +58,11 @@ fn assert_error(reply: Reply, status: u16, part: &str) {
     assert!(body["error"].as_str().is_some_and(|error| error.contains(part)), "{body}");
 }
 
+fn is_on_disk(node: &TestNode, text: &str) -> bool {
+    let grep = Command::new("grep").args(["-rqF", text]).arg(node.data_dir()).env("LC_ALL", "C").status();
+    grep.unwrap().success()
+}
+
 fn api_key() -> Value {
     json!({ "securityDefinitions": { "key": { "type": "apiKey" } } })
 }
@@ -69,6 +74,9 @@ fn keys_are_issued_checked_shared_and_revoked() {
     put_echo(&owner);
     import(&owner, "/shop", api_key(), json!({ "/items": {}, "/open": { "security": [] } })).expect(200);
     let (id, key) = issue(&owner, "/shop");
+    // Checked before the key is used, because the echo action returns its headers into activation records.
+    assert!(is_on_disk(&node, &id), "the search must be able to find a record");
+    assert!(!is_on_disk(&node, &key[22..]));
 
     assert_keys_are_checked(&node, &id, &key);
     assert_client_secrets_are_checked(&node, &key);
@@ -80,9 +88,6 @@ fn keys_are_issued_checked_shared_and_revoked() {
         json!({ "id": id, "name": "test", "namespace": "tester", "enabled": true, "created": listed[0]["created"] });
     assert_eq!(listed, json!([expected]));
     node.stop();
-    let stored =
-        |text: &str| Command::new("grep").args(["-rqF", text]).arg(node.data_dir()).env("LC_ALL", "C").status();
-    assert!(stored(&id).unwrap().success() && stored(&key[22..]).unwrap().code() == Some(1));
     assert!(!node.log().contains(&key[22..]));
     node.start_again();
     let owner = node.api();
