@@ -1,0 +1,159 @@
+//! Alarms on a real node. Calendars, clock changes and long outages are tested in simulated time, in `whisp-feeds`.
+
+use cluster_tests::{
+    feeds::{TIMEOUT, TestFeed, dev_options},
+    node::{TestNode, program},
+    wait,
+};
+use serde_json::{Value, json};
+
+fn start() -> TestNode {
+    TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), dev_options())
+}
+
+fn now_ms() -> i64 {
+    jiff::Timestamp::now().as_millisecond()
+}
+
+/// Creates the feed with `parameters` of a date in the near future, and returns it. A busy machine needs a later one.
+fn create_soon(feed: &TestFeed, parameters: impl Fn(i64) -> Value) -> i64 {
+    for delay_ms in [1500, 6000, 30_000] {
+        let date = now_ms() + delay_ms;
+        let reply = feed.invoke("CREATE", &parameters(date));
+        if !reply.text.contains("must be in the future") {
+            assert_eq!(reply.expect(200), json!({ "status": "success" }));
+            return date;
+        }
+    }
+    panic!("each date had passed when the node read it");
+}
+
+fn reason_when_disabled(feed: &TestFeed) -> Value {
+    let status = feed.wait_for_state("disabled");
+    assert_eq!((&status["active"], &status["reason"]["kind"]), (&json!(false), &json!("AUTO")));
+    status["reason"]["message"].clone()
+}
+
+#[test]
+fn each_kind_of_alarm_fires_and_ends() {
+    let node = start();
+    let api = node.api();
+
+    let cron = TestFeed::new(&node, "cron", "alarms/alarm");
+    let refused = cron.invoke("CREATE", &json!({ "cron": "0 0 1 12 *" })).expect(502);
+    assert_eq!(refused, json!({ "error": { "error": "cron pattern '0 0 1 12 *' is not valid" } }));
+    let parameters =
+        json!({ "cron": "* * * * * *", "timezone": "Asia/Kathmandu", "maxTriggers": 2, "trigger_payload": { "n": 1 } });
+    cron.succeeds("CREATE", &parameters);
+
+    let interval = TestFeed::new(&node, "interval", "alarms/interval");
+    let first = create_soon(&interval, |date| json!({ "minutes": 1, "startDate": date, "stopDate": date + 59_999 }));
+    let [kept, deleted, with_rules] =
+        [("kept", "false"), ("deleted", "true"), ("gone", "rules")].map(|(name, delete)| {
+            let feed = TestFeed::new(&node, name, "alarms/once");
+            create_soon(&feed, |date| json!({ "date": date, "deleteAfterFire": delete, "trigger_payload": name }));
+            feed
+        });
+
+    assert_eq!(reason_when_disabled(&cron), "Automatically disabled after reaching max triggers");
+    assert_eq!(cron.payloads(), [json!({ "n": 1 }), json!({ "n": 1 })]);
+    let config = json!({
+        "name": "cron", "namespace": "tester", "payload": { "n": 1 }, "strict": false,
+        "cron": "* * * * * *", "timezone": "Asia/Kathmandu", "maxTriggers": 2,
+    });
+    assert_eq!(cron.read()["config"], config);
+    assert_eq!(cron.fails("UPDATE", &json!({})), "no updatable parameters were specified");
+    cron.succeeds("UPDATE", &json!({ "trigger_payload": { "n": 2 } }));
+    assert_eq!(cron.wait_for_fires(4)[2..], [json!({ "n": 2 }), json!({ "n": 2 })]);
+
+    assert_eq!(reason_when_disabled(&interval), "Automatically disabled after firing last scheduled interval trigger");
+    assert_eq!(interval.payloads(), [json!({ "payload": "" })]);
+    assert!(interval.records()[0]["start"].as_i64().unwrap() >= first, "an alarm never fires early");
+
+    assert_eq!(reason_when_disabled(&kept), "Automatically disabled after firing once");
+    for path in ["/triggers/deleted", "/triggers/gone", "/rules/gone-rule"] {
+        wait::until(TIMEOUT, &format!("{path} to be deleted"), || api.get(path).status == 404);
+    }
+    api.get("/rules/deleted-rule").expect(200);
+    for (feed, name) in [(kept, "kept"), (deleted, "deleted"), (with_rules, "gone")] {
+        assert_eq!(feed.payloads(), [json!({ "payload": name })]);
+    }
+}
+
+#[test]
+fn ticks_that_fall_into_an_outage_fire_after_it() {
+    let mut node = start();
+    let (once, cron) = (TestFeed::new(&node, "once", "alarms/once"), TestFeed::new(&node, "cron", "alarms/alarm"));
+    // Any span of 3000 ms holds three whole seconds.
+    let first = create_soon(&cron, |date| json!({ "cron": "* * * * * *", "startDate": date, "stopDate": date + 2999 }));
+    let date = create_soon(&once, |date| json!({ "date": date }));
+    node.kill();
+    wait::until(TIMEOUT, "all ticks to have passed", || now_ms() > date.max(first + 3000));
+    node.start_again();
+    for (feed, fires) in [(once.through(&node), 1), (cron.through(&node), 3)] {
+        feed.wait_for_state("disabled");
+        assert_eq!((feed.payloads().len(), feed.failures().len()), (fires, 0));
+    }
+}
+
+mod slow {
+    use std::{fs, os::unix::fs::symlink};
+
+    use cluster_tests::packages;
+    use whisp_testkit::skip;
+
+    use super::*;
+    use crate::clients::{User, stdout};
+
+    const MANIFEST: &str = "
+service: clock
+frameworkVersion: '3'
+provider: { name: openwhisk, runtime: 'nodejs:default' }
+plugins: [serverless-openwhisk, ./keep-feeds.js]
+package: { excludeDevDependencies: false, patterns: ['!**', handler.js] }
+functions:
+  tick:
+    handler: handler.tick
+    events:
+      - schedule: { rate: 'cron(* * * * *)', max: 5, params: { job: report } }
+";
+
+    /// The workaround for a bug in `serverless-openwhisk`: the only JavaScript block of the manual's page.
+    fn keep_feeds_plugin() -> &'static str {
+        let (_, rest) = include_str!("../../../../docs/feeds/alarms.md").split_once("```js\n").unwrap();
+        rest.split_once("```").unwrap().0
+    }
+
+    #[test]
+    fn the_serverless_frameworks_schedule_event_is_deployed_twice_fires_and_is_removed() {
+        let tools = match packages::deployment_tools() {
+            Ok(folder) => folder,
+            Err(why) => return skip(&why),
+        };
+        let (user, project) = (User::start(), tempfile::tempdir().unwrap());
+        let api = user.node.api();
+        fs::write(project.path().join("serverless.yml"), MANIFEST).unwrap();
+        fs::write(project.path().join("handler.js"), "exports.tick = (event) => JSON.parse(event.payload);").unwrap();
+        fs::write(project.path().join("keep-feeds.js"), keep_feeds_plugin()).unwrap();
+        symlink(tools.join("node_modules"), project.path().join("node_modules")).unwrap();
+        let serverless = |command| {
+            let mut serverless = user.command(tools.join("node_modules/.bin/serverless"));
+            serverless.arg(command).current_dir(project.path());
+            serverless.env("OW_APIHOST", user.host()).env("OW_AUTH", user.node.key());
+            stdout(serverless.env("SLS_TELEMETRY_DISABLED", "1").env("SLS_NOTIFICATIONS_MODE", "off"))
+        };
+
+        serverless("deploy");
+        serverless("deploy");
+        assert_eq!(api.get("/feeds").expect(200).as_array().unwrap().len(), 1);
+        let record = wait::eventually(TIMEOUT, "the next full minute", || {
+            let records = api.get("/activations?name=clock-dev-tick&docs=true").expect(200);
+            records.get(0).cloned().ok_or("the action has not run")
+        });
+        assert_eq!(record["response"]["result"], json!({ "job": "report" }));
+
+        serverless("remove");
+        user.assert_namespace_is_empty();
+        assert_eq!(api.get("/feeds").expect(200), json!([]));
+    }
+}

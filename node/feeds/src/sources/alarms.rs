@@ -1,0 +1,112 @@
+//! `alarms/alarm`, `alarms/interval` and `alarms/once`: triggers fired by the clock.
+//!
+//! - `parameters`: validation of CREATE and UPDATE.
+//! - `timing`: an alarm's ticks, and the policy for late ones.
+//! - `cron`, `date`: OpenWhisk's cron dialect and date formats.
+//!
+//! Source: apache/openwhisk-package-alarms `action/alarmWebAction.js`, `provider/lib/`.
+
+mod cron;
+mod date;
+mod parameters;
+#[cfg(test)]
+mod tests;
+mod timing;
+
+use protocol::RawJson;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use self::timing::{Kind, Ticks, Timing};
+use crate::source::{Connector, Delivery, Dialect, End, Event, Feed, Invalid, Parameters, Request, Schedule, Source};
+
+/// Its configuration is `{"payload": object, "timing": Timing}`.
+pub struct Alarms;
+
+impl Source for Alarms {
+    fn name(&self) -> &'static str {
+        "alarms"
+    }
+
+    fn actions(&self) -> &'static [&'static str] {
+        &["alarms/alarm", "alarms/interval", "alarms/once"]
+    }
+
+    fn dialect(&self) -> Dialect {
+        Dialect::Alarms
+    }
+
+    fn delivery(&self) -> Delivery {
+        Delivery::Schedule(&Alarms)
+    }
+
+    fn connector(&self) -> Option<&'static dyn Connector> {
+        None
+    }
+
+    fn configure(&self, request: &Request<'_>) -> Result<Value, Invalid> {
+        let timing = match request.current {
+            None => parameters::create(request)?,
+            Some(current) => parameters::update(request, timing_of(current).map_err(Invalid)?)?,
+        };
+        let payload = match (parameters::payload(request)?, request.current) {
+            (Some(payload), _) => payload,
+            (None, Some(current)) => current["payload"].clone(),
+            // OpenWhisk's package binds an empty `trigger_payload`.
+            (None, None) => json!({ "payload": "" }),
+        };
+        Ok(json!({ "payload": payload, "timing": timing }))
+    }
+
+    fn describe(&self, feed: &Feed, _public_url: &str) -> Parameters {
+        let mut members = vec![
+            ("name", json!(feed.trigger.name.as_str())),
+            ("namespace", json!(feed.trigger.path.namespace.as_str())),
+            ("payload", feed.config["payload"].clone()),
+        ];
+        if let Ok(timing) = timing_of(&feed.config) {
+            members.push(("strict", json!(timing.strict)));
+            members.push(("startDate", json!(timing.start.map(|date| date.given))));
+            members.push(("stopDate", json!(timing.stop.map(|date| date.given))));
+            members.extend(match timing.kind {
+                Kind::Cron { pattern, timezone, max_fires } => {
+                    vec![("cron", json!(pattern)), ("timezone", json!(timezone)), ("maxTriggers", json!(max_fires))]
+                }
+                Kind::Interval { minutes } => vec![("minutes", json!(minutes))],
+                Kind::Once { date, delete } => vec![("date", date.given), ("deleteAfterFire", json!(delete))],
+            });
+        }
+        members.into_iter().filter(|(_, value)| !value.is_null()).map(|(name, value)| (name.into(), value)).collect()
+    }
+
+    fn secrets(&self, _config: &Value) -> Vec<String> {
+        Vec::new()
+    }
+
+    fn max_fires(&self, config: &Value) -> Option<u64> {
+        match timing_of(config).ok()? {
+            // As in OpenWhisk, a stop date that an UPDATE adds replaces the limit.
+            Timing { kind: Kind::Cron { max_fires, .. }, stop: None, .. } => max_fires,
+            _ => None,
+        }
+    }
+}
+
+impl Schedule for Alarms {
+    fn next(&self, feed: &Feed, after_ms: u64) -> Result<u64, End> {
+        let timing = timing_of(&feed.config).map_err(|cause| timing::initialization_error(&cause))?;
+        let ticks = Ticks::of(&timing).map_err(|Invalid(cause)| timing::initialization_error(&cause))?;
+        ticks.after(after_ms).ok_or_else(|| ticks.end())
+    }
+
+    fn due(&self, feed: &Feed, after_ms: u64, now_ms: u64) -> (Vec<Event>, u64) {
+        // `next` disables a feed whose configuration is unusable.
+        let Ok(timing) = timing_of(&feed.config) else { return (Vec::new(), after_ms) };
+        let Ok(ticks) = Ticks::of(&timing) else { return (Vec::new(), after_ms) };
+        ticks.due(&RawJson::checked(&feed.config["payload"].to_string()), after_ms, now_ms)
+    }
+}
+
+fn timing_of(config: &Value) -> Result<Timing, String> {
+    Timing::deserialize(&config["timing"]).map_err(|error| format!("the stored alarm is unreadable: {error}"))
+}

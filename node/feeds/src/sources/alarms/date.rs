@@ -1,0 +1,41 @@
+//! The dates in an alarm's parameters.
+
+use jiff::{Timestamp, ZonedDateTime, civil::DateTime, fmt::rfc2822::DateTimeParser, tz::TimeZone};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Date {
+    /// The parameter's value, which READ and error messages repeat.
+    pub given: Value,
+    pub ms: u64,
+}
+
+impl Date {
+    /// Accepts milliseconds since the epoch, ISO 8601 (in UTC unless it has an offset) and RFC 2822. Dates before 1970
+    /// become the epoch.
+    pub(super) fn parse(given: &Value) -> Option<Self> {
+        let instant = match given {
+            // The cast saturates, and jiff rejects years beyond 9999.
+            Value::Number(number) => Timestamp::from_millisecond(number.as_f64()? as i64).ok()?,
+            Value::String(text) => parse_text(text.trim())?,
+            _ => return None,
+        };
+        Some(Self { given: given.clone(), ms: u64::try_from(instant.as_millisecond()).unwrap_or(0) })
+    }
+}
+
+fn parse_text(text: &str) -> Option<Timestamp> {
+    if text.contains('[') {
+        // The civil parser below would ignore the zone of `2030-01-01T09:00[Asia/Tokyo]`.
+        return text.parse::<ZonedDateTime>().ok().map(|zoned| zoned.timestamp());
+    }
+    let civil = || TimeZone::UTC.to_timestamp(text.parse::<DateTime>().ok()?).ok();
+    text.parse().ok().or_else(civil).or_else(|| DateTimeParser::new().parse_timestamp(text).ok())
+}
+
+/// `ms` in ISO 8601, for messages.
+pub(super) fn display(ms: u64) -> String {
+    let instant = i64::try_from(ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+    instant.map_or_else(|| ms.to_string(), |instant| instant.to_string())
+}

@@ -1,0 +1,198 @@
+//! Validates CREATE and UPDATE, with OpenWhisk's messages and in its order.
+
+use serde_json::{Value, json};
+
+use super::{
+    date::Date,
+    timing::{DeleteAfterFire, Kind, MINUTE_MS, Ticks, Timing, compile, shorten},
+};
+use crate::source::{Invalid, MAX_PAYLOAD, Request};
+
+/// The first tick of an interval without `startDate` comes this long after CREATE.
+const DEFAULT_DELAY_MS: u64 = MINUTE_MS / 2;
+/// Ten years.
+const MAX_MINUTES: u64 = 5_256_000;
+
+pub(super) fn create(request: &Request<'_>) -> Result<Timing, Invalid> {
+    let required = |name, feed| {
+        given(request, name).ok_or_else(|| Invalid(format!("{feed} trigger feed is missing the {name} parameter")))
+    };
+    let timing = |kind| Timing { kind, start: None, stop: None, strict: false, configured_ms: request.now_ms };
+    let mut timing = match request.action {
+        "alarms/once" => {
+            let date = future_date(request, "date", required("date", "alarms once")?)?;
+            let delete = given(request, "deleteAfterFire").map(delete_after_fire).transpose()?;
+            return Ok(timing(Kind::Once { date, delete }));
+        }
+        "alarms/interval" => {
+            let minutes = minutes(required("minutes", "interval")?)?;
+            let ms = request.now_ms + DEFAULT_DELAY_MS;
+            Timing { start: Some(Date { given: json!(ms), ms }), ..timing(Kind::Interval { minutes }) }
+        }
+        _ => {
+            let (pattern, timezone) = (text(required("cron", "alarms")?), given(request, "timezone").map(text));
+            compile(&pattern, timezone.as_deref())?;
+            let kind = Kind::Cron { pattern, timezone, max_fires: max_fires(request)? };
+            Timing { strict: strict(request).unwrap_or(false), ..timing(kind) }
+        }
+    };
+    if let Some(start) = given(request, "startDate") {
+        timing.start = Some(future_date(request, "startDate", start)?);
+    }
+    if let Some(stop) = given(request, "stopDate") {
+        if given(request, "maxTriggers").is_some() {
+            return Err(invalid(match timing.kind {
+                Kind::Interval { .. } => "maxTriggers is not supported for the interval trigger feed",
+                _ => "maxTriggers is not allowed when the stopDate parameter is specified",
+            }));
+        }
+        timing.stop = Some(stop_date(request, stop, timing.start.as_ref())?);
+        if Ticks::of(&timing)?.after(request.now_ms).is_none() {
+            return Err(invalid("the first scheduled trigger fire is not until after the stop date"));
+        }
+    }
+    Ok(timing)
+}
+
+/// The stored kind decides which parameters apply, whichever of the three actions is invoked.
+pub(super) fn update(request: &Request<'_>, mut timing: Timing) -> Result<Timing, Invalid> {
+    let mut is_updated = false;
+    let mut changed = |name| given(request, name).inspect(|_| is_updated = true);
+    let mut new_strict = None;
+    changed("trigger_payload");
+    match &mut timing.kind {
+        Kind::Once { date, delete } => {
+            if let Some(value) = changed("date") {
+                *date = future_date(request, "date", value)?;
+            }
+            // OpenWhisk ignores the boolean `false` here, although the CLI sends it for `-p deleteAfterFire false`.
+            if request.parameters.get("deleteAfterFire") == Some(&Value::Bool(false)) {
+                *delete = Some(DeleteAfterFire::False);
+                return Ok(Timing { configured_ms: request.now_ms, ..timing });
+            }
+            if let Some(value) = changed("deleteAfterFire") {
+                *delete = Some(delete_after_fire(value)?);
+            }
+        }
+        Kind::Interval { minutes: current } => {
+            if let Some(value) = changed("minutes") {
+                *current = minutes(value)?;
+            }
+        }
+        Kind::Cron { pattern, timezone, .. } => {
+            if let Some(value) = changed("cron") {
+                *pattern = text(value);
+            }
+            if let Some(value) = changed("timezone") {
+                *timezone = Some(text(value));
+            }
+            compile(pattern, timezone.as_deref())?;
+            new_strict = strict(request);
+        }
+    }
+    if !matches!(timing.kind, Kind::Once { .. }) {
+        if let Some(start) = changed("startDate") {
+            timing.start = Some(future_date(request, "startDate", start)?);
+        }
+        if let Some(stop) = changed("stopDate") {
+            timing.stop = Some(stop_date(request, stop, timing.start.as_ref())?);
+        } else if let (Some(start), Some(stop)) = (&timing.start, &timing.stop)
+            && start.ms >= stop.ms
+        {
+            let (start, stop) = (text(&start.given), text(&stop.given));
+            return Err(Invalid(format!(
+                "startDate parameter '{start}' must be less than the stopDate parameter '{stop}'"
+            )));
+        }
+    }
+    if !is_updated && new_strict.is_none() {
+        return Err(invalid("no updatable parameters were specified"));
+    }
+    Ok(Timing { strict: new_strict.unwrap_or(timing.strict), configured_ms: request.now_ms, ..timing })
+}
+
+/// The object to fire the trigger with. Any other value becomes its member `payload`.
+pub(super) fn payload(request: &Request<'_>) -> Result<Option<Value>, Invalid> {
+    let payload = match given(request, "trigger_payload") {
+        None => return Ok(None),
+        Some(object @ Value::Object(_)) => object.clone(),
+        Some(other) => json!({ "payload": other }),
+    };
+    if payload.to_string().len() > MAX_PAYLOAD {
+        return Err(Invalid(format!("the trigger_payload parameter must not be larger than {MAX_PAYLOAD} bytes")));
+    }
+    Ok(Some(payload))
+}
+
+/// The parameter `name`, unless it is falsy in JavaScript.
+fn given<'a>(request: &Request<'a>, name: &str) -> Option<&'a Value> {
+    request.parameters.get(name).filter(|value| match value {
+        Value::Null | Value::Bool(false) => false,
+        Value::Number(number) => number.as_f64() != Some(0.0),
+        Value::String(text) => !text.is_empty(),
+        _ => true,
+    })
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+fn invalid(message: &str) -> Invalid {
+    Invalid(message.to_owned())
+}
+
+/// A whole number, also in a string. It saturates.
+fn integer(value: &Value) -> Option<i64> {
+    let number = value.as_f64().or_else(|| value.as_str()?.trim().parse().ok())?;
+    (number.fract() == 0.0).then_some(number as i64)
+}
+
+fn minutes(value: &Value) -> Result<u64, Invalid> {
+    let minutes = integer(value).ok_or_else(|| invalid("the minutes parameter must be an integer"))?;
+    match u64::try_from(minutes) {
+        Ok(0) | Err(_) => Err(invalid("the minutes parameter must be an integer greater than zero")),
+        Ok(minutes @ ..=MAX_MINUTES) => Ok(minutes),
+        Ok(_) => Err(Invalid(format!("the minutes parameter must not be greater than {MAX_MINUTES}"))),
+    }
+}
+
+/// `None` stands for no limit, which OpenWhisk writes as -1.
+fn max_fires(request: &Request<'_>) -> Result<Option<u64>, Invalid> {
+    let Some(value) = given(request, "maxTriggers") else { return Ok(None) };
+    let limit = integer(value).ok_or_else(|| invalid("the maxTriggers parameter must be an integer"))?;
+    Ok(u64::try_from(limit).ok().filter(|limit| *limit > 0))
+}
+
+fn strict(request: &Request<'_>) -> Option<bool> {
+    request.parameters.get("strict").map(|value| text(value).eq_ignore_ascii_case("true"))
+}
+
+fn delete_after_fire(value: &Value) -> Result<DeleteAfterFire, Invalid> {
+    match text(value).trim().to_ascii_lowercase().as_str() {
+        "false" => Ok(DeleteAfterFire::False),
+        "true" => Ok(DeleteAfterFire::True),
+        "rules" => Ok(DeleteAfterFire::Rules),
+        _ => Err(invalid("deleteAfterFire parameter must be one of [false, true, rules].")),
+    }
+}
+
+fn future_date(request: &Request<'_>, name: &str, value: &Value) -> Result<Date, Invalid> {
+    let problem = match Date::parse(value) {
+        Some(date) if date.ms > request.now_ms => return Ok(date),
+        Some(_) => "must be in the future",
+        None => "is not a valid Date",
+    };
+    Err(Invalid(format!("{name} parameter '{}' {problem}", shorten(&text(value)))))
+}
+
+fn stop_date(request: &Request<'_>, value: &Value, start: Option<&Date>) -> Result<Date, Invalid> {
+    let stop = future_date(request, "stopDate", value)?;
+    match start {
+        Some(start) if stop.ms <= start.ms => {
+            let (start, stop) = (text(&start.given), text(value));
+            Err(Invalid(format!("stopDate parameter '{stop}' must be greater than the startDate parameter '{start}'")))
+        }
+        _ => Ok(stop),
+    }
+}
