@@ -1,0 +1,174 @@
+//! `webhook/receive`: a URL that fires a trigger without an API key. The node's API serves it through [`Endpoint`].
+//!
+//! - `endpoint`: turns a request into a payload and a delivery id.
+//! - `signature`: GitHub's and Slack's signatures.
+//! - `payload`, `form`: request bodies.
+
+mod endpoint;
+mod form;
+mod payload;
+mod signature;
+#[cfg(test)]
+mod tests;
+
+use serde_json::{Value, json};
+use url::Url;
+
+pub use self::endpoint::{Endpoint, Headers, PATH, Received, Rejection};
+pub(super) use self::signature::{Scheme, Signature};
+use crate::source::{Connector, Delivery, Dialect, Feed, Invalid, Parameters, Request, Source};
+
+/// Maximum length of a string parameter in bytes.
+const MAX_TEXT: usize = 2048;
+/// Maximum number of names in a list parameter.
+const MAX_NAMES: usize = 100;
+const TOKEN_LENGTHS: std::ops::RangeInclusive<usize> = 32..=128;
+const UPDATABLE: [&str; 5] = ["token", "signature", "secret", "redirect", "headers"];
+
+/// Its configuration is `{"endpoint": Endpoint}`.
+pub struct Webhook;
+
+impl Source for Webhook {
+    fn name(&self) -> &'static str {
+        "webhook"
+    }
+
+    fn actions(&self) -> &'static [&'static str] {
+        &["webhook/receive"]
+    }
+
+    fn dialect(&self) -> Dialect {
+        Dialect::Kafka
+    }
+
+    fn delivery(&self) -> Delivery {
+        Delivery::Push
+    }
+
+    fn connector(&self) -> Option<&'static dyn Connector> {
+        None
+    }
+
+    fn configure(&self, request: &Request<'_>) -> Result<Value, Invalid> {
+        let parameters = request.parameters;
+        let mut endpoint = match request.current {
+            None => Endpoint::new(None),
+            Some(_) if UPDATABLE.iter().all(|name| parameters.get(*name).is_none_or(Value::is_null)) => {
+                return Err(Invalid(format!("An update needs one of these parameters: {}.", UPDATABLE.join(", "))));
+            }
+            Some(current) => Endpoint::of(current).ok_or_else(unreadable)?,
+        };
+        if let Some(token) = text(parameters, "token")? {
+            if !TOKEN_LENGTHS.contains(&token.len()) || !is_word(token, "-_") {
+                return Err(Invalid("The parameter 'token' must be 32 to 128 letters, digits, '-' or '_'.".into()));
+            }
+            endpoint.token = token.to_owned();
+        }
+        endpoint.signature = signature(parameters, endpoint.signature.take())?;
+        if let Some(redirect) = text(parameters, "redirect")? {
+            let url = (!redirect.is_empty()).then(|| http_url("redirect", redirect)).transpose()?;
+            endpoint.redirect = url.map(String::from);
+        }
+        if let Some(headers) = names(parameters, "headers")? {
+            endpoint.headers = headers.into_iter().map(header_name).collect::<Result<_, _>>()?;
+        }
+        Ok(json!({ "endpoint": endpoint }))
+    }
+
+    fn describe(&self, feed: &Feed, public_url: &str) -> Parameters {
+        let mut config = self.created(feed, public_url);
+        config.insert("triggerName".into(), json!(format!("/{}", feed.trigger)));
+        if let Some(endpoint) = Endpoint::of(&feed.config) {
+            let scheme = endpoint.signature.map_or(json!("none"), |signature| json!(signature.scheme));
+            config.insert("signature".into(), scheme);
+            config.insert("headers".into(), json!(endpoint.headers));
+            config.extend(endpoint.redirect.map(|redirect| ("redirect".into(), json!(redirect))));
+        }
+        config
+    }
+
+    fn created(&self, feed: &Feed, public_url: &str) -> Parameters {
+        let url = Endpoint::of(&feed.config).map(|endpoint| endpoint.url(public_url, &feed.trigger));
+        url.into_iter().map(|url| ("url".into(), json!(url))).collect()
+    }
+
+    fn secrets(&self, config: &Value) -> Vec<String> {
+        let Some(Endpoint { token, signature, .. }) = Endpoint::of(config) else { return Vec::new() };
+        signature.map(|signature| signature.secret).into_iter().chain([token]).collect()
+    }
+}
+
+/// Applies the parameters `signature` and `secret` to `current`.
+fn signature(parameters: &Parameters, current: Option<Signature>) -> Result<Option<Signature>, Invalid> {
+    let secret = text(parameters, "secret")?;
+    let scheme = match text(parameters, "signature")?.map(str::to_ascii_lowercase).as_deref() {
+        None => current.as_ref().map(|current| current.scheme),
+        Some("none") => None,
+        Some("github") => Some(Scheme::GitHub),
+        Some("slack") => Some(Scheme::Slack),
+        Some(_) => return Err(Invalid("The parameter 'signature' must be 'github', 'slack' or 'none'.".into())),
+    };
+    let Some(scheme) = scheme else {
+        // Ignoring the secret would leave the user believing that requests are verified.
+        return match secret {
+            Some(_) => Err(Invalid("The parameter 'secret' needs the signature 'github' or 'slack'.".into())),
+            None => Ok(None),
+        };
+    };
+    let kept = current.filter(|current| current.scheme == scheme).map(|current| current.secret);
+    let secret = secret.map(str::to_owned).or(kept).filter(|secret| !secret.is_empty());
+    Ok(Some(Signature { scheme, secret: secret.ok_or_else(|| missing("secret"))? }))
+}
+
+fn header_name(name: &str) -> Result<String, Invalid> {
+    let name = name.to_ascii_lowercase();
+    if !is_word(&name, "-_") {
+        return Err(Invalid("The parameter 'headers' must list header names.".into()));
+    }
+    if ["authorization", "proxy-authorization", "cookie"].contains(&name.as_str()) {
+        return Err(Invalid(format!("The header '{name}' holds credentials and would be stored in records.")));
+    }
+    Ok(name)
+}
+
+/// The string `name`, unless it is absent or null.
+pub(super) fn text<'a>(parameters: &'a Parameters, name: &str) -> Result<Option<&'a str>, Invalid> {
+    match parameters.get(name) {
+        None | Some(Value::Null) => Ok(None),
+        Some(Value::String(text)) if text.len() <= MAX_TEXT => Ok(Some(text)),
+        Some(_) => Err(Invalid(format!("The parameter '{name}' must be a string of at most {MAX_TEXT} bytes."))),
+    }
+}
+
+/// The list `name`, given as an array or separated by commas.
+pub(super) fn names<'a>(parameters: &'a Parameters, name: &str) -> Result<Option<Vec<&'a str>>, Invalid> {
+    let names: Option<Vec<&str>> = match parameters.get(name) {
+        None | Some(Value::Null) => return Ok(None),
+        Some(Value::String(list)) => Some(list.split(',').map(str::trim).filter(|name| !name.is_empty()).collect()),
+        Some(Value::Array(list)) => list.iter().map(Value::as_str).collect(),
+        Some(_) => None,
+    };
+    match names {
+        Some(names) if names.len() <= MAX_NAMES => Ok(Some(names)),
+        _ => Err(Invalid(format!("The parameter '{name}' must be a list of at most {MAX_NAMES} names."))),
+    }
+}
+
+/// Whether `text` is 1 to 128 ASCII letters, digits and characters of `others`.
+pub(super) fn is_word(text: &str, others: &str) -> bool {
+    (1..=128).contains(&text.len()) && text.chars().all(|c| c.is_ascii_alphanumeric() || others.contains(c))
+}
+
+pub(super) fn http_url(name: &str, text: &str) -> Result<Url, Invalid> {
+    let is_plain = |url: &Url| ["http", "https"].contains(&url.scheme()) && !url.authority().contains('@');
+    let url = Url::parse(text).ok().filter(is_plain);
+    url.ok_or_else(|| Invalid(format!("The parameter '{name}' must be an http or https URL without credentials.")))
+}
+
+pub(super) fn missing(name: &str) -> Invalid {
+    Invalid(format!("You must supply the parameter '{name}'."))
+}
+
+pub(super) fn unreadable() -> Invalid {
+    Invalid("The stored configuration of the feed is unreadable.".into())
+}
