@@ -2,7 +2,6 @@
 
 use std::{
     collections::VecDeque,
-    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -55,8 +54,9 @@ impl Pools {
         match effect {
             Effect::HandOver { reply, action, held } => {
                 let lease = Lease::new(self.clone(), action, held);
-                if let Err(Ok(unwanted)) = reply.send(Ok(lease)) {
-                    let (action, held) = unwanted.into_parts();
+                if let Err(Ok(unwanted)) = reply.send(Ok(lease))
+                    && let Some((_, action, held)) = unwanted.into_parts()
+                {
                     self.step(|state| state.hand_back(action, held, Instant::now()), work);
                 }
             }
@@ -227,7 +227,7 @@ impl Pools {
         });
     }
 
-    fn spec(&self, id: ContainerId, need: &Arc<Need>) -> ContainerSpec {
+    pub(crate) fn spec(&self, id: ContainerId, need: &Need) -> ContainerSpec {
         ContainerSpec {
             name: need.container_name(self.inner.config.node.0, id.0),
             kind: need.kind.clone(),

@@ -12,6 +12,9 @@ use serde::Serialize;
 
 use crate::manifest::{Manifest, Runtime};
 
+/// The kind of the actions that are compiled into the binary. Every node runs it, and no request can select it.
+pub const BUILTIN: &str = "whisp:builtin";
+
 /// A kind as `GET /` shows it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]

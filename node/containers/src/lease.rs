@@ -6,6 +6,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::{
     container::Live,
@@ -34,31 +35,55 @@ pub enum StartKind {
 pub struct Lease {
     /// Whether this was a cold, prewarmed or warm start.
     pub start: StartKind,
+    owner: Owner,
+    /// `None` once it was passed on.
+    live: Option<Live>,
+}
+
+#[derive(Debug)]
+enum Owner {
+    Pool(Slot),
+    /// The container ends with the lease.
+    Lease {
+        _permit: OwnedSemaphorePermit,
+    },
+}
+
+/// A container's entry in the pools.
+#[derive(Debug)]
+struct Slot {
     pools: Pools,
     action: ActionId,
     id: ContainerId,
     bytes: u64,
-    /// `None` once it was passed on.
-    live: Option<Live>,
+}
+
+impl Slot {
+    fn held(&self, start: StartKind, container: Live) -> Held<Live> {
+        Held { id: self.id, bytes: self.bytes, start, container }
+    }
 }
 
 impl Lease {
     pub(crate) fn new(pools: Pools, action: ActionId, held: Held<Live>) -> Self {
         let Held { id, bytes, start, container } = held;
         pools.inner.leases.fetch_add(1, Ordering::Relaxed);
-        Self { start, pools, action, id, bytes, live: Some(container) }
+        Self { start, owner: Owner::Pool(Slot { pools, action, id, bytes }), live: Some(container) }
+    }
+
+    pub(crate) fn unpooled(container: Live, permit: OwnedSemaphorePermit) -> Self {
+        Self { start: StartKind::Cold, owner: Owner::Lease { _permit: permit }, live: Some(container) }
     }
 
     /// Records that `/init` succeeded. A shared container now accepts other activations.
     pub fn set_initialized(&mut self) {
         self.initialized = true;
-        let Some(live) = self.live.take() else { return };
-        if live.is_shared() {
+        if let Owner::Pool(slot) = &self.owner
+            && let Some(live) = self.live.take_if(|live| live.is_shared())
+        {
             let (mine, more) = live.split();
             self.live = Some(mine);
-            self.pools.opened(self.action, self.held(more));
-        } else {
-            self.live = Some(live);
+            slot.pools.opened(slot.action, slot.held(self.start, more));
         }
     }
 
@@ -67,9 +92,9 @@ impl Lease {
     /// As in OpenWhisk's `ContainerProxy.scala`, a container may be reused after a success or an application error, but
     /// not after a developer or platform error.
     pub fn give_back(self) {
-        if self.initialized {
-            let pools = self.pools.clone();
-            let (action, held) = self.into_parts();
+        if self.initialized
+            && let Some((pools, action, held)) = self.into_parts()
+        {
             pools.give_back(action, held);
         }
     }
@@ -81,27 +106,25 @@ impl Lease {
 
     /// Returns a container that was not used.
     pub fn hand_back(self) {
-        let pools = self.pools.clone();
-        let (action, held) = self.into_parts();
-        pools.hand_back(action, held);
+        if let Some((pools, action, held)) = self.into_parts() {
+            pools.hand_back(action, held);
+        }
     }
 
-    pub(crate) fn into_parts(mut self) -> (ActionId, Held<Live>) {
+    /// `None` for an unpooled container, which is dropped.
+    pub(crate) fn into_parts(mut self) -> Option<(Pools, ActionId, Held<Live>)> {
+        let Owner::Pool(slot) = &self.owner else { return None };
         let live = self.live.take().expect(PRESENT);
-        (self.action, self.held(live))
-    }
-
-    fn held(&self, container: Live) -> Held<Live> {
-        Held { id: self.id, bytes: self.bytes, start: self.start, container }
+        Some((slot.pools.clone(), slot.action, slot.held(self.start, live)))
     }
 }
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        self.pools.inner.leases.fetch_sub(1, Ordering::Relaxed);
+        let Owner::Pool(slot) = &self.owner else { return };
+        slot.pools.inner.leases.fetch_sub(1, Ordering::Relaxed);
         if let Some(live) = self.live.take() {
-            let held = self.held(live);
-            self.pools.discard(self.action, held);
+            slot.pools.discard(slot.action, slot.held(self.start, live));
         }
     }
 }

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | [`pool`], [`need`] | the entry point: take a warm container or queue for one |
 //! | [`lease`], `shared` | a container in use by one or several activations |
+//! | `unpooled` | containers that need no memory and bypass the queue |
 //! | [`pool_state`], [`memory`], [`prewarm`] | all scheduling decisions, without a clock or I/O |
 //! | `effects`, [`container`] | execution of those decisions |
 //! | [`action_actor`] | warm-path misses and idle timers |
@@ -30,6 +31,7 @@ pub mod prewarm;
 pub mod report;
 pub mod runtime;
 mod shared;
+mod unpooled;
 
 pub use lease::{Lease, StartKind};
 pub use need::{Need, PoolKey};

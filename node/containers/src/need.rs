@@ -40,6 +40,11 @@ pub struct Need {
 }
 
 impl Need {
+    /// Whether the container is only a task of the node, which costs no container memory and starts at once.
+    pub(crate) fn is_unpooled(&self) -> bool {
+        self.memory == ByteSize(0) && self.kind == crate::kinds::BUILTIN
+    }
+
     /// A unique name for the container `counter` of node `node`: `wsk0_17_guest_hello`.
     ///
     /// Source: apache/openwhisk `ContainerProxy.containerName`.

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use protocol::{ByteSize, NodeId, peer::gossip::NodeLoad};
 use tokio::{
     runtime::Handle,
-    sync::{Notify, oneshot},
+    sync::{Notify, Semaphore, oneshot},
 };
 
 use crate::{
@@ -29,6 +29,7 @@ use crate::{
     pool_state::{Limits, PoolState, WaiterId},
     prewarm::StemCell,
     report::PoolReport,
+    unpooled,
 };
 
 /// How the pools of a node behave.
@@ -108,6 +109,8 @@ pub(crate) struct Inner {
     next_waiter: AtomicU64,
     /// Number of outstanding leases.
     pub leases: AtomicUsize,
+    /// One permit per unpooled container.
+    pub unpooled: Arc<Semaphore>,
     /// Notified on every state change once draining has begun.
     pub changed: Notify,
 }
@@ -134,6 +137,7 @@ impl Pools {
             actors: Actors::start(config.limits.run_buffer)?,
             next_waiter: AtomicU64::new(0),
             leases: AtomicUsize::new(0),
+            unpooled: Arc::new(Semaphore::new(unpooled::MAX_CONTAINERS)),
             changed: Notify::new(),
             config,
             backend,
@@ -173,6 +177,9 @@ impl Pools {
     /// # Errors
     /// [`AcquireError`]; nothing ran, so that the work may be placed elsewhere.
     pub async fn acquire(&self, need: Need, deadline: Option<Instant>) -> Result<Lease, AcquireError> {
+        if need.is_unpooled() {
+            return Box::pin(self.acquire_unpooled(need, deadline)).await;
+        }
         let asked = Instant::now();
         let waiter = WaiterId(self.inner.next_waiter.fetch_add(1, Ordering::Relaxed));
         let (reply, answer) = oneshot::channel();
@@ -198,6 +205,7 @@ impl Pools {
     /// Rejects new work and waits up to `within` for leases and waiters to finish. Returns how many remain.
     pub async fn drain(&self, within: Duration) -> usize {
         self.inner.state.lock().drain();
+        self.inner.unpooled.close();
         self.wait_until(within, in_use).await
     }
 
@@ -205,6 +213,7 @@ impl Pools {
     /// are gone, then ends the actors and the back end. Returns the bytes of memory limits that were left.
     pub async fn shutdown(&self, within: Duration) -> u64 {
         self.decide(State::close);
+        self.inner.unpooled.close();
         let left = self.wait_until(within, |state| state.memory().occupied() as usize).await;
         self.inner.actors.stop();
         self.inner.backend.shutdown().await;

@@ -517,3 +517,34 @@ async fn the_simulated_back_end_is_left_empty() {
     assert_eq!(pools.shutdown(FOREVER).await, 0);
     assert_eq!(simulated.alive(), 0);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unpooled_containers_overtake_the_queue_and_are_bounded() {
+    let fake = Fake::default();
+    let pools = start(&fake, limits(256));
+    let busy = acquire(&pools, &need("busy", 256)).await;
+    let queued = tokio::spawn({
+        let pools = pools.clone();
+        async move { acquire(&pools, &need("queued", 256)).await }
+    });
+    while pools.in_use() < 2 {
+        tokio::task::yield_now().await;
+    }
+
+    let feed = Need { kind: crate::kinds::BUILTIN.into(), ..need("feed", 0) };
+    let mut leases = Vec::new();
+    for _ in 0..unpooled::MAX_CONTAINERS {
+        leases.push(acquire(&pools, &feed).await);
+    }
+    let refused = pools.acquire(feed.clone(), Some(Instant::now())).await;
+    assert!(matches!(refused, Err(AcquireError::Deadline)), "{refused:?}");
+    assert_eq!((pools.leases(), pools.in_use()), (1, 2));
+    leases.into_iter().for_each(give_back);
+    assert_eq!(fake.counts.alive.load(SeqCst), 1, "they end with their leases");
+    acquire(&pools, &feed).await.hand_back();
+
+    give_back(busy);
+    give_back(queued.await.expect("no panic"));
+    assert_eq!(pools.shutdown(FOREVER).await, 0);
+    assert!(matches!(pools.acquire(feed, None).await, Err(AcquireError::ShuttingDown)));
+}
