@@ -7,9 +7,11 @@ use protocol::{
         Entity,
         action::{ActionContent, ActionDocument, ActionSettings, ActionSummary},
     },
+    error::Malformed,
     json::Members,
     messages,
 };
+use whisp_containers::kinds::BUILTIN;
 
 use super::{
     body::{Body, BodyPermit, MAX_BODY, ReadBody, blocking},
@@ -24,6 +26,8 @@ use crate::entities::{
 };
 
 const COLLECTION: &str = "actions";
+const BUILTIN_COPY: &str =
+    "Built-in actions cannot be created or copied. Bind their package, or create a sequence of one action instead.";
 
 /// `GET …/actions`: 200 list or count · 403 not the caller's.
 pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
@@ -131,7 +135,8 @@ fn decode(
     overwrite: Result<bool, ApiError>,
 ) -> Result<PutAction, ApiError> {
     let members = Members::parse(body.text()?)?;
-    let content = ActionContent::from_json(&members, &*entities.cluster_kinds())?;
+    let content = ActionContent::from_json(&members, &*entities.cluster_kinds())
+        .map_err(|error| if is_builtin(&members) { Malformed::new(BUILTIN_COPY) } else { error })?;
     let measured = [
         ("exec", content.exec.as_ref().map(|exec| exec.size()), sizes.exec),
         ("parameters", content.parameters.as_ref().map(|parameters| parameters.size()), sizes.parameters),
@@ -145,6 +150,13 @@ fn decode(
     }
     let overwrite = overwrite?;
     Ok(PutAction { overwrite, content, settings: ActionSettings::from_json(&members)? })
+}
+
+/// Whether the body is that of a built-in action, as `wsk action create --copy` sends it.
+fn is_builtin(members: &Members<'_>) -> bool {
+    let exec = members.get("exec").and_then(|exec| Members::parse(exec.get()).ok());
+    let kind = exec.and_then(|exec| serde_json::from_str::<String>(exec.get("kind")?.get()).ok());
+    kind.is_some_and(|kind| kind == BUILTIN)
 }
 
 /// Renders the action. `with_binding` includes the binding it was resolved through. `permit` is held until the response

@@ -12,7 +12,7 @@ use protocol::{
     entity::{Entity, Exec},
 };
 use whisp_cluster::entities::decode;
-use whisp_containers::kinds::Kinds;
+use whisp_containers::kinds::{BUILTIN, Kinds};
 use whisp_transport::liveness::Members;
 
 use super::{Entities, EntityError};
@@ -24,7 +24,7 @@ pub(crate) struct KindUsage {
     pub example: FullyQualifiedName,
 }
 
-/// Usage by kind. Sequences and blackbox actions have no entry.
+/// Usage by kind. Sequences, blackbox and built-in actions have no entry.
 pub(crate) type StoredKinds = BTreeMap<String, KindUsage>;
 
 impl Entities {
@@ -55,6 +55,7 @@ impl Entities {
                 // A corrupt entity is reported when it is used.
                 if let Ok(Entity::Action(action)) = decode(&name, &stored.value)
                     && let Exec::Managed { kind, .. } = action.exec
+                    && kind != BUILTIN
                 {
                     kinds.entry(kind).or_insert(KindUsage { actions: 0, example: name }).actions += 1;
                 }

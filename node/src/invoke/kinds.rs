@@ -9,7 +9,7 @@ use std::{
 
 use protocol::{ActivationStatus, NodeId, activation::Response, entity::Exec, messages};
 use tokio::sync::OwnedSemaphorePermit;
-use whisp_containers::backend::Backend;
+use whisp_containers::{backend::Backend, kinds::BUILTIN};
 use whisp_transport::liveness::Member;
 
 use super::{FULL_PAUSE, InvokeError, Invoked, Invoker, Job, Parts, failure, never_ran, remote::is_over};
@@ -203,10 +203,10 @@ pub(super) fn unsupported(action: &ResolvedAction) -> Response {
     failure(ActivationStatus::DeveloperError, &text)
 }
 
-/// `None` for a blackbox action: every back end offers that kind, and decides by the image.
+/// `None` for a blackbox action: every back end offers that kind, and decides by the image. Likewise for a built-in one.
 fn managed_kind(action: &ResolvedAction) -> Option<&str> {
     match &action.action.exec {
-        Exec::Managed { kind, .. } => Some(kind),
+        Exec::Managed { kind, .. } => (kind != BUILTIN).then_some(kind),
         Exec::Blackbox { .. } | Exec::Sequence { .. } => None,
     }
 }

@@ -1,0 +1,38 @@
+//! The built-in packages, one module each.
+
+mod alarms;
+mod cloudant;
+mod github;
+mod messaging;
+mod mqtt;
+mod postgres;
+mod samples;
+mod slack;
+mod utils;
+mod weather;
+mod webhook;
+mod websocket;
+
+use crate::definition::{Action, Package};
+
+pub(crate) static ALL: [&Package; 12] = [
+    &alarms::PACKAGE,
+    &cloudant::PACKAGE,
+    &github::PACKAGE,
+    &messaging::PACKAGE,
+    &mqtt::PACKAGE,
+    &postgres::PACKAGE,
+    &samples::PACKAGE,
+    &slack::PACKAGE,
+    &utils::PACKAGE,
+    &weather::PACKAGE,
+    &webhook::PACKAGE,
+    &websocket::PACKAGE,
+];
+
+/// The action at `path`, such as `utils/echo`.
+pub(crate) fn find(path: &str) -> Option<(&'static Package, &'static Action)> {
+    let (package, action) = path.split_once('/')?;
+    let package = ALL.into_iter().find(|candidate| candidate.name == package)?;
+    Some((package, package.actions.iter().find(|candidate| candidate.name == action)?))
+}
