@@ -53,6 +53,7 @@ pub trait PeerCall: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// | 80 to 89 | comparing replicas: [`checksum`] |
     /// | 90 to 99 | feature levels: [`level`] |
     /// | 100 to 109 | [`throttle`](crate::throttle) |
+    /// | 110 to 119 | feeds, in their own crate |
     const ID: u16;
     const LANE: Lane;
     type Answer: Serialize + DeserializeOwned + Send + 'static;

@@ -38,6 +38,11 @@ impl KeyWriter {
         self
     }
 
+    pub fn u128(&mut self, n: u128) -> &mut Self {
+        self.0.extend_from_slice(&n.to_be_bytes());
+        self
+    }
+
     /// A time, the newest first.
     pub fn newest_first(&mut self, ms: u64) -> &mut Self {
         self.u64(!ms)
@@ -108,6 +113,10 @@ impl<'a> KeyReader<'a> {
 
     pub fn u64(&mut self) -> Option<u64> {
         self.take().map(u64::from_be_bytes)
+    }
+
+    pub fn u128(&mut self) -> Option<u128> {
+        self.take().map(u128::from_be_bytes)
     }
 
     pub fn newest_first(&mut self) -> Option<u64> {

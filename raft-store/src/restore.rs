@@ -19,7 +19,8 @@ use crate::{
     error::StoreError,
     identity::Member,
     key_spaces::{
-        Fences, HighestSequence, Holders, KeySpace, Replies, Sessions, StoredValue, Values, generation_prefix,
+        FeedRemovals, Fences, HighestSequence, Holders, KeySpace, Replies, Sessions, StoredValue, Values,
+        generation_prefix,
     },
     snapshot::{self, SnapshotData, SnapshotReceiver},
     state_machine::StateMachine,
@@ -118,6 +119,8 @@ impl Restoring {
         }
         // The nodes of the new cluster have the same numbers.
         state.delete_range(vec![Fences::NUMBER], vec![Fences::NUMBER + 1]);
+        // The shard's snapshot is newer than that of `meta`, so it may name indexes that the new cluster has not reached.
+        state.delete_range(vec![FeedRemovals::NUMBER], vec![FeedRemovals::NUMBER + 1]);
         Ok(())
     }
 }

@@ -7,7 +7,13 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
-use protocol::{Activation, ActivationId, EntityName, NodeId, SessionId, ShardId, level::FeatureLevel};
+use protocol::api_usage::{ApiResponsesQuery, ApiUsage, ApiUsageQuery, LoggedResponse};
+use protocol::usage::{Totals, UsageKey, UsageQuery};
+use protocol::{
+    Activation, ActivationId, EntityName, NodeId, SessionId, ShardId,
+    feed::{FeedId, FeedState},
+    level::FeatureLevel,
+};
 use rocksdb::DBRawIterator;
 
 use crate::{
@@ -18,8 +24,8 @@ use crate::{
     },
     error::StoreError,
     key_spaces::{
-        Backlog, ByName, ByStart, CountByHour, CountByName, DAYS, DaySpace, Fences, FireInputs, KeySpace, LogParts,
-        RecordValue, Records, UnfinishedSpace, UnfinishedValue, Work, day_prefix,
+        Backlog, ByName, ByStart, CountByHour, CountByName, DAYS, DaySpace, DeferredEvents, FeedStates, Fences,
+        FireInputs, KeySpace, LogParts, RecordValue, Records, UnfinishedSpace, UnfinishedValue, Work, day_prefix,
     },
     keys::{KeyReader, KeyWriter},
     store::{Group, Inner},
@@ -80,6 +86,18 @@ impl ShardReader {
     pub fn activation(&self, namespace: &EntityName, id: &ActivationId) -> Result<Option<Activation>, StoreError> {
         let record = whole(&self.frozen(), id)?;
         Ok(record.filter(|record| record.namespace == *namespace))
+    }
+
+    /// Call totals of gateway APIs. `None` if the query reads or returns too much.
+    pub fn api_usage(&self, query: &ApiUsageQuery) -> Result<Option<ApiUsage>, StoreError> {
+        let view = self.frozen();
+        super::api_usage::totals(&view, &days(&view)?, query)
+    }
+
+    /// Recent responses of gateway APIs, the newest first.
+    pub fn api_responses(&self, query: &ApiResponsesQuery) -> Result<Vec<LoggedResponse>, StoreError> {
+        let view = self.frozen();
+        super::api_usage::responses(&view, &days(&view)?, query)
     }
 
     /// Visits whole records, the newest start first.
@@ -184,6 +202,16 @@ impl ShardReader {
         self.frozen().get(&FireInputs::key(id))
     }
 
+    /// The state of `feed`.
+    pub fn feed(&self, feed: FeedId) -> Result<Option<FeedState>, StoreError> {
+        apply::get::<FeedStates>(&self.frozen(), &feed)
+    }
+
+    /// The stored [deferred events](protocol::feed::Progress::deferred) of `feed`.
+    pub fn deferred_events(&self, feed: FeedId) -> Result<Option<Vec<u8>>, StoreError> {
+        Ok(apply::get::<DeferredEvents>(&self.frozen(), &feed)?.map(|stored| stored.work))
+    }
+
     /// The shard's feature level.
     pub fn level(&self) -> Result<FeatureLevel, StoreError> {
         level(&self.frozen())
@@ -192,6 +220,11 @@ impl ShardReader {
     /// How many unfinished activations a namespace has.
     pub fn backlog(&self, namespace: &EntityName) -> Result<u32, StoreError> {
         Ok(apply::get::<Backlog>(&self.frozen(), namespace)?.unwrap_or(0))
+    }
+
+    /// One page of usage totals.
+    pub fn usage(&self, query: &UsageQuery) -> Result<Vec<(UsageKey, Totals)>, StoreError> {
+        super::usage::page(&self.frozen(), query)
     }
 
     fn frozen(&self) -> StateView<'_> {

@@ -19,9 +19,16 @@ pub fn fire(state: &mut impl State, now_ms: u64, fire: &Fire, batch: &mut Batch)
     if let Some(refusal) = accepted::refusal(state, now_ms, record, fire.backlog_limit, batch)? {
         return Ok(refusal);
     }
+    accept(state, fire, batch)?;
+    Ok(ShardReply::Accepted)
+}
+
+/// Records a fire that has passed its checks, and accepts its activations.
+pub fn accept(state: &mut impl State, fire: &Fire, batch: &mut Batch) -> Result<(), StoreError> {
+    let record = &fire.trigger.record;
     records::finish(state, &fire.trigger, batch)?;
     if fire.activations.is_empty() {
-        return Ok(ShardReply::Accepted);
+        return Ok(());
     }
     let id = record.activation_id;
     let input = FireInput {
@@ -35,7 +42,7 @@ pub fn fire(state: &mut impl State, now_ms: u64, fire: &Fire, batch: &mut Batch)
         accepted::insert(state, fire.trigger.session, &new.work, &new.if_lost, new.started, batch)?;
         apply::put::<Parents>(state, &new.if_lost.activation_id, &Parent::Fire(id));
     }
-    Ok(ShardReply::Accepted)
+    Ok(())
 }
 
 /// Notes that an activation of the fire `id` has ended. The last one deletes the input.

@@ -1,6 +1,9 @@
 //! What a shard promises, on a state in memory.
 
+mod api_usage;
+mod feeds;
 mod flows;
+mod usage;
 
 use proptest::prelude::*;
 use protocol::{

@@ -1,0 +1,173 @@
+//! Feeds: positions and delivery ids that are committed together with their fires.
+
+use protocol::{
+    EntityName, Revision,
+    command::ShardReply,
+    feed::{DELIVERY_WINDOW, DeliveryId, FeedCommit, FeedId, FeedOp, FeedReply, FeedState, Guard, Progress},
+};
+
+use super::{Batch, ID_RANGE_MS, accepted, fires, records};
+use crate::{
+    apply::{self, State, after_prefix},
+    error::StoreError,
+    key_spaces::{
+        Backlog, DeferredEvents, Deliveries, DeliveryRing, FeedRemovals, FeedStates, KeySpace, WorkValue, feed_prefix,
+    },
+    mistakes::{Mistake, makes},
+};
+
+pub fn apply(state: &mut impl State, now_ms: u64, op: &FeedOp, batch: &mut Batch) -> Result<ShardReply, StoreError> {
+    match op {
+        FeedOp::Open { feed, namespace, seen, progress } => {
+            open(state, *feed, namespace, *seen, progress).map(ShardReply::Feed)
+        }
+        FeedOp::Commit(proposed) => commit(state, now_ms, proposed, batch),
+        FeedOp::Remove { feed, namespace, deleted } => remove(state, *feed, namespace, *deleted).map(ShardReply::Feed),
+    }
+}
+
+fn open(
+    state: &mut impl State,
+    feed: FeedId,
+    namespace: &EntityName,
+    seen: Revision,
+    progress: &Progress,
+) -> Result<FeedReply, StoreError> {
+    if apply::get::<FeedStates>(state, &feed)?.is_some() {
+        return Ok(FeedReply::Opened);
+    }
+    if apply::get::<FeedRemovals>(state, namespace)?.is_some_and(|deleted| seen < deleted) {
+        return Ok(FeedReply::Stale);
+    }
+    let mut stored = FeedState::default();
+    advance(state, feed, &mut stored, progress);
+    apply::put::<FeedStates>(state, &feed, &stored);
+    Ok(FeedReply::Opened)
+}
+
+fn remove(
+    state: &mut impl State,
+    feed: FeedId,
+    namespace: &EntityName,
+    deleted: Revision,
+) -> Result<FeedReply, StoreError> {
+    let latest = apply::get::<FeedRemovals>(state, namespace)?.unwrap_or_default().max(deleted);
+    apply::put::<FeedRemovals>(state, namespace, &latest);
+    let Some(stored) = apply::get::<FeedStates>(state, &feed)? else { return Ok(FeedReply::Removed) };
+    apply::delete::<FeedStates>(state, &feed);
+    if stored.remaining > 0 {
+        apply::delete::<DeferredEvents>(state, &feed);
+    }
+    if stored.deliveries > 0 {
+        for prefix in [Deliveries::NUMBER, DeliveryRing::NUMBER].map(|space| feed_prefix(space, feed)) {
+            let end = after_prefix(&prefix);
+            state.delete_range(prefix, end);
+        }
+    }
+    Ok(FeedReply::Removed)
+}
+
+fn commit(
+    state: &mut impl State,
+    now_ms: u64,
+    commit: &FeedCommit,
+    batch: &mut Batch,
+) -> Result<ShardReply, StoreError> {
+    let (change, feed) = (&commit.change, commit.change.feed);
+    let triggers = || commit.fires.iter().map(|fire| &fire.trigger).chain(&commit.failures);
+    let ids = || triggers().map(|finish| finish.record.activation_id);
+    // Checked first: the proposer of a repeated commit must learn that it has activations to run, even if the feed has
+    // moved on or was removed since.
+    if let Some(first) = ids().next()
+        && accepted::is_known(state, &first)?
+    {
+        return committed(state, &commit.namespace);
+    }
+    let Some(mut stored) = apply::get::<FeedStates>(state, &feed)? else {
+        return Ok(ShardReply::Feed(FeedReply::Gone));
+    };
+    match &change.guard {
+        Guard::Position { sequence, progress } if *sequence != stored.sequence => {
+            // A commit without records has no id by which to recognize it.
+            let is_repeated = ids().next().is_none()
+                && sequence.checked_add(1) == Some(stored.sequence)
+                && (&progress.position, progress.remaining) == (&stored.position, stored.remaining);
+            return if is_repeated {
+                committed(state, &commit.namespace)
+            } else {
+                Ok(ShardReply::Feed(FeedReply::Conflict))
+            };
+        }
+        Guard::Delivery(Some(id)) if apply::get::<Deliveries>(state, &(feed, *id))?.is_some() => {
+            return Ok(ShardReply::Feed(FeedReply::Redelivered));
+        }
+        Guard::Position { .. } | Guard::Delivery(_) => {}
+    }
+    if ids().any(|id| id.unix_ms().abs_diff(now_ms) > ID_RANGE_MS) {
+        return Ok(ShardReply::IdOutOfRange);
+    }
+    // Each fire must find the backlog below its limit, as it would on its own.
+    if let Some((last, earlier)) = commit.fires.split_last() {
+        let count = backlog(state, &commit.namespace)?;
+        let added: u64 = earlier.iter().map(|fire| fire.activations.len() as u64).sum();
+        if u64::from(count) + added >= u64::from(last.backlog_limit) {
+            return Ok(ShardReply::BacklogFull { count });
+        }
+    }
+
+    for fire in &commit.fires {
+        fires::accept(state, fire, batch)?;
+    }
+    for failure in &commit.failures {
+        records::finish(state, failure, batch)?;
+    }
+    match &change.guard {
+        Guard::Position { progress, .. } => {
+            stored.sequence += 1;
+            let late = makes(Mistake::StoresFeedPositionsLate) && !stored.sequence.is_multiple_of(16);
+            let before = late.then(|| stored.position.clone());
+            advance(state, feed, &mut stored, progress);
+            stored.position = before.unwrap_or(stored.position);
+        }
+        Guard::Delivery(Some(id)) => remember(state, feed, &mut stored, *id)?,
+        Guard::Delivery(None) => {}
+    }
+    stored.events += u64::from(change.events);
+    stored.gaps += u64::from(change.gaps);
+    stored.failures += (commit.failures.len() as u64).saturating_sub(change.gaps.into());
+    if let Some(text) = &change.last_gap {
+        stored.last_gap = Some((now_ms, text.clone()));
+    }
+    apply::put::<FeedStates>(state, &feed, &stored);
+    committed(state, &commit.namespace)
+}
+
+fn advance(state: &mut impl State, feed: FeedId, stored: &mut FeedState, progress: &Progress) {
+    if progress.remaining > 0 && !progress.deferred.is_empty() {
+        apply::put::<DeferredEvents>(state, &feed, &WorkValue { work: progress.deferred.clone() });
+    } else if progress.remaining == 0 && stored.remaining > 0 {
+        apply::delete::<DeferredEvents>(state, &feed);
+    }
+    stored.position.clone_from(&progress.position);
+    stored.remaining = progress.remaining;
+}
+
+/// Adds `id` to the window, replacing the oldest id once it is full.
+fn remember(state: &mut impl State, feed: FeedId, stored: &mut FeedState, id: DeliveryId) -> Result<(), StoreError> {
+    let slot = (feed, stored.deliveries % DELIVERY_WINDOW);
+    if let Some(oldest) = apply::get::<DeliveryRing>(state, &slot)? {
+        apply::delete::<Deliveries>(state, &(feed, oldest));
+    }
+    apply::put::<DeliveryRing>(state, &slot, &id);
+    apply::put::<Deliveries>(state, &(feed, id), &());
+    stored.deliveries += 1;
+    Ok(())
+}
+
+fn committed(state: &impl State, namespace: &EntityName) -> Result<ShardReply, StoreError> {
+    Ok(ShardReply::Feed(FeedReply::Committed { backlog: backlog(state, namespace)? }))
+}
+
+fn backlog(state: &impl State, namespace: &EntityName) -> Result<u32, StoreError> {
+    Ok(apply::get::<Backlog>(state, namespace)?.unwrap_or(0))
+}
