@@ -99,10 +99,6 @@ impl ApiError {
         self.code
     }
 
-    pub fn is_clients_fault(&self) -> bool {
-        status(self.code).is_client_error()
-    }
-
     pub fn into_text(self) -> String {
         self.text
     }

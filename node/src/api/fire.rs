@@ -6,12 +6,7 @@
 use std::sync::Arc;
 
 use actix_web::HttpResponse;
-use protocol::{
-    FullyQualifiedName, RawJson,
-    entity::{RuleLink, RuleStatus},
-    json::{Members, ObjectWriter},
-    messages,
-};
+use protocol::{FullyQualifiedName, RawJson, entity::RuleStatus, json::Members, messages};
 
 use super::{
     body::Body,
@@ -20,9 +15,8 @@ use super::{
     invoke,
 };
 use crate::{
-    entities::{arguments::rule_payload, resolved::ResolvedAction},
-    invoke::accepted::{Firing, RuleOutcome},
-    throttle::Permit,
+    entities::arguments::rule_payload,
+    invoke::accepted::{Firing, RuleOutcome, has_active_rule, parameters_json},
 };
 
 /// 202 with the id of the trigger's record · 204 no active rule · 400 · 403 · 404 · 409 · 413 · 429 · 503.
@@ -40,25 +34,24 @@ pub async fn fire(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Res
         text => Members::parse(text)?.to_json(text),
     };
     let trigger = entities.trigger(&name).await?;
-    if !trigger.links().iter().any(|link| link.status == RuleStatus::Active) {
+    if !has_active_rule(&trigger) {
         return Ok(HttpResponse::NoContent().finish());
     }
 
-    let mut parameters = ObjectWriter::new(String::new());
-    trigger.parameters.0.iter().for_each(|parameter| parameters.raw(&parameter.key, parameter.value.as_str()));
-    let (parameters, headers) = (parameters.into_json(), headers_json(call.headers()));
+    let (parameters, headers) = (parameters_json(&trigger), headers_json(call.headers()));
     let input = rule_payload(&parameters, &headers, &payload)?;
     let mut permits = Vec::new();
     let mut rules = Vec::new();
     for link in trigger.links() {
-        let outcome = match link.status {
-            RuleStatus::Inactive => RuleOutcome::Rejected(messages::rule_inactive(&link.rule, &link.action)),
-            RuleStatus::Active => match admit(call, link, &input, &mut permits).await {
-                Ok(action) => RuleOutcome::Invoke(action),
-                Err(error) if error.is_clients_fault() => RuleOutcome::Rejected(error.into_text()),
-                Err(error) => RuleOutcome::Failed(error.into_text()),
-            },
+        let permit = match link.status {
+            RuleStatus::Active => invoker.throttle().admit_invocation(&call.caller).await,
+            RuleStatus::Inactive => Ok(None),
         };
+        let outcome = match &permit {
+            Ok(_) => invoker.resolve_rule(&call.caller.namespace, link).await.for_input(&input),
+            Err(throttled) => RuleOutcome::Rejected(throttled.to_string()),
+        };
+        permits.extend(permit.ok().flatten().filter(|_| matches!(outcome, RuleOutcome::Invoke(_))));
         rules.push((link.clone(), outcome));
     }
     let firing = Firing {
@@ -68,28 +61,10 @@ pub async fn fire(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Res
         parameters,
         headers,
         payload,
-        input,
         rules,
         transaction_id: call.transaction.clone(),
         received_ms: call.received_ms,
         extra_logging: call.extra_logging,
     };
-    Ok(invoke::accepted(&invoker.fire(firing).await?))
-}
-
-/// Checks the invocation of one rule's action. Its throttle permit is added to `permits`.
-async fn admit(
-    call: &Call,
-    link: &RuleLink,
-    input: &RawJson,
-    permits: &mut Vec<Permit>,
-) -> Result<Arc<ResolvedAction>, ApiError> {
-    let permit = call.state.invoker.throttle().admit_invocation(&call.caller).await?;
-    let action = call.state.entities.resolve(&call.caller.namespace, &link.action).await?;
-    if action.is_final {
-        action.arguments(input.as_str())?;
-    }
-    invoke::check_runnable(call, &action).await?;
-    permits.extend(permit);
-    Ok(action)
+    Ok(invoke::accepted(&invoker.fire(firing, input).await?))
 }

@@ -66,7 +66,7 @@ pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> R
 }
 
 /// Rejects an action of a deprecated kind, and a sequence whose components the caller may not invoke.
-pub async fn check_runnable(call: &Call, action: &ResolvedAction) -> Result<(), ApiError> {
+async fn check_runnable(call: &Call, action: &ResolvedAction) -> Result<(), ApiError> {
     let (entities, kind) = (&call.state.entities, action.action.exec.kind());
     if entities.kinds().is_deprecated(kind) {
         return Err(ApiError::bad_request(messages::runtime_deprecated(kind)));

@@ -51,7 +51,7 @@ impl Entities {
         .await
     }
 
-    /// Deletes the trigger `name` and returns it. Its rules remain, inactive.
+    /// Deletes the trigger `name` with its built-in feed, and returns it. Its rules remain, inactive.
     ///
     /// # Errors
     /// As [`Self::trigger`].
@@ -59,7 +59,9 @@ impl Entities {
         self.transact(move |entities| {
             let (revision, trigger) = read(&entities.0.meta, &name)?.ok_or_else(EntityError::missing)?;
             let ops = vec![MetaOp::Delete(MetaKey::Entity(name.clone()))];
-            Ok((trigger, MetaTxn { conditions: vec![unchanged(&name, Some(revision))], ops }))
+            let mut txn = MetaTxn { conditions: vec![unchanged(&name, Some(revision))], ops };
+            whisp_feeds::delete_with_trigger(&entities.0.meta, &name, &mut txn)?;
+            Ok((trigger, txn))
         })
         .await
     }

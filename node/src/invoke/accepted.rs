@@ -4,7 +4,9 @@
 //! | module | job |
 //! | --- | --- |
 //! | `acceptance` | persists a non-blocking call before the response |
-//! | `fire` | does the same for a trigger fire and its rules |
+//! | `sealed_arguments` | encrypts its arguments if they hold credentials |
+//! | `fire`, `rules` | persist a trigger fire and the activations of its rules |
+//! | `feed_admission`, `feed_commit` | do the same for a batch of a feed's events, together with its position |
 //! | `ownership` | sessions, and taking over or releasing unstarted work |
 //! | `reservation` | requests containers for an action's queue, and shares them between actions |
 //! | `dispatch` | the state machine from a queued id to a granted start |
@@ -17,14 +19,22 @@ mod acceptance;
 mod advance;
 mod dispatch;
 mod execution;
+mod feed_admission;
+mod feed_commit;
 mod fire;
 mod ownership;
 mod reservation;
+mod rules;
+mod sealed_arguments;
 
 use tokio_util::sync::CancellationToken;
 use whisp_cluster::sessions::lifecycle::Waiting;
 
-pub(crate) use self::fire::{FireError, Firing, RuleOutcome};
+pub(crate) use self::{
+    feed_admission::FeedHost,
+    fire::{FireError, Firing},
+    rules::{RuleOutcome, has_active_rule, parameters_json},
+};
 use super::{Invoker, in_flight::ClaimGuard};
 
 /// Accepted work that this process is to run.

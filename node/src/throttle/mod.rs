@@ -5,11 +5,13 @@
 //!
 //! - `tally`: the arithmetic of one counter, without I/O or a clock.
 //! - `counters`: the counters of this node, and the queue of those that need a sample.
+//! - `events`: admission of the fires of feeds.
 //! - `sampler`: the background task that takes samples, and the answers to other nodes.
 //!
 //! Source: apache/openwhisk `RateThrottler.scala`, `ActivationThrottler.scala`.
 
 mod counters;
+mod events;
 mod sampler;
 mod tally;
 

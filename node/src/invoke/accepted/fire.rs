@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use protocol::{
-    Activation, ActivationId, ActivationStatus, FullyQualifiedName, RawJson, Revision, TransactionId,
+    Activation, ActivationId, ActivationStatus, FullyQualifiedName, RawJson, Revision, SessionId, TransactionId,
     activation::Response,
+    codec,
     command::{AcceptedWork, Finish, ShardOp, ShardReply},
     entity::{Parameters, RuleLink, SemVer},
     identity::Identity,
@@ -15,16 +16,18 @@ use protocol::{
 use whisp_base::clock;
 
 use super::{
+    RuleOutcome,
     acceptance::{Candidate, Proposed, may_still_commit, record_if_lost},
     reservation::give_back,
 };
 use crate::{
     entities::resolved::ResolvedAction,
-    invoke::{InvokeError, Invoker, Job, by_same_caller, detach::DetachOnDrop},
+    invoke::{InvokeError, Invoker, Job, by_same_caller, detach::DetachOnDrop, traces::child_transaction},
     telemetry::in_this_transaction,
 };
 
 /// A validated fire of a trigger that has an active rule.
+#[derive(Clone)]
 pub(crate) struct Firing {
     pub identity: Arc<Identity>,
     pub trigger: FullyQualifiedName,
@@ -33,8 +36,6 @@ pub(crate) struct Firing {
     pub parameters: RawJson,
     pub headers: RawJson,
     pub payload: RawJson,
-    /// Those three merged, which is the payload of each rule's action.
-    pub input: RawJson,
     /// All rules of the trigger, in order.
     pub rules: Vec<(RuleLink, RuleOutcome)>,
     pub transaction_id: TransactionId,
@@ -42,13 +43,32 @@ pub(crate) struct Firing {
     pub extra_logging: bool,
 }
 
-/// What a fire does for one rule.
-pub(crate) enum RuleOutcome {
-    Invoke(Arc<ResolvedAction>),
-    /// The rule is inactive, or the invocation was refused with this client error.
-    Rejected(String),
-    /// The invocation was refused with this server error.
-    Failed(String),
+/// A fire's record and the activations of its rules, ready to be proposed.
+pub(super) struct Draft {
+    /// See [`invocation`].
+    fire: AcceptedWork,
+    record: Arc<Activation>,
+    parameters: RawJson,
+    sealed_headers: Vec<u8>,
+    activations: Vec<NewWork>,
+    backlog_limit: u32,
+}
+
+impl Draft {
+    pub fn to_fire(&self, session: SessionId, store: bool) -> Fire {
+        Fire {
+            trigger: Finish { session, record: Arc::clone(&self.record), log_parts: 0, store },
+            parameters: self.parameters.clone(),
+            sealed_headers: self.sealed_headers.clone(),
+            activations: self.activations.clone(),
+            backlog_limit: self.backlog_limit,
+        }
+    }
+
+    /// Its size in a log entry, to within a few bytes.
+    pub fn encoded_len(&self) -> usize {
+        codec::encoded_len(&(&self.record, &self.parameters, &self.sealed_headers, &self.activations)) as usize
+    }
 }
 
 /// Why a fire was not accepted.
@@ -63,10 +83,11 @@ pub(crate) enum FireError {
 
 impl Invoker {
     /// Accepts `firing` and returns the id of the trigger's record. The work continues if this future is dropped.
+    /// `input` is its parameters, headers and payload merged, which is the payload of each rule's action.
     ///
     /// # Errors
     /// [`FireError`].
-    pub(crate) async fn fire(&self, firing: Firing) -> Result<ActivationId, FireError> {
+    pub(crate) async fn fire(&self, firing: Firing, input: RawJson) -> Result<ActivationId, FireError> {
         // Register the task before checking for shutdown, so that drain cannot miss it.
         let _under_way = self.0.tasks.token();
         if self.0.tasks.is_closed() {
@@ -75,39 +96,22 @@ impl Invoker {
         if self.space().is_short() {
             return Err(InvokeError::NoSpace.into());
         }
-        DetachOnDrop::new(self.clone().accept_fire(firing), &self.0.tasks).await
+        DetachOnDrop::new(self.clone().accept_fire(firing, input), &self.0.tasks).await
     }
 
-    async fn accept_fire(self, firing: Firing) -> Result<ActivationId, FireError> {
-        let _permit = self.reserve_bytes(firing.input.as_str().len() + firing.payload.as_str().len())?;
+    async fn accept_fire(self, firing: Firing, input: RawJson) -> Result<ActivationId, FireError> {
+        let _permit = self.reserve_bytes(input.as_str().len() + firing.payload.as_str().len())?;
         let id = ActivationId::new(clock::unix_ms());
-        let fire = invocation(id, &firing);
-        let (mut candidates, mut activations, mut logs) = (Vec::new(), Vec::new(), Vec::new());
-        for (link, outcome) in &firing.rules {
-            let activation_id = ActivationId::new(clock::unix_ms());
-            logs.push(log_line(link, outcome, activation_id));
-            let RuleOutcome::Invoke(action) = outcome else { continue };
-            let work = AcceptedWork { activation_id, ..by_same_caller(&fire, action) };
-            let if_lost = record_if_lost(&work, action);
-            let stored = StoredWork::Rule { work: work.clone(), fire: id }.encode();
-            let candidate = self.rule_candidate(work, action, &firing.input);
-            activations.push(NewWork { work: stored, if_lost, started: candidate.started });
+        let mut candidates = Vec::new();
+        let draft = self.draft(id, &firing, |work, action| {
+            let candidate = self.rule_candidate(work, action, &input);
+            let started = candidate.started;
             candidates.push(candidate);
-        }
-
-        let record = Arc::new(trigger_record(id, &firing, logs));
-        let store = self.stores(self.0.parts.config.store_accepted, &fire, &record);
-        let sealed_headers = self.seal(id, firing.headers.as_str());
-        let op = |session| {
-            ShardOp::Fire(Arc::new(Fire {
-                trigger: Finish { session, record: Arc::clone(&record), log_parts: 0, store },
-                parameters: firing.parameters.clone(),
-                sealed_headers: sealed_headers.clone(),
-                activations: activations.clone(),
-                backlog_limit: self.0.parts.config.backlog_limit,
-            }))
-        };
-        match self.propose_in_session(&fire, op).await {
+            started
+        });
+        let store = self.stores_fire(&draft);
+        let op = |session| ShardOp::Fire(Arc::new(draft.to_fire(session, store)));
+        match self.propose_in_session(&draft.fire, op).await {
             Ok(Proposed { reply: ShardReply::Accepted | ShardReply::Duplicate, session }) => {
                 tracing::debug!(activation_id = %id, rules = candidates.len(), "fire accepted");
                 candidates.into_iter().for_each(|candidate| self.launch(candidate, session.clone()));
@@ -118,10 +122,44 @@ impl Invoker {
                 if !refused.as_ref().is_err_and(may_still_commit) {
                     return Err(self.refusal(refused).into());
                 }
-                self.background(in_this_transaction(self.clone().settle_fire(record, candidates)));
+                self.background(in_this_transaction(self.clone().settle_fire(Arc::clone(&draft.record), candidates)));
                 Err(FireError::Unconfirmed)
             }
         }
+    }
+
+    /// `claim` is called with the work of each rule that is invoked, and returns whether the commit also starts it.
+    pub(super) fn draft(
+        &self,
+        id: ActivationId,
+        firing: &Firing,
+        mut claim: impl FnMut(AcceptedWork, &Arc<ResolvedAction>) -> bool,
+    ) -> Draft {
+        let fire = AcceptedWork { transaction_id: self.with_trace(&firing.transaction_id), ..invocation(id, firing) };
+        let (mut activations, mut logs) = (Vec::new(), Vec::new());
+        for (link, outcome) in &firing.rules {
+            let activation_id = ActivationId::new(clock::unix_ms());
+            logs.push(log_line(link, outcome, activation_id));
+            let RuleOutcome::Invoke(action) = outcome else { continue };
+            let transaction_id = child_transaction(&fire.transaction_id, id);
+            let work = AcceptedWork { activation_id, transaction_id, ..by_same_caller(&fire, action) };
+            let if_lost = record_if_lost(&work, action);
+            let stored = StoredWork::Rule { work: work.clone(), fire: id }.encode();
+            activations.push(NewWork { work: stored, if_lost, started: claim(work, action) });
+        }
+        Draft {
+            fire,
+            record: Arc::new(trigger_record(id, firing, logs)),
+            parameters: firing.parameters.clone(),
+            sealed_headers: self.seal(id, firing.headers.as_str()),
+            activations,
+            backlog_limit: self.0.parts.config.backlog_limit,
+        }
+    }
+
+    /// [`Self::stores`] for the trigger's record.
+    pub(super) fn stores_fire(&self, draft: &Draft) -> bool {
+        self.stores(self.0.parts.config.store_accepted, &draft.fire, &draft.record)
     }
 
     /// Only a candidate that starts at once gets its arguments now. The others read the shared input when they start.
@@ -167,7 +205,7 @@ impl Invoker {
 }
 
 /// The fire as an invocation of its trigger. Its rules' activations copy their caller from it.
-fn invocation(id: ActivationId, firing: &Firing) -> AcceptedWork {
+pub(super) fn invocation(id: ActivationId, firing: &Firing) -> AcceptedWork {
     AcceptedWork {
         activation_id: id,
         action: firing.trigger.clone(),
@@ -185,7 +223,7 @@ fn invocation(id: ActivationId, firing: &Firing) -> AcceptedWork {
     }
 }
 
-fn trigger_record(id: ActivationId, firing: &Firing, logs: Vec<String>) -> Activation {
+pub(super) fn trigger_record(id: ActivationId, firing: &Firing, logs: Vec<String>) -> Activation {
     Activation {
         namespace: firing.identity.namespace.clone(),
         name: firing.trigger.name.clone(),

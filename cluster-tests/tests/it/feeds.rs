@@ -1,0 +1,11 @@
+//! Feeds: the mechanism in `lifecycle` and `chaos`, and each source against its real server.
+
+mod alarms;
+mod chaos;
+mod couchdb;
+mod github;
+mod kafka;
+mod lifecycle;
+mod mqtt;
+mod postgres;
+mod webhook;

@@ -1,0 +1,69 @@
+//! The connector process, which runs the [`Connector`](crate::source::Connector) calls of one namespace on one node.
+//!
+//! | module | side | job |
+//! | --- | --- | --- |
+//! | `calls` | node | the calls, their timeouts and redaction |
+//! | `process` | node | starts, multiplexes and stops a process, and trusts nothing that it sends |
+//! | `worker` | sandbox | runs the calls |
+//!
+//! Both sides are the same binary, so the messages need not stay compatible.
+
+mod calls;
+mod process;
+mod worker;
+
+use serde::{Deserialize, Serialize};
+use tokio_util::codec::LengthDelimitedCodec;
+
+pub(crate) use self::calls::Connectors;
+pub use self::worker::connector_main;
+use crate::source::{Batch, Position, SourceError};
+
+/// The hidden subcommand of `whisp` that calls [`connector_main`].
+pub const CONNECTOR_COMMAND: &str = "feed-connector";
+
+/// Maximum size of a message in bytes: enough for the largest batch or configuration.
+const MAX_MESSAGE: usize = 2 << 20;
+
+/// Identifies a call within its process.
+type CallId = u64;
+
+#[derive(Serialize, Deserialize)]
+enum ToWorker {
+    /// `feed` is a [`Feed`](crate::source::Feed) as JSON.
+    Start {
+        call: CallId,
+        source: String,
+        feed: String,
+        method: Method,
+    },
+    /// The call's batch is committed.
+    Acknowledge(CallId),
+    Cancel(CallId),
+}
+
+#[derive(Serialize, Deserialize)]
+enum Method {
+    Prepare,
+    Update(Position),
+    Stream(Position),
+    Release,
+}
+
+#[derive(Serialize, Deserialize)]
+enum FromWorker {
+    Output(CallId, Output),
+    Connected { call: CallId, lag: Option<u64> },
+}
+
+#[derive(Serialize, Deserialize)]
+enum Output {
+    /// The call sends no other until this one is acknowledged.
+    Batch(Batch),
+    /// The position is empty except after [`Method::Prepare`].
+    Done(Result<Position, SourceError>),
+}
+
+fn framing() -> LengthDelimitedCodec {
+    LengthDelimitedCodec::builder().max_frame_length(MAX_MESSAGE).new_codec()
+}

@@ -1,0 +1,278 @@
+//! Commits the events of a stream or schedule together with its position.
+//!
+//! A batch has one position, but throttles, the backlog or the size of a log entry may admit only its first events. The
+//! commit then stores the others with the position as *deferred events*, and later commits fire them.
+
+use std::{sync::Arc, time::Duration};
+
+use protocol::{
+    RawJson, codec,
+    document::Document,
+    feed::{FeedChange, FeedState, Guard, Progress},
+    identity::Identity,
+    json::Members,
+};
+use whisp_cluster::raft::PROPOSE_TIMEOUT;
+
+use crate::{
+    context::{Context, Unavailable},
+    host::Refusal,
+    redact::redact,
+    source::{Batch, Delivery, Event, MAX_BATCH_BYTES, MAX_BATCH_EVENTS, MAX_POSITION, Position, SourceError},
+    subscription::{Loaded, Owner, Subscription},
+};
+
+/// How long a feed waits for room in the backlog before it looks again.
+const BACKLOG_RETRY: Duration = Duration::from_millis(100);
+const UNAVAILABLE_RETRY: Duration = Duration::from_millis(500);
+
+/// OpenWhisk's text.
+const MAX_FIRES_REACHED: &str = "Automatically disabled after reaching max triggers";
+const POSITION_LOST: &str =
+    "The feed's position was not in the restored backup. Events before the restart may be missing.";
+
+/// Why a feed cannot go on at once.
+#[derive(Debug)]
+pub(crate) enum Halt {
+    /// Nothing is lost: the same cursor can continue.
+    Paused { reason: String, retry_after: Duration },
+    /// The subscription or its position has changed, so the cursor is outdated.
+    Superseded,
+    /// The text holds no credentials.
+    Failed(String),
+}
+
+impl From<Unavailable> for Halt {
+    fn from(Unavailable(reason): Unavailable) -> Self {
+        Self::Paused { reason, retry_after: UNAVAILABLE_RETRY }
+    }
+}
+
+impl From<SourceError> for Halt {
+    fn from(SourceError(text): SourceError) -> Self {
+        Self::Failed(text)
+    }
+}
+
+impl From<Refusal> for Halt {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::Throttled { reason, retry_after } => Self::Paused { reason, retry_after },
+            Refusal::BacklogFull { .. } => Self::Paused { reason: refusal.to_string(), retry_after: BACKLOG_RETRY },
+            Refusal::Unavailable(reason) => Unavailable(reason).into(),
+            Refusal::TooLarge => Self::Failed(refusal.to_string()),
+            Refusal::Conflict | Refusal::Redelivered | Refusal::Gone => Self::Superseded,
+        }
+    }
+}
+
+pub(crate) struct Cursor<'a> {
+    context: &'a Arc<Context>,
+    loaded: &'a Loaded,
+    /// The shard's state of the feed after this cursor's last commit. Only the members that it needs are kept current.
+    state: FeedState,
+    /// Events that have not fired yet.
+    pending: Vec<Event>,
+    /// The position after `pending`, until a commit has stored it.
+    unsaved: Option<Position>,
+    /// The last known number of unfinished activations in the namespace.
+    backlog: u32,
+}
+
+impl<'a> Cursor<'a> {
+    /// Reads the committed position and deferred events.
+    pub async fn open(context: &'a Arc<Context>, loaded: &'a Loaded) -> Result<Self, Halt> {
+        let (Some(state), backlog) = context.state(loaded.spec()).await? else {
+            restore_state(context, loaded).await?;
+            return Err(Halt::Superseded);
+        };
+        let mut pending = Vec::new();
+        if state.remaining > 0 {
+            pending = context.deferred_events(loaded.spec()).await?;
+            // If another node has committed between the two reads, either this fails or the next commit does.
+            pending.drain(..pending.len().checked_sub(state.remaining as usize).ok_or(Halt::Superseded)?);
+        }
+        Ok(Self { context, loaded, state, pending, unsaved: None, backlog })
+    }
+
+    /// The committed position.
+    pub fn position(&self) -> &Position {
+        &self.state.position
+    }
+
+    /// Takes the next batch, which is not trusted. The previous one must be flushed.
+    pub fn offer(&mut self, batch: Batch) -> Result<(), Halt> {
+        check_limits(&batch)?;
+        let mut allowed = self.fires_left();
+        for event in batch.events {
+            if allowed == 0 {
+                break;
+            }
+            let event = sanitize(event, |text| redact(self.loaded.source, &self.loaded.feed, text));
+            allowed -= u64::from(matches!(event, Event::Fire(_)));
+            self.pending.push(event);
+        }
+        let is_news = !self.pending.is_empty() || batch.position != self.state.position;
+        self.unsaved = is_news.then_some(batch.position);
+        Ok(())
+    }
+
+    /// Commits all pending events and their position. Disables the feed once it has fired as often as it may.
+    pub async fn flush(&mut self) -> Result<(), Halt> {
+        while self.unsaved.is_some() || !self.pending.is_empty() {
+            self.commit_some().await?;
+        }
+        if self.fires_left() == 0 {
+            self.context.disable(self.loaded, MAX_FIRES_REACHED.to_owned()).await?;
+            return Err(Halt::Superseded);
+        }
+        Ok(())
+    }
+
+    fn fires_left(&self) -> u64 {
+        let fired = self.state.events.saturating_sub(self.loaded.subscription.events_before);
+        self.loaded.source.max_fires(&self.loaded.feed.config).map_or(u64::MAX, |max| max.saturating_sub(fired))
+    }
+
+    async fn commit_some(&mut self) -> Result<(), Halt> {
+        let (context, spec) = (self.context, self.loaded.spec());
+        let owner = current_owner(context, self.loaded).await?.ok_or(Halt::Superseded)?;
+        let admitted = match context.host.admit(&owner, &spec.trigger, &self.pending, self.backlog).await {
+            Err(Refusal::BacklogFull { .. }) => {
+                self.backlog = context.states(spec.namespace(), Vec::new()).await?.1;
+                context.host.admit(&owner, &spec.trigger, &self.pending, self.backlog).await?
+            }
+            admitted => admitted?,
+        };
+        let counts = admitted.counts();
+        let (taken, rest) = self.pending.split_at(counts.total());
+        let (events, remaining) = (counts.fired + counts.without_rules, rest.len() as u32);
+        let progress = Progress {
+            position: self.unsaved.as_ref().unwrap_or(&self.state.position).clone(),
+            remaining,
+            deferred: if self.unsaved.is_some() && remaining > 0 { codec::encode(rest) } else { Vec::new() },
+        };
+        let last_gap = taken.iter().rev().find_map(|event| match event {
+            Event::Gap(text) => Some(text.clone()),
+            Event::Fire(_) | Event::Failed(_) => None,
+        });
+        let guard = Guard::Position { sequence: self.state.sequence, progress };
+        match admitted.commit(FeedChange { feed: spec.id, guard, events, gaps: counts.gaps, last_gap }).await {
+            Ok(committed) => {
+                context.metrics.of(self.loaded.source).committed(counts);
+                self.pending.drain(..counts.total());
+                self.backlog = committed.backlog;
+                self.state.sequence += 1;
+                self.state.events += u64::from(events);
+                if let Some(position) = self.unsaved.take() {
+                    self.state.position = position;
+                }
+                Ok(())
+            }
+            // Only an entry with a single fire can be too large.
+            Err(refusal @ Refusal::TooLarge) => {
+                let is_fire = |event: &&mut Event| matches!(event, Event::Fire(_));
+                let Some(event) = self.pending.iter_mut().find(is_fire) else { return Err(refusal.into()) };
+                *event = Event::Failed(refusal.to_string());
+                Ok(())
+            }
+            Err(refusal) => {
+                if let Refusal::BacklogFull { count, .. } = refusal {
+                    self.backlog = count;
+                }
+                Err(refusal.into())
+            }
+        }
+    }
+}
+
+/// The identity to fire as. `None` if the subscription has changed since it was loaded, or must not fire.
+pub(crate) async fn current_owner(context: &Arc<Context>, loaded: &Loaded) -> Result<Option<Identity>, Unavailable> {
+    let (key, subject) = (Subscription::meta_key(&loaded.key()), loaded.subscription.subject.clone());
+    let namespace = loaded.spec().namespace().clone();
+    // The rules that are resolved next must be current too, or events could be consumed without firing a new rule.
+    let read = move |context: &Context| Ok((context.revision(&key)?, context.owner(&subject, &namespace)?));
+    Ok(match context.read_latest(read).await? {
+        (Some(revision), Owner::Allowed(identity)) if revision == loaded.revision => {
+            loaded.subscription.disabled.is_none().then_some(identity)
+        }
+        _ => None,
+    })
+}
+
+/// Handles a feed without state. Either it was deleted, or the cluster was restored without its shard: then it
+/// continues from the present, because its first position would repeat every fire.
+pub(crate) async fn restore_state(context: &Arc<Context>, loaded: &Loaded) -> Result<(), Halt> {
+    context.groups.up_to_date(PROPOSE_TIMEOUT).await.map_err(Unavailable::from)?;
+    current_owner(context, loaded).await?.ok_or(Halt::Superseded)?;
+    let with_gap = |position| {
+        let deferred = codec::encode(&[Event::Gap(POSITION_LOST.to_owned())][..]);
+        Progress { position, remaining: 1, deferred }
+    };
+    let progress = match loaded.source.delivery() {
+        Delivery::Stream => with_gap(context.connectors.prepare(loaded.source, &loaded.feed).await?),
+        Delivery::Schedule(_) => with_gap(context.started_ms.to_string()),
+        Delivery::Push => Progress { position: Position::new(), remaining: 0, deferred: Vec::new() },
+    };
+    context.open_state(loaded.spec(), (Subscription::meta_key(&loaded.key()), loaded.revision), progress).await?;
+    Ok(())
+}
+
+fn check_limits(batch: &Batch) -> Result<(), Halt> {
+    let payload_bytes = |event: &Event| match event {
+        Event::Fire(payload) => payload.as_str().len(),
+        Event::Failed(_) | Event::Gap(_) => 0,
+    };
+    let (events, bytes) = (batch.events.len(), batch.events.iter().map(payload_bytes).sum::<usize>());
+    let position = batch.position.len();
+    if events > MAX_BATCH_EVENTS || bytes > MAX_BATCH_BYTES || position > MAX_POSITION {
+        let size = format!("{events} events, {bytes} bytes and a position of {position} bytes");
+        return Err(Halt::Failed(format!("the source delivered a batch above the limits: {size}")));
+    }
+    Ok(())
+}
+
+/// Ensures that a payload is a JSON object, and passes texts through `redact`.
+pub(crate) fn sanitize(event: Event, redact: impl Fn(&str) -> String) -> Event {
+    match event {
+        Event::Fire(payload) => match Members::parse(payload.as_str()).map(drop) {
+            Ok(()) if payload.as_str().trim().len() == payload.as_str().len() => Event::Fire(payload),
+            Ok(()) => Event::Fire(RawJson::checked(payload.as_str().trim())),
+            Err(error) => Event::Failed(format!("The event is not a valid payload: {error}.")),
+        },
+        Event::Failed(text) => Event::Failed(redact(&text)),
+        Event::Gap(text) => Event::Gap(redact(&text)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn fire(text: &str) -> Event {
+        Event::Fire(RawJson::checked(text))
+    }
+
+    #[test]
+    fn only_json_objects_fire() {
+        let sanitized = |event| sanitize(event, str::to_uppercase);
+        assert_eq!(sanitized(fire(" {\"a\":1}\n")), fire("{\"a\":1}"));
+        assert_eq!(sanitized(Event::Gap("text".into())), Event::Gap("TEXT".into()));
+        let deep = format!("{{\"a\":{}{}}}", "[".repeat(600), "]".repeat(600));
+        for text in ["", "[1]", "{\"a\":", "{}{}", &deep] {
+            assert!(matches!(sanitized(fire(text)), Event::Failed(_)), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_batch_above_any_limit_is_refused() {
+        let fits = |count, bytes, position| {
+            let batch = Batch { events: vec![fire(&"x".repeat(bytes)); count], position: "p".repeat(position) };
+            check_limits(&batch).is_ok()
+        };
+        assert!(fits(MAX_BATCH_EVENTS, 1, MAX_POSITION) && fits(2, MAX_BATCH_BYTES / 2, 0));
+        assert!(!fits(MAX_BATCH_EVENTS + 1, 1, 0));
+        assert!(!fits(2, MAX_BATCH_BYTES / 2 + 1, 0));
+        assert!(!fits(0, 0, MAX_POSITION + 1));
+    }
+}

@@ -1,0 +1,97 @@
+//! What feeds need from the rest of the node: users, rules, throttles and accepted work.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use protocol::{ActivationId, EntityName, FullyQualifiedName, feed::FeedChange, identity::Identity};
+
+use crate::source::Event;
+
+#[async_trait]
+pub trait Host: Send + Sync {
+    /// The subject that owns a feed of `namespace` whose CREATE names no key.
+    fn default_subject(&self, namespace: &EntityName) -> Option<String>;
+
+    /// Resolves the trigger's rules and admits as many of the first `events` as the throttles, the backlog and the size
+    /// of a log entry allow. `backlog` is the last known number of unfinished activations in the namespace.
+    ///
+    /// # Errors
+    /// [`Refusal`] if there are events and not even the first is admitted.
+    async fn admit(
+        &self,
+        owner: &Identity,
+        trigger: &FullyQualifiedName,
+        events: &[Event],
+        backlog: u32,
+    ) -> Result<Box<dyn Admitted>, Refusal>;
+
+    /// Deletes `trigger`, and with it the feed. Succeeds if it is already gone.
+    ///
+    /// # Errors
+    /// The cause, as its owner may read it.
+    async fn delete_trigger(&self, trigger: &FullyQualifiedName, rules: Rules) -> Result<(), String>;
+}
+
+/// What happens to the rules of a trigger that is deleted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Rules {
+    Keep,
+    Delete,
+}
+
+/// Events that may be committed.
+#[async_trait]
+pub trait Admitted: Send {
+    fn counts(&self) -> Counts;
+
+    /// Commits the events together with `change`, retrying until the outcome is known, and runs their activations.
+    /// The work continues if this future is dropped.
+    ///
+    /// # Errors
+    /// [`Refusal`]. After one that is temporary the commit may still have happened, which its guard then detects.
+    async fn commit(self: Box<Self>, change: FeedChange) -> Result<Committed, Refusal>;
+}
+
+/// Admitted events by what becomes of them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Counts {
+    pub fired: u32,
+    /// Consumed without a record, because the trigger has no active rule.
+    pub without_rules: u32,
+    /// Including payloads above the namespace's limit.
+    pub failed: u32,
+    pub gaps: u32,
+}
+
+impl Counts {
+    pub fn total(&self) -> usize {
+        (self.fired + self.without_rules + self.failed + self.gaps) as usize
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct Committed {
+    /// The id of the first record, if there is one.
+    pub first: Option<ActivationId>,
+    /// The number of unfinished activations in the namespace.
+    pub backlog: u32,
+}
+
+/// Why events were not admitted or committed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    #[error("{reason}")]
+    Throttled { reason: String, retry_after: Duration },
+    #[error("Too many accepted activations wait in the namespace (count: {count}, allowed: {allowed}).")]
+    BacklogFull { count: u32, allowed: u32 },
+    #[error("{0}")]
+    Unavailable(String),
+    #[error("The event is too large to fire with the trigger's parameters and rules.")]
+    TooLarge,
+    #[error("Another node has advanced the feed.")]
+    Conflict,
+    #[error("The event was delivered before.")]
+    Redelivered,
+    #[error("The feed or its trigger was deleted.")]
+    Gone,
+}

@@ -1,0 +1,128 @@
+//! Feeds: subscriptions that fire triggers from schedules, brokers, databases and webhooks.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | [`source`], [`sources`] | the interface of an event source, and the built-in ones |
+//! | [`host`] | what feeds need from the rest of the node |
+//! | `subscription` | the documents in `meta` |
+//! | `lifecycle` | CREATE, READ, UPDATE and DELETE |
+//! | `changes`, `placement` | following `meta`, and choosing the node that runs a feed |
+//! | `supervisor` | starts and stops this node's feeds, and holds the timers |
+//! | `schedule`, `stream`, `push` | the three ways in which events arrive |
+//! | `cursor`, `shard` | committing events together with the position |
+//! | `connector` | the sandboxed process that talks to servers |
+//! | `releases` | cleaning up after deleted feeds |
+//! | `monitor`, `status`, `metrics`, `redact` | what READ and `/metrics` show |
+
+mod changes;
+mod connector;
+mod context;
+mod cursor;
+pub mod host;
+mod lifecycle;
+mod metrics;
+mod monitor;
+mod placement;
+mod push;
+mod redact;
+mod releases;
+mod schedule;
+mod shard;
+pub mod source;
+pub mod sources;
+mod status;
+mod stream;
+mod subscription;
+mod supervisor;
+
+use std::sync::{Arc, atomic::AtomicBool};
+
+use prometheus_client::registry::Registry;
+use protocol::ByteSize;
+use tokio::{runtime::Handle, sync::Semaphore};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use whisp_base::clock;
+use whisp_cluster::{data_key::DataKey, raft::Groups};
+use whisp_egress::Egress;
+use whisp_transport::liveness::Members;
+
+use self::{changes::Changes, connector::Connectors, context::Context, metrics::Metrics, monitor::Monitors};
+pub use self::{
+    connector::{CONNECTOR_COMMAND, connector_main},
+    context::Unavailable,
+    push::{ActiveFeed, PushError, Pushed},
+    subscription::delete_with_trigger,
+};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Limits {
+    pub max_per_namespace: usize,
+    /// How many of those may hold a connection to a server.
+    pub max_streams_per_namespace: usize,
+    /// The memory limit of a namespace's connector process on each node.
+    pub connector_memory: ByteSize,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self { max_per_namespace: 1000, max_streams_per_namespace: 32, connector_memory: ByteSize::mib(512) }
+    }
+}
+
+/// Arguments of [`Feeds::start`].
+pub struct Setup {
+    pub limits: Limits,
+    pub groups: Groups,
+    pub members: Members,
+    pub key: DataKey,
+    pub egress: Egress,
+    pub host: Box<dyn host::Host>,
+    /// Set while this node takes no new work.
+    pub draining: Arc<AtomicBool>,
+    pub public_url: String,
+    /// Runs the background tasks.
+    pub runtime: Handle,
+}
+
+/// The feeds of a cluster, as one node serves them. Cheap to clone.
+#[derive(Clone)]
+pub struct Feeds {
+    context: Arc<Context>,
+    tasks: TaskTracker,
+    stopping: CancellationToken,
+}
+
+impl Feeds {
+    /// Starts this node's share of the feeds in the background. Without feeds, nothing runs.
+    pub fn start(setup: Setup, registry: &mut Registry) -> Self {
+        let Setup { limits, groups, members, key, egress, host, draining, public_url, runtime } = setup;
+        let context = Arc::new(Context {
+            changes: Changes::follow(&groups),
+            connectors: Connectors::new(egress, limits.connector_memory, runtime.clone()),
+            monitors: Monitors::serve(&groups, &runtime),
+            metrics: Metrics::register(registry),
+            pushes: Arc::new(Semaphore::new(push::MAX_IN_FLIGHT)),
+            started_ms: clock::unix_ms(),
+            limits,
+            groups,
+            members,
+            key,
+            host,
+            draining,
+            public_url,
+            runtime,
+        });
+        let (tasks, stopping) = (TaskTracker::new(), context.groups.stopped().child_token());
+        tasks.spawn_on(supervisor::run(Arc::clone(&context), stopping.clone()), &context.runtime);
+        let releases = stopping.clone().run_until_cancelled_owned(releases::run(Arc::clone(&context)));
+        tasks.spawn_on(releases, &context.runtime);
+        tasks.close();
+        Self { context, tasks, stopping }
+    }
+
+    /// Stops the feeds that run on this node. Lifecycle requests and pushes are still served. Idempotent.
+    pub async fn stop(&self) {
+        self.stopping.cancel();
+        self.tasks.wait().await;
+    }
+}

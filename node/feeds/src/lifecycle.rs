@@ -1,0 +1,239 @@
+//! The built-in feed actions: CREATE, READ, UPDATE and DELETE.
+//!
+//! Source: apache/openwhisk `docs/feeds.md`, and the providers' web actions for the results and messages.
+
+mod create;
+mod failure;
+
+use std::{sync::Arc, time::Duration};
+
+use protocol::{
+    EntityName, EntityPath, FullyQualifiedName, Revision, codec,
+    command::{AuthKeyEntry, MetaKey},
+    entity::Entity,
+    feed::FeedId,
+    level::Feature,
+};
+use serde_json::{Value, json};
+use subtle::ConstantTimeEq;
+use whisp_base::clock;
+use whisp_cluster::{documents::Versioned, raft::PROPOSE_TIMEOUT};
+
+use self::failure::Failure;
+use crate::{
+    Feeds,
+    context::{Context, Unavailable},
+    source::{Connector, Delivery, Dialect, Feed, Parameters, Request, Source},
+    sources,
+    status::statuses,
+    subscription::{Loaded, Spec, Subscription},
+};
+
+/// Maximum size of a feed's configuration as JSON, in bytes.
+const MAX_CONFIG: usize = 1 << 20;
+/// Maximum attempts of a write whose conditions fail. Each new rule of the trigger can cause one.
+const ATTEMPTS: usize = 256;
+/// How long DELETE waits for the release at the source, which continues afterwards.
+const RELEASE_WAIT: Duration = Duration::from_secs(10);
+
+/// An authorized invocation of a feed action.
+struct Call<'a> {
+    context: &'a Arc<Context>,
+    source: &'static dyn Source,
+    action: &'a str,
+    parameters: &'a Parameters,
+    trigger: FullyQualifiedName,
+    subject: String,
+}
+
+impl Feeds {
+    /// Runs the feed action `action`, such as `alarms/once`, for a caller in `namespace`, and returns its result.
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// The result of an application error, which is an object with the member `error`.
+    pub async fn lifecycle(
+        &self,
+        action: &str,
+        namespace: &EntityName,
+        parameters: &Parameters,
+    ) -> Result<Value, Value> {
+        let Some(source) = sources::ALL.iter().copied().find(|source| source.actions().contains(&action)) else {
+            return Err(json!({ "error": format!("{action} is not a feed action") }));
+        };
+        let run = async {
+            let call = Call::authorize(&self.context, source, action, namespace, parameters);
+            match parameters.get("lifecycleEvent").and_then(Value::as_str) {
+                Some("CREATE") => call.await?.create().await,
+                Some("READ") => call.await?.read().await,
+                Some("UPDATE") => call.await?.update().await,
+                Some("DELETE") => call.await?.delete().await,
+                _ => Err(Failure::UnsupportedEvent),
+            }
+        };
+        run.await.map_err(|failure| failure.into_result(source.dialect()))
+    }
+}
+
+impl<'a> Call<'a> {
+    async fn authorize(
+        context: &'a Arc<Context>,
+        source: &'static dyn Source,
+        action: &'a str,
+        namespace: &EntityName,
+        parameters: &'a Parameters,
+    ) -> Result<Self, Failure> {
+        let trigger = trigger_name(parameters.get("triggerName"), namespace)?;
+        context.groups.up_to_date(PROPOSE_TIMEOUT).await.map_err(Unavailable::from)?;
+        context.groups.require(Feature::Feeds).map_err(|error| Failure::Refused(error.to_string()))?;
+        let subject = match parameters.get("authKey") {
+            None | Some(Value::Null) => context.host.default_subject(namespace),
+            Some(key) => {
+                let (key, namespace) = (key.as_str().unwrap_or_default().to_owned(), namespace.clone());
+                context.read(move |context| holder_of(context, &key, &namespace)).await?
+            }
+        };
+        Ok(Self { context, source, action, parameters, trigger, subject: subject.ok_or(Failure::NotAuthorized)? })
+    }
+
+    async fn read(&self) -> Result<Value, Failure> {
+        let Loaded { subscription, feed, .. } = self.load().await?;
+        let status = statuses(self.context, &self.trigger.path.namespace, vec![subscription]).await?.pop();
+        Ok(json!({ "config": self.source.describe(&feed, &self.context.public_url), "status": status }))
+    }
+
+    /// The position is kept. A schedule continues from now, and is enabled again if it had ended.
+    async fn update(&self) -> Result<Value, Failure> {
+        let Loaded { revision, subscription, feed: current, .. } = self.load().await?;
+        let was_disabled = subscription.disabled.is_some();
+        if was_disabled && !matches!(self.source.delivery(), Delivery::Schedule(_)) {
+            return Err(Failure::Refused(format!("/{} cannot be updated because it is disabled", self.trigger)));
+        }
+        let changed_ms = clock::unix_ms();
+        let (spec, feed) = self.configure(subscription.spec.id, Some(&current.config), changed_ms)?;
+        let state = self.context.state(&spec).await?.0.unwrap_or_default();
+        self.context.connectors.update(self.source, &feed, &state.position).await?;
+        let events_before = if was_disabled { state.events } else { subscription.events_before };
+        let ticks_after_ms = match self.source.delivery() {
+            // A tick that is due but has not fired yet must not be skipped.
+            Delivery::Schedule(schedule) if !was_disabled => schedule
+                .next(&current, subscription.fired_until(&state.position))
+                .map_or(changed_ms, |tick| tick.saturating_sub(1).min(changed_ms)),
+            _ => changed_ms,
+        };
+        let updated = Subscription { spec, changed_ms, ticks_after_ms, events_before, disabled: None, ..subscription };
+        self.context.replace(revision, &updated).await?.ok_or(Failure::Conflict)?;
+        let mut result = self.success();
+        result.extend(self.source.created(&feed, &self.context.public_url));
+        Ok(result.into())
+    }
+
+    /// The trigger does not fire once this has succeeded.
+    async fn delete(&self) -> Result<Value, Failure> {
+        for _ in 0..ATTEMPTS {
+            let (trigger, stored) = self.documents().await?;
+            let Some(Versioned { revision, value: Subscription { spec, .. } }) =
+                stored.filter(|stored| stored.value.spec.source == self.source.name())
+            else {
+                // Some clients delete the trigger first, which takes the feed with it.
+                return if trigger.is_none() { Ok(self.success().into()) } else { Err(self.not_found()) };
+            };
+            if let Some(deleted) = self.context.delete(revision, &spec).await? {
+                self.context.remove_state(&spec, deleted).await?;
+                self.await_release(&spec).await;
+                return Ok(self.success().into());
+            }
+        }
+        Err(Failure::Conflict)
+    }
+
+    async fn await_release(&self, spec: &Spec) {
+        if self.source.connector().is_some_and(Connector::needs_release) {
+            let (mut releases, key) = (self.context.changes.releases.subscribe(), spec.release_key());
+            let released = async { releases.wait_for(|all| !all.contains_key(&key)).await.map(drop) };
+            // The feed is deleted either way.
+            let _ = tokio::time::timeout(RELEASE_WAIT, released).await;
+        }
+    }
+
+    /// Validates the parameters, and returns the feed in its stored and its decrypted form.
+    fn configure(&self, id: FeedId, current: Option<&Value>, now_ms: u64) -> Result<(Spec, Feed), Failure> {
+        let (trigger, id_text) = (self.trigger.clone(), id.to_string());
+        let config = self.source.configure(&Request {
+            action: self.action,
+            trigger: &trigger,
+            id: &id_text,
+            parameters: self.parameters,
+            current,
+            public_url: &self.context.public_url,
+            now_ms,
+        })?;
+        let text = config.to_string();
+        if text.len() > MAX_CONFIG {
+            return Err(Failure::Refused(format!("the feed's parameters exceed {MAX_CONFIG} bytes")));
+        }
+        // The parser limits nesting, and a configuration may be deeper than the parameters that it was made of.
+        if let Err(error) = serde_json::from_str::<Value>(&text) {
+            return Err(Failure::Refused(format!("the feed's parameters cannot be stored: {error}")));
+        }
+        let sealed_config = self.context.key.seal(&id_text, &text);
+        let spec = Spec { trigger: trigger.clone(), id, source: self.source.name().to_owned(), sealed_config };
+        Ok((spec, Feed { trigger, id: id_text, config }))
+    }
+
+    /// The trigger's feed, if it is of this source.
+    async fn load(&self) -> Result<Loaded, Failure> {
+        let key = self.trigger.to_string();
+        let loaded = self.context.read(move |context| context.load(&key)).await?;
+        loaded.filter(|loaded| loaded.source.name() == self.source.name()).ok_or_else(|| self.not_found())
+    }
+
+    /// The trigger's revision and its feed of any source.
+    async fn documents(&self) -> Result<(Option<Revision>, Option<Versioned<Subscription>>), Unavailable> {
+        let name = self.trigger.clone();
+        let read = move |context: &Context| {
+            let feed = context.groups.document(&name.to_string())?;
+            let entity = context.groups.store().meta().get(&MetaKey::Entity(name))?;
+            let trigger = entity.filter(|stored| matches!(codec::decode(&stored.value), Ok(Entity::Trigger(_))));
+            Ok((trigger.map(|stored| stored.revision), feed))
+        };
+        self.context.read(read).await
+    }
+
+    fn success(&self) -> Parameters {
+        match self.source.dialect() {
+            Dialect::Alarms => Parameters::from_iter([("status".to_owned(), "success".into())]),
+            Dialect::Kafka => Parameters::new(),
+        }
+    }
+
+    fn not_found(&self) -> Failure {
+        Failure::Refused(format!("could not find trigger /{} in the database", self.trigger))
+    }
+}
+
+/// Reads `name`, `/_/name` or `/namespace/name`.
+fn trigger_name(parameter: Option<&Value>, namespace: &EntityName) -> Result<FullyQualifiedName, Failure> {
+    let text = parameter.and_then(Value::as_str).ok_or(Failure::NoTriggerName)?;
+    let segments: Vec<&str> = text.split('/').filter(|segment| !segment.is_empty()).take(3).collect();
+    let invalid = |cause: &dyn std::fmt::Display| Failure::Refused(format!("the trigger name is not valid: {cause}"));
+    let name = match segments[..] {
+        [] => return Err(Failure::NoTriggerName),
+        [name] | ["_", name] => name,
+        [owner, name] if owner == namespace.as_str() => name,
+        [_, _] => return Err(Failure::NotAuthorized),
+        _ => return Err(invalid(&"triggers are not allowed in packages")),
+    };
+    let name = EntityName::new(name).map_err(|error| invalid(&error))?;
+    Ok(FullyQualifiedName::new(EntityPath::namespace(namespace.clone()), name))
+}
+
+/// The subject whose key for `namespace` is `credentials`, unless it is blocked. Blocking.
+fn holder_of(context: &Context, credentials: &str, namespace: &EntityName) -> Result<Option<String>, Unavailable> {
+    let Some((uuid, key)) = credentials.split_once(':') else { return Ok(None) };
+    let Some(stored) = context.groups.store().meta().get(&MetaKey::AuthKey(uuid.to_owned()))? else { return Ok(None) };
+    let entry: AuthKeyEntry = codec::decode(&stored.value).map_err(Unavailable::unreadable)?;
+    let Some(subject) = context.subject(&entry.subject)?.filter(|subject| !subject.blocked) else { return Ok(None) };
+    let own = subject.namespaces.iter().find(|known| known.uuid == uuid && known.namespace == *namespace);
+    Ok(own.is_some_and(|own| context.key.mac(key).ct_eq(&own.mac).into()).then_some(entry.subject))
+}

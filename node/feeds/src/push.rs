@@ -1,0 +1,186 @@
+//! Fires events that arrive over HTTP, on the node that receives them.
+
+use std::{sync::Arc, time::Duration};
+
+use protocol::{
+    ActivationId, FullyQualifiedName, RawJson,
+    feed::{DeliveryId, FeedChange, Guard},
+    messages,
+};
+use sha2::{Digest, Sha256};
+
+use crate::{
+    Feeds,
+    context::{Context, Unavailable},
+    cursor::{Halt, current_owner, restore_state, sanitize},
+    host::Refusal,
+    source::{Delivery, Event, Feed, MAX_PAYLOAD},
+    subscription::{Loaded, Owner},
+};
+
+/// Maximum number of pushed events on a node that await their commit.
+pub(crate) const MAX_IN_FLIGHT: usize = 1024;
+/// Outlasts an election, and is below the 10 s after which GitHub gives up.
+const TIMEOUT: Duration = Duration::from_secs(8);
+
+/// A feed that accepts pushed events.
+#[derive(Clone)]
+pub struct ActiveFeed(Arc<Loaded>);
+
+impl ActiveFeed {
+    pub fn feed(&self) -> &Feed {
+        &self.0.feed
+    }
+
+    /// [`Source::name`](crate::source::Source::name).
+    pub fn source(&self) -> &'static str {
+        self.0.source.name()
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Pushed {
+    /// With the id of the trigger's record.
+    Fired(ActivationId),
+    Duplicate,
+    /// The trigger has no active rule. The delivery id is not remembered.
+    NoRules,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum PushError {
+    #[error("{}", messages::RESOURCE_DOES_NOT_EXIST)]
+    Gone,
+    #[error("{0}")]
+    Invalid(String),
+    #[error("{0}")]
+    TooLarge(String),
+    /// A throttle or the backlog. The sender should retry.
+    #[error("{0}")]
+    Backpressure(String),
+    /// The event may still fire. The sender should retry with the same delivery id.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+impl From<Unavailable> for PushError {
+    fn from(Unavailable(text): Unavailable) -> Self {
+        Self::Unavailable(text)
+    }
+}
+
+impl From<Refusal> for PushError {
+    fn from(refusal: Refusal) -> Self {
+        let text = refusal.to_string();
+        match refusal {
+            Refusal::Throttled { .. } | Refusal::BacklogFull { .. } => Self::Backpressure(text),
+            Refusal::TooLarge => Self::TooLarge(text),
+            Refusal::Gone => Self::Gone,
+            Refusal::Unavailable(_) | Refusal::Conflict | Refusal::Redelivered => Self::Unavailable(text),
+        }
+    }
+}
+
+impl Feeds {
+    /// The feed of `trigger`, if it has one with [`Delivery::Push`] that is enabled and whose owner may fire.
+    ///
+    /// # Errors
+    /// [`PushError::Unavailable`].
+    pub async fn feed(&self, trigger: &FullyQualifiedName) -> Result<Option<ActiveFeed>, PushError> {
+        let key = trigger.to_string();
+        let read = move |context: &Context| {
+            let Some(loaded) = context.load(&key)? else { return Ok(None) };
+            let owner = context.owner(&loaded.subscription.subject, loaded.spec().namespace())?;
+            let is_active = matches!((loaded.source.delivery(), owner), (Delivery::Push, Owner::Allowed(_)))
+                && loaded.subscription.disabled.is_none();
+            Ok(is_active.then(|| ActiveFeed(Arc::new(loaded))))
+        };
+        Ok(self.context.read_latest(read).await?)
+    }
+
+    /// Fires the trigger of `feed` with `payload`, a JSON object, unless `delivery_id` is among the feed's last
+    /// [`DELIVERY_WINDOW`](protocol::feed::DELIVERY_WINDOW). Cancel safe.
+    ///
+    /// # Errors
+    /// [`PushError`].
+    pub async fn push(
+        &self,
+        feed: &ActiveFeed,
+        delivery_id: Option<&str>,
+        payload: RawJson,
+    ) -> Result<Pushed, PushError> {
+        let bytes = payload.as_str().len();
+        if bytes > MAX_PAYLOAD {
+            return Err(PushError::TooLarge(format!("The event has {bytes} bytes; the limit is {MAX_PAYLOAD}.")));
+        }
+        let event = match sanitize(Event::Fire(payload), str::to_owned) {
+            Event::Failed(text) => return Err(PushError::Invalid(text)),
+            event => event,
+        };
+        let overloaded = |_| PushError::Unavailable(messages::WRITES_QUEUE.to_owned());
+        let permit = Arc::clone(&self.context.pushes).try_acquire_owned().map_err(overloaded)?;
+        let (context, loaded, delivery) = (Arc::clone(&self.context), Arc::clone(&feed.0), delivery_id.map(hash));
+        // The task holds the permit until the outcome is known, however soon the sender gives up.
+        let task = self.context.runtime.spawn(async move {
+            let _permit = permit;
+            deliver(&context, &loaded, delivery, event).await
+        });
+        match tokio::time::timeout(TIMEOUT, task).await {
+            Ok(Ok(outcome)) => outcome,
+            Ok(Err(_)) | Err(_) => Err(PushError::Unavailable(messages::NOT_CONFIRMED.to_owned())),
+        }
+    }
+}
+
+async fn deliver(
+    context: &Arc<Context>,
+    loaded: &Loaded,
+    delivery: Option<DeliveryId>,
+    event: Event,
+) -> Result<Pushed, PushError> {
+    let events = [event];
+    match fire(context, loaded, delivery, &events).await {
+        Err(PushError::Gone) => match restore_state(context, loaded).await {
+            Ok(()) => fire(context, loaded, delivery, &events).await,
+            Err(Halt::Superseded) => Err(PushError::Gone),
+            Err(Halt::Paused { reason, .. } | Halt::Failed(reason)) => Err(PushError::Unavailable(reason)),
+        },
+        outcome => outcome,
+    }
+}
+
+async fn fire(
+    context: &Arc<Context>,
+    loaded: &Loaded,
+    delivery: Option<DeliveryId>,
+    events: &[Event],
+) -> Result<Pushed, PushError> {
+    let (spec, metrics) = (loaded.spec(), context.metrics.of(loaded.source));
+    let changed = || PushError::Unavailable("The feed changed while the event was received.".to_owned());
+    let owner = current_owner(context, loaded).await?.ok_or_else(changed)?;
+    let admitted = context.host.admit(&owner, &spec.trigger, events, 0).await?;
+    let counts = admitted.counts();
+    if counts.failed > 0 {
+        return Err(PushError::TooLarge("The event is larger than the namespace's payload limit.".to_owned()));
+    }
+    if counts.fired > 0 {
+        let change = FeedChange { feed: spec.id, guard: Guard::Delivery(delivery), events: 1, gaps: 0, last_gap: None };
+        return match admitted.commit(change).await {
+            Ok(committed) => {
+                metrics.committed(counts);
+                Ok(committed.first.map_or(Pushed::NoRules, Pushed::Fired))
+            }
+            Err(Refusal::Redelivered) => {
+                metrics.duplicates.inc();
+                Ok(Pushed::Duplicate)
+            }
+            Err(refusal) => Err(refusal.into()),
+        };
+    }
+    metrics.committed(counts);
+    Ok(Pushed::NoRules)
+}
+
+fn hash(delivery_id: &str) -> DeliveryId {
+    DeliveryId(Sha256::digest(delivery_id).iter().take(16).fold(0, |hash, byte| hash << 8 | u128::from(*byte)))
+}

@@ -1,0 +1,112 @@
+//! Removes what deleted feeds leave in their shard and at their source. Each release has an owner, like a feed.
+
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use protocol::document::Document;
+use tokio::time::Instant;
+use whisp_base::clock;
+use whisp_cluster::documents::Versioned;
+
+use crate::{
+    changes::PendingRelease,
+    context::{Context, Unavailable},
+    subscription::{Release, Stage},
+};
+
+const LOG_TARGET: &str = "node::feeds::releases";
+
+const MAX_RUNNING: usize = 64;
+/// Keeps one namespace's unreachable servers from taking all of [`MAX_RUNNING`].
+const MAX_REMOTE_PER_NAMESPACE: usize = 4;
+/// While there are releases, the interval for noticing deadlines, retries and changes of ownership.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const FIRST_RETRY: Duration = Duration::from_secs(1);
+const LAST_RETRY: Duration = Duration::from_secs(300);
+
+#[derive(Default)]
+struct Releaser {
+    /// By key; true for those that contact a server.
+    running: HashMap<String, bool>,
+    /// The time of the next attempt, and the delay that led to it.
+    retries: HashMap<String, (Instant, Duration)>,
+}
+
+/// Never returns.
+pub(crate) async fn run(context: Arc<Context>) {
+    let mut releases = context.changes.releases.subscribe();
+    let (mut releaser, mut attempts) = (Releaser::default(), FuturesUnordered::new());
+    loop {
+        let (placement, here) = (context.placement(), Some(context.groups.node()));
+        let has_releases = {
+            let all = releases.borrow_and_update();
+            releaser.retries.retain(|key, _| all.contains_key(key));
+            for (key, release) in all.iter() {
+                if releaser.running.len() >= MAX_RUNNING {
+                    break;
+                }
+                if releaser.may_start(key, release) && placement.owner(key) == here {
+                    releaser.running.insert(key.clone(), release.is_remote);
+                    let (context, key) = (&context, key.clone());
+                    attempts.push(async move { (attempt(context, &key).await, key) });
+                }
+            }
+            !all.is_empty()
+        };
+        tokio::select! {
+            // The sender lives in the context.
+            _ = releases.changed() => {}
+            Some((outcome, key)) = attempts.next() => releaser.ended(key, outcome),
+            () = tokio::time::sleep(POLL_INTERVAL), if has_releases => {}
+        }
+    }
+}
+
+impl Releaser {
+    fn may_start(&self, key: &str, release: &PendingRelease) -> bool {
+        if matches!(release.stage, Stage::Creating { deadline_ms } if clock::unix_ms() < deadline_ms)
+            || self.running.contains_key(key)
+            || self.retries.get(key).is_some_and(|(due, _)| Instant::now() < *due)
+        {
+            return false;
+        }
+        let namespace = key.split('/').next();
+        let competes = |(other, is_remote): &(&String, &bool)| **is_remote && other.split('/').next() == namespace;
+        !release.is_remote || self.running.iter().filter(competes).count() < MAX_REMOTE_PER_NAMESPACE
+    }
+
+    fn ended(&mut self, key: String, outcome: Result<(), Unavailable>) {
+        self.running.remove(&key);
+        let Err(Unavailable(error)) = outcome else { return };
+        let backoff = self.retries.get(&key).map_or(FIRST_RETRY, |(_, before)| (*before * 2).min(LAST_RETRY));
+        if backoff == FIRST_RETRY {
+            tracing::warn!(target: LOG_TARGET, feed = key, ?error, "failed to release a deleted feed; retrying");
+        }
+        self.retries.insert(key, (Instant::now() + backoff, backoff));
+    }
+}
+
+async fn attempt(context: &Arc<Context>, key: &str) -> Result<(), Unavailable> {
+    let owned_key = key.to_owned();
+    let stored = context.read(move |context| Ok(context.groups.document::<Release>(&owned_key)?)).await?;
+    let Some(Versioned { revision, value: Release { spec, stage } }) = stored else { return Ok(()) };
+    let unchanged = vec![Release::unchanged(key, Some(revision))];
+    let Stage::Deleted { deadline_ms } = stage else {
+        // From this write on, the CREATE cannot succeed any more.
+        return context.write_if(unchanged, vec![spec.put_release(Stage::deleted())]).await.map(drop);
+    };
+    context.remove_state(&spec, revision).await?;
+    let (source, feed) = spec.open(context)?;
+    if let Err(error) = context.connectors.release(source, &feed).await {
+        context.metrics.of(source).error();
+        if clock::unix_ms() < deadline_ms {
+            return Err(Unavailable(error.0));
+        }
+        tracing::warn!(
+            target: LOG_TARGET,
+            trigger = %spec.trigger, feed = key, source = spec.source, error = ?error.0,
+            "gave up releasing a feed; remove what it left on its server by hand"
+        );
+    }
+    context.write_if(unchanged, vec![Release::delete(key)]).await.map(drop)
+}

@@ -1,0 +1,133 @@
+//! The `status` of feeds, put together from `meta`, the shard and the nodes that run them.
+
+use std::{collections::HashMap, ops::ControlFlow, sync::Arc, time::Duration};
+
+use futures_util::future::{join, join_all};
+use protocol::{EntityName, NodeId, feed::FeedState};
+use serde_json::{Value, json};
+
+use crate::{
+    Feeds,
+    context::{Context, Unavailable},
+    monitor::{GetHealth, Health, State},
+    subscription::{Owner, Subscription},
+};
+
+/// How long a status waits for the node that runs the feed.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl Feeds {
+    /// Up to `limit` feeds of `namespace` after the first `skip`, by trigger name, each with its source and status.
+    ///
+    /// # Errors
+    /// [`Unavailable`].
+    pub async fn list(&self, namespace: &EntityName, skip: usize, limit: usize) -> Result<Vec<Value>, Unavailable> {
+        let prefix = format!("{namespace}/");
+        let read = move |context: &Context| {
+            let (mut page, mut skipped) = (Vec::new(), 0);
+            context.groups.visit_documents::<Subscription>(&prefix, |_, stored| {
+                if skipped < skip {
+                    skipped += 1;
+                } else if page.len() < limit {
+                    page.push(stored.value);
+                }
+                if page.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            })?;
+            Ok(page)
+        };
+        let page = self.context.read(read).await?;
+        let statuses = statuses(&self.context, namespace, page.clone()).await?;
+        let entry = |(Subscription { spec, .. }, status): (Subscription, Value)| json!({ "namespace": namespace, "name": spec.trigger.name, "source": spec.source, "status": status });
+        Ok(page.into_iter().zip(statuses).map(entry).collect())
+    }
+}
+
+/// One status for each of `feeds`, which are of `namespace`. What a shard or node does not answer is left out.
+pub(crate) async fn statuses(
+    context: &Arc<Context>,
+    namespace: &EntityName,
+    feeds: Vec<Subscription>,
+) -> Result<Vec<Value>, Unavailable> {
+    if feeds.is_empty() {
+        return Ok(Vec::new());
+    }
+    let with_owners = |context: &Context| {
+        let with_owner = |feed: Subscription| Ok((context.owner(&feed.subject, feed.spec.namespace())?, feed));
+        feeds.into_iter().map(with_owner).collect::<Result<Vec<_>, Unavailable>>()
+    };
+    let feeds = context.read(with_owners).await?;
+    let placement = context.placement();
+    let mut keys: HashMap<NodeId, Vec<String>> = HashMap::new();
+    for key in feeds.iter().map(|(_, feed)| feed.spec.trigger.to_string()) {
+        if let Some(node) = placement.owner(&key) {
+            keys.entry(node).or_default().push(key);
+        }
+    }
+    let states = context.states(namespace, feeds.iter().map(|(_, feed)| feed.spec.id).collect());
+    let (states, health) = join(states, join_all(keys.into_iter().map(|(node, keys)| ask(context, node, keys)))).await;
+    let mut states = states.map(|(states, _)| states).unwrap_or_default().into_iter();
+    let mut health: HashMap<String, Option<Health>> = health.into_iter().flatten().collect();
+    let status = |(owner, feed): &(Owner, Subscription)| {
+        let key = feed.spec.trigger.to_string();
+        let mut status = render(feed, owner, states.next().flatten(), health.remove(&key));
+        status["node"] = placement.owner(&key).and_then(|node| context.changes.node_name(node)).into();
+        status
+    };
+    Ok(feeds.iter().map(status).collect())
+}
+
+/// The health of the feeds `keys` on `node`. Empty if it does not answer.
+async fn ask(context: &Context, node: NodeId, keys: Vec<String>) -> Vec<(String, Option<Health>)> {
+    let call = GetHealth(keys);
+    let health = if node == context.groups.node() {
+        context.monitors.health(&call)
+    } else {
+        context.groups.peers().call(node, &call, HEALTH_TIMEOUT).await.unwrap_or_default()
+    };
+    call.0.into_iter().zip(health).collect()
+}
+
+/// `health` is `None` if the feed's node did not answer, and `Some(None)` if it has not started the feed yet.
+fn render(feed: &Subscription, owner: &Owner, stored: Option<FeedState>, health: Option<Option<Health>>) -> Value {
+    let changed_ms = feed.disabled.as_ref().map_or(feed.changed_ms, |disabled| disabled.since_ms);
+    let mut status = json!({ "active": true, "dateChanged": changed_ms, "dateChangedISO": iso(changed_ms) });
+    let reason = match (&feed.disabled, owner) {
+        (Some(disabled), _) => Some((State::Disabled, "AUTO", disabled.reason.as_str())),
+        (None, Owner::Blocked | Owner::Deleted) => Some((State::Suspended, "ADMIN", "The feed's owner is blocked.")),
+        (None, Owner::Allowed(_)) => None,
+    };
+    let state = match (reason, &health) {
+        (Some((state, kind, message)), _) => {
+            status["active"] = false.into();
+            status["reason"] = json!({ "kind": kind, "message": message });
+            state.name()
+        }
+        (None, None) => "unknown",
+        (None, Some(Some(health))) if !matches!(health.state, State::Disabled | State::Suspended) => {
+            health.state.name()
+        }
+        (None, Some(_)) => State::Connecting.name(),
+    };
+    status["state"] = state.into();
+    let dated = |(ms, message): (u64, String)| json!({ "message": message, "date": iso(ms) });
+    if let Some(Health { lag, pause_reason, last_error, .. }) = health.flatten() {
+        let members = [("lag", lag.map(Value::from)), ("pauseReason", pause_reason.map(Value::from))];
+        for (name, value) in members.into_iter().chain([("lastError", last_error.map(dated))]) {
+            value.into_iter().for_each(|value| status[name] = value);
+        }
+    }
+    if let Some(FeedState { events, failures, gaps, last_gap, .. }) = stored {
+        for (name, count) in [("events", events), ("failures", failures), ("gaps", gaps)] {
+            status[name] = count.into();
+        }
+        if let Some(gap) = last_gap {
+            status["lastGap"] = dated(gap);
+        }
+    }
+    status
+}
+
+/// As OpenWhisk's providers write it: `2019-01-01T10:00:00Z`.
+fn iso(ms: u64) -> String {
+    jiff::Timestamp::from_second((ms / 1000).cast_signed()).map(|time| time.to_string()).unwrap_or_default()
+}

@@ -1,0 +1,267 @@
+//! The documents of feeds in `meta`.
+//!
+//! From before its first side effect until after its last, a feed has exactly one of them:
+//! [`Stage::Creating`] → [`Subscription`] → [`Stage::Deleted`]. So a crash at any point leaks nothing.
+
+use std::time::Duration;
+
+use protocol::{
+    EntityName, FullyQualifiedName, Revision, codec,
+    command::{MetaKey, MetaOp, MetaTxn},
+    document::{Document, Table},
+    feed::FeedId,
+    identity::{Identity, Subject},
+};
+use raft_store::MetaReader;
+use serde::{Deserialize, Serialize};
+use whisp_base::clock;
+use whisp_cluster::{documents::Versioned, entities::EntityError};
+
+use crate::{
+    context::{Context, Unavailable},
+    source::{Feed, Source},
+    sources,
+};
+
+/// How long the release of a deleted feed is retried.
+const RELEASE_RETRY_PERIOD: Duration = Duration::from_secs(7 * 86_400);
+
+/// A feed. Its key is the trigger's name, `namespace/name`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Subscription {
+    pub spec: Spec,
+    /// The subject that the trigger fires as.
+    pub subject: String,
+    /// The time of CREATE or of the last UPDATE, in milliseconds since the epoch.
+    pub changed_ms: u64,
+    /// A schedule has no ticks up to this time, so that a changed one does not catch up with its past.
+    pub ticks_after_ms: u64,
+    /// The feed's event count when it was last enabled. [`Source::max_fires`] counts from there.
+    pub events_before: u64,
+    pub disabled: Option<Disabled>,
+}
+
+/// What a source needs to know of a feed.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Spec {
+    pub trigger: FullyQualifiedName,
+    pub id: FeedId,
+    /// [`Source::name`].
+    pub source: String,
+    /// JSON, encrypted with the data key and bound to `id`.
+    #[serde(with = "codec::bytes")]
+    pub sealed_config: Vec<u8>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Disabled {
+    pub since_ms: u64,
+    pub reason: String,
+}
+
+/// A feed whose shard state and resources at the source are to be removed. Its key is `namespace/id`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Release {
+    pub spec: Spec,
+    pub stage: Stage,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Stage {
+    /// CREATE is in progress, and counts as failed after the deadline.
+    Creating { deadline_ms: u64 },
+    /// A release that fails after the deadline is not tried again.
+    Deleted { deadline_ms: u64 },
+}
+
+impl Document for Subscription {
+    const TABLE: Table = Table::FEEDS;
+}
+
+impl Document for Release {
+    const TABLE: Table = Table::FEED_RELEASES;
+}
+
+impl Subscription {
+    /// The time up to which a schedule at `position` has no ticks left.
+    pub fn fired_until(&self, position: &str) -> u64 {
+        position.parse().unwrap_or(0).max(self.ticks_after_ms)
+    }
+}
+
+impl Stage {
+    /// The stage of a feed that is deleted now.
+    pub fn deleted() -> Self {
+        Self::Deleted { deadline_ms: after(RELEASE_RETRY_PERIOD) }
+    }
+}
+
+/// The wall-clock time after `delay`, in milliseconds since the epoch.
+pub(crate) fn after(delay: Duration) -> u64 {
+    clock::unix_ms() + delay.as_millis() as u64
+}
+
+impl Spec {
+    pub fn namespace(&self) -> &EntityName {
+        &self.trigger.path.namespace
+    }
+
+    pub fn release_key(&self) -> String {
+        format!("{}/{}", self.namespace(), self.id)
+    }
+
+    pub fn put_release(&self, stage: Stage) -> MetaOp {
+        Release { spec: self.clone(), stage }.put(&self.release_key())
+    }
+
+    /// `None` if a newer release wrote the feed.
+    pub fn source(&self) -> Option<&'static dyn Source> {
+        sources::ALL.iter().copied().find(|source| source.name() == self.source)
+    }
+
+    /// Decrypts the configuration.
+    pub fn open(&self, context: &Context) -> Result<(&'static dyn Source, Feed), Unavailable> {
+        let id = self.id.to_string();
+        let config = context.key.unseal(&id, &self.sealed_config).and_then(|text| serde_json::from_str(&text).ok());
+        let undecodable = || Unavailable::unreadable(format_args!("the feed of {} cannot be decoded", self.trigger));
+        let (source, config) = self.source().zip(config).ok_or_else(undecodable)?;
+        Ok((source, Feed { trigger: self.trigger.clone(), id, config }))
+    }
+}
+
+/// A subscription with its decrypted configuration.
+pub(crate) struct Loaded {
+    pub revision: Revision,
+    pub subscription: Subscription,
+    pub source: &'static dyn Source,
+    pub feed: Feed,
+}
+
+impl Loaded {
+    pub fn key(&self) -> String {
+        self.feed.trigger.to_string()
+    }
+
+    pub fn spec(&self) -> &Spec {
+        &self.subscription.spec
+    }
+}
+
+/// The user that a feed belongs to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Owner {
+    /// With the subject's current key, so replacing a key does not stop its feeds.
+    Allowed(Identity),
+    Blocked,
+    /// The subject is gone, or no longer has the namespace.
+    Deleted,
+}
+
+/// Blocking reads.
+impl Context {
+    pub fn load(&self, key: &str) -> Result<Option<Loaded>, Unavailable> {
+        let Some(Versioned { revision, value }) = self.groups.document::<Subscription>(key)? else { return Ok(None) };
+        let (source, feed) = value.spec.open(self)?;
+        Ok(Some(Loaded { revision, subscription: value, source, feed }))
+    }
+
+    pub fn subject(&self, name: &str) -> Result<Option<Subject>, Unavailable> {
+        let stored = self.groups.store().meta().get(&MetaKey::Subject(name.to_owned()))?;
+        stored.map(|stored| codec::decode(&stored.value).map_err(Unavailable::unreadable)).transpose()
+    }
+
+    pub fn owner(&self, name: &str, namespace: &EntityName) -> Result<Owner, Unavailable> {
+        let Some(Subject { subject, blocked, namespaces }) = self.subject(name)? else { return Ok(Owner::Deleted) };
+        Ok(match namespaces.into_iter().find(|key| key.namespace == *namespace) {
+            None => Owner::Deleted,
+            Some(_) if blocked => Owner::Blocked,
+            Some(key) => Owner::Allowed(Identity { subject, namespace: key.namespace, uuid: key.uuid }),
+        })
+    }
+
+    pub fn revision(&self, key: &MetaKey) -> Result<Option<Revision>, Unavailable> {
+        Ok(self.groups.store().meta().get(key)?.map(|stored| stored.revision))
+    }
+}
+
+/// Writes. Each returns `None` if the subscription is no longer at `revision`.
+impl Context {
+    pub async fn replace(&self, revision: Revision, with: &Subscription) -> Result<Option<Revision>, Unavailable> {
+        let key = with.spec.trigger.to_string();
+        self.write_if(vec![Subscription::unchanged(&key, Some(revision))], vec![with.put(&key)]).await
+    }
+
+    pub async fn disable(&self, loaded: &Loaded, reason: String) -> Result<Option<Revision>, Unavailable> {
+        let disabled = Some(Disabled { since_ms: clock::unix_ms(), reason });
+        self.replace(loaded.revision, &Subscription { disabled, ..loaded.subscription.clone() }).await
+    }
+
+    pub async fn delete(&self, revision: Revision, spec: &Spec) -> Result<Option<Revision>, Unavailable> {
+        let unchanged = Subscription::unchanged(&spec.trigger.to_string(), Some(revision));
+        self.write_if(vec![unchanged], deletion(spec).into()).await
+    }
+}
+
+fn deletion(spec: &Spec) -> [MetaOp; 2] {
+    [Subscription::delete(&spec.trigger.to_string()), spec.put_release(Stage::deleted())]
+}
+
+/// Adds the deletion of the feed of `trigger`, if it has one, to `txn`, which deletes the trigger. Blocking.
+///
+/// # Errors
+/// [`EntityError`] if the feed cannot be read.
+pub fn delete_with_trigger(
+    meta: &MetaReader,
+    trigger: &FullyQualifiedName,
+    txn: &mut MetaTxn,
+) -> Result<(), EntityError> {
+    let key = trigger.to_string();
+    let stored = meta.get(&Subscription::meta_key(&key))?;
+    txn.conditions.push(Subscription::unchanged(&key, stored.as_ref().map(|stored| stored.revision)));
+    if let Some(stored) = stored {
+        let corrupted = |error| EntityError::Corrupted(format!("feed of {trigger}: {error}"));
+        let subscription: Subscription = codec::decode(&stored.value).map_err(corrupted)?;
+        txn.ops.extend(deletion(&subscription.spec));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::RawJson;
+
+    use super::*;
+    use crate::source::Event;
+
+    fn frozen(parts: &[&str]) -> Vec<u8> {
+        hex::decode(format!("01{}", parts.concat().replace(' ', ""))).unwrap()
+    }
+
+    #[test]
+    fn stored_types_have_their_frozen_bytes() {
+        let trigger = FullyQualifiedName::parse("n/t").unwrap();
+        let spec = Spec { trigger, id: FeedId(7), source: "s".into(), sealed_config: vec![2] };
+        let spec_hex = "0100000000000000 6e 00 0100000000000000 74 07000000000000000000000000000000 \
+                        0100000000000000 73 0100000000000000 02";
+        let disabled = Some(Disabled { since_ms: 5, reason: "r".into() });
+        let subscription = Subscription {
+            spec: spec.clone(),
+            subject: "u".into(),
+            changed_ms: 3,
+            ticks_after_ms: 2,
+            events_before: 4,
+            disabled,
+        };
+        let rest = "0100000000000000 75 0300000000000000 0200000000000000 0400000000000000 \
+                    01 0500000000000000 0100000000000000 72";
+        assert_eq!(codec::encode(&subscription), frozen(&[spec_hex, rest]));
+        for (stage, tag) in [(Stage::Creating { deadline_ms: 6 }, "00"), (Stage::Deleted { deadline_ms: 6 }, "01")] {
+            let release = Release { spec: spec.clone(), stage };
+            assert_eq!(codec::encode(&release), frozen(&[spec_hex, tag, "000000 0600000000000000"]));
+        }
+        // Deferred events.
+        let events = vec![Event::Fire(RawJson::empty_object()), Event::Failed("f".into()), Event::Gap("g".into())];
+        let each = "00000000 0200000000000000 7b7d 01000000 0100000000000000 66 02000000 0100000000000000 67";
+        assert_eq!(codec::encode(&events), frozen(&["0300000000000000", each]));
+    }
+}

@@ -1,0 +1,19 @@
+//! `…/feeds`: the built-in feeds of a namespace with their status. Not in OpenWhisk.
+
+use actix_web::HttpResponse;
+use protocol::EntityName;
+
+use super::{Services, collections, error::ApiError, extract::Call};
+
+/// `GET …/feeds?skip=&limit=`: 200 by trigger name · 400 · 403 not the caller's · 503.
+pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
+    call.must_own(&namespace, &namespace)?;
+    let paging = call.query.paging(&call.state, "feeds")?;
+    if paging.count {
+        return Err(ApiError::query("count", "feeds cannot be counted"));
+    }
+    let feeds = &Services::of(call.request()).ok_or_else(ApiError::no_route)?.feeds;
+    let page =
+        feeds.list(&namespace, paging.skip, paging.limit).await.map_err(|error| ApiError::unavailable(error.0))?;
+    collections::document(call, &page).await
+}

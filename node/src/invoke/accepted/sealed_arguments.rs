@@ -1,0 +1,29 @@
+//! Encrypts the arguments of accepted feed and catalog invocations, which hold the caller's key or a server's
+//! credentials. A blocking call is accepted too if it gets no container in time.
+//!
+//! Plain arguments are a JSON object or array. Encrypted ones are a JSON string in base64.
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use protocol::{codec, command::AcceptedWork, level::Feature};
+use whisp_containers::kinds::BUILTIN;
+
+use crate::{entities::resolved::ResolvedAction, invoke::Invoker};
+
+impl Invoker {
+    /// `work` as its shard stores it.
+    pub(super) fn encode_work(&self, work: &AcceptedWork, action: &ResolvedAction) -> Vec<u8> {
+        let has_secrets = action.action.exec.kind() == BUILTIN || action.action.annotations.get("feed").is_some();
+        if !has_secrets || self.0.parts.groups.require(Feature::Feeds).is_err() {
+            return codec::encode(work);
+        }
+        let arguments = format!("\"{}\"", STANDARD.encode(self.seal(work.activation_id, &work.arguments)));
+        codec::encode(&AcceptedWork { arguments, ..work.clone() })
+    }
+
+    /// Decrypts the arguments of stored `work` if they are encrypted. Returns false if that fails.
+    pub(super) fn unseal_arguments(&self, work: &mut AcceptedWork) -> bool {
+        let Some(text) = work.arguments.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) else { return true };
+        let plain = STANDARD.decode(text).ok().and_then(|sealed| self.unseal(work.activation_id, &sealed));
+        plain.map(|plain| work.arguments = plain).is_some()
+    }
+}

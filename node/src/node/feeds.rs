@@ -1,0 +1,24 @@
+//! Connects feeds to the node's cluster, invoker and sandboxes.
+
+use std::sync::Arc;
+
+use prometheus_client::registry::Registry;
+use whisp_feeds::{Feeds, Setup};
+
+use super::Shared;
+use crate::invoke::accepted::FeedHost;
+
+pub(super) fn start(shared: &Shared<'_>, registry: &mut Registry) -> Feeds {
+    let setup = Setup {
+        limits: shared.settings.feeds,
+        groups: shared.groups.clone(),
+        members: shared.members.clone(),
+        key: shared.key.clone(),
+        egress: shared.egress.clone(),
+        host: Box::new(FeedHost(shared.invoker.clone())),
+        draining: Arc::clone(shared.draining),
+        public_url: shared.public_url.to_owned(),
+        runtime: shared.work.clone(),
+    };
+    Feeds::start(setup, registry)
+}
