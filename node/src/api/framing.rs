@@ -1,29 +1,31 @@
-//! Finds request boundaries in a byte stream and enforces the head size limit. actix-http does the actual parsing.
+//! Finds request boundaries in a byte stream and enforces the head size limit, neither of which actix-http exposes.
+//!
+//! Heads are read with httparse, which actix-http uses too, so both agree on where a head ends and what is invalid.
 
-use memchr::memchr_iter;
+use std::mem::MaybeUninit;
+
+use httparse::{Header, Status};
+use memchr::{memchr, memrchr};
 use protocol::ErrorCode;
 use whisp_base::http1::ChunkedDecoder;
 
 use super::MAX_URI;
 
-/// Longest head of a request: its line and all its headers.
+/// Maximum size of a request's head: its line and all its headers.
 pub const MAX_HEAD: usize = 32 << 10;
 /// Length of the longest request line whose URI is within the limit.
 const MAX_FIRST_LINE: usize = "OPTIONS ".len() + MAX_URI + " HTTP/1.1\r".len();
+/// actix-http's limit.
+const MAX_HEADERS: usize = 96;
 
 /// The framing state of one request.
 #[derive(Debug, Default)]
 pub struct Request {
     stage: Stage,
-    /// Bytes of the head.
-    head: usize,
-    /// Length of the request line, without its line feed; 0 before it has begun.
-    first_line: usize,
-    has_first_line: bool,
-    /// The current, incomplete line.
-    line: Vec<u8>,
-    length: Option<u64>,
-    is_chunked: bool,
+    /// Bytes of the head so far, including empty lines before it.
+    head_size: usize,
+    /// An incomplete head, from its request line on. A head that arrives in one piece is not copied.
+    partial: Vec<u8>,
 }
 
 #[derive(Debug, Default)]
@@ -33,17 +35,17 @@ enum Stage {
     Sized(u64),
     Chunked(ChunkedDecoder),
     Whole,
-    /// The framing is invalid, and the request will be rejected.
-    Unknown,
+    /// The request is invalid, and actix-http will reject it.
+    Invalid,
 }
 
 impl Request {
     /// Consumes input and returns how many bytes belong to this request.
     ///
     /// # Errors
-    /// The head is longer than it may be.
+    /// The head is too long.
     pub fn take(&mut self, bytes: &[u8]) -> Result<usize, ErrorCode> {
-        let of_head = if matches!(self.stage, Stage::Head) { self.take_head(bytes)? } else { 0 };
+        let of_head = if self.is_in_head() { self.take_head(bytes)? } else { 0 };
         Ok(of_head + self.take_body(&bytes[of_head..]))
     }
 
@@ -52,83 +54,45 @@ impl Request {
         matches!(self.stage, Stage::Whole)
     }
 
-    /// True before the end of its head.
+    /// Whether the head is incomplete.
     pub fn is_in_head(&self) -> bool {
         matches!(self.stage, Stage::Head)
     }
 
     /// Whether any byte has arrived.
     pub fn has_begun(&self) -> bool {
-        self.head > 0
+        self.head_size > 0
     }
 
     fn take_head(&mut self, bytes: &[u8]) -> Result<usize, ErrorCode> {
-        let mut begin = 0;
-        for end in memchr_iter(b'\n', bytes) {
-            let is_last = if self.line.is_empty() {
-                self.end_line(&bytes[begin..end])
-            } else {
-                self.line.extend_from_slice(&bytes[begin..end]);
-                let line = std::mem::take(&mut self.line);
-                self.end_line(&line)
-            };
-            begin = end + 1;
-            if is_last {
-                break;
-            }
+        let allowed = &bytes[..bytes.len().min(MAX_HEAD - self.head_size)];
+        self.head_size += allowed.len();
+        let buffered = self.partial.len();
+        let blank = allowed.iter().take_while(|byte| buffered == 0 && b"\r\n".contains(byte)).count();
+        let new = &allowed[blank..];
+        if buffered > 0 {
+            self.partial.extend_from_slice(new);
         }
-        if self.is_in_head() {
-            self.line.extend_from_slice(&bytes[begin..]);
-            begin = bytes.len();
+        let head = if buffered > 0 { &self.partial } else { new };
+        // Parsing only complete lines bounds the work for a head that arrives byte by byte.
+        if let Some((size, stage)) = memrchr(b'\n', new).and_then(|end| parse_head(&head[..=buffered + end])) {
+            (self.stage, self.partial) = (stage, Vec::new());
+            return Ok(blank + size - buffered);
         }
-        if !self.has_first_line {
-            self.first_line = self.line.len();
+        if allowed.len() < bytes.len() {
+            let first_line = memchr(b'\n', head).unwrap_or(head.len());
+            return Err(if first_line > MAX_FIRST_LINE { ErrorCode::UriTooLong } else { ErrorCode::HeadTooLarge });
         }
-        self.head += begin;
-        match self.head > MAX_HEAD {
-            false => Ok(begin),
-            true if self.first_line > MAX_FIRST_LINE => Err(ErrorCode::UriTooLong),
-            true => Err(ErrorCode::HeadTooLarge),
+        if buffered == 0 {
+            self.partial.extend_from_slice(new);
         }
-    }
-
-    /// Processes one line and returns whether it ends the head.
-    fn end_line(&mut self, line: &[u8]) -> bool {
-        let is_empty = matches!(line, [] | [b'\r']);
-        if !self.has_first_line {
-            // Empty lines before it do not count.
-            self.has_first_line = !is_empty;
-            self.first_line = line.len();
-            return false;
-        }
-        if let Some(value) = value_of(line, b"content-length") {
-            let number = std::str::from_utf8(value).ok().and_then(|value| value.parse().ok());
-            self.length = number.filter(|_| self.length.is_none());
-            if self.length.is_none() {
-                self.stage = Stage::Unknown;
-            }
-        } else if let Some(value) = value_of(line, b"transfer-encoding") {
-            self.is_chunked = value.eq_ignore_ascii_case(b"chunked");
-            if !self.is_chunked {
-                self.stage = Stage::Unknown;
-            }
-        }
-        if !is_empty {
-            return false;
-        }
-        self.stage = match (&self.stage, self.length, self.is_chunked) {
-            (Stage::Unknown, ..) | (_, Some(_), true) => Stage::Unknown,
-            (_, None | Some(0), false) => Stage::Whole,
-            (_, Some(length), false) => Stage::Sized(length),
-            (_, None, true) => Stage::Chunked(ChunkedDecoder::default()),
-        };
-        true
+        Ok(bytes.len())
     }
 
     fn take_body(&mut self, bytes: &[u8]) -> usize {
         let (taken, is_whole) = match &mut self.stage {
             Stage::Head | Stage::Whole => return 0,
-            Stage::Unknown => return bytes.len(),
+            Stage::Invalid => return bytes.len(),
             Stage::Sized(left) => {
                 let taken = usize::try_from(*left).unwrap_or(usize::MAX).min(bytes.len());
                 *left -= taken as u64;
@@ -137,7 +101,7 @@ impl Request {
             Stage::Chunked(decoder) => match decoder.decode(bytes, |_| {}) {
                 Ok(taken) => (taken, decoder.is_done()),
                 Err(_) => {
-                    self.stage = Stage::Unknown;
+                    self.stage = Stage::Invalid;
                     return bytes.len();
                 }
             },
@@ -149,13 +113,29 @@ impl Request {
     }
 }
 
-/// The value of the header `name`, if `line` is that.
-fn value_of<'a>(line: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
-    let (found, rest) = line.split_at_checked(name.len())?;
-    if !found.eq_ignore_ascii_case(name) {
-        return None;
+/// The size of the head at the start of `bytes`, and the stage after it. `None` if it is incomplete.
+fn parse_head(bytes: &[u8]) -> Option<(usize, Stage)> {
+    let mut headers = [const { MaybeUninit::uninit() }; MAX_HEADERS];
+    let mut request = httparse::Request::new(&mut []);
+    match request.parse_with_uninit_headers(bytes, &mut headers) {
+        Ok(Status::Complete(size)) => Some((size, body_stage(request.headers))),
+        Ok(Status::Partial) => None,
+        Err(_) => Some((bytes.len(), Stage::Invalid)),
     }
-    Some(rest.strip_prefix(b":")?.trim_ascii())
+}
+
+fn body_stage(headers: &[Header<'_>]) -> Stage {
+    let is = |header: &Header<'_>, name: &str| header.name.eq_ignore_ascii_case(name);
+    let mut framing = headers.iter().filter(|header| is(header, "content-length") || is(header, "transfer-encoding"));
+    match (framing.next(), framing.next()) {
+        (None, _) => Stage::Whole,
+        (Some(header), None) if is(header, "content-length") => {
+            let length = std::str::from_utf8(header.value).ok().and_then(|value| value.parse().ok());
+            length.map_or(Stage::Invalid, Stage::Sized)
+        }
+        (Some(header), None) if header.value.eq_ignore_ascii_case(b"chunked") => Stage::Chunked(Default::default()),
+        _ => Stage::Invalid,
+    }
 }
 
 #[cfg(test)]
@@ -195,11 +175,12 @@ mod tests {
                 assert_eq!(taken, Ok(request.len()), "{step} of {request:?}");
             }
         }
-        for unfinished in ["GET / HTTP/1.1\r\nHost: a\r\nx\r\n", "\r\n\r\n\n", "GET / HTTP/1.1\r\n\r"] {
+        for unfinished in ["GET / HTTP/1.1\r\nHost: a\r\nx: y\r\n", "\r\n\r\n\n", "GET / HTTP/1.1\r\n\r"] {
             let (found, taken) = first(unfinished.as_bytes(), 3);
             assert!(found.is_in_head() && taken == Ok(unfinished.len()), "{unfinished:?}");
         }
         for contradiction in [
+            "GET / HTTP/1.1\r\nno colon\r\n",
             "POST / HTTP/1.1\r\nContent-Length: 1\r\nContent-Length: 1\r\n\r\n",
             "POST / HTTP/1.1\r\nContent-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n",
             "POST / HTTP/1.1\r\nContent-Length: -1\r\n\r\n",
