@@ -28,6 +28,9 @@ pub(crate) struct FullStatus {
     /// `None` from a node whose binary does not report them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timers: Option<whisp_cluster::timing::TimerReport>,
+    /// `None` without a TLS listener.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tls: Option<super::tls::TlsStatus>,
 }
 
 /// A snapshot of a node's state.

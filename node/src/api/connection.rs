@@ -18,15 +18,13 @@ use actix_web::{
     body::{BodySize, BoxBody, MessageBody},
     web::Bytes,
 };
-use memchr::memmem;
 use protocol::ErrorCode;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
-    net::TcpStream,
-    time::{Sleep, sleep},
+    time::{Instant, Sleep, sleep, sleep_until},
 };
 
-use super::{body::Body, error::ApiError, framing::Request, metrics::OpenConnection};
+use super::{body::Body, error::ApiError, framing::Request, metrics::OpenConnection, tls::Stream};
 
 /// Time for a rejected client to close, so that a TCP reset does not discard the response.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -123,7 +121,7 @@ impl Drop for Answer {
 
 /// A client connection with timeouts and size limits.
 pub struct Guarded {
-    stream: TcpStream,
+    stream: Stream,
     _counted: OpenConnection,
     timeouts: Timeouts,
     requests: Rc<Requests>,
@@ -141,7 +139,7 @@ pub struct Guarded {
 }
 
 impl Guarded {
-    pub fn new(stream: TcpStream, timeouts: Timeouts, counted: OpenConnection) -> Self {
+    pub fn new(stream: Stream, timeouts: Timeouts, counted: OpenConnection) -> Self {
         Self {
             stream,
             _counted: counted,
@@ -154,6 +152,15 @@ impl Guarded {
             stalled: None,
             linger: None,
         }
+    }
+
+    /// Makes the first head due at `deadline`, for a connection whose handshake has used part of the timeout.
+    pub fn with_first_deadline(self, deadline: Instant) -> Self {
+        Self { late: Some(Box::pin(sleep_until(deadline))), ..self }
+    }
+
+    pub fn is_encrypted(&self) -> bool {
+        matches!(self.stream, Stream::Tls(_))
     }
 
     pub fn requests(&self) -> Rc<Requests> {
@@ -196,8 +203,9 @@ impl Guarded {
         Poll::Pending
     }
 
-    fn write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        match Pin::new(&mut self.stream).poll_write(cx, bytes) {
+    /// Applies the write timeout to the `outcome` of polling the stream. TLS buffers output, so a flush can stall too.
+    fn time_write<T>(&mut self, cx: &mut Context<'_>, outcome: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+        match outcome {
             Poll::Pending => {
                 let stalled = self.stalled.get_or_insert_with(|| Box::pin(sleep(self.timeouts.answer)));
                 ready!(stalled.as_mut().poll(cx));
@@ -210,12 +218,9 @@ impl Guarded {
         }
     }
 
-    fn reject(&mut self, code: ErrorCode) {
-        self.linger.get_or_insert_with(|| LingeringClose {
-            answer: ApiError::default_of(code).alone(),
-            sent: 0,
-            end: None,
-        });
+    /// Responds with `error` and closes the connection.
+    pub fn reject(&mut self, error: &ApiError) {
+        self.linger.get_or_insert_with(|| LingeringClose { answer: error.alone(), sent: 0, end: None });
     }
 
     /// Drives the lingering close. Ready if it has finished or none was started.
@@ -262,7 +267,7 @@ impl AsyncRead for Guarded {
             other => return other,
         };
         buffer.set_filled(before);
-        this.reject(refused);
+        this.reject(&ApiError::default_of(refused));
         Poll::Ready(Ok(()))
     }
 }
@@ -270,49 +275,37 @@ impl AsyncRead for Guarded {
 impl AsyncWrite for Guarded {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        if this.requests.answering.get() {
-            return this.write(cx, bytes);
+        if let Some(code) = rejection(bytes).filter(|_| !this.requests.answering.get()) {
+            this.reject(&ApiError::default_of(code));
+            ready!(this.poll_linger(cx));
+            return Poll::Ready(Ok(bytes.len()));
         }
-        match find_empty_rejection(bytes) {
-            None => this.write(cx, bytes),
-            Some((0, code)) => {
-                this.reject(code);
-                ready!(this.poll_linger(cx));
-                Poll::Ready(Ok(bytes.len()))
-            }
-            // Write the preceding bytes first.
-            Some((at, _)) => this.write(cx, &bytes[..at]),
-        }
+        let written = Pin::new(&mut this.stream).poll_write(cx, bytes);
+        this.time_write(cx, written)
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.requests.flushed();
-        Pin::new(&mut self.get_mut().stream).poll_flush(cx)
+        let this = self.get_mut();
+        this.requests.flushed();
+        let flushed = Pin::new(&mut this.stream).poll_flush(cx);
+        this.time_write(cx, flushed)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         ready!(this.poll_linger(cx));
-        Pin::new(&mut this.stream).poll_shutdown(cx)
+        let closed = Pin::new(&mut this.stream).poll_shutdown(cx);
+        this.time_write(cx, closed)
     }
 }
 
-/// Finds the start of an error response without a body in `bytes`. Outside a handler's response, only actix-http
-/// generates those, and always as the last response.
-fn find_empty_rejection(bytes: &[u8]) -> Option<(usize, ErrorCode)> {
-    const START: &[u8] = b"HTTP/1.";
-    const STATUS: std::ops::Range<usize> = START.len() + 2..START.len() + 5;
-    if !bytes.ends_with(b"\r\n\r\n") {
-        return None;
-    }
-    let at = memmem::rfind(bytes, START)?;
-    let head = &bytes[at..];
-    memmem::find(head, b"content-length: 0\r\n")?;
-    match head.get(STATUS)? {
-        b"400" => Some((at, ErrorCode::BadRequest)),
-        b"408" => Some((at, ErrorCode::RequestTimeout)),
-        b"431" => Some((at, ErrorCode::HeadTooLarge)),
-        b"500" => Some((at, ErrorCode::Internal)),
+/// The error that `output` begins with. Outside a handler's response, actix-http writes only `100 Continue` and its
+/// own empty rejections.
+fn rejection(output: &[u8]) -> Option<ErrorCode> {
+    match output.strip_prefix(b"HTTP/1.")?.get(2..5)? {
+        b"400" => Some(ErrorCode::BadRequest),
+        b"431" => Some(ErrorCode::HeadTooLarge),
+        b"500" => Some(ErrorCode::Internal),
         _ => None,
     }
 }
@@ -326,7 +319,7 @@ struct LingeringClose {
 
 impl LingeringClose {
     /// Ready when the connection can be dropped. Errors are ignored, as they cannot be reported to the client.
-    fn poll(&mut self, stream: &mut TcpStream, cx: &mut Context<'_>) -> Poll<()> {
+    fn poll(&mut self, stream: &mut Stream, cx: &mut Context<'_>) -> Poll<()> {
         let end = self.end.get_or_insert_with(|| Box::pin(sleep(LINGER_TIMEOUT)));
         if end.as_mut().poll(cx).is_ready() {
             return Poll::Ready(());
@@ -345,31 +338,6 @@ impl LingeringClose {
                 Ok(()) if !scrap.filled().is_empty() => {}
                 _ => return Poll::Ready(()),
             }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_frameworks_own_refusals_are_known() {
-        let own = b"HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\ndate: today\r\n\r\n";
-        assert_eq!(find_empty_rejection(own), Some((0, ErrorCode::BadRequest)));
-        let older = b"HTTP/1.0 431 X\r\ncontent-length: 0\r\n\r\n";
-        assert_eq!(find_empty_rejection(older), Some((0, ErrorCode::HeadTooLarge)));
-        let ours = b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}";
-        assert_eq!(find_empty_rejection(ours), None);
-        assert_eq!(find_empty_rejection(&[&ours[..], own].concat()), Some((ours.len(), ErrorCode::BadRequest)));
-        for other in [
-            &b"HTTP/1.1 100 Continue\r\n\r\n"[..],
-            b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n",
-            b"HTTP/1.1 400 Bad Request\r\ncontent-length: 4\r\n\r\n\r\n\r\n",
-            b"0\r\n\r\n",
-            b"",
-        ] {
-            assert_eq!(find_empty_rejection(other), None, "{}", String::from_utf8_lossy(other));
         }
     }
 }

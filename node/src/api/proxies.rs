@@ -2,7 +2,10 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use actix_web::{HttpRequest, http::header::X_FORWARDED_FOR};
+use actix_web::{
+    HttpRequest,
+    http::header::{X_FORWARDED_FOR, X_FORWARDED_PROTO},
+};
 
 use crate::config::IpNetwork;
 
@@ -23,6 +26,18 @@ pub fn client_address(request: &HttpRequest) -> IpAddr {
 /// The address at the other end of the connection.
 pub fn peer_address(request: &HttpRequest) -> IpAddr {
     request.peer_addr().map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip().to_canonical())
+}
+
+/// Whether the peer is listed in `http.trusted_proxies`.
+pub(super) fn is_from_trusted_proxy(request: &HttpRequest) -> bool {
+    request.app_data::<TrustedProxies>().is_some_and(|proxies| proxies.trusts(peer_address(request)))
+}
+
+/// Whether the client used HTTPS, if a trusted proxy reports the scheme. Only the last entry is the proxy's own.
+pub(super) fn forwarded_https(request: &HttpRequest) -> Option<bool> {
+    let line = request.headers().get_all(X_FORWARDED_PROTO).next_back()?;
+    let scheme = line.as_bytes().rsplit(|byte| *byte == b',').next()?;
+    is_from_trusted_proxy(request).then(|| scheme.trim_ascii().eq_ignore_ascii_case(b"https"))
 }
 
 impl TrustedProxies {

@@ -2,9 +2,9 @@
 
 use std::{net::TcpListener, time::Duration};
 
-use actix_http::{Extensions, HttpService};
+use actix_http::{Extensions, HttpService, error::DispatchError};
 use actix_server::ServerBuilder;
-use actix_service::{ServiceFactoryExt, fn_service, map_config};
+use actix_service::{Service, ServiceFactoryExt, fn_service, map_config};
 use actix_web::{
     App,
     dev::{AppConfig, Server},
@@ -14,11 +14,12 @@ use protocol::ByteSize;
 use tokio::{net::TcpStream, sync::watch};
 
 use super::{
-    AppState, answer,
+    AppState, Services, answer,
     body::BodyBudget,
     connection::{Guarded, Timeouts},
     listeners::Listeners,
     proxies::TrustedProxies,
+    tls::{Acceptor, Encrypted, Stream, TlsListener, set_forwarded_proto},
 };
 use crate::config::{Http, Proxy};
 
@@ -35,38 +36,50 @@ const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// # Errors
 /// If a listener cannot be used.
 pub fn serve(config: &Http, state: AppState, listeners: Vec<TcpListener>) -> std::io::Result<Server> {
-    serve_with(config, &Proxy::default(), state, listeners).map(|(server, _)| server)
+    serve_with(config, &Proxy::default(), state, None, listeners, None).map(|(server, _)| server)
 }
 
-/// Like [`serve`], with proxy settings and a way to close the listeners before the server stops.
-pub fn serve_with(
+/// Like [`serve`], with proxy settings, a TLS listener and a way to close the listeners before the server stops.
+pub(crate) fn serve_with(
     config: &Http,
     proxy: &Proxy,
     state: AppState,
+    services: Option<Services>,
     listeners: Vec<TcpListener>,
+    tls: Option<TlsListener>,
 ) -> std::io::Result<(Server, Listeners)> {
-    let sockets = listeners.iter().map(TcpListener::try_clone).collect::<Result<_, _>>()?;
     let closing = watch::Sender::new(false);
+    let tls = tls.map(|TlsListener { socket, config, handshakes }| {
+        (socket, Some(Acceptor { tls: config.into(), handshakes, closing: closing.subscribe() }))
+    });
+    let listeners: Vec<_> = listeners.into_iter().map(|socket| (socket, None)).chain(tls).collect();
+    let sockets = listeners.iter().map(|(socket, _)| socket.try_clone()).collect::<Result<_, _>>()?;
     let metrics = state.metrics.clone();
     let (state, bodies) = (Data::new(state), Data::new(BodyBudget::new(LARGE_BODIES, config.body_timeout)));
     let timeouts = Timeouts { head: config.head_timeout, answer: config.body_timeout };
-    let keep_alive = config.keep_alive;
+    let (keep_alive, services) = (config.keep_alive, services.map(Data::new));
     let mut server = ServerBuilder::new()
         .workers(config.workers)
         .max_concurrent_connections(connections_per_worker(config, descriptors()))
         .disable_signals()
         .shutdown_timeout(SHUTDOWN_SECONDS);
     let stopping = server.graceful_shutdown_signal();
-    for listener in listeners {
+    for (listener, acceptor) in listeners {
         let (state, bodies, stopping) = (state.clone(), bodies.clone(), stopping.clone());
         let (metrics, closing, trusted) = (metrics.clone(), closing.clone(), proxy.trusted_proxies.clone());
+        let services = services.clone();
         // Equivalent to `actix_web::HttpServer`, with each connection wrapped in `Guarded`.
         server = server.listen("api", listener, move || {
             let app = App::new()
                 .app_data(state.clone())
                 .app_data(bodies.clone())
                 .app_data(TrustedProxies(trusted.clone()))
-                .default_service(web::to(answer));
+                .configure(|app| services.iter().for_each(|services| _ = app.app_data(services.clone())))
+                .default_service(web::to(answer))
+                .wrap_fn(|mut request, routes| {
+                    set_forwarded_proto(&mut request);
+                    routes.call(request)
+                });
             // Relay the server's own signal, so that each connection polls only one.
             let (stopping, relay) = (stopping.clone(), closing.clone());
             actix_web::rt::spawn(async move {
@@ -86,14 +99,23 @@ pub fn serve_with(
                 .client_disconnect_timeout(DISCONNECT_TIMEOUT)
                 .on_connect_ext(|connection: &Guarded, of_connection: &mut Extensions| {
                     of_connection.insert(connection.requests());
+                    if connection.is_encrypted() {
+                        of_connection.insert(Encrypted);
+                    }
                 })
                 .h1(map_config(app, |()| AppConfig::default()));
-            let metrics = metrics.clone();
+            let (metrics, acceptor) = (metrics.clone(), acceptor.clone());
+            // actix-server counts a connection against its limit from here on, which includes the handshake.
             fn_service(move |stream: TcpStream| {
-                let connection = metrics.connected();
+                let (counted, acceptor) = (metrics.connected(), acceptor.clone());
                 async move {
                     let peer = stream.peer_addr().ok();
-                    Ok((Guarded::new(stream, timeouts, connection), peer))
+                    let connection = match acceptor {
+                        // Boxed to keep the TLS state out of every plain connection's future.
+                        Some(acceptor) => Box::pin(acceptor.accept(stream, timeouts, counted)).await?,
+                        None => Guarded::new(Stream::Plain(stream), timeouts, counted),
+                    };
+                    Ok::<_, DispatchError>((connection, peer))
                 }
             })
             .and_then(http)

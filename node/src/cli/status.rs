@@ -3,15 +3,34 @@
 use std::fmt::Write;
 
 use whisp_cluster::timing::{TimerReport, TimersMs};
+use whisp_tls::Source;
 
 use super::{CliError, Target, client, print};
-use crate::admin::{FullStatus, Status, upgrade::progress::Progress};
+use crate::admin::{FullStatus, Status, tls::TlsStatus, upgrade::progress::Progress};
 
 pub fn run(target: &Target) -> Result<(), CliError> {
-    let full: FullStatus = client::get(&target.data_dir, "/status")?;
+    let full: FullStatus = client::get(target, "/status")?;
     let upgrade = full.upgrade.as_ref().map(render_upgrade).unwrap_or_default();
     let timers = full.timers.as_ref().map(render_timers).unwrap_or_default();
-    print(target, &(render(&full.status) + &timers + &upgrade), &full)
+    let tls = full.tls.as_ref().map(render_tls).unwrap_or_default();
+    print(target, &(render(&full.status) + &tls + &timers + &upgrade), &full)
+}
+
+fn render_tls(tls: &TlsStatus) -> String {
+    let mut lines = Lines(String::new());
+    lines.add("TLS", format!("https://{}/api/v1", tls.addr));
+    for certificate in &tls.status.certificates {
+        let source = match certificate.source {
+            Source::File => "a file",
+            Source::Acme => "ACME",
+            Source::ClusterCa => "the cluster's CA",
+        };
+        lines.add("", format!("from {source} until {}: {}", certificate.expires, certificate.names.join(" ")));
+    }
+    for problem in &tls.status.problems {
+        lines.add("WARNING", problem.clone());
+    }
+    lines.0
 }
 
 fn render_timers(report: &TimerReport) -> String {

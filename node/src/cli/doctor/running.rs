@@ -13,7 +13,7 @@ use whisp_cluster::{raft::GroupTimers, timing::TimersMs};
 use super::report::Report;
 use crate::{
     admin::{self, FullStatus},
-    cli::client,
+    cli::{Target, client},
     config::{BackendChoice, Config},
 };
 
@@ -33,7 +33,7 @@ pub(super) fn find(data_dir: &Path) -> NodeState {
         Err(error) => error.kind() == ErrorKind::PermissionDenied && data_dir.is_dir(),
     };
     if has_socket {
-        client::get_within(data_dir, "/status", STATUS_TIMEOUT)
+        client::get_within(&Target::local(data_dir.to_owned(), false), "/status", STATUS_TIMEOUT)
             .map_or_else(|error| NodeState::Unknown(error.to_string()), NodeState::Running)
     } else if is_locked(data_dir) {
         let dir = data_dir.display();
@@ -75,6 +75,9 @@ pub(super) fn check(node: &NodeState, config: &Config, report: &mut Report) {
     report.ok(CHECK, format!("{} runs as process {}, whisp {}", status.node_name, status.pid, status.version));
     for warning in status.backend.warnings.iter().chain(full.timers.iter().flat_map(|timers| &timers.warnings)) {
         report.relay(CHECK, warning.clone());
+    }
+    for problem in full.tls.iter().flat_map(|tls| &tls.status.problems) {
+        report.relay(CHECK, problem.clone());
     }
     if status.disk.is_short {
         let problem = "its disk is almost full, so it refuses writes and non-blocking invocations";

@@ -1,0 +1,106 @@
+//! Certificates from ACME, against Pebble.
+
+use std::time::Duration;
+
+use cluster_tests::{
+    https::{self, LISTENER},
+    node::{TestNode, free_address},
+    servers::pebble::Pebble,
+    wait,
+};
+
+use super::{TIMEOUT, problems, start, wait_for_problem};
+
+const LONG: Duration = Duration::from_secs(90 * 86_400);
+
+fn wait_for_certificate(node: &TestNode, domain: &str, root: &str) -> Vec<u8> {
+    let address = https::address(node);
+    wait::eventually(TIMEOUT, domain, || {
+        https::certificate(address, domain, root).map_err(|error| format!("{error}; {}", problems(node)))
+    })
+}
+
+#[test]
+fn failures_are_explained_and_configured_and_granted_domains_get_certificates() {
+    let Some(mut pebble) = Pebble::new() else { return };
+    let node = start(&format!("{LISTENER}{}", pebble.config(&["fn.test"])));
+    let (address, cluster_ca) = (https::address(&node), https::cluster_ca(&node));
+    wait_for_problem(&node, "Connection refused");
+    https::connect(address, "fn.test", &cluster_ca).expect("the cluster's CA stands in");
+
+    // The challenge goes to a port where nothing listens.
+    pebble.start(free_address().port(), LONG);
+    node.command(&["tls", "renew", "fn.test"]);
+    wait_for_problem(&node, "urn:ietf:params:acme:error:connection");
+    assert!(node.log().contains("the ACME order for fn.test failed"));
+
+    // After its restart, Pebble no longer knows the cluster's account.
+    pebble.stop();
+    pebble.start(node.address().port(), LONG);
+    node.command(&["tls", "renew", "FN.test"]);
+    let root = pebble.root();
+    let first = wait_for_certificate(&node, "fn.test", &root);
+    assert_eq!(problems(&node), "");
+
+    node.command(&["domain", "grant", "shop.test", "tester"]);
+    wait_for_certificate(&node, "shop.test", &root);
+    assert!(node.api().get("//metrics").text.contains(r#"expiry_seconds{source="acme",name="shop.test"}"#));
+    node.command(&["domain", "revoke", "shop.test"]);
+    wait::until(TIMEOUT, "the revoked domain's certificate to go", || {
+        https::connect(address, "shop.test", &root).is_err()
+    });
+    let refused = node.try_command(&["tls", "renew", "shop.test"]);
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("ACME does not manage"), "{refused:?}");
+    node.api().get("//.well-known/acme-challenge/unknown").expect(404);
+    assert_eq!(pebble.issued(), 2);
+
+    // A failed renewal keeps the certificate.
+    pebble.stop();
+    node.command(&["tls", "renew", "fn.test"]);
+    wait_for_problem(&node, "Connection refused");
+    assert_eq!(https::certificate(address, "fn.test", &root).unwrap(), first);
+}
+
+mod slow {
+    use cluster_tests::cluster::{Cluster, RELAXED, with_config};
+
+    use super::*;
+    use crate::tls::whisp;
+
+    #[test]
+    fn a_cluster_orders_once_and_any_node_answers_the_challenge() {
+        let Some(mut pebble) = Pebble::new() else { return };
+        let config = format!("{RELAXED}{LISTENER}{}", pebble.config(&[]));
+        let mut cluster = Cluster::start_like(whisp(), 3, with_config(&config));
+        // The node that gets the challenges has no TLS settings, so it cannot be the one that orders.
+        cluster.nodes[2].stop();
+        cluster.nodes[2].configure(RELAXED);
+        cluster.nodes[2].start_again();
+        cluster.settle();
+        pebble.start(cluster.nodes[2].address().port(), LONG);
+        let (root, domains) = (pebble.root(), ["a.test", "b.test", "c.test"]);
+        for domain in domains {
+            cluster.nodes[2].command(&["domain", "grant", domain, "tester"]);
+        }
+        let served = |node: &TestNode| domains.map(|domain| wait_for_certificate(node, domain, &root));
+        let certificates = served(&cluster.nodes[0]);
+        assert_eq!(served(&cluster.nodes[1]), certificates);
+
+        cluster.nodes[0].kill();
+        cluster.nodes[0].start_again();
+        cluster.join();
+        assert_eq!([served(&cluster.nodes[0]), served(&cluster.nodes[3])], [certificates.clone(), certificates]);
+        assert_eq!(pebble.issued(), domains.len());
+    }
+
+    #[test]
+    fn a_certificate_is_renewed_without_a_command() {
+        let Some(mut pebble) = Pebble::new() else { return };
+        let node = start(&format!("{LISTENER}{}", pebble.config(&[])));
+        pebble.start(node.address().port(), Duration::from_secs(15));
+        node.command(&["domain", "grant", "short.test", "tester"]);
+        let root = pebble.root();
+        let first = wait_for_certificate(&node, "short.test", &root);
+        wait::until(TIMEOUT, "the renewal", || wait_for_certificate(&node, "short.test", &root) != first);
+    }
+}

@@ -1,0 +1,195 @@
+//! The TLS listener: handshakes, the stream that they produce, and ACME's HTTP-01 route.
+
+use std::{
+    io,
+    net::TcpListener,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use actix_web::{
+    HttpRequest, HttpResponse,
+    dev::ServiceRequest,
+    http::{
+        Method,
+        header::{HeaderValue, X_FORWARDED_PROTO},
+    },
+};
+use prometheus_client::{
+    metrics::{counter::Counter, family::Family},
+    registry::Registry,
+};
+use protocol::ErrorCode;
+use rustls::ServerConfig;
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::TcpStream,
+    sync::watch,
+    time::{Instant, timeout_at},
+};
+use tokio_rustls::{TlsAcceptor, server::TlsStream};
+use whisp_base::metrics::list;
+
+use super::{
+    AppState,
+    connection::{Guarded, Timeouts},
+    error::ApiError,
+    metrics::OpenConnection,
+    proxies::forwarded_https,
+    respond,
+};
+
+const CHALLENGES: &str = "/.well-known/acme-challenge/";
+
+/// Connection data that marks a connection to the TLS listener.
+pub(super) struct Encrypted;
+
+/// Whether the client used HTTPS. Behind a trusted proxy, its `X-Forwarded-Proto` decides.
+pub(super) fn is_secure(request: &HttpRequest) -> bool {
+    forwarded_https(request).unwrap_or_else(|| is_encrypted(request))
+}
+
+/// Whether the request reached this node over TLS.
+pub(super) fn is_encrypted(request: &HttpRequest) -> bool {
+    request.conn_data::<Encrypted>().is_some()
+}
+
+/// Tells web actions that their client used HTTPS, in the header that a proxy terminating TLS would set.
+pub(super) fn set_forwarded_proto(request: &mut ServiceRequest) {
+    if is_encrypted(request.request()) && is_secure(request.request()) {
+        request.headers_mut().insert(X_FORWARDED_PROTO, HeaderValue::from_static("https"));
+    }
+}
+
+/// The token, if `request` asks for an HTTP-01 challenge.
+pub(super) fn challenge_token(request: &HttpRequest) -> Option<&str> {
+    request.uri().path().strip_prefix(CHALLENGES).filter(|_| request.method() == Method::GET)
+}
+
+/// 200 the challenge's response · 404 no such challenge is pending.
+pub(super) async fn answer_challenge(token: &str, state: &AppState) -> Result<HttpResponse, ApiError> {
+    let response = whisp_tls::challenge_response(&state.groups, token).await.map_err(|error| {
+        tracing::error!(%error, "failed to read an ACME challenge");
+        ApiError::default_of(ErrorCode::Internal)
+    })?;
+    Ok(respond::with_type("application/octet-stream", response.ok_or_else(ApiError::no_route)?))
+}
+
+/// A listening socket for HTTPS.
+pub(crate) struct TlsListener {
+    pub socket: TcpListener,
+    pub config: Arc<ServerConfig>,
+    pub handshakes: Handshakes,
+}
+
+/// Counts handshakes by outcome.
+#[derive(Clone)]
+pub(crate) struct Handshakes {
+    completed: Counter,
+    failed: Counter,
+    timed_out: Counter,
+}
+
+impl Handshakes {
+    pub fn register(registry: &mut Registry) -> Self {
+        let family = Family::<[(&str, &str); 1], Counter>::default();
+        let [completed, failed, timed_out] =
+            ["completed", "failed", "timed_out"].map(|outcome| family.get_or_create_owned(&[("outcome", outcome)]));
+        list::TLS_HANDSHAKES.register(registry, family);
+        Self { completed, failed, timed_out }
+    }
+}
+
+/// Performs the handshakes of one listener.
+#[derive(Clone)]
+pub(super) struct Acceptor {
+    pub tls: TlsAcceptor,
+    pub handshakes: Handshakes,
+    /// Set when the listener closes.
+    pub closing: watch::Receiver<bool>,
+}
+
+impl Acceptor {
+    /// The handshake and the first request's head share one head timeout.
+    pub async fn accept(
+        mut self,
+        stream: TcpStream,
+        timeouts: Timeouts,
+        counted: OpenConnection,
+    ) -> io::Result<Guarded> {
+        let deadline = Instant::now() + timeouts.head;
+        let outcome = tokio::select! {
+            biased;
+            outcome = timeout_at(deadline, handshake(&self.tls, stream)) => outcome,
+            // The client has sent no request yet, so it can safely try another node.
+            _ = self.closing.wait_for(|closing| *closing) => return Err(io::ErrorKind::ConnectionAborted.into()),
+        };
+        let (counter, stream) = match outcome {
+            Ok(Ok(stream @ Stream::Tls(_))) => (&self.handshakes.completed, Ok(stream)),
+            Ok(failed) => (&self.handshakes.failed, failed),
+            Err(elapsed) => (&self.handshakes.timed_out, Err(elapsed.into())),
+        };
+        counter.inc();
+        let stream = stream.inspect_err(|error| tracing::debug!(%error, "TLS handshake failed"))?;
+        let mut connection = Guarded::new(stream, timeouts, counted).with_first_deadline(deadline);
+        if !connection.is_encrypted() {
+            connection.reject(&ApiError::bad_request("This port expects HTTPS, but the request was plain HTTP."));
+        }
+        Ok(connection)
+    }
+}
+
+/// Returns a plain stream if the client begins with an HTTP method, so that it can be told about its mistake.
+async fn handshake(acceptor: &TlsAcceptor, stream: TcpStream) -> io::Result<Stream> {
+    // With Nagle's algorithm, the first response would wait for the acknowledgement of the session tickets.
+    stream.set_nodelay(true)?;
+    let mut first = [0];
+    stream.peek(&mut first).await?;
+    if first[0].is_ascii_uppercase() {
+        return Ok(Stream::Plain(stream));
+    }
+    Ok(Stream::Tls(Box::new(acceptor.accept(stream).await?)))
+}
+
+/// A client's socket, after its handshake if it has one.
+pub(super) enum Stream {
+    Plain(TcpStream),
+    Tls(Box<TlsStream<TcpStream>>),
+}
+
+impl AsyncRead for Stream {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Plain(stream) => Pin::new(stream).poll_read(cx, buffer),
+            Self::Tls(stream) => match Pin::new(stream).poll_read(cx, buffer) {
+                // Many clients close without `close_notify`. HTTP's framing detects a truncated request.
+                Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
+                other => other,
+            },
+        }
+    }
+}
+
+impl AsyncWrite for Stream {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        match self.get_mut() {
+            Self::Plain(stream) => Pin::new(stream).poll_write(cx, bytes),
+            Self::Tls(stream) => Pin::new(stream).poll_write(cx, bytes),
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Plain(stream) => Pin::new(stream).poll_flush(cx),
+            Self::Tls(stream) => Pin::new(stream).poll_flush(cx),
+        }
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Plain(stream) => Pin::new(stream).poll_shutdown(cx),
+            Self::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
+        }
+    }
+}

@@ -1,0 +1,39 @@
+//! Where a node's certificates come from.
+
+use std::{net::IpAddr, path::PathBuf};
+
+use rustls::pki_types::DnsName;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct TlsConfig {
+    /// The operator's certificates. The first serves clients whose host name no certificate covers.
+    pub files: Vec<CertificateFiles>,
+    pub acme: Option<AcmeConfig>,
+    /// The host names and addresses in this node's certificate from the cluster's CA.
+    pub names: Vec<String>,
+}
+
+/// PEM files, which may be the same file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CertificateFiles {
+    /// The server's certificate, then its intermediates.
+    pub chain: PathBuf,
+    pub key: PathBuf,
+}
+
+/// An ACME CA whose terms of service the operator has accepted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AcmeConfig {
+    pub directory: String,
+    /// Ordered in addition to the gateway's custom domains.
+    pub domains: Vec<String>,
+    pub email: Option<String>,
+    /// The root certificate of the directory's HTTPS server. Default: the system's.
+    pub ca_file: Option<PathBuf>,
+}
+
+/// Normalizes an ASCII host name. `None` for anything else, including addresses and wildcards.
+pub fn host_name(text: &str) -> Option<String> {
+    let name = text.trim().trim_end_matches('.').to_ascii_lowercase();
+    (DnsName::try_from(name.as_str()).is_ok() && name.parse::<IpAddr>().is_err()).then_some(name)
+}

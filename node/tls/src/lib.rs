@@ -1,0 +1,105 @@
+//! Server certificates for the TLS listener.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | `config` | the settings |
+//! | `certificate` | a checked chain with its key, names and validity |
+//! | `served` | the certificates in use, selection by SNI, status and metrics |
+//! | `files` | the operator's certificates, reloaded when their files change |
+//! | `authority` | the cluster's own CA |
+//! | `acme` | orders and renews certificates, once per cluster |
+//! | `managed` | keeps ACME's certificates and those of the cluster's CA in use |
+//! | `cluster` | the replicated state that the last three share |
+
+mod acme;
+mod authority;
+mod certificate;
+mod cluster;
+mod config;
+mod error;
+mod files;
+mod managed;
+mod served;
+
+use std::sync::Arc;
+
+use prometheus_client::registry::Registry;
+use rustls::{ServerConfig, crypto::ring::Ticketer};
+use tokio::runtime::Handle;
+use whisp_cluster::{data_key::DataKey, raft::Groups};
+
+pub use self::{
+    acme::challenge_response,
+    authority::authority_certificate,
+    certificate::Source,
+    config::{AcmeConfig, CertificateFiles, TlsConfig, host_name},
+    error::TlsError,
+    served::{CertificateStatus, Status},
+};
+use self::{cluster::Cluster, files::Files, managed::Managed, served::Served};
+
+/// A node's certificates. Cheap to clone.
+#[derive(Clone)]
+pub struct Certificates {
+    cluster: Cluster,
+    server_config: Arc<ServerConfig>,
+}
+
+impl Certificates {
+    /// Loads or issues the first certificates. Tasks on `runtime` keep them current until `groups` stops.
+    ///
+    /// # Errors
+    /// One of the operator's certificates is unusable. Other failures are retried and appear in [`Self::status`].
+    pub async fn start(config: TlsConfig, groups: Groups, key: DataKey, runtime: &Handle) -> Result<Self, TlsError> {
+        // instant-acme uses the process's default provider.
+        whisp_egress::install_crypto_provider();
+        let served = Arc::new(Served::default());
+        let files = Files::load(&config.files, Arc::clone(&served))?;
+        let builder = ServerConfig::builder_with_provider(certificate::provider().into());
+        let mut server_config =
+            builder.with_safe_default_protocol_versions()?.with_no_client_auth().with_cert_resolver(served.clone());
+        server_config.alpn_protocols = vec![b"http/1.1".to_vec(), b"http/1.0".to_vec()];
+        // Tickets let clients resume sessions without state on the server.
+        server_config.ticketer = Ticketer::new()?;
+
+        let cluster = Cluster::new(config, groups, key, served);
+        let stopped = cluster.groups.stopped();
+        let mut managed = Managed::new(cluster.clone());
+        let first_delay = managed.refresh().await;
+        runtime.spawn(stopped.clone().run_until_cancelled_owned(managed.run(first_delay)));
+        if !cluster.config.files.is_empty() {
+            runtime.spawn(stopped.clone().run_until_cancelled_owned(files.watch()));
+        }
+        if let Some(acme) = cluster.config.acme.clone() {
+            runtime.spawn(stopped.run_until_cancelled_owned(acme::run(cluster.clone(), acme)));
+        }
+        Ok(Self { cluster, server_config: Arc::new(server_config) })
+    }
+
+    /// The listener's configuration, which always selects from the current certificates.
+    pub fn server_config(&self) -> Arc<ServerConfig> {
+        Arc::clone(&self.server_config)
+    }
+
+    pub fn status(&self) -> Status {
+        self.cluster.served.status(certificate::now())
+    }
+
+    /// A host name whose certificate clients can be expected to trust without setup.
+    pub fn public_name(&self) -> Option<String> {
+        let ordered = self.cluster.config.acme.as_ref().and_then(|acme| acme.domains.first().cloned());
+        self.cluster.served.operator_name().or(ordered)
+    }
+
+    /// Has the ACME certificate of `domain` ordered now, regardless of its expiry and of earlier failures.
+    ///
+    /// # Errors
+    /// ACME is off or does not manage `domain`, an order is in progress, or the cluster is unavailable.
+    pub async fn renew(&self, domain: &str) -> Result<(), TlsError> {
+        Box::pin(acme::request_renewal(&self.cluster, domain)).await
+    }
+
+    pub fn register_metrics(&self, registry: &mut Registry) {
+        registry.register_collector(Box::new(served::Metrics(Arc::clone(&self.cluster.served))));
+    }
+}

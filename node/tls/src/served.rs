@@ -1,0 +1,176 @@
+//! The certificates in use: selection by SNI, and what the operator is told about them.
+
+use std::{
+    collections::{BTreeMap, HashSet},
+    fmt,
+    sync::Arc,
+};
+
+use parking_lot::RwLock;
+use prometheus_client::{
+    collector::Collector,
+    encoding::{DescriptorEncoder, EncodeMetric},
+    metrics::gauge::ConstGauge,
+};
+use rustls::{
+    server::{ClientHello, ResolvesServerCert},
+    sign::CertifiedKey,
+};
+use serde::{Deserialize, Serialize};
+use whisp_base::metrics::list;
+
+use crate::certificate::{Certificate, Source, format_time, now};
+
+/// A certificate is reported as about to expire in the last tenth of its lifetime, but no earlier than this.
+const MAX_EXPIRY_WARNING: i64 = 14 * 86_400;
+
+/// The certificates of a node and their problems.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Status {
+    pub certificates: Vec<CertificateStatus>,
+    pub problems: Vec<String>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct CertificateStatus {
+    pub source: Source,
+    pub names: Vec<String>,
+    /// RFC 3339.
+    pub expires: String,
+}
+
+/// The operator's certificates, in the configured order.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct FileSet {
+    pub certificates: Vec<Certificate>,
+    pub problems: Vec<String>,
+}
+
+/// The certificates that the cluster provides.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ManagedSet {
+    /// From ACME or, until that succeeds, from the cluster's CA.
+    pub by_domain: BTreeMap<String, Certificate>,
+    /// From the cluster's CA, for this node's own names and addresses.
+    pub node: Option<Certificate>,
+    pub problems: Vec<String>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Served {
+    pub files: RwLock<FileSet>,
+    pub managed: RwLock<ManagedSet>,
+}
+
+impl Served {
+    /// The certificate for a client that asked for `host`. Clients that connect to an address name no host.
+    fn select(&self, host: Option<&str>, now: i64) -> Option<Arc<CertifiedKey>> {
+        let (files, managed) = (self.files.read(), self.managed.read());
+        let for_host = host.and_then(|host| {
+            let of_operator = files.certificates.iter().filter(|certificate| certificate.covers(host));
+            let managed_one = managed.by_domain.get(host).or(managed.node.as_ref().filter(|node| node.covers(host)));
+            // An expired certificate tells the client more than one from a CA that it does not know.
+            of_operator.clone().find(|it| it.not_after >= now).or_else(|| of_operator.clone().next()).or(managed_one)
+        });
+        let selected = for_host.or(files.certificates.first()).or(managed.node.as_ref());
+        selected.map(|certificate| Arc::clone(&certificate.key))
+    }
+
+    pub fn is_covered_by_operator(&self, host: &str) -> bool {
+        self.files.read().certificates.iter().any(|certificate| certificate.covers(host))
+    }
+
+    /// The first name in the operator's certificates that is not a wildcard.
+    pub fn operator_name(&self) -> Option<String> {
+        let files = self.files.read();
+        files.certificates.iter().flat_map(|certificate| &certificate.names).find_map(|name| crate::host_name(name))
+    }
+
+    pub fn status(&self, now: i64) -> Status {
+        let mut problems = self.files.read().problems.clone();
+        problems.extend_from_slice(&self.managed.read().problems);
+        let certificates = self.all();
+        problems.extend(certificates.iter().filter_map(|certificate| expiry_problem(certificate, now)));
+        let describe = |it: Certificate| CertificateStatus {
+            source: it.source,
+            expires: format_time(it.not_after),
+            names: it.names,
+        };
+        Status { certificates: certificates.into_iter().map(describe).collect(), problems }
+    }
+
+    fn all(&self) -> Vec<Certificate> {
+        let (files, managed) = (self.files.read(), self.managed.read());
+        files.certificates.iter().chain(managed.by_domain.values()).chain(&managed.node).cloned().collect()
+    }
+}
+
+pub(crate) fn expiry_problem(certificate: &Certificate, now: i64) -> Option<String> {
+    let expires_soon = certificate.not_after - now < (certificate.lifetime() / 10).min(MAX_EXPIRY_WARNING);
+    let fault = certificate.validity_fault(now);
+    let fault = fault.or_else(|| expires_soon.then(|| format!("expires at {}", format_time(certificate.not_after))))?;
+    Some(format!("the certificate of {} {fault}", certificate.names[0]))
+}
+
+impl ResolvesServerCert for Served {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        // rustls has already converted the name to lower case.
+        self.select(hello.server_name().map(|host| host.trim_end_matches('.')), now())
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Metrics(pub Arc<Served>);
+
+impl Collector for Metrics {
+    fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
+        let problems = self.0.status(now()).problems.len();
+        ConstGauge::new(problems as i64).encode(list::TLS_PROBLEMS.encode(&mut encoder)?)?;
+        let mut expiry = list::TLS_EXPIRY.encode(&mut encoder)?;
+        let (certificates, mut seen) = (self.0.all(), HashSet::new());
+        for certificate in &certificates {
+            let labels = [("source", certificate.source.as_str()), ("name", certificate.names[0].as_str())];
+            // Duplicate series would fail the whole scrape.
+            if seen.insert(labels) {
+                ConstGauge::new(certificate.not_after).encode(expiry.encode_family(&labels)?)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::certificate::tests::certificate;
+
+    #[test]
+    fn the_host_name_selects_the_certificate() {
+        let served = Served::default();
+        assert!(served.select(Some("a.test"), 2000).is_none());
+        let [first, wildcard, newer] = [(&["a.test"], 9000), (&["*.b.test"], 3000), (&["x.b.test"], 9000)]
+            .map(|(names, not_after)| certificate(Source::File, names, not_after));
+        let ordered = certificate(Source::Acme, &["c.test"], 9000);
+        let node = certificate(Source::ClusterCa, &["n1", "a.test", "c.test"], 9000);
+        let is = |host, now, expected: &Certificate| Arc::ptr_eq(&served.select(host, now).unwrap(), &expected.key);
+
+        let by_domain = [("c.test".to_owned(), ordered.clone())].into();
+        *served.managed.write() = ManagedSet { by_domain, node: Some(node.clone()), problems: Vec::new() };
+        assert!(is(None, 2000, &node) && is(Some("other.test"), 2000, &node) && is(Some("c.test"), 2000, &ordered));
+
+        served.files.write().certificates = vec![first.clone(), wildcard.clone(), newer.clone()];
+        assert!(is(None, 2000, &first) && is(Some("other.test"), 2000, &first) && is(Some("a.test"), 2000, &first));
+        assert!(is(Some("n1"), 2000, &node) && is(Some("c.test"), 2000, &ordered));
+        assert!(is(Some("x.b.test"), 2000, &wildcard) && is(Some("x.b.test"), 4000, &newer));
+        assert!(is(Some("y.b.test"), 4000, &wildcard));
+    }
+
+    #[test]
+    fn expiry_is_announced() {
+        let served = Served::default();
+        served.files.write().certificates = vec![certificate(Source::File, &["a.test"], 2000)];
+        assert_eq!(served.status(1900).problems, [""; 0]);
+        assert_eq!(served.status(1901).problems, ["the certificate of a.test expires at 1970-01-01T00:33:20Z"]);
+        assert_eq!(served.status(2001).problems, ["the certificate of a.test expired at 1970-01-01T00:33:20Z"]);
+    }
+}
