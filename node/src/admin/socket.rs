@@ -49,8 +49,12 @@ pub(super) fn remove(data_dir: &Path) -> io::Result<()> {
 /// # Errors
 /// `NotFound` or `ConnectionRefused`: no node runs there.
 pub fn connect(data_dir: &Path) -> io::Result<UnixStream> {
-    let dir = File::open(data_dir)?;
-    UnixStream::connect(short(&dir).join(SOCKET))
+    UnixStream::connect(socket_path(&File::open(data_dir)?))
+}
+
+/// The path of the socket, valid while `data_dir` is open.
+pub(crate) fn socket_path(data_dir: &File) -> PathBuf {
+    short(data_dir).join(SOCKET)
 }
 
 /// A short alias of `dir`, because a socket path must be shorter than 108 bytes.

@@ -12,7 +12,7 @@ const MAX_ADDRESSES: usize = 4096;
 
 /// Counts failures per wall-clock minute, in bounded memory. Only failed logins consult it, so it cannot lock out a
 /// correct key.
-pub(super) struct FailedLogins {
+pub(crate) struct FailedLogins {
     /// Per minute; 0 disables the limit.
     limit: u32,
     table: Mutex<HashMap<IpAddr, Failures>>,

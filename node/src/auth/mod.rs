@@ -4,7 +4,9 @@
 //! - [`Directory`]: all credentials in memory, kept current by what `meta` applies.
 //! - [`DataKey`]: the key file that credentials are verified and sealed with.
 //! - [`Users`]: the commands of `whisp user` and `whisp limits`.
+//! - `AdminTokens`: the tokens of remote administration.
 
+mod admin_tokens;
 mod authenticate;
 mod credentials;
 mod directory;
@@ -12,10 +14,15 @@ mod error;
 mod failures;
 mod guest;
 mod limits;
+mod orphans;
 mod users;
 
 pub use whisp_cluster::data_key::{DataKey, DataKeyError};
 
+pub(crate) use self::{
+    admin_tokens::{ADMIN_TOKEN_PREFIX, AdminTokenError, AdminTokenInfo, AdminTokens},
+    failures::FailedLogins,
+};
 pub use self::{
     authenticate::{AuthError, Authenticator},
     credentials::{Credentials, CredentialsError},

@@ -119,6 +119,26 @@ impl Users {
         Ok(NamespaceCredentials { namespace, credentials })
     }
 
+    /// Replaces the secret of a key. Feeds and accepted activations refer to the uuid, which stays, so they continue.
+    /// A blocked subject stays blocked.
+    pub async fn rotate(&self, subject: &str, namespace: Option<&str>) -> Result<NamespaceCredentials, UserError> {
+        let subject = subject.trim();
+        let wanted = namespace.unwrap_or(subject).trim();
+        self.change(async || {
+            let (mut document, unchanged) = self.existing(subject).await?;
+            let Some(entry) = document.namespaces.iter_mut().find(|entry| entry.namespace.as_str() == wanted) else {
+                return Err(UserError::NamespaceNotFound { namespace: wanted.to_owned(), subject: subject.to_owned() });
+            };
+            let credentials = Credentials { uuid: entry.uuid.clone(), ..Credentials::random() };
+            entry.mac = self.key.mac(&credentials.key);
+            entry.sealed = self.key.seal(&credentials.uuid, &credentials.key);
+            let rotated = NamespaceCredentials { namespace: entry.namespace.clone(), credentials };
+            let ops = vec![put(MetaKey::Subject(subject.to_owned()), &document)];
+            Ok((MetaTxn { conditions: vec![unchanged], ops }, rotated))
+        })
+        .await
+    }
+
     /// The namespaces of a subject with their credentials.
     pub async fn all_of(&self, subject: &str) -> Result<Vec<NamespaceCredentials>, UserError> {
         let document = self.existing(subject.trim()).await?.0;
@@ -198,7 +218,7 @@ impl Users {
             .collect()
     }
 
-    /// Removes a subject, or one of its namespaces; its entities stay.
+    /// Removes a subject, or one of its namespaces. Entities stay; APIs and domains go with a namespace's last user.
     pub async fn delete(&self, subject: &str, namespace: Option<&str>) -> Result<(), UserError> {
         let subject = subject.trim();
         self.change(async || {
@@ -209,10 +229,14 @@ impl Users {
                 return Err(UserError::NothingToDelete { namespace: name.to_owned(), subject: subject.to_owned() });
             }
             let key = MetaKey::Subject(subject.to_owned());
-            let mut ops: Vec<_> = gone.into_iter().map(|entry| MetaOp::Delete(MetaKey::AuthKey(entry.uuid))).collect();
+            let mut txn = MetaTxn { conditions: vec![unchanged], ops: Vec::new() };
+            for entry in gone {
+                Box::pin(self.release_if_last(subject, &entry.namespace, &mut txn)).await?;
+                txn.ops.push(MetaOp::Delete(MetaKey::AuthKey(entry.uuid)));
+            }
             document.namespaces = kept;
-            ops.push(if namespace.is_some() { put(key, &document) } else { MetaOp::Delete(key) });
-            Ok((MetaTxn { conditions: vec![unchanged], ops }, ()))
+            txn.ops.push(if namespace.is_some() { put(key, &document) } else { MetaOp::Delete(key) });
+            Ok((txn, ()))
         })
         .await
     }
@@ -266,7 +290,7 @@ impl Users {
         self.blocking(move |reader| Ok(reader.get(&key)?)).await
     }
 
-    async fn blocking<T: Send + 'static>(
+    pub(super) async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(MetaReader) -> Result<T, UserError> + Send + 'static,
     ) -> Result<T, UserError> {

@@ -1,16 +1,25 @@
-//! HTTP client for the admin socket. Uses one connection per request.
+//! HTTP client for the admin API, over the socket or to a [`remote`] node. Uses one connection per request.
+
+mod remote;
 
 use std::{
-    io::{BufRead, BufReader, ErrorKind, Read, Write},
-    os::unix::{fs::MetadataExt, net::UnixStream},
+    fs::File,
+    io::{BufReader, ErrorKind, Read},
+    os::unix::fs::MetadataExt,
     path::Path,
     time::Duration,
 };
 
 use anyhow::{Context, anyhow};
+use reqwest::{
+    Method, StatusCode,
+    blocking::{Client, Response},
+    header::{CONNECTION, CONTENT_TYPE},
+    redirect::Policy,
+};
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::CliError;
+use super::{CliError, Target};
 use crate::admin::{self, Refusal};
 
 /// Writes complete or fail within 2 s; the rest is margin for a busy machine.
@@ -19,94 +28,101 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_RESPONSE: u64 = 256 << 20;
 
 /// `GET path`.
-pub fn get<T: DeserializeOwned>(data_dir: &Path, path: &str) -> Result<T, CliError> {
-    get_within(data_dir, path, TIMEOUT)
+pub fn get<T: DeserializeOwned>(target: &Target, path: &str) -> Result<T, CliError> {
+    get_within(target, path, TIMEOUT)
 }
 
 /// Like [`get`], with a custom timeout.
-pub fn get_within<T: DeserializeOwned>(data_dir: &Path, path: &str, timeout: Duration) -> Result<T, CliError> {
-    call(data_dir, &format!("GET {path} HTTP/1.1\r\n"), b"", timeout)
+pub fn get_within<T: DeserializeOwned>(target: &Target, path: &str, timeout: Duration) -> Result<T, CliError> {
+    parse(target, send(target, path, None, timeout)?)
 }
 
 /// `POST path` with `body` as JSON.
-pub fn post<T: DeserializeOwned>(data_dir: &Path, path: &str, body: &impl Serialize) -> Result<T, CliError> {
-    post_within(data_dir, path, body, TIMEOUT)
+pub fn post<T: DeserializeOwned>(target: &Target, path: &str, body: &impl Serialize) -> Result<T, CliError> {
+    post_within(target, path, body, TIMEOUT)
 }
 
 /// Like [`post`], with a custom timeout.
 pub fn post_within<T: DeserializeOwned>(
-    data_dir: &Path,
+    target: &Target,
     path: &str,
     body: &impl Serialize,
     timeout: Duration,
 ) -> Result<T, CliError> {
-    let (head, body) = post_request(path, body)?;
-    call(data_dir, &head, &body, timeout)
+    parse(target, send(target, path, Some(json(body)?), timeout)?)
 }
 
-fn post_request(path: &str, body: &impl Serialize) -> Result<(String, Vec<u8>), CliError> {
-    let body = serde_json::to_vec(body).map_err(|error| CliError::Failed(error.into()))?;
-    let head = format!("POST {path} HTTP/1.1\r\nContent-Type: application/json\r\nContent-Length: {}\r\n", body.len());
-    Ok((head, body))
+/// Like [`post`], for a streamed response.
+pub fn stream(target: &Target, path: &str, body: &impl Serialize) -> Result<BufReader<Response>, CliError> {
+    send(target, path, Some(json(body)?), TIMEOUT).map(BufReader::new)
 }
 
-/// Like [`post`], for a streamed response whose body is self-delimiting.
-pub fn stream(data_dir: &Path, path: &str, body: &impl Serialize) -> Result<BufReader<UnixStream>, CliError> {
-    let (head, body) = post_request(path, body)?;
-    let mut socket = BufReader::new(send(data_dir, &head, &body, TIMEOUT)?);
-    let mut answer = Vec::new();
-    while !answer.ends_with(b"\r\n\r\n") {
-        if socket.read_until(b'\n', &mut answer).map_err(|error| no_response(data_dir, &error))? == 0 {
-            break;
+fn json(body: &impl Serialize) -> Result<Vec<u8>, CliError> {
+    serde_json::to_vec(body).map_err(|error| CliError::Failed(error.into()))
+}
+
+/// Sends a GET, or a POST of `body`, and returns a successful response. `timeout` applies to each read.
+fn send(target: &Target, path: &str, body: Option<Vec<u8>>, timeout: Duration) -> Result<Response, CliError> {
+    whisp_egress::install_crypto_provider();
+    let builder = Client::builder().timeout(timeout).redirect(Policy::none());
+    // The socket's short path is valid while this is open.
+    let directory;
+    let (builder, base) = match &target.remote {
+        Some(node) => remote::configure(builder, node)?,
+        None => {
+            directory = File::open(&target.data_dir).map_err(|error| unreachable(&target.data_dir, &error))?;
+            let builder = builder.unix_socket(admin::socket_path(&directory)).no_proxy().tls_certs_only([]);
+            (builder, "http://whisp".to_owned())
         }
+    };
+    let client = builder.build().context("failed to create an HTTP client")?;
+    let method = if body.is_some() { Method::POST } else { Method::GET };
+    let mut request = client.request(method, base + path).header(CONNECTION, "close");
+    if let Some(body) = body {
+        request = request.header(CONTENT_TYPE, "application/json").body(body);
     }
-    if answer.starts_with(b"HTTP/1.1 200 ") {
-        return Ok(socket);
+    let response = request.send().map_err(|error| match &target.remote {
+        Some(node) if error.is_connect() => remote::unreachable(node, &error),
+        // Connecting again yields the operating system's error, which reqwest has wrapped.
+        None if error.is_connect()
+            && let Err(cause) = admin::connect(&target.data_dir) =>
+        {
+            unreachable(&target.data_dir, &cause)
+        }
+        _ => no_response(target, &error.without_url()),
+    })?;
+    let status = response.status();
+    if status == StatusCode::OK {
+        return Ok(response);
     }
-    socket.read_to_end(&mut answer).map_err(|error| no_response(data_dir, &error))?;
-    let (status, body) = parse(&answer).map_err(CliError::Failed)?;
-    Err(refusal(status, &body))
+    Err(match serde_json::from_slice::<Refusal>(&read(target, response)?) {
+        Ok(refusal) if status != StatusCode::NOT_FOUND || target.remote.is_none() => CliError::Refused(refusal.error),
+        _ => {
+            let hint = if target.remote.is_some() { "the URL, and " } else { "" };
+            anyhow!("node responded with status {}; check {hint}that it runs the same version", status.as_u16()).into()
+        }
+    })
 }
 
-fn call<T: DeserializeOwned>(data_dir: &Path, head: &str, body: &[u8], timeout: Duration) -> Result<T, CliError> {
-    let mut answer = Vec::new();
-    let socket = send(data_dir, head, body, timeout)?;
-    socket.take(MAX_RESPONSE).read_to_end(&mut answer).map_err(|error| no_response(data_dir, &error))?;
-    let (status, body) = parse(&answer).map_err(CliError::Failed)?;
-    if status == 200 {
-        return serde_json::from_slice(&body)
-            .context("failed to parse the node's response; check that it runs the same version")
-            .map_err(CliError::Failed);
-    }
-    Err(refusal(status, &body))
+fn parse<T: DeserializeOwned>(target: &Target, response: Response) -> Result<T, CliError> {
+    let parsed = serde_json::from_slice(&read(target, response)?);
+    Ok(parsed.context("failed to parse the node's response; check that it runs the same version")?)
 }
 
-/// Sends a request. `timeout` applies to each read of the response.
-fn send(data_dir: &Path, head: &str, body: &[u8], timeout: Duration) -> Result<UnixStream, CliError> {
-    let mut socket = admin::connect(data_dir).map_err(|error| unreachable(data_dir, error.kind(), &error))?;
-    let sent = (|| {
-        socket.set_read_timeout(Some(timeout))?;
-        socket.set_write_timeout(Some(TIMEOUT))?;
-        write!(socket, "{head}Host: whisp\r\nConnection: close\r\n\r\n")?;
-        socket.write_all(body)
-    })();
-    sent.map(|()| socket).map_err(|error| no_response(data_dir, &error))
+fn read(target: &Target, response: Response) -> Result<Vec<u8>, CliError> {
+    let mut body = Vec::new();
+    response.take(MAX_RESPONSE).read_to_end(&mut body).map_err(|error| no_response(target, &error))?;
+    Ok(body)
 }
 
-fn no_response(data_dir: &Path, error: &std::io::Error) -> CliError {
-    CliError::NoNode(format!("the node on {} did not answer: {error}", data_dir.display()))
+fn no_response(target: &Target, error: &dyn std::error::Error) -> CliError {
+    let place = target.remote.as_ref().map_or_else(|| target.data_dir.display().to_string(), |node| node.url.clone());
+    CliError::NoNode(format!("the node on {place} did not answer: {}", whisp_egress::describe(error)))
 }
 
-fn refusal(status: u16, body: &[u8]) -> CliError {
-    match serde_json::from_slice::<Refusal>(body) {
-        Ok(refusal) => CliError::Refused(refusal.error),
-        Err(_) => CliError::Failed(anyhow!("node responded with status {status}; check that it runs the same version")),
-    }
-}
-
-fn unreachable(data_dir: &Path, kind: ErrorKind, error: &std::io::Error) -> CliError {
+fn unreachable(data_dir: &Path, error: &std::io::Error) -> CliError {
     let dir = data_dir.display();
-    CliError::NoNode(match kind {
+    CliError::NoNode(match error.kind() {
         _ if !data_dir.is_dir() => format!("data directory {dir} not found; specify it with --data-dir"),
         ErrorKind::NotFound | ErrorKind::ConnectionRefused => {
             format!(
@@ -121,43 +137,4 @@ fn unreachable(data_dir: &Path, kind: ErrorKind, error: &std::io::Error) -> CliE
         }
         _ => format!("failed to connect to the node on {dir}: {error}"),
     })
-}
-
-/// Returns the status and body of a complete response.
-fn parse(answer: &[u8]) -> anyhow::Result<(u16, Vec<u8>)> {
-    let mut headers = [httparse::EMPTY_HEADER; 32];
-    let mut head = httparse::Response::new(&mut headers);
-    let httparse::Status::Complete(length) = head.parse(answer).context("invalid HTTP response from node")? else {
-        return Err(anyhow!("truncated response from node; see its log"));
-    };
-    let header = |name: &str| head.headers.iter().find(|header| header.name.eq_ignore_ascii_case(name));
-    let body = &answer[length..];
-    // Every admin response that is not streamed has a Content-Length.
-    let expected: usize = header("content-length")
-        .and_then(|header| std::str::from_utf8(header.value).ok()?.parse().ok())
-        .context("response from node has no Content-Length")?;
-    if body.len() != expected {
-        return Err(anyhow!("truncated response from node: {} of {expected} bytes", body.len()));
-    }
-    Ok((head.code.unwrap_or(0), body.to_vec()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_answer_is_read_whole_or_not_at_all() {
-        let (status, body) = parse(b"HTTP/1.1 400 Bad Request\r\nContent-Length: 2\r\n\r\n{}").unwrap();
-        assert_eq!((status, body.as_slice()), (400, b"{}".as_slice()));
-        for answer in [
-            &b""[..],
-            b"HTTP/1.1 200 OK\r\nContent-Le",
-            b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\n{}",
-            b"HTTP/1.1 200 OK\r\n\r\n{}",
-            b"SSH-2.0-OpenSSH_9.2\r\n",
-        ] {
-            assert!(parse(answer).is_err(), "{}", String::from_utf8_lossy(answer));
-        }
-    }
 }

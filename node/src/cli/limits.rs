@@ -135,25 +135,25 @@ pub fn run(command: Command) -> Result<(), CliError> {
             }
             let unavailable = if limits.names_a_rate() { why_unenforced(target)? } else { None };
             let request = SetLimits { namespace: set.namespace.clone(), limits };
-            let _: Done = client::post(&target.data_dir, "/limits/set", &request)?;
+            let _: Done = client::post(target, "/limits/set", &request)?;
             if let Some(reason) = unavailable {
                 eprintln!("whisp: warning: the rate is stored but not enforced. {reason} Then set the rate again.");
             }
             print(target, &format!("Limits successfully set for \"{}\"", set.namespace), &request)
         }
         Command::Get { namespace, target } => {
-            let limits: LimitsUpdate = client::post(&target.data_dir, "/limits/get", &OfNamespace { namespace })?;
+            let limits: LimitsUpdate = client::post(&target, "/limits/get", &OfNamespace { namespace })?;
             print(&target, &limits.to_string(), &limits)
         }
         Command::Delete { namespace, target } => {
             let json = json!({ "deleted": { "limits": namespace } });
-            let _: Done = client::post(&target.data_dir, "/limits/delete", &OfNamespace { namespace })?;
+            let _: Done = client::post(&target, "/limits/delete", &OfNamespace { namespace })?;
             print(&target, "Limits deleted", &json)
         }
         Command::Enforce { state, target } => {
             let now: Throttling = match state {
-                Some(state) => client::post(&target.data_dir, throttling::PATH, &Enforce { on: state == Switch::On })?,
-                None => client::get(&target.data_dir, throttling::PATH)?,
+                Some(state) => client::post(&target, throttling::PATH, &Enforce { on: state == Switch::On })?,
+                None => client::get(&target, throttling::PATH)?,
             };
             let text = match &now {
                 Throttling { unavailable: Some(reason), .. } => format!("off: no rate limit is enforced. {reason}"),
@@ -169,7 +169,7 @@ pub fn run(command: Command) -> Result<(), CliError> {
 
 /// Why a rate that is set now will not be enforced, if it will not.
 fn why_unenforced(target: &Target) -> Result<Option<String>, CliError> {
-    match client::get::<Throttling>(&target.data_dir, throttling::PATH) {
+    match client::get::<Throttling>(target, throttling::PATH) {
         Ok(throttling) => Ok(throttling.unavailable),
         // A node of the previous release has no such route, but does store limits.
         Err(CliError::Failed(_)) => Ok(Some(

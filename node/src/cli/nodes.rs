@@ -19,7 +19,7 @@ pub enum Command {
 
 #[derive(Debug, clap::Args)]
 pub struct One {
-    /// Node name or ID [default: the local node]
+    /// Node name or ID [default: the node that is contacted]
     node: Option<String>,
     #[command(flatten)]
     target: Target,
@@ -36,26 +36,26 @@ pub struct Removed {
 pub fn run(command: Command) -> Result<(), CliError> {
     match command {
         Command::List(target) => {
-            let nodes: Vec<NodeInfo> = client::get(&target.data_dir, "/nodes")?;
+            let nodes: Vec<NodeInfo> = client::get(&target, "/nodes")?;
             print(&target, &table(&nodes), &nodes)
         }
         Command::Drain(one) => drain(one, true),
         Command::Undrain(one) => drain(one, false),
         Command::Remove(Removed { node, target }) => {
-            let _: Done = client::post(&target.data_dir, "/nodes/remove", &WhichNode { node })?;
+            let _: Done = client::post(&target, "/nodes/remove", &WhichNode { node })?;
             Ok(())
         }
     }
 }
 
 fn drain(One { node, target }: One, on: bool) -> Result<(), CliError> {
-    let _: Done = client::post(&target.data_dir, "/nodes/drain", &DrainNode { node, on })?;
+    let _: Done = client::post(&target, "/nodes/drain", &DrainNode { node, on })?;
     Ok(())
 }
 
 /// Prints the cluster token.
 pub fn token(target: &Target) -> Result<(), CliError> {
-    let token: Token = client::get(&target.data_dir, "/token")?;
+    let token: Token = client::get(target, "/token")?;
     print(target, &token.token, &token)
 }
 

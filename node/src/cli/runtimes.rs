@@ -83,7 +83,7 @@ impl Options {
     fn load(self) -> Result<(Settings, Target), CliError> {
         let settings = Settings::load_runtimes(self.config.as_deref(), self.data_dir);
         let settings = settings.map_err(|error| CliError::Usage(error.to_string()))?;
-        let target = Target { data_dir: settings.config.data_dir.clone(), json: self.json };
+        let target = Target::local(settings.config.data_dir.clone(), self.json);
         Ok((settings, target))
     }
 }

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::{CliError, Target, client, print};
 use crate::{
-    admin::{BlockUser, DeleteUser, Done, GetUser, ListUsers, Whois},
+    admin::{BlockUser, DeleteUser, Done, GetUser, ListUsers, RotateKey, Whois},
     auth::{Credentials, IdentityEntry, NamespaceCredentials, NewUser},
 };
 
@@ -43,6 +43,16 @@ pub enum Command {
         /// Print all namespaces of the subject
         #[arg(short, long, conflicts_with = "namespace")]
         all: bool,
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Replace the secret part of a key and print the new key; feeds and queued activations continue
+    Rotate {
+        /// The subject
+        subject: String,
+        /// Namespace whose key to replace [default: the subject's name]
+        #[arg(short, long, value_name = "NAMESPACE")]
+        namespace: Option<String>,
         #[command(flatten)]
         target: Target,
     },
@@ -109,12 +119,12 @@ pub fn run(command: Command) -> Result<(), CliError> {
         }
         Command::Create { subject, credentials, namespace, revoke, silent, target, .. } => {
             let new = NewUser { subject, namespace, credentials, revoke };
-            let made: NamespaceCredentials = client::post(&target.data_dir, "/users/create", &new)?;
+            let made: NamespaceCredentials = client::post(&target, "/users/create", &new)?;
             if silent { Ok(()) } else { print(&target, &made.credentials.to_string(), &made) }
         }
         Command::Get { subject, namespace, all, target } => {
             let query = GetUser { subject, namespace, all };
-            let found: Vec<NamespaceCredentials> = client::post(&target.data_dir, "/users/get", &query)?;
+            let found: Vec<NamespaceCredentials> = client::post(&target, "/users/get", &query)?;
             let line = |entry: &NamespaceCredentials| {
                 if all {
                     format!("{}\t{}\n", entry.namespace, entry.credentials)
@@ -124,13 +134,17 @@ pub fn run(command: Command) -> Result<(), CliError> {
             };
             print(&target, &found.iter().map(line).collect::<String>(), &found)
         }
+        Command::Rotate { subject, namespace, target } => {
+            let new: NamespaceCredentials = client::post(&target, "/users/rotate", &RotateKey { subject, namespace })?;
+            print(&target, &new.credentials.to_string(), &new)
+        }
         Command::Whois { credentials, target } => {
-            let found: IdentityEntry = client::post(&target.data_dir, "/users/whois", &Whois { credentials })?;
+            let found: IdentityEntry = client::post(&target, "/users/whois", &Whois { credentials })?;
             print(&target, &format!("subject: {}\nnamespace: {}", found.subject, found.namespace), &found)
         }
         Command::List { namespace, pick, all, key, target } => {
             let query = ListUsers { namespace, pick: (!all).then_some(pick) };
-            let found: Vec<IdentityEntry> = client::post(&target.data_dir, "/users/list", &query)?;
+            let found: Vec<IdentityEntry> = client::post(&target, "/users/list", &query)?;
             let line = |entry: &IdentityEntry| {
                 if key {
                     format!("{}\n", entry.credentials)
@@ -143,7 +157,7 @@ pub fn run(command: Command) -> Result<(), CliError> {
         Command::Delete { subject, namespace, target } => {
             let line = if namespace.is_some() { "Namespace deleted" } else { "Subject deleted" };
             let json = json!({ "deleted": { "subject": subject, "namespace": namespace } });
-            let _: Done = client::post(&target.data_dir, "/users/delete", &DeleteUser { subject, namespace })?;
+            let _: Done = client::post(&target, "/users/delete", &DeleteUser { subject, namespace })?;
             print(&target, line, &json)
         }
         Command::Block { subjects, target } => block(&target, &subjects, true),
@@ -158,7 +172,7 @@ fn block(target: &Target, subjects: &[String], blocked: bool) -> Result<(), CliE
     let mut failure = None;
     for subject in subjects.iter().map(|subject| subject.trim()).filter(|subject| !subject.is_empty()) {
         let request = BlockUser { subject: subject.to_owned(), blocked };
-        let done = client::post::<Done>(&target.data_dir, "/users/block", &request);
+        let done = client::post::<Done>(target, "/users/block", &request);
         let error = match done {
             Ok(Done {}) => None,
             Err(error @ CliError::NoNode(_)) => return Err(error),

@@ -46,7 +46,7 @@ pub struct Restore {
 impl Backup {
     pub fn run(self) -> Result<(), CliError> {
         let Self { file, without_shards, target } = self;
-        let bytes = take(&file, &target.data_dir, &TakeBackup { without_shards })?;
+        let bytes = take(&file, &target, &TakeBackup { without_shards })?;
         let text = format!("{}: {}, contains secrets", file.display(), mb(bytes));
         print(&target, &text, &json!({ "file": file, "bytes": bytes }))
     }
@@ -61,7 +61,7 @@ impl Restore {
 }
 
 /// Writes the backup to a temporary file and renames it once it is complete and synced. Returns its size.
-fn take(file: &Path, data_dir: &Path, what: &TakeBackup) -> Result<u64, CliError> {
+fn take(file: &Path, target: &Target, what: &TakeBackup) -> Result<u64, CliError> {
     if file.exists() {
         return Err(CliError::Refused(format!("{} already exists; refusing to overwrite it", file.display())));
     }
@@ -77,7 +77,7 @@ fn take(file: &Path, data_dir: &Path, what: &TakeBackup) -> Result<u64, CliError
     let written = (|| {
         // Overwrite whatever an interrupted backup left.
         out.set_len(0).and_then(|()| out.set_permissions(Permissions::from_mode(0o600))).with_context(named)?;
-        let bytes = receive(client::stream(data_dir, "/backup", what)?, &out)?;
+        let bytes = receive(client::stream(target, "/backup", what)?, &out)?;
         out.sync_all().and_then(|()| fs::rename(&unfinished, file)).with_context(named)?;
         let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
         File::open(folder).and_then(|folder| folder.sync_all()).with_context(named)?;

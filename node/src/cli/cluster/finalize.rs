@@ -34,7 +34,7 @@ pub struct Finalize {
 impl Finalize {
     pub fn run(self) -> Result<(), CliError> {
         let Self { yes, target } = self;
-        let plan: Plan = client::get_within(&target.data_dir, PATH, TIMEOUT)?;
+        let plan: Plan = client::get_within(&target, PATH, TIMEOUT)?;
         // Once the level is committed, the remaining steps change nothing that needs consent.
         let is_raised = plan.level >= plan.target_level;
         let mut confirmation = Confirmation { public_actions: None };
@@ -53,7 +53,7 @@ impl Finalize {
                 print(&target, &summary, &())?;
             }
         }
-        let _: Done = client::post_within(&target.data_dir, PATH, &confirmation, TIMEOUT)?;
+        let _: Done = client::post_within(&target, PATH, &confirmation, TIMEOUT)?;
         let text = format!("Finalized: the cluster is at feature level {}.", plan.target_level);
         print(&target, &text, &outcome(&plan, true))
     }

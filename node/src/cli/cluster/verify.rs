@@ -28,7 +28,7 @@ impl Verify {
         let Self { timeout: HumanDuration(within), target } = self;
         let request = CompareReplicas { timeout_ms: u64::try_from(within.as_millis()).unwrap_or(u64::MAX) };
         let timeout = within.saturating_add(TIMEOUT_MARGIN);
-        let groups: Vec<Compared> = client::post_within(&target.data_dir, "/cluster/verify", &request, timeout)?;
+        let groups: Vec<Compared> = client::post_within(&target, "/cluster/verify", &request, timeout)?;
         print(&target, &table(&groups), &groups)?;
         verdict(&groups)
     }
