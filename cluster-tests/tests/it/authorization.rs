@@ -1,0 +1,284 @@
+//! Who may call what: every operation of `node/openapi.json` and every admin route, over HTTPS, as four callers.
+
+use std::{collections::BTreeSet, fs, path::Path};
+
+use cluster_tests::{
+    client::Api,
+    feeds::{TestFeed, dev_options},
+    https,
+    node::TestNode,
+};
+use reqwest::{Method, blocking::Client};
+use serde_json::{Value, json};
+
+use crate::tls::whisp;
+
+/// The statuses for an anonymous caller, the owner, another namespace's user and the holder of an admin token.
+type Statuses = [u16; 4];
+
+const PUBLIC: Statuses = [200; 4];
+const ANY_USER: Statuses = [401, 200, 200, 401];
+const OWNER: Statuses = owner(200);
+const ADMIN: Statuses = admin(200);
+
+const fn owner(status: u16) -> Statuses {
+    [401, status, 403, 401]
+}
+
+const fn admin(status: u16) -> Statuses {
+    [401, 401, 401, status]
+}
+
+const NODE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../node");
+const HOOK_TOKEN: &str = "0123456789abcdef0123456789abcdef";
+const ANY_METHOD: &str = "GET PUT POST DELETE PATCH HEAD";
+
+/// Methods, a path with an optional query, a body and the statuses. `~` is the owner's namespace.
+type Row = (&'static str, &'static str, Value, Statuses);
+
+/// Rows run in order, and later ones use and delete what earlier ones created.
+#[rustfmt::skip]
+fn api_table() -> Vec<Row> {
+    let (none, action) = (|| Value::Null, || json!({ "exec": { "kind": "nodejs:20", "code": "echo" } }));
+    vec![
+        ("GET", "/", none(), PUBLIC),
+        ("GET HEAD OPTIONS", "/ping", none(), PUBLIC),
+        ("GET HEAD OPTIONS", "/ready", none(), PUBLIC),
+        ("GET", "/metrics", none(), PUBLIC),
+        ("GET HEAD OPTIONS", "/invokers", none(), PUBLIC),
+        ("GET HEAD OPTIONS", "/invokers/healthy/count", none(), PUBLIC),
+        ("GET HEAD OPTIONS", "/invokers/ready", none(), PUBLIC),
+        ("GET", "/api-docs", none(), PUBLIC),
+        ("GET", "/api/v1", none(), PUBLIC),
+        ("GET", "/api/v1/api-docs", none(), PUBLIC),
+        ("GET", "/api/v1/namespaces", none(), ANY_USER),
+        // This web action has `require-whisk-auth`, which admits any user, as in OpenWhisk.
+        (ANY_METHOD, "/api/v1/web/{webNamespace}/{webPackage}/{webAction}", none(), ANY_USER),
+        (ANY_METHOD, "/api/v1/web/{webNamespace}/{webPackage}/{webAction}/{webPath}", none(), ANY_USER),
+        ("OPTIONS", "/api/v1/web/{webNamespace}/{webPackage}/{webAction}", none(), PUBLIC),
+        ("OPTIONS", "/api/v1/web/{webNamespace}/{webPackage}/{webAction}/{webPath}", none(), PUBLIC),
+        // The token in the URL is the credential.
+        ("POST", "/api/v1/hooks/{hookNamespace}/{triggerName}/{hookToken}", json!({}), [202; 4]),
+
+        ("PUT GET", "~/packages/{packageName}", json!({}), OWNER),
+        // Other users see only published packages.
+        ("GET", "~/packages", none(), ANY_USER),
+        ("PUT GET", "~/actions/{actionName}", action(), OWNER),
+        ("PUT GET", "~/actions/{packageName}/{actionName}", action(), OWNER),
+        ("POST", "~/actions/{actionName}", json!({}), owner(202)),
+        ("POST", "~/actions/{packageName}/{actionName}", json!({}), owner(202)),
+        ("GET", "~/actions", none(), OWNER),
+        ("GET", "~/actions/{packageName}/", none(), OWNER),
+        ("PUT GET", "~/triggers/{triggerName}", json!({}), OWNER),
+        ("PUT GET", "~/rules/{ruleName}", json!({ "trigger": "/tester/t", "action": "/tester/a" }), OWNER),
+        ("POST", "~/triggers/{triggerName}", json!({}), owner(202)),
+        ("POST", "~/rules/{ruleName}", json!({ "status": "inactive" }), OWNER),
+        ("GET", "~/triggers", none(), OWNER),
+        ("GET", "~/rules", none(), OWNER),
+        ("GET", "~/feeds", none(), OWNER),
+        ("GET", "~/activations", none(), OWNER),
+        ("GET", "~/activations/{activationId}", none(), OWNER),
+        ("GET", "~/activations/{activationId}/logs", none(), OWNER),
+        ("GET", "~/activations/{activationId}/result", none(), OWNER),
+        ("GET", "~/limits", none(), OWNER),
+        // Entities have no limits of their own, whoever asks.
+        ("GET", "~/limits/{entityName}", none(), [401, 400, 400, 401]),
+        ("GET", "~/usage", none(), OWNER),
+        ("DELETE", "~/rules/{ruleName}", none(), OWNER),
+        ("DELETE", "~/triggers/{triggerName}", none(), OWNER),
+        ("DELETE", "~/actions/{actionName}", none(), OWNER),
+        ("DELETE", "~/actions/{packageName}/{actionName}", none(), OWNER),
+        ("DELETE", "~/packages/{packageName}", none(), OWNER),
+
+        ("GET", "~/apis", none(), OWNER),
+        ("GET", "~/apiusage", none(), OWNER),
+        ("GET", "~/apilogs", none(), OWNER),
+        ("GET POST", "~/apikeys?api=/shop", json!({}), OWNER),
+        ("DELETE", "~/apikeys/{keyId}?api=/shop", none(), OWNER),
+        ("PUT GET", "~/apisharing?api=/shop", json!({ "sharing": "private" }), OWNER),
+        ("GET", "~/sharedapis", none(), OWNER),
+        // These act on the caller's own namespace, and report every refusal as 502, as in OpenWhisk.
+        ("POST", "/api/v1/web/whisk.system/apimgmt/createApi", api("/own"), [502, 200, 200, 502]),
+        ("GET", "/api/v1/web/whisk.system/apimgmt/getApi", none(), [502, 200, 200, 502]),
+        ("DELETE", "/api/v1/web/whisk.system/apimgmt/deleteApi?basepath=/shop", none(), [502, 200, 502, 502]),
+    ]
+}
+
+/// Paths are below `/_admin/v1`. A 400 for the admin comes from the handler, after authorization.
+#[rustfmt::skip]
+fn admin_table(key: &str) -> Vec<Row> {
+    let (none, subject, namespace) = (|| Value::Null, || json!({ "subject": "third" }), || json!({ "namespace": "third" }));
+    vec![
+        ("GET", "/status", none(), ADMIN),
+        ("GET", "/metrics", none(), ADMIN),
+        ("GET", "/token", none(), ADMIN),
+        ("GET", "/usage", none(), ADMIN),
+        ("POST", "/users/create", subject(), ADMIN),
+        ("POST", "/users/get", subject(), ADMIN),
+        ("POST", "/users/rotate", subject(), ADMIN),
+        ("POST", "/users/whois", json!({ "credentials": key }), ADMIN),
+        ("POST", "/users/list", namespace(), ADMIN),
+        ("POST", "/limits/set", json!({ "namespace": "third", "limits": { "firesPerMinute": 1 } }), ADMIN),
+        ("POST", "/limits/get", namespace(), ADMIN),
+        ("POST", "/limits/delete", namespace(), ADMIN),
+        ("GET POST", "/throttling", json!({ "on": false }), ADMIN),
+        ("POST", "/domains/grant", json!({ "domain": "third.test", "namespace": "third" }), ADMIN),
+        ("GET", "/domains", none(), ADMIN),
+        ("POST", "/domains/revoke", json!({ "domain": "third.test" }), ADMIN),
+        ("POST", "/users/block", json!({ "subject": "third", "blocked": true }), ADMIN),
+        ("POST", "/users/delete", subject(), ADMIN),
+        ("GET", "/nodes", none(), ADMIN),
+        ("POST", "/nodes/drain", json!({ "on": false }), ADMIN),
+        ("POST", "/nodes/remove", json!({ "node": "absent" }), admin(400)),
+        ("POST", "/cluster/verify", json!({ "timeout_ms": 60_000 }), ADMIN),
+        ("GET POST", "/cluster/finalize", json!({}), ADMIN),
+        ("POST", "/backup", json!({ "without_shards": [] }), ADMIN),
+        ("POST", "/admin-tokens/create", json!({ "name": "second" }), ADMIN),
+        ("GET", "/admin-tokens", none(), ADMIN),
+        ("POST", "/admin-tokens/revoke", json!({ "name": "second" }), ADMIN),
+        ("GET", "/tls/ca", none(), ADMIN),
+        ("POST", "/tls/renew", json!({ "domain": "third.test" }), admin(400)),
+    ]
+}
+
+/// The request for an API at `base_path` whose one operation calls the caller's action `web`.
+fn api(base_path: &str) -> Value {
+    let action = json!({
+        "name": "web", "namespace": "_", "backendMethod": "GET", "authkey": "unused",
+        "backendUrl": "https://localhost/api/v1/web/_/default/web.http",
+    });
+    json!({ "apidoc": {
+        "namespace": "_", "gatewayBasePath": base_path, "gatewayPath": "/items", "gatewayMethod": "GET", "action": action,
+    }})
+}
+
+fn full_path(path: &str) -> String {
+    path.replace('~', "/api/v1/namespaces/{namespace}")
+}
+
+fn operations(table: &[Row]) -> BTreeSet<(String, String)> {
+    let of_row = |&(methods, path, ..): &Row| {
+        let path = full_path(path.split('?').next().unwrap_or(path));
+        methods.split(' ').map(move |method| (method.to_lowercase(), path.clone()))
+    };
+    table.iter().flat_map(of_row).collect()
+}
+
+fn count_in_sources(directory: &Path, text: &str) -> usize {
+    let paths = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+    let count = |path: &Path| fs::read_to_string(path).unwrap().matches(text).count();
+    paths.map(|path| if path.is_dir() { count_in_sources(&path, text) } else { count(&path) }).sum()
+}
+
+#[test]
+fn the_tables_have_every_route() {
+    let document: Value = serde_json::from_slice(&fs::read(format!("{NODE}/openapi.json")).unwrap()).unwrap();
+    let documented = document["paths"].as_object().unwrap().iter().flat_map(|(path, item)| {
+        let methods = item.as_object().unwrap().iter().filter(|(_, member)| member["operationId"].is_string());
+        methods.map(|(method, _)| (method.clone(), path.clone()))
+    });
+    let (documented, tested) = (documented.collect::<BTreeSet<_>>(), operations(&api_table()));
+    let difference: Vec<_> = documented.symmetric_difference(&tested).collect();
+    assert!(difference.is_empty(), "only in one of openapi.json and the table: {difference:?}");
+    // Each row of the admin table reaches a handler, so equal counts mean equal sets.
+    assert_eq!(operations(&admin_table("")).len(), count_in_sources(&Path::new(NODE).join("src/admin"), ".route("));
+}
+
+struct Callers {
+    client: Client,
+    origin: String,
+    owner: String,
+    other: String,
+    admin: String,
+}
+
+impl Callers {
+    /// The owner calls last, so that its success shows that the others changed nothing.
+    fn statuses(&self, method: &str, path: &str, body: &Value) -> Statuses {
+        let mut statuses = [0; 4];
+        for caller in [0, 2, 3, 1] {
+            let mut request = self.client.request(method.parse::<Method>().unwrap(), format!("{}{path}", self.origin));
+            if ["PUT", "POST"].contains(&method) && !body.is_null() {
+                request = request.json(body);
+            }
+            let with_key = |request: reqwest::blocking::RequestBuilder, key: &str| {
+                let (uuid, secret) = key.split_once(':').unwrap();
+                request.basic_auth(uuid, Some(secret))
+            };
+            let request = match caller {
+                0 => request,
+                1 => with_key(request, &self.owner),
+                2 => with_key(request, &self.other),
+                _ => request.bearer_auth(&self.admin),
+            };
+            let response = request.send().unwrap();
+            statuses[caller] = response.status().as_u16();
+            response.bytes().expect("a complete response");
+        }
+        statuses
+    }
+}
+
+/// Creates what the table's routes refer to, and returns the values of their path parameters.
+fn prepare(node: &TestNode, other: &str) -> Vec<(&'static str, String)> {
+    let owner = node.api();
+    let annotations = json!([{ "key": "web-export", "value": true }, { "key": "require-whisk-auth", "value": true }]);
+    for user in [&owner, &Api::new(node.address(), other)] {
+        user.put(
+            "/actions/web",
+            &json!({ "exec": { "kind": "nodejs:20", "code": "echo" }, "annotations": annotations }),
+        )
+        .expect(200);
+    }
+    let activation = owner.invoke_to_record("web", &json!({}))["activationId"].as_str().unwrap().to_owned();
+    TestFeed::create(node, "hook", "webhook/receive", &json!({ "token": HOOK_TOKEN }));
+    let create = "//api/v1/web/whisk.system/apimgmt/createApi";
+    let mut swagger = owner.post(create, &api("/shop")).expect(200)["apidoc"].take();
+    swagger["securityDefinitions"] = json!({ "key": { "type": "apiKey" } });
+    owner.post(create, &json!({ "apidoc": { "namespace": "_", "swagger": swagger } })).expect(200);
+    let key = owner.post("/apikeys?api=/shop", &json!({})).expect(200)["id"].as_str().unwrap().to_owned();
+    let fixed = [
+        ("{hookNamespace}/{triggerName}", "tester/hook"),
+        ("{hookToken}", HOOK_TOKEN),
+        ("{webNamespace}/{webPackage}/{webAction}", "tester/default/web.json"),
+        ("{webPath}", "response"),
+        ("{namespace}", "tester"),
+        ("{packageName}", "p"),
+        ("{actionName}", "a"),
+        ("{triggerName}", "t"),
+        ("{ruleName}", "r"),
+        ("{entityName}", "a"),
+    ];
+    let fixed = fixed.into_iter().map(|(name, value)| (name, value.to_owned()));
+    fixed.chain([("{activationId}", activation), ("{keyId}", key)]).collect()
+}
+
+#[test]
+fn every_route_admits_only_its_callers() {
+    let mut options = dev_options();
+    options.config.push_str(https::LISTENER);
+    let node = TestNode::start(whisp(), options);
+    let callers = Callers {
+        client: https::client(&https::cluster_ca(&node)),
+        origin: format!("https://{}", https::address(&node)),
+        owner: node.key().to_owned(),
+        other: node.create_user("other"),
+        admin: node.command(&["admin-token", "create", "ops"]),
+    };
+    let parameters = prepare(&node, &callers.other);
+    let mut mismatches = Vec::new();
+    // Gateway URLs depend on users' documents, so they are not in the OpenAPI document. This API needs an API key.
+    let gateway = vec![("GET", "/api/tester/shop/items", Value::Null, [401; 4])];
+    for (prefix, table) in [("", gateway), ("", api_table()), ("/_admin/v1", admin_table(node.key()))] {
+        for (methods, path, body, expected) in table {
+            let path = parameters.iter().fold(full_path(path), |path, (name, value)| path.replace(name, value));
+            for method in methods.split(' ') {
+                let found = callers.statuses(method, &format!("{prefix}{path}"), &body);
+                if found != expected {
+                    mismatches.push(format!("{method} {prefix}{path}: {found:?} instead of {expected:?}"));
+                }
+            }
+        }
+    }
+    assert!(mismatches.is_empty(), "[anonymous, owner, other, admin]\n{}", mismatches.join("\n"));
+}
