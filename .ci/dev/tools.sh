@@ -28,3 +28,10 @@ use_etcd() {
   install_once "$cache/tools/etcd" usr/bin/etcd etcd || say "continuing without etcd"
   PATH=$PATH:$cache/tools/etcd/usr/bin
 }
+
+# Optional: the TLS benchmark compares Whisp with nginx.
+use_nginx() {
+  ! have nginx || return 0
+  install_once "$cache/tools/nginx" usr/sbin/nginx nginx || say "continuing without nginx"
+  PATH=$PATH:$cache/tools/nginx/usr/sbin
+}

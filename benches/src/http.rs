@@ -2,17 +2,20 @@
 //!
 //! It costs the same for every system it calls, so it cancels out of differences.
 
-use std::{io, net::SocketAddr, path::PathBuf};
+use std::{io, net::SocketAddr, path::PathBuf, sync::Arc};
 
+use rustls::ClientConfig;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::{TcpStream, UnixStream},
 };
+use tokio_rustls::TlsConnector;
 
 /// Where a server listens.
 #[derive(Debug, Clone)]
 pub enum Address {
     Tcp(SocketAddr),
+    Tls(SocketAddr, Arc<ClientConfig>),
     Unix(PathBuf),
 }
 
@@ -42,6 +45,11 @@ impl Client {
                 stream.set_nodelay(true)?;
                 Box::new(stream)
             }
+            Address::Tls(address, config) => {
+                let stream = TcpStream::connect(address).await?;
+                stream.set_nodelay(true)?;
+                Box::new(TlsConnector::from(Arc::clone(config)).connect(address.ip().into(), stream).await?)
+            }
             Address::Unix(path) => Box::new(UnixStream::connect(path).await?),
         };
         Ok(Client { stream, inbox: Vec::with_capacity(16 * 1024) })
@@ -54,6 +62,7 @@ impl Client {
     pub async fn call(&mut self, request: &[u8]) -> io::Result<Answer<'_>> {
         self.inbox.clear();
         self.stream.write_all(request).await?;
+        self.stream.flush().await?;
         loop {
             if self.stream.read_buf(&mut self.inbox).await? == 0 {
                 return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the server closed the connection"));

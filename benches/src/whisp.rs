@@ -61,6 +61,8 @@ pub struct Setup {
     pub backlog: u32,
     /// Further lines of `[containers]`.
     pub containers: String,
+    /// Further tables of the configuration file.
+    pub tables: String,
     /// Further arguments of `whisp start`.
     pub arguments: Vec<String>,
 }
@@ -68,7 +70,14 @@ pub struct Setup {
 impl Setup {
     #[must_use]
     pub fn new(backend: Backend) -> Setup {
-        Setup { backend, prewarm: None, backlog: 1_000_000, containers: String::new(), arguments: Vec::new() }
+        Setup {
+            backend,
+            prewarm: None,
+            backlog: 1_000_000,
+            containers: String::new(),
+            tables: String::new(),
+            arguments: Vec::new(),
+        }
     }
 
     fn to_toml(&self) -> String {
@@ -80,7 +89,7 @@ impl Setup {
         if !containers.is_empty() {
             containers.insert_str(0, "[containers]\n");
         }
-        format!("{containers}\n[activations]\nbacklog = {}\n", self.backlog)
+        format!("{containers}\n[activations]\nbacklog = {}\n{}", self.backlog, self.tables)
     }
 }
 
@@ -218,6 +227,12 @@ impl Whisp {
     #[must_use]
     pub fn request(&self, method: &str, path: &str, body: &[u8]) -> Vec<u8> {
         http::request(method, &format!("/api/v1/namespaces/_{path}"), Some(&self.authorization), body)
+    }
+
+    /// The bytes of an authenticated request to the whole `path`, such as one in another namespace.
+    #[must_use]
+    pub fn absolute_request(&self, method: &str, path: &str, body: &[u8]) -> Vec<u8> {
+        http::request(method, path, Some(&self.authorization), body)
     }
 
     /// An invocation of `action` that waits for the result, with the parameter that a direct call has too.
