@@ -8,10 +8,13 @@
 //! | [`slow_disks`] | slow fsyncs for them |
 //! | [`chaos`] | a cluster under load while everything fails, and what must hold nevertheless |
 //! | [`client`] | the API over HTTP |
+//! | [`https`] | the TLS listener, and clients for it |
 //! | [`placement`] | a cluster in simulation, to see how well activations are placed |
 //! | [`machine`] | network and file system of the test's own, where it may listen and mount as it likes |
 //! | [`collector`] | what running actions report to, and wait at |
+//! | [`feeds`] | feeds as `wsk` manages them, and their fires |
 //! | [`gate`] | holds activations in their containers until the test releases them |
+//! | [`servers`] | real brokers and databases, and a certificate authority |
 //! | [`packages`] | npm and Python packages, from the registries, once |
 //! | [`archive`] | zips as users make them, compiled programs among them |
 //! | [`proc`] | processes, sockets and memory, seen in `/proc` |
@@ -24,13 +27,16 @@ pub mod chaos;
 pub mod client;
 pub mod cluster;
 pub mod collector;
+pub mod feeds;
 pub mod gate;
+pub mod https;
 pub mod machine;
 pub mod network;
 pub mod node;
 pub mod packages;
 pub mod placement;
 pub mod proc;
+pub mod servers;
 pub mod slow_disks;
 pub mod wait;
 

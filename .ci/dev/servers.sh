@@ -1,0 +1,62 @@
+# The servers and clients that end-to-end tests run. The tests start and stop them: see cluster-tests/src/servers.rs.
+
+# One directory per server that is not a Debian package.
+test_servers=$cache/servers
+
+# For ./dev test. Only root can install Debian packages; other users' runs skip the tests whose programs are missing.
+install_test_servers() {
+  install_kafka
+  install_mosquitto
+  install_pebble
+  install_without_service postgresql
+  install_couchdb
+  install_observability_tools
+}
+
+# Fills $test_servers/NAME with install/NAME.sh, again whenever the recipe or a PIN_FILE changes.
+install_server() { # NAME [PIN_FILE...]
+  local marker
+  marker=installed-$(cat "$root/.ci/dev/install/$1.sh" "${@:2}" | digest)
+  install_once "$test_servers/$1" "$marker" server "$1"
+}
+
+# Succeeds if the packages are present or were installed; fails if that would need root.
+try_packages() { # NAME...
+  ((EUID == 0)) || [[ -z $(missing_packages "$@") ]] || return 1
+  require_packages "$@"
+}
+
+# Installs a Debian package and undoes the start of its service. An existing installation is left alone.
+install_without_service() { # PACKAGE [SERVICE]
+  local PATH=$PATH:/usr/sbin:/sbin
+  if ((EUID != 0)) || has_package "$1"; then return 0; fi
+  require_packages "$1"
+  invoke-rc.d --quiet "${2:-$1}" stop >/dev/null
+  update-rc.d "${2:-$1}" disable
+}
+
+install_kafka() {
+  try_packages default-jre-headless maven kcat || return 0
+  install_server kafka "$root"/.ci/tools/kafka/{pom.xml,jars.sha256}
+}
+
+install_mosquitto() {
+  install_without_service mosquitto
+  try_packages mosquitto-clients || return 0
+}
+
+install_pebble() {
+  try_packages pebble || return 0
+}
+
+install_observability_tools() {
+  try_packages python3-venv || return 0
+  install_server rotel
+  if have apt-get; then install_server promtool; fi
+}
+
+# Debian has no CouchDB package.
+install_couchdb() {
+  conda_supports_host && try_packages python3-venv || return 0
+  install_server couchdb "$root/.ci/tools/conda-couchdb.txt"
+}
