@@ -3,6 +3,7 @@
 //! - [`sections`]: one file per question: warm calls, starts, Docker, accepted activations, entity writes, memory, history
 //! - [`floor`]: bare interpreters that answer the same call without a platform (`floors/bare.{js,py}`)
 //! - [`docker`]: a container that is made and called without a platform
+//! - [`kafka`]: a broker, and kcat as its client
 //! - [`whisp`]: the nodes under test, real processes of the release binary
 //! - [`load`], [`http`]: closed and open loops of clients on kept-alive connections
 //! - [`machine`], [`process`]: facts about the machine, its fsync, and processes that end with us
@@ -14,6 +15,7 @@
 pub mod docker;
 pub mod floor;
 pub mod http;
+pub mod kafka;
 pub mod load;
 pub mod machine;
 pub mod process;
