@@ -25,5 +25,9 @@ functions:
       - trigger: published
   slug:
     handler: handler.slug
-    annotations:
-      web-export: true
+    events:
+      - http: GET /slug
+
+resources:
+  apigw:
+    basepath: /blog

@@ -11,6 +11,8 @@ use std::{
 
 use cluster_tests::{
     archive::{input, input_text},
+    cluster::{Cluster, RELAXED},
+    https,
     node::{Options, TestNode, program},
     packages,
 };
@@ -59,6 +61,14 @@ impl User {
     fn with_options(options: Options) -> Self {
         let node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), options);
         Self { node, home: tempfile::tempdir().expect("the temporary directory is writable") }
+    }
+
+    /// A user of the first of three nodes with TLS listeners, and the other two nodes.
+    pub(crate) fn on_cluster(backend: &'static str) -> (Self, Cluster) {
+        let options = Options { backend, config: format!("{RELAXED}{}", https::LISTENER), ..Options::default() };
+        let mut cluster = Cluster::start_like(program(env!("CARGO_BIN_EXE_whisp-node")), 3, options);
+        let home = tempfile::tempdir().expect("the temporary directory is writable");
+        (Self { node: cluster.nodes.remove(0), home }, cluster)
     }
 
     pub(crate) fn host(&self) -> String {

@@ -28,6 +28,11 @@ fn the_web_form_example_prints_what_its_readme_shows() {
 }
 
 #[test]
+fn the_api_example_prints_what_its_readme_shows() {
+    check("api");
+}
+
+#[test]
 fn an_example_stops_with_the_api_error_when_the_key_is_wrong() {
     let Some(user) = start() else { return };
     let output = script(&user, "sequence")

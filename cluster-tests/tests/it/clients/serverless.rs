@@ -3,7 +3,7 @@
 mod slow {
     use std::{fs, os::unix::fs::symlink, path::Path, time::Duration};
 
-    use cluster_tests::{client::Api, packages};
+    use cluster_tests::{https, packages};
     use serde_json::{Value, json};
     use whisp_testkit::skip;
 
@@ -17,14 +17,16 @@ mod slow {
             Ok(folder) => folder,
             Err(why) => return skip(&why),
         };
-        let user = User::start();
+        let (user, others) = User::on_cluster("process");
+        let (host, ca_file) = (format!("https://{}", https::address(&user.node)), https::ca_file(&user.node));
         let api = user.node.api();
         install_example(&tools, user.home());
         let serverless = |arguments: &[&str]| {
             stdout(
                 user.command(tools.join("node_modules/.bin/serverless"))
                     .args(arguments)
-                    .env("OW_APIHOST", user.host())
+                    .env("OW_APIHOST", &host)
+                    .env("NODE_EXTRA_CA_CERTS", &ca_file)
                     .env("OW_AUTH", user.node.key())
                     .env("SLS_TELEMETRY_DISABLED", "1")
                     .env("SLS_NOTIFICATIONS_MODE", "off"),
@@ -41,15 +43,23 @@ mod slow {
         );
         assert_eq!(reading_time(), json!({ "words": 4, "seconds": 2 }));
 
-        let anyone = Api::new(user.node.address(), "");
-        let slug = anyone.get("//api/v1/web/tester/default/blog-dev-slug.json?title=Hello,+World").expect(200);
-        assert_eq!(slug, json!({ "slug": "hello-world" }));
+        let info = serverless(&["info"]);
+        assert!(info.contains(&format!("GET {host}/api/tester/blog/slug --> blog-dev-slug")), "{info}");
+        let anyone = https::client(&https::cluster_ca(&user.node));
+        let get = |node: usize, path: &str| {
+            let url = format!("https://{}/api/{path}?title=Hello,+World", https::address(&others.nodes[node]));
+            anyone.get(url).send().expect("a response")
+        };
+        let slug = || parse(&get(0, "tester/blog/slug").text().expect("a body"));
+        assert_eq!(slug(), json!({ "slug": "hello-world" }));
+        assert_eq!(get(1, "v1/web/tester/default/blog-dev-slug.json").status(), 401, "only the gateway has the secret");
 
         let manifest = user.home().join("serverless.yml");
         let slower = read(&manifest).replace("wordsPerMinute: 200", "wordsPerMinute: 20");
         fs::write(&manifest, slower).expect("the copy is writable");
         serverless(&["deploy"]);
         assert_eq!(reading_time(), json!({ "words": 4, "seconds": 12 }));
+        assert_eq!(slug(), json!({ "slug": "hello-world" }), "the API follows the new secret");
 
         let fire = api.post("/triggers/published", &json!({ "text": "A new post" })).expect(202);
         let fire = api.record(fire["activationId"].as_str().expect("an ID"), RECORD_TIMEOUT);
@@ -60,6 +70,7 @@ mod slow {
         // `remove` succeeds even when a deletion fails.
         serverless(&["remove"]);
         user.assert_namespace_is_empty();
+        assert_eq!(api.get("/apis").expect(200)["apis"], json!([]));
     }
 
     /// Copies the example, and links the pinned packages in place of `npm install`.

@@ -13,7 +13,7 @@ use protocol::{
     json::{Members, ObjectError, ObjectWriter},
 };
 
-use super::{media::MediaType, target::Target};
+use super::{Forwarded, media::MediaType, target::Target};
 use crate::{
     api::extract::header_members,
     entities::{
@@ -53,6 +53,8 @@ const QUERY_ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
 /// What an action learns about a request.
 pub struct Input<'a> {
     pub request: &'a HttpRequest,
+    pub method: &'a str,
+    pub forwarded: Option<&'a Forwarded<'a>>,
     /// The path after the action's name.
     pub path: &'a str,
     pub caller: Option<&'a Identity>,
@@ -103,13 +105,17 @@ impl Input<'_> {
     }
 
     fn write_context(&self, payload: &mut ObjectWriter, content: &Content) {
-        payload.string(METHOD, &self.request.method().as_str().to_ascii_lowercase());
+        payload.string(METHOD, &self.method.to_ascii_lowercase());
         let mut headers = ObjectWriter::new(String::with_capacity(256));
         for (name, value) in header_members(self.request.headers()) {
             match content {
+                _ if self.forwarded.is_some_and(|forwarded| forwarded.replaces(name)) => {}
                 Content::Typed(media) if name == "content-type" => headers.string(name, &media.of_request()),
                 _ => headers.string(name, &value),
             }
+        }
+        for (name, value) in self.forwarded.into_iter().flat_map(Forwarded::visible_headers) {
+            headers.string(name, value);
         }
         payload.raw(HEADERS, &headers.finish());
         payload.string(PATH, self.path);

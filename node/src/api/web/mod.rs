@@ -3,6 +3,7 @@
 //! [`answer`] runs the checks in OpenWhisk's order, which decides the status when several fail.
 //!
 //! - `url`: the action's name and the extension.
+//! - `forwarded`: what the API gateway changes in a request.
 //! - `target`: the owner, the action and its web annotations.
 //! - `input`: the request as the action's arguments.
 //! - `output`, `http_result`: the action's result as a response.
@@ -10,6 +11,7 @@
 //!
 //! Source: apache/openwhisk `WebActions.scala`, `docs/webactions.md`.
 
+mod forwarded;
 mod http_result;
 mod input;
 mod media;
@@ -27,8 +29,7 @@ use actix_web::{
         Method, StatusCode,
         header::{
             ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
-            ACCESS_CONTROL_REQUEST_HEADERS, ALLOW, AUTHORIZATION, CONTENT_LENGTH, HeaderValue, TRANSFER_ENCODING,
-            WWW_AUTHENTICATE,
+            ACCESS_CONTROL_REQUEST_HEADERS, ALLOW, CONTENT_LENGTH, HeaderValue, TRANSFER_ENCODING, WWW_AUTHENTICATE,
         },
     },
 };
@@ -36,9 +37,10 @@ use protocol::{
     Activation, ByteSize, ErrorCode, TransactionId, error::ErrorBody, identity::Identity, level::Feature, messages,
 };
 
+pub(super) use self::forwarded::Forwarded;
 use self::{
     input::{Content, Input},
-    target::Target,
+    target::{SECRET_HEADER, Target},
     url::{Extension, WebUrl},
 };
 use super::{
@@ -74,15 +76,29 @@ pub async fn answer(
     transaction: &TransactionId,
     received_ms: u64,
 ) -> HttpResponse {
-    let call = WebCall { request, state, transaction, received_ms };
+    let call = WebCall { request, forwarded: None, state, transaction, received_ms };
     let mut response = call.serve(path, body).await.unwrap_or_else(|error| call.refusal(&error));
     respond::name_request(&mut response, transaction);
     response
 }
 
+/// Calls the web action behind a gateway operation. The gateway has passed the read barrier.
+pub async fn forward(
+    request: &HttpRequest,
+    forwarded: &Forwarded<'_>,
+    body: &mut Body,
+    state: &AppState,
+    transaction: &TransactionId,
+    received_ms: u64,
+) -> HttpResponse {
+    let call = WebCall { request, forwarded: Some(forwarded), state, transaction, received_ms };
+    call.call(&forwarded.url(), body).await.unwrap_or_else(|error| call.refusal(&error))
+}
+
 /// A web request without its body. Errors that its methods return are sent without CORS headers.
 struct WebCall<'a> {
     request: &'a HttpRequest,
+    forwarded: Option<&'a Forwarded<'a>>,
     state: &'a AppState,
     transaction: &'a TransactionId,
     received_ms: u64,
@@ -125,13 +141,13 @@ impl WebCall<'_> {
         let limit = self.state.entities.limits(&target.owner.namespace).await?.sizes.payload;
         body.check_declared(limit)?;
 
-        let is_options = self.request.method() == Method::OPTIONS;
+        let is_options = self.method() == Method::OPTIONS.as_str();
         if is_options && !target.has_custom_options {
             return Ok(self.with_cors(target, HttpResponse::new(StatusCode::OK)));
         }
         let caller = self.caller();
         // Browsers send no credentials with a preflight.
-        if !is_options && !target.admits(self.request.headers(), caller.as_deref()) {
+        if !is_options && !target.admits(self.header(SECRET_HEADER), caller.as_deref()) {
             return Ok(self.with_cors(target, self.refusal(&ApiError::default_of(ErrorCode::Unauthenticated))));
         }
 
@@ -146,6 +162,8 @@ impl WebCall<'_> {
         };
         let input = Input {
             request: self.request,
+            method: self.method(),
+            forwarded: self.forwarded,
             path: url.rest,
             caller: caller.as_deref(),
             content: &content,
@@ -171,10 +189,20 @@ impl WebCall<'_> {
         Ok(self.with_cors(target, response))
     }
 
+    fn method(&self) -> &str {
+        self.forwarded.and_then(|forwarded| forwarded.backend.method).unwrap_or(self.request.method().as_str())
+    }
+
+    /// The gateway's value of a header, or else the caller's.
+    fn header(&self, name: &str) -> Option<&[u8]> {
+        let set = self.forwarded.and_then(|forwarded| forwarded.header(name));
+        set.map(str::as_bytes).or_else(|| self.request.headers().get(name).map(HeaderValue::as_bytes))
+    }
+
     /// The identity of a valid key. Other credentials are no error: the request is then anonymous.
     fn caller(&self) -> Option<Arc<Identity>> {
-        let header = self.request.headers().get(AUTHORIZATION)?;
-        self.state.keys.recognize(header.as_bytes(), || client_address(self.request), self.received_ms)
+        let header = self.header("authorization")?;
+        self.state.keys.recognize(header, || client_address(self.request), self.received_ms)
     }
 
     /// Decodes only a body that the node parses as JSON. The action gets any other body as it was sent.

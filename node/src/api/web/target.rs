@@ -2,7 +2,6 @@
 
 use std::{borrow::Cow, sync::Arc};
 
-use actix_web::http::header::HeaderMap;
 use protocol::{
     EntityPath, ErrorCode, FullyQualifiedName, RawJson,
     command::MetaKey,
@@ -17,7 +16,7 @@ use crate::{
     entities::{EntityError, resolved::ResolvedAction},
 };
 
-const SECRET_HEADER: &str = "x-require-whisk-auth";
+pub const SECRET_HEADER: &str = "x-require-whisk-auth";
 
 /// An exported action. Annotations come from the action alone, never from its package or binding.
 pub struct Target {
@@ -53,15 +52,16 @@ impl Target {
         }
     }
 
-    /// Whether `require-whisk-auth` lets the request through. `caller` is the identity of its key, if that is valid.
-    pub fn admits(&self, headers: &HeaderMap, caller: Option<&Identity>) -> bool {
+    /// Whether `require-whisk-auth` lets a request through. `given` is its [`SECRET_HEADER`], and `caller` the identity
+    /// of its key, if that is valid.
+    pub fn admits(&self, given: Option<&[u8]>, caller: Option<&Identity>) -> bool {
         let Some(required) = self.action.action.annotations.get("require-whisk-auth") else { return true };
         match required.as_str() {
             "false" => true,
             "true" => caller.is_some(),
-            _ => match (secret(required), headers.get(SECRET_HEADER)) {
+            _ => match (secret(required), given) {
                 // Comparing digests takes the same time whatever the lengths and contents are.
-                (Some(secret), Some(given)) => sha256(secret.as_bytes()).ct_eq(&sha256(given.as_bytes())).into(),
+                (Some(secret), Some(given)) => sha256(secret.as_bytes()).ct_eq(&sha256(given)).into(),
                 _ => false,
             },
         }

@@ -1,0 +1,333 @@
+//! Creates, reads and deletes APIs. A change is one conditional write, which is planned again after a conflict.
+
+use std::sync::Arc;
+
+use protocol::{
+    EntityName,
+    command::{Condition, MetaKey, MetaTxn},
+    document::Document,
+    identity::Identity,
+    level::Feature,
+};
+use serde_json::Value;
+use tokio::sync::OwnedMutexGuard;
+use whisp_base::clock;
+use whisp_cluster::{
+    documents::Versioned,
+    raft::{Groups, PROPOSE_TIMEOUT},
+};
+
+use crate::{
+    Creation, Definition, Gateway, GatewayError, MAX_SWAGGER_BYTES, domains,
+    error::blocking,
+    gateway::select,
+    policy::{self, ApiId},
+    request::{Form, check_complexity},
+    stored::{ApiCount, StoredApi, api_key, split_key},
+    swagger::{
+        edit::{self, Endpoint},
+        paths,
+    },
+};
+
+/// The total size of a namespace's documents, which `getApi` returns at once.
+const MAX_NAMESPACE_BYTES: usize = 16 << 20;
+/// Bounds a namespace's share of every node's routing table, which the size of its documents does not.
+const MAX_NAMESPACE_SEGMENTS: u32 = 100_000;
+/// Attempts of one write. It fails only when another write has succeeded, so this is a count and not a timeout, which
+/// a slow disk would exhaust.
+const MAX_ATTEMPTS: u32 = 200;
+/// Writes of one namespace that may queue on a node.
+const MAX_QUEUED: usize = 256;
+/// `/api/v1` is the REST API.
+const RESERVED_NAMESPACE: &str = "v1";
+
+/// An API as its owner reads it.
+pub struct Exported {
+    pub base_path: String,
+    /// JSON text.
+    pub swagger: String,
+}
+
+/// A caller's exclusive right, on this node, to change the APIs of its namespace.
+pub struct Turn {
+    caller: Identity,
+    _lock: OwnedMutexGuard<()>,
+}
+
+/// What to delete.
+pub struct Removal {
+    /// A base path or an API name.
+    pub api: String,
+    /// `None`: the whole API.
+    pub path: Option<String>,
+    /// `None`: all operations of the path.
+    pub method: Option<String>,
+}
+
+impl Gateway {
+    /// Queues for a change. Parse the request afterwards: parsed JSON can take many times the size of its text.
+    ///
+    /// # Errors
+    /// [`GatewayError::Contended`] if the queue is full.
+    pub async fn turn(&self, caller: &Identity) -> Result<Turn, GatewayError> {
+        let lock = self.write_lock(&caller.namespace);
+        if Arc::strong_count(&lock) > MAX_QUEUED {
+            return Err(GatewayError::Contended);
+        }
+        Ok(Turn { caller: caller.clone(), _lock: lock.lock_owned().await })
+    }
+
+    /// Creates, extends or replaces an API of the caller's namespace, and returns it.
+    ///
+    /// # Errors
+    /// [`GatewayError`]; the API stays as it was, unless the outcome of a proposal is unknown.
+    pub async fn create(&self, turn: Turn, Creation(form): Creation) -> Result<Exported, GatewayError> {
+        let caller = &turn.caller;
+        self.0.groups.require(Feature::Apis)?;
+        if caller.namespace.as_str() == RESERVED_NAMESPACE {
+            return Err(format!("The namespace '{RESERVED_NAMESPACE}' cannot have APIs: its URL is taken.").into());
+        }
+        match form {
+            Form::Swagger { swagger, origin } => self.import(caller, swagger, origin).await,
+            Form::Endpoint { api, title, endpoint } => self.extend(caller, api, title, endpoint).await,
+        }
+    }
+
+    async fn import(&self, caller: &Identity, mut swagger: Value, origin: String) -> Result<Exported, GatewayError> {
+        let namespace = caller.namespace.clone();
+        let prepared = blocking(move || {
+            let definition = Definition::compile(&swagger, &namespace)?;
+            swagger["basePath"] = Value::from(&*definition.base_path);
+            edit::complete(&mut swagger, &definition, &origin);
+            Ok((swagger, definition))
+        });
+        let (swagger, Definition { base_path, policy, .. }) = prepared.await?;
+        self.policies().verify(&policy).await.map_err(|error| error.to_string())?;
+        self.change(caller, move |gateway, apis| {
+            Ok((
+                apis.put(gateway, &swagger)?,
+                Exported { base_path: base_path.to_string(), swagger: swagger.to_string() },
+            ))
+        })
+        .await
+    }
+
+    async fn extend(
+        &self,
+        caller: &Identity,
+        api: String,
+        title: Option<String>,
+        endpoint: Box<Endpoint>,
+    ) -> Result<Exported, GatewayError> {
+        self.change(caller, move |gateway, apis| {
+            let (base_path, mut swagger) = match apis.find(&api)? {
+                Some((key, stored)) => (split_key(key).1.to_owned(), stored.value.swagger(key, &gateway.0.key)?),
+                None => {
+                    let base_path = paths::base_path(&api)?;
+                    let swagger = edit::new_document(&base_path, title.as_ref().unwrap_or(&api));
+                    (base_path, swagger)
+                }
+            };
+            edit::add(&mut swagger, &endpoint);
+            Ok((apis.put(gateway, &swagger)?, Exported { base_path, swagger: swagger.to_string() }))
+        })
+        .await
+    }
+
+    /// Deletes an API, a path or an operation of the caller's namespace. An API goes with its last path.
+    ///
+    /// # Errors
+    /// As [`Self::create`].
+    pub async fn delete(&self, turn: Turn, removal: Removal) -> Result<(), GatewayError> {
+        self.change(&turn.caller, move |gateway, apis| {
+            let (key, stored) =
+                apis.find(&removal.api)?.ok_or_else(|| format!("API '{}' does not exist.", removal.api))?;
+            if let Some(path) = &removal.path {
+                let mut swagger = stored.value.swagger(key, &gateway.0.key)?;
+                edit::remove(&mut swagger, path, removal.method.as_deref())?;
+                if swagger["paths"].as_object().is_some_and(|paths| !paths.is_empty()) {
+                    return Ok((apis.put(gateway, &swagger)?, ()));
+                }
+            }
+            Ok((apis.delete(&gateway.0.groups, key, &stored.value)?, ()))
+        })
+        .await
+    }
+
+    /// Up to `limit` APIs of `namespace` after the first `skip`, by base path: all, or those that `api` names.
+    ///
+    /// # Errors
+    /// [`GatewayError`] if the store cannot be read.
+    pub async fn export(
+        &self,
+        namespace: &EntityName,
+        api: Option<String>,
+        skip: usize,
+        limit: usize,
+    ) -> Result<Vec<Exported>, GatewayError> {
+        let (gateway, namespace) = (self.clone(), namespace.clone());
+        blocking(move || {
+            let apis = StoredApis::read(&gateway.0.groups, namespace)?;
+            let selected = api.map_or_else(|| apis.entries.iter().collect(), |api| apis.select(&api));
+            let export = |(key, stored): &Entry| {
+                let swagger = stored.value.json(key, &gateway.0.key)?;
+                Ok(Exported { base_path: split_key(key).1.to_owned(), swagger })
+            };
+            selected.into_iter().skip(skip).take(limit).map(export).collect()
+        })
+        .await
+    }
+
+    async fn change<T: Send + 'static>(
+        &self,
+        caller: &Identity,
+        plan: impl Fn(&Self, &StoredApis) -> Result<(MetaTxn, T), GatewayError> + Send + Sync + 'static,
+    ) -> Result<T, GatewayError> {
+        let (groups, plan) = (&self.0.groups, Arc::new(plan));
+        for _ in 0..MAX_ATTEMPTS {
+            groups.up_to_date(PROPOSE_TIMEOUT).await?;
+            let (gateway, plan, caller) = (self.clone(), Arc::clone(&plan), caller.clone());
+            let planned = blocking(move || {
+                let groups = &gateway.0.groups;
+                let (mut txn, result) = plan(&gateway, &StoredApis::read(groups, caller.namespace)?)?;
+                // A request that outlives its user must not leave an API behind.
+                let key = MetaKey::AuthKey(caller.uuid);
+                if groups.store().meta().get(&key).map_err(|error| GatewayError::Document(error.into()))?.is_none() {
+                    return Err("The caller's key has been deleted.".to_owned().into());
+                }
+                txn.conditions.push(Condition::Exists(key));
+                Ok((txn, result))
+            });
+            let (txn, result) = planned.await?;
+            if groups.write_if(txn.conditions, txn.ops).await?.is_some() {
+                return Ok(result);
+            }
+        }
+        Err(GatewayError::Contended)
+    }
+}
+
+/// Prepares the deletion of the last user of `namespace`, so that a later owner of the name inherits nothing of the
+/// gateway. Deletes the APIs now, because their keys may not fit into one log entry, and returns what the deletion's
+/// transaction must add. That fails if an API was created in between.
+///
+/// # Errors
+/// [`GatewayError`]; some APIs may be deleted already.
+pub async fn release_namespace(groups: &Groups, namespace: &EntityName) -> Result<MetaTxn, GatewayError> {
+    if groups.require(Feature::Apis).is_err() {
+        return Ok(MetaTxn::default());
+    }
+    // Fixed at the first look, so that a user who keeps creating APIs cannot prolong this.
+    let mut attempts = None;
+    while attempts != Some(0) {
+        groups.up_to_date(PROPOSE_TIMEOUT).await?;
+        let (reader, namespace) = (groups.clone(), namespace.clone());
+        let planned = blocking(move || {
+            let apis = StoredApis::read(&reader, namespace)?;
+            if let Some((key, stored)) = apis.entries.first() {
+                return Ok((apis.delete(&reader, key, &stored.value)?, apis.entries.len() as u32));
+            }
+            let (conditions, ops) = policy::namespace_removal(&reader, &apis.namespace)?;
+            let mut txn = MetaTxn { conditions, ops };
+            txn.conditions.push(ApiCount::unchanged(apis.namespace.as_str(), None));
+            domains::revoke_all(&reader, &apis.namespace, &mut txn)?;
+            Ok((txn, 0))
+        });
+        let (txn, apis_left) = planned.await?;
+        if apis_left == 0 {
+            return Ok(txn);
+        }
+        groups.write_if(txn.conditions, txn.ops).await?;
+        attempts = Some(attempts.unwrap_or(apis_left + MAX_ATTEMPTS) - 1);
+    }
+    Err(GatewayError::Contended)
+}
+
+type Entry = (String, Versioned<StoredApi>);
+
+/// The APIs of a namespace as stored on this node, and the transactions that change them.
+struct StoredApis {
+    namespace: EntityName,
+    count: Option<Versioned<ApiCount>>,
+    entries: Vec<Entry>,
+}
+
+impl StoredApis {
+    fn read(groups: &Groups, namespace: EntityName) -> Result<Self, GatewayError> {
+        // The count is read first: if an API changes after that, the count's condition fails.
+        let count = groups.document(namespace.as_str())?;
+        Ok(Self { count, entries: groups.documents(&api_key(&namespace, "/"))?, namespace })
+    }
+
+    fn select(&self, base_path_or_name: &str) -> Vec<&Entry> {
+        select(&self.entries, base_path_or_name, |(key, stored)| (split_key(key).1, &stored.value.title))
+    }
+
+    fn find(&self, base_path_or_name: &str) -> Result<Option<&Entry>, String> {
+        match self.select(base_path_or_name)[..] {
+            [] => Ok(None),
+            [entry] => Ok(Some(entry)),
+            _ => Err(format!("Multiple APIs have the name '{base_path_or_name}'. Specify the base path instead.")),
+        }
+    }
+
+    /// Validates `swagger` and stores it under its base path.
+    fn put(&self, gateway: &Gateway, swagger: &Value) -> Result<MetaTxn, GatewayError> {
+        let json = swagger.to_string();
+        if json.len() > MAX_SWAGGER_BYTES {
+            return Err(format!("The API would have {} bytes; the limit is {MAX_SWAGGER_BYTES}.", json.len()).into());
+        }
+        check_complexity(&json)?;
+        let Definition { base_path, title, segments, .. } = Definition::compile(swagger, &self.namespace)?;
+        let key = api_key(&self.namespace, &base_path);
+        let old = self.entries.iter().find(|(other, _)| *other == key).map(|(_, stored)| &stored.value);
+        let api = StoredApi {
+            id: old.map_or_else(|| uuid::Uuid::new_v4().simple().to_string(), |old| old.id.clone()),
+            title,
+            updated_ms: clock::unix_ms(),
+            segments,
+            sealed_swagger: gateway.0.key.seal(&key, &json),
+        };
+        let (all, max_apis) = (|| self.others(&key).chain([&api]), gateway.0.config.max_apis);
+        if old.is_none() && all().count() > max_apis as usize {
+            return Err(format!("A namespace can have at most {max_apis} APIs.").into());
+        }
+        if all().map(|api| api.sealed_swagger.len()).sum::<usize>() > MAX_NAMESPACE_BYTES {
+            return Err(
+                format!("The APIs of a namespace can have at most {MAX_NAMESPACE_BYTES} bytes in total.").into()
+            );
+        }
+        if all().map(|api| api.segments).sum::<u32>() > MAX_NAMESPACE_SEGMENTS {
+            return Err(format!(
+                "The operations of a namespace can have at most {MAX_NAMESPACE_SEGMENTS} path segments."
+            )
+            .into());
+        }
+        let mut txn = self.recount(all().count());
+        txn.ops.push(api.put(&key));
+        Ok(txn)
+    }
+
+    /// Deletes an API with its keys.
+    fn delete(&self, groups: &Groups, key: &str, api: &StoredApi) -> Result<MetaTxn, GatewayError> {
+        let (condition, ops) = policy::removal(groups, &ApiId::new(&self.namespace, &api.id))?;
+        let mut txn = self.recount(self.others(key).count());
+        txn.conditions.push(condition);
+        txn.ops.push(StoredApi::delete(key));
+        txn.ops.extend(ops);
+        Ok(txn)
+    }
+
+    fn others(&self, key: &str) -> impl Iterator<Item = &StoredApi> {
+        self.entries.iter().filter(move |(other, _)| other != key).map(|(_, stored)| &stored.value)
+    }
+
+    fn recount(&self, apis: usize) -> MetaTxn {
+        let key = self.namespace.as_str();
+        MetaTxn {
+            conditions: vec![ApiCount::unchanged(key, self.count.as_ref().map(|count| count.revision))],
+            ops: vec![if apis == 0 { ApiCount::delete(key) } else { ApiCount(apis as u32).put(key) }],
+        }
+    }
+}

@@ -1,0 +1,243 @@
+//! The routing table: the compiled APIs and the custom domains of all namespaces, as of the last applied entry.
+
+use std::{
+    borrow::Cow,
+    collections::HashMap,
+    ops::ControlFlow,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use parking_lot::RwLock;
+use percent_encoding::percent_decode_str;
+use prometheus_client::metrics::gauge::Gauge;
+use protocol::{EntityName, Revision, codec, command::MetaKey, document::Table};
+use raft_store::{MetaChange, MetaReader, StoreError};
+use whisp_cluster::data_key::DataKey;
+
+use crate::{
+    domains::Grant,
+    policy::ApiId,
+    stored::{StoredApi, split_key},
+    swagger::{Definition, Operation, paths::MAX_SEGMENTS},
+};
+
+const LOG_TARGET: &str = "node::gateway::table";
+
+/// An API that is being served.
+pub struct Api {
+    pub id: ApiId,
+    pub namespace: EntityName,
+    pub updated_ms: u64,
+    pub definition: Definition,
+    pub(crate) revision: Revision,
+}
+
+/// The API that a request belongs to.
+pub struct Resolution {
+    pub api: Arc<Api>,
+    /// The operation's index, if a path matched, and whether it has the method.
+    found: Option<Option<usize>>,
+    /// Where the part of the request's path begins that the operation's path does not cover.
+    rest: usize,
+}
+
+/// What a request matches within its API.
+pub enum Matched<'a> {
+    /// An operation, and the rest of the request's path.
+    Operation(&'a Operation, &'a str),
+    /// A path that lacks the method.
+    Path,
+    /// Only the base path.
+    BasePath,
+}
+
+impl Resolution {
+    /// `path` is the one that was resolved.
+    pub fn matched<'a>(&'a self, path: &'a str) -> Matched<'a> {
+        match self.found {
+            Some(Some(index)) => Matched::Operation(&self.api.definition.operations[index], &path[self.rest..]),
+            Some(None) => Matched::Path,
+            None => Matched::BasePath,
+        }
+    }
+}
+
+pub(crate) struct RoutingTable {
+    state: RwLock<State>,
+    /// Spares every request the lock while no domain is granted.
+    has_domains: AtomicBool,
+    routes: Gauge,
+    reader: MetaReader,
+    key: DataKey,
+}
+
+#[derive(Default)]
+struct State {
+    /// By namespace and base path.
+    apis: HashMap<String, HashMap<String, Arc<Api>>>,
+    domains: HashMap<String, EntityName>,
+    routes: usize,
+}
+
+impl RoutingTable {
+    /// An empty table, which loads itself when it observes [`MetaChange::Reset`].
+    pub fn new(reader: MetaReader, key: DataKey, routes: Gauge) -> Self {
+        Self { state: RwLock::default(), has_domains: AtomicBool::new(false), routes, reader, key }
+    }
+
+    /// Finds the longest match for an undecoded `path` among the APIs of `namespace`. Of equally long ones, the one
+    /// with the longer base path wins.
+    pub fn resolve(&self, namespace: &str, method: &str, path: &str) -> Option<Resolution> {
+        let raw = || path.split('/').skip(1);
+        let decoded = raw().take(2 * MAX_SEGMENTS).map(|segment| percent_decode_str(segment).decode_utf8_lossy());
+        let segments: Vec<Cow<'_, str>> = decoded.collect();
+        let state = self.state.read();
+        let apis = state.apis.get(namespace)?;
+        let (mut best, mut best_length) = (None, None);
+        let mut base_path = String::with_capacity(path.len());
+        for depth in 0..=segments.len().min(MAX_SEGMENTS) {
+            if let Some(api) = apis.get(if depth == 0 { "/" } else { &base_path }) {
+                let found = api.definition.router.find(&segments[depth..]);
+                let length = found.map(|(length, _)| depth + length);
+                if length >= best_length {
+                    (best, best_length) = (Some((api, found.map(|(_, operations)| operations))), length);
+                }
+            }
+            match segments.get(depth) {
+                // An encoded slash separates no segments.
+                Some(segment) if !segment.is_empty() && !segment.contains('/') => base_path.extend(["/", segment]),
+                _ => break,
+            }
+        }
+        let (api, operations) = best?;
+        let has_method = |index: &usize| api.definition.operations[*index].method == method;
+        Some(Resolution {
+            api: Arc::clone(api),
+            found: operations.map(|operations| operations.iter().copied().find(has_method)),
+            rest: raw().take(best_length.unwrap_or(0)).map(|segment| 1 + segment.len()).sum(),
+        })
+    }
+
+    pub fn has_apis(&self, namespace: &str) -> bool {
+        self.state.read().apis.contains_key(namespace)
+    }
+
+    /// The APIs of `namespace`, by base path.
+    pub fn apis(&self, namespace: &EntityName) -> Vec<Arc<Api>> {
+        let state = self.state.read();
+        let mut apis: Vec<_> =
+            state.apis.get(namespace.as_str()).into_iter().flat_map(HashMap::values).cloned().collect();
+        apis.sort_by(|one, other| one.definition.base_path.cmp(&other.definition.base_path));
+        apis
+    }
+
+    pub fn has_domains(&self) -> bool {
+        self.has_domains.load(Ordering::Acquire)
+    }
+
+    pub fn domain_owner(&self, domain: &str) -> Option<EntityName> {
+        self.state.read().domains.get(domain).cloned()
+    }
+
+    /// The domains of `namespace`, sorted.
+    pub fn domains(&self, namespace: &EntityName) -> Vec<String> {
+        let state = self.state.read();
+        let owned = state.domains.iter().filter(|(_, owner)| *owner == namespace);
+        let mut domains: Vec<_> = owned.map(|(domain, _)| domain.clone()).collect();
+        domains.sort();
+        domains
+    }
+
+    /// Follows what was applied. Documents are compiled outside the lock, so that calls do not wait for that.
+    pub fn observe(&self, changes: &[MetaChange]) {
+        for change in changes {
+            match change {
+                MetaChange::Put { key: MetaKey::Document(Table::APIS, key), revision, value } => {
+                    let api = self.compile(key, *revision, value);
+                    self.update(|state| state.set_api(key, api));
+                }
+                MetaChange::Deleted(MetaKey::Document(Table::APIS, key)) => {
+                    self.update(|state| state.set_api(key, None));
+                }
+                MetaChange::Put { key: MetaKey::Document(Table::DOMAINS, domain), value, .. } => {
+                    self.update(|state| state.set_domain(domain, Some(value)));
+                }
+                MetaChange::Deleted(MetaKey::Document(Table::DOMAINS, domain)) => {
+                    self.update(|state| state.set_domain(domain, None));
+                }
+                MetaChange::Reset => {
+                    let loaded = self.load().unwrap_or_else(|error| {
+                        tracing::error!(target: LOG_TARGET, %error, "failed to read the APIs; none is served");
+                        State::default()
+                    });
+                    self.update(|state| std::mem::replace(state, loaded));
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// `change` returns what it replaced, to be freed after the lock is released.
+    fn update<T>(&self, change: impl FnOnce(&mut State) -> T) {
+        let mut state = self.state.write();
+        let _replaced = change(&mut state);
+        self.has_domains.store(!state.domains.is_empty(), Ordering::Release);
+        self.routes.set(state.routes as i64);
+        drop(state);
+    }
+
+    fn load(&self) -> Result<State, StoreError> {
+        let mut state = State::default();
+        self.reader.visit_documents(Table::APIS, "", &mut |key, stored| {
+            state.set_api(&key, self.compile(&key, stored.revision, &stored.value));
+            ControlFlow::Continue(())
+        })?;
+        self.reader.visit_documents(Table::DOMAINS, "", &mut |domain, stored| {
+            state.set_domain(&domain, Some(&stored.value));
+            ControlFlow::Continue(())
+        })?;
+        Ok(state)
+    }
+
+    /// `None` for a document that this build cannot serve. It may have policies, so no part of it is served.
+    fn compile(&self, key: &str, revision: Revision, bytes: &[u8]) -> Option<Arc<Api>> {
+        let compile = || -> Result<Api, Box<dyn std::error::Error>> {
+            let (stored, namespace) = (codec::decode::<StoredApi>(bytes)?, EntityName::new(split_key(key).0)?);
+            let definition = Definition::compile(&stored.swagger(key, &self.key)?, &namespace)?;
+            let id = ApiId::new(&namespace, &stored.id);
+            Ok(Api { id, namespace, updated_ms: stored.updated_ms, definition, revision })
+        };
+        let logged = |error| tracing::error!(target: LOG_TARGET, api = key, %error, "failed to load an API");
+        compile().map(Arc::new).map_err(logged).ok()
+    }
+}
+
+impl State {
+    fn set_api(&mut self, key: &str, api: Option<Arc<Api>>) -> Option<Arc<Api>> {
+        let routes = |api: &Option<Arc<Api>>| api.as_ref().map_or(0, |api| api.definition.operations.len());
+        let (namespace, base_path) = split_key(key);
+        let apis = self.apis.entry(namespace.to_owned()).or_default();
+        self.routes += routes(&api);
+        let replaced = match api {
+            Some(api) => apis.insert(base_path.to_owned(), api),
+            None => apis.remove(base_path),
+        };
+        self.routes -= routes(&replaced);
+        if apis.is_empty() {
+            self.apis.remove(namespace);
+        }
+        replaced
+    }
+
+    fn set_domain(&mut self, domain: &str, bytes: Option<&[u8]>) {
+        self.domains.remove(domain);
+        match bytes.map(codec::decode::<Grant>) {
+            Some(Ok(grant)) => drop(self.domains.insert(domain.to_owned(), grant.namespace)),
+            Some(Err(error)) => tracing::error!(target: LOG_TARGET, domain, %error, "failed to load a domain"),
+            None => {}
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! Counts gateway calls in memory and adds them to their namespaces' shards.
+//!
+//! A shard has a flush task only while calls are pending for it, so an idle node stays idle and a shard without a
+//! leader delays no other. The task has one batch in flight and repeats it until its outcome is known.
+
+mod pending;
+
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use prometheus_client::{
+    metrics::{
+        counter::Counter,
+        family::Family,
+        histogram::{Histogram, exponential_buckets},
+    },
+    registry::Registry,
+};
+use protocol::{
+    EntityName, ShardId,
+    api_usage::{CallBatchId, CallTotals, LoggedResponse, MINUTE_MS, MINUTES_PER_DAY},
+    command::{ShardOp, ShardReply},
+};
+use tokio::runtime::Handle;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use whisp_base::{clock, metrics::list};
+use whisp_cluster::raft::Groups;
+
+use self::pending::Pending;
+
+const LOG_TARGET: &str = "node::gateway::usage";
+
+/// How long calls are collected before they are stored. A crash loses this much usage.
+const FLUSH_DELAY: Duration = Duration::from_secs(1);
+/// How long a stopping node waits for its last batches.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Records the calls of one node.
+pub struct Recorder(Arc<Inner>);
+
+struct Inner {
+    groups: Groups,
+    work: Handle,
+    /// A shard has an entry for as long as it has a flush task.
+    pending: Mutex<HashMap<ShardId, Pending>>,
+    writer: u64,
+    sequence: AtomicU64,
+    tasks: TaskTracker,
+    /// Ends the flush delay.
+    stopping: CancellationToken,
+    calls: Family<[(&'static str, u16); 1], Counter>,
+    duration: Histogram,
+    unrecorded: Counter,
+}
+
+impl Recorder {
+    pub(crate) fn new(groups: Groups, work: Handle, registry: &mut Registry) -> Self {
+        let inner = Inner {
+            groups,
+            work,
+            pending: Mutex::default(),
+            writer: rand::random(),
+            sequence: AtomicU64::new(0),
+            tasks: TaskTracker::new(),
+            stopping: CancellationToken::new(),
+            calls: Family::default(),
+            duration: Histogram::new(exponential_buckets(0.001, 4.0, 10)),
+            unrecorded: Counter::default(),
+        };
+        list::GATEWAY_CALLS.register(registry, inner.calls.clone());
+        list::GATEWAY_DURATION.register(registry, inner.duration.clone());
+        list::GATEWAY_UNRECORDED.register(registry, inner.unrecorded.clone());
+        Self(Arc::new(inner))
+    }
+
+    /// Counts and logs a call to an API of `namespace`. Never waits for the store.
+    pub fn record(&self, namespace: &EntityName, response: LoggedResponse) {
+        let inner = &self.0;
+        inner.calls.get_or_create(&[("status", response.status)]).inc();
+        inner.duration.observe(Duration::from_micros(response.latency_us).as_secs_f64());
+        let (shard, mut is_first) = (inner.groups.shard_of(namespace), false);
+        let mut pending = inner.pending.lock();
+        let of_shard = pending.entry(shard).or_insert_with(|| {
+            is_first = true;
+            Pending::default()
+        });
+        let is_counted = of_shard.add(namespace, response);
+        drop(pending);
+        if !is_counted {
+            inner.unrecorded.inc();
+        }
+        if is_first {
+            let (inner, stopped) = (Arc::clone(inner), inner.groups.stopped());
+            let flush = async move { stopped.run_until_cancelled(inner.flush(shard)).await };
+            self.0.tasks.spawn_on(flush, &self.0.work);
+        }
+    }
+
+    pub(crate) async fn stop(&self, drained: bool) {
+        self.0.stopping.cancel();
+        self.0.tasks.close();
+        if drained && tokio::time::timeout(STOP_TIMEOUT, self.0.tasks.wait()).await.is_err() {
+            tracing::warn!(target: LOG_TARGET, "stopping with API usage that could not be stored");
+        }
+    }
+}
+
+impl Inner {
+    async fn flush(&self, shard: ShardId) {
+        loop {
+            self.stopping.run_until_cancelled(tokio::time::sleep(FLUSH_DELAY)).await;
+            let Some(pending) = self.take(shard) else { return };
+            for calls in pending.into_batches(|| self.next_id()) {
+                let count = calls.totals.iter().map(|(.., totals)| totals).map(CallTotals::calls).sum();
+                match self.groups.insist_shard(shard, ShardOp::AddApiCalls(Arc::new(calls))).await {
+                    Ok(ShardReply::Accepted | ShardReply::Duplicate) => {}
+                    outcome => {
+                        tracing::warn!(target: LOG_TARGET, %shard, ?outcome, "failed to store API usage");
+                        self.unrecorded.inc_by(count);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Takes the calls of `shard`. If there are none, removes its entry, so that the next call starts a new task.
+    fn take(&self, shard: ShardId) -> Option<Pending> {
+        let mut pending = self.pending.lock();
+        let taken = pending.remove(&shard).filter(|taken| !taken.is_empty())?;
+        pending.insert(shard, Pending::default());
+        Some(taken)
+    }
+
+    fn next_id(&self) -> CallBatchId {
+        let day = (clock::unix_ms() / MINUTE_MS / u64::from(MINUTES_PER_DAY)) as u32;
+        CallBatchId { day, writer: self.writer, sequence: self.sequence.fetch_add(1, Ordering::Relaxed) }
+    }
+}

@@ -1,0 +1,137 @@
+//! The HTTP side of the API gateway.
+//!
+//! [`claims`] decides whether a request is for the gateway, and [`answer`] serves it.
+//!
+//! - `call`: a call of an API, from routing to the web action.
+//! - `cors`, `record`: its CORS headers, and its entry in usage and the response log.
+//! - `management`: OpenWhisk's `createApi`, `getApi` and `deleteApi`.
+//! - `reports`: lists of APIs, their usage and their recent responses.
+//! - `keys`: API keys and sharing.
+
+mod call;
+mod cors;
+pub(super) mod keys;
+mod management;
+mod record;
+pub(super) mod reports;
+
+use std::borrow::Cow;
+
+use actix_web::{HttpRequest, HttpResponse, http::header::HOST};
+use protocol::{EntityName, TransactionId};
+use whisp_gateway::Gateway;
+
+use self::call::GatewayCall;
+use super::{
+    AppState, Services,
+    body::Body,
+    error::ApiError,
+    extract::{Call, percent_decoded},
+    respond, tls,
+};
+
+/// Precedes the namespace in the URL of an API.
+const PREFIX: &str = "/api/";
+/// The longest `Host` header that names a host: a domain name, its final dot and a port.
+const MAX_AUTHORITY: usize = 260;
+
+/// A request for the gateway.
+pub(super) struct Claim<'a> {
+    gateway: &'a Gateway,
+    kind: Kind<'a>,
+}
+
+/// Paths are undecoded and begin with the base path.
+enum Kind<'a> {
+    /// Any path on a custom domain.
+    Domain {
+        namespace: EntityName,
+        path: &'a str,
+    },
+    /// `/api/{namespace}{path}`
+    Shared {
+        namespace: Cow<'a, str>,
+        path: &'a str,
+    },
+    Management(management::Action),
+}
+
+/// Runs for every request, so it allocates nothing for others than the gateway's.
+pub(super) fn claims(request: &HttpRequest) -> Option<Claim<'_>> {
+    let (gateway, path) = (&Services::of(request)?.gateway, request.uri().path());
+    if gateway.has_domains()
+        && let Some(namespace) = domain(request).and_then(|domain| gateway.domain_owner(&domain))
+    {
+        return Some(Claim { gateway, kind: Kind::Domain { namespace, path } });
+    }
+    let path = path.strip_prefix(PREFIX)?;
+    let kind = match path.split_at(path.find('/').unwrap_or(path.len())) {
+        ("v1", path) => Kind::Management(management::Action::at(path)?),
+        (namespace, path) => Kind::Shared { namespace: percent_decoded(namespace, false)?, path },
+    };
+    Some(Claim { gateway, kind })
+}
+
+/// `None` if the path is under `/api/` but names no namespace with APIs. The node's other routes then apply.
+pub(super) async fn answer(
+    request: &HttpRequest,
+    Claim { gateway, kind }: Claim<'_>,
+    body: &mut Body,
+    state: &AppState,
+    transaction: &TransactionId,
+    received_ms: u64,
+) -> Option<HttpResponse> {
+    let call = GatewayCall { request, gateway, state, transaction, received_ms };
+    let mut response = match kind {
+        // Boxed to keep this rare path out of every request's future.
+        Kind::Management(action) => Box::pin(management::answer(&call, action, body)).await,
+        Kind::Domain { namespace, path } => {
+            call.serve(namespace.as_str(), path, body).await.unwrap_or_else(call::not_found)
+        }
+        Kind::Shared { namespace, path } => match call.serve(&namespace, path, body).await {
+            Some(response) => response,
+            None => gateway.has_apis(&namespace).then(call::not_found)?,
+        },
+    };
+    respond::name_request(&mut response, transaction);
+    Some(response)
+}
+
+/// # Errors
+/// 404 in a program that serves the API without a gateway.
+pub(super) fn gateway_of(call: &Call) -> Result<&Gateway, ApiError> {
+    Services::of(call.request()).map(|services| &services.gateway).ok_or_else(ApiError::no_route)
+}
+
+/// The host and port that the client addressed, if they are well-formed.
+fn authority(request: &HttpRequest) -> Option<&str> {
+    let authority = match request.uri().authority() {
+        Some(authority) => authority.as_str(),
+        None => request.headers().get(HOST)?.to_str().ok()?,
+    };
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte);
+    ((1..=MAX_AUTHORITY).contains(&authority.len()) && authority.bytes().all(is_allowed)).then_some(authority)
+}
+
+/// The host as a key of the granted domains.
+fn domain(request: &HttpRequest) -> Option<Cow<'_, str>> {
+    let host = authority(request)?.split(':').next()?;
+    let host = host.strip_suffix('.').unwrap_or(host);
+    Some(if host.bytes().any(|byte| byte.is_ascii_uppercase()) {
+        host.to_ascii_lowercase().into()
+    } else {
+        host.into()
+    })
+}
+
+fn scheme(request: &HttpRequest) -> &'static str {
+    if tls::is_secure(request) { "https" } else { "http" }
+}
+
+/// The scheme and host for URLs that the sender of a management request is told.
+fn origin(request: &HttpRequest, gateway: &Gateway) -> String {
+    match authority(request).filter(|_| !gateway.config().is_public_url_configured) {
+        Some(authority) => format!("{}://{authority}", scheme(request)),
+        None => gateway.config().public_url.clone(),
+    }
+}
