@@ -196,6 +196,10 @@ impl Body {
         Self { payload, is_unread, budget, content_type: content_type(headers), encoding, declared }
     }
 
+    pub fn budget(&self) -> &BodyBudget {
+        &self.budget
+    }
+
     /// True if it was not read to its end.
     pub fn is_unread(&self) -> bool {
         self.is_unread
