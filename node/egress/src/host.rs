@@ -8,7 +8,10 @@ use std::{
         net::UnixStream,
     },
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use protocol::ByteSize;
@@ -38,7 +41,7 @@ pub struct EgressConfig {
 
 #[derive(Debug, Clone)]
 pub struct WorkerSpec {
-    /// The host name in its sandbox.
+    /// Begins the host name in its sandbox.
     pub name: String,
     /// A hidden subcommand of `whisp` that calls [`run_worker`](crate::run_worker).
     pub command: &'static str,
@@ -67,6 +70,8 @@ struct Inner {
     runtime: Handle,
     host: Mutex<Option<Host>>,
     permits: Arc<Semaphore>,
+    /// Makes the names of sandboxes unique.
+    started: AtomicU64,
     stopping: CancellationToken,
     supervisors: TaskTracker,
 }
@@ -86,6 +91,7 @@ impl Egress {
             config,
             runtime,
             host: Mutex::default(),
+            started: AtomicU64::new(0),
             stopping: CancellationToken::new(),
             supervisors: TaskTracker::new(),
         }))
@@ -118,7 +124,9 @@ impl Inner {
         let permit = Arc::clone(&self.permits).try_acquire_owned();
         let permit = permit.map_err(|_| EgressError::Full(self.config.max_workers))?;
         let Host { sandboxes, program } = self.host().await?;
-        let name = spec.name.replace(|character: char| !character.is_ascii_alphanumeric(), "_");
+        // Without a sandbox the name is also a file name, so it must be short.
+        let label = spec.name.replace(|character: char| !character.is_ascii_alphanumeric(), "_");
+        let name = format!("{label:.40}_{}", self.started.fetch_add(1, Ordering::Relaxed));
         let mut sandbox = sandboxes.create(SandboxSpec { name, memory: spec.memory, cpu_shares: None }).await?;
         sandbox.seal_mounts();
         let (connection, theirs) = UnixStream::pair()?;
