@@ -7,15 +7,20 @@ prebuilt_rocksdb_packages=(python3-venv libsnappy-dev libzstd-dev zlib1g-dev)
 has_package() { # NAME
   case $1 in
     ca-certificates) [[ -d /etc/ssl/certs ]] && have curl ;;
+    default-jre-headless) have java ;;
     docker.io) have dockerd ;;
     golang-go) have go ;;
     iproute2) have ip ;;
     libclang-dev) has_libclang ;;
     libsnappy-dev) [[ -f $(static_library snappy) ]] ;;
+    libssl-dev) pkg-config --exists openssl 2>/dev/null ;;
     libzstd-dev) [[ -f $(static_library zstd) ]] ;;
+    maven) have mvn ;;
+    mosquitto-clients) have mosquitto_pub ;;
     nftables) have nft ;;
     nodejs) have node ;;
     passt) have pasta ;;
+    postgresql) have initdb || compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null ;;
     procps) have ps ;;
     python3-venv) python3 -c 'import ensurepip' 2>/dev/null ;;
     zlib1g-dev) [[ -f $(static_library z) ]] ;;
@@ -53,7 +58,7 @@ require_packages() { # NAME...
 
 # Provides what building and running a node need, and the named packages.
 require_toolchain() { # [PACKAGE...]
-  local packages=(g++ make pkg-config libclang-dev curl ca-certificates iptables iproute2 passt python3 nodejs "$@")
+  local packages=(g++ make pkg-config libclang-dev libssl-dev zlib1g-dev curl ca-certificates iptables iproute2 passt python3 nodejs "$@")
   # The optional packages are added so that a fresh machine needs only one apt-get command.
   [[ -z $(missing_packages "${packages[@]}") ]] || require_packages "${packages[@]}" "${prebuilt_rocksdb_packages[@]}"
   # A shell opened before rustup was installed lacks its directory.

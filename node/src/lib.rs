@@ -2,6 +2,9 @@
 //!
 //! Start reading at `docs/architecture.md`.
 
+// A gateway call nests more futures than the default allows when their layout is computed.
+#![recursion_limit = "256"]
+
 pub mod activations;
 pub mod admin;
 pub mod api;
@@ -16,6 +19,9 @@ pub mod metrics;
 pub mod node;
 pub mod telemetry;
 mod throttle;
+mod usage;
+#[doc(hidden)]
+pub mod workers;
 
 pub use whisp_base::clock;
 

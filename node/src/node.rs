@@ -1,9 +1,15 @@
 //! Assembles a node: startup order, draining and shutdown.
 
 pub(crate) mod backends;
+mod catalog;
+mod egress;
+mod feeds;
+mod gateway;
 mod joining;
 pub(crate) mod system;
+mod telemetry;
 mod threads;
+mod tls;
 
 use std::{
     net::{SocketAddr, TcpListener},
@@ -23,6 +29,7 @@ use tokio_util::sync::CancellationToken;
 use whisp_base::clock;
 use whisp_cluster::{
     blobs::{SharedBlobs, files::BlobError},
+    data_key::DataKey,
     membership::{TableError, bootstrap::EnterError, reconciler},
     raft::{Groups, StartError},
     read_lease::timers::TimersError,
@@ -36,6 +43,9 @@ use whisp_containers::{
     metrics::PoolMetrics,
     prewarm::StemCell,
 };
+use whisp_egress::Egress;
+use whisp_feeds::Feeds;
+use whisp_gateway::Gateway;
 use whisp_transport::liveness::Members;
 
 use self::{
@@ -47,7 +57,7 @@ use crate::{
     admin,
     admin::{Admin, Nodes, StatusSource},
     api,
-    api::{AppState, HttpMetrics, Listeners, Serving},
+    api::{AppState, HttpMetrics, Listeners, Services, Serving},
     auth,
     auth::{Authenticator, Users},
     backup,
@@ -55,6 +65,7 @@ use crate::{
     entities::{Entities, collect},
     invoke::{InvokeConfig, Invoker, Parts, remote::Remote},
     metrics,
+    usage::Reports,
 };
 
 /// Containers that are still leased when a node stops are given this long before they are killed.
@@ -113,10 +124,24 @@ impl NodeError {
     }
 }
 
+/// The parts that feeds, the catalog and the gateway are built on.
+struct Shared<'a> {
+    settings: &'a Settings,
+    groups: &'a Groups,
+    members: &'a Members,
+    key: &'a DataKey,
+    invoker: &'a Invoker,
+    egress: &'a Egress,
+    draining: &'a Arc<AtomicBool>,
+    public_url: &'a str,
+    work: &'a tokio::runtime::Handle,
+}
+
 /// A running node.
 pub struct Node {
     config: Arc<Config>,
     api_addr: SocketAddr,
+    tls_addr: Option<SocketAddr>,
     serving: Serving,
     listeners: Listeners,
     /// `http.shutdown_delay`.
@@ -124,6 +149,9 @@ pub struct Node {
     invoker: Invoker,
     pools: Pools,
     backend: Arc<dyn Backend>,
+    egress: Egress,
+    feeds: Feeds,
+    gateway: Gateway,
     groups: Groups,
     members: Members,
     /// Set while the node takes no new work and leads no group.
@@ -235,6 +263,8 @@ impl Node {
         let bound = bind(config.http.api_addr)?;
         let api_addr = net::getsockname(&bound).and_then(SocketAddr::try_from);
         let api_addr = api_addr.map_err(|error| NodeError::io("cannot get the API address")(error.into()))?;
+        let metrics_socket = telemetry::MetricsSocket::bind(&settings)?;
+        let tls = tls::bind(&settings)?;
         let raft = threads::start("raft", threads::raft_thread_count())?;
         let work = threads::start("work", 2)?;
 
@@ -259,6 +289,13 @@ impl Node {
         let mut registry = metrics::registry(&config.node_name, started_ms);
         metrics::register_store(&mut registry, store);
         let backend = backends::start(&settings, &manifest, api_addr, &work, &mut registry).await?;
+        let egress = egress::start(&settings, api_addr, &work)?;
+        let tls = match tls {
+            Some(bound) => Some(bound.start(&groups, &key, &work, &mut registry).await?),
+            None => None,
+        };
+        let public_url = tls::public_url(&settings, api_addr, tls.as_ref());
+        let (catalog, backend) = catalog::wrap(backend, &egress, &settings, &public_url);
         let kinds = Kinds::new(&manifest, &backend.kinds()).with_executables_only(backend.executables_only());
         backends::warn_of_missing(&manifest, &kinds);
         let usable_kinds = kinds.usable(backend.kinds());
@@ -301,6 +338,7 @@ impl Node {
             metrics: ActivationMetrics::register(&mut registry),
             background: work.handle().clone(),
         });
+        telemetry::start_tracing(&settings, &invoker, &mut registry).await?;
         // Kinds must be known before any work is placed.
         entities.allow_kinds_of(members.clone());
         work.spawn(invoker.publish_kinds(Arc::clone(&backend)));
@@ -317,6 +355,23 @@ impl Node {
         raft.spawn(renew_session(groups.clone(), invoker.clone(), config.node_name.clone(), session_renewal.clone()));
         work.spawn(retention::run(groups.clone(), config.activations.retention));
         work.spawn(collect::run(entities.clone()));
+
+        // Event sources and the gateway.
+        let shared = Shared {
+            settings: &settings,
+            groups: &groups,
+            members: &members,
+            key: &key,
+            invoker: &invoker,
+            egress: &egress,
+            draining: &draining,
+            public_url: &public_url,
+            work: work.handle(),
+        };
+        let feeds = feeds::start(&shared, &mut registry);
+        catalog::start(&shared, catalog, &feeds).await;
+        let gateway = gateway::start(&shared, &mut registry);
+        let usage = Reports::new(groups.clone(), settings.prices.clone());
 
         // The admin socket, then the public API.
         let users = Users::new(groups.clone(), key);
@@ -347,8 +402,12 @@ impl Node {
             token,
         };
         let admin = Admin { users, nodes, backup, status: Arc::new(status), registry: Arc::clone(&registry) };
+        let tls_source = tls.as_ref().map(|tls| tls.source.clone());
+        let tls_addr = tls_source.as_ref().map(|tls| tls.address);
+        let own_hosts = admin::domains::OwnHosts::of(&settings, &public_url);
+        let context = admin::Context { admin: admin.clone(), usage: usage.clone(), tls: tls_source, own_hosts };
         let admin_server =
-            admin::serve(data_dir, admin.clone()).map_err(NodeError::io("cannot create the admin socket"))?;
+            admin::serve_with(data_dir, context.clone()).map_err(NodeError::io("cannot create the admin socket"))?;
         let serving = Serving::default();
         let state = AppState {
             entities,
@@ -375,21 +434,32 @@ impl Node {
                 Err(error) => return Err(error),
             }
         }
-        let (api_server, listeners) = api::serve_with(&config.http, &settings.proxy, state, listeners)
-            .map_err(NodeError::io("cannot serve the API"))?;
-        let servers = vec![api_server.handle(), admin_server.handle()];
+        let serves_metrics = settings.metrics.on_api;
+        let tls = tls.map(tls::Tls::listen).transpose()?;
+        let remote_admin = admin::remote::Remote::new(context, backend.gateway().is_some_and(|ip| ip.is_loopback()));
+        let services =
+            Services { admin: remote_admin, feeds: feeds.clone(), gateway: gateway.clone(), usage, serves_metrics };
+        let (api_server, listeners) =
+            api::serve_with(&config.http, &settings.proxy, state, Some(services), listeners, tls)
+                .map_err(NodeError::io("cannot serve the API"))?;
+        let mut servers = vec![api_server.handle(), admin_server.handle()];
+        servers.extend(metrics_socket.serve(&admin.registry)?);
         actix_web::rt::spawn(api_server);
         actix_web::rt::spawn(admin_server);
         serving.ready();
         Ok(Self {
             config,
             api_addr,
+            tls_addr,
             serving,
             listeners,
             shutdown_delay: settings.proxy.shutdown_delay,
             invoker,
             pools,
             backend,
+            egress,
+            feeds,
+            gateway,
             groups,
             members,
             draining,
@@ -404,6 +474,11 @@ impl Node {
     /// Where the API listens; the configured port may have been 0.
     pub fn api_addr(&self) -> SocketAddr {
         self.api_addr
+    }
+
+    /// Where the API listens for HTTPS, if it does.
+    pub fn tls_addr(&self) -> Option<SocketAddr> {
+        self.tls_addr
     }
 
     /// The admin operations, for programs that embed a node.
@@ -421,6 +496,7 @@ impl Node {
         }
         tracing::info!(
             api = %self.api_addr,
+            tls = self.tls_addr.map(tracing::field::display),
             back_end = self.backend.name(),
             kinds = self.admin.status.kinds.join(" "),
             data_dir = %self.config.data_dir.display(),
@@ -447,6 +523,7 @@ impl Node {
         }
         let minimum = if has_peers { MIN_CLUSTER_DELAY } else { Duration::ZERO };
         self.serving.shutdown_delay(self.shutdown_delay, minimum).await;
+        self.feeds.stop().await;
         self.invoker.stop_placing();
         let ended = async {
             if has_peers {
@@ -484,7 +561,12 @@ impl Node {
             server.stop(drained).await;
         }
         admin::remove_socket(&self.config.data_dir);
-        let Self { pools, groups, members, raft, work, .. } = self;
+        self.feeds.stop().await;
+        self.gateway.stop(drained).await;
+        telemetry::stop_tracing(&self.invoker).await;
+        let Self { pools, egress, groups, members, raft, work, .. } = self;
+        // The workers' cgroups were claimed after the backend's and may lie inside them.
+        egress.shutdown().await;
         let left = pools.shutdown(if drained { LEASE_GRACE } else { Duration::ZERO }).await;
         if drained && left > 0 {
             tracing::warn!(bytes = left, "containers were still in use and were killed");

@@ -8,10 +8,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     activation::Activation,
+    api_usage::ApiCalls,
+    document::Table,
     entity::Collection,
+    feed::{FeedOp, FeedReply},
     ids::{ActivationId, NodeId, Revision, SessionId},
     level::FeatureLevel,
     names::{EntityName, FullyQualifiedName},
+    usage::AddUsage,
     work::{AcceptStep, Advance, Fire},
 };
 
@@ -98,6 +102,8 @@ pub enum MetaKey {
     Setting(String),
     /// Which rate limits of a namespace are enforced. Value: see [`crate::throttle`].
     EnforcedRates(EntityName),
+    /// Value: the table's [`Document`](crate::document::Document) type.
+    Document(Table, String),
 }
 
 /// Points from a credential's uuid to the subject that holds it.
@@ -224,6 +230,12 @@ pub enum ShardOp {
     AcceptStep(Arc<AcceptStep>),
     /// Answered with [`ShardReply::Advanced`], or [`ShardReply::Dropped`] if the step or its flow has already ended.
     Advance(Arc<Advance>),
+    /// Answered with [`ShardReply::Accepted`] or [`ShardReply::Duplicate`].
+    AddUsage(Arc<AddUsage>),
+    /// Answered with [`ShardReply::Accepted`] or [`ShardReply::Duplicate`].
+    AddApiCalls(Arc<ApiCalls>),
+    /// Answered with [`ShardReply::Feed`]. A commit may also be refused like [`ShardOp::Accept`].
+    Feed(Arc<FeedOp>),
 }
 
 /// Logs above this many bytes go into the shard as parts, so that no entry exceeds [`MAX_ENTRY`].
@@ -297,6 +309,7 @@ pub enum ShardReply {
     /// The op needs a higher level than the shard has: nothing was done.
     LevelTooLow,
     Advanced,
+    Feed(FeedReply),
 }
 
 /// What an accepted activation runs. Queued work names the key by its uuid, never by the key.

@@ -21,7 +21,7 @@ pub struct FeatureLevel(pub u32);
 impl FeatureLevel {
     /// Actions, packages and activations. The level of a cluster or shard that has none stored.
     pub const ACTIONS: Self = Self(1);
-    /// Triggers, rules, sequences, compositions, web actions, throttling and rolling changes of Raft timers.
+    /// Every [`Feature`], and rolling changes of Raft timers.
     pub const PROGRAMMING_MODEL: Self = Self(2);
     /// The highest level that this build supports, and the level of a new cluster.
     pub const NEWEST: Self = Self::PROGRAMMING_MODEL;
@@ -45,6 +45,11 @@ pub enum Feature {
     Compositions,
     WebActions,
     Throttling,
+    Feeds,
+    Apis,
+    Certificates,
+    AdminTokens,
+    Usage,
 }
 
 impl Feature {
@@ -55,7 +60,12 @@ impl Feature {
             | Self::Sequences
             | Self::Compositions
             | Self::WebActions
-            | Self::Throttling => FeatureLevel::PROGRAMMING_MODEL,
+            | Self::Throttling
+            | Self::Feeds
+            | Self::Apis
+            | Self::Certificates
+            | Self::AdminTokens
+            | Self::Usage => FeatureLevel::PROGRAMMING_MODEL,
         }
     }
 
@@ -68,6 +78,11 @@ impl Feature {
             Self::Compositions => "Compositions",
             Self::WebActions => "Web actions",
             Self::Throttling => "Enforced rate limits",
+            Self::Feeds => "Feeds",
+            Self::Apis => "Gateway APIs",
+            Self::Certificates => "Managed certificates",
+            Self::AdminTokens => "Admin tokens",
+            Self::Usage => "Usage totals",
         }
     }
 }
@@ -150,6 +165,7 @@ impl MetaKey {
             | Self::Limits(_)
             | Self::Setting(_) => FeatureLevel::ACTIONS,
             Self::EnforcedRates(_) => FeatureLevel::PROGRAMMING_MODEL,
+            Self::Document(table, _) => table.required_level(),
         }
     }
 }
@@ -167,6 +183,9 @@ impl ShardOp {
             | Self::Checksum
             | Self::Release { .. } => FeatureLevel::ACTIONS,
             Self::RaiseLevel(level) => *level,
+            Self::AddApiCalls(_) => Feature::Apis.required_level(),
+            Self::Feed(_) => Feature::Feeds.required_level(),
+            Self::AddUsage(_) => Feature::Usage.required_level(),
             Self::Fire(_) | Self::AcceptStep(_) | Self::Advance(_) => FeatureLevel::PROGRAMMING_MODEL,
         }
     }

@@ -8,11 +8,14 @@
 
 pub mod action_proxy;
 pub mod activation;
+pub mod api_usage;
 pub mod cluster;
 pub mod codec;
 pub mod command;
+pub mod document;
 pub mod entity;
 pub mod error;
+pub mod feed;
 pub mod flow;
 pub mod identity;
 pub mod ids;
@@ -24,6 +27,7 @@ pub mod names;
 pub mod peer;
 pub mod size;
 pub mod throttle;
+pub mod usage;
 pub mod work;
 
 pub use activation::{Activation, ActivationStatus};

@@ -14,11 +14,15 @@ use std::sync::Arc;
 
 use protocol::{
     Activation, ActivationId, Revision, SessionId,
+    api_usage::{CallTotals, Interval, LoggedResponse, Series},
     command::{ListEntry, MetaKey, MetaReply},
+    document::Table,
     entity::Collection,
+    feed::{DeliveryId, FeedId, FeedState},
     ids::NodeId,
     level::FeatureLevel,
     names::{EntityName, EntityPath, FullyQualifiedName},
+    usage::{BatchId, Totals, UsageKey},
     work::FireInput,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -163,6 +167,7 @@ const AUTH_KEY: u8 = 4;
 const LIMITS: u8 = 5;
 const SETTING: u8 = 6;
 const ENFORCED_RATES: u8 = 7;
+const DOCUMENT: u8 = 8;
 
 key_space!(
 /// Values by [`MetaKey`].
@@ -174,7 +179,8 @@ Values = 0x10: MetaKey => StoredValue,
     MetaKey::AuthKey(text) => out.u8(AUTH_KEY).rest(text),
     MetaKey::Limits(name) => out.u8(LIMITS).rest(name.as_str()),
     MetaKey::Setting(text) => out.u8(SETTING).rest(text),
-        MetaKey::EnforcedRates(name) => out.u8(ENFORCED_RATES).rest(name.as_str()),
+    MetaKey::EnforcedRates(name) => out.u8(ENFORCED_RATES).rest(name.as_str()),
+    MetaKey::Document(table, text) => out.u8(DOCUMENT).u8(table.0).rest(text),
 },
 |from| Some(match from.u8()? {
     ENTITY => MetaKey::Entity(from.fqn()?),
@@ -183,7 +189,8 @@ Values = 0x10: MetaKey => StoredValue,
     AUTH_KEY => MetaKey::AuthKey(from.rest()?.to_owned()),
     LIMITS => MetaKey::Limits(EntityName::new(from.rest()?).ok()?),
     SETTING => MetaKey::Setting(from.rest()?.to_owned()),
-        ENFORCED_RATES => MetaKey::EnforcedRates(EntityName::new(from.rest()?).ok()?),
+    ENFORCED_RATES => MetaKey::EnforcedRates(EntityName::new(from.rest()?).ok()?),
+    DOCUMENT => MetaKey::Document(Table(from.u8()?), from.rest()?.to_owned()),
     _ => return None,
 }));
 
@@ -353,6 +360,57 @@ day_space!(
     /// Activations that ended without a stored record, so that none is accepted or finished twice.
     Ended = 7: (id: ActivationId) => (), |out| out.id(id), |from, day| (day, from.id()?));
 
+/// A period of a namespace's gateway calls.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ApiPeriod {
+    pub namespace: EntityName,
+    pub minutes: u32,
+    /// Since the epoch.
+    pub first_minute: u32,
+}
+
+impl ApiPeriod {
+    pub fn containing(namespace: &EntityName, interval: Interval, minute: u32) -> Self {
+        Self { namespace: namespace.clone(), minutes: interval.minutes(), first_minute: interval.start_of(minute) }
+    }
+
+    fn write<'a>(&self, out: &'a mut KeyWriter) -> &'a mut KeyWriter {
+        out.text(self.namespace.as_str()).u32(self.minutes).u32(self.first_minute)
+    }
+
+    fn read(from: &mut KeyReader<'_>) -> Option<Self> {
+        Some(Self { namespace: from.name()?, minutes: from.u32()?, first_minute: from.u32()? })
+    }
+}
+
+day_space!(
+    /// The sequence of the last batch of gateway calls from each writer.
+    ApiBatches = 0x30: (writer: u64) => u64, |out| out.u64(*writer), |from, day| (day, from.u64()?));
+day_space!(
+/// Totals of gateway calls.
+ApiTotals = 0x31: (period: ApiPeriod, series: Series) => CallTotals,
+|out| period.write(out).text(&series.api).text(&series.operation)
+    .u8(series.key.is_some().into()).u64(series.key.unwrap_or(0)),
+|from, day| (day, ApiPeriod::read(from)?, Series {
+    api: from.text()?.into(),
+    operation: from.text()?.into(),
+    key: (from.u8()? == 1).then_some(from.u64()?),
+}));
+day_space!(
+    /// The number of series in [`ApiTotals`].
+    ApiSeriesCounts = 0x32: (period: ApiPeriod) => u64,
+    |out| period.write(out), |from, day| (day, ApiPeriod::read(from)?));
+day_space!(
+    /// Rings of recent responses: two per API, of successes and of failures.
+    ApiResponses = 0x33: (namespace: EntityName, api: Arc<str>, failed: bool, slot: u32) => LoggedResponse,
+    |out| out.text(namespace.as_str()).text(api).u8((*failed).into()).u32(*slot),
+    |from, day| (day, from.name()?, from.text()?.into(), from.u8()? == 1, from.u32()?));
+day_space!(
+    /// The number of responses written to each ring.
+    ApiResponseCounts = 0x34: (namespace: EntityName, api: Arc<str>, failed: bool) => u64,
+    |out| out.text(namespace.as_str()).text(api).u8((*failed).into()),
+    |from, day| (day, from.name()?, from.text()?.into(), from.u8()? == 1));
+
 key_space!(
     /// Accepted work that has not ended.
     UnfinishedSpace = 0x21: ActivationId => UnfinishedValue,
@@ -396,6 +454,34 @@ key_space!(
 key_space!(
     /// The number of those activations.
     FireReferences = 0x2a: ActivationId => u64, |key, out| { out.id(key); }, |from| from.id());
+
+key_space!(
+    /// The positions and counters of feeds.
+    FeedStates = 0x2b: FeedId => FeedState, |key, out| { out.u128(key.0); }, |from| from.u128().map(FeedId));
+key_space!(
+    /// Events that a feed has read but not fired yet.
+    DeferredEvents = 0x2c: FeedId => WorkValue, |key, out| { out.u128(key.0); }, |from| from.u128().map(FeedId));
+key_space!(
+    /// The recent delivery ids of a feed.
+    Deliveries = 0x2d: (FeedId, DeliveryId) => (),
+    |key, out| { out.u128(key.0.0).u128(key.1.0); }, |from| Some((FeedId(from.u128()?), DeliveryId(from.u128()?))));
+key_space!(
+    /// The same ids in order of arrival, by their slot in a ring.
+    DeliveryRing = 0x2e: (FeedId, u64) => DeliveryId,
+    |key, out| { out.u128(key.0.0).u64(key.1); }, |from| Some((FeedId(from.u128()?), from.u64()?)));
+key_space!(
+    /// The index of `meta` at which a namespace last deleted a feed.
+    FeedRemovals = 0x2f: EntityName => Revision,
+    |key, out| out.rest(key.as_str()), |from| EntityName::new(from.rest()?).ok());
+
+key_space!(
+    /// Usage totals. They lie outside the day ranges of records, which they outlive.
+    Usage = 0x34: UsageKey => Totals,
+    |key, out| out.u32(key.day).text(key.namespace.as_str()).rest(&key.action),
+    |from| Some(UsageKey { day: from.u32()?, namespace: from.name()?, action: from.rest()?.to_owned() }));
+key_space!(
+    /// The last batch of usage that each node added.
+    UsageBatches = 0x35: NodeId => BatchId, |key, out| { out.u64(key.0); }, |from| from.u64().map(NodeId));
 
 // ---- prefixes --------------------------------------------------------------------------------------------------------
 
@@ -480,10 +566,44 @@ pub fn list_prefix(namespace: &EntityName, collection: Collection, package: Opti
     out.finish()
 }
 
+/// Prefix of the [`ApiTotals`] of a period.
+pub fn api_period_prefix(day: u32, period: &ApiPeriod) -> Vec<u8> {
+    let mut out = KeyWriter::new(DAYS);
+    period.write(out.u32(day).u8(ApiTotals::SUB));
+    out.finish()
+}
+
+/// Prefix of the [`ApiResponses`] of a namespace, or of one of its APIs.
+pub fn api_responses_prefix(day: u32, namespace: &EntityName, api: Option<&str>) -> Vec<u8> {
+    let mut out = KeyWriter::new(DAYS);
+    out.u32(day).u8(ApiResponses::SUB).text(namespace.as_str());
+    if let Some(api) = api {
+        out.text(api);
+    }
+    out.finish()
+}
+
+/// Prefix of the keys of `feed` in `space`.
+pub fn feed_prefix(space: u8, feed: FeedId) -> Vec<u8> {
+    let mut out = KeyWriter::new(space);
+    out.u128(feed.0);
+    out.finish()
+}
+
 /// Prefix of all keys of a day.
 pub fn day_prefix(day: u32) -> Vec<u8> {
     let mut out = KeyWriter::new(DAYS);
     out.u32(day);
+    out.finish()
+}
+
+/// Prefix of the usage totals of a day, or of one namespace on that day.
+pub fn usage_prefix(day: u32, namespace: Option<&EntityName>) -> Vec<u8> {
+    let mut out = KeyWriter::new(Usage::NUMBER);
+    out.u32(day);
+    if let Some(namespace) = namespace {
+        out.text(namespace.as_str());
+    }
     out.finish()
 }
 

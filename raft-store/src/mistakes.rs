@@ -21,6 +21,8 @@ pub enum Mistake {
     CollectsNamedCode,
     /// A node starts with other Raft timers than its peers, and does not tell them.
     HasOtherTimers,
+    /// A feed's position is stored with every 16th commit only, not together with each fire.
+    StoresFeedPositionsLate,
 }
 
 /// The environment variable that names one, as written above.

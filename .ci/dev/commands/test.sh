@@ -8,6 +8,7 @@ source .ci/dev/haproxy.sh
 source .ci/dev/lint.sh
 source .ci/dev/nextest.sh
 source .ci/dev/phases.sh
+source .ci/dev/servers.sh
 source .ci/dev/vm.sh
 
 main() {
@@ -78,6 +79,7 @@ prepare_tests() {
     require_toolchain "${packages[@]}"
   fi
   require_haproxy
+  install_test_servers
   use_tool cargo-nextest
   # Reject a misspelled option before anything is compiled: nextest parses the arguments that precede --help.
   [[ " ${arguments[*]} " == *' -- '* ]] || cargo-nextest nextest run "${arguments[@]}" --help >/dev/null
@@ -85,6 +87,7 @@ prepare_tests() {
   use_shared_target
   export WHISP_PREVIOUS_BIN=$previous_binary
   export WHISP_VM_IMAGE=$vm_image
+  export WHISP_TEST_SERVERS=$test_servers
   export WHISP_TEST_INTERPRETERS=$pinned_interpreters
 }
 

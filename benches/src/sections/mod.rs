@@ -2,13 +2,17 @@
 //! first, and stops them.
 
 mod accept;
+mod alarms;
 mod cluster;
 mod cold;
 mod docker;
 mod entities;
+mod gateway;
 mod history;
+mod kafka;
 mod memory;
 mod model;
+mod tls;
 mod warm;
 
 use std::{path::PathBuf, time::Duration};
@@ -42,10 +46,18 @@ pub enum Question {
     History,
     /// Web actions, sequences, fires and throttled calls, against plain invocations
     Model,
+    /// Memory and processor time of 100,000 idle alarms, against their triggers alone
+    Alarms,
+    /// A backlog of a million Kafka messages through a feed, against kcat
+    Kafka,
+    /// Warm invocations over HTTPS, against nginx terminating TLS in front of the same node
+    Tls,
+    /// Gateway calls with a key and a rate limit, with one route and with 10,000, against a plain web action
+    Gateway,
 }
 
 impl Question {
-    pub const ALL: [Question; 9] = [
+    pub const ALL: [Question; 13] = [
         Question::Warm,
         Question::Cold,
         Question::Docker,
@@ -55,6 +67,10 @@ impl Question {
         Question::Memory,
         Question::History,
         Question::Model,
+        Question::Alarms,
+        Question::Kafka,
+        Question::Tls,
+        Question::Gateway,
     ];
 
     /// # Errors
@@ -70,6 +86,10 @@ impl Question {
             Question::Memory => memory::measure(bench).await,
             Question::History => history::measure(bench).await,
             Question::Model => model::measure(bench).await,
+            Question::Alarms => alarms::measure(bench).await,
+            Question::Kafka => kafka::measure(bench).await,
+            Question::Tls => tls::measure(bench).await,
+            Question::Gateway => gateway::measure(bench).await,
         }
     }
 }

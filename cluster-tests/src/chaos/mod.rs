@@ -38,6 +38,7 @@ mod registers;
 pub mod rolling;
 mod starts;
 pub mod takeover;
+mod usage;
 
 use std::{
     fmt,

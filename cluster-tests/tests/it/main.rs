@@ -1,8 +1,10 @@
 //! Tests of whole nodes and clusters, linked as one program. Run them with cargo-nextest: `.config/nextest.toml` says
 //! which may run together. Tests in a module named `slow` run only in `./dev test --full`.
 
+mod authorization;
 mod backup;
 mod balancer;
+mod catalog;
 mod chaos;
 mod clients;
 mod cluster;
@@ -13,8 +15,10 @@ mod disk;
 mod docker;
 mod escapes;
 mod examples;
+mod feeds;
 mod flows;
 mod functions;
+mod gateway;
 mod hostile;
 mod kinds;
 mod leases;
@@ -26,10 +30,14 @@ mod overlap;
 mod overload;
 mod placement;
 mod power;
+mod prometheus;
 mod real_functions;
 mod records;
+mod remote_admin;
 mod secrets;
 mod systemd;
 mod throttling;
 mod timers;
+mod tls;
+mod traces;
 mod upgrade;

@@ -1,8 +1,9 @@
 //! Upgrades from the previous release. The tests in this file use data that it wrote; those in `slow` run its binary.
 
-mod fixture;
+pub(crate) mod fixture;
 mod load;
 mod slow;
+mod tls;
 
 use std::{
     fs::{self, File},
@@ -109,6 +110,9 @@ fn assert_new_features_refused(node: &TestNode) {
         assert!(refusal["error"].to_string().contains("run `whisp cluster finalize`"), "{path}: {refusal}");
         node.api().get(path).expect(404);
     }
+    for reply in [crate::gateway::add(&node.api(), "/site", "GET /page", "page", "json"), node.api().get("/apiusage")] {
+        assert!(reply.status == 400 && reply.text.contains("run `whisp cluster finalize`"), "{}", reply.text);
+    }
     let refusal = Api::new(node.address(), "").get(WEB_PATH).expect(400);
     assert!(refusal["error"].to_string().contains("run `whisp cluster finalize`"), "{refusal}");
 }
@@ -117,6 +121,7 @@ fn create_new_entities(node: &TestNode) {
     for (path, body) in new_entities() {
         node.api().put(path, &body).expect(200);
     }
+    crate::gateway::add(&node.api(), "/site", "GET /page", "page", "json").expect(200);
 }
 
 /// Calls the web action, and runs a sequence directly and through a trigger.
@@ -124,6 +129,7 @@ fn create_new_entities(node: &TestNode) {
 fn assert_new_features_work(node: &TestNode) {
     let (api, arguments) = (node.api(), json!({ "n": 7 }));
     assert_eq!(Api::new(node.address(), "").get(&format!("{WEB_PATH}?q=public")).expect(200)["q"], "public");
+    assert_eq!(Api::new(node.address(), "").get("//api/tester/site/page?q=routed").expect(200)["q"], "routed");
     let sequence = api.invoke("twice", &arguments).expect(200);
     assert_eq!((&sequence["response"]["result"], sequence["logs"].as_array().map(Vec::len)), (&arguments, Some(2)));
     let fire = api.record(&api.post("/triggers/event", &arguments).activation_id(), TIMEOUT);

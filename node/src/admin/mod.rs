@@ -1,12 +1,14 @@
 //! The admin API, served on the Unix socket `admin.sock` in the data directory. Anyone who can open the socket has full
-//! access. Its client is [`crate::cli`].
+//! access. `remote.rs` serves the same routes to holders of an admin token, and `audit.rs` logs the changes of both.
+//! The client is [`crate::cli`].
 //!
 //! | request | response |
 //! | --- | --- |
-//! | `GET /status` | [`Status`], plus the members `upgrade` and `timers` |
+//! | `GET /status` | [`Status`], plus the members `upgrade`, `timers` and `tls` |
 //! | `GET /metrics` | OpenMetrics text |
 //! | `POST /users/create` [`NewUser`] | [`NamespaceCredentials`] |
 //! | `POST /users/get` [`GetUser`] | list of [`NamespaceCredentials`] |
+//! | `POST /users/rotate` `RotateKey` | [`NamespaceCredentials`] |
 //! | `POST /users/whois` [`Whois`], `POST /users/list` [`ListUsers`] | [`IdentityEntry`], list of them |
 //! | `POST /users/delete` [`DeleteUser`], `POST /users/block` [`BlockUser`] | `{}` |
 //! | `GET /nodes`, `GET /token` | list of [`NodeInfo`], [`Token`] |
@@ -17,21 +19,29 @@
 //! | `POST /limits/get` [`OfNamespace`] | [`LimitsUpdate`] |
 //! | `POST /limits/set` [`SetLimits`], `POST /limits/delete` [`OfNamespace`] | `{}` |
 //! | `GET /throttling`, `POST /throttling` | whether throttling is on; see `throttling.rs` |
+//! | `/admin-tokens`, `/tls`, `/usage` | see `tokens.rs`, `tls.rs` and `usage.rs` |
 //!
 //! Errors are `{"error": text}`, with status 400 for client errors and 503 otherwise.
 
+mod audit;
+pub(crate) mod domains;
 mod nodes;
+pub(crate) mod remote;
 mod socket;
 mod status;
 pub(crate) mod throttling;
+pub(crate) mod tls;
+pub(crate) mod tokens;
 pub(crate) mod upgrade;
+mod usage;
 
 use std::{convert::Infallible, path::Path, sync::Arc};
 
 use actix_web::{
     App, HttpResponse, HttpServer,
-    dev::Server,
+    dev::{Server, ServiceFactory, ServiceRequest, ServiceResponse},
     http::StatusCode,
+    middleware::from_fn,
     web::{Data, Json, JsonConfig, get, post},
 };
 use futures_util::stream;
@@ -40,16 +50,21 @@ use protocol::ShardId;
 use serde::{Deserialize, Serialize};
 use whisp_cluster::raft::consistency::Compared;
 
-pub(crate) use self::status::FullStatus;
 pub use self::{
     nodes::{CompareReplicas, DrainNode, NodeInfo, NodeState, Nodes, NodesError, Token, WhichNode},
     socket::{SOCKET, connect},
     status::{BackendStatus, DiskStatus, SessionStatus, Status, StatusSource},
 };
+pub(crate) use self::{socket::socket_path, status::FullStatus};
 use crate::{
     auth::{Credentials, IdentityEntry, LimitsUpdate, NamespaceCredentials, NewUser, UserError, Users},
-    backup, metrics,
+    backup,
+    config::usage::Prices,
+    usage::Reports,
 };
+
+/// Maximum size of a request body.
+pub(crate) const MAX_BODY: usize = 64 << 10;
 
 /// State shared by the admin handlers.
 #[derive(Clone)]
@@ -59,6 +74,23 @@ pub struct Admin {
     pub backup: backup::Source,
     pub status: Arc<StatusSource>,
     pub registry: Arc<Registry>,
+}
+
+/// [`Admin`], whose fields are all public and so cannot grow, and the further parts that admin routes need.
+#[derive(Clone)]
+pub(crate) struct Context {
+    pub admin: Admin,
+    pub usage: Reports,
+    pub tls: Option<tls::TlsSource>,
+    pub own_hosts: domains::OwnHosts,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct RotateKey {
+    pub subject: String,
+    /// Default: the subject's name.
+    pub namespace: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -144,36 +176,59 @@ pub fn remove_socket(data_dir: &Path) {
 /// # Errors
 /// If the socket cannot be made.
 pub fn serve(data_dir: &Path, admin: Admin) -> std::io::Result<Server> {
+    let usage = Reports::new(admin.nodes.groups.clone(), Prices::default());
+    serve_with(data_dir, Context { admin, usage, tls: None, own_hosts: domains::OwnHosts::default() })
+}
+
+/// Like [`serve`], with all parts of a node.
+pub(crate) fn serve_with(data_dir: &Path, context: Context) -> std::io::Result<Server> {
     let listener = socket::listen(data_dir)?;
-    let app = move || {
-        App::new()
-            .app_data(Data::new(admin.clone()))
-            .app_data(JsonConfig::default().limit(64 << 10).error_handler(|error, _| {
-                let body = Json(Refusal { error: error.to_string() });
-                actix_web::error::InternalError::from_response(error, HttpResponse::BadRequest().json(body)).into()
-            }))
-            .route("/status", get().to(status))
-            .route("/metrics", get().to(exposition))
-            .route("/users/create", post().to(create))
-            .route("/users/get", post().to(get_user))
-            .route("/users/whois", post().to(whois))
-            .route("/users/list", post().to(list))
-            .route("/users/delete", post().to(delete))
-            .route("/users/block", post().to(block))
-            .route("/nodes", get().to(nodes))
-            .route("/nodes/drain", post().to(drain_node))
-            .route("/nodes/remove", post().to(remove_node))
-            .route("/cluster/verify", post().to(verify))
-            .route("/token", get().to(token))
-            .route("/backup", post().to(take_backup))
-            .route("/limits/get", post().to(limits))
-            .route("/limits/set", post().to(set_limits))
-            .route("/limits/delete", post().to(delete_limits))
-            .configure(throttling::routes)
-            .configure(upgrade::routes)
-    };
+    let server = HttpServer::new(move || app(&context)).on_connect(audit::identify_local);
     // One worker, and the node alone decides when it stops.
-    Ok(HttpServer::new(app).workers(1).disable_signals().shutdown_timeout(2).listen_uds(listener)?.run())
+    Ok(server.workers(1).disable_signals().shutdown_timeout(2).listen_uds(listener)?.run())
+}
+
+/// All admin routes, for the socket and for [`remote`] callers.
+fn app(
+    context: &Context,
+) -> App<
+    impl ServiceFactory<ServiceRequest, Config = (), Response = ServiceResponse, Error = actix_web::Error, InitError = ()>
+    + use<>,
+> {
+    App::new()
+        .app_data(Data::new(context.admin.clone()))
+        .app_data(Data::new(context.usage.clone()))
+        .app_data(Data::new(context.tls.clone()))
+        .app_data(Data::new(context.own_hosts.clone()))
+        .app_data(JsonConfig::default().limit(MAX_BODY).error_handler(|error, _| {
+            let body = Json(Refusal { error: error.to_string() });
+            actix_web::error::InternalError::from_response(error, HttpResponse::BadRequest().json(body)).into()
+        }))
+        .route("/status", get().to(status))
+        .route("/metrics", get().to(exposition))
+        .route("/users/create", post().to(create))
+        .route("/users/get", post().to(get_user))
+        .route("/users/rotate", post().to(rotate))
+        .route("/users/whois", post().to(whois))
+        .route("/users/list", post().to(list))
+        .route("/users/delete", post().to(delete))
+        .route("/users/block", post().to(block))
+        .route("/nodes", get().to(nodes))
+        .route("/nodes/drain", post().to(drain_node))
+        .route("/nodes/remove", post().to(remove_node))
+        .route("/cluster/verify", post().to(verify))
+        .route("/token", get().to(token))
+        .route("/backup", post().to(take_backup))
+        .route("/limits/get", post().to(limits))
+        .route("/limits/set", post().to(set_limits))
+        .route("/limits/delete", post().to(delete_limits))
+        .configure(throttling::routes)
+        .configure(upgrade::routes)
+        .configure(usage::routes)
+        .configure(tokens::routes)
+        .configure(tls::routes)
+        .configure(domains::routes)
+        .wrap(from_fn(audit::audit))
 }
 
 type Answer<T> = Result<Json<T>, UserError>;
@@ -243,21 +298,19 @@ async fn take_backup(admin: Data<Admin>, what: Json<TakeBackup>) -> HttpResponse
     answer
 }
 
-async fn status(admin: Data<Admin>) -> Result<Json<FullStatus>, NodesError> {
+async fn status(admin: Data<Admin>, tls: Data<Option<tls::TlsSource>>) -> Result<Json<FullStatus>, NodesError> {
     let source = Arc::clone(&admin.status);
     // Reads the store.
     let status = tokio::task::spawn_blocking(move || source.collect()).await;
     let mut status = status.map_err(|error| raft_store::StoreError::Failed(error.to_string()))??;
     status.backend.warnings.extend(admin.nodes.invoker.kind_warnings().await);
     let timers = Some(admin.status.groups.timer_report());
-    Ok(Json(FullStatus { status, upgrade: Some(upgrade::progress::collect(&admin.nodes).await?), timers }))
+    let tls = tls.get_ref().as_ref().map(tls::TlsSource::status);
+    Ok(Json(FullStatus { status, upgrade: Some(upgrade::progress::collect(&admin.nodes).await?), timers, tls }))
 }
 
-async fn exposition(admin: Data<Admin>) -> HttpResponse {
-    match metrics::render(&admin.registry) {
-        Ok(text) => HttpResponse::Ok().content_type(metrics::CONTENT_TYPE).body(text),
-        Err(error) => HttpResponse::InternalServerError().json(Refusal { error: error.to_string() }),
-    }
+async fn exposition(request: actix_web::HttpRequest, admin: Data<Admin>) -> HttpResponse {
+    crate::api::metrics_response(&request, &admin.registry)
 }
 
 async fn create(admin: Data<Admin>, new: Json<NewUser>) -> Answer<NamespaceCredentials> {
@@ -270,6 +323,10 @@ async fn get_user(admin: Data<Admin>, query: Json<GetUser>) -> Answer<Vec<Namesp
     }
     let found = admin.users.get(&query.subject, query.namespace.as_deref()).await?;
     Ok(Json(vec![found]))
+}
+
+async fn rotate(admin: Data<Admin>, which: Json<RotateKey>) -> Answer<NamespaceCredentials> {
+    admin.users.rotate(&which.subject, which.namespace.as_deref()).await.map(Json)
 }
 
 async fn whois(admin: Data<Admin>, query: Json<Whois>) -> Answer<IdentityEntry> {

@@ -13,10 +13,14 @@ mod collections;
 mod connection;
 mod encoding;
 mod error;
+mod exposition;
 mod extract;
+mod feeds;
 mod fire;
 pub mod framing;
+mod gateway;
 mod health;
+mod hooks;
 mod info;
 mod invoke;
 mod large;
@@ -27,11 +31,16 @@ mod operations;
 mod packages;
 mod pollers;
 mod proxies;
+mod remote_admin;
 mod respond;
 mod rules;
 mod server;
+mod services;
 mod serving;
+mod tls;
+mod traces;
 mod triggers;
+mod usage;
 mod web;
 
 use std::{
@@ -46,17 +55,23 @@ use actix_web::{
     web::{Data, Payload},
 };
 use prometheus_client::registry::Registry;
-use protocol::{ErrorCode, FullyQualifiedName, TransactionId, messages};
+use protocol::{FullyQualifiedName, TransactionId, messages};
 use whisp_base::clock;
 use whisp_cluster::raft::{Freshness, Groups, PROPOSE_TIMEOUT};
 
+pub(crate) use self::tls::{Handshakes, TlsListener};
 use self::{
     body::{Body, BodyBudget},
     connection::{Answer, Requests},
     error::ApiError,
     extract::{Call, segments, transaction_id},
 };
-pub(crate) use self::{listeners::Listeners, server::serve_with};
+pub(crate) use self::{
+    exposition::{metrics_response, serve_metrics},
+    listeners::Listeners,
+    server::serve_with,
+    services::Services,
+};
 pub use self::{metrics::HttpMetrics, server::serve, serving::Serving};
 use crate::{
     activations::query::Activations,
@@ -100,9 +115,16 @@ async fn answer(
     let open = request.conn_data::<Rc<Requests>>().map(Requests::begin);
     let mut request_body = Body::new(&request, payload.into_inner(), bodies.clone());
     let (transaction, extra_logging) = (transaction_id(&request), extract::extra_logging(&request));
+    let span = counting.invoker.tracer().and_then(|tracer| traces::begin(tracer, &request, &transaction));
     let answered = answer_as(transaction.clone(), request, &mut request_body, state, bodies);
-    let transaction = Transaction { id: transaction, extra_logging };
-    let mut response = in_transaction(transaction, answered).await;
+    let id = match &span {
+        Some(span) => TransactionId(span.context.appended_to(&transaction.0).into()),
+        None => transaction,
+    };
+    let mut response = in_transaction(Transaction { id, extra_logging }, answered).await;
+    if let Some(span) = span {
+        span.end(response.status().as_u16());
+    }
     if version < Version::HTTP_11 {
         respond::without_chunks(&mut response);
     }
@@ -130,6 +152,17 @@ async fn answer_as(
     let under_api = request.uri().path().strip_prefix(BASE).filter(|rest| rest.is_empty() || rest.starts_with('/'));
     let outcome = if request.uri().path_and_query().is_some_and(|uri| uri.as_str().len() > MAX_URI) {
         Err(ApiError::uri_too_long())
+    } else if let Some((route, admin)) = remote_admin::route(&request) {
+        // Boxed, like the next, to keep these rare paths out of every request's future.
+        return Box::pin(remote_admin::answer(&request, route, admin, body, &transaction)).await;
+    } else if let Some(token) = tls::challenge_token(&request) {
+        Box::pin(tls::answer_challenge(token, &state)).await
+    } else if let Some(claim) = gateway::claims(&request)
+        && let Some(response) = gateway::answer(&request, claim, body, &state, &transaction, received_ms).await
+    {
+        return response;
+    } else if let Some(path) = request.uri().path().strip_prefix(hooks::PATH) {
+        return Box::pin(hooks::answer(&request, path, body, &state, &transaction, received_ms)).await;
     } else if let Some(path) = under_api.and_then(|path| path.strip_prefix(WEB)) {
         // Web actions have their own rules for authentication, OPTIONS and CORS.
         return web::answer(&request, path, body, &state, &transaction, received_ms).await;
@@ -188,13 +221,9 @@ fn outside(request: &HttpRequest, state: &AppState) -> Result<HttpResponse, ApiE
     match (request.method(), request.uri().path()) {
         (&Method::GET, "/") => Ok(info::root(state)),
         (&Method::GET, path) if is_api_docs(path) => Ok(info::api_docs()),
-        (&Method::GET, "/metrics") => match crate::metrics::render(&state.registry) {
-            Ok(text) => Ok(respond::with_type(crate::metrics::CONTENT_TYPE, text)),
-            Err(error) => {
-                tracing::error!(%error, "failed to encode metrics");
-                Err(ApiError::default_of(ErrorCode::Internal))
-            }
-        },
+        (&Method::GET, "/metrics") if Services::of(request).is_none_or(|services| services.serves_metrics) => {
+            exposition::get(request, &state.registry)
+        }
         _ => Err(ApiError::no_route()),
     }
 }
@@ -238,6 +267,7 @@ async fn route(call: &Call, path: &[&str], body: &mut Body) -> Result<HttpRespon
 
         (&Method::GET, ["triggers"] | ["triggers", ""]) => triggers::list(call, namespace).await,
         (_, ["triggers", name]) if !name.is_empty() => trigger(call, call.entity(namespace, None, name)?, body).await,
+        (&Method::GET, ["feeds"] | ["feeds", ""]) => feeds::list(call, namespace).await,
         (&Method::GET, ["rules"] | ["rules", ""]) => rules::list(call, namespace).await,
         (_, ["rules", name]) if !name.is_empty() => rule(call, call.entity(namespace, None, name)?, body).await,
         (&Method::GET, ["activations"] | ["activations", ""]) => activations::list(call, namespace).await,
@@ -251,6 +281,11 @@ async fn route(call: &Call, path: &[&str], body: &mut Body) -> Result<HttpRespon
             activations::get(call, namespace, id, activations::Part::Result).await
         }
 
+        (&Method::GET, ["apis"]) => gateway::reports::apis(call, namespace),
+        (&Method::GET, ["apiusage"]) => gateway::reports::usage(call, namespace).await,
+        (&Method::GET, ["apilogs"]) => gateway::reports::logs(call, namespace).await,
+        (_, ["apikeys" | "apisharing" | "sharedapis", ..]) => gateway::keys::route(call, namespace, path, body).await,
+        (&Method::GET, ["usage"] | ["usage", ""]) => usage::get(call, namespace).await,
         (&Method::GET, ["limits"] | ["limits", ""]) => namespaces::limits(call, namespace).await,
         (&Method::GET, ["limits", _]) => Err(ApiError::bad_request(messages::NO_INNER_LIMITS)),
 

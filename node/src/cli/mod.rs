@@ -1,11 +1,13 @@
 //! The command line. `whisp start` runs a node and `whisp cluster restore` works offline; the other commands call a
-//! running node over its admin socket.
+//! running node over its admin socket or, with `--url`, over HTTPS.
 //!
 //! Exit codes: 0 success, 1 refused or failed, 2 usage error, 3 node unreachable, 4 node removed.
 
+mod admin_token;
 mod client;
 mod cluster;
 mod doctor;
+mod domains;
 mod lenient;
 mod limits;
 mod nodes;
@@ -13,13 +15,16 @@ mod runtimes;
 mod start;
 mod status;
 mod table;
+mod target;
+mod tls;
+mod usage;
 mod user;
 
-use std::{ffi::OsString, path::PathBuf, process::ExitCode};
+use std::{ffi::OsString, process::ExitCode};
 
 use clap::{Parser, Subcommand};
 
-use crate::config::DEFAULT_DATA_DIR;
+use self::target::Target;
 
 /// A clustered, OpenWhisk-compatible serverless platform.
 #[derive(Debug, Parser)]
@@ -38,12 +43,17 @@ enum Command {
     Start(Box<start::Arguments>),
     /// Show the status of a running node
     Status(Target),
-    /// Create, show, block and delete users and their keys
+    /// Create, show, block and delete users, and rotate their keys
     #[command(subcommand)]
     User(user::Command),
     /// Set, show and delete the limits of a namespace
     #[command(subcommand)]
     Limits(limits::Command),
+    /// Report activations, run time and cost by day, namespace and action
+    Usage(usage::Arguments),
+    /// Grant, list and revoke the custom domains of namespaces' APIs
+    #[command(subcommand)]
+    Domain(domains::Command),
     /// List, drain and remove cluster nodes
     #[command(subcommand)]
     Node(nodes::Command),
@@ -52,22 +62,17 @@ enum Command {
     Cluster(cluster::Command),
     /// Print the secret token that nodes need to join the cluster
     Token(Target),
+    /// Create, list and revoke the tokens for remote administration
+    #[command(subcommand)]
+    AdminToken(admin_token::Command),
+    /// Export the cluster's CA and renew ACME certificates
+    #[command(subcommand)]
+    Tls(tls::Command),
     /// Install and list the interpreters and stock libraries that actions use
     #[command(subcommand)]
     Runtimes(runtimes::Command),
     /// Check this machine and print each problem with its fix
     Doctor(Box<doctor::Arguments>),
-}
-
-/// The node to contact and the output format.
-#[derive(Debug, clap::Args)]
-struct Target {
-    /// Data directory of the node, which must run on this machine
-    #[arg(long, value_name = "DIR", env = "WHISP_DATA_DIR", default_value = DEFAULT_DATA_DIR)]
-    data_dir: PathBuf,
-    /// Print the output as JSON
-    #[arg(long)]
-    json: bool,
 }
 
 /// Why a command failed.
@@ -128,9 +133,13 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         Command::Status(target) => status::run(&target),
         Command::User(command) => user::run(command),
         Command::Limits(command) => limits::run(command),
+        Command::Usage(arguments) => usage::run(arguments),
+        Command::Domain(command) => domains::run(command),
         Command::Node(command) => nodes::run(command),
         Command::Cluster(command) => cluster::run(command),
         Command::Token(target) => nodes::token(&target),
+        Command::AdminToken(command) => admin_token::run(command),
+        Command::Tls(command) => tls::run(command),
         Command::Runtimes(command) => runtimes::run(command),
         Command::Doctor(arguments) => doctor::run(*arguments),
     };

@@ -29,6 +29,9 @@ pub struct Arguments {
     /// Listen address of the HTTP API; :3233 means all interfaces [default: 127.0.0.1:3233]
     #[arg(long, value_name = "HOST:PORT", env = "WHISP_API_ADDR")]
     api_addr: Option<Address>,
+    /// Listen address for HTTPS; :443 means all interfaces [default: none]
+    #[arg(long, value_name = "HOST:PORT", env = "WHISP_TLS_ADDR")]
+    tls_addr: Option<Address>,
     /// Container backend that runs actions [default: process]
     #[arg(long, value_parser = Trimmed(EnumValueParser::<BackendChoice>::new()), env = "WHISP_BACKEND")]
     backend: Option<BackendChoice>,
@@ -41,6 +44,12 @@ pub struct Arguments {
     /// Log format; set the level with WHISP_LOG, such as WHISP_LOG=debug [default: text]
     #[arg(long, value_parser = Trimmed(EnumValueParser::<LogFormat>::new()), env = "WHISP_LOG_FORMAT")]
     log_format: Option<LogFormat>,
+    /// Serve /metrics on this address instead of the API's [default: none]
+    #[arg(long, value_name = "HOST:PORT", env = "WHISP_METRICS_ADDR")]
+    metrics_addr: Option<Address>,
+    /// Send traces to this OTLP/HTTP collector, such as http://localhost:4318 [default: none]
+    #[arg(long, value_name = "URL", env = "WHISP_OTLP_ENDPOINT")]
+    otlp_endpoint: Option<String>,
 
     /// Listen address for cluster traffic, TCP and UDP [default: none (single node); 127.0.0.1:7233 with --join]
     #[arg(long, value_name = "HOST:PORT", env = "WHISP_CLUSTER_ADDR")]
@@ -76,7 +85,13 @@ impl Arguments {
             unsafe_no_sandbox: self.unsafe_no_sandbox,
             memory: self.memory,
         };
-        let listen = ListenOverrides { api_addr: self.api_addr, cluster_addr: self.cluster_addr };
+        let listen = ListenOverrides {
+            api_addr: self.api_addr,
+            tls_addr: self.tls_addr,
+            cluster_addr: self.cluster_addr,
+            metrics_addr: self.metrics_addr,
+            otlp_endpoint: self.otlp_endpoint,
+        };
         Settings::load_with(self.config.as_deref(), overrides, listen)
             .map_err(|error| CliError::Usage(error.to_string()))
     }

@@ -39,6 +39,7 @@ pub(super) struct Raw {
     body_timeout: Option<HumanDuration>,
     trusted_proxies: Vec<String>,
     shutdown_delay: Option<HumanDuration>,
+    public_url: Option<String>,
 }
 
 /// Settings for running behind a load balancer.
@@ -61,6 +62,16 @@ impl Raw {
             return Err(ConfigError::invalid("http.shutdown_delay", "must be at most 1h"));
         }
         Ok(Proxy { trusted_proxies, shutdown_delay })
+    }
+
+    pub fn public_url(&self) -> Result<Option<String>, ConfigError> {
+        let Some(text) = &self.public_url else { return Ok(None) };
+        let url = url::Url::parse(text.trim()).ok().filter(|url| {
+            let has_credentials = !url.username().is_empty() || url.password().is_some();
+            matches!(url.scheme(), "http" | "https") && !has_credentials && url.query().or(url.fragment()).is_none()
+        });
+        let invalid = || ConfigError::invalid("http.public_url", "must be a URL such as https://functions.example.com");
+        Ok(Some(url.ok_or_else(invalid)?.as_str().trim_end_matches('/').to_owned()))
     }
 
     pub fn checked(self) -> Result<Http, ConfigError> {
@@ -97,6 +108,16 @@ mod tests {
 
     fn proxy(text: &str) -> Result<Proxy, String> {
         toml::from_str::<Raw>(text).unwrap().proxy().map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn the_public_url_is_normalized() {
+        let url = |text: &str| Raw { public_url: Some(text.to_owned()), ..Raw::default() }.public_url().ok().flatten();
+        assert_eq!(url("HTTPS://Fn.Example.com:443/").as_deref(), Some("https://fn.example.com"));
+        assert_eq!(url("http://10.0.0.1:3233/whisp/").as_deref(), Some("http://10.0.0.1:3233/whisp"));
+        for wrong in ["", "example.com", "example.com:443", "ftp://example.com", "http://a:b@c", "http://a/?b"] {
+            assert_eq!(url(wrong), None, "{wrong}");
+        }
     }
 
     #[test]

@@ -7,16 +7,23 @@
 mod activations;
 mod address;
 mod auth;
+mod catalog;
 mod cluster;
 mod containers;
 mod docker;
+mod egress;
+mod feeds;
 mod file;
+mod gateway;
 mod http;
 mod ip_network;
 mod limits;
 mod parameter_storage;
 mod raft;
 mod runtimes;
+pub(crate) mod telemetry;
+pub(crate) mod tls;
+pub(crate) mod usage;
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -79,6 +86,16 @@ pub struct Settings {
     pub proxy: Proxy,
     pub timers: TimerSettings,
     pub process: ProcessOptions,
+    pub(crate) egress: egress::Egress,
+    pub(crate) feeds: whisp_feeds::Limits,
+    pub(crate) catalog: catalog::Catalog,
+    pub(crate) gateway: gateway::Gateway,
+    /// `http.public_url`.
+    pub(crate) public_url: Option<String>,
+    pub(crate) tls: Option<tls::Tls>,
+    pub(crate) prices: usage::Prices,
+    pub(crate) metrics: telemetry::Metrics,
+    pub(crate) tracing: Option<telemetry::Tracing>,
 }
 
 /// Log output format.
@@ -121,6 +138,7 @@ struct Raw {
     log_format: Option<LogFormat>,
     drain_timeout: Option<HumanDuration>,
     http: http::Raw,
+    tls: tls::Raw,
     cluster: cluster::Raw,
     raft: raft::Raw,
     containers: containers::Raw,
@@ -129,6 +147,13 @@ struct Raw {
     activations: activations::Raw,
     parameter_storage: parameter_storage::Raw,
     auth: auth::Raw,
+    egress: egress::Raw,
+    feeds: feeds::Raw,
+    catalog: catalog::Catalog,
+    gateway: gateway::Gateway,
+    usage: usage::Raw,
+    metrics: telemetry::RawMetrics,
+    tracing: telemetry::RawTracing,
 }
 
 /// What flags or the environment set.
@@ -149,11 +174,14 @@ pub struct Overrides {
     pub memory: Option<HumanSize>,
 }
 
-/// Listen addresses from flags or the environment, which may be forms that [`Overrides`] cannot hold.
+/// Addresses from flags or the environment that [`Overrides`] cannot hold.
 #[derive(Debug, Default)]
 pub(crate) struct ListenOverrides {
     pub api_addr: Option<Address>,
+    pub tls_addr: Option<Address>,
     pub cluster_addr: Option<Address>,
+    pub metrics_addr: Option<Address>,
+    pub otlp_endpoint: Option<String>,
 }
 
 /// The store needs this much to finish writes in progress: it flushes tables of up to 16 MB in addition to its log.
@@ -176,7 +204,21 @@ impl From<Config> for Settings {
     fn from(config: Config) -> Self {
         let mut process = ProcessOptions::default();
         process.runtimes = runtimes::defaults(&config.data_dir);
-        Self { proxy: Proxy::default(), timers: TimerSettings::of(&config.raft), process, config }
+        Self {
+            proxy: Proxy::default(),
+            timers: TimerSettings::of(&config.raft),
+            process,
+            egress: egress::Egress::default(),
+            feeds: whisp_feeds::Limits::default(),
+            catalog: catalog::Catalog::default(),
+            gateway: gateway::Gateway::default(),
+            public_url: None,
+            tls: None,
+            prices: usage::Prices::default(),
+            metrics: telemetry::Metrics::default(),
+            tracing: None,
+            config,
+        }
     }
 }
 
@@ -189,6 +231,15 @@ impl Settings {
         Self::load_with(file, overrides, ListenOverrides::default())
     }
 
+    /// The URL at which clients reach the API, without a trailing slash. `api_addr` is the bound address.
+    pub(crate) fn public_url(&self, api_addr: SocketAddr) -> String {
+        match &self.public_url {
+            Some(url) => url.clone(),
+            None if api_addr.ip().is_unspecified() => format!("http://{}:{}", host_name(), api_addr.port()),
+            None => format!("http://{api_addr}"),
+        }
+    }
+
     /// Like [`Settings::load`], with listen addresses that take precedence over those in `overrides`.
     pub(crate) fn load_with(
         file: Option<&Path>,
@@ -197,7 +248,10 @@ impl Settings {
     ) -> Result<Self, ConfigError> {
         let mut written = file.map_or_else(|| Ok(Raw::default()), file::read)?.overridden(overrides);
         put(&mut written.http.api_addr, listen.api_addr);
+        put(&mut written.tls.addr, listen.tls_addr);
         put(&mut written.cluster.addr, listen.cluster_addr);
+        put(&mut written.metrics.addr, listen.metrics_addr);
+        put(&mut written.tracing.otlp_endpoint, listen.otlp_endpoint);
         written.settings()
     }
 }
@@ -220,15 +274,34 @@ impl Raw {
         self
     }
 
-    fn settings(self) -> Result<Settings, ConfigError> {
+    fn settings(mut self) -> Result<Settings, ConfigError> {
         let mut process = ProcessOptions::default();
         process.network = self.containers.network_options()?;
         process.pip_index_url = self.containers.pip_index_url()?;
         process.code_cache = self.containers.code_cache()?;
         let (proxy, timers, runtimes) = (self.http.proxy()?, self.raft.timer_settings()?, self.runtimes.clone());
+        let (egress, public_url, prices) = (self.egress.checked()?, self.http.public_url()?, self.usage.checked()?);
+        let (catalog, feeds) = (self.catalog, self.feeds.checked()?);
+        let (metrics, tracing) = (self.metrics.checked()?, self.tracing.checked()?);
+        let tls = std::mem::take(&mut self.tls).checked(self.dev == Some(true))?;
+        let gateway = self.gateway.checked()?;
         let config = self.checked()?;
         process.runtimes = runtimes.checked(&config.data_dir)?;
-        Ok(Settings { config, proxy, timers, process })
+        Ok(Settings {
+            tls,
+            config,
+            proxy,
+            timers,
+            process,
+            egress,
+            feeds,
+            catalog,
+            gateway,
+            public_url,
+            prices,
+            metrics,
+            tracing,
+        })
     }
 
     fn checked(mut self) -> Result<Config, ConfigError> {
@@ -295,7 +368,7 @@ fn put<T>(place: &mut Option<T>, value: Option<T>) {
     }
 }
 
-fn host_name() -> String {
+pub(crate) fn host_name() -> String {
     let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     if name.is_empty() { "whisp".to_owned() } else { name }
 }

@@ -83,6 +83,7 @@ impl EntityCaches {
                     MetaKey::Setting(name) if name == protocol::throttle::SETTING => self.limits.0.clear(),
                     // Code changes with the revision of its action only.
                     MetaKey::Code(_) | MetaKey::Subject(_) | MetaKey::AuthKey(_) | MetaKey::Setting(_) => {}
+                    MetaKey::Document(..) => {}
                 },
                 MetaChange::Reset => {
                     self.actions.0.clear();

@@ -41,6 +41,19 @@ pub const ROUTES: &[(&str, &str, bool)] = &[
     ("GET", "activations/0123456789abcdef0123456789abcdef/", true),
     ("GET", "activations/0123456789abcdef0123456789abcdef/logs", true),
     ("GET", "activations/0123456789abcdef0123456789abcdef/result", true),
+    ("GET", "apis", true),
+    ("GET", "apiusage", true),
+    ("GET", "apilogs", true),
+    ("GET", "apikeys", true),
+    ("POST", "apikeys", true),
+    ("DELETE", "apikeys/k", true),
+    ("GET", "apisharing", true),
+    ("PUT", "apisharing", true),
+    ("GET", "sharedapis", true),
+    ("GET", "feeds", true),
+    ("GET", "feeds/", true),
+    ("GET", "usage", true),
+    ("GET", "usage/", true),
     ("GET", "limits", true),
     ("GET", "limits/", true),
 ];
@@ -59,7 +72,9 @@ fn every_route_wants_its_owner() {
             let named = named.trim_end_matches("/logs").trim_end_matches("/result");
             // A list names the namespace, a package's actions the package, if they are only to be read.
             let resource = match (*method, named) {
-                (_, "/actions" | "/triggers" | "/rules" | "/activations" | "/limits") => "it-owner".to_owned(),
+                (_, "/actions" | "/triggers" | "/rules" | "/activations" | "/limits" | "/apikeys/k") => {
+                    "it-owner".to_owned()
+                }
                 ("GET" | "POST", "/actions/p" | "/actions/p/a") => "it-owner/p".to_owned(),
                 (_, named) => {
                     format!("it-owner{}", named.splitn(3, '/').nth(2).map_or(String::new(), |n| format!("/{n}")))

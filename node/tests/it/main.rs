@@ -27,6 +27,7 @@ mod settings;
 mod store_levels;
 mod throttling;
 mod triggers;
+mod usage;
 mod web;
 
 use std::{

@@ -106,9 +106,11 @@ fn type_of(metric: &Metric) -> &'static str {
     }
 }
 
-/// Every metric of the list is there with what the list says of it, and nothing else is. Those of Docker need that.
+/// Every metric of the list is there with what the list says of it, and nothing else is. Docker and TLS are off here.
 fn check_list(exposition: &Exposition) {
-    for metric in list::ALL.iter().filter(|metric| !metric.name.starts_with("node_docker_")) {
+    let optional = ["node_docker_", "whisp_tls_", "whisp_gateway_calls_"];
+    let is_optional = |name: &str| optional.iter().any(|prefix| name.starts_with(prefix));
+    for metric in list::ALL.iter().filter(|metric| !is_optional(metric.name)) {
         let family = exposition.families.get(metric.family()).unwrap_or_else(|| panic!("{} is not there", metric.name));
         assert_eq!(family.kind, type_of(metric), "{}", metric.name);
         assert_eq!(family.help, format!("{}.", metric.help), "{}", metric.name);

@@ -33,6 +33,7 @@ fn template(path: &str) -> String {
         ["actions", "p", _] => "actions/{packageName}/{actionName}".to_owned(),
         ["actions", "a"] => "actions/{actionName}".to_owned(),
         ["triggers", "t"] => "triggers/{triggerName}".to_owned(),
+        ["apikeys", "k"] => "apikeys/{keyId}".to_owned(),
         ["rules", "r"] => "rules/{ruleName}".to_owned(),
         ["packages", "p"] => "packages/{packageName}".to_owned(),
         ["activations", id, ref part @ ..] if id.len() == 32 => {
@@ -76,16 +77,19 @@ fn it_has_every_route_and_no_other() {
     let concrete = |path: &str| {
         let path = path.replace("{webNamespace}", "it-openapi").replace("{webPackage}", "default");
         let path = path.replace("{webAction}", "w").replace("{webPath}", "x");
-        let path = path.replace("{triggerName}", "t").replace("{ruleName}", "r");
+        let path = path.replace("{hookNamespace}", "it-openapi").replace("{hookToken}", id);
+        let path = path.replace("{triggerName}", "t").replace("{ruleName}", "r").replace("{keyId}", "k");
         let path = path.replace("{namespace}", "_").replace("{activationId}", id).replace("{entityName}", "x");
         path.replace("{packageName}", "p").replace("{actionName}", "a")
     };
     let slash_allowed = |path: &str| {
         let last = path.rsplit('/').next().unwrap_or_default();
-        let collections = ["actions", "packages", "triggers", "rules", "activations", "namespaces"];
-        collections.contains(&last) || ["limits", "v1", "api-docs", "{activationId}"].contains(&last)
+        let collections = ["actions", "packages", "triggers", "rules", "feeds", "activations", "namespaces"];
+        collections.contains(&last) || ["limits", "usage", "v1", "api-docs", "{activationId}"].contains(&last)
     };
-    let paths: BTreeSet<&String> = documented.iter().map(|(_, path)| path).collect();
+    // The gateway's management calls have the URLs of web actions, which stand for them here.
+    let paths: BTreeSet<&String> =
+        documented.iter().map(|(_, path)| path).filter(|path| !path.contains("/apimgmt/")).collect();
     // In a path a name is a name, whatever the document calls it.
     let unnamed = |path: &str| -> String {
         path.split('/')

@@ -5,9 +5,12 @@ use serde::{Deserialize, Serialize};
 use super::{Lane, PeerCall};
 use crate::{
     activation::Activation,
+    api_usage::{ApiResponsesQuery, ApiUsage, ApiUsageQuery, LoggedResponse},
     command::{MetaCommand, MetaReply, Origin, ShardOp, ShardReply},
+    feed::{FeedId, FeedState},
     ids::{ActivationId, NodeId, ShardId},
     names::EntityName,
+    usage::{Totals, UsageKey, UsageQuery},
 };
 
 /// Why who was taken for the leader did not do what it was asked.
@@ -77,6 +80,16 @@ pub enum Query {
     /// The encoded [`FireInput`](crate::work::FireInput) of a fire with unfinished activations. Answered with
     /// [`Found::Work`].
     FireInput { id: ActivationId },
+    /// Answered with [`Found::Usage`].
+    Usage(UsageQuery),
+    /// Answered with [`Found::ApiUsage`].
+    ApiUsage(ApiUsageQuery),
+    /// Answered with [`Found::ApiResponses`].
+    ApiResponses(ApiResponsesQuery),
+    /// Answered with [`Found::Feeds`].
+    Feeds { namespace: EntityName, feeds: Vec<FeedId> },
+    /// The stored [deferred events](crate::feed::Progress::deferred) of a feed. Answered with [`Found::Work`].
+    DeferredEvents { feed: FeedId },
 }
 
 /// Which records of a namespace; `None` is no bound. Times in milliseconds since the epoch, inclusive.
@@ -94,6 +107,15 @@ pub enum Found {
     Count(u64),
     /// The bytes of an [`crate::command::AcceptedWork`]; `None`: it has ended.
     Work(Option<Vec<u8>>),
+    Usage(Vec<(UsageKey, Totals)>),
+    /// `None`: the query reads or returns too much.
+    ApiUsage(Option<ApiUsage>),
+    ApiResponses(Vec<LoggedResponse>),
+    /// One state for each feed asked for, and the number of unfinished activations in the namespace.
+    Feeds {
+        states: Vec<Option<FeedState>>,
+        backlog: u32,
+    },
 }
 
 impl PeerCall for QueryShard {

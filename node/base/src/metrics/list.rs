@@ -56,6 +56,17 @@ metrics! {
     HTTP_DURATION: Histogram "whisp_http_request_seconds" ["method"]
         "Time from request headers to the start of the response, including the run of a blocking invocation";
     HTTP_CONNECTIONS: Gauge "whisp_http_connections" [] "Open client connections to the API";
+    TLS_HANDSHAKES: Counter "whisp_tls_handshakes_total" ["outcome"]
+        "TLS handshakes with clients: completed, failed or timed_out";
+    TLS_EXPIRY: Gauge "whisp_tls_certificate_expiry_seconds" ["source", "name"]
+        "Expiry of each served certificate in seconds since the Unix epoch; the source is file, acme or cluster_ca";
+    TLS_PROBLEMS: Gauge "whisp_tls_problems" [] "Certificates that failed to load or renew, or are about to expire";
+    GATEWAY_CALLS: Counter "whisp_gateway_calls_total" ["status"] "Calls to gateway APIs";
+    GATEWAY_DURATION: Histogram "whisp_gateway_call_seconds" []
+        "Time from request headers to the response of a gateway call, including the action";
+    GATEWAY_ROUTES: Gauge "whisp_gateway_routes" [] "Operations in the gateway's routing table";
+    GATEWAY_UNRECORDED: Counter "whisp_gateway_unrecorded_calls_total" []
+        "Gateway calls missing from API usage because it could not be stored in time";
     RAFT_LEADER: Gauge "whisp_raft_leader" ["group"]
         "Node id of the group's leader as seen by this node, or 0 if there is none";
     RAFT_TERM: Gauge "whisp_raft_term" ["group"] "Raft term of the group, which increases with each election";
@@ -111,6 +122,17 @@ metrics! {
         "In-flight invocations, including those waiting for their logs or record";
     ACCEPTED_WAITING: Gauge "node_accepted_waiting" []
         "Accepted activations that this node has not yet started to schedule";
+    FEEDS: Gauge "whisp_feeds" ["source", "state"]
+        "Feeds assigned to this node that are active, connecting, paused, retrying, suspended or disabled";
+    FEED_LAG: Gauge "whisp_feed_lag" ["source"]
+        "Sum of the lags of this node's feeds: messages, changes or bytes of log, depending on the source";
+    FEED_EVENTS: Counter "whisp_feed_events_total" ["source", "outcome"]
+        "Feed events by outcome: fired, no_rules, duplicate, failed or gap";
+    FEED_ERRORS: Counter "whisp_feed_errors_total" ["source"] "Errors that made a feed or its release retry";
+    FEED_LAST_ERROR: Gauge "whisp_feed_last_error_time_seconds" ["source"]
+        "Time of the last such error in seconds since the Unix epoch";
+    SPANS: Counter "whisp_trace_spans_total" ["outcome"]
+        "Sampled spans: exported, failed (the collector did not accept them) or dropped (the queue was full)";
     ACTIVATIONS: Counter "openwhisk_action_activations_total" ["kind"] "Completed activations";
     COLD_STARTS: Counter "openwhisk_action_coldStarts_total" ["kind"]
         "Completed activations that initialized a container";

@@ -41,7 +41,15 @@ pub(super) fn read(reader: &ShardReader, query: Query) -> Result<Found, StoreErr
             Found::Summaries(found)
         }
         Query::Count { namespace, which } => Found::Count(reader.count(&namespace, &matching(which))?),
+        Query::ApiUsage(query) => Found::ApiUsage(reader.api_usage(&query)?),
+        Query::ApiResponses(query) => Found::ApiResponses(reader.api_responses(&query)?),
         Query::Work { id } => Found::Work(reader.unfinished_one(&id)?.map(|unfinished| unfinished.work)),
+        Query::Feeds { namespace, feeds } => Found::Feeds {
+            states: feeds.iter().map(|feed| reader.feed(*feed)).collect::<Result<_, _>>()?,
+            backlog: reader.backlog(&namespace)?,
+        },
+        Query::DeferredEvents { feed } => Found::Work(reader.deferred_events(feed)?),
+        Query::Usage(query) => Found::Usage(reader.usage(&query)?),
         Query::FireInput { id } => Found::Work(reader.fire_input(&id)?),
     })
 }

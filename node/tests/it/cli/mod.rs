@@ -2,6 +2,7 @@
 
 mod kinds;
 pub mod node;
+mod usage;
 
 use std::{
     io::{Read, Write},

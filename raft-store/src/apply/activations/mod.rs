@@ -1,6 +1,8 @@
 //! The state machine of the shards: accepted work, and records of activations.
 
 mod accepted;
+mod api_usage;
+mod feeds;
 mod fires;
 mod records;
 
@@ -9,12 +11,14 @@ mod retention;
 mod steps;
 #[cfg(test)]
 mod tests;
+mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
     ActivationId, NodeId, SessionId,
     command::{ShardOp, ShardReply},
+    feed::FeedOp,
     level::FeatureLevel,
 };
 
@@ -150,7 +154,10 @@ pub fn apply(state: &mut impl State, now_ms: u64, op: &ShardOp, batch: &mut Batc
         ShardOp::RaiseLevel(_) => Ok(ShardReply::LevelRaised),
         ShardOp::Fire(fire) => fires::fire(state, now_ms, fire, batch),
         ShardOp::AcceptStep(accept) => steps::accept(state, now_ms, accept, batch),
+        ShardOp::Feed(op) => feeds::apply(state, now_ms, op, batch),
+        ShardOp::AddUsage(add) => usage::add(state, add),
         ShardOp::Advance(advance) => steps::advance(state, advance, batch),
+        ShardOp::AddApiCalls(calls) => api_usage::add(state, calls),
     }
 }
 
@@ -166,7 +173,13 @@ fn session_of(op: &ShardOp) -> Option<SessionId> {
         ShardOp::Finish(finish) => Some(finish.session),
         ShardOp::Fire(fire) => Some(fire.trigger.session),
         ShardOp::AcceptStep(accept) => Some(accept.owner),
+        ShardOp::Feed(op) => match &**op {
+            FeedOp::Commit(commit) => Some(commit.session),
+            FeedOp::Open { .. } | FeedOp::Remove { .. } => None,
+        },
+        ShardOp::AddUsage(add) => Some(add.session),
         ShardOp::Advance(advance) => Some(advance.session),
+        ShardOp::AddApiCalls(_) => None,
         ShardOp::Start { session, .. }
         | ShardOp::Assign { session, .. }
         | ShardOp::Release { session, .. }
