@@ -82,10 +82,19 @@ pub fn descendants(pid: i32) -> Vec<Process> {
 
 /// Resident memory of one process, bytes; 0 if it is gone.
 pub fn resident(pid: i32) -> u64 {
+    status_bytes(pid, "VmRSS:")
+}
+
+/// The part of [`resident`] that no file backs.
+pub fn anonymous(pid: i32) -> u64 {
+    status_bytes(pid, "RssAnon:")
+}
+
+fn status_bytes(pid: i32, field: &str) -> u64 {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     status
         .lines()
-        .find_map(|line| line.strip_prefix("VmRSS:"))
+        .find_map(|line| line.strip_prefix(field))
         .and_then(|rest| rest.trim().strip_suffix("kB")?.trim().parse::<u64>().ok())
         .map_or(0, |kib| kib << 10)
 }

@@ -32,14 +32,15 @@ struct Load {
 /// Most resident memory that the node may have gained, bytes.
 const GROWTH: u64 = 64 << 20;
 
-/// Most resident memory of a node at rest, bytes. A release build stays below 80 MB.
-const AT_REST: u64 = 100 << 20;
+/// Limit on the heap and stacks of an idle node, in bytes. Resident memory also includes a debug build's code, so
+/// `./dev bench memory` measures that on a release build.
+const AT_REST: u64 = 50 << 20;
 
 #[test]
 fn a_node_at_rest_takes_little_memory() {
     let mut node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), Options::default());
-    let resident = proc::resident(node.pid());
-    assert!(resident < AT_REST, "{} MB", resident >> 20);
+    let anonymous = proc::anonymous(node.pid());
+    assert!((1..AT_REST).contains(&anonymous), "{} MB", anonymous >> 20);
     // Also where the system gives huge pages to who does not ask for them.
     let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).expect("the node runs");
     assert!(status.contains("THP_enabled:\t0"), "{status}");
