@@ -148,6 +148,8 @@ fn tokens_expire_and_are_revoked_and_mistakes_are_explained() {
     };
     let (plain, other_ca) = (format!("http://{}", node.address()), cluster_tests::servers::TestCa::generate().pem());
     operator.run(&["status", "--url", &plain, "--token-file", &file("token", &format!("{token}\r\n"))]);
+    let from_windows = format!("\u{feff}{}", fs::read_to_string(https::ca_file(&node)).unwrap()).replace('\n', "\r\n");
+    operator.run(&["status", "--ca-file", &file("windows", &from_windows)]);
     operator.fails(&["status", "--token-file", &file("key", node.key())], 2, "holds no admin token");
     operator.fails(&["status", "--ca-file", &file("empty", "")], 2, "holds no PEM certificate");
     operator.fails(&["status", "--ca-file", &file("other", &other_ca)], 3, "whisp tls ca");

@@ -70,7 +70,9 @@ fn authorization(node: &RemoteNode) -> Result<HeaderValue, CliError> {
 }
 
 fn roots(path: &Path) -> Result<Vec<Certificate>, CliError> {
-    let roots = Certificate::from_pem_bundle(&read(path)?).ok().filter(|roots| !roots.is_empty());
+    let pem = read(path)?;
+    let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&pem);
+    let roots = Certificate::from_pem_bundle(pem).ok().filter(|roots| !roots.is_empty());
     roots.ok_or_else(|| CliError::Usage(format!("{} holds no PEM certificate", path.display())))
 }
 
