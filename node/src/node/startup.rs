@@ -1,0 +1,285 @@
+//! Starts a node's parts in dependency order.
+
+use std::{net::SocketAddr, sync::Arc, time::Duration};
+
+use rustix::net;
+use tokio_util::sync::CancellationToken;
+use whisp_base::clock;
+use whisp_cluster::{blobs::SharedBlobs, raft::Groups, sessions::lifecycle};
+use whisp_containers::{PoolConfig, Pools, kinds::Kinds, manifest::Manifest, metrics::PoolMetrics, prewarm::StemCell};
+
+use super::{
+    Node, NodeError, Shared, backends, bind, catalog, egress, feeds, gateway,
+    joining::{self, Joined},
+    listen, open, telemetry, threads, tls,
+};
+use crate::{
+    activations::{metrics::ActivationMetrics, query::Activations, retention},
+    admin::{self, Admin, Nodes, StatusSource},
+    api::{self, AppState, HttpMetrics, Services, Serving},
+    auth::{self, Authenticator, Users},
+    backup,
+    config::{Config, Settings},
+    entities::{Entities, collect},
+    invoke::{InvokeConfig, Invoker, Parts, remote::Remote},
+    metrics,
+    usage::Reports,
+};
+
+impl Node {
+    /// Starts everything and returns once requests are served. Runs on an actix system.
+    ///
+    /// # Errors
+    /// [`NodeError`]; nothing is left running.
+    pub async fn start(config: Config) -> Result<Self, NodeError> {
+        Self::start_with(config.into()).await
+    }
+
+    /// Like [`Node::start`], with all settings.
+    ///
+    /// # Errors
+    /// As [`Node::start`].
+    pub async fn start_with(settings: Settings) -> Result<Self, NodeError> {
+        let started_ms = clock::unix_ms();
+        let config = Arc::new(settings.config.clone());
+        let manifest = match &config.containers.runtimes_manifest {
+            None => Manifest::upstream(),
+            Some(path) => Manifest::read(path)?,
+        };
+        let data_dir = &config.data_dir;
+        std::fs::create_dir_all(data_dir)
+            .map_err(|source| NodeError::DataDir { path: data_dir.display().to_string(), source })?;
+        if data_dir.join(backup::UNFINISHED).exists() {
+            // Starting would bootstrap an empty cluster next to the partial restore.
+            return Err(NodeError::HalfRestored(data_dir.display().to_string()));
+        }
+        // Bind first, so that an address conflict is found before any state changes.
+        let bound = bind(config.http.api_addr)?;
+        let api_addr = net::getsockname(&bound).and_then(SocketAddr::try_from);
+        let api_addr = api_addr.map_err(|error| NodeError::io("cannot get the API address")(error.into()))?;
+        let metrics_socket = telemetry::MetricsSocket::bind(&settings)?;
+        let tls = tls::bind(&settings)?;
+        let raft = threads::start("raft", threads::raft_thread_count())?;
+        let work = threads::start("work", 2)?;
+
+        // Cluster membership.
+        let Joined {
+            token,
+            key,
+            address,
+            store,
+            groups,
+            members,
+            directory,
+            entity_caches,
+            records,
+            inbox,
+            draining,
+            own_code,
+            lost,
+        } = joining::join(&config, settings.timers.configured(&config.raft), api_addr, &raft, &work).await?;
+
+        // Container backend and pools.
+        let mut registry = metrics::registry(&config.node_name, started_ms);
+        metrics::register_store(&mut registry, store);
+        let backend = backends::start(&settings, &manifest, api_addr, &work, &mut registry).await?;
+        let egress = egress::start(&settings, api_addr, &work)?;
+        let tls = match tls {
+            Some(bound) => Some(bound.start(&groups, &key, &work, &mut registry).await?),
+            None => None,
+        };
+        let public_url = tls::public_url(&settings, api_addr, tls.as_ref());
+        let (catalog, backend) = catalog::wrap(backend, &egress, &settings, &public_url);
+        let kinds = Kinds::new(&manifest, &backend.kinds()).with_executables_only(backend.executables_only());
+        backends::warn_of_missing(&manifest, &kinds);
+        let usable_kinds = kinds.usable(backend.kinds());
+        let blobs = SharedBlobs::of(&groups, data_dir, work.handle())?;
+        // Cannot fail: the cell is set only here.
+        let _ = own_code.set(blobs.clone());
+        whisp_cluster::metrics::register(&mut registry, groups.clone(), members.clone(), blobs.clone());
+        let (limits, keyring) = (config.limits.clone(), config.parameter_storage.clone());
+        let backup = backup::Source { groups: groups.clone(), blobs: blobs.clone(), key: key.clone() };
+        let entities = Entities::new(groups.clone(), entity_caches, kinds, limits, blobs, keyring);
+        let api_host = backend.gateway().map_or(api_addr, |gateway| SocketAddr::new(gateway, api_addr.port()));
+        let mut env = vec![("__OW_API_HOST".to_owned(), format!("http://{api_host}"))];
+        if config.limits.concurrency.max > 1 {
+            // OpenWhisk's images refuse a second activation without it.
+            env.push(("__OW_ALLOW_CONCURRENT".to_owned(), "true".to_owned()));
+        }
+        let pool_config = PoolConfig {
+            node: groups.node(),
+            limits: (&config.containers).into(),
+            stem_cells: StemCell::configured(&config.containers, &manifest, entities.kinds()),
+            prewarm_interval: config.containers.prewarm_interval,
+            env,
+        };
+        let pool_metrics = PoolMetrics::register(&mut registry);
+        let pools = Pools::start(pool_config, Arc::clone(&backend), work.handle().clone(), pool_metrics)
+            .map_err(NodeError::io("cannot start the actors' thread"))?;
+
+        // Invocation.
+        work.spawn(records.clone().send_kept());
+        metrics::list::RECORDS_DROPPED.register(&mut registry, records.dropped().clone());
+        let keys = Arc::new(Authenticator::new(directory, key.clone(), config.auth.failed_logins_per_minute));
+        let invoker = Invoker::new(Parts {
+            config: InvokeConfig::new(&config.activations),
+            groups: groups.clone(),
+            entities: entities.clone(),
+            keys: keys.clone(),
+            pools: pools.clone(),
+            remote: Remote::new(members.clone(), Arc::clone(&draining)),
+            records,
+            metrics: ActivationMetrics::register(&mut registry),
+            background: work.handle().clone(),
+        });
+        telemetry::start_tracing(&settings, &invoker, &mut registry).await?;
+        // Kinds must be known before any work is placed.
+        entities.allow_kinds_of(members.clone());
+        work.spawn(invoker.publish_kinds(Arc::clone(&backend)));
+        work.spawn(invoker.clone().log_kind_warnings());
+        if lost > 0 {
+            tracing::info!(lost, "activations interrupted by the restart were recorded as lost");
+        }
+        work.spawn(invoker.clone().take_over(inbox));
+        if !address.is_empty() {
+            invoker.run_for_others();
+            work.spawn(invoker.clone().tell_load());
+        }
+        let session_renewal = groups.stopped().child_token();
+        raft.spawn(renew_session(groups.clone(), invoker.clone(), config.node_name.clone(), session_renewal.clone()));
+        work.spawn(retention::run(groups.clone(), config.activations.retention));
+        work.spawn(collect::run(entities.clone()));
+
+        // Event sources and the gateway.
+        let shared = Shared {
+            settings: &settings,
+            groups: &groups,
+            members: &members,
+            key: &key,
+            invoker: &invoker,
+            egress: &egress,
+            draining: &draining,
+            public_url: &public_url,
+            work: work.handle(),
+        };
+        let feeds = feeds::start(&shared, &mut registry);
+        catalog::start(&shared, catalog, &feeds).await;
+        let gateway = gateway::start(&shared, &mut registry);
+        let usage = Reports::new(groups.clone(), settings.prices.clone());
+
+        // The admin socket, then the public API.
+        let users = Users::new(groups.clone(), key);
+        if config.dev {
+            auth::create_guest(&users).await?;
+        } else {
+            auth::remove_guest(&users).await?;
+        }
+        metrics::register_work(&mut registry, pools.clone(), invoker.clone());
+        let http_metrics = HttpMetrics::register(&mut registry);
+        let registry = Arc::new(registry);
+        let status = StatusSource {
+            config: Arc::clone(&config),
+            api_addr,
+            started_ms,
+            groups: groups.clone(),
+            pools: pools.clone(),
+            backend: Arc::clone(&backend),
+            draining: Arc::clone(&draining),
+            kinds: usable_kinds,
+        };
+        let nodes = Nodes {
+            groups: groups.clone(),
+            members: members.clone(),
+            invoker: invoker.clone(),
+            api_addr: api_addr.to_string(),
+            draining: Arc::clone(&draining),
+            token,
+        };
+        let admin = Admin { users, nodes, backup, status: Arc::new(status), registry: Arc::clone(&registry) };
+        let tls_source = tls.as_ref().map(|tls| tls.source.clone());
+        let tls_addr = tls_source.as_ref().map(|tls| tls.address);
+        let own_hosts = admin::domains::OwnHosts::of(&settings, &public_url);
+        let context = admin::Context { admin: admin.clone(), usage: usage.clone(), tls: tls_source, own_hosts };
+        let admin_server =
+            admin::serve_with(data_dir, context.clone()).map_err(NodeError::io("cannot create the admin socket"))?;
+        let serving = Serving::default();
+        let state = AppState {
+            entities,
+            activations: Activations::new(groups.clone()),
+            invoker: invoker.clone(),
+            keys,
+            registry,
+            metrics: http_metrics,
+            serving: serving.clone(),
+            groups: groups.clone(),
+            isolated_serving: config.cluster.isolated_serving,
+        };
+        let mut listeners = vec![open(bound, api_addr)?];
+        if api_host.ip() != api_addr.ip() && !api_addr.ip().is_unspecified() {
+            // The only address on this host that containers can reach.
+            match listen(api_host) {
+                Ok(listener) => listeners.push(listener),
+                Err(error) if api_host.ip().is_loopback() => {
+                    tracing::warn!(
+                        %error,
+                        "failed to listen on the API address for actions; they may reach another process there"
+                    );
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        let serves_metrics = settings.metrics.on_api;
+        let tls = tls.map(tls::Tls::listen).transpose()?;
+        let remote_admin = admin::remote::Remote::new(context, backend.gateway().is_some_and(|ip| ip.is_loopback()));
+        let services =
+            Services { admin: remote_admin, feeds: feeds.clone(), gateway: gateway.clone(), usage, serves_metrics };
+        let (api_server, listeners) =
+            api::serve_with(&config.http, &settings.proxy, state, Some(services), listeners, tls)
+                .map_err(NodeError::io("cannot serve the API"))?;
+        let mut servers = vec![api_server.handle(), admin_server.handle()];
+        servers.extend(metrics_socket.serve(&admin.registry)?);
+        actix_web::rt::spawn(api_server);
+        actix_web::rt::spawn(admin_server);
+        serving.ready();
+        Ok(Self {
+            config,
+            api_addr,
+            tls_addr,
+            serving,
+            listeners,
+            shutdown_delay: settings.proxy.shutdown_delay,
+            invoker,
+            pools,
+            backend,
+            egress,
+            feeds,
+            gateway,
+            groups,
+            members,
+            draining,
+            session_renewal,
+            servers,
+            admin,
+            raft,
+            work,
+        })
+    }
+}
+
+/// Opens a new session whenever the current one expires, as it does when the process stalls for seconds. Shard leaders
+/// fence the work started in the expired session.
+async fn renew_session(groups: Groups, invoker: Invoker, name: String, session_renewal: CancellationToken) {
+    let forever = async {
+        loop {
+            lifecycle::expired(&groups).await;
+            tracing::warn!("session expired; other nodes take over the activations accepted by this node");
+            invoker.end_session();
+            while let Err(error) = lifecycle::next(&groups, &name).await {
+                tracing::error!(%error, "failed to open a session; accepting no activations until a retry succeeds");
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+            invoker.begin_session();
+        }
+    };
+    session_renewal.run_until_cancelled(forever).await;
+}
