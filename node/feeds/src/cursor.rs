@@ -22,7 +22,7 @@ use crate::{
     subscription::{Loaded, Owner, Subscription},
 };
 
-/// How long a feed waits for room in the backlog before it looks again.
+/// How long a feed waits before it checks a full backlog again.
 const BACKLOG_RETRY: Duration = Duration::from_millis(100);
 const UNAVAILABLE_RETRY: Duration = Duration::from_millis(500);
 

@@ -57,11 +57,11 @@ pub(super) struct Limit {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Refusal {
     Exceeded(Duration),
-    /// The namespace has no room for another counter.
+    /// The namespace has reached its limit of counters.
     Full(Duration),
 }
 
-/// Asks a counter's home for permits. The answer is `None` if the namespace has no room for the counter.
+/// Asks a counter's home for permits. The answer is `None` if the namespace is at its limit of counters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct TakePermits {
     owner: EntityName,

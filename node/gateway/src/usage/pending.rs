@@ -31,7 +31,7 @@ impl Pending {
         self.totals.is_empty()
     }
 
-    /// Returns whether there was room to count the call.
+    /// Returns false if the buffer is full and the call is not counted.
     pub fn add(&mut self, namespace: &EntityName, response: LoggedResponse) -> bool {
         let mut key = (namespace.clone(), (response.time_ms / MINUTE_MS) as u32, response.series.clone());
         if self.totals.len() >= MAX_DETAILED_SERIES && !self.totals.contains_key(&key) {

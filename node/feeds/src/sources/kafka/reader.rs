@@ -40,7 +40,7 @@ pub(super) async fn stream(config: Config, group: String, position: Offsets, sin
     loop {
         match outputs.recv().await {
             Some(Output::Batch(batch)) => match sink.deliver(batch).await {
-                // The channel has room, because only one batch is in flight. If it is closed, the error follows.
+                // The channel is not full, because only one batch is in flight. If it is closed, the error follows.
                 Ok(()) => _ = committed.try_send(()),
                 Err(error) => return error,
             },

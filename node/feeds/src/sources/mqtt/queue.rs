@@ -54,15 +54,15 @@ impl Item {
 }
 
 impl Queue {
-    /// Waits for room. Returns false if the queue is closed, or once it has been full for `patience`.
-    pub(super) async fn has_room(&self, patience: Duration) -> bool {
+    /// Waits for capacity. Returns false if the queue is closed, or once it has been full for `timeout`.
+    pub(super) async fn wait_for_capacity(&self, timeout: Duration) -> bool {
         loop {
             let deadline = {
                 let mut state = self.state.lock();
                 if state.is_closed || state.bytes < MAX_QUEUE_BYTES {
                     return !state.is_closed;
                 }
-                *state.full_since.get_or_insert_with(Instant::now) + patience
+                *state.full_since.get_or_insert_with(Instant::now) + timeout
             };
             if Instant::now() >= deadline || tokio::time::timeout_at(deadline, self.popped.notified()).await.is_err() {
                 return false;
@@ -70,7 +70,7 @@ impl Queue {
         }
     }
 
-    /// Adds `item` whether or not there is room.
+    /// Adds `item` even if the queue is full.
     pub(super) fn push(&self, item: Item) {
         let mut state = self.state.lock();
         state.bytes += item.text_bytes() + ITEM_OVERHEAD;
@@ -135,7 +135,7 @@ mod tests {
         (0..3).for_each(|_| queue.push(item(MAX_BATCH_BYTES / 2)));
         (0..MAX_BATCH_EVENTS).for_each(|_| queue.push(item(1)));
         queue.close();
-        assert!(!queue.has_room(Duration::ZERO).await);
+        assert!(!queue.wait_for_capacity(Duration::ZERO).await);
         let mut sizes = Vec::new();
         while let Some(batch) = queue.next_batch().await {
             sizes.push(batch.len());
@@ -145,13 +145,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_full_queue_has_room_after_a_batch() {
+    async fn a_full_queue_has_capacity_after_a_batch() {
         let queue = Queue::default();
-        while queue.has_room(Duration::from_millis(1)).await {
+        while queue.wait_for_capacity(Duration::from_millis(1)).await {
             queue.push(item(MAX_BATCH_BYTES));
         }
         assert_eq!(queue.state.lock().items.len(), 3);
-        let (has_room, _) = tokio::join!(queue.has_room(Duration::from_secs(600)), queue.next_batch());
-        assert!(has_room);
+        let (has_capacity, _) = tokio::join!(queue.wait_for_capacity(Duration::from_secs(600)), queue.next_batch());
+        assert!(has_capacity);
     }
 }

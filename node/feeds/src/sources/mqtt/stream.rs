@@ -136,7 +136,7 @@ impl Stream {
         let event = (!message.retain).then(|| event(&message, self.config.encoding));
         let item = Item { event, qos: message.qos, packet_id: message.pkid };
         drop(message);
-        if queue.has_room(MAX_STALL).await {
+        if queue.wait_for_capacity(MAX_STALL).await {
             queue.push(item);
         } else if item.qos != QoS::AtMostOnce {
             queue.close();
@@ -152,7 +152,7 @@ impl Stream {
             if !events.is_empty() {
                 sink.deliver(Batch { events, position: Position::new() }).await?;
             }
-            // Before the acknowledgements: they release more messages, which need the room that the next batch makes.
+            // Before the acknowledgements: they release more messages, which need the capacity that the next batch frees.
             self.report_dropped(sink).await?;
             for Item { qos, packet_id, .. } in items {
                 let _ = requests.try_ack(&Publish { pkid: packet_id, ..Publish::new("", qos, []) });

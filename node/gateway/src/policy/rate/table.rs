@@ -36,7 +36,7 @@ impl Table {
         self.namespaces.get_mut(owner)?.get_mut(counter).filter(|window| now < window.ends)
     }
 
-    /// The current window of `counter`, or else a new one until `ends`. `None` if the namespace has no room.
+    /// The current window of `counter`, or else a new one until `ends`. `None` if the namespace is at its limit.
     pub fn open(&mut self, owner: &EntityName, counter: &Counter, now: Instant, ends: Instant) -> Option<&mut Window> {
         if self.swept.is_none_or(|swept| now >= swept + SWEEP_INTERVAL) {
             self.sweep(now);
