@@ -28,6 +28,9 @@ use crate::{
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// Between two requests of a client, so that the fast ones leave CPU time to the nodes.
 const PAUSE: Duration = Duration::from_millis(50);
+/// A successor may have to repeat its vote request. Under load, its own vote and a peer's each wait for a running fsync
+/// and take another: with the round trip, that is 900 ms at [`Latency::TOLERATED`], as long as the election timeout.
+const TERMS_PER_TRANSFER: u64 = 2;
 
 /// How slow the cluster's hardware is.
 #[derive(Debug, Clone, Copy)]
@@ -114,9 +117,10 @@ pub fn run(plan: &Plan) -> Report {
     });
     report.stale = steady.stale.load(SeqCst);
     steady.add_to(&mut report);
-    report.elections = unplanned_elections(&cluster);
+    let elections = unplanned_elections(&cluster);
+    report.elections = elections.values().sum();
     if report.elections > 0 {
-        report.wrong.misses.push(format!("{} elections although no node failed", report.elections));
+        report.wrong.misses.push(format!("elections although no node failed: {elections:?}"));
     }
 
     for kill in 1..=plan.kills {
@@ -144,18 +148,22 @@ pub fn run(plan: &Plan) -> Report {
     report
 }
 
-/// Terms of all groups since the bootstrap, less those that began with a leadership transfer.
-fn unplanned_elections(cluster: &Cluster) -> u64 {
+/// The terms of each group since the bootstrap, less those of leadership transfers.
+fn unplanned_elections(cluster: &Cluster) -> BTreeMap<String, u64> {
     let mut terms = BTreeMap::<String, u64>::new();
     for status in cluster.nodes.iter().map(TestNode::status) {
         for group in status["groups"].as_array().expect("a list of groups") {
-            let term = terms.entry(group["group"].to_string()).or_default();
+            let term = terms.entry(group["group"].as_str().expect("a name").to_owned()).or_default();
             *term = group["term"].as_u64().expect("a term").max(*term);
         }
     }
     // Read after the terms, because a transfer is logged before its election.
-    let transfers: usize = cluster.nodes.iter().map(|node| node.log().matches("transferring leadership").count()).sum();
-    terms.values().map(|term| term - 1).sum::<u64>().saturating_sub(transfers as u64)
+    let logs: String = cluster.nodes.iter().map(TestNode::log).collect();
+    for (group, term) in &mut terms {
+        let transfers = logs.matches(&format!("transferring leadership group={group} ")).count() as u64;
+        *term = (*term - 1).saturating_sub(transfers * TERMS_PER_TRANSFER);
+    }
+    terms
 }
 
 fn action() -> serde_json::Value {
