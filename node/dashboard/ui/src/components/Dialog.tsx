@@ -1,0 +1,67 @@
+import type { ReactNode } from 'react';
+import { Dialog } from 'react-aria-components/Dialog';
+import { Form } from 'react-aria-components/Form';
+import { Heading } from 'react-aria-components/Heading';
+import { Modal, ModalOverlay } from 'react-aria-components/Modal';
+
+import { useWrite } from '../api/queries';
+import { Button } from './Button';
+import { Notice } from './states';
+
+interface DialogProps {
+  title: string;
+  submitLabel: string;
+  /** If it resolves, the dialog closes and all queries reload. If it rejects, the dialog shows the error. */
+  onSubmit: () => Promise<unknown>;
+  onClose: () => void;
+  children: ReactNode;
+}
+
+/** A modal form, open while it is rendered. Give its first field `autoFocus`. */
+export function FormDialog(props: DialogProps) {
+  return <ModalForm {...props} role="dialog" />;
+}
+
+/** Asks before a destructive operation. The focus starts on Cancel. */
+export function ConfirmDialog(props: DialogProps) {
+  return <ModalForm {...props} role="alertdialog" />;
+}
+
+function ModalForm({
+  title,
+  submitLabel,
+  onSubmit,
+  onClose,
+  children,
+  role,
+}: DialogProps & { role: 'dialog' | 'alertdialog' }) {
+  const write = useWrite(onSubmit);
+  const isDestructive = role === 'alertdialog';
+  return (
+    <ModalOverlay className="overlay" isOpen onOpenChange={onClose} isKeyboardDismissDisabled={write.isPending}>
+      <Modal className="modal">
+        <Dialog role={role}>
+          <Form
+            className="stack"
+            onSubmit={(event) => {
+              event.preventDefault();
+              if (!write.isPending) write.mutate(undefined, { onSuccess: onClose });
+            }}
+          >
+            <Heading slot="title">{title}</Heading>
+            {children}
+            {write.error && <Notice tone="danger">{write.error.message}</Notice>}
+            <div className="row end">
+              <Button onPress={onClose} autoFocus={isDestructive} isDisabled={write.isPending}>
+                Cancel
+              </Button>
+              <Button type="submit" variant={isDestructive ? 'danger' : 'primary'} isPending={write.isPending}>
+                {submitLabel}
+              </Button>
+            </div>
+          </Form>
+        </Dialog>
+      </Modal>
+    </ModalOverlay>
+  );
+}

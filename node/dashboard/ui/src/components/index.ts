@@ -1,0 +1,11 @@
+export { Button, CopyButton, IconButton, LinkButton } from './Button';
+export { Badge, Card, Command, Copyable, Facts, Meter, Page, Stat, Stats, Time, type Tone } from './content';
+export { ConfirmDialog, FormDialog } from './Dialog';
+export { JsonField, SearchField, Segmented, Select, Switch, TextField } from './fields';
+export { Icon, type IconName } from './Icon';
+export { JsonView, TextView } from './JsonView';
+export { Plot, type Series } from './Plot';
+export { EmptyState, ErrorState, Loaded, Loading, Notice } from './states';
+export { Table, type Column } from './Table';
+export { Tabs } from './Tabs';
+export { toast } from './Toasts';

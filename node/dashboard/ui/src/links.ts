@@ -1,0 +1,13 @@
+/** Links to pages that other sections refer to. Names are relative to the namespace: `hello` or `demo/hello`. */
+import { href, type Query } from './router';
+
+export const links = {
+  action: (name: string, query?: Query) => href(['actions', ...name.split('/')], query),
+  newAction: (query?: Query) => href(['new-action'], query),
+  package: (name: string) => href(['packages', name]),
+  activation: (id: string) => href(['activations', id]),
+  /** Filters: `name` (exact), `q` (part of a name), `status` and `range`. */
+  activations: (filters?: Query) => href(['activations'], filters),
+  trigger: (name: string) => href(['triggers', name]),
+  rule: (name: string) => href(['rules', name]),
+};

@@ -1,0 +1,170 @@
+import { useState } from 'react';
+
+import { annotation, textAnnotation } from '../../api/entities';
+import { apiPath, request } from '../../api/http';
+import { useApi, useConfig } from '../../api/queries';
+import { useNamespace } from '../../api/session';
+import type { Action } from '../../api/types';
+import {
+  Badge,
+  Button,
+  Card,
+  ConfirmDialog,
+  CopyButton,
+  EmptyState,
+  Icon,
+  LinkButton,
+  Loaded,
+  Notice,
+  Page,
+  Tabs,
+  TextView,
+  toast,
+} from '../../components';
+import { links } from '../../links';
+import { href, navigate } from '../../router';
+import { ActivationList } from '../activations/ActivationList';
+import { Metrics } from '../overview/Metrics';
+import { RangePicker, useStats } from '../overview/range';
+import { Code } from './Code';
+import { useDraft } from './drafts';
+import { Invoke } from './Invoke';
+import { Settings } from './Settings';
+import { isWeb, Traits } from './traits';
+
+/** How soon a change by someone else is noticed. */
+const RELOAD_MS = 5000;
+
+export function ActionPage({ name }: { name: string }) {
+  const query = useApi<Action>(apiPath('actions', name), { query: { code: false }, refetchInterval: RELOAD_MS });
+  const namespace = useNamespace();
+  const [, changeDraft] = useDraft(name);
+  const [isDeleting, setDeleting] = useState(false);
+  const packageName = name.includes('/') ? name.split('/')[0] : undefined;
+  const action = query.data;
+  // Through a binding, the API returns the provider's action and refuses to change it.
+  const isBound = action !== undefined && `${action.namespace}/${action.name}` !== `${namespace}/${name}`;
+
+  async function remove() {
+    await request('DELETE', apiPath('actions', name));
+    changeDraft(() => undefined);
+    toast(`Deleted ${name}`);
+    navigate(href(['actions']));
+  }
+
+  return (
+    <Page
+      title={name}
+      parents={[
+        { label: 'Actions', href: href(['actions']) },
+        ...(packageName ? [{ label: packageName, href: links.package(packageName) }] : []),
+      ]}
+      badges={action && <Traits action={action} />}
+      description={action && textAnnotation(action, 'description')}
+      actions={
+        action &&
+        !isBound && (
+          <Button icon="trash" onPress={() => setDeleting(true)}>
+            Delete
+          </Button>
+        )
+      }
+    >
+      <Loaded query={query} missing={<Missing name={name} />}>
+        {(action) => (
+          <>
+            {isBound && (
+              <Notice>This action belongs to /{action.namespace} and cannot be changed through a binding.</Notice>
+            )}
+            {isWeb(action) && <WebUrl action={action} path={[namespace, packageName ?? 'default', action.name]} />}
+            <Tabs
+              label="Action"
+              tabs={[
+                {
+                  id: 'code',
+                  label: action.exec.components ? 'Sequence' : 'Code',
+                  content: (
+                    <div className="workbench">
+                      <Code name={name} action={action} isReadOnly={isBound} />
+                      <Invoke name={name} />
+                    </div>
+                  ),
+                },
+                { id: 'activations', label: 'Activations', content: <ActivationList action={name} /> },
+                { id: 'metrics', label: 'Metrics', content: <ActionMetrics name={name} /> },
+                {
+                  id: 'settings',
+                  label: 'Settings',
+                  content: <Settings name={name} action={action} isReadOnly={isBound} />,
+                },
+              ]}
+            />
+          </>
+        )}
+      </Loaded>
+      {isDeleting && (
+        <ConfirmDialog
+          title={`Delete ${name}?`}
+          submitLabel="Delete action"
+          onSubmit={remove}
+          onClose={() => setDeleting(false)}
+        >
+          <p>Its code and settings cannot be restored. Sequences, rules and APIs that use it will fail.</p>
+        </ConfirmDialog>
+      )}
+    </Page>
+  );
+}
+
+function WebUrl({ action, path }: { action: Action; path: string[] }) {
+  const url = `${useConfig().apiUrl}/api/v1/web/${path.map(encodeURIComponent).join('/')}`;
+  return (
+    <div className="web-url">
+      <Icon name="api" />
+      <a className="mono truncate" href={url} target="_blank" rel="noreferrer">
+        {url}
+      </a>
+      <CopyButton text={url} label="Copy web URL" />
+      {Boolean(annotation(action, 'require-whisk-auth')) && <Badge tone="warning">needs authentication</Badge>}
+    </div>
+  );
+}
+
+function ActionMetrics({ name }: { name: string }) {
+  const stats = useStats(name);
+  return (
+    <>
+      <div className="row">
+        <RangePicker />
+      </div>
+      <Loaded query={stats}>{(data) => <Metrics stats={data} />}</Loaded>
+    </>
+  );
+}
+
+/** Someone else may have deleted the action during an edit, so unsaved code stays within reach. */
+function Missing({ name }: { name: string }) {
+  const [draft, changeDraft] = useDraft(name);
+  return (
+    <>
+      <Card>
+        <EmptyState
+          icon="action"
+          title="This action does not exist"
+          action={<LinkButton href={links.newAction({ name })}>Create it</LinkButton>}
+        >
+          It may have been deleted.
+        </EmptyState>
+      </Card>
+      {draft && (
+        <Card
+          title="Your unsaved code"
+          flush
+          actions={<Button onPress={() => changeDraft(() => undefined)}>Discard</Button>}
+        >
+          <TextView label="Unsaved code" text={draft.code} />
+        </Card>
+      )}
+    </>
+  );
+}

@@ -1,0 +1,75 @@
+import { useState } from 'react';
+
+import { apiPath, request } from '../../api/http';
+import type { Action } from '../../api/types';
+import { Button, Card, Facts, FormDialog, Switch, TextField, toast } from '../../components';
+import { formatDateTime, formatDuration } from '../../format';
+import { KeyValues } from './KeyValues';
+import { isWeb, webAnnotations } from './traits';
+
+const LIMITS = [
+  ['memory', 'Memory (MB)'],
+  ['timeout', 'Timeout (ms)'],
+  ['logs', 'Logs (MB)'],
+  ['concurrency', 'Activations per container'],
+] as const;
+
+export function Settings({ name, action, isReadOnly }: { name: string; action: Action; isReadOnly: boolean }) {
+  const [isEditing, setEditing] = useState(false);
+  const { exec, limits } = action;
+  return (
+    <>
+      <Card title="General" actions={!isReadOnly && <Button onPress={() => setEditing(true)}>Edit</Button>}>
+        <Facts
+          items={[
+            ['Kind', exec.kind],
+            ['Image', exec.image],
+            ['Entry point', exec.main],
+            ['Web action', isWeb(action) ? 'Yes' : 'No'],
+            ['Memory', `${limits.memory} MB`],
+            ['Timeout', formatDuration(limits.timeout)],
+            ['Logs', `${limits.logs} MB`],
+            ['Activations per container', limits.concurrency],
+            ['Version', action.version],
+            ['Updated', formatDateTime(action.updated)],
+          ]}
+        />
+      </Card>
+      <div className="columns">
+        <KeyValues title="Parameters" entries={action.parameters} />
+        <KeyValues title="Annotations" entries={action.annotations} />
+      </div>
+      {isEditing && <EditSettings name={name} action={action} onClose={() => setEditing(false)} />}
+    </>
+  );
+}
+
+/** Sends only what the user touched, so that concurrent changes to other settings are kept. */
+function EditSettings({ name, action, onClose }: { name: string; action: Action; onClose: () => void }) {
+  const [limits, setLimits] = useState<Record<string, string>>({});
+  const [web, setWeb] = useState<boolean>();
+  async function save() {
+    const body = {
+      limits: Object.fromEntries(Object.entries(limits).map(([key, text]) => [key, Number(text)])),
+      annotations: web === undefined || web === isWeb(action) ? undefined : webAnnotations(web),
+    };
+    await request('PUT', apiPath('actions', name), { query: { overwrite: true }, body });
+    toast('Settings saved');
+  }
+  return (
+    <FormDialog title="Edit settings" submitLabel="Save" onSubmit={save} onClose={onClose}>
+      {LIMITS.map(([key, label], index) => (
+        <TextField
+          key={key}
+          label={label}
+          inputMode="numeric"
+          autoFocus={index === 0}
+          value={limits[key] ?? String(action.limits[key])}
+          onChange={(text) => setLimits({ ...limits, [key]: text })}
+          validate={(text) => (/^\d{1,9}$/.test(text.trim()) ? undefined : 'Enter a whole number.')}
+        />
+      ))}
+      <Switch label="Web action, callable without a namespace key" value={web ?? isWeb(action)} onChange={setWeb} />
+    </FormDialog>
+  );
+}

@@ -1,0 +1,32 @@
+/** What an action's annotations say about it. */
+import { annotation, textAnnotation } from '../../api/entities';
+import type { KeyValue } from '../../api/types';
+import { Badge } from '../../components';
+
+type Annotated = { annotations: KeyValue[] };
+
+export function kindOf(action: Annotated): string {
+  return textAnnotation(action, 'exec') ?? 'unknown';
+}
+
+export function isWeb(action: Annotated): boolean {
+  return annotation(action, 'web-export') === true;
+}
+
+/** As `whisp action update --web` sets them. `final` keeps callers from overriding the action's parameters. */
+export function webAnnotations(isOn: boolean): KeyValue[] {
+  return [
+    { key: 'web-export', value: isOn },
+    { key: 'final', value: isOn },
+  ];
+}
+
+export function Traits({ action }: { action: Annotated }) {
+  return (
+    <>
+      <Badge>{kindOf(action)}</Badge> {isWeb(action) && <Badge tone="accent">web</Badge>}{' '}
+      {Boolean(annotation(action, 'conductor')) && <Badge tone="info">conductor</Badge>}{' '}
+      {annotation(action, 'feed') !== undefined && <Badge tone="info">feed</Badge>}
+    </>
+  );
+}

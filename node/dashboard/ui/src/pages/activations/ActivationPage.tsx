@@ -1,0 +1,159 @@
+import { useQuery } from '@tanstack/react-query';
+
+import { annotation } from '../../api/entities';
+import { apiPath, hasStatus, request } from '../../api/http';
+import type { Activation } from '../../api/types';
+import {
+  Card,
+  Copyable,
+  EmptyState,
+  Facts,
+  JsonView,
+  LinkButton,
+  Loaded,
+  Page,
+  Stat,
+  Stats,
+  Tabs,
+  Time,
+} from '../../components';
+import { formatDateTime, formatDuration, MISSING } from '../../format';
+import { links } from '../../links';
+import { Logs } from './Logs';
+import { entityLink, hasSteps, isTrigger, kindOf, nameOf, StatusBadge, timeAnnotation } from './record';
+import { RuleOutcomes } from './RuleOutcomes';
+import { Waterfall } from './Waterfall';
+
+const QUICK_POLLS = 10;
+
+/** A record is stored some time after its activation ends, so a missing one is polled for: quickly, then slowly. */
+export function useActivation(id: string) {
+  return useQuery({
+    queryKey: ['activation', id],
+    queryFn: ({ signal }) =>
+      request<Activation>('GET', apiPath('activations', id), { signal }).catch((error: unknown) => {
+        if (hasStatus(error, 404)) return null;
+        throw error;
+      }),
+    // A record never changes.
+    staleTime: ({ state }) => (state.data ? 'static' : 0),
+    refetchInterval: ({ state }) => state.data === null && (state.dataUpdateCount < QUICK_POLLS ? 400 : 3000),
+  });
+}
+
+export function ActivationPage({ id }: { id: string }) {
+  const query = useActivation(id);
+  const record = query.data;
+  const entity = record && entityLink(record);
+  return (
+    <Page
+      title={record ? nameOf(record) : 'Activation'}
+      parents={[{ label: 'Activations', href: links.activations() }]}
+      badges={record && <StatusBadge record={record} />}
+      description={<Copyable text={id} label="Copy activation ID" />}
+      actions={
+        record && (
+          <>
+            {record.cause && (
+              <LinkButton icon="up" href={links.activation(record.cause)}>
+                Parent activation
+              </LinkButton>
+            )}
+            {entity && (
+              <LinkButton icon={isTrigger(record) ? 'trigger' : 'action'} href={entity}>
+                {isTrigger(record) ? 'Open trigger' : 'Open action'}
+              </LinkButton>
+            )}
+          </>
+        )
+      }
+    >
+      <Loaded query={query}>
+        {(found) =>
+          found ? (
+            <Tabs
+              label="Activation"
+              tabs={[
+                { id: 'summary', label: 'Summary', content: <Summary record={found} /> },
+                {
+                  id: 'json',
+                  label: 'JSON',
+                  content: (
+                    <Card flush>
+                      <JsonView label="Record" value={found} />
+                    </Card>
+                  ),
+                },
+              ]}
+            />
+          ) : (
+            <Card>
+              <EmptyState icon="activation" title="There is no record with this ID">
+                If the activation is still running, it appears here when it ends. Otherwise its record has expired or
+                was not stored.
+              </EmptyState>
+            </Card>
+          )
+        }
+      </Loaded>
+    </Page>
+  );
+}
+
+function Summary({ record }: { record: Activation }) {
+  const result = (
+    <Card title={isTrigger(record) ? 'Payload' : 'Result'} flush>
+      <JsonView label={isTrigger(record) ? 'Payload' : 'Result'} value={record.response.result} />
+    </Card>
+  );
+  if (isTrigger(record)) {
+    return (
+      <>
+        <Card>
+          <Facts
+            items={[
+              ['Fired', formatDateTime(record.start)],
+              ['Version', record.version],
+            ]}
+          />
+        </Card>
+        <RuleOutcomes record={record} />
+        {result}
+      </>
+    );
+  }
+  const initTime = timeAnnotation(record, 'initTime');
+  const limits = annotation(record, 'limits') as { memory: number; timeout: number } | undefined;
+  return (
+    <>
+      <Stats>
+        <Stat label="Started" value={<Time ms={record.start} />} hint={formatDateTime(record.start)} />
+        <Stat
+          label="Duration"
+          value={formatDuration(record.duration)}
+          hint={hasSteps(record) ? 'Sum of the steps' : limits && `Limit ${formatDuration(limits.timeout)}`}
+        />
+        <Stat label="Waited" value={formatDuration(timeAnnotation(record, 'waitTime'))} hint="Before it started" />
+        {!hasSteps(record) && (
+          <Stat
+            label="Start"
+            value={initTime === undefined ? 'Warm' : 'Cold'}
+            hint={initTime !== undefined && `Initialized in ${formatDuration(initTime)}`}
+          />
+        )}
+        <Stat
+          label="Kind"
+          value={kindOf(record)}
+          hint={`Version ${record.version} · ${limits ? `${limits.memory} MB` : MISSING}`}
+        />
+      </Stats>
+      {hasSteps(record) && <Waterfall record={record} />}
+      {result}
+      {!hasSteps(record) && (
+        <Card title="Logs" flush>
+          <Logs lines={record.logs} />
+        </Card>
+      )}
+    </>
+  );
+}

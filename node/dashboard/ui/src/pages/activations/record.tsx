@@ -1,0 +1,68 @@
+/** What an activation record says about itself. */
+import { annotation, nameWithin, textAnnotation } from '../../api/entities';
+import type { Activation, ActivationSummary } from '../../api/types';
+import { Badge, type Tone } from '../../components';
+import { links } from '../../links';
+
+/** By status code. */
+export const STATUSES: { filter: string; text: string; label: string; tone: Tone }[] = [
+  { filter: 'success', text: 'success', label: 'Success', tone: 'success' },
+  { filter: 'application_error', text: 'application error', label: 'Application error', tone: 'warning' },
+  { filter: 'developer_error', text: 'action developer error', label: 'Developer error', tone: 'danger' },
+  { filter: 'internal_error', text: 'whisk internal error', label: 'Internal error', tone: 'danger' },
+];
+
+export function isActivationId(text: string): boolean {
+  return /^[0-9a-f]{32}$/.test(text);
+}
+
+/** Summaries have a status code, and full records a status text. */
+export function statusOf(record: ActivationSummary | Activation): { label: string; tone: Tone } {
+  const found =
+    'response' in record
+      ? STATUSES.find(({ text }) => text === record.response.status)
+      : STATUSES[record.statusCode ?? 0];
+  return isTrigger(record) ? { label: 'Fired', tone: 'neutral' } : (found ?? { label: 'Unknown', tone: 'neutral' });
+}
+
+export function StatusBadge({ record }: { record: ActivationSummary }) {
+  const { label, tone } = statusOf(record);
+  return (
+    <Badge tone={tone} dot>
+      {label}
+    </Badge>
+  );
+}
+
+export function isTrigger(record: ActivationSummary): boolean {
+  return annotation(record, 'path') === undefined;
+}
+
+/** Sequences and compositions, whose logs are the IDs of their steps. */
+export function hasSteps(record: ActivationSummary): boolean {
+  return annotation(record, 'kind') === 'sequence';
+}
+
+export function kindOf(record: ActivationSummary): string {
+  if (isTrigger(record)) return 'trigger';
+  return annotation(record, 'conductor') === true ? 'composition' : (textAnnotation(record, 'kind') ?? 'unknown');
+}
+
+export function timeAnnotation(record: ActivationSummary, key: 'initTime' | 'waitTime'): number | undefined {
+  const value = annotation(record, key);
+  return typeof value === 'number' ? value : undefined;
+}
+
+/** The name by which it was invoked: `demo/hello`, or `/other/demo/hello` for an action of another namespace. */
+export function nameOf(record: ActivationSummary): string {
+  const binding = textAnnotation(record, 'binding');
+  const path = binding ? `${binding}/${record.name}` : textAnnotation(record, 'path');
+  return path ? (nameWithin(record.namespace, path) ?? `/${path}`) : record.name;
+}
+
+/** The page of the action or trigger, unless it belongs to another namespace. */
+export function entityLink(record: ActivationSummary): string | undefined {
+  const name = nameOf(record);
+  if (name.startsWith('/')) return undefined;
+  return isTrigger(record) ? links.trigger(name) : links.action(name);
+}

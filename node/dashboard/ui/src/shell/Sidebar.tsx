@@ -1,0 +1,72 @@
+import { useState } from 'react';
+
+import { useConfig } from '../api/queries';
+import { hasEnteredCredentials, signOut, useSession } from '../api/session';
+import { Badge, Icon, IconButton, Segmented } from '../components';
+import { href } from '../router';
+import { SECTIONS, type Section } from './sections';
+import { setTheme, useTheme } from './theme';
+
+const THEMES = [
+  { value: 'system', label: 'System theme', icon: 'monitor' },
+  { value: 'light', label: 'Light theme', icon: 'sun' },
+  { value: 'dark', label: 'Dark theme', icon: 'moon' },
+] as const;
+
+export function Brand() {
+  return (
+    <span className="brand">
+      <img src={document.querySelector<HTMLLinkElement>('link[rel=icon]')?.href} alt="" />
+      Whisp
+    </span>
+  );
+}
+
+/** On narrow screens it is a top bar with a menu. */
+export function Sidebar({ current }: { current?: Section }) {
+  const { dev, version } = useConfig();
+  const { namespace } = useSession();
+  const theme = useTheme();
+  const [isOpen, setOpen] = useState(false);
+  const linksFor = (needs: Section['needs']) =>
+    SECTIONS.filter((section) => section.needs === needs).map((section) => (
+      <a key={section.label} href={href([section.paths[0]])} aria-current={section === current ? 'page' : undefined}>
+        <Icon name={section.icon} />
+        {section.label}
+      </a>
+    ));
+  return (
+    <aside className={isOpen ? 'sidebar open' : 'sidebar'}>
+      <div className="sidebar-top">
+        <Brand />
+        {dev && <Badge tone="warning">dev</Badge>}
+        <IconButton
+          icon={isOpen ? 'close' : 'menu'}
+          label="Menu"
+          aria-expanded={isOpen}
+          onPress={() => setOpen(!isOpen)}
+        />
+      </div>
+      <nav aria-label="Sections" onClick={() => setOpen(false)}>
+        <a className="namespace" href={href(['sign-in'])} title="Use another key or token">
+          <span className="truncate">
+            <small>Namespace</small> {namespace ?? 'None'}
+          </span>
+          <Icon name="key" />
+        </a>
+        {linksFor('key')}
+        <p className="nav-heading">Administration</p>
+        {linksFor('adminToken')}
+      </nav>
+      <div className="sidebar-bottom">
+        <div className="row between">
+          <Segmented label="Theme" options={THEMES} value={theme} onChange={setTheme} />
+          {hasEnteredCredentials() && <IconButton icon="signOut" label="Sign out" onPress={signOut} />}
+        </div>
+        <p className="hint">
+          Version {version} · <a href="licenses.txt">Licenses</a>
+        </p>
+      </div>
+    </aside>
+  );
+}

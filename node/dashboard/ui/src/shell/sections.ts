@@ -1,0 +1,31 @@
+import type { ComponentType } from 'react';
+
+import type { IconName } from '../components';
+import { ActionsSection } from '../pages/actions';
+import { ActivationsSection } from '../pages/activations';
+import { ClusterSection } from '../pages/admin';
+import { ApisSection } from '../pages/apis';
+import { OverviewSection } from '../pages/overview';
+import { PackagesSection } from '../pages/packages';
+import { RulesSection, TriggersSection } from '../pages/triggers';
+
+export interface Section {
+  /** The first segments of its routes. The navigation links to the first of them. */
+  paths: [string, ...string[]];
+  label: string;
+  icon: IconName;
+  needs: 'key' | 'adminToken';
+  component: ComponentType;
+}
+
+/** In the order of the navigation. */
+export const SECTIONS: Section[] = [
+  { paths: [''], label: 'Overview', icon: 'overview', needs: 'key', component: OverviewSection },
+  { paths: ['actions', 'new-action'], label: 'Actions', icon: 'action', needs: 'key', component: ActionsSection },
+  { paths: ['activations'], label: 'Activations', icon: 'activation', needs: 'key', component: ActivationsSection },
+  { paths: ['packages'], label: 'Packages', icon: 'package', needs: 'key', component: PackagesSection },
+  { paths: ['triggers'], label: 'Triggers', icon: 'trigger', needs: 'key', component: TriggersSection },
+  { paths: ['rules'], label: 'Rules', icon: 'rule', needs: 'key', component: RulesSection },
+  { paths: ['apis'], label: 'APIs', icon: 'api', needs: 'key', component: ApisSection },
+  { paths: ['cluster'], label: 'Cluster', icon: 'cluster', needs: 'adminToken', component: ClusterSection },
+];
