@@ -2,6 +2,7 @@
 
 python_pattern='\.pyi?$'
 javascript_pattern='\.([cm]?[jt]s|[jt]sx)$'
+dashboard_ui=node/dashboard/ui
 # Test code is linted but not type-checked.
 test_pattern='(^|/)(tests?|cluster-tests|testkit)/|(^|/)(test_[^/]*|[^/]*_test|conftest)\.py$|\.(test|spec)\.[a-z]+$'
 
@@ -53,19 +54,43 @@ typecheck_python() {
 
 lint_javascript() {
   use_node_tools
-  select_files "$javascript_pattern"
-  NODE_PATH=$node_tools/node_modules "$node_tools/node_modules/.bin/eslint" \
-    --config .ci/lint/eslint.config.cjs --max-warnings 0 "${files[@]}"
+  select_files "$javascript_pattern" "^$dashboard_ui/"
+  run_eslint .ci/lint/eslint.config.cjs "${files[@]}"
+}
+
+lint_dashboard() {
+  use_node_tools
+  select_files "^$dashboard_ui/.*$javascript_pattern"
+  run_eslint .ci/lint/eslint.dashboard.cjs "${files[@]}"
+}
+
+run_eslint() { # CONFIGURATION FILE...
+  NODE_PATH=$node_tools/node_modules "$node_tools/node_modules/.bin/eslint" --max-warnings 0 --config "$@"
 }
 
 # tsc accepts a configuration or a file list, not both, so the list goes into a temporary configuration.
 typecheck_javascript() (
   use_node_tools
-  select_files "$javascript_pattern" "$test_pattern"
+  select_files "$javascript_pattern" "$test_pattern|^$dashboard_ui/"
   project=$(mktemp "$node_tools/tsconfig.XXXXXX.json")
   trap 'rm -f "$project"' EXIT
   node -p 'const [base, ...files] = process.argv.slice(1).map((file) => path.resolve(file));
     JSON.stringify({ extends: base, files, compilerOptions: { paths: { "*": ["./node_modules/*"] } } })' \
     .ci/lint/tsconfig.json "${files[@]}" >"$project"
   "$node_tools/node_modules/.bin/tsc" --project "$project"
+)
+
+# tsc looks for packages above a source file, so it checks a copy of the sources beside the cached packages.
+typecheck_dashboard() (
+  use_node_tools
+  packages=$cache/tools/dashboard-$(digest <"$dashboard_ui/package-lock.json")
+  install_once "$packages" node_modules/react/package.json npm "$dashboard_ui" "the dashboard's packages"
+  copy=$(mktemp -d "$packages/check.XXXXXX")
+  trap 'rm -rf "$copy"' EXIT
+  cp -r --parents "$dashboard_ui"/{src,build.mjs,tsconfig.json} "$copy"
+  cd "$copy" || exit
+  tsc=$node_tools/node_modules/.bin/tsc
+  "$tsc" --project "$dashboard_ui" &&
+    "$tsc" --strict --allowJs --checkJs --noEmit --skipLibCheck --target es2022 --module nodenext \
+      --typeRoots "$node_tools/node_modules/@types" --types node "$dashboard_ui/build.mjs"
 )
