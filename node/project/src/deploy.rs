@@ -1,0 +1,152 @@
+//! Brings a namespace in line with a project: checks everything, plans the writes, and only then makes them.
+//!
+//! | Module | Job |
+//! | --- | --- |
+//! | `command` | `whisp deploy` and `whisp undeploy` |
+//! | `check` | Validates kinds, limits and references against the host |
+//! | `plan`, `compare`, `triggers`, `apis` | Compare each entity with the stored one and produce steps |
+//! | `removal` | Plans deletions |
+//! | `step`, `report` | The requests of a change, and how changes are shown |
+
+mod apis;
+mod check;
+pub(crate) mod command;
+mod compare;
+mod plan;
+mod removal;
+mod report;
+mod step;
+mod triggers;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use whisp_client::Client;
+
+pub use self::report::{Change, Endpoint, Operation, Report};
+use self::{plan::Planner, removal::Selection, step::Step};
+use crate::{
+    Error, Problem, Project,
+    host::Host,
+    project::{Id, Spec},
+    swagger,
+};
+
+/// Deploys a project repeatedly, for a caller that is the only one to change the project's entities.
+pub struct Deployer {
+    client: Client,
+    /// What earlier calls deployed. The value is the entity's serialization, or `None` after a failed call.
+    deployed: BTreeMap<Id, Option<Vec<u8>>>,
+}
+
+impl Deployer {
+    pub fn new(client: Client) -> Self {
+        Self { client, deployed: BTreeMap::new() }
+    }
+
+    /// Writes what differs from the host, and deletes what earlier calls deployed and `project` no longer has. Entities
+    /// that are as in the previous call are not even read. `namespace` keys are ignored.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] before any change. After another error, the changes passed to `on_change` have been made.
+    pub fn deploy(&mut self, project: &Project, on_change: &mut dyn FnMut(&Change)) -> Result<Report, Error> {
+        let host = Host::connect(self.client.clone())?;
+        let current: BTreeMap<Id, Option<Vec<u8>>> =
+            project.entities.iter().map(|entity| (entity.id(), serde_json::to_vec(entity).ok())).collect();
+        let is_unchanged = |id: &&Id| current[*id].is_some() && self.deployed.get(*id) == current.get(*id);
+        let unchanged: BTreeSet<Id> = current.keys().filter(is_unchanged).cloned().collect();
+        let dropped: BTreeSet<Id> = self.deployed.keys().filter(|id| !current.contains_key(*id)).cloned().collect();
+        let removal = (!dropped.is_empty()).then_some(Selection::Listed(&dropped));
+
+        let plan = Plan::deployment(&host, project, &Options { removal, force: false, unchanged: &unchanged })?;
+        self.deployed.extend(current.keys().filter(|id| !unchanged.contains(*id)).map(|id| (id.clone(), None)));
+        let mut report = plan.apply(&host, on_change)?;
+        self.deployed = current;
+        report.urls = endpoints(&host, project)?;
+        Ok(report)
+    }
+}
+
+struct Options<'a> {
+    /// What to delete after the writes.
+    removal: Option<Selection<'a>>,
+    /// Write entities even if they look unchanged.
+    force: bool,
+    /// Entities that are known to be as the project declares them.
+    unchanged: &'a BTreeSet<Id>,
+}
+
+#[derive(Default)]
+struct Plan {
+    steps: Vec<Step>,
+    unchanged: usize,
+    warnings: Vec<String>,
+}
+
+impl Plan {
+    /// # Errors
+    /// [`Error::Invalid`] with everything that the host would refuse, as far as its API tells.
+    fn deployment(host: &Host, project: &Project, options: &Options<'_>) -> Result<Self, Error> {
+        let removal = options.removal.map(|selection| removal::plan(host, project, selection)).transpose()?;
+        let mut removal = removal.unwrap_or_default();
+        let mut planner = Planner::new(host, project, options.force);
+        planner.check(&removal.steps.iter().map(Step::id).collect())?;
+        let mut plan = Self::default();
+        for entity in &project.entities {
+            let steps = if options.unchanged.contains(&entity.id()) { Vec::new() } else { planner.steps(entity)? };
+            plan.unchanged += usize::from(steps.is_empty());
+            plan.steps.extend(steps);
+        }
+        let problems: Vec<Problem> = planner.problems;
+        if !problems.is_empty() {
+            return Err(Error::invalid(problems));
+        }
+        plan.steps.sort_by_key(|step| step.change.entity);
+        plan.steps.append(&mut removal.steps);
+        Ok(Self { warnings: removal.warnings, ..plan })
+    }
+
+    /// The report of a dry run.
+    fn describe(self) -> Report {
+        let changes = self.steps.into_iter().map(|step| step.change).collect();
+        Report { changes, unchanged: self.unchanged, urls: Vec::new(), warnings: self.warnings }
+    }
+
+    /// Stops at the first failure. Planning again continues from there.
+    fn apply(mut self, host: &Host, on_change: &mut dyn FnMut(&Change)) -> Result<Report, Error> {
+        for (index, step) in self.steps.iter().enumerate() {
+            step.run(host, &mut self.warnings).map_err(|error| {
+                let (change, total) = (&step.change, self.steps.len());
+                error.context(format_args!(
+                    "stopped after {index} of {total} changes, unable to {} {} {}",
+                    change.operation.verb(),
+                    change.entity,
+                    change.name
+                ))
+            })?;
+            on_change(&step.change);
+        }
+        Ok(self.describe())
+    }
+}
+
+/// The URLs of the project's web actions and routes.
+fn endpoints(host: &Host, project: &Project) -> Result<Vec<Endpoint>, Error> {
+    let web_actions = project.actions().filter(|action| action.web);
+    let mut endpoints: Vec<Endpoint> =
+        web_actions.map(|action| Endpoint { name: action.name.to_owned(), url: host.web_url(action.name) }).collect();
+    let gateway_entities =
+        project.entities.iter().filter(|entity| matches!(entity.spec, Spec::Route(_) | Spec::Api(_)));
+    let declared: BTreeSet<&str> = gateway_entities.map(|entity| entity.name.as_str()).collect();
+    if declared.is_empty() {
+        return Ok(endpoints);
+    }
+    for (base_path, api) in host.apis()? {
+        for operation in swagger::operations(&api.document) {
+            if declared.contains(base_path.as_str()) || declared.contains(operation.name.as_str()) {
+                let url = format!("{}{}", api.url.trim_end_matches('/'), operation.path);
+                endpoints.push(Endpoint { name: operation.name, url });
+            }
+        }
+    }
+    Ok(endpoints)
+}

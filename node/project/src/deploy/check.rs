@@ -1,0 +1,233 @@
+//! Validates a project against what the host offers and holds, before anything is written.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use protocol::size::SizeText;
+use serde::Deserialize;
+use serde_json::Value;
+use whisp_client::{Error, Route};
+
+use super::plan::Planner;
+use crate::{
+    host::{Lookup, Stored},
+    problem::suggestion,
+    project::{Action, Entity, Id, Reference, Spec, split_package},
+};
+
+/// The kinds of a host, by family. Empty if the host does not list them.
+#[derive(Default, Deserialize)]
+pub(super) struct Runtimes(BTreeMap<String, Vec<Runtime>>);
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Runtime {
+    kind: String,
+    default: bool,
+    deprecated: bool,
+    require_main: bool,
+}
+
+impl Runtimes {
+    fn find(&self, kind: &str) -> Option<&Runtime> {
+        match kind.strip_suffix(":default") {
+            Some(family) => match self.0.get(family)?.as_slice() {
+                [only] => Some(only),
+                runtimes => runtimes.iter().find(|runtime| runtime.default),
+            },
+            None => self.0.values().flatten().find(|runtime| runtime.kind == kind),
+        }
+    }
+
+    /// The version that `family:default` stands for, if it is known.
+    pub fn resolve<'a>(&'a self, kind: &'a str) -> &'a str {
+        self.find(kind).map_or(kind, |runtime| runtime.kind.as_str())
+    }
+
+    fn usable(&self) -> String {
+        let kinds =
+            self.0.values().flatten().filter(|runtime| !runtime.deprecated).map(|runtime| runtime.kind.as_str());
+        kinds.collect::<Vec<_>>().join(", ")
+    }
+}
+
+/// Where a reference leads once the project is deployed.
+pub(super) enum Target<'a> {
+    Declared(&'a Entity),
+    Host(Lookup),
+    /// The deployment deletes it.
+    Removed,
+}
+
+impl Target<'_> {
+    pub fn stored(self) -> Option<Stored> {
+        match self {
+            Self::Host(lookup) => lookup.found(),
+            _ => None,
+        }
+    }
+}
+
+impl<'a> Planner<'a> {
+    /// Adds to `self.problems`. `removed` is what the deployment will delete.
+    pub(super) fn check(&mut self, removed: &BTreeSet<Id>) -> Result<(), Error> {
+        let client = &self.host.client;
+        let info = optional(client.host_info())?;
+        let limits = optional(client.get(&Route::new(["namespaces", "_", "limits"])))?;
+        self.runtimes = Runtimes::deserialize(&info["runtimes"]).unwrap_or_default();
+        let mut lengths = HashMap::new();
+        for entity in &self.project.entities {
+            self.check_size(entity, &limits);
+            match &entity.spec {
+                Spec::Action(action) => {
+                    self.check_kind(action, &limits);
+                    self.check_limits(action, &limits);
+                }
+                Spec::Binding(provider) => self.check_provider(provider, removed)?,
+                Spec::Sequence(components) => {
+                    for component in components {
+                        self.require("actions", component, removed)?;
+                    }
+                    // Nested sequences come first, and count with their own steps.
+                    let steps = components.iter().map(|component| *lengths.get(&self.resolve(component)).unwrap_or(&1));
+                    let length = steps.fold(0, u64::saturating_add);
+                    lengths.insert(self.host.own(&entity.name), length);
+                    if let Some(max) = info["limits"]["sequence_length"].as_u64().filter(|max| length > *max) {
+                        let message = format!("the sequence has {length} steps, and the host allows {max}");
+                        self.problems.push(entity.at.problem(message));
+                    }
+                }
+                Spec::Trigger(Some(feed)) => drop(self.require("actions", &feed.action, removed)?),
+                Spec::Rule { trigger, action, .. } => {
+                    self.require("triggers", trigger, removed)?;
+                    self.require("actions", action, removed)?;
+                }
+                Spec::Package { .. } | Spec::Trigger(None) | Spec::Route(_) | Spec::Api(_) => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn check_kind(&mut self, action: &Action, limits: &Value) {
+        let (kind, runtime) = (action.kind.as_str(), self.runtimes.find(&action.kind));
+        let allowed: Vec<&str> =
+            limits["allowedKinds"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+        let message = match runtime {
+            _ if kind.is_empty() => return,
+            None if kind != "blackbox" && !self.runtimes.0.is_empty() => {
+                format!("the host has no runtime `{kind}`; it has {}", self.runtimes.usable())
+            }
+            Some(runtime) if runtime.deprecated => {
+                format!("the runtime `{kind}` is deprecated; the host has {}", self.runtimes.usable())
+            }
+            Some(runtime) if runtime.require_main && action.main.is_none() => {
+                format!("the runtime `{kind}` needs the key `main`")
+            }
+            _ if allowed.is_empty() || self.runtimes.0.is_empty() || allowed.contains(&self.runtimes.resolve(kind)) => {
+                return;
+            }
+            _ => format!("the namespace may not use the runtime `{kind}`, only {}", allowed.join(", ")),
+        };
+        self.problems.push(action.kind_at.problem(message));
+    }
+
+    fn check_limits(&mut self, action: &Action, limits: &Value) {
+        for limit in &action.limits {
+            let bound = |side: &str| limits[format!("{side}{}", limit.kind.bound)].as_u64();
+            let (min, max) = (bound("min").unwrap_or(0), bound("max").unwrap_or(u64::MAX));
+            if !(min..=max).contains(&limit.value) {
+                let (key, value, unit) = (limit.kind.key, limit.value, limit.kind.unit);
+                let message = format!("`{key}` is {value}{unit}, and the namespace allows {min} to {max}{unit}");
+                self.problems.push(limit.at.problem(message));
+            }
+        }
+    }
+
+    fn check_size(&mut self, entity: &Entity, limits: &Value) {
+        let max = limits["maxParameterSize"].as_str().and_then(|text| text.parse::<SizeText>().ok());
+        let Some(max) = max.map(|text| text.size().0) else { return };
+        let size = |key: &String, value: &Value| (key.len() + value.to_string().len()) as u64;
+        let inputs: u64 = entity.parameters.iter().map(|(key, input)| size(key, &input.value)).sum();
+        let annotations: u64 = entity.annotations.iter().map(|(key, value)| size(key, value)).sum();
+        for (what, bytes) in [("inputs", inputs), ("annotations", annotations)] {
+            if bytes > max {
+                let message = format!("the {what} have {bytes} bytes, and the namespace allows {max}");
+                self.problems.push(entity.at.problem(message));
+            }
+        }
+    }
+
+    fn check_provider(&mut self, provider: &Reference, removed: &BTreeSet<Id>) -> Result<(), Error> {
+        let is_binding = match self.require("packages", provider, removed)? {
+            Target::Declared(entity) => matches!(entity.spec, Spec::Binding(_)),
+            target => target.stored().is_some_and(|stored| stored.provider().is_some()),
+        };
+        if is_binding {
+            self.problems
+                .push(provider.at.problem(format!("`{provider}` is itself a binding; name its package instead")));
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::locate`], and reports a reference that leads nowhere.
+    fn require(
+        &mut self,
+        collection: &'static str,
+        reference: &Reference,
+        removed: &BTreeSet<Id>,
+    ) -> Result<Target<'a>, Error> {
+        let (target, noun) = (self.locate(collection, reference, removed)?, collection.trim_end_matches('s'));
+        let message = match &target {
+            Target::Removed => {
+                format!("the {noun} `{reference}` would be deleted, as the manifest no longer declares it")
+            }
+            Target::Host(Lookup::Missing | Lookup::OtherKind) if reference.namespace.is_some() => {
+                format!("the host has no {noun} `{reference}` that this namespace may use")
+            }
+            Target::Host(Lookup::Missing | Lookup::OtherKind) => {
+                let names = self.declared.keys().filter(|id| id.0 == collection).map(|id| id.1.as_str());
+                let similar = suggestion(&reference.name, names);
+                format!("neither the manifest nor the host has the {noun} `{reference}`{similar}")
+            }
+            _ => return Ok(target),
+        };
+        self.problems.push(reference.at.problem(message));
+        Ok(target)
+    }
+
+    pub(super) fn locate(
+        &mut self,
+        collection: &'static str,
+        reference: &Reference,
+        removed: &BTreeSet<Id>,
+    ) -> Result<Target<'a>, Error> {
+        let mut name = self.resolve(reference);
+        let package = ("packages", split_package(&reference.name).0.to_owned());
+        if name.namespace == self.host.namespace && name.package.is_some() {
+            if removed.contains(&package) {
+                return Ok(Target::Removed);
+            }
+            if let Some(Spec::Binding(provider)) = self.declared.get(&package).map(|entity| &entity.spec) {
+                let provider = self.resolve(provider);
+                (name.namespace, name.package) = (provider.namespace, Some(provider.entity));
+            }
+        }
+        let id = (collection, name.relative());
+        if name.namespace == self.host.namespace {
+            if let Some(entity) = self.declared.get(&id) {
+                return Ok(Target::Declared(entity));
+            }
+            if removed.contains(&id) {
+                return Ok(Target::Removed);
+            }
+        }
+        self.lookup(collection, &name).map(Target::Host)
+    }
+}
+
+/// A document that not every host serves, or null. A proxy may also answer `/` with something else.
+fn optional(document: Result<Value, Error>) -> Result<Value, Error> {
+    match document {
+        Err(error) if matches!(error.root(), Error::Unreachable(_)) || error.status() == Some(503) => Err(error),
+        other => Ok(other.unwrap_or_default()),
+    }
+}

@@ -1,0 +1,142 @@
+//! `whisp deploy` and `whisp undeploy`.
+
+use std::collections::BTreeSet;
+
+use serde_json::json;
+use whisp_client::{Connection, output};
+
+use super::{
+    Change, Operation, Options, Plan, Report, endpoints,
+    removal::{self, Selection},
+};
+use crate::{
+    Error, Problem, Project, ProjectFiles,
+    host::Host,
+    manifest::{Purpose, Reading},
+    problem::{Location, one_line},
+};
+
+/// The arguments of `whisp undeploy`, which `whisp deploy` has too.
+#[derive(clap::Args)]
+// `-d` is wskdeploy's flag for the deployment file.
+#[command(mut_arg("debug", |argument| argument.short(None)))]
+pub struct UndeployArguments {
+    #[command(flatten)]
+    files: ProjectFiles,
+    /// Validate the project and show the changes without making them
+    #[arg(long, alias = "preview")]
+    dry_run: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+/// The arguments of `whisp deploy`.
+#[derive(clap::Args)]
+pub struct DeployArguments {
+    /// Also delete what the project deployed earlier and no longer declares; needs `project.name`
+    #[arg(long, alias = "managed")]
+    prune: bool,
+    /// Write every entity and restart every feed, even if it looks unchanged
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    common: UndeployArguments,
+}
+
+pub(crate) fn deploy(DeployArguments { prune, force, common }: DeployArguments) -> Result<(), Error> {
+    let Reading { project, mut problems, .. } = common.files.read(Purpose::Deploy, &mut Vec::new())?;
+    let name = project.declared_name.as_deref();
+    if prune && name.is_none() {
+        let message = "only a named project owns entities; move `packages` under `project`, and give that a `name`";
+        problems.push(Location::whole("--prune").problem(message));
+    }
+    // An invalid manifest has gaps, which would look like entities to prune.
+    let removal = name.filter(|_| prune && problems.is_empty()).map(Selection::Abandoned);
+    let options = Options { removal, force, unchanged: &BTreeSet::new() };
+    let (host, plan) = common.prepare(&project, problems, |host| Plan::deployment(host, &project, &options))?;
+    let mut report = common.execute(&host, plan)?;
+    if !common.dry_run {
+        report.urls = endpoints(&host, &project)?;
+    }
+    common.print(&host, &project, report)
+}
+
+pub(crate) fn undeploy(arguments: UndeployArguments) -> Result<(), Error> {
+    let Reading { mut project, problems, .. } = arguments.files.read(Purpose::Undeploy, &mut Vec::new())?;
+    project.warnings.clear();
+    let plan = |host: &Host| Ok(removal::plan(host, &project, Selection::Declared)?);
+    let (host, plan) = arguments.prepare(&project, problems, plan)?;
+    let report = arguments.execute(&host, plan)?;
+    arguments.print(&host, &project, report)
+}
+
+impl UndeployArguments {
+    /// Plans even if the manifest has `problems`, so that those which need the host are reported with them.
+    fn prepare(
+        &self,
+        project: &Project,
+        mut problems: Vec<Problem>,
+        plan: impl FnOnce(&Host) -> Result<Plan, Error>,
+    ) -> Result<(Host, Plan), Error> {
+        project.warnings.iter().for_each(output::warning);
+        let planned = Host::open(&self.connection).map_err(Error::from).and_then(|host| {
+            for (namespace, at) in project.namespaces.iter().filter(|(namespace, _)| *namespace != host.namespace) {
+                let cause = format!("this is for the namespace `{namespace}`, but the key is for `{}`", host.namespace);
+                problems.push(at.problem(format!("{cause}; use another key, or remove this line")));
+            }
+            plan(&host).map(|plan| (host, plan))
+        });
+        match planned {
+            Err(Error::Invalid(more)) => Err(Error::invalid([problems, more].concat())),
+            _ if !problems.is_empty() => Err(Error::invalid(problems)),
+            planned => planned,
+        }
+    }
+
+    fn execute(&self, host: &Host, plan: Plan) -> Result<Report, Error> {
+        if self.dry_run {
+            return Ok(plan.describe());
+        }
+        plan.apply(host, &mut |change: &Change| {
+            // A closed pipe must not leave the deployment half done. The summary reports other failures to write.
+            if !self.connection.json {
+                let _ = output::line(&change.to_string());
+            }
+        })
+    }
+
+    fn print(&self, host: &Host, project: &Project, mut report: Report) -> Result<(), Error> {
+        report.warnings.iter().for_each(output::warning);
+        if self.connection.json {
+            report.warnings.splice(0..0, project.warnings.iter().map(Problem::to_string));
+            let mut document = json!(report);
+            (document["namespace"], document["dryRun"]) = (json!(host.namespace), json!(self.dry_run));
+            return Ok(output::json(&document)?);
+        }
+        if self.dry_run {
+            for change in &report.changes {
+                output::line(&format!("would {} {}", change.operation.verb(), change.subject()))?;
+            }
+        }
+        let mut counts = Vec::new();
+        for operation in [Operation::Create, Operation::Update, Operation::Delete] {
+            match report.changes.iter().filter(|change| change.operation == operation).count() {
+                0 => {}
+                count if self.dry_run => counts.push(format!("{count} to {}", operation.verb())),
+                count => counts.push(format!("{count} {}d", operation.verb())),
+            }
+        }
+        if counts.is_empty() {
+            counts.push("nothing to do".to_owned());
+        }
+        counts.extend((report.unchanged > 0).then(|| format!("{} unchanged", report.unchanged)));
+        let (namespace, mode) = (&host.namespace, if self.dry_run { " (dry run)" } else { "" });
+        let summary = format!("{} in namespace {namespace} on {}{mode}", counts.join(", "), host.client.host());
+        output::ok(one_line(&summary))?;
+        let width = report.urls.iter().map(|endpoint| endpoint.name.len()).max().unwrap_or(0).min(40);
+        for endpoint in &report.urls {
+            output::line(&one_line(&format!("  {:width$}  {}", endpoint.name, endpoint.url)))?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,88 @@
+//! Names the differences between a declared entity and the stored one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Map, Value};
+
+use crate::{
+    host::{Parameter, Stored},
+    marker::{MARKER, Marker, WSKDEPLOY_MARKER},
+    project::{Action, Inputs},
+};
+
+/// Whether `stored` is `declared` after a round trip through JSON, which may round floats or drop their `.0`.
+pub(super) fn is_same(declared: &Value, stored: &Value) -> bool {
+    match (declared, stored) {
+        (Value::Number(left), Value::Number(right)) if left.is_f64() || right.is_f64() => {
+            [left.as_f64(), serde_json::from_str(&left.to_string()).ok()].contains(&right.as_f64())
+        }
+        (Value::Array(left), Value::Array(right)) => {
+            left.len() == right.len() && left.iter().zip(right).all(|(left, right)| is_same(left, right))
+        }
+        (Value::Object(left), Value::Object(right)) => {
+            left.len() == right.len()
+                && left.iter().all(|(key, left)| right.get(key).is_some_and(|right| is_same(left, right)))
+        }
+        _ => declared == stored,
+    }
+}
+
+/// `stored` has the `inherited` parameters of a package merged in, and may be encrypted. In both cases the markers'
+/// digests decide what the values cannot.
+pub(super) fn inputs(declared: &Inputs, marker: &Marker, stored: &Stored, inherited: &[Parameter]) -> Vec<String> {
+    let parameters: BTreeMap<&String, &Parameter> =
+        stored.parameters.iter().map(|stored| (&stored.key, stored)).collect();
+    let keys: BTreeSet<&String> = declared.keys().chain(parameters.keys().copied()).collect();
+    let differs = |key: &&String| match (declared.get(*key), parameters.get(*key)) {
+        (Some(input), Some(stored)) => {
+            input.init != stored.init || stored.encryption.is_none() && !is_same(&input.value, &stored.json())
+        }
+        (None, Some(stored)) => !inherited.contains(stored),
+        (_, None) => true,
+    };
+    let mut details: Vec<String> = keys.into_iter().filter(differs).map(|key| format!("input {key}")).collect();
+    let is_opaque = stored.parameters.iter().any(|stored| stored.encryption.is_some() || inherited.contains(stored));
+    if details.is_empty() && is_opaque && Marker::read(stored.annotation_map().get(MARKER)).inputs != marker.inputs {
+        details.push("inputs".to_owned());
+    }
+    details
+}
+
+/// The declared annotations that are not stored as they are, and the `removed` ones.
+pub(super) fn annotations(
+    declared: &Map<String, Value>,
+    stored: &Map<String, Value>,
+    removed: &[String],
+) -> Vec<String> {
+    let changed = declared.iter().filter(|(key, value)| stored.get(*key).is_none_or(|stored| !is_same(value, stored)));
+    changed.map(|(key, _)| key).chain(removed).map(|key| format!("annotation {key}")).collect()
+}
+
+/// The annotations that a write of `declared` would drop from an entity other than an action.
+pub(super) fn replaced_annotations(declared: &Map<String, Value>, stored: &Map<String, Value>) -> Vec<String> {
+    let is_automatic = |key: &str| [MARKER, WSKDEPLOY_MARKER, "binding"].contains(&key);
+    stored.keys().filter(|key| !declared.contains_key(*key) && !is_automatic(key)).cloned().collect()
+}
+
+/// `kind` is the action's, resolved if the host lists its runtimes.
+pub(super) fn executable(action: &Action, kind: &str, stored: &Stored) -> Vec<String> {
+    let exec = &stored.exec;
+    let (code, stored_code) = (action.code.as_deref().unwrap_or_default(), exec["code"].as_str().unwrap_or_default());
+    let stored_kind = exec["kind"].as_str().unwrap_or_default();
+    // Hosts drop an image's digest, blank code of an image, and the whitespace in base64.
+    let image = action.image.as_deref().and_then(|image| image.split('@').next());
+    let compact = |text: &str| text.split_ascii_whitespace().collect::<String>();
+    let is_normalized = exec["binary"] == true || stored_code.is_empty();
+    let differences = [
+        (
+            "runtime",
+            kind.strip_suffix("default").map_or(kind != stored_kind, |family| !stored_kind.starts_with(family)),
+        ),
+        ("image", image != exec["image"].as_str().and_then(|image| image.split('@').next())),
+        ("code", code != stored_code && !(is_normalized && compact(code) == compact(stored_code))),
+        ("main", action.main.as_deref() != exec["main"].as_str()),
+    ];
+    let limits = action.limits.iter().filter(|limit| stored.limits[limit.kind.member] != limit.value);
+    let differences = differences.into_iter().filter(|(_, differs)| *differs).map(|(name, _)| name);
+    differences.chain(limits.map(|limit| limit.kind.key)).map(str::to_owned).collect()
+}

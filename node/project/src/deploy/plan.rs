@@ -1,0 +1,240 @@
+//! Decides how packages, bindings, actions and sequences must be written.
+
+use std::collections::{BTreeMap, HashMap};
+
+use serde_json::{Map, Value, json};
+use whisp_client::{Error, Name};
+
+use super::{
+    Operation,
+    check::Runtimes,
+    compare,
+    step::{Request, Step},
+};
+use crate::{
+    EntityKind, Problem, Project,
+    host::{self, Api, Host, Lookup, Stored},
+    marker::{self, MARKER, Marker},
+    project::{Action, DEFAULT_PACKAGE, Entity, Id, Reference, Spec, split_package},
+};
+
+/// Reads from the host, and never writes to it.
+pub(super) struct Planner<'a> {
+    pub host: &'a Host,
+    pub project: &'a Project,
+    pub declared: HashMap<Id, &'a Entity>,
+    pub force: bool,
+    pub runtimes: Runtimes,
+    pub apis: Option<BTreeMap<String, Api>>,
+    pub problems: Vec<Problem>,
+    lookups: HashMap<(&'static str, Name), Lookup>,
+}
+
+impl<'a> Planner<'a> {
+    pub fn new(host: &'a Host, project: &'a Project, force: bool) -> Self {
+        let declared = project.entities.iter().map(|entity| (entity.id(), entity)).collect();
+        let (runtimes, lookups) = (Runtimes::default(), HashMap::new());
+        Self { host, project, declared, force, runtimes, apis: None, problems: Vec::new(), lookups }
+    }
+
+    /// The steps that `entity` needs; none if it is stored as declared.
+    pub fn steps(&mut self, entity: &Entity) -> Result<Vec<Step>, Error> {
+        let step = match &entity.spec {
+            Spec::Package { .. } | Spec::Binding(_) => self.package(entity)?,
+            Spec::Action(_) | Spec::Sequence(_) => self.action(entity)?,
+            Spec::Trigger(feed) => return self.trigger(entity, feed.as_ref()),
+            Spec::Rule { trigger, action, active } => self.rule(entity, trigger, action, *active)?,
+            Spec::Route(route) => self.route(entity, route)?,
+            Spec::Api(document) => self.api(entity, document)?,
+        };
+        Ok(step.into_iter().collect())
+    }
+
+    fn package(&mut self, entity: &Entity) -> Result<Option<Step>, Error> {
+        let (stored, marker) = (self.stored(entity)?, self.marker(entity));
+        let mut body = body(entity, &entity.annotations, &marker);
+        let (public, provider) = match &entity.spec {
+            Spec::Binding(provider) => (false, Some(self.resolve(provider))),
+            spec => (matches!(spec, Spec::Package { public: true }), None),
+        };
+        body["publish"] = public.into();
+        if let Some(provider) = &provider {
+            body["binding"] = json!({ "namespace": provider.namespace, "name": provider.entity });
+        }
+        let Some(stored) = stored else { return Ok(self.step(entity, None, vec![self.put(entity, body)])) };
+        if stored.provider().is_some() != provider.is_some() {
+            let (name, other) = (&entity.name, if provider.is_some() { "package" } else { "binding" });
+            let message = format!("`{name}` is a {other} on the host; rename this one, or `whisp package delete` that");
+            self.problems.push(entity.at.problem(message));
+        }
+        let inherited = match stored.provider() {
+            Some(provider) => self.lookup("packages", &provider)?.found().unwrap_or_default(),
+            None => Stored::default(),
+        };
+        let mut details = compare::inputs(&entity.parameters, &marker, &stored, &inherited.parameters);
+        details.extend((stored.provider() != provider).then(|| "location".to_owned()));
+        details.extend((stored.publish != public && provider.is_none()).then(|| "public".to_owned()));
+        details.extend(self.replaced_metadata(entity, &entity.annotations, &stored));
+        Ok(self.step(entity, Some(details), vec![self.put(entity, body)]))
+    }
+
+    fn action(&mut self, entity: &Entity) -> Result<Option<Step>, Error> {
+        let package = match split_package(&entity.name).0 {
+            DEFAULT_PACKAGE => Some(Stored::default()),
+            name => self.lookup("packages", &self.host.own(name))?.found().filter(|stored| stored.provider().is_none()),
+        };
+        let stored = if package.is_some() { self.stored(entity)? } else { None };
+        let marker = Marker { annotations: entity.annotations.keys().cloned().collect(), ..self.marker(entity) };
+        let Some((stored, package)) = stored.zip(package) else {
+            let body = self.action_body(entity, &entity.annotations, &marker);
+            return Ok(self.step(entity, None, vec![self.put(entity, body)]));
+        };
+
+        let mut details = match &entity.spec {
+            Spec::Action(action) => {
+                let mut details = compare::executable(action, self.runtimes.resolve(&action.kind), &stored);
+                details.extend(compare::inputs(&entity.parameters, &marker, &stored, &package.parameters));
+                details
+            }
+            _ => {
+                Vec::from_iter((self.exec(entity)["components"] != stored.exec["components"]).then(|| "actions".into()))
+            }
+        };
+        let stored_annotations = stored.annotation_map();
+        let mut removed = Marker::read(stored_annotations.get(MARKER)).annotations;
+        removed.retain(|key| !entity.annotations.contains_key(key) && stored_annotations.contains_key(key));
+        details.extend(compare::annotations(&entity.annotations, &stored_annotations, &removed));
+        details.extend(self.metadata(entity, &stored));
+        if details.is_empty() && Marker::read(stored_annotations.get(MARKER)).annotations != marker.annotations {
+            details.push("annotations".to_owned());
+        }
+
+        let mut annotations = entity.annotations.clone();
+        // An action without this annotation gets the key.
+        for key in removed.extract_if(.., |key| key == "provide-api-key") {
+            annotations.insert(key, false.into());
+        }
+        let (mut body, mut requests) = (self.action_body(entity, &annotations, &marker), Vec::new());
+        if !removed.is_empty() {
+            body["delAnnotations"] = json!(removed);
+            // OpenWhisk ignores this member in a request that has a sequence's components.
+            if entity.kind() == EntityKind::Sequence {
+                requests.push(self.put(entity, json!({ "delAnnotations": removed })));
+            }
+        }
+        requests.insert(0, self.put(entity, body));
+        Ok(self.step(entity, Some(details), requests))
+    }
+
+    fn action_body(&self, entity: &Entity, annotations: &Map<String, Value>, marker: &Marker) -> Value {
+        let mut body = body(entity, annotations, marker);
+        body["exec"] = self.exec(entity);
+        if let Spec::Action(Action { limits, .. }) = &entity.spec {
+            body["limits"] = limits.iter().map(|limit| (limit.kind.member, limit.value)).collect();
+        }
+        body
+    }
+
+    fn exec(&self, entity: &Entity) -> Value {
+        match &entity.spec {
+            Spec::Action(Action { kind, code, image, main, .. }) => {
+                let members =
+                    [("kind", Some(kind)), ("code", code.as_ref()), ("image", image.as_ref()), ("main", main.as_ref())];
+                members.into_iter().filter_map(|(member, text)| Some((member, text?.as_str()))).collect()
+            }
+            Spec::Sequence(components) => {
+                let names: Vec<String> = components.iter().map(|name| self.resolve(name).to_string()).collect();
+                json!({ "kind": "sequence", "components": names })
+            }
+            _ => Value::Null,
+        }
+    }
+
+    pub fn resolve(&self, reference: &Reference) -> Name {
+        host::name(reference.namespace.as_ref().unwrap_or(&self.host.namespace), &reference.name)
+    }
+
+    /// Reads an entity without its code, once.
+    pub fn lookup(&mut self, collection: &'static str, name: &Name) -> Result<Lookup, Error> {
+        let key = (collection, name.clone());
+        if let Some(known) = self.lookups.get(&key) {
+            return Ok(known.clone());
+        }
+        let lookup = self.host.get_brief(collection, name)?;
+        self.lookups.insert(key, lookup.clone());
+        Ok(lookup)
+    }
+
+    /// The stored entity of the same name, with its code.
+    pub fn stored(&mut self, entity: &Entity) -> Result<Option<Stored>, Error> {
+        let (collection, name) = (entity.kind().collection(), self.host.own(&entity.name));
+        let lookup = match entity.kind() {
+            EntityKind::Action => self.host.get(&host::route(collection, &name))?,
+            _ => self.lookup(collection, &name)?,
+        };
+        if matches!(lookup, Lookup::OtherKind) {
+            let cause = "packages, actions, triggers and rules share their names";
+            let message = format!("another kind of entity on the host is named `{}`, and {cause}", entity.name);
+            self.problems.push(entity.at.problem(format!("{message}; rename this one or delete that")));
+        }
+        Ok(lookup.found())
+    }
+
+    pub fn marker(&self, entity: &Entity) -> Marker {
+        // Anyone can read the annotations of a public package, so the digest is keyed to prevent guessing.
+        let inputs =
+            (!entity.parameters.is_empty()).then(|| marker::digest(self.host.client.key(), &entity.parameters));
+        Marker { name: self.project.declared_name.clone(), inputs, ..Marker::default() }
+    }
+
+    /// Differences in the version and the owning project.
+    fn metadata(&self, entity: &Entity, stored: &Stored) -> Vec<String> {
+        let annotations = stored.annotation_map();
+        let project = match (marker::owner(&annotations), self.project.declared_name.as_deref()) {
+            (owner, name) if owner == name => None,
+            (Some(owner), _) => Some(format!("taken over from the project {owner}")),
+            (None, _) => Some("added to the project".to_owned()),
+        };
+        let version = entity.version.as_deref().filter(|version| stored.version != *version);
+        version.map(|_| "version".to_owned()).into_iter().chain(project).collect()
+    }
+
+    /// [`Self::metadata`] and the annotations, for an entity whose annotations a write replaces.
+    pub fn replaced_metadata(&self, entity: &Entity, annotations: &Map<String, Value>, stored: &Stored) -> Vec<String> {
+        let stored_annotations = stored.annotation_map();
+        let removed = compare::replaced_annotations(annotations, &stored_annotations);
+        [compare::annotations(annotations, &stored_annotations, &removed), self.metadata(entity, stored)].concat()
+    }
+
+    pub fn put(&self, entity: &Entity, body: Value) -> Request {
+        Request::Put(host::route(entity.kind().collection(), &self.host.own(&entity.name)), body)
+    }
+
+    /// `details` are the differences from the stored entity, or `None` if there is no such entity.
+    pub fn step(&self, entity: &Entity, details: Option<Vec<String>>, requests: Vec<Request>) -> Option<Step> {
+        if details.as_ref().is_some_and(Vec::is_empty) && !self.force {
+            return None;
+        }
+        let operation = if details.is_some() { Operation::Update } else { Operation::Create };
+        let mut step = Step::new(operation, entity.kind(), &entity.name, requests);
+        step.change.details = details.unwrap_or_default();
+        Some(step)
+    }
+}
+
+/// The members that the bodies of all entities have.
+pub(super) fn body(entity: &Entity, annotations: &Map<String, Value>, marker: &Marker) -> Value {
+    let mut annotations = annotations.clone();
+    marker.write(MARKER, &mut annotations);
+    let annotations: Value =
+        annotations.into_iter().map(|(key, value)| json!({ "key": key, "value": value })).collect();
+    let parameters = entity.parameters.iter().map(|(key, input)| match input.init {
+        true => json!({ "key": key, "value": input.value, "init": true }),
+        false => json!({ "key": key, "value": input.value }),
+    });
+    let mut body = json!({ "annotations": annotations, "parameters": parameters.collect::<Value>() });
+    if let Some(version) = &entity.version {
+        body["version"] = json!(version);
+    }
+    body
+}

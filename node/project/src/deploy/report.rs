@@ -1,0 +1,72 @@
+//! What a deployment did or would do. These types are also the output of `--json`.
+
+use std::fmt;
+
+use serde::Serialize;
+
+use crate::{EntityKind, problem::one_line};
+
+/// A line shows this many details, and counts the rest.
+const MAX_DETAILS: usize = 6;
+
+#[derive(Debug, Default, Serialize)]
+pub struct Report {
+    pub changes: Vec<Change>,
+    /// The number of declared entities that needed no change.
+    pub unchanged: usize,
+    /// The URLs of web actions and routes.
+    pub urls: Vec<Endpoint>,
+    pub warnings: Vec<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Endpoint {
+    pub name: String,
+    pub url: String,
+}
+
+/// Displayed as `updated action demo/hello (code)`.
+#[derive(Debug, Clone, Serialize)]
+pub struct Change {
+    pub operation: Operation,
+    pub entity: EntityKind,
+    pub name: String,
+    /// What differs, such as `code` or `input KEY`. Never a value, which may be a secret.
+    pub details: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Operation {
+    Create,
+    Update,
+    Delete,
+}
+
+impl Operation {
+    pub(super) fn verb(self) -> &'static str {
+        match self {
+            Self::Create => "create",
+            Self::Update => "update",
+            Self::Delete => "delete",
+        }
+    }
+}
+
+impl Change {
+    /// The line without its verb.
+    pub(super) fn subject(&self) -> String {
+        let mut details: Vec<String> = self.details.iter().take(MAX_DETAILS).cloned().collect();
+        if self.details.len() > MAX_DETAILS {
+            details.push(format!("{} more", self.details.len() - MAX_DETAILS));
+        }
+        let details = if details.is_empty() { String::new() } else { format!(" ({})", details.join(", ")) };
+        one_line(&format!("{} {}{details}", self.entity, self.name))
+    }
+}
+
+impl fmt::Display for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}d {}", self.operation.verb(), self.subject())
+    }
+}

@@ -1,0 +1,111 @@
+//! Decides how triggers, feeds and rules must be written.
+//!
+//! Restarting a feed loses its position, so that happens only if its inputs differ from the digest in the trigger's
+//! marker. The digest is stored after the feed has started, so a failed start is repeated by the next deployment.
+
+use std::collections::BTreeSet;
+
+use serde_json::json;
+use whisp_client::{Error, Name};
+
+use super::{
+    Operation, compare,
+    plan::{Planner, body},
+    step::{Request, Step},
+};
+use crate::{
+    EntityKind,
+    feed::RunningFeed,
+    host::{self, Stored},
+    marker::{self, MARKER, Marker},
+    project::{Entity, Feed, Reference},
+};
+
+/// The kind of Whisp's own feed actions. Their CREATE replaces a running feed, and keeps it if the new inputs are wrong.
+const BUILTIN_KIND: &str = "whisp:builtin";
+
+impl Planner<'_> {
+    pub(super) fn trigger(&mut self, entity: &Entity, feed: Option<&Feed>) -> Result<Vec<Step>, Error> {
+        let stored = self.stored(entity)?;
+        let (old_feed, new_feed) = (
+            stored.as_ref().and_then(|stored| stored.feed(&self.host.namespace)),
+            feed.map(|feed| self.resolve(&feed.action)),
+        );
+        let mut annotations = entity.annotations.clone();
+        annotations.extend(feed.map(|feed| ("feed".to_owned(), feed.action.to_string().into())));
+        let marker = self.marker(entity);
+        let body_with = |digest| body(entity, &annotations, &Marker { digest, ..marker.clone() });
+        let is_same_feed = old_feed == new_feed;
+        let kept = stored.as_ref().filter(|_| is_same_feed);
+        let old_digest = kept.and_then(|stored| Marker::read(stored.annotation_map().get(MARKER)).digest);
+
+        let details = stored.as_ref().map(|stored| {
+            let inputs = compare::inputs(&entity.parameters, &marker, stored, &[]);
+            [inputs, self.replaced_metadata(entity, &annotations, stored)].concat()
+        });
+        let stop = old_feed.filter(|_| !is_same_feed).map(Request::StopFeed);
+        let requests = stop.into_iter().chain([self.put(entity, body_with(old_digest.clone()))]).collect();
+        let mut steps = Vec::from_iter(self.step(entity, details, requests));
+
+        let Some((feed, action)) = feed.zip(new_feed) else { return Ok(steps) };
+        // Not keyed with the caller's key: a colleague's deployment, or a new key, must not restart the feed.
+        let digest = marker::digest(&self.host.own(&entity.name).to_string(), &(&feed.inputs, &feed.inherited));
+        if old_digest.as_ref() == Some(&digest) && !self.force {
+            return Ok(steps);
+        }
+        let stored_action = self.locate("actions", &feed.action, &BTreeSet::new())?.stored().unwrap_or_default();
+        let start = Request::StartFeed(action.clone(), feed.inputs.clone());
+        let (operation, detail, mut requests) = if !is_same_feed {
+            (Operation::Create, action.to_string(), vec![start])
+        } else if old_digest.is_none() && !self.force && self.is_running(entity, feed, &action, &stored_action) {
+            (Operation::Update, "keeps running".to_owned(), Vec::new())
+        } else if stored_action.exec["kind"] == BUILTIN_KIND {
+            (Operation::Update, "restart".to_owned(), vec![start])
+        } else {
+            let requests = vec![self.put(entity, body_with(None)), Request::StopFeed(action), start];
+            (Operation::Update, "restart".to_owned(), requests)
+        };
+        requests.push(self.put(entity, body_with(Some(digest))));
+        let mut step = Step::new(operation, EntityKind::Feed, &entity.name, requests);
+        step.change.details.push(detail);
+        steps.push(step);
+        Ok(steps)
+    }
+
+    /// Whether a feed that another tool created reports exactly the declared inputs.
+    fn is_running(&self, entity: &Entity, feed: &Feed, action: &Name, stored_action: &Stored) -> bool {
+        let running = RunningFeed::read(self.host, action, stored_action, &entity.name).ok().flatten();
+        running
+            .is_some_and(|running| running.is_active && compare::is_same(&json!(feed.inputs), &json!(running.inputs)))
+    }
+
+    pub(super) fn rule(
+        &mut self,
+        entity: &Entity,
+        trigger: &Reference,
+        action: &Reference,
+        active: bool,
+    ) -> Result<Option<Step>, Error> {
+        let (trigger, action) = (self.resolve(trigger), self.resolve(action));
+        let status = if active { "active" } else { "inactive" };
+        let mut body = body(entity, &entity.annotations, &self.marker(entity));
+        (body["trigger"], body["action"]) = (trigger.to_string().into(), action.to_string().into());
+        // A rule outlives its trigger, but must be written again to be attached to a new one.
+        let has_trigger = self.lookup("triggers", &trigger)?.found().is_some();
+        let details = self.stored(entity)?.map(|stored| {
+            let differences = [
+                ("trigger", !has_trigger || host::rule_target(&stored.trigger).as_ref() != Some(&trigger)),
+                ("action", host::rule_target(&stored.action).as_ref() != Some(&action)),
+                (if active { "enable" } else { "disable" }, stored.status != status),
+            ];
+            let differences = differences.into_iter().filter(|(_, differs)| *differs).map(|(name, _)| name.to_owned());
+            differences.chain(self.replaced_metadata(entity, &entity.annotations, &stored)).collect()
+        });
+        let mut requests = vec![self.put(entity, body)];
+        if details.is_some() || !active {
+            requests
+                .push(Request::Post(host::route("rules", &self.host.own(&entity.name)), json!({ "status": status })));
+        }
+        Ok(self.step(entity, details, requests))
+    }
+}

@@ -1,0 +1,235 @@
+//! `whisp export`: writes a namespace as a project, and reports whatever the project lacks.
+//!
+//! | Module | Job |
+//! | --- | --- |
+//! | `actions`, `triggers` | Turn entities into sections of the manifest |
+//! | `values` | Writes inputs and annotations so that they read back unchanged |
+//! | `folder` | Names and creates the files |
+
+mod actions;
+mod folder;
+mod triggers;
+mod values;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+};
+
+use protocol::EntityName;
+use serde_json::{Value, json};
+use whisp_client::{Connection, Name, output};
+
+use self::folder::Folder;
+use crate::{
+    EntityKind, Error,
+    host::{self, Host, Lookup, Stored},
+    manifest::escape,
+    marker::SWAGGER_MARKER,
+    problem::one_line,
+    project::{DEFAULT_PACKAGE, Id},
+    swagger,
+    yaml::write::Mapping,
+};
+
+/// The sections of a package, in the order in which they are written.
+const SECTIONS: [(EntityKind, &str); 5] = [
+    (EntityKind::Binding, "dependencies"),
+    (EntityKind::Action, "actions"),
+    (EntityKind::Sequence, "sequences"),
+    (EntityKind::Trigger, "triggers"),
+    (EntityKind::Rule, "rules"),
+];
+
+/// The arguments of `whisp export`.
+#[derive(clap::Args)]
+pub struct ExportArguments {
+    /// Directory to write the project to; it must be new or empty
+    #[arg(value_name = "DIR")]
+    directory: PathBuf,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+pub(crate) fn run(ExportArguments { directory, connection }: ExportArguments) -> Result<(), Error> {
+    let host = Host::open(&connection)?;
+    let mut exporter = Exporter {
+        host: &host,
+        folder: Folder::create(&directory)?,
+        packages: BTreeMap::new(),
+        counts: BTreeMap::new(),
+        omitted: BTreeSet::new(),
+        variables: BTreeSet::new(),
+        warnings: Vec::new(),
+    };
+    if let Err(error) = exporter.export() {
+        exporter.folder.discard();
+        return Err(error);
+    }
+    let Exporter { counts, variables, warnings, .. } = exporter;
+    warnings.iter().for_each(output::warning);
+    if connection.json {
+        let (namespace, directory) = (&host.namespace, directory.to_string_lossy());
+        return Ok(output::json(&json!({
+            "namespace": namespace, "directory": directory, "exported": counts, "variables": variables, "warnings": warnings,
+        }))?);
+    }
+    let counts: Vec<String> =
+        counts.iter().map(|(kind, count)| format!("{count} {kind}{}", if *count == 1 { "" } else { "s" })).collect();
+    let counts = if counts.is_empty() { "nothing".to_owned() } else { counts.join(", ") };
+    output::ok(one_line(&format!("exported {counts} from namespace {} to {}", host.namespace, directory.display())))?;
+    Ok(output::line("The files can hold secrets. Replace those with variables before you commit the project.")?)
+}
+
+struct Exporter<'a> {
+    host: &'a Host,
+    folder: Folder,
+    packages: BTreeMap<String, Package>,
+    counts: BTreeMap<EntityKind, usize>,
+    /// Entities that were left out, and that others therefore cannot refer to.
+    omitted: BTreeSet<Id>,
+    /// The variables that stand for values which the host did not reveal.
+    variables: BTreeSet<String>,
+    warnings: Vec<String>,
+}
+
+#[derive(Default)]
+struct Package {
+    settings: Mapping,
+    sections: BTreeMap<EntityKind, Mapping>,
+}
+
+impl Exporter<'_> {
+    fn export(&mut self) -> Result<(), Error> {
+        self.packages()?;
+        self.actions()?;
+        self.triggers()?;
+        self.rules()?;
+        let swagger_files = self.apis()?;
+
+        let (mut project, mut packages, mut manifest) = (Mapping::default(), Mapping::default(), Mapping::default());
+        for (name, Package { mut settings, mut sections }) in std::mem::take(&mut self.packages) {
+            for (kind, key) in SECTIONS {
+                settings.section(key, sections.remove(&kind).unwrap_or_default());
+            }
+            packages.nest(&name, settings);
+        }
+        project.set("name", escape(&self.host.namespace));
+        match swagger_files.as_slice() {
+            [] => {}
+            // wskdeploy takes only this form.
+            [only] => project.set("config", only.as_str()),
+            all => project.set("config", all),
+        }
+        project.nest("packages", packages);
+        manifest.nest("project", project);
+        let comments: String =
+            self.warnings.iter().map(|warning| format!("# Warning: {}\n", one_line(warning))).collect();
+        self.folder.write("manifest.yaml", (comments + &manifest.to_yaml()).as_bytes())
+    }
+
+    fn packages(&mut self) -> Result<(), Error> {
+        for name in self.host.list("packages")?.into_keys() {
+            let Some(stored) = self.fetch(EntityKind::Package, &name)? else { continue };
+            let mut settings = Mapping::default();
+            let Some(provider) = stored.provider() else {
+                if stored.publish {
+                    settings.set("public", true);
+                }
+                self.describe(&mut settings, &format!("package {name}"), &stored, &[]);
+                self.packages.entry(name).or_default().settings = settings;
+                *self.counts.entry(EntityKind::Package).or_default() += 1;
+                continue;
+            };
+            let namespace = if provider.namespace == self.host.namespace { "_" } else { provider.namespace.as_str() };
+            settings.set("location", escape(&format!("/{namespace}/{}", provider.entity)));
+            self.note_foreign(&format!("binding {name}"), &provider);
+            let inherited = self.host.get_brief("packages", &provider)?.found().unwrap_or_default();
+            self.describe(&mut settings, &format!("binding {name}"), &stored, &inherited.parameters);
+            self.add(EntityKind::Binding, DEFAULT_PACKAGE, &name, settings);
+        }
+        Ok(())
+    }
+
+    /// Writes each API as a Swagger file, which unlike a manifest's `apis` can hold its policies. Returns their paths.
+    fn apis(&mut self) -> Result<Vec<String>, Error> {
+        let apis = match self.host.apis() {
+            Err(error) if error.status().is_some_and(|status| status != 503) => {
+                self.warnings.push(format!("APIs were left out: {error}"));
+                return Ok(Vec::new());
+            }
+            apis => apis?,
+        };
+        let mut files = Vec::new();
+        for (base_path, api) in apis {
+            let Value::Object(mut members) = api.document else {
+                self.warnings.push("an API was left out: the host returned no document for it".to_owned());
+                continue;
+            };
+            members.remove(SWAGGER_MARKER);
+            if members.contains_key("securityDefinitions") {
+                self.warnings.push(format!("API {base_path}: its policies are exported, but not its API keys"));
+            }
+            let mut document = Value::Object(members);
+            swagger::retarget(&mut document, &self.host.namespace, "_", "");
+            let file = self.folder.unique_path(&["apis", base_path.trim_matches('/')], ".json");
+            self.folder.write(&file, format!("{document:#}\n").as_bytes())?;
+            files.push(file);
+            *self.counts.entry(EntityKind::Api).or_default() += 1;
+        }
+        Ok(files)
+    }
+
+    /// Reads a listed entity in full, or reports why it is left out.
+    fn fetch(&mut self, kind: EntityKind, name: &str) -> Result<Option<Stored>, Error> {
+        let is_reserved = kind == EntityKind::Package && name == DEFAULT_PACKAGE;
+        let parts = if kind == EntityKind::Action { 2 } else { 1 };
+        if is_reserved || name.splitn(parts, '/').any(|part| EntityName::new(part).is_err()) {
+            self.omit(kind, name, "its name is not valid");
+            return Ok(None);
+        }
+        let stored = self.host.get(&host::route(kind.collection(), &self.host.own(name)))?.found();
+        if stored.is_none() {
+            let binding = if kind == EntityKind::Package { ", or is a binding whose package is gone" } else { "" };
+            self.omit(kind, name, &format!("it cannot be read{binding}"));
+        }
+        Ok(stored)
+    }
+
+    fn omit(&mut self, kind: EntityKind, name: &str, reason: &str) {
+        self.omitted.insert((kind.collection(), name.to_owned()));
+        self.warnings.push(format!("{kind} {name} was left out: {reason}"));
+    }
+
+    fn add(&mut self, kind: EntityKind, package: &str, name: &str, entity: Mapping) {
+        self.packages.entry(package.to_owned()).or_default().sections.entry(kind).or_default().nest(name, entity);
+        *self.counts.entry(kind).or_default() += 1;
+    }
+
+    /// Whether a reference to `target` would make the project invalid.
+    fn is_missing(&self, collection: &'static str, target: &Name) -> Result<bool, Error> {
+        Ok(self.is_omitted(collection, target)
+            || matches!(self.host.get_brief(collection, target)?, Lookup::Missing | Lookup::OtherKind))
+    }
+
+    fn is_omitted(&self, collection: &'static str, target: &Name) -> bool {
+        target.namespace == self.host.namespace && self.omitted.contains(&(collection, target.relative()))
+    }
+
+    /// How an entity in `package` refers to `target`, in whatever namespace the project is deployed.
+    fn reference(&mut self, owner: &str, package: &str, target: &Name) -> String {
+        self.note_foreign(owner, target);
+        escape(&match target.package.as_deref().unwrap_or(DEFAULT_PACKAGE) {
+            _ if target.namespace != self.host.namespace => target.to_string(),
+            other if other == package => target.entity.clone(),
+            other => format!("{other}/{}", target.entity),
+        })
+    }
+
+    fn note_foreign(&mut self, owner: &str, target: &Name) {
+        if target.namespace != self.host.namespace && target.namespace != "whisk.system" {
+            self.warnings
+                .push(format!("{owner} uses {target}, which belongs to another namespace and is not exported"));
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! Exports actions, with their code, and sequences.
+
+use std::collections::HashMap;
+
+use protocol::RawJson;
+use whisp_client::{Name, source};
+
+use super::Exporter;
+use crate::{
+    EntityKind, Error,
+    host::{Parameter, Stored},
+    manifest::escape,
+    project::{DEFAULT_PACKAGE, LIMITS, split_package},
+    yaml::write::Mapping,
+};
+
+const API_KEY: &str = "provide-api-key";
+const WEB_ANNOTATIONS: [&str; 3] = ["web-export", "raw-http", "final"];
+
+impl Exporter<'_> {
+    pub(super) fn actions(&mut self) -> Result<(), Error> {
+        let mut packages = HashMap::from([(DEFAULT_PACKAGE.to_owned(), Stored::default())]);
+        let mut sequences = Vec::new();
+        for name in self.host.list("actions")?.into_keys() {
+            let Some(stored) = self.fetch(EntityKind::Action, &name)? else { continue };
+            let package = split_package(&name).0;
+            if stored.exec["kind"] == "sequence" {
+                sequences.push((name, stored));
+                continue;
+            }
+            if !packages.contains_key(package) {
+                let stored = self.host.get_brief("packages", &self.host.own(package))?.found();
+                packages.insert(package.to_owned(), stored.unwrap_or_default());
+            }
+            self.action(&name, stored, &packages[package].parameters)?;
+        }
+        self.sequences(sequences)
+    }
+
+    fn action(&mut self, name: &str, mut stored: Stored, inherited: &[Parameter]) -> Result<(), Error> {
+        let (mut action, exec) = (Mapping::default(), &stored.exec);
+        let (kind, image) = (exec["kind"].as_str().unwrap_or_default(), exec["image"].as_str());
+        match exec["code"].as_str() {
+            Some(code) => self.code(&mut action, name, kind, code, exec["binary"] == true)?,
+            None if image.is_some() && exec["binary"] != true => {}
+            None => {
+                self.omit(EntityKind::Action, name, "the host did not return its code");
+                return Ok(());
+            }
+        }
+        match image {
+            Some(image) => action.set("docker", escape(image)),
+            None => action.set("runtime", escape(kind)),
+        }
+        if let Some(main) = exec["main"].as_str() {
+            action.set("main", escape(main));
+        }
+        // Without the annotation an action gets the key, but a new action is created with `false`.
+        if !stored.annotations.iter().any(|annotation| annotation.key == API_KEY) {
+            let value = RawJson::checked("true");
+            stored.annotations.push(Parameter { key: API_KEY.to_owned(), value, init: false, encryption: None });
+        }
+        abbreviate(&mut action, &mut stored);
+        let mut limits = Mapping::default();
+        for limit in &LIMITS {
+            // wskdeploy lacks `concurrency`, so it is written only where it matters.
+            if let Some(value) = stored.limits[limit.member].as_u64().filter(|n| (limit.key, *n) != ("concurrency", 1))
+            {
+                limits.set(limit.key, value);
+            }
+        }
+        action.section("limits", limits);
+        self.describe(&mut action, &format!("action {name}"), &stored, inherited);
+        let (package, name) = split_package(name);
+        self.add(EntityKind::Action, package, name, action);
+        Ok(())
+    }
+
+    /// Stores `code` in a form from which a deployment produces the same code.
+    fn code(&mut self, action: &mut Mapping, name: &str, kind: &str, code: &str, binary: bool) -> Result<(), Error> {
+        let (bytes, extension) = match source::unpack(kind, code, binary) {
+            Ok((bytes, extension)) if binary == matches!(bytes[..], [b'P', b'K', 3, 4, ..] | [0x1f, 0x8b, ..]) => {
+                (bytes, extension)
+            }
+            // Hosts decode any text that is base64.
+            _ => (code.into(), ".base64".to_owned()),
+        };
+        // Reading a file would normalize these.
+        if code.starts_with(['\u{feff}', '\x7f'])
+            || code.starts_with("PK\x03")
+            || code.starts_with("#!") && code.contains('\r')
+        {
+            action.set("code", code);
+            return Ok(());
+        }
+        let segments: Vec<&str> = ["actions"].into_iter().chain(name.split('/')).collect();
+        let file = self.folder.unique_path(&segments, &extension);
+        self.folder.write(&file, &bytes)?;
+        action.set("function", file);
+        Ok(())
+    }
+
+    fn sequences(&mut self, sequences: Vec<(String, Stored)>) -> Result<(), Error> {
+        let mut complete = Vec::new();
+        'sequences: for (name, stored) in sequences {
+            let mut components = Vec::new();
+            for text in stored.exec["components"].as_array().into_iter().flatten() {
+                let text = text.as_str().unwrap_or_default();
+                match Name::parse(text) {
+                    Ok(component) if !self.is_missing("actions", &component)? => components.push(component),
+                    _ => {
+                        let reason = format!("{text} is missing from its steps {}", stored.exec["components"]);
+                        self.omit(EntityKind::Sequence, &name, &reason);
+                        continue 'sequences;
+                    }
+                }
+            }
+            complete.push((name, stored, components));
+        }
+        // Leaving a sequence out breaks those that contain it.
+        while let Some(index) = complete
+            .iter()
+            .position(|(_, _, components)| components.iter().any(|step| self.is_omitted("actions", step)))
+        {
+            let (name, stored, _) = complete.remove(index);
+            let reason = format!("one of its steps {} was left out", stored.exec["components"]);
+            self.omit(EntityKind::Sequence, &name, &reason);
+        }
+        for (name, mut stored, components) in complete {
+            let (owner, (package, name)) = (format!("sequence {name}"), split_package(&name));
+            let components: Vec<String> = components.iter().map(|step| self.reference(&owner, package, step)).collect();
+            let mut sequence = Mapping::default();
+            sequence.set("actions", components.join(", "));
+            abbreviate(&mut sequence, &mut stored);
+            sequence.section("annotations", self.annotations(&owner, &stored));
+            self.add(EntityKind::Sequence, package, name, sequence);
+        }
+        Ok(())
+    }
+}
+
+/// Replaces the annotations that `web` stands for with that key, and drops the one that hosts add by default.
+fn abbreviate(action: &mut Mapping, stored: &mut Stored) {
+    let annotations = stored.annotation_map();
+    stored.annotations.retain(|annotation| annotation.key != API_KEY || annotation.json() != false);
+    match WEB_ANNOTATIONS.map(|key| annotations.get(key)?.as_bool()) {
+        [Some(true), Some(false), Some(true)] => action.set("web", true),
+        [Some(true), Some(true), Some(true)] => action.set("web", "raw"),
+        _ => return,
+    }
+    stored.annotations.retain(|annotation| !WEB_ANNOTATIONS.contains(&annotation.key.as_str()));
+}

@@ -1,0 +1,131 @@
+//! Writes inputs and annotations so that a manifest reads them back unchanged.
+
+use serde_json::{Value, json};
+
+use super::Exporter;
+use crate::{
+    host::{Parameter, Stored},
+    manifest::{escape, is_ambiguous},
+    marker::{MARKER, WSKDEPLOY_MARKER},
+    yaml::write::Mapping,
+};
+
+/// Leaves room for the levels of the manifest above a value.
+const MAX_DEPTH: usize = 90;
+
+impl Exporter<'_> {
+    /// Adds the inputs and annotations of `stored`. `owner` names it in warnings, as in `action demo/hello`.
+    pub(super) fn describe(&mut self, entity: &mut Mapping, owner: &str, stored: &Stored, inherited: &[Parameter]) {
+        entity.section("inputs", self.inputs(owner, stored, inherited));
+        entity.section("annotations", self.annotations(owner, stored));
+    }
+
+    /// Hosts merge the `inherited` parameters of a package into those of its actions and bindings.
+    pub(super) fn inputs(&mut self, owner: &str, stored: &Stored, inherited: &[Parameter]) -> Mapping {
+        let mut inputs = Mapping::default();
+        for parameter in stored.parameters.iter().filter(|parameter| !inherited.contains(parameter)) {
+            let value = match parameter.encryption {
+                Some(_) => Some(self.variable(owner, &parameter.key, "is encrypted")),
+                None => self.value(owner, parameter),
+            };
+            if let Some(value) = value {
+                set_input(&mut inputs, &parameter.key, value, parameter.init);
+            }
+        }
+        inputs
+    }
+
+    pub(super) fn annotations(&mut self, owner: &str, stored: &Stored) -> Mapping {
+        let is_automatic = |key: &str| match key {
+            "exec" => !stored.exec.is_null(),
+            "binding" => stored.provider().is_some(),
+            _ => [MARKER, WSKDEPLOY_MARKER].contains(&key),
+        };
+        let mut annotations = Mapping::default();
+        for annotation in stored.annotations.iter().filter(|annotation| !is_automatic(&annotation.key)) {
+            if let Some(value) = self.value(owner, annotation) {
+                annotations.set(&annotation.key, value);
+            }
+        }
+        annotations
+    }
+
+    /// A reference to a new variable, which stands for an input that the host does not reveal.
+    pub(super) fn variable(&mut self, owner: &str, key: &str, cause: &str) -> Value {
+        let words = format!("{owner} {key}").to_ascii_uppercase();
+        let mut name = words.replace(|character: char| !character.is_ascii_alphanumeric(), "_");
+        while !self.variables.insert(name.clone()) {
+            name.push('_');
+        }
+        self.warnings.push(format!("{owner}: the input {key} {cause}; set the variable {name} before you deploy"));
+        format!("${{{name}}}").into()
+    }
+
+    fn value(&mut self, owner: &str, parameter: &Parameter) -> Option<Value> {
+        let key = &parameter.key;
+        let Some(value) = parameter.value.read::<Value>().ok().filter(|value| depth(value) <= MAX_DEPTH) else {
+            self.warnings.push(format!("{owner}: {key} was left out, because a manifest cannot hold its value"));
+            return None;
+        };
+        if has_inexact_number(parameter.value.as_str()) {
+            self.warnings.push(format!("{owner}: a number in {key} was rounded to 64 bits"));
+        }
+        Some(escaped(value))
+    }
+}
+
+/// `value` must be [`escaped`].
+pub(super) fn set_input(inputs: &mut Mapping, key: &str, value: Value, init: bool) {
+    let mut long_form = match value {
+        Value::Null => json!({ "type": "json", "value": "null" }),
+        value if init || is_ambiguous(&value) => json!({ "value": value }),
+        value => return inputs.set(key, value),
+    };
+    if init {
+        long_form["init"] = true.into();
+    }
+    inputs.set(key, long_form);
+}
+
+/// `value` with nothing in it that a manifest takes for a variable.
+pub(super) fn escaped(value: Value) -> Value {
+    match value {
+        Value::String(text) => escape(&text).into(),
+        Value::Array(items) => items.into_iter().map(escaped).collect(),
+        Value::Object(members) => members.into_iter().map(|(key, member)| (key, escaped(member))).collect(),
+        other => other,
+    }
+}
+
+fn depth(value: &Value) -> usize {
+    match value {
+        Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
+        Value::Object(members) => 1 + members.values().map(depth).max().unwrap_or(0),
+        _ => 0,
+    }
+}
+
+/// Whether a number in `json` loses digits by being parsed and printed.
+fn has_inexact_number(json: &str) -> bool {
+    let digits = |number: &str| {
+        let mantissa = number.split(['e', 'E']).next().unwrap_or_default();
+        mantissa.replace(['-', '.'], "").trim_matches('0').to_owned()
+    };
+    let without_escapes = json.replace("\\\\", "").replace("\\\"", "");
+    let outside_strings = without_escapes.split('"').step_by(2);
+    let mut tokens = outside_strings.flat_map(|text| text.split([',', ':', '[', ']', '{', '}', ' ', '\n']));
+    tokens.any(|token| {
+        token.parse::<serde_json::Number>().is_ok_and(|number| digits(&number.to_string()) != digits(token))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_numbers_that_lose_digits_are_inexact() {
+        assert!(!has_inexact_number(r#"{"a\"":[1.50,1e21,-0.1,18446744073709551615,"123456789012345678901234567"]}"#));
+        assert!(has_inexact_number(r#"{"a\\":[123456789012345678901234567]}"#));
+    }
+}

@@ -1,0 +1,158 @@
+//! Finds and reads a project's files.
+
+use std::{
+    collections::BTreeMap,
+    env,
+    path::{self, Path, PathBuf},
+};
+
+use serde_json::Value;
+use whisp_client::text;
+
+use crate::{
+    Error, Problem, Project,
+    manifest::{self, Context, Param, Purpose, Reading},
+    problem::{Location, one_line},
+    yaml::{self, Node},
+};
+
+const MAX_FILE_BYTES: u64 = 32 << 20;
+
+/// The flags of wskdeploy that select a project and its inputs.
+#[derive(Clone, Default, clap::Args)]
+pub struct ProjectFiles {
+    /// Directory of the project [default: the current one]
+    #[arg(short, long, value_name = "DIR")]
+    project: Option<PathBuf>,
+    /// Manifest [default: manifest.yaml or manifest.yml in the project's directory]
+    #[arg(short, long, value_name = "FILE")]
+    manifest: Option<PathBuf>,
+    /// File whose inputs and annotations replace the manifest's [default: deployment.yaml beside the manifest]
+    #[arg(short, long, value_name = "FILE")]
+    deployment: Option<PathBuf>,
+    /// Set the variable KEY, and every input of that name
+    #[arg(long, num_args = 2, value_names = ["KEY", "VALUE"], allow_hyphen_values = true)]
+    param: Vec<String>,
+    /// JSON or YAML object with values as for --param
+    #[arg(short = 'P', long, value_name = "FILE")]
+    param_file: Option<PathBuf>,
+}
+
+impl ProjectFiles {
+    pub fn in_directory(directory: impl Into<PathBuf>) -> Self {
+        Self { project: Some(directory.into()), ..Self::default() }
+    }
+
+    /// The manifest's absolute path.
+    ///
+    /// # Errors
+    /// If there is no such file.
+    pub fn manifest_path(&self) -> Result<PathBuf, Error> {
+        absolute(&self.find_manifest()?)
+    }
+
+    /// Reads and validates the project, with the process's environment.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] with every problem that can be found without a host.
+    pub fn load(&self) -> Result<Project, Error> {
+        self.load_watched().0
+    }
+
+    /// Like [`Self::load`]. Also returns the files and folders on which the outcome depends, whether they exist or not.
+    pub fn load_watched(&self) -> (Result<Project, Error>, Vec<PathBuf>) {
+        let mut paths = Vec::new();
+        let project = self.read(Purpose::Deploy, &mut paths).and_then(|mut reading| {
+            paths.append(&mut reading.paths);
+            if reading.problems.is_empty() { Ok(reading.project) } else { Err(Error::invalid(reading.problems)) }
+        });
+        let mut paths: Vec<PathBuf> = paths.iter().filter_map(|path| path::absolute(path).ok()).collect();
+        paths.sort();
+        paths.dedup();
+        (project, paths)
+    }
+
+    /// Adds the manifest and the files of overrides to `paths`.
+    ///
+    /// # Errors
+    /// If one of those is missing or cannot be parsed.
+    pub(crate) fn read(&self, purpose: Purpose, paths: &mut Vec<PathBuf>) -> Result<Reading, Error> {
+        paths.extend(self.manifest_candidates());
+        let manifest = self.find_manifest()?;
+        let defaults = ["deployment.yaml", "deployment.yml"].map(|name| manifest.with_file_name(name));
+        let deployment = self.deployment.as_ref().or_else(|| defaults.iter().find(|path| path.is_file()));
+        paths.extend(defaults.iter().chain(&self.deployment).chain(&self.param_file).cloned());
+
+        let (manifest_node, deployment, params) =
+            (read_yaml(&manifest), deployment.map(|path| read_yaml(path)).transpose(), self.params());
+        let (manifest_node, deployment, params) = match (manifest_node, deployment, params) {
+            (Ok(manifest), Ok(deployment), Ok(params)) => (manifest, deployment, params),
+            (first, second, third) => {
+                return Err(Error::invalid([first.err(), second.err(), third.err()].into_iter().flatten().collect()));
+            }
+        };
+        let manifest = absolute(&manifest)?;
+        let root = manifest.parent().unwrap_or(&manifest);
+        let context = Context { root, purpose, environment: &|name| env::var(name).ok(), params };
+        let mut reading = manifest::read(&manifest_node, deployment.as_ref(), context);
+        let real_root = root.canonicalize().unwrap_or_default();
+        reading.project.directory_name = real_root.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        Ok(reading)
+    }
+
+    fn manifest_candidates(&self) -> Vec<PathBuf> {
+        match &self.manifest {
+            Some(manifest) => vec![manifest.clone()],
+            None => {
+                ["manifest.yaml", "manifest.yml"].map(|name| self.project.clone().unwrap_or_default().join(name)).into()
+            }
+        }
+    }
+
+    fn find_manifest(&self) -> Result<PathBuf, Error> {
+        self.manifest_candidates().into_iter().find(|path| path.is_file()).ok_or_else(|| {
+            let next_step = "create a project with `whisp init`, or name one with --project DIR";
+            Error::Failed(one_line(&match (&self.manifest, &self.project) {
+                (Some(file), _) => format!("there is no file `{}`; check the path of --manifest", file.display()),
+                (None, Some(directory)) => {
+                    format!("there is no manifest.yaml in `{}`; {next_step}", directory.display())
+                }
+                (None, None) => format!("there is no manifest.yaml in the current directory; {next_step}"),
+            }))
+        })
+    }
+
+    fn params(&self) -> Result<BTreeMap<String, Param>, Problem> {
+        let mut params = BTreeMap::new();
+        if let Some(path) = &self.param_file {
+            let name = path.to_string_lossy();
+            let at = Location::whole(&name);
+            let Value::Object(members) = read_document(path, &name)? else {
+                return Err(at.problem("a parameter file must hold one object, such as {\"KEY\": \"VALUE\"}"));
+            };
+            params.extend(members.into_iter().map(|(key, value)| (key, Param::from_file(value, at.clone()))));
+        }
+        let (pairs, _) = self.param.as_chunks::<2>();
+        params.extend(pairs.iter().map(|[key, value]| (key.clone(), Param::argument(value))));
+        Ok(params)
+    }
+}
+
+fn absolute(path: &Path) -> Result<PathBuf, Error> {
+    path::absolute(path).map_err(|error| Error::io("locate", path, error))
+}
+
+fn read_text(path: &Path, name: &str) -> Result<String, Problem> {
+    text::read(path, MAX_FILE_BYTES).map_err(|error| Location::whole(name).problem(error.to_string()))
+}
+
+fn read_yaml(path: &Path) -> Result<Node, Problem> {
+    let name = path.to_string_lossy();
+    yaml::parse(&name, &read_text(path, &name)?)
+}
+
+/// Reads JSON or YAML without expanding variables. Problems call the file `name`.
+pub(crate) fn read_document(path: &Path, name: &str) -> Result<Value, Problem> {
+    let text = read_text(path, name)?;
+    serde_json::from_str(&text).or_else(|_| yaml::parse(name, &text).map(|node| node.to_json()))
+}

@@ -1,0 +1,204 @@
+//! Reads a namespace on a host, through OpenWhisk's routes only.
+
+use std::collections::BTreeMap;
+
+use protocol::RawJson;
+use serde::Deserialize;
+use serde_json::{Map, Value};
+use whisp_client::{Client, Connection, Error, Name, Properties, Route};
+
+use crate::project::{DEFAULT_PACKAGE, in_package, split_package};
+
+pub(crate) struct Host {
+    pub client: Client,
+    /// The real name of the key's namespace.
+    pub namespace: String,
+    /// OpenWhisk's gateway needs some token, and Whisp ignores it.
+    gateway_token: String,
+}
+
+/// An entity of any collection, as a GET or a listing returns it.
+#[derive(Clone, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Stored {
+    /// `namespace` or `namespace/package`.
+    pub namespace: String,
+    pub name: String,
+    pub version: Value,
+    pub publish: bool,
+    pub parameters: Vec<Parameter>,
+    pub annotations: Vec<Parameter>,
+    pub binding: Value,
+    pub exec: Value,
+    pub limits: Value,
+    pub trigger: Value,
+    pub action: Value,
+    pub status: Value,
+}
+
+#[derive(Clone, PartialEq, Deserialize)]
+pub(crate) struct Parameter {
+    pub key: String,
+    pub value: RawJson,
+    #[serde(default)]
+    pub init: bool,
+    /// If set, `value` is a ciphertext.
+    pub encryption: Option<String>,
+}
+
+impl Parameter {
+    /// Null if the value is nested too deeply to parse.
+    pub fn json(&self) -> Value {
+        self.value.read().unwrap_or_default()
+    }
+}
+
+impl Stored {
+    pub fn annotation_map(&self) -> Map<String, Value> {
+        self.annotations.iter().map(|annotation| (annotation.key.clone(), annotation.json())).collect()
+    }
+
+    /// `name` or `package/name`.
+    pub fn relative_name(&self) -> String {
+        in_package(self.namespace.split_once('/').map_or(DEFAULT_PACKAGE, |(_, package)| package), &self.name)
+    }
+
+    /// The package that a binding stands for.
+    pub fn provider(&self) -> Option<Name> {
+        Some(name(self.binding["namespace"].as_str()?, self.binding["name"].as_str()?))
+    }
+
+    /// The action in a trigger's `feed` annotation.
+    pub fn feed(&self, namespace: &str) -> Option<Name> {
+        let annotation = self.annotations.iter().find(|annotation| annotation.key == "feed")?;
+        let mut feed = Name::parse(annotation.json().as_str()?).ok()?;
+        if feed.namespace == "_" {
+            namespace.clone_into(&mut feed.namespace);
+        }
+        Some(feed)
+    }
+}
+
+/// The entity that a rule's `trigger` or `action` names.
+pub(crate) fn rule_target(member: &Value) -> Option<Name> {
+    Name::parse(&format!("/{}/{}", member["path"].as_str()?, member["name"].as_str()?)).ok()
+}
+
+pub(crate) fn name(namespace: &str, relative: &str) -> Name {
+    let (package, entity) = split_package(relative);
+    let package = (package != DEFAULT_PACKAGE).then(|| package.to_owned());
+    Name { namespace: namespace.to_owned(), package, entity: entity.to_owned() }
+}
+
+pub(crate) fn route(collection: &str, name: &Name) -> Route {
+    let segments = ["namespaces", name.namespace.as_str(), collection].into_iter().chain(name.package.as_deref());
+    Route::new(segments.chain([name.entity.as_str()]))
+}
+
+/// The outcome of a GET.
+#[derive(Clone)]
+pub(crate) enum Lookup {
+    Found(Box<Stored>),
+    /// Also a private entity of another namespace, and a binding whose package is gone.
+    Missing,
+    /// Another collection has the name.
+    OtherKind,
+    /// The host lets the caller invoke shared actions but not read them.
+    ExecuteOnly,
+}
+
+impl Lookup {
+    pub fn found(self) -> Option<Stored> {
+        match self {
+            Self::Found(stored) => Some(*stored),
+            _ => None,
+        }
+    }
+}
+
+/// An API of the gateway.
+#[derive(Deserialize)]
+pub(crate) struct Api {
+    #[serde(default, rename = "gwApiUrl")]
+    pub url: String,
+    #[serde(rename = "apidoc")]
+    pub document: Value,
+}
+
+impl Host {
+    pub fn connect(client: Client) -> Result<Self, Error> {
+        Ok(Self { namespace: client.namespace()?, client, gateway_token: "DUMMY TOKEN".to_owned() })
+    }
+
+    /// Connects as the flags, the environment and `.wskprops` say.
+    pub fn open(connection: &Connection) -> Result<Self, Error> {
+        let mut host = Self::connect(connection.client()?)?;
+        if let Some(token) = Properties::load()?.get("APIGW_ACCESS_TOKEN") {
+            token.clone_into(&mut host.gateway_token);
+        }
+        Ok(host)
+    }
+
+    /// The entity `relative` of the key's namespace.
+    pub fn own(&self, relative: &str) -> Name {
+        name(&self.namespace, relative)
+    }
+
+    pub fn get(&self, route: &Route) -> Result<Lookup, Error> {
+        let error = match self.client.get_as(route) {
+            Ok(stored) => return Ok(Lookup::Found(stored)),
+            Err(error) => error,
+        };
+        match error.api() {
+            Some(api) if api.status == 403 && api.message.starts_with("GET not permitted") => Ok(Lookup::ExecuteOnly),
+            Some(api) if matches!(api.status, 403 | 404) => Ok(Lookup::Missing),
+            Some(api) if api.status == 409 => Ok(Lookup::OtherKind),
+            _ => Err(error.context(format_args!("cannot read {}", route.path()))),
+        }
+    }
+
+    /// Like [`Self::get`], without an action's code.
+    pub fn get_brief(&self, collection: &str, name: &Name) -> Result<Lookup, Error> {
+        let route = route(collection, name);
+        self.get(&if collection == "actions" { route.query("code", false) } else { route })
+    }
+
+    /// The summaries of a collection, by relative name.
+    pub fn list(&self, collection: &str) -> Result<BTreeMap<String, Stored>, Error> {
+        let listed = self.client.list::<Stored>(&Route::new(["namespaces", &self.namespace, collection]), 0, 0);
+        let listed = listed.map_err(|error| error.context(format_args!("cannot list the {collection}")))?;
+        Ok(listed.into_iter().map(|stored| (stored.relative_name(), stored)).collect())
+    }
+
+    /// The namespace's APIs by base path; none if the host has no gateway.
+    pub fn apis(&self) -> Result<BTreeMap<String, Api>, Error> {
+        #[derive(Deserialize)]
+        struct Listing {
+            apis: Vec<Row>,
+        }
+        #[derive(Deserialize)]
+        struct Row {
+            value: Api,
+        }
+        let rows = match self.client.get_as::<Listing>(&self.gateway("getApi.http")) {
+            Ok(listing) => listing.apis,
+            Err(error) if error.is_not_found() => Vec::new(),
+            Err(error) => return Err(error.context("cannot list the APIs")),
+        };
+        let base_path = |api: &Api| api.document["basePath"].as_str().unwrap_or_default().to_owned();
+        Ok(rows.into_iter().map(|row| (base_path(&row.value), row.value)).collect())
+    }
+
+    /// A management action of the gateway. OpenWhisk's takes the tenant from `spaceguid`.
+    pub fn gateway(&self, action: &str) -> Route {
+        let tenant = self.client.key().split(':').next().unwrap_or_default();
+        let route = Route::new(["web", "whisk.system", "apimgmt", action]);
+        route.query("accesstoken", &self.gateway_token).query("spaceguid", tenant)
+    }
+
+    /// The URL of a web action of the key's namespace.
+    pub fn web_url(&self, relative: &str) -> String {
+        let (package, action) = split_package(relative);
+        self.client.url(&Route::new(["web", &self.namespace, package, action]))
+    }
+}

@@ -1,0 +1,74 @@
+//! Projects: a manifest in wskdeploy's format, and the commands that work on one.
+//!
+//! | Module | Job |
+//! | --- | --- |
+//! | `files` | [`ProjectFiles`]: finds a project's files and loads it |
+//! | `yaml`, `manifest` | Parse and validate a manifest |
+//! | `project` | [`Project`]: the entities that it declares |
+//! | `deploy` | `whisp deploy` and `undeploy`, and the [`Deployer`] |
+//! | `export` | `whisp export` |
+//! | `init`, `dev` | `whisp init` and `whisp dev` |
+//! | `host`, `feed`, `swagger` | Read the entities, feeds and APIs of a host |
+//! | `marker` | The annotation that a deployment leaves for the next one |
+//! | `error`, `problem` | [`Error`], and each [`Problem`] with its line |
+
+mod deploy;
+mod dev;
+mod error;
+mod export;
+mod feed;
+mod files;
+mod host;
+mod init;
+mod manifest;
+mod marker;
+mod problem;
+mod project;
+mod swagger;
+mod yaml;
+
+pub use self::{
+    deploy::{Change, Deployer, Endpoint, Operation, Report},
+    error::Error,
+    files::ProjectFiles,
+    problem::Problem,
+    project::{ActionSummary, EntityKind, Project},
+};
+
+/// The project commands of `whisp`.
+#[derive(clap::Subcommand)]
+pub enum Command {
+    /// Create a project from a template
+    Init(init::Arguments),
+    /// Run a project on a temporary node, redeploy it on every save, and show its logs
+    Dev(dev::Arguments),
+    /// Create or update what a project's manifest.yaml declares
+    ///
+    /// The whole project is validated before anything changes, and only what differs from the host is written. The
+    /// manifest has the format of wskdeploy.
+    Deploy(deploy::command::DeployArguments),
+    /// Delete what a project's manifest.yaml declares
+    ///
+    /// A package that holds other actions is kept, and so is an entity that another project deployed last.
+    Undeploy(deploy::command::UndeployArguments),
+    /// Write a namespace of any OpenWhisk-compatible host as a project
+    ///
+    /// Whatever the host does not reveal, such as the password of a feed, is reported as a warning.
+    Export(export::ExportArguments),
+}
+
+impl Command {
+    /// Runs the command. It blocks, so do not call it in an async task.
+    ///
+    /// # Errors
+    /// Print one with [`Error::report`], and exit with [`Error::exit_code`].
+    pub fn run(self) -> Result<(), Error> {
+        match self {
+            Self::Init(arguments) => init::run(arguments),
+            Self::Dev(arguments) => dev::run(arguments),
+            Self::Deploy(arguments) => deploy::command::deploy(arguments),
+            Self::Undeploy(arguments) => deploy::command::undeploy(arguments),
+            Self::Export(arguments) => export::run(arguments),
+        }
+    }
+}

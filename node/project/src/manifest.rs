@@ -1,0 +1,218 @@
+//! Reads a manifest in wskdeploy's format into a [`Project`], and collects every problem instead of stopping at the first.
+//!
+//! | Module | Reads |
+//! | --- | --- |
+//! | `fields`, `variables` | Keys and scalars, and the variables in them |
+//! | `inputs`, `overrides` | Inputs and annotations, and their replacements from the deployment file and `--param` |
+//! | `actions`, `code`, `folder` | Actions and sequences, and their files |
+//! | `triggers` | Triggers, feeds and rules |
+//! | `apis` | Routes and Swagger files |
+//! | `references` | Relates the entities to each other, and orders them |
+//!
+//! Source: apache/openwhisk-wskdeploy `parsers/`, `deployers/deploymentreader.go`.
+
+mod actions;
+mod apis;
+mod code;
+mod fields;
+mod folder;
+mod inputs;
+mod overrides;
+mod references;
+#[cfg(test)]
+mod tests;
+mod triggers;
+mod variables;
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
+
+use serde_json::Value;
+
+use self::overrides::{Overrides, Target};
+pub(crate) use self::{
+    inputs::is_ambiguous,
+    overrides::Param,
+    variables::{as_text, escape},
+};
+use crate::{
+    problem::{Location, Problem},
+    project::{DEFAULT_PACKAGE, Entity, Project, Reference, Spec},
+    yaml::{Entry, Node},
+};
+
+const PROJECT_KEYS: &[&str] = &["name", "namespace", "version", "inputs", "packages", "config"];
+const PACKAGE_KEYS: &[&str] = &[
+    "actions",
+    "sequences",
+    "triggers",
+    "rules",
+    "apis",
+    "dependencies",
+    "inputs",
+    "annotations",
+    "public",
+    "version",
+    "namespace",
+    "name",
+    "license",
+    "description",
+    "repositories",
+];
+const DEPENDENCY_KEYS: &[&str] = &["location", "inputs", "annotations", "version"];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Deploy,
+    /// Needs only names, so source files and the variables of inputs may be missing.
+    Undeploy,
+}
+
+/// What a manifest is read with.
+pub(crate) struct Context<'a> {
+    /// The manifest's directory, as an absolute path.
+    pub root: &'a Path,
+    pub purpose: Purpose,
+    pub environment: &'a dyn Fn(&str) -> Option<String>,
+    pub params: BTreeMap<String, Param>,
+}
+
+/// The outcome of reading a manifest. If there are problems, `project` is incomplete and must not be deployed.
+#[derive(Default)]
+pub(crate) struct Reading {
+    pub project: Project,
+    pub problems: Vec<Problem>,
+    /// The files and folders that were read or looked for.
+    pub paths: Vec<PathBuf>,
+}
+
+pub(crate) fn read(manifest: &Node, deployment: Option<&Node>, context: Context<'_>) -> Reading {
+    let (overrides, reading) = (Overrides::default(), Reading::default());
+    let mut reader = Reader { context, overrides, scope: BTreeMap::new(), expanded_bytes: 0, reading };
+    reader.manifest(manifest, deployment);
+    reader.report_unused_overrides();
+    let mut reading = reader.reading;
+    references::link(&mut reading.project, &mut reading.problems);
+    reading
+}
+
+struct Reader<'a> {
+    context: Context<'a>,
+    overrides: Overrides,
+    /// The inputs of the project and of the current package, which are variables too.
+    scope: BTreeMap<String, Value>,
+    expanded_bytes: usize,
+    reading: Reading,
+}
+
+impl Reader<'_> {
+    fn manifest(&mut self, manifest: &Node, deployment: Option<&Node>) {
+        let top = self.fields(Some(manifest), "the manifest", &["project", "packages"]);
+        let project = self.fields(top.get("project"), "`project`", PROJECT_KEYS);
+        self.reading.project.declared_name = self.string(project.get("name")).filter(|name| !name.is_empty());
+        let overridden_packages = deployment.and_then(|deployment| self.deployment_project(deployment));
+        self.scope_inputs(project.get("inputs"), &Target::Project);
+        self.namespace(project.get("namespace"));
+        self.deployment_packages(overridden_packages);
+
+        let packages = self.packages(top.get("packages"), project.get("packages"));
+        if packages.is_none() && project.get("config").is_none() && top.is_understood() && project.is_understood() {
+            self.error(&manifest.at, "the manifest declares nothing; add `packages`");
+        }
+        for package in self.entries(packages, "`packages`") {
+            let project_scope = self.scope.clone();
+            self.package(package);
+            self.scope = project_scope;
+        }
+        self.swagger_files(project.get("config"));
+    }
+
+    fn packages<'n>(&mut self, top: Option<&'n Node>, in_project: Option<&'n Node>) -> Option<&'n Node> {
+        if let (Some(top), Some(_)) = (top, in_project) {
+            self.error(&top.at, "`packages` is also under `project`; keep one of the two");
+        }
+        in_project.or(top)
+    }
+
+    fn package(&mut self, entry: &Entry) {
+        let fields = self.fields(Some(&entry.value), "a package", PACKAGE_KEYS);
+        let name = self.name(entry);
+        let target = Target::Package(name.clone());
+        let parameters = self.scope_inputs(fields.get("inputs"), &target);
+        let annotations = self.annotations(fields.get("annotations"), &target);
+        let (public, version) = (self.flag(fields.get("public")), self.version(fields.get("version")));
+        self.namespace(fields.get("namespace"));
+        if name != DEFAULT_PACKAGE {
+            let package = Entity::new(name.clone(), &entry.at, Spec::Package { public });
+            self.add(Entity { parameters, annotations, version, ..package });
+        } else if public || !annotations.is_empty() {
+            self.warn(&entry.at, "the default package is not stored, so its `public` and `annotations` have no effect");
+        }
+        for dependency in self.entries(fields.get("dependencies"), "`dependencies`") {
+            self.dependency(dependency);
+        }
+        for action in self.entries(fields.get("actions"), "`actions`") {
+            self.action(&name, action);
+        }
+        for sequence in self.entries(fields.get("sequences"), "`sequences`") {
+            self.sequence(&name, sequence);
+        }
+        for trigger in self.entries(fields.get("triggers"), "`triggers`") {
+            self.trigger(trigger);
+        }
+        for rule in self.entries(fields.get("rules"), "`rules`") {
+            self.rule(&name, rule);
+        }
+        for api in self.entries(fields.get("apis"), "`apis`") {
+            self.api(&name, api);
+        }
+    }
+
+    fn dependency(&mut self, entry: &Entry) {
+        let fields = self.fields(Some(&entry.value), "a dependency", DEPENDENCY_KEYS);
+        let name = self.name(entry);
+        let target = Target::Package(name.clone());
+        let parameters = self.inputs(fields.get("inputs"), &target);
+        let annotations = self.annotations(fields.get("annotations"), &target);
+        if name == DEFAULT_PACKAGE {
+            self.error(&entry.at, "the name `default` is reserved; give the dependency another one");
+        }
+        let Some(node) = self.required(&fields, "location", entry) else { return };
+        let Some(location) = self.string(Some(node)) else { return };
+        let provider = Reference::parse(&location, DEFAULT_PACKAGE, &node.at);
+        match provider.filter(|provider| location.starts_with('/') && !provider.name.contains('/')) {
+            Some(provider) => {
+                self.add(Entity { parameters, annotations, ..Entity::new(name, &entry.at, Spec::Binding(provider)) });
+            }
+            None if location.contains("github") => self.error(
+                &node.at,
+                "dependencies on GitHub are not supported; clone that project, deploy it, and use `location: /_/PACKAGE`",
+            ),
+            None => self.error(&node.at, "`location` must be a package, as `/NAMESPACE/PACKAGE` or `/_/PACKAGE`"),
+        }
+    }
+
+    /// Records a `namespace` key, which the commands compare with the namespace of the user's key.
+    fn namespace(&mut self, node: Option<&Node>) {
+        if let (Some(node), Some(namespace)) = (node, self.string(node)) {
+            let namespace = namespace.trim_start_matches('/');
+            if !matches!(namespace, "" | "_") {
+                self.reading.project.namespaces.push((namespace.to_owned(), node.at.clone()));
+            }
+        }
+    }
+
+    fn add(&mut self, entity: Entity) {
+        self.reading.project.entities.push(entity);
+    }
+
+    fn error(&mut self, at: &Location, message: impl Into<String>) {
+        self.reading.problems.push(at.problem(message));
+    }
+
+    fn warn(&mut self, at: &Location, message: impl Into<String>) {
+        self.reading.project.warnings.push(at.problem(message));
+    }
+}

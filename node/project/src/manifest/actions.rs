@@ -1,0 +1,125 @@
+//! Actions and sequences.
+
+use serde_json::{Map, Value};
+
+use super::{Reader, overrides::Target};
+use crate::{
+    project::{Action, Entity, LIMITS, Limit, Reference, Spec, in_package},
+    yaml::{Entry, Node, plain_value},
+};
+
+const ACTION_KEYS: &[&str] = &[
+    "function",
+    "code",
+    "runtime",
+    "main",
+    "docker",
+    "native",
+    "include",
+    "exclude",
+    "inputs",
+    "annotations",
+    "limits",
+    "web",
+    "web-export",
+    "conductor",
+    "version",
+    "namespace",
+    "location",
+    "name",
+    "description",
+    "outputs",
+];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Web {
+    No,
+    Yes,
+    Raw,
+}
+
+impl Web {
+    fn parse(text: &str) -> Option<Self> {
+        match text.to_lowercase().as_str() {
+            "raw" => Some(Self::Raw),
+            other => plain_value(other).as_bool().map(|web| if web { Self::Yes } else { Self::No }),
+        }
+    }
+
+    pub fn annotate(self, annotations: &mut Map<String, Value>) {
+        for (key, value) in
+            [("web-export", self != Self::No), ("raw-http", self == Self::Raw), ("final", self != Self::No)]
+        {
+            annotations.insert(key.to_owned(), value.into());
+        }
+    }
+}
+
+impl Reader<'_> {
+    pub(super) fn action(&mut self, package: &str, entry: &Entry) {
+        let fields = self.fields(Some(&entry.value), "an action", ACTION_KEYS);
+        let name = in_package(package, &self.name(entry));
+        let target = Target::Action(name.clone());
+        self.namespace(fields.get("namespace"));
+
+        let problems = self.reading.problems.len();
+        let parameters = self.inputs(fields.get("inputs"), &target);
+        let mut annotations = self.annotations(fields.get("annotations"), &target);
+        self.web(fields.get("web").or(fields.get("web-export")), &mut annotations);
+        if self.flag(fields.get("conductor")) {
+            annotations.insert("conductor".to_owned(), true.into());
+        }
+        let action = Action { limits: self.limits(fields.get("limits")), ..self.executable(&fields, entry) };
+        let version = self.version(fields.get("version"));
+        self.forgive_since(problems);
+        self.add(Entity { parameters, annotations, version, ..Entity::new(name, &entry.at, Spec::Action(action)) });
+    }
+
+    pub(super) fn sequence(&mut self, package: &str, entry: &Entry) {
+        let keys = ["actions", "annotations", "web", "description"];
+        let fields = self.fields(Some(&entry.value), "a sequence", &keys);
+        let name = in_package(package, &self.name(entry));
+        let target = Target::Action(name.clone());
+        let mut annotations = self.annotations(fields.get("annotations"), &target);
+        self.web(fields.get("web"), &mut annotations);
+        if let Some(input) = self.overrides.inputs(&target).first() {
+            self.error(&input.at, "a sequence has no inputs; set them on its actions or their package");
+        }
+        let components = self.required(&fields, "actions", entry).map(|node| self.components(package, node));
+        self.add(Entity {
+            annotations,
+            ..Entity::new(name, &entry.at, Spec::Sequence(components.unwrap_or_default()))
+        });
+    }
+
+    /// Names separated by commas, or a list.
+    fn components(&mut self, package: &str, node: &Node) -> Vec<Reference> {
+        let (items, mut components) = (Self::items(Some(node)), Vec::new());
+        if items.is_empty() {
+            self.error(&node.at, "a sequence needs at least one action");
+        }
+        for item in items {
+            if let Some(names) = self.string(Some(item)) {
+                components.extend(names.split(',').filter_map(|name| self.reference_in(name, package, &item.at)));
+            }
+        }
+        components
+    }
+
+    fn web(&mut self, node: Option<&Node>, annotations: &mut Map<String, Value>) {
+        if let Some(web) = self.parsed(node, "`true`, `false` or `raw`", Web::parse) {
+            web.annotate(annotations);
+        }
+    }
+
+    fn limits(&mut self, node: Option<&Node>) -> Vec<Limit> {
+        let fields = self.fields(node, "`limits`", &LIMITS.each_ref().map(|kind| kind.key));
+        let limits = LIMITS.iter().filter_map(|kind| {
+            let node = fields.get(kind.key)?;
+            let unit = if kind.unit.is_empty() { String::new() } else { format!(" of{}, without the unit", kind.unit) };
+            let value = self.parsed(Some(node), &format!("a whole number{unit}"), |text| plain_value(text).as_u64())?;
+            Some(Limit { kind, value, at: node.at.clone() })
+        });
+        limits.collect()
+    }
+}

@@ -1,0 +1,116 @@
+//! What an action runs: its code or image, and its kind.
+
+use std::path::{Path, PathBuf};
+
+use whisp_client::source::{self, Code, NATIVE_IMAGE};
+
+use super::{Purpose, Reader, fields::Fields};
+use crate::{
+    project::Action,
+    yaml::{Entry, Node},
+};
+
+/// Families that cannot run each other's source files.
+const LANGUAGES: [&str; 8] = ["nodejs", "python", "java", "swift", "php", "ruby", "rust", "go"];
+
+impl Reader<'_> {
+    /// The action without its limits.
+    pub(super) fn executable(&mut self, fields: &Fields<'_>, entry: &Entry) -> Action {
+        let (function, runtime) = (fields.get("function").or(fields.get("location")), fields.get("runtime"));
+        let mut action = Action {
+            kind: String::new(),
+            kind_at: runtime.or(function).map_or(&entry.at, |node| &node.at).clone(),
+            code: self.literal(fields.get("code")).map(str::to_owned),
+            image: self.image(fields),
+            main: self.string(fields.get("main")).filter(|main| !main.is_empty()),
+            limits: Vec::new(),
+            source: None,
+        };
+        if let (Some(_), Some(code)) = (function, fields.get("code")) {
+            self.error(&code.at, "an action has either `function` or `code`; remove one");
+        }
+        action.source = function.and_then(|node| self.source_path(node));
+        let code = function.zip(action.source.as_ref()).and_then(|(node, path)| self.code(fields, node, path));
+        let is_folder = action.source.as_ref().is_some_and(|path| path.is_dir());
+        if let Some(node) = fields.get("include").or(fields.get("exclude"))
+            && (function.is_none() || code.is_some() && !is_folder)
+        {
+            self.error(&node.at, "`include` and `exclude` need a folder as `function`");
+        }
+
+        let detected = code.as_ref().and_then(|code| code.kind);
+        if action.image.is_some() || fields.get("docker").is_some() {
+            "blackbox".clone_into(&mut action.kind);
+        } else if runtime.is_some() {
+            action.kind = self.string(runtime).map(|text| kind(&text)).unwrap_or_default();
+            let (declared, language) = (family(&action.kind), detected.map(family).unwrap_or_default());
+            if !is_folder && declared != language && LANGUAGES.contains(&declared) && LANGUAGES.contains(&language) {
+                let message = format!("the runtime `{declared}` cannot run a {language} file; correct or remove it");
+                self.error(&action.kind_at, message);
+            }
+        } else if let Some(detected) = detected {
+            detected.clone_into(&mut action.kind);
+        } else if (code.is_some() || action.code.is_some()) && fields.is_understood() {
+            self.error(&entry.at, format!("the language of `{}` is unknown; add a `runtime`", entry.key));
+        }
+        if function.is_none() && fields.get("code").is_none() && action.kind != "blackbox" && fields.is_understood() {
+            self.error(&entry.at, format!("the action `{}` needs `function`, `code` or `docker`", entry.key));
+        }
+        action.code = code.map(|code| code.text).or(action.code);
+        action
+    }
+
+    fn image(&mut self, fields: &Fields<'_>) -> Option<String> {
+        let is_valid = |text: &str| !text.is_empty() && !text.contains(char::is_whitespace) && !text.contains("://");
+        let image = self.parsed(fields.get("docker"), "an image, as `[REGISTRY/]NAME[:TAG]`", |text| {
+            is_valid(text).then(|| text.to_owned())
+        });
+        if !self.flag(fields.get("native")) {
+            return image;
+        }
+        if let Some(docker) = fields.get("docker") {
+            self.error(&docker.at, "an action has either `docker` or `native`; remove one");
+        }
+        Some(NATIVE_IMAGE.to_owned())
+    }
+
+    fn source_path(&mut self, node: &Node) -> Option<PathBuf> {
+        if self.context.purpose == Purpose::Undeploy {
+            return None;
+        }
+        let text = self.string(Some(node))?;
+        if text.starts_with("http://") || text.starts_with("https://") {
+            self.error(&node.at, "code cannot come from a URL; download the file into the project");
+            return None;
+        }
+        let path: PathBuf = self.context.root.join(&text).components().collect();
+        if !text.is_empty() {
+            self.reading.paths.push(path.clone());
+        }
+        if text.is_empty() || !(path.is_file() || path.is_dir()) {
+            self.error(&node.at, format!("there is no file or folder `{text}`; paths are relative to the manifest"));
+            return None;
+        }
+        Some(path)
+    }
+
+    fn code(&mut self, fields: &Fields<'_>, node: &Node, path: &Path) -> Option<Code> {
+        let loaded = if path.is_dir() { self.folder(fields, path) } else { source::load(path) };
+        let code = loaded.map_err(|error| self.error(&node.at, error.to_string())).ok()?;
+        for target in &code.outside {
+            self.warn(&node.at, format!("a link leads out of the folder, so `{}` is uploaded too", target.display()));
+            self.reading.paths.push(target.clone());
+        }
+        Some(code)
+    }
+}
+
+/// As in wskdeploy, a family without a version stands for its default.
+fn kind(runtime: &str) -> String {
+    let runtime = runtime.trim().to_lowercase();
+    if runtime.contains(':') { runtime } else { format!("{runtime}:default") }
+}
+
+fn family(kind: &str) -> &str {
+    kind.split(':').next().unwrap_or(kind)
+}

@@ -1,0 +1,291 @@
+//! Inputs, in their short and long forms, and annotations.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Map, Value};
+
+use super::{
+    Purpose, Reader,
+    overrides::Target,
+    variables::{ExpandError, as_text},
+};
+use crate::{
+    marker::MARKER,
+    problem::{Location, closest},
+    project::{Input, Inputs},
+    yaml::{Content, Entry, Node, plain_value},
+};
+
+/// The keys of the long form. wskdeploy has all but `init`.
+const KEYS: &[&str] = &["type", "value", "default", "required", "description", "status", "schema", "init"];
+const TYPES: [(&str, Type); 5] = [
+    ("string", Type::String),
+    ("integer", Type::Integer),
+    ("float", Type::Float),
+    ("boolean", Type::Boolean),
+    ("json", Type::Json),
+];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Type {
+    String,
+    Integer,
+    Float,
+    Boolean,
+    Json,
+}
+
+impl Type {
+    fn named(name: &str) -> Option<Self> {
+        TYPES.iter().find(|(known, _)| *known == name).map(|(_, kind)| *kind)
+    }
+
+    fn empty_value(self) -> Value {
+        match self {
+            Self::String => "".into(),
+            Self::Integer | Self::Float => 0.into(),
+            Self::Boolean => false.into(),
+            Self::Json => Map::new().into(),
+        }
+    }
+
+    /// `value` as this type, or what was expected.
+    fn convert(self, value: Value) -> Result<Value, &'static str> {
+        let parsed = match (self, value) {
+            (Self::String, Value::Array(_) | Value::Object(_)) => return Err("a string"),
+            (Self::String, value) => return Ok(as_text(value).into()),
+            (Self::Json, Value::String(text)) => return serde_json::from_str(&text).map_err(|_| "JSON"),
+            (Self::Boolean, Value::String(text)) => plain_value(text.trim()),
+            (_, Value::String(text)) => serde_json::from_str(&text).unwrap_or_default(),
+            (_, value) => value,
+        };
+        match self {
+            Self::Integer if !parsed.is_i64() && !parsed.is_u64() => Err("an integer"),
+            Self::Float if !parsed.is_number() => Err("a number"),
+            Self::Boolean if !parsed.is_boolean() => Err("`true` or `false`"),
+            _ => Ok(parsed),
+        }
+    }
+}
+
+/// Whether `value` has another meaning in the short form, in Whisp or in wskdeploy.
+pub(crate) fn is_ambiguous(value: &Value) -> bool {
+    value.is_object() || value.as_str().is_some_and(|text| Type::named(text).is_some())
+}
+
+#[derive(Default)]
+struct Declaration<'n> {
+    kind: Option<Type>,
+    value: Option<&'n Node>,
+    default: Option<&'n Node>,
+    required: Option<bool>,
+    init: Option<bool>,
+}
+
+type Failures = Vec<(Location, ExpandError)>;
+
+impl Reader<'_> {
+    pub(super) fn inputs(&mut self, node: Option<&Node>, target: &Target) -> Inputs {
+        self.read_inputs(node, target, |_, _, _| {})
+    }
+
+    /// The inputs of the project or of a package. Each is a variable from then on.
+    pub(super) fn scope_inputs(&mut self, node: Option<&Node>, target: &Target) -> Inputs {
+        self.read_inputs(node, target, |reader, key, value| {
+            reader.scope.insert(key.to_owned(), value.clone());
+        })
+    }
+
+    fn read_inputs(&mut self, node: Option<&Node>, target: &Target, on_input: fn(&mut Self, &str, &Value)) -> Inputs {
+        let problems = self.reading.problems.len();
+        let (entries, overrides) = (self.entries(node, "`inputs`"), self.overrides.inputs(target));
+        let mut unmatched: BTreeMap<&str, &Entry> = overrides.iter().map(|entry| (entry.key.as_str(), entry)).collect();
+        let mut pairs: Vec<_> = entries.iter().map(|entry| (entry, unmatched.remove(entry.key.as_str()))).collect();
+        pairs.extend(unmatched.into_values().map(|entry| (entry, None)));
+
+        let mut inputs = Inputs::new();
+        for (entry, replacement) in pairs {
+            let mut declaration = self.declaration(&entry.value);
+            if let Some(replacement) = replacement {
+                let (old, new) = (declaration, self.declaration(&replacement.value));
+                declaration = Declaration {
+                    kind: new.kind.or(old.kind),
+                    value: new.value.or(new.default).or(old.value),
+                    default: new.default,
+                    required: new.required.or(old.required.filter(|required| *required)),
+                    init: new.init.or(old.init),
+                };
+            }
+            if let Some(value) = self.resolve(replacement.unwrap_or(entry), &declaration, target) {
+                on_input(self, &entry.key, &value);
+                inputs.insert(entry.key.clone(), Input { value, init: declaration.init == Some(true) });
+            }
+        }
+        self.forgive_since(problems);
+        inputs
+    }
+
+    fn declaration<'n>(&mut self, node: &'n Node) -> Declaration<'n> {
+        match &node.content {
+            _ if node.is_null() => Declaration::default(),
+            Content::Plain(text) if Type::named(text).is_some() => {
+                Declaration { kind: Type::named(text), ..Declaration::default() }
+            }
+            Content::Map(entries) if is_long_form(entries) => {
+                let fields = self.fields(Some(node), "an input (to pass an object, put it under `value`)", KEYS);
+                let expected = "string, integer, float, boolean or json; to pass an object, put it under `value`";
+                Declaration {
+                    kind: self.parsed(fields.get("type"), expected, Type::named),
+                    value: fields.get("value"),
+                    default: fields.get("default"),
+                    required: self.boolean(fields.get("required")),
+                    init: self.boolean(fields.get("init")),
+                }
+            }
+            _ => Declaration { value: Some(node), ..Declaration::default() },
+        }
+    }
+
+    fn resolve(&mut self, entry: &Entry, declaration: &Declaration<'_>, target: &Target) -> Option<Value> {
+        let (key, written) = (&entry.key, declaration.value.or(declaration.default));
+        let value = match self.context.params.get_mut(key) {
+            Some(param) => {
+                let was_text = written.is_some_and(|node| node.to_json().is_string());
+                match param.take() {
+                    Value::String(text) if !param.is_from_file && declaration.kind.is_none() && !was_text => {
+                        Some(serde_json::from_str(&text).unwrap_or(Value::String(text)))
+                    }
+                    value => Some(value),
+                }
+            }
+            // As in wskdeploy, a package's input without a value takes the environment variable of its name.
+            None if written.is_none() && matches!(target, Target::Project | Target::Package(_)) => {
+                (self.context.environment)(key).map(Value::from)
+            }
+            None => self.written_value(declaration).map_err(|failures| self.report_failures(failures)).ok()?,
+        };
+        if declaration.required == Some(true) && value.as_ref().is_none_or(|value| value == "") {
+            let next_step = format!("pass `--param {key} VALUE`, or set it in the deployment file");
+            self.error(&entry.at, format!("the input `{key}` is required and has no value; {next_step}"));
+            return None;
+        }
+        match (value, declaration.kind) {
+            (None, kind) => Some(kind.unwrap_or(Type::String).empty_value()),
+            (Some(value), None) => Some(value),
+            (Some(value), Some(kind)) => {
+                let converted = kind.convert(value);
+                converted
+                    .map_err(|expected| self.error(&entry.at, format!("the input `{key}` must be {expected}")))
+                    .ok()
+            }
+        }
+    }
+
+    /// `value`, or `default` if that is missing or has an unset variable.
+    fn written_value(&mut self, declaration: &Declaration<'_>) -> Result<Option<Value>, Failures> {
+        let mut failures = Failures::new();
+        for node in [declaration.value, declaration.default].into_iter().flatten() {
+            failures.clear();
+            let value = match &node.content {
+                Content::Plain(text) if declaration.kind == Some(Type::String) => {
+                    self.value(&Node { at: node.at.clone(), content: Content::Text(text.clone()) }, &mut failures)
+                }
+                _ => self.value(node, &mut failures),
+            };
+            if failures.is_empty() {
+                return Ok(Some(value));
+            }
+            if failures.iter().any(|(_, error)| !matches!(error, ExpandError::Unset(_))) {
+                return Err(failures);
+            }
+        }
+        if failures.is_empty() || declaration.required == Some(false) { Ok(None) } else { Err(failures) }
+    }
+
+    /// The value with the variables in all its strings expanded.
+    fn value(&mut self, node: &Node, failures: &mut Failures) -> Value {
+        match &node.content {
+            Content::Plain(text) if !plain_value(text).is_string() => {
+                let value = plain_value(text);
+                if is_surprising(text, &value) {
+                    let kind = if value.is_boolean() { "a boolean" } else { "a number without its leading zero" };
+                    self.warn(&node.at, format!("this value is read as {kind}; quote it if it is text"));
+                }
+                value
+            }
+            Content::Plain(text) | Content::Text(text) => self.expand(text).unwrap_or_else(|error| {
+                failures.push((node.at.clone(), error));
+                Value::Null
+            }),
+            Content::List(items) => items.iter().map(|item| self.value(item, failures)).collect(),
+            Content::Map(entries) => {
+                entries.iter().map(|entry| (entry.key.clone(), self.value(&entry.value, failures))).collect()
+            }
+        }
+    }
+
+    fn report_failures(&mut self, failures: Failures) {
+        for (at, error) in failures {
+            self.report_expansion(&at, error);
+        }
+    }
+
+    pub(super) fn annotations(&mut self, node: Option<&Node>, target: &Target) -> Map<String, Value> {
+        let problems = self.reading.problems.len();
+        let (entries, overrides) = (self.entries(node, "`annotations`"), self.overrides.annotations(target));
+        let merged: BTreeMap<&str, &Entry> =
+            entries.iter().chain(&overrides).map(|entry| (&*entry.key, entry)).collect();
+        let mut annotations = Map::new();
+        for Entry { key, at, value } in merged.into_values() {
+            let mut failures = Failures::new();
+            let value = self.value(value, &mut failures);
+            let is_secret =
+                value.is_boolean() || value.is_number() || value.as_str().is_some_and(|text| !text.is_empty());
+            match (key.as_str(), target) {
+                _ if !failures.is_empty() => self.report_failures(failures),
+                (MARKER, _) | ("exec", Target::Action(_)) | ("binding", Target::Package(_)) => {
+                    self.warn(at, format!("the annotation `{key}` is set automatically, so this one is ignored"));
+                }
+                ("feed", Target::Trigger(_)) => {
+                    self.error(at, "use the trigger's key `feed` instead of this annotation")
+                }
+                ("require-whisk-auth", Target::Action(_)) if !is_secret => {
+                    self.error(at, "`require-whisk-auth` must be a boolean, a number or a secret that is not empty");
+                }
+                _ => {
+                    annotations.insert(key.clone(), value);
+                }
+            }
+        }
+        self.forgive_since(problems);
+        annotations
+    }
+
+    /// Drops the problems after the first `count` if only names are needed.
+    pub(super) fn forgive_since(&mut self, count: usize) {
+        if self.context.purpose == Purpose::Undeploy {
+            self.reading.problems.truncate(count);
+        }
+    }
+}
+
+/// wskdeploy takes a mapping with only [`KEYS`] as a declaration and any other as an object. A declaration with a
+/// misspelled key counts too, so that it is reported instead of being passed to the action.
+fn is_long_form(entries: &[Entry]) -> bool {
+    let is_known = |entry: &Entry| KEYS.contains(&entry.key.as_str());
+    if entries.iter().all(is_known) {
+        return entries.iter().any(|entry| entry.key != "init");
+    }
+    let is_typed = |entry: &Entry| entry.key == "type" && entry.value.text().and_then(Type::named).is_some();
+    entries.iter().any(|entry| entry.key == "value" || is_typed(entry))
+        && entries.iter().all(|entry| closest(&entry.key, KEYS.iter().copied()).is_some())
+}
+
+/// YAML 1.1 reads the country `no` as false and the postal code `01234` as an octal number.
+fn is_surprising(text: &str, value: &Value) -> bool {
+    match (value, text.as_bytes()) {
+        (Value::Bool(_), _) => !text.eq_ignore_ascii_case("true") && !text.eq_ignore_ascii_case("false"),
+        (Value::Number(_), [b'0', second, ..]) => second.is_ascii_digit(),
+        _ => false,
+    }
+}

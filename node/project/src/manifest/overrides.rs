@@ -1,0 +1,152 @@
+//! Values that replace the manifest's: the deployment file, `--param` and `--param-file`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+
+use super::{Purpose, Reader, fields::Fields};
+use crate::{
+    problem::{Location, suggestion},
+    project::in_package,
+    yaml::{Entry, Node},
+};
+
+/// A value from the command line. It replaces every input of its name, and is a variable.
+pub(crate) struct Param {
+    value: Value,
+    at: Location,
+    /// A parameter file has typed values, and may serve several projects.
+    pub(super) is_from_file: bool,
+    is_used: bool,
+}
+
+impl Param {
+    pub fn argument(text: &str) -> Self {
+        Self { value: text.into(), at: Location::whole("--param"), is_from_file: false, is_used: false }
+    }
+
+    pub fn from_file(value: Value, at: Location) -> Self {
+        Self { value, at, is_from_file: true, is_used: false }
+    }
+
+    pub(super) fn take(&mut self) -> Value {
+        self.is_used = true;
+        self.value.clone()
+    }
+}
+
+/// What a section of the deployment file applies to.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Target {
+    Project,
+    /// Also a dependency.
+    Package(String),
+    /// Also a sequence.
+    Action(String),
+    Trigger(String),
+    /// What a deployment file has no section for.
+    None,
+}
+
+impl Target {
+    fn describe(&self) -> (&'static str, &str) {
+        match self {
+            Self::Project | Self::None => ("project", ""),
+            Self::Package(name) => ("package", name),
+            Self::Action(name) => ("action", name),
+            Self::Trigger(name) => ("trigger", name),
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Overrides {
+    sections: BTreeMap<Target, Section>,
+    /// The targets that the manifest declares.
+    declared: BTreeSet<Target>,
+}
+
+struct Section {
+    at: Location,
+    inputs: Vec<Entry>,
+    annotations: Vec<Entry>,
+}
+
+impl Overrides {
+    pub fn inputs(&mut self, target: &Target) -> Vec<Entry> {
+        self.section(target).map(|section| section.inputs.clone()).unwrap_or_default()
+    }
+
+    pub fn annotations(&mut self, target: &Target) -> Vec<Entry> {
+        self.section(target).map(|section| section.annotations.clone()).unwrap_or_default()
+    }
+
+    fn section(&mut self, target: &Target) -> Option<&Section> {
+        self.declared.insert(target.clone());
+        self.sections.get(target)
+    }
+}
+
+impl Reader<'_> {
+    /// Reads the deployment file except its packages, which it returns: their names may use the project's inputs.
+    pub(super) fn deployment_project<'n>(&mut self, deployment: &'n Node) -> Option<&'n Node> {
+        let top = self.fields(Some(deployment), "the deployment file", &["project", "packages"]);
+        let keys = ["name", "namespace", "version", "inputs", "packages"];
+        let project = self.fields(top.get("project"), "a deployment file's `project`", &keys);
+        if let (Some(node), Some(name)) = (project.get("name"), self.string(project.get("name")))
+            && let Some(declared) = self.reading.project.declared_name.clone().filter(|declared| *declared != name)
+        {
+            self.error(&node.at, format!("this file is for the project `{name}`, but the manifest's is `{declared}`"));
+        }
+        self.add_section(Target::Project, &deployment.at, &project);
+        self.packages(top.get("packages"), project.get("packages"))
+    }
+
+    pub(super) fn deployment_packages(&mut self, packages: Option<&Node>) {
+        let keys = ["inputs", "annotations", "actions", "triggers", "dependencies", "namespace"];
+        for package in self.entries(packages, "`packages`") {
+            let fields = self.fields(Some(&package.value), "a deployment file's package", &keys);
+            let name = self.name(package);
+            self.add_section(Target::Package(name.clone()), &package.at, &fields);
+            self.add_sections(fields.get("actions"), "action", |action| Target::Action(in_package(&name, &action)));
+            self.add_sections(fields.get("triggers"), "trigger", Target::Trigger);
+            self.add_sections(fields.get("dependencies"), "dependency", Target::Package);
+        }
+    }
+
+    fn add_sections(&mut self, node: Option<&Node>, noun: &str, target: impl Fn(String) -> Target) {
+        for entry in self.entries(node, "this section") {
+            let what = format!("a deployment file's {noun}");
+            let fields = self.fields(Some(&entry.value), &what, &["inputs", "annotations", "namespace"]);
+            let target = target(self.name(entry));
+            self.add_section(target, &entry.at, &fields);
+        }
+    }
+
+    fn add_section(&mut self, target: Target, at: &Location, fields: &Fields<'_>) {
+        self.namespace(fields.get("namespace"));
+        let inputs = self.entries(fields.get("inputs"), "`inputs`").to_vec();
+        let annotations = self.entries(fields.get("annotations"), "`annotations`").to_vec();
+        if let Some(first) = self.overrides.sections.insert(target, Section { at: at.clone(), inputs, annotations }) {
+            self.error(at, format!("this entity already has a section, at {}", first.at));
+        }
+    }
+
+    /// An override that applies to nothing is most likely misspelled, and the intended value would be missing.
+    pub(super) fn report_unused_overrides(&mut self) {
+        if self.context.purpose == Purpose::Undeploy {
+            return;
+        }
+        let Overrides { sections, declared } = std::mem::take(&mut self.overrides);
+        for (target, section) in sections.iter().filter(|(target, _)| !declared.contains(target)) {
+            let (noun, name) = target.describe();
+            let others = declared.iter().map(Target::describe).filter(|(other, _)| *other == noun);
+            let similar = suggestion(name, others.map(|(_, name)| name));
+            self.error(&section.at, format!("the manifest has no {noun} `{name}`{similar}"));
+        }
+        for (key, param) in std::mem::take(&mut self.context.params).into_iter().filter(|(_, param)| !param.is_used) {
+            let message = format!("the project has no input or variable `{key}`");
+            if param.is_from_file { self.warn(&param.at, message) } else { self.error(&param.at, message) }
+        }
+    }
+}

@@ -1,0 +1,243 @@
+use std::{fs, io::Cursor};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use serde_json::json;
+
+use super::*;
+use crate::{project::arguments, yaml};
+
+#[derive(Default)]
+struct Case<'a> {
+    files: &'a [&'a str],
+    deployment: Option<&'a str>,
+    params: &'a [(&'a str, &'a str)],
+    undeploy: bool,
+}
+
+impl Case<'_> {
+    /// The environment has `WHO=env` and `PORT=8080`. Each file holds its own name.
+    fn read(&self, manifest: &str) -> Reading {
+        let root = tempfile::Builder::new().prefix("a [b]").tempdir().unwrap();
+        for file in self.files {
+            fs::create_dir_all(root.path().join(file).parent().unwrap()).unwrap();
+            fs::write(root.path().join(file), file).unwrap();
+        }
+        let context = Context {
+            root: root.path(),
+            purpose: if self.undeploy { Purpose::Undeploy } else { Purpose::Deploy },
+            environment: &|name| json!({ "WHO": "env", "PORT": "8080" })[name].as_str().map(str::to_owned),
+            params: self.params.iter().map(|(key, value)| ((*key).to_owned(), Param::argument(value))).collect(),
+        };
+        let deployment = self.deployment.map(|text| yaml::parse("d", text).unwrap());
+        read(&yaml::parse("m", manifest).unwrap(), deployment.as_ref(), context)
+    }
+
+    #[track_caller]
+    fn project(&self, manifest: &str) -> Project {
+        let reading = self.read(manifest);
+        assert_eq!(lines(&reading.problems), [""; 0]);
+        reading.project
+    }
+
+    /// Each problem must start with the text at its position.
+    #[track_caller]
+    fn refuses(&self, manifest: &str, expected: &[&str]) {
+        let problems = lines(&self.read(manifest).problems);
+        let matches = problems.iter().zip(expected).all(|(problem, start)| problem.starts_with(start));
+        assert!(matches && problems.len() == expected.len(), "{problems:#?}");
+    }
+}
+
+fn lines(problems: &[Problem]) -> Vec<String> {
+    let mut problems = problems.to_vec();
+    problems.sort();
+    problems.iter().map(Problem::to_string).collect()
+}
+
+fn inputs(project: &Project, name: &str) -> Value {
+    json!(arguments(&project.entities.iter().find(|entity| entity.name == name).unwrap().parameters))
+}
+
+#[test]
+fn inputs_have_the_declared_or_the_written_type() {
+    let project = Case::default().project(
+        r#"
+project:
+  inputs: {region: eu, size: 3}
+  packages:
+    p:
+      inputs: {WHO: string, url: "https://${region}.${WHO}", count: $size}
+      triggers:
+        t:
+          inputs:
+            empty:
+            typed: integer
+            word: "json"
+            zip: {type: string, value: 01230}
+            port: {type: integer, value: $PORT}
+            text: $PORT
+            fallback: {value: $UNSET, default: 1.5}
+            optional: {value: $UNSET, required: false}
+            parsed: {type: json, value: '{"a": [null]}'}
+            object: {host: $url, list: [$WHO, 1], init: true}
+            wrapped: {value: {type: car}}
+            country: no
+"#,
+    );
+    assert_eq!(inputs(&project, "p"), json!({ "WHO": "env", "url": "https://eu.env", "count": 3 }));
+    let expected = json!({
+        "empty": "", "typed": 0, "word": "json", "zip": "01230", "port": 8080, "text": "8080", "fallback": 1.5,
+        "optional": "", "parsed": { "a": [null] }, "wrapped": { "type": "car" }, "country": false,
+        "object": { "host": "https://eu.env", "list": ["env", 1], "init": true },
+    });
+    assert_eq!(inputs(&project, "t"), expected);
+    assert_eq!(lines(&project.warnings), ["m:21:22: this value is read as a boolean; quote it if it is text"]);
+}
+
+#[test]
+fn params_override_the_deployment_file_which_overrides_the_manifest() {
+    let manifest = "packages:\n p:\n  inputs: {a: $UNSET, b: 1, c: x, d: {type: integer, required: true}, e: $NAME}";
+    let deployment = Some("packages:\n p:\n  inputs: {a: file, b: 2, d: $PORT, extra: true}");
+    let project =
+        Case { deployment, params: &[("b", "3"), ("c", "4"), ("NAME", "$5")], ..Case::default() }.project(manifest);
+    assert_eq!(inputs(&project, "p"), json!({ "a": "file", "b": 3, "c": "4", "d": 8080, "e": "$5", "extra": true }));
+
+    let deployment = Some("packages:\n pp:\n  actions:\n   a: {runtime: go}");
+    Case { deployment, params: &[("bb", "3")], ..Case::default() }.refuses(
+        manifest,
+        &[
+            "--param: the project has no input or variable `bb`",
+            "d:2:2: the manifest has no package `pp`; did you mean `p`?",
+            "d:4:4: the manifest has no action `pp/a`",
+            "d:4:8: unsupported key `runtime` in a deployment file's action",
+            "m:3:15: the variable `UNSET` is not set",
+            "m:3:35: the input `d` is required",
+            "m:3:74: the variable `NAME` is not set",
+        ],
+    );
+}
+
+#[test]
+fn every_problem_is_reported_once_with_its_line() {
+    let manifest = r#"project:
+  credential: secret
+  packages:
+    p:
+      version: one
+      dependencies:
+        lib: {location: github.com/a/b}
+      actions:
+        a: {fucntion: a.js}
+        b: {function: missing.js, web: maybe}
+        c: {function: a.js, runtime: python, limits: {memory: 1, timeout: 5s}}
+        d: {code: x, inputs: {n: {type: integer, value: hunter2}, m: {type: string, valeu: 1}}}
+        e+: {function: a.js, include: [x]}
+        f: {function: a.js, web: false, annotations: {require-whisk-auth: ""}}
+      sequences:
+        s: {actions: t}
+        t: {actions: "s, "}
+      triggers:
+        p:
+      rules:
+        r: {trigger: p, status: paused}
+      apis:
+        api: {base: {"x/{id": {f: {method: FETCH}}, y: {f: {method: get}, ff: {method: put}}}}
+"#;
+    let case = Case { files: &["a.js"], ..Case::default() };
+    case.refuses(
+        manifest,
+        &[
+            "m:2:3: unsupported key `credential` in `project`; use `--auth`",
+            "m:5:16: expected a version",
+            "m:7:25: dependencies on GitHub are not supported",
+            "m:9:13: unsupported key `fucntion` in an action; did you mean `function`?",
+            "m:10:23: there is no file or folder `missing.js`",
+            "m:10:40: expected `true`, `false` or `raw`",
+            "m:11:38: the runtime `python` cannot run a nodejs file",
+            "m:11:55: unsupported key `memory` in `limits`; did you mean `memorySize`?",
+            "m:11:75: expected a whole number of ms",
+            "m:12:9: the language of `d` is unknown",
+            "m:12:31: the input `n` must be an integer",
+            "m:12:85: unsupported key `valeu`",
+            "m:13:9: `e+` is not a valid name",
+            "m:13:39: `include` and `exclude` need a folder",
+            "m:14:55: `require-whisk-auth` must be",
+            "m:16:9: the steps of the sequence `p/s` form a cycle",
+            "m:17:9: the steps of the sequence `p/t` form a cycle",
+            "m:17:22: `` is not a valid name",
+            "m:19:9: `p` is also the name of the package at m:4:5",
+            "m:21:9: `r` needs the key `action`",
+            "m:21:33: expected `active` or `inactive`",
+            "m:23:22: `x/{id` is not a valid path",
+            "m:23:44: expected one of: GET",
+            "m:23:57: a route needs a web action",
+            "m:23:75: the manifest has no action `p/ff`; did you mean `p/f`?",
+        ],
+    );
+    assert!(!lines(&case.read(manifest).problems).concat().contains("hunter2"));
+    Case::default().refuses("", &["m: the manifest declares nothing"]);
+    Case::default().refuses("- a", &["m:1:1: the manifest must be a mapping"]);
+}
+
+#[test]
+fn undeploying_needs_names_only() {
+    let case = Case { undeploy: true, ..Case::default() };
+    let project = case.project("packages:\n p:\n  inputs: {a: $UNSET}\n  actions:\n   a: {function: gone.js}");
+    assert_eq!(project.entities.len(), 2);
+    case.refuses("packages:\n $UNSET:", &["m:2:2: the variable `UNSET` is not set"]);
+}
+
+#[test]
+fn sequences_follow_their_components() {
+    let manifest = "packages:
+ p:
+  dependencies: {alias: {location: /_/p}}
+  sequences:
+   outer: {actions: 'alias/middle, default/top, /other/lib/x'}
+   middle: {actions: [inner]}
+   inner: {actions: q/a}";
+    let project = Case::default().project(manifest);
+    let names: Vec<&str> = project.entities.iter().map(|entity| entity.name.as_str()).collect();
+    assert_eq!(names, ["p", "alias", "p/inner", "p/middle", "p/outer"]);
+    let Spec::Sequence(components) = &project.entities[4].spec else { panic!("not a sequence") };
+    assert_eq!(
+        components.iter().map(Reference::to_string).collect::<Vec<_>>(),
+        ["alias/middle", "top", "/other/lib/x"]
+    );
+}
+
+#[test]
+fn a_folder_is_zipped_with_its_includes_and_without_its_excludes() {
+    let files =
+        &["a/index.js", "a/test/t.js", "a/x.md", "a/.env", "lib/u.js", "lib/.secret", "lib/deep/v.js", "top.txt"];
+    let manifest = r#"packages:
+ default:
+  actions:
+   a:
+    function: ./a/
+    exclude: [a/test, "a/*.md", x.md]
+    include:
+     - [top.txt]
+     - [top.txt, data/]
+     - [top.txt, renamed.txt]
+     - ["lib/*", common/]
+     - ["lib/*/v.js"]
+     - [lib/deep, d]"#;
+    let project = Case { files, ..Case::default() }.project(manifest);
+    let Spec::Action(action) = &project.entities[0].spec else { panic!("not an action") };
+    let archive = zip::ZipArchive::new(Cursor::new(STANDARD.decode(action.code.as_ref().unwrap()).unwrap())).unwrap();
+    let names: Vec<String> = archive.file_names().map(|name| name.unwrap().into_owned()).collect();
+    let expected = "common/deep/v.js common/u.js d/v.js data/top.txt index.js lib/deep/v.js renamed.txt top.txt";
+    assert_eq!((names.join(" ").as_str(), action.kind.as_str()), (expected, "nodejs:default"));
+    assert!(lines(&project.warnings)[0].starts_with("m:6:33: `x.md` matches nothing in the folder"));
+
+    let manifest = "packages:\n p:\n  actions:\n   a:\n    function: a\n    include: [[none], [top.txt, ../up]]";
+    Case { files, ..Case::default() }.refuses(manifest, &["m:6:15: nothing matches `none`", "m:6:23: '../up"]);
+}
+
+#[test]
+fn inputs_that_repeat_each_other_are_bounded() {
+    let mut manifest = format!("packages:\n p:\n  inputs:\n   a0: {}\n", "x".repeat(1 << 20));
+    manifest.extend((1..7).map(|level| format!("   a{level}: [$a{0}, $a{0}, $a{0}]\n", level - 1)));
+    assert!(lines(&Case::default().read(&manifest).problems)[0].contains("variables expand to more than"));
+}

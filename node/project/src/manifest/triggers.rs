@@ -1,0 +1,60 @@
+//! Triggers, their feeds, and rules. All of them belong to the namespace, whichever package declares them.
+
+use serde_json::Map;
+
+use super::{Reader, overrides::Target};
+use crate::{
+    project::{DEFAULT_PACKAGE, Entity, Feed, Spec, arguments},
+    yaml::Entry,
+};
+
+const TRIGGER_KEYS: &[&str] =
+    &["feed", "inputs", "annotations", "parameters", "source", "namespace", "name", "description"];
+const RULE_KEYS: &[&str] = &["trigger", "action", "status", "annotations", "name", "rule", "description"];
+
+impl Reader<'_> {
+    pub(super) fn trigger(&mut self, entry: &Entry) {
+        let fields = self.fields(Some(&entry.value), "a trigger", TRIGGER_KEYS);
+        let name = self.name(entry);
+        let target = Target::Trigger(name.clone());
+        self.namespace(fields.get("namespace"));
+        let inputs = self.inputs(fields.get("inputs"), &target);
+        let annotations = self.annotations(fields.get("annotations"), &target);
+        let (parameters, feed) = match fields.get("feed").or(fields.get("source")) {
+            Some(node) => {
+                let action = self.reference(Some(node), DEFAULT_PACKAGE);
+                let feed = action.map(|action| Feed { action, inputs: arguments(&inputs), inherited: Map::new() });
+                (self.inputs(fields.get("parameters"), &Target::None), feed)
+            }
+            None => {
+                if let Some(node) = fields.get("parameters").filter(|_| fields.is_understood()) {
+                    self.error(&node.at, "`parameters` is for a trigger with a `feed`; use `inputs`");
+                }
+                (inputs, None)
+            }
+        };
+        self.add(Entity { parameters, annotations, ..Entity::new(name, &entry.at, Spec::Trigger(feed)) });
+    }
+
+    pub(super) fn rule(&mut self, package: &str, entry: &Entry) {
+        let fields = self.fields(Some(&entry.value), "a rule", RULE_KEYS);
+        let name = self.name(entry);
+        let annotations = self.annotations(fields.get("annotations"), &Target::None);
+        let status = self.parsed(fields.get("status"), "`active` or `inactive`", |text| match text {
+            "active" => Some(true),
+            "inactive" => Some(false),
+            _ => None,
+        });
+        let (trigger, action) = (self.required(&fields, "trigger", entry), self.required(&fields, "action", entry));
+        match (self.reference(trigger, DEFAULT_PACKAGE), self.reference(action, package)) {
+            (Some(trigger), _) if trigger.name.contains('/') => {
+                self.error(&trigger.at, "a trigger is not in a package; write only its name");
+            }
+            (Some(trigger), Some(action)) => {
+                let rule = Spec::Rule { trigger, action, active: status.unwrap_or(true) };
+                self.add(Entity { annotations, ..Entity::new(name, &entry.at, rule) });
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! The annotation in which a deployment records what the host's API does not tell the next one.
+
+use hmac::{Hmac, Mac};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use sha2::Sha256;
+
+pub(crate) const MARKER: &str = "whisp-project";
+/// The same member in a Swagger document.
+pub(crate) const SWAGGER_MARKER: &str = "x-whisp-project";
+/// wskdeploy's annotation, with the member `projectName`.
+pub(crate) const WSKDEPLOY_MARKER: &str = "whisk-managed";
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Marker {
+    /// The project that owns the entity.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// A digest of the entity's own inputs. Hosts return them encrypted, or merged with those of a package.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub inputs: Option<String>,
+    /// An action's annotations that came from the manifest. Only these are removed when it drops them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub annotations: Vec<String>,
+    /// A digest of what the trigger's feed was started with, written once it has started; or of a Swagger document.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub digest: Option<String>,
+}
+
+impl Marker {
+    /// The marker in `value`. Anything else counts as an empty one.
+    pub fn read(value: Option<&Value>) -> Self {
+        value.and_then(|value| Self::deserialize(value).ok()).unwrap_or_default()
+    }
+
+    /// Adds the marker to `annotations` under `key`.
+    pub fn write(&self, key: &str, annotations: &mut Map<String, Value>) {
+        annotations.insert(key.to_owned(), serde_json::json!(self));
+    }
+}
+
+/// The project that deployed the entity with these annotations, using Whisp or `wskdeploy --managed`.
+pub(crate) fn owner(annotations: &Map<String, Value>) -> Option<&str> {
+    match annotations.get(MARKER) {
+        Some(marker) => marker["name"].as_str(),
+        None => annotations.get(WSKDEPLOY_MARKER)?["projectName"].as_str(),
+    }
+}
+
+/// 128 bits of an HMAC of `value`, in hex.
+pub(crate) fn digest(key: &str, value: &impl Serialize) -> String {
+    let mut mac = Hmac::<Sha256>::new_from_slice(key.as_bytes()).expect("HMAC takes a key of any length");
+    mac.update(serde_json::json!(value).to_string().as_bytes());
+    mac.finalize().into_bytes().iter().take(16).map(|byte| format!("{byte:02x}")).collect()
+}

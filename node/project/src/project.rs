@@ -1,0 +1,297 @@
+//! A project after its manifest has been read: the entities that it declares, with code and values in place.
+
+use std::{
+    collections::BTreeMap,
+    fmt,
+    path::{Path, PathBuf},
+};
+
+use protocol::EntityName;
+use serde::Serialize;
+use serde_json::{Map, Value};
+
+use crate::problem::{Location, Problem};
+
+/// In a manifest and in web action URLs, this package name stands for no package.
+pub(crate) const DEFAULT_PACKAGE: &str = "default";
+
+/// A manifest that is valid as far as can be told without a host.
+#[derive(Default)]
+pub struct Project {
+    /// `project.name`, which marks the entities as this project's.
+    pub(crate) declared_name: Option<String>,
+    pub(crate) directory_name: String,
+    /// The values of `namespace` keys.
+    pub(crate) namespaces: Vec<(String, Location)>,
+    /// In the order of deployment.
+    pub(crate) entities: Vec<Entity>,
+    pub(crate) warnings: Vec<Problem>,
+}
+
+/// An action or a sequence of a [`Project`].
+#[derive(Debug, Clone, Copy)]
+pub struct ActionSummary<'a> {
+    /// `package/action`, or `action` in the default package.
+    pub name: &'a str,
+    /// A runtime such as `nodejs:default`, or `blackbox` or `sequence`.
+    pub kind: &'a str,
+    pub web: bool,
+    /// The absolute path of its file or folder.
+    pub source: Option<&'a Path>,
+}
+
+impl Project {
+    /// `project.name`, or else the name of the manifest's directory.
+    pub fn name(&self) -> &str {
+        self.declared_name.as_deref().unwrap_or(&self.directory_name)
+    }
+
+    pub fn warnings(&self) -> &[Problem] {
+        &self.warnings
+    }
+
+    pub fn actions(&self) -> impl Iterator<Item = ActionSummary<'_>> {
+        self.entities.iter().filter_map(|entity| {
+            let (kind, source) = match &entity.spec {
+                Spec::Action(action) => (action.kind.as_str(), action.source.as_deref()),
+                Spec::Sequence(_) => ("sequence", None),
+                _ => return None,
+            };
+            Some(ActionSummary { name: &entity.name, kind, web: entity.is_web(), source })
+        })
+    }
+}
+
+/// What a change applies to. The variants are in the order of deployment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum EntityKind {
+    Package,
+    Binding,
+    Action,
+    Sequence,
+    Trigger,
+    Rule,
+    /// The event source of a trigger. It starts after the rules exist, so that they get its first events.
+    Feed,
+    /// One operation of an API.
+    Route,
+    /// An API that a Swagger file describes.
+    Api,
+}
+
+impl EntityKind {
+    /// The REST collection, or another word that kinds with the same names share.
+    pub(crate) fn collection(self) -> &'static str {
+        match self {
+            Self::Package | Self::Binding => "packages",
+            Self::Action | Self::Sequence => "actions",
+            Self::Trigger | Self::Feed => "triggers",
+            Self::Rule => "rules",
+            Self::Route => "routes",
+            Self::Api => "apis",
+        }
+    }
+}
+
+impl fmt::Display for EntityKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Package => "package",
+            Self::Binding => "binding",
+            Self::Action => "action",
+            Self::Sequence => "sequence",
+            Self::Trigger => "trigger",
+            Self::Rule => "rule",
+            Self::Feed => "feed",
+            Self::Route => "route",
+            Self::Api => "API",
+        })
+    }
+}
+
+/// An entity's [collection](EntityKind::collection) and name.
+pub(crate) type Id = (&'static str, String);
+
+/// Serializes to everything that a deployment sends for it, which is how a redeployment recognizes it as unchanged.
+#[derive(Serialize)]
+pub(crate) struct Entity {
+    /// Relative to the namespace. A route has `METHOD /base/path`, and an API its base path.
+    pub name: String,
+    #[serde(skip)]
+    pub at: Location,
+    pub parameters: Inputs,
+    pub annotations: Map<String, Value>,
+    pub version: Option<String>,
+    pub spec: Spec,
+}
+
+#[derive(Serialize)]
+pub(crate) enum Spec {
+    Package { public: bool },
+    Binding(Reference),
+    Action(Action),
+    Sequence(Vec<Reference>),
+    Trigger(Option<Feed>),
+    Rule { trigger: Reference, action: Reference, active: bool },
+    Route(Route),
+    Api(Value),
+}
+
+impl Entity {
+    pub fn new(name: String, at: &Location, spec: Spec) -> Self {
+        Self { name, at: at.clone(), parameters: Inputs::new(), annotations: Map::new(), version: None, spec }
+    }
+
+    pub fn kind(&self) -> EntityKind {
+        match self.spec {
+            Spec::Package { .. } => EntityKind::Package,
+            Spec::Binding(_) => EntityKind::Binding,
+            Spec::Action(_) => EntityKind::Action,
+            Spec::Sequence(_) => EntityKind::Sequence,
+            Spec::Trigger(_) => EntityKind::Trigger,
+            Spec::Rule { .. } => EntityKind::Rule,
+            Spec::Route(_) => EntityKind::Route,
+            Spec::Api(_) => EntityKind::Api,
+        }
+    }
+
+    pub fn id(&self) -> Id {
+        (self.kind().collection(), self.name.clone())
+    }
+
+    pub fn is_web(&self) -> bool {
+        self.annotations.get("web-export") == Some(&Value::Bool(true))
+    }
+}
+
+pub(crate) type Inputs = BTreeMap<String, Input>;
+
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub(crate) struct Input {
+    pub value: Value,
+    /// Passed in the action's environment instead of its arguments.
+    pub init: bool,
+}
+
+/// `inputs` as the object that an invocation takes.
+pub(crate) fn arguments(inputs: &Inputs) -> Map<String, Value> {
+    inputs.iter().map(|(key, input)| (key.clone(), input.value.clone())).collect()
+}
+
+#[derive(Serialize)]
+pub(crate) struct Action {
+    /// May be `family:default`. Empty if the manifest is invalid.
+    pub kind: String,
+    #[serde(skip)]
+    pub kind_at: Location,
+    /// Source text or base64.
+    pub code: Option<String>,
+    pub image: Option<String>,
+    pub main: Option<String>,
+    pub limits: Vec<Limit>,
+    #[serde(skip)]
+    pub source: Option<PathBuf>,
+}
+
+#[derive(Serialize)]
+pub(crate) struct Limit {
+    pub kind: &'static LimitKind,
+    pub value: u64,
+    #[serde(skip)]
+    pub at: Location,
+}
+
+#[derive(Serialize)]
+pub(crate) struct LimitKind {
+    /// The name in a manifest.
+    pub key: &'static str,
+    /// The name in the REST API.
+    pub member: &'static str,
+    /// What follows `min` and `max` in the names of the namespace's bounds.
+    pub bound: &'static str,
+    pub unit: &'static str,
+}
+
+pub(crate) static LIMITS: [LimitKind; 5] = [
+    LimitKind { key: "timeout", member: "timeout", bound: "ActionTimeout", unit: " ms" },
+    LimitKind { key: "memorySize", member: "memory", bound: "ActionMemory", unit: " MB" },
+    LimitKind { key: "logSize", member: "logs", bound: "ActionLogs", unit: " MB" },
+    LimitKind { key: "concurrency", member: "concurrency", bound: "ActionConcurrency", unit: "" },
+    LimitKind { key: "instances", member: "instances", bound: "ActionInstances", unit: "" },
+];
+
+#[derive(Serialize)]
+pub(crate) struct Feed {
+    pub action: Reference,
+    pub inputs: Map<String, Value>,
+    /// The inputs of the feed action's package or binding, if the project declares it. A feed copies them when it starts.
+    pub inherited: Map<String, Value>,
+}
+
+#[derive(Clone, Serialize)]
+pub(crate) struct Route {
+    pub api_name: String,
+    pub base_path: String,
+    pub path: String,
+    /// Upper case.
+    pub method: String,
+    pub action: Reference,
+    /// The extension of the action's URL.
+    pub response: String,
+    /// The action's `require-whisk-auth`, or null.
+    pub secret: Value,
+}
+
+/// The name of the entity for an API's operation.
+pub(crate) fn route_name(method: &str, base_path: &str, path: &str) -> String {
+    format!("{} {}{path}", method.to_uppercase(), base_path.trim_end_matches('/'))
+}
+
+/// The name by which one entity refers to another.
+#[derive(Clone, Serialize)]
+pub(crate) struct Reference {
+    /// `None` is the namespace that the project is deployed to.
+    pub namespace: Option<String>,
+    /// `name` or `package/name`.
+    pub name: String,
+    #[serde(skip)]
+    pub at: Location,
+}
+
+impl Reference {
+    /// Reads `name`, which is in `package`, or `package/name`, `/namespace/name` or `/namespace/package/name`.
+    pub fn parse(text: &str, package: &str, at: &Location) -> Option<Self> {
+        let segments: Vec<&str> = text.strip_prefix('/').unwrap_or(text).split('/').collect();
+        if segments.iter().any(|segment| EntityName::new(segment).is_err()) {
+            return None;
+        }
+        let (namespace, package, name) = match (text.starts_with('/'), segments.as_slice()) {
+            (false, &[name]) => ("_", package, name),
+            (false, &[package, name]) => ("_", package, name),
+            (true, &[namespace, name]) => (namespace, DEFAULT_PACKAGE, name),
+            (_, &[namespace, package, name]) => (namespace, package, name),
+            _ => return None,
+        };
+        let namespace = (namespace != "_").then(|| namespace.to_owned());
+        Some(Self { namespace, name: in_package(package, name), at: at.clone() })
+    }
+}
+
+impl fmt::Display for Reference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.namespace {
+            Some(namespace) => write!(f, "/{namespace}/{}", self.name),
+            None => f.write_str(&self.name),
+        }
+    }
+}
+
+pub(crate) fn in_package(package: &str, name: &str) -> String {
+    if package == DEFAULT_PACKAGE { name.to_owned() } else { format!("{package}/{name}") }
+}
+
+/// The inverse of [`in_package`].
+pub(crate) fn split_package(name: &str) -> (&str, &str) {
+    name.split_once('/').unwrap_or((DEFAULT_PACKAGE, name))
+}
