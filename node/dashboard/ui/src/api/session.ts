@@ -20,7 +20,7 @@ let entered: Session = Object.fromEntries(
 /** What a development node provides. It is not stored, because it changes when the node restarts. */
 let provided: Session = {};
 
-export const session = new Store<Session>(entered);
+export const session = new Store<Session>({ ...entered });
 
 export function useSession(): Session {
   return useStore(session);

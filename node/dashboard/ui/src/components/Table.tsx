@@ -70,6 +70,13 @@ function Rows<Row>({ label, columns, rows: unsorted, rowKey, rowHref }: TablePro
   const first = isVirtual ? (visible[0]?.index ?? 0) : 0;
   const end = isVirtual ? (visible.at(-1)?.index ?? 0) + 1 : rows.length;
 
+  // After sorting or filtering, the old scroll position points at unrelated rows.
+  const previous = useRef({ sort, count: rows.length });
+  useEffect(() => {
+    if (sort !== previous.current.sort || rows.length < previous.current.count) scroller.current?.scrollTo({ top: 0 });
+    previous.current = { sort, count: rows.length };
+  }, [sort, rows.length]);
+
   // One row link is in the tab order, so that Tab leaves the table instead of visiting every row.
   const [current, setCurrent] = useState(0);
   const tabStop = current >= first && current < end ? current : first;

@@ -53,10 +53,11 @@ const COLUMNS: Column<ActivationSummary>[] = [
   { header: 'Started', width: 190, secondary: true, cell: (record) => <Started ms={record.start} /> },
   { header: 'Kind', width: 130, secondary: true, cell: (record) => <span className="muted">{kindOf(record)}</span> },
   {
+    // IDs begin with a timestamp, so only their ends differ.
     header: 'ID',
     width: 110,
     secondary: true,
-    cell: (record) => <span className="mono muted">{record.activationId.slice(0, 8)}</span>,
+    cell: (record) => <span className="mono muted">…{record.activationId.slice(-8)}</span>,
   },
   {
     header: 'Duration',

@@ -22,7 +22,9 @@ export function statusOf(record: ActivationSummary | Activation): { label: strin
     'response' in record
       ? STATUSES.find(({ text }) => text === record.response.status)
       : STATUSES[record.statusCode ?? 0];
-  return isTrigger(record) ? { label: 'Fired', tone: 'neutral' } : (found ?? { label: 'Unknown', tone: 'neutral' });
+  if (!isTrigger(record)) return found ?? { label: 'Unknown', tone: 'neutral' };
+  // A feed reports lost events as a failed fire, which only the full record shows.
+  return found?.tone === 'success' ? { label: 'Fired', tone: 'neutral' } : { label: 'Failed', tone: 'danger' };
 }
 
 export function StatusBadge({ record }: { record: ActivationSummary }) {
