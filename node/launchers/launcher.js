@@ -28,6 +28,8 @@ const ZIP_MAGIC = ['504b0304', '504b0506', '504b0708'];
 
 const STOCK = env.__WHISP_STOCK ? env.__WHISP_STOCK.split(',') : [];
 const LIBRARIES = env.__WHISP_LIBRARIES ?? '';
+// Read before `/init` sets the action's own variables, so that only the node decides.
+const MAY_INSPECT = env.__WHISP_MAY_INSPECT === 'true';
 
 const unpacker = process.argv[2];
 const listens = process.argv[3] === 'listen';
@@ -83,9 +85,10 @@ async function init(message) {
     try {
         setInitEnvironment(variables);
         if (binary && !prepared) await unpackArchive(code);
-        const loaded = await (binary ? loadDirectory(prepared || process.cwd(), main) : loadText(code, main));
+        const inspect = MAY_INSPECT && env.__WHISP_INSPECT ? require('./inspect.js') : undefined;
+        const loaded = await (binary ? loadDirectory(prepared || process.cwd(), main) : loadText(code, main, inspect));
         if (typeof loaded !== 'function') throw `Action entrypoint '${main}' is not a function.`;
-        handler = loaded;
+        handler = inspect ? inspect.wrap(loaded, env.__WHISP_INSPECT_SECRET) : loaded;
         status = 'ready';
         return { OK: true };
     } catch (error) {
@@ -107,14 +110,17 @@ function setInitEnvironment(variables) {
 }
 
 // A single file is evaluated as text. Its entry is looked up as a symbol of its own top level (or a global one) first,
-// then among its exports.
-function loadText(source, main) {
+// then among its exports. `inspect` is `inspect.js` if the action is being debugged.
+function loadText(source, main, inspect) {
     const code = source.replace(/^\uFEFF?#!/, '//');
     const file = path.join(process.cwd(), 'index.js');
     const module = { exports: {}, filename: file, id: '.', loaded: false, children: [], paths: [] };
     // The names that OpenWhisk's `eval` leaves in scope. The code has a function of its own, so it may declare them too.
     const scope = { require: createRequire(file), module, exports: module.exports, fs, path };
-    const compile = (keyword) => new Function(...Object.keys(scope), '__filename', '__dirname', `return (${keyword} () { ${code}
+    const parameters = [...Object.keys(scope), '__filename', '__dirname'];
+    const url = inspect?.sourceUrl(env.__WHISP_INSPECT);
+    const toFunction = (body) => (inspect ? inspect.compile(parameters, body, url) : new Function(...parameters, body));
+    const compile = (keyword) => toFunction(`return (${keyword} () { ${code}
 ;try {
     return ${main};
 } catch (e) {
@@ -131,7 +137,8 @@ function loadText(source, main) {
         } catch (error) {
             const { MODULE_SYNTAX, importText } = require('./es-modules.js');
             if (!MODULE_SYNTAX.test(error.message)) throw error;
-            return importText(code, main).then(({ declared, exported }) => declared ?? findExport(exported, main));
+            const named = inspect ? code + inspect.sourceUrlComment(url) : code;
+            return importText(named, main).then(({ declared, exported }) => declared ?? findExport(exported, main));
         }
     }
     return evaluate(...Object.values(scope), file, process.cwd());

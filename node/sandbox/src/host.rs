@@ -259,6 +259,22 @@ async fn refill(shared: Arc<Shared>) {
     }
 }
 
+/// The prefix of a node's interfaces, rules and cgroups, and the seed of its uids and addresses.
+fn name_and_seed(canonical_state_dir: &Path) -> (String, u64) {
+    let digest = Sha256::digest(canonical_state_dir.as_os_str().as_encoded_bytes());
+    let seed = u64::from_be_bytes([0, 0, 0, 0, digest[0], digest[1], digest[2], digest[3]]);
+    // Interfaces have 15 characters: these 7, a `v` and a slot.
+    (format!("w{:02x}{:02x}{:02x}", digest[0], digest[1], digest[2]), seed)
+}
+
+/// Kills and removes the cgroups of a dead node whose [`SandboxConfig::state_dir`] will not be used again. Blocks.
+pub fn remove_cgroups(state_dir: &Path) {
+    // A node creates the directory before any cgroup.
+    if let Ok(state_dir) = state_dir.canonicalize() {
+        Cgroups::remove_leftovers(&format!("whisp-{}", name_and_seed(&state_dir).0));
+    }
+}
+
 fn panicked(error: tokio::task::JoinError) -> SandboxError {
     SandboxError::step("run a blocking task")(io::Error::other(error))
 }
@@ -268,10 +284,7 @@ impl Shared {
         let failed = |step: &str| SandboxError::step(format!("{step} {}", config.state_dir.display()));
         fs::create_dir_all(&config.state_dir).map_err(failed("create directory"))?;
         let state_dir = config.state_dir.canonicalize().map_err(failed("resolve directory"))?;
-        let digest = Sha256::digest(state_dir.as_os_str().as_encoded_bytes());
-        let seed = u64::from_be_bytes([0, 0, 0, 0, digest[0], digest[1], digest[2], digest[3]]);
-        // Interfaces have 15 characters: these 7, a `v` and a slot.
-        let name = format!("w{:02x}{:02x}{:02x}", digest[0], digest[1], digest[2]);
+        let (name, seed) = name_and_seed(&state_dir);
         let privileges = Privileges::detect(seed);
         if !config.unsafe_no_sandbox {
             privileges.check()?;

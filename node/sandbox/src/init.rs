@@ -109,7 +109,7 @@ fn enter_user_namespace(user: User) -> Result<(), Failure> {
 
 /// Runs as PID 1: finishes setup, handles control commands, then reaps children.
 fn run_init(control: BorrowedFd<'_>, setup: &Setup) -> Result<u8, Failure> {
-    let namespaces = namespaces(setup.user_namespace).map_err(failed(Layer::Namespaces, "open the namespaces"))?;
+    let namespaces = namespaces(setup).map_err(failed(Layer::Namespaces, "open the namespaces"))?;
     init_network::connect(control, &setup.network)?;
     let root::Root { processes, hosts } =
         root::enter(setup).map_err(|(step, error)| failed(Layer::Mounts, step)(error))?;
@@ -167,10 +167,13 @@ fn run_init(control: BorrowedFd<'_>, setup: &Setup) -> Result<u8, Failure> {
     }
 }
 
-fn namespaces(with_user: bool) -> io::Result<Vec<OwnedFd>> {
+/// The namespaces that the sandbox does not share with the host. From within a user namespace, entering one of the
+/// host's is refused, even by a process that is in it already.
+fn namespaces(setup: &Setup) -> io::Result<Vec<OwnedFd>> {
     NAMESPACES
         .iter()
-        .filter(|name| with_user || **name != "user")
+        .filter(|name| setup.user_namespace || **name != "user")
+        .filter(|name| setup.network != InnerPolicy::Host || **name != "net")
         .map(|name| Ok(fs::File::open(format!("/proc/self/ns/{name}"))?.into()))
         .collect()
 }

@@ -68,7 +68,7 @@ pub use destination::Destination;
 #[doc(hidden)]
 pub use firewall::BridgeFirewall;
 pub use handle::Sandbox;
-pub use host::SandboxHost;
+pub use host::{SandboxHost, remove_cgroups};
 pub use init::init_main;
 pub use mounts::{CODE_DIR, CodeMount, Mounted, mount_main};
 pub use spec::{

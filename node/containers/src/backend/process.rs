@@ -67,6 +67,8 @@ pub struct ProcessOptions {
     pub pip_index_url: Option<String>,
     /// Free disk space below which the node refuses writes.
     pub min_free_disk: Option<ByteSize>,
+    /// Lets Node.js actions open an inspector on loopback, as `launchers/inspect.js` describes. For development only.
+    pub inspect: bool,
 }
 
 /// Settings of the process back end.
@@ -131,6 +133,7 @@ pub struct ProcessBackend {
     log_capacity: ByteSize,
     /// `None`: one activation at a time.
     socket_dir: Option<SocketDir>,
+    inspect: bool,
 }
 
 /// What is started inside containers.
@@ -199,7 +202,8 @@ impl ProcessBackend {
         if let Some(python) = default_python(runtimes.interpreters()).filter(|_| config.warm_zygote) {
             zygotes.warm(python.clone());
         }
-        Ok(Self { host, runtimes, code, launchers, zygotes, log_capacity: config.log_capacity, socket_dir })
+        let (log_capacity, inspect) = (config.log_capacity, options.inspect);
+        Ok(Self { host, runtimes, code, launchers, zygotes, log_capacity, socket_dir, inspect })
     }
 
     /// The sandboxes: where containers find the API, and where the node must listen for them.
@@ -266,14 +270,11 @@ impl ProcessBackend {
         .map_err(platform)?;
         let (output, writers) = Output::new(self.log_capacity).map_err(platform)?;
         let stdin: OwnedFd = std::fs::File::open("/dev/null").map_err(platform)?.into();
-        let payload = |argv| Payload {
-            argv,
-            env: [self.runtimes.environment(&spec.kind), spec.env.clone()].concat(),
-            stdin,
-            stdout: writers.stdout,
-            stderr: writers.stderr,
-            connection: theirs,
-        };
+        let may_inspect = self.inspect && matches!(launcher, Launcher::Node);
+        let mut env = [self.runtimes.environment(&spec.kind), spec.env.clone()].concat();
+        env.extend(may_inspect.then(|| (launch::MAY_INSPECT.to_owned(), "true".to_owned())));
+        let payload =
+            |argv| Payload { argv, env, stdin, stdout: writers.stdout, stderr: writers.stderr, connection: theirs };
         let started = match start {
             Start::Spawn(argv) => sandbox.spawn(payload(argv)).await.map_err(|error| platform(error).into()),
             Start::Fork(python) => match self.zygotes.get(python).await {
@@ -297,14 +298,10 @@ impl ProcessBackend {
             sandbox.destroy().await;
             return Err(failure);
         }
-        Ok(Box::new(ProcessContainer::new(
-            spec.name.clone(),
-            sandbox,
-            launcher_socket,
-            output,
-            launcher,
-            self.code.clone(),
-        )))
+        let mut container =
+            ProcessContainer::new(spec.name.clone(), sandbox, launcher_socket, output, launcher, self.code.clone());
+        container.may_inspect = may_inspect;
+        Ok(Box::new(container))
     }
 }
 

@@ -9,6 +9,7 @@ use whisp_sandbox::Sandbox;
 
 use super::{
     code::{CodeCache, CodeError, Launcher, Layer},
+    launch::NO_DEBUGGER,
     launcher_socket::LauncherSocket,
     output::Output,
 };
@@ -36,6 +37,8 @@ pub(super) struct ProcessContainer {
     /// The mounted layers, held to protect them from eviction.
     layers: Vec<Arc<Layer>>,
     paused: bool,
+    /// Whether the launcher may load `inspect.js`.
+    pub may_inspect: bool,
 }
 
 impl ProcessContainer {
@@ -47,7 +50,8 @@ impl ProcessContainer {
         launcher: Launcher,
         code_cache: Option<Arc<CodeCache>>,
     ) -> Self {
-        Self { name, sandbox, launcher_socket, output, launcher, code_cache, layers: Vec::new(), paused: false }
+        let layers = Vec::new();
+        Self { name, sandbox, launcher_socket, output, launcher, code_cache, layers, paused: false, may_inspect: false }
     }
 
     fn log(&mut self, text: &str) {
@@ -133,7 +137,10 @@ impl Container for ProcessContainer {
     }
 
     async fn collect_logs(&mut self, request: LogRequest) -> CollectedLogs {
-        self.output.collect(request).await
+        let mut logs = self.output.collect(request).await;
+        // The pool prefers the container that ran last, so this one would take activations away from the debugger.
+        logs.unreliable |= self.may_inspect && logs.lines.iter().any(|line| line.ends_with(NO_DEBUGGER));
+        logs
     }
 
     async fn why_lost(&mut self, during: Endpoint) -> Loss {

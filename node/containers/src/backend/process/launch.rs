@@ -3,14 +3,21 @@
 use protocol::ByteSize;
 
 /// File names and contents. Containers see them in `/whisp`.
-pub(super) const FILES: [(&str, &str); 6] = [
+pub(super) const FILES: [(&str, &str); 7] = [
     ("launcher.js", include_str!("../../../../launchers/launcher.js")),
     ("es-modules.js", include_str!("../../../../launchers/es-modules.js")),
+    ("inspect.js", include_str!("../../../../launchers/inspect.js")),
     ("launcher.py", include_str!("../../../../launchers/launcher.py")),
     ("whisp_layout.py", include_str!("../../../../launchers/whisp_layout.py")),
     ("whisp_process.py", include_str!("../../../../launchers/whisp_process.py")),
     ("zygote.py", include_str!("../../../../launchers/zygote.py")),
 ];
+
+/// The variable that lets `launcher.js` load `inspect.js`.
+pub(super) const MAY_INSPECT: &str = "__WHISP_MAY_INSPECT";
+
+/// What `inspect.js` logs in a container of the inspected action whose inspector is closed.
+pub(super) const NO_DEBUGGER: &str = "whisp: this activation ran in a container without the debugger";
 
 /// V8's default size of a semi-space on a large machine, in MiB.
 const MAX_SEMI_SPACE_MIB: u64 = 16;
