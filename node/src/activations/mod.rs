@@ -1,9 +1,11 @@
-//! Activation records: construction, storage, queries, retention and metrics.
+//! Activation records: construction, storage, queries, statistics, retention and metrics.
 
 pub mod metrics;
 pub mod query;
 pub mod record;
 pub mod retention;
+pub(crate) mod scan;
+pub(crate) mod stats;
 pub mod store;
 
 pub use whisp_containers::logs;

@@ -98,7 +98,7 @@ pub async fn get(call: &Call, namespace: EntityName, id: &str, part: Part) -> Re
     .await
 }
 
-fn activation_query(query: &Query) -> Result<Which, ApiError> {
+pub(super) fn activation_query(query: &Query) -> Result<Which, ApiError> {
     let name = match query.get("name").filter(|name| !name.trim().is_empty()) {
         None => None,
         Some(name) => {

@@ -1,6 +1,6 @@
 //! Extracts the caller's identity, path segments and query parameters from a request.
 
-use std::{borrow::Cow, sync::Arc};
+use std::{borrow::Cow, str::FromStr, sync::Arc};
 
 use actix_web::{
     HttpRequest,
@@ -259,6 +259,12 @@ impl Query {
             "false" | "no" | "off" | "0" => Ok(false),
             _ => Err(ApiError::query(name, messages::not_a_boolean(value))),
         }
+    }
+
+    /// # Errors
+    /// 400 if the value does not parse. The message says that it must be `expected`.
+    pub fn parsed<T: FromStr>(&self, name: &str, expected: &str) -> Result<Option<T>, ApiError> {
+        self.get(name).map(str::parse).transpose().map_err(|_| ApiError::query(name, format!("it must be {expected}")))
     }
 
     /// The parameters that every list has. `collection`: as the texts name it.

@@ -1,0 +1,105 @@
+//! `GET …/activationsearch`: lists records with filters that have no index. Not in OpenWhisk.
+
+use actix_web::HttpResponse;
+use protocol::{Activation, ActivationId, ActivationStatus, EntityName, activation::ActivationSummary};
+use serde::Serialize;
+
+use super::{
+    activations::activation_query,
+    error::ApiError,
+    extract::{Call, Query},
+    respond,
+};
+use crate::activations::scan::{Cursor, PAGE_RECORDS, Scan};
+
+/// One request examines at most this many records.
+const MAX_SCANNED: usize = 10_000;
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Document<'a> {
+    activations: Vec<ActivationSummary<'a>>,
+    /// The `cursor` of the next request, if older records may match.
+    next: Option<String>,
+    scanned: usize,
+    /// The start of the oldest record examined.
+    scanned_since: Option<u64>,
+}
+
+struct Filter {
+    /// A part of the name, in lower case.
+    text: Option<String>,
+    statuses: Option<&'static [ActivationStatus]>,
+    cold: Option<bool>,
+    min_duration_ms: Option<u64>,
+    cause: Option<ActivationId>,
+}
+
+/// 200 newest start first · 400 · 403 not the caller's · 503.
+pub(super) async fn get(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
+    call.must_own(&namespace, &namespace)?;
+    let paging = call.query.paging(&call.state, "activations")?;
+    if paging.count || paging.skip > 0 {
+        return Err(ApiError::bad_request("A search supports neither `count` nor `skip`; page with `cursor`."));
+    }
+    let (filter, shard) = (Filter::parse(&call.query)?, call.state.groups.shard_of(&namespace));
+    let after = call.query.parsed("cursor", "the `next` of an earlier response")?;
+    let mut scan = Scan::new(namespace, activation_query(&call.query)?, after);
+
+    let (mut found, mut scanned, mut last) = (Vec::new(), 0, None);
+    // Without a selective filter, the first page is the only one.
+    let mut page_size = paging.limit + 1;
+    let has_more = 'scan: loop {
+        let page = scan.next_page(&call.state.activations, page_size);
+        for record in call.bodies.limit_read(Some(shard), page).await? {
+            if found.len() == paging.limit || scanned == MAX_SCANNED {
+                break 'scan true;
+            }
+            (scanned, last) = (scanned + 1, Some(Cursor::of(&record)));
+            if filter.matches(&record) {
+                found.push(record);
+            }
+        }
+        if scan.is_finished() {
+            break false;
+        }
+        page_size = PAGE_RECORDS.min(4 * page_size);
+    };
+    Ok(respond::ok(&Document {
+        activations: found.iter().map(ActivationSummary).collect(),
+        next: last.filter(|_| has_more).map(|cursor| cursor.to_string()),
+        scanned,
+        scanned_since: last.map(Cursor::start_ms),
+    }))
+}
+
+impl Filter {
+    fn parse(query: &Query) -> Result<Self, ApiError> {
+        use ActivationStatus::{ApplicationError, DeveloperError, Success, WhiskError};
+        const EXPECTED: &str = "it must be success, failure, application_error, developer_error or internal_error";
+        let statuses: Option<&'static [ActivationStatus]> = match query.get("status") {
+            None => None,
+            Some("success") => Some(&[Success]),
+            Some("failure") => Some(&[ApplicationError, DeveloperError, WhiskError]),
+            Some("application_error") => Some(&[ApplicationError]),
+            Some("developer_error") => Some(&[DeveloperError]),
+            Some("internal_error") => Some(&[WhiskError]),
+            Some(_) => return Err(ApiError::query("status", EXPECTED)),
+        };
+        Ok(Self {
+            text: query.get("q").map(str::to_lowercase),
+            statuses,
+            cold: query.get("cold").map(|_| query.boolean("cold", false)).transpose()?,
+            min_duration_ms: query.parsed("minDuration", "a number of milliseconds")?,
+            cause: query.parsed("cause", "an activation ID")?,
+        })
+    }
+
+    fn matches(&self, record: &Activation) -> bool {
+        self.statuses.is_none_or(|statuses| statuses.contains(&record.response.status))
+            && self.cold.is_none_or(|cold| cold == record.annotations.get("initTime").is_some())
+            && record.duration_ms >= self.min_duration_ms
+            && self.cause.is_none_or(|cause| record.cause == Some(cause))
+            && self.text.as_deref().is_none_or(|text| record.filter_name.to_lowercase().contains(text))
+    }
+}
