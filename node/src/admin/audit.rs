@@ -23,7 +23,7 @@ const MAX_WORD: usize = 63;
 /// Who sent an admin request.
 #[derive(Debug, Clone)]
 pub(crate) struct Caller {
-    /// `token:NAME` or `uid:NUMBER`.
+    /// `token:NAME`, `uid:NUMBER` or `dev`.
     pub who: String,
     /// The client's address, or `socket`.
     from: String,
@@ -32,6 +32,11 @@ pub(crate) struct Caller {
 impl Caller {
     pub(super) fn remote(token_name: &str, client: IpAddr) -> Self {
         Self { who: format!("token:{token_name}"), from: client.to_string() }
+    }
+
+    /// Somebody at the dashboard of a node that runs with `--dev`.
+    pub fn developer(client: IpAddr) -> Self {
+        Self { who: "dev".to_owned(), from: client.to_string() }
     }
 }
 

@@ -12,10 +12,8 @@ use actix_web::{
 };
 use whisp_base::clock;
 
-use super::{
-    Context,
-    audit::{self, Caller},
-};
+pub(crate) use super::audit::Caller;
+use super::{Context, audit};
 use crate::auth::{AdminTokens, FailedLogins};
 
 /// Precedes the socket's routes.

@@ -1,0 +1,72 @@
+//! `GET /overview`: the whole cluster in one document, for the dashboard.
+//!
+//! - `report`: what each node says about itself, and the peer call that asks for it.
+//! - `groups`: merges the nodes' views of the Raft groups.
+
+mod groups;
+pub(crate) mod report;
+
+use actix_web::web::{Data, Json};
+use futures_util::future::{join, join_all};
+use protocol::NodeId;
+use raft_store::GroupId;
+use serde::Serialize;
+
+use self::{
+    groups::Group,
+    report::{NodeReport, Reporter},
+};
+use super::{
+    Admin, NodeInfo, NodeState, NodesError,
+    upgrade::progress::{self, Progress},
+};
+
+#[derive(Serialize)]
+pub(super) struct Overview {
+    cluster_id: String,
+    /// The ID of the node that served the request.
+    node: u64,
+    nodes: Vec<Member>,
+    groups: Vec<Group>,
+    upgrade: Progress,
+}
+
+#[derive(Serialize)]
+struct Member {
+    #[serde(flatten)]
+    info: NodeInfo,
+    report: Option<NodeReport>,
+    /// Why there is no report.
+    error: Option<String>,
+}
+
+/// Asks all live members concurrently. One that does not answer is listed without its report.
+pub(super) async fn get(admin: Data<Admin>, reporter: Data<Reporter>) -> Result<Json<Overview>, NodesError> {
+    let cluster = &admin.nodes.groups;
+    let members = admin.nodes.list()?.into_iter().map(|info| member(info, cluster.node(), &reporter));
+    let (nodes, upgrade) = join(join_all(members), progress::collect(&admin.nodes)).await;
+    let views: Vec<_> =
+        nodes.iter().filter_map(|node| Some((node.info.id, node.report.as_ref()?.groups.as_slice()))).collect();
+    let ids = [GroupId::Meta].into_iter().chain(cluster.shards().map(GroupId::Shard));
+    let groups = ids.map(|id| Group::merge(id.to_string(), &views)).collect();
+    let cluster_id = cluster.settings().cluster_id.clone();
+    Ok(Json(Overview { cluster_id, node: cluster.node().0, nodes, groups, upgrade: upgrade? }))
+}
+
+async fn member(mut info: NodeInfo, local: NodeId, reporter: &Reporter) -> Member {
+    let is_local = info.id == local.0;
+    let report = match info.state {
+        NodeState::Silent => Err("gossip does not report it as live".to_owned()),
+        _ if is_local => reporter.local().await,
+        _ => reporter.of_peer(NodeId(info.id)).await,
+    };
+    // Gossip lags behind a drain that has just been confirmed.
+    if let Ok(report) = &report {
+        info.state = match (report.containers.draining, is_local) {
+            (true, _) => NodeState::Draining,
+            (false, true) => NodeState::Here,
+            (false, false) => NodeState::Live,
+        };
+    }
+    Member { info, error: report.as_ref().err().cloned(), report: report.ok() }
+}
