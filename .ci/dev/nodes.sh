@@ -11,6 +11,9 @@ require_free_address() { # ADDRESS ADVICE
   ! curl -s -o /dev/null --max-time 5 "http://$1/ping" || fail "$1 is already in use: $2"
 }
 
+# The dashboard's port is 47 above the API's: 3280 for 3233, 3281 for 3234.
+dashboard_address() { echo "127.0.0.1:$((10#${1##*:} + 47))"; } # API_ADDRESS
+
 start_node() { # ARGUMENT...
   trap stop_nodes EXIT INT TERM
   # In our process group the node would get Ctrl-C twice, and a second signal aborts its graceful shutdown.

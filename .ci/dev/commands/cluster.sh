@@ -1,4 +1,4 @@
-# ./dev cluster [N]: API ports from 3233, cluster ports from 7233, data and logs in whisp-cluster.
+# ./dev cluster [N]: API ports from 3233, dashboards from 3280, cluster ports from 7233, data and logs in whisp-cluster.
 
 source .ci/dev/binary.sh
 source .ci/dev/nodes.sh
@@ -20,6 +20,7 @@ main() {
     mkdir -p whisp-cluster/runtimes "whisp-cluster/n$n"
     [[ -e whisp-cluster/n$n/runtimes ]] || ln -s ../runtimes "whisp-cluster/n$n/runtimes"
     start_node --node-name "n$n" --data-dir "whisp-cluster/n$n" --api-addr "$(api_address "$n")" \
+      --dashboard-addr "$(dashboard_address "$(api_address "$n")")" \
       --cluster-addr "$(cluster_address "$n")" --join "$seeds" --bootstrap-expect "$size" \
       --token whisp-cluster-on-one-machine >"whisp-cluster/n$n.log" 2>&1
   done
@@ -38,6 +39,8 @@ main() {
 
   target/release/whisp node list --data-dir whisp-cluster/n1
   kill -9 ${node_pids[-1]}      # crashes n$size; the other nodes keep running
+
+  Dashboard: http://$(dashboard_address "$(api_address 1)")/dashboard/
 
   Ctrl-C stops all nodes.
 

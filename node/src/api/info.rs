@@ -7,7 +7,10 @@ use std::{
 
 use actix_web::{HttpResponse, http::StatusCode};
 use serde::Serialize;
-use whisp_containers::{kinds::Kind, logs::rfc3339_nanos};
+use whisp_containers::{
+    kinds::{Kind, Kinds},
+    logs::rfc3339_nanos,
+};
 
 use super::{AppState, respond};
 
@@ -16,6 +19,13 @@ struct Root<'a> {
     description: &'static str,
     support: Support,
     api_paths: [&'static str; 1],
+    #[serde(flatten)]
+    capabilities: Capabilities<'a>,
+}
+
+/// What actions can be created with.
+#[derive(Serialize)]
+pub(super) struct Capabilities<'a> {
     limits: Limits,
     runtimes: &'a BTreeMap<String, Vec<Kind>>,
 }
@@ -49,14 +59,20 @@ struct Limits {
 
 /// `GET /`: 200. Clients compare the whole document, so it has no Whisp-specific fields.
 pub fn root(state: &AppState) -> HttpResponse {
-    let limits = state.entities.system_limits();
     let kinds = state.entities.cluster_kinds();
-    let bytes = |mb: u32| u64::from(mb) << 20;
     respond::ok(&Root {
         description: "OpenWhisk",
         support: Support { github: "https://github.com/apache/openwhisk/issues", slack: "http://slack.openwhisk.org" },
         api_paths: [super::BASE],
-        limits: Limits {
+        capabilities: Capabilities::of(state, &kinds),
+    })
+}
+
+impl<'a> Capabilities<'a> {
+    pub fn of(state: &AppState, kinds: &'a Kinds) -> Self {
+        let limits = state.entities.system_limits();
+        let bytes = |mb: u32| u64::from(mb) << 20;
+        let limits = Limits {
             actions_per_minute: limits.invocations_per_minute,
             triggers_per_minute: limits.fires_per_minute,
             concurrent_actions: limits.concurrent_invocations,
@@ -73,9 +89,9 @@ pub fn root(state: &AppState) -> HttpResponse {
             max_action_memory: bytes(limits.memory_mb.max),
             min_action_logs: bytes(limits.logs_mb.min),
             max_action_logs: bytes(limits.logs_mb.max),
-        },
-        runtimes: kinds.families(),
-    })
+        };
+        Self { limits, runtimes: kinds.families() }
+    }
 }
 
 /// The OpenAPI document. It is not generated; a test compares it with the routes and responses.

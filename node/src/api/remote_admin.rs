@@ -16,7 +16,7 @@ use super::{
 };
 use crate::admin::{
     MAX_BODY,
-    remote::{Denied, PREFIX, Remote},
+    remote::{Caller, Denied, PREFIX, Remote},
 };
 
 /// The admin route that `request` is for, with its query, and the admin API that serves it.
@@ -26,30 +26,44 @@ pub(super) fn route(request: &HttpRequest) -> Option<(&str, &Remote)> {
 }
 
 /// The route's response · 401 no valid token · 403 insecure transport · 429 too many invalid tokens · 503 no quorum.
+///
+/// A caller who is already `admitted` needs no token.
 pub(super) async fn answer(
     request: &HttpRequest,
     route: &str,
     admin: &Remote,
+    admitted: Option<Caller>,
     body: &mut Body,
     transaction: &TransactionId,
 ) -> HttpResponse {
-    let mut response = call(request, route, admin, body).await.unwrap_or_else(|error| {
+    let mut response = call(request, route, admin, admitted, body).await.unwrap_or_else(|error| {
         let mut response = error.respond(transaction);
         if error.code() == ErrorCode::Unauthenticated {
             response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static(r#"Bearer realm="Whisp admin""#));
         }
         response
     });
-    // No CORS headers: browsers have no business here. Responses may hold keys.
+    // No CORS headers: only the dashboard may call from a browser, on its own origin. Responses may hold keys.
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     respond::name_request(&mut response, transaction);
     response
 }
 
-async fn call(request: &HttpRequest, route: &str, admin: &Remote, body: &mut Body) -> Result<HttpResponse, ApiError> {
-    check_transport(request, admin).map_err(|reason| ApiError::new(ErrorCode::Forbidden, reason))?;
-    let header = request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok());
-    let caller = admin.authenticate(header, client_address(request)).await?;
+async fn call(
+    request: &HttpRequest,
+    route: &str,
+    admin: &Remote,
+    admitted: Option<Caller>,
+    body: &mut Body,
+) -> Result<HttpResponse, ApiError> {
+    let caller = match admitted {
+        Some(caller) => caller,
+        None => {
+            check_transport(request, admin).map_err(|reason| ApiError::new(ErrorCode::Forbidden, reason))?;
+            let header = request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok());
+            admin.authenticate(header, client_address(request)).await?
+        }
+    };
     // The name only selects a share of the memory budget, which a body this small does not use.
     let share = EntityName::new("whisk.system").map_err(|_| ApiError::default_of(ErrorCode::Internal))?;
     let body = body.bytes(&share, ByteSize(MAX_BODY as u64)).await?;

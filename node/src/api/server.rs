@@ -14,7 +14,7 @@ use protocol::ByteSize;
 use tokio::{net::TcpStream, sync::watch};
 
 use super::{
-    AppState, Services, answer,
+    AppState, DashboardListener, Services, answer,
     body::BodyBudget,
     connection::{Guarded, Timeouts},
     listeners::Listeners,
@@ -36,10 +36,11 @@ const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// # Errors
 /// If a listener cannot be used.
 pub fn serve(config: &Http, state: AppState, listeners: Vec<TcpListener>) -> std::io::Result<Server> {
-    serve_with(config, &Proxy::default(), state, None, listeners, None).map(|(server, _)| server)
+    serve_with(config, &Proxy::default(), state, None, listeners, None, None).map(|(server, _)| server)
 }
 
-/// Like [`serve`], with proxy settings, a TLS listener and a way to close the listeners before the server stops.
+/// Like [`serve`], with proxy settings, the TLS and dashboard listeners, and a way to close the listeners before the
+/// server stops.
 pub(crate) fn serve_with(
     config: &Http,
     proxy: &Proxy,
@@ -47,13 +48,19 @@ pub(crate) fn serve_with(
     services: Option<Services>,
     listeners: Vec<TcpListener>,
     tls: Option<TlsListener>,
+    dashboard: Option<DashboardListener>,
 ) -> std::io::Result<(Server, Listeners)> {
     let closing = watch::Sender::new(false);
     let tls = tls.map(|TlsListener { socket, config, handshakes }| {
-        (socket, Some(Acceptor { tls: config.into(), handshakes, closing: closing.subscribe() }))
+        (socket, Some(Acceptor { tls: config.into(), handshakes, closing: closing.subscribe() }), None)
     });
-    let listeners: Vec<_> = listeners.into_iter().map(|socket| (socket, None)).chain(tls).collect();
-    let sockets = listeners.iter().map(|(socket, _)| socket.try_clone()).collect::<Result<_, _>>()?;
+    let dashboard = dashboard.map(|DashboardListener { socket, is_encrypted, dashboard }| {
+        let acceptor = tls.as_ref().filter(|_| is_encrypted).and_then(|(_, acceptor, _)| acceptor.clone());
+        (socket, acceptor, Some(dashboard))
+    });
+    let plain = listeners.into_iter().map(|socket| (socket, None, None));
+    let listeners: Vec<_> = plain.chain(tls).chain(dashboard).collect();
+    let sockets = listeners.iter().map(|(socket, ..)| socket.try_clone()).collect::<Result<_, _>>()?;
     let metrics = state.metrics.clone();
     let (state, bodies) = (Data::new(state), Data::new(BodyBudget::new(LARGE_BODIES, config.body_timeout)));
     let timeouts = Timeouts { head: config.head_timeout, answer: config.body_timeout };
@@ -64,7 +71,7 @@ pub(crate) fn serve_with(
         .disable_signals()
         .shutdown_timeout(SHUTDOWN_SECONDS);
     let stopping = server.graceful_shutdown_signal();
-    for (listener, acceptor) in listeners {
+    for (listener, acceptor, dashboard) in listeners {
         let (state, bodies, stopping) = (state.clone(), bodies.clone(), stopping.clone());
         let (metrics, closing, trusted) = (metrics.clone(), closing.clone(), proxy.trusted_proxies.clone());
         let services = services.clone();
@@ -75,6 +82,7 @@ pub(crate) fn serve_with(
                 .app_data(bodies.clone())
                 .app_data(TrustedProxies(trusted.clone()))
                 .configure(|app| services.iter().for_each(|services| _ = app.app_data(services.clone())))
+                .configure(|app| dashboard.iter().for_each(|dashboard| _ = app.app_data(dashboard.clone())))
                 .default_service(web::to(answer))
                 .wrap_fn(|mut request, routes| {
                     set_forwarded_proto(&mut request);

@@ -23,7 +23,7 @@ use whisp_gateway::Gateway;
 
 use self::call::GatewayCall;
 use super::{
-    AppState, Services,
+    AppState, BASE, Dashboard, Services,
     body::Body,
     error::ApiError,
     extract::{Call, percent_decoded},
@@ -70,6 +70,12 @@ pub(super) fn claims(request: &HttpRequest) -> Option<Claim<'_>> {
         (namespace, path) => Kind::Shared { namespace: percent_decoded(namespace, false)?, path },
     };
     Some(Claim { gateway, kind })
+}
+
+/// Like [`claims`], but only for `createApi`, `getApi` and `deleteApi`, whose responses no user's code produces.
+pub(super) fn claims_management(request: &HttpRequest) -> Option<Claim<'_>> {
+    let action = management::Action::at(request.uri().path().strip_prefix(BASE)?)?;
+    Some(Claim { gateway: &Services::of(request)?.gateway, kind: Kind::Management(action) })
 }
 
 /// `None` if the path is under `/api/` but names no namespace with APIs. The node's other routes then apply.
@@ -130,7 +136,9 @@ fn scheme(request: &HttpRequest) -> &'static str {
 
 /// The scheme and host for URLs that the sender of a management request is told.
 fn origin(request: &HttpRequest, gateway: &Gateway) -> String {
-    match authority(request).filter(|_| !gateway.config().is_public_url_configured) {
+    // The dashboard's listener does not serve APIs.
+    let is_own_origin = !gateway.config().is_public_url_configured && Dashboard::of(request).is_none();
+    match authority(request).filter(|_| is_own_origin) {
         Some(authority) => format!("{}://{authority}", scheme(request)),
         None => gateway.config().public_url.clone(),
     }
