@@ -41,6 +41,15 @@ pub fn composer() -> Result<PathBuf, String> {
     install("npm-composer", &files, |folder| npm_ci(&locks().join("composer"), folder))
 }
 
+/// The folder whose `node_modules` has playwright-core, which drives the machine's Chromium.
+///
+/// # Errors
+/// Why it could not be installed, in one line.
+pub fn browser_driver() -> Result<PathBuf, String> {
+    let files = ["browser/package.json", "browser/package-lock.json"];
+    install("npm-browser", &files, |folder| npm_ci(&locks().join("browser"), folder))
+}
+
 /// A `[runtimes]` table whose directory has the stock libraries of `kinds`, installed by the Whisp binary `program`.
 /// `settings` are further keys of that table.
 ///

@@ -1,0 +1,53 @@
+// The admin pages of n1 in a cluster of three nodes that run with --dev. The script drains n2 and kills n3.
+const assert = require('node:assert/strict');
+
+const { checkAccessibility } = require('./accessibility');
+
+require('./harness').run(async ({ page, open, until, screenshot, input }) => {
+  const row = (text) => page.getByRole('row').filter({ hasText: text });
+  const tab = (name) => page.getByRole('tab', { name }).click();
+  const leaders = () => page.getByRole('table', { name: 'Raft groups' }).locator('td:nth-child(2)').allInnerTexts();
+  const waitForLeadersAmong = (names) =>
+    until(async () =>
+      assert.deepEqual(
+        (await leaders()).map((name) => names.includes(name)),
+        Array(5).fill(true),
+      ),
+    );
+
+  await open('/cluster');
+  for (const name of ['n1', 'n2', 'n3']) await row(name).getByText('Live').waitFor();
+  await tab('Containers');
+  await row('tester/hello').first().waitFor();
+  await screenshot('admin-containers');
+  await tab('Upgrade');
+  await row('n3').waitFor();
+  await screenshot('admin-upgrade');
+
+  await tab('Nodes');
+  await page.getByRole('button', { name: 'Drain n2' }).click();
+  await page.getByRole('button', { name: 'Drain node' }).click();
+  await row('n2').getByText('Drained').waitFor();
+  assert.equal((await fetch(`${input.secondUrl}/ready`)).status, 503);
+  await screenshot('admin-nodes');
+  await tab('Raft');
+  await waitForLeadersAmong(['n1', 'n3']);
+  await tab('Nodes');
+  await page.getByRole('button', { name: 'Undrain n2' }).click();
+  await page.getByRole('button', { name: 'Undrain node' }).click();
+  await row('n2').getByText('Live').waitFor();
+
+  process.kill(input.thirdPid, 'SIGKILL');
+  await page.getByText('Down or unreachable: n3.').waitFor();
+  assert.ok(await page.getByRole('button', { name: 'Drain n3' }).isDisabled());
+  await tab('Raft');
+  await waitForLeadersAmong(['n1', 'n2']);
+  // Ending the session of n3 is a write, which n3 lacks. If n3 led the group, its lag is unknown instead.
+  await until(async () => assert.notEqual(await row('meta').getByRole('cell').last().innerText(), '0'));
+  await checkAccessibility(page);
+  await screenshot('admin-raft');
+  await tab('Nodes');
+  await page.getByRole('link', { name: 'n3' }).click();
+  await page.getByText('This node sent no report').waitFor();
+  await screenshot('admin-down');
+});

@@ -1,0 +1,160 @@
+// Runs one browser test of the dashboard in Chromium. A test fails on any CSP violation, uncaught exception, console
+// error, native dialog, cookie or request to another origin.
+//
+//   require('./harness').run(async ({ page, open, api, until, screenshot, input }) => { ... });
+//
+// tests/it/dashboard/browser.rs sets the variables below. To run a script by hand, set them yourself, with
+// playwright-core in NODE_PATH.
+//
+//   DASHBOARD_URL          the node's `dashboard_url`
+//   DASHBOARD_KEY          a namespace key
+//   DASHBOARD_INPUT        optional JSON for the script
+//   DASHBOARD_SCREENSHOTS  optional directory; `screenshot` does nothing without it
+//   DASHBOARD_DIST         optional output of ui/build.mjs, served in place of the embedded files
+/* global document */
+const assert = require('node:assert/strict');
+const fs = require('node:fs');
+const path = require('node:path');
+const { setTimeout: sleep } = require('node:timers/promises');
+const { chromium } = require('playwright-core');
+
+// Generous, because tests share the machine with debug builds of other nodes.
+const TIMEOUT_MS = 60_000;
+const POLL_INTERVAL_MS = 100;
+const {
+  DASHBOARD_URL: url,
+  DASHBOARD_KEY: key,
+  DASHBOARD_SCREENSHOTS: screenshots,
+  DASHBOARD_DIST: dist,
+} = process.env;
+
+function findChromium() {
+  const candidates = process.env.PATH.split(path.delimiter).map((directory) => path.join(directory, 'chromium'));
+  return candidates.find((file) => fs.existsSync(file)) ?? assert.fail('chromium is not in PATH');
+}
+
+/** Polls until `probe` returns without throwing. Use it in place of `page.waitForFunction`, which needs `eval`. */
+async function until(probe) {
+  const deadline = Date.now() + TIMEOUT_MS;
+  for (;;) {
+    try {
+      return await probe();
+    } catch (error) {
+      if (Date.now() > deadline) throw error;
+    }
+    await sleep(POLL_INTERVAL_MS);
+  }
+}
+
+/** Calls the REST API from outside the browser. A `route` without a leading slash is below the key's namespace. */
+async function api(method, route, body) {
+  const response = await fetch(new URL(route, new URL('/api/v1/namespaces/_/', url)), {
+    method,
+    headers: { Authorization: `Basic ${btoa(key)}`, 'Content-Type': 'application/json' },
+    body: JSON.stringify(body),
+  });
+  const text = await response.text();
+  // A blocking invocation that fails answers 502.
+  assert.ok(response.ok || (response.status === 502 && text.includes('"activationId"')), `${method} ${route}: ${text}`);
+  return response.headers.get('content-type')?.includes('json') ? JSON.parse(text) : text;
+}
+
+/** Returns the list to which everything that no page may do is added. */
+async function collectProblems(context) {
+  const problems = [];
+  await context.exposeFunction('reportViolation', (text) => problems.push(`CSP violation: ${text}`));
+  await context.addInitScript(() => {
+    document.addEventListener('securitypolicyviolation', ({ violatedDirective, blockedURI, sample }) =>
+      globalThis.reportViolation(`${violatedDirective} ${blockedURI} ${sample}`),
+    );
+  });
+  context.on('weberror', (error) => problems.push(`uncaught exception: ${error.error().stack}`));
+  context.on('console', (message) => {
+    // Chromium logs every error status, including those that a page handles.
+    const isError = message.type() === 'error' && !message.text().startsWith('Failed to load resource');
+    if (isError) problems.push(`console error: ${message.text()}`);
+  });
+  context.on('dialog', (dialog) => {
+    // An editor may ask before it discards changes.
+    if (dialog.type() === 'beforeunload') return dialog.accept();
+    problems.push(`native dialog: ${dialog.message()}`);
+    return dialog.dismiss();
+  });
+  context.on('request', (request) => {
+    const target = new URL(request.url());
+    if (target.protocol !== 'data:' && target.origin !== new URL(url).origin) problems.push(`request to ${target}`);
+  });
+  context.on('response', (response) => {
+    if (response.url().startsWith(url) && response.status() >= 400) problems.push(`missing file: ${response.url()}`);
+  });
+  return problems;
+}
+
+async function serveDist(context) {
+  const policy = (await fetch(url)).headers.get('content-security-policy');
+  await context.route(`${url}**`, (route) => {
+    const file = path.join(
+      dist,
+      new URL(route.request().url()).pathname.slice(new URL(url).pathname.length) || 'index.html',
+    );
+    if (!fs.existsSync(file)) return route.continue();
+    return route.fulfill({ path: file, headers: { 'content-security-policy': policy } });
+  });
+}
+
+function toolsFor(page) {
+  return {
+    page,
+    url,
+    key,
+    api,
+    until,
+    input: JSON.parse(process.env.DASHBOARD_INPUT ?? '{}'),
+    /** Goes to a route such as `/actions`. */
+    open: (route = '/') => page.goto(`${url}#${route}`),
+    /** Saves NAME-light.png and NAME-dark.png. */
+    async screenshot(name) {
+      for (const colorScheme of screenshots ? ['dark', 'light'] : []) {
+        await page.emulateMedia({ colorScheme });
+        const file = path.join(screenshots, `${name}-${colorScheme}.png`);
+        await page.screenshot({ path: file, fullPage: true, animations: 'disabled', caret: 'initial' });
+      }
+    },
+  };
+}
+
+async function browse(test) {
+  const browser = await chromium.launch({
+    executablePath: findChromium(),
+    args: ['--no-proxy-server', '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1'],
+  });
+  try {
+    const context = await browser.newContext({
+      viewport: { width: 1360, height: 860 },
+      locale: 'en-US',
+      timezoneId: 'UTC',
+    });
+    context.setDefaultTimeout(TIMEOUT_MS);
+    const problems = await collectProblems(context);
+    if (dist) await serveDist(context);
+    const page = await context.newPage();
+    try {
+      await test(toolsFor(page));
+    } catch (error) {
+      console.error(
+        `problems: ${problems.join('\n')}\n${page.url()} shows:\n${await page.locator('body').innerText()}`,
+      );
+      throw error;
+    }
+    assert.deepEqual(await context.cookies(), []);
+    assert.deepEqual(problems, []);
+  } finally {
+    await browser.close();
+  }
+}
+
+exports.run = (test) =>
+  browse(test).catch((error) => {
+    console.error(error);
+    process.exitCode = 1;
+  });

@@ -1,0 +1,102 @@
+import { Loaded, Notice, Page, Stat, Stats, Tabs } from '../../components';
+import { formatBytes, formatCount, plural } from '../../format';
+import { Containers } from './Containers';
+import { Groups, hasLeader } from './Groups';
+import { Load } from './Load';
+import { NodeTable } from './NodeTable';
+import { nameOf, sum, takesWork, useOverview } from './overview';
+import type { Overview } from './types';
+import { Advice, UpgradeState } from './UpgradeState';
+
+export function ClusterPage() {
+  const query = useOverview();
+  const description = query.data && `As seen from ${nameOf(query.data, query.data.node)}.`;
+  return (
+    <Page title="Cluster" description={description}>
+      <Loaded query={query}>
+        {(overview) => (
+          <>
+            <Problems overview={overview} />
+            <Totals overview={overview} />
+            <Tabs
+              label="Cluster"
+              tabs={[
+                {
+                  id: 'nodes',
+                  label: 'Nodes',
+                  content: (
+                    <>
+                      <NodeTable overview={overview} />
+                      <Load />
+                    </>
+                  ),
+                },
+                { id: 'containers', label: 'Containers', content: <Containers nodes={overview.nodes} /> },
+                { id: 'raft', label: 'Raft', content: <Groups overview={overview} /> },
+                { id: 'upgrade', label: 'Upgrade', content: <UpgradeState upgrade={overview.upgrade} /> },
+              ]}
+            />
+          </>
+        )}
+      </Loaded>
+    </Page>
+  );
+}
+
+function Problems({ overview }: { overview: Overview }) {
+  const { nodes, groups, upgrade } = overview;
+  const down = nodes.filter((node) => node.state === 'silent').map((node) => node.name);
+  const leaderless = groups.filter((group) => !hasLeader(overview, group)).map((group) => group.group);
+  return (
+    <>
+      {!nodes.some(takesWork) && (
+        <Notice tone="danger">No node takes new work. Undrain one, or free disk space.</Notice>
+      )}
+      {leaderless.length > 0 && <Notice tone="danger">No live leader: {leaderless.join(', ')}.</Notice>}
+      {down.length > 0 && <Notice tone="warning">Down or unreachable: {down.join(', ')}.</Notice>}
+      {upgrade.next_step !== 'none' && <Advice upgrade={upgrade} />}
+    </>
+  );
+}
+
+function Totals({ overview }: { overview: Overview }) {
+  const { nodes, groups } = overview;
+  const working = nodes.filter(takesWork).length;
+  const led = groups.filter((group) => hasLeader(overview, group)).length;
+  const lag = Math.max(0, ...groups.flatMap((group) => group.replicas).map((replica) => replica.lag ?? 0));
+  const reports = nodes.flatMap((node) => node.report ?? []);
+  return (
+    <Stats>
+      <Stat
+        label="Nodes"
+        value={`${working} of ${nodes.length}`}
+        hint="take work"
+        tone={working < nodes.length ? 'warning' : undefined}
+      />
+      <Stat
+        label="Running"
+        value={formatCount(sum(nodes, (node) => node.running))}
+        hint={`${formatCount(sum(nodes, (node) => node.queued))} queued`}
+      />
+      <Stat
+        label="Containers"
+        value={formatCount(sum(reports, (report) => report.container_count))}
+        hint={`on ${plural(
+          sum(reports, (report) => report.cores),
+          'core',
+        )}`}
+      />
+      <Stat
+        label="Container memory"
+        value={formatBytes(sum(reports, (report) => report.containers.memory_used))}
+        hint={`of ${formatBytes(sum(reports, (report) => report.containers.memory_total))}`}
+      />
+      <Stat
+        label="Raft leaders"
+        value={`${led} of ${groups.length}`}
+        hint={`largest lag: ${plural(lag, 'entry', 'entries')}`}
+        tone={led < groups.length ? 'danger' : undefined}
+      />
+    </Stats>
+  );
+}
