@@ -1,0 +1,105 @@
+import { useState } from 'react';
+
+import { apiPath, hasStatus, request } from '../../api/http';
+import { useApi } from '../../api/queries';
+import {
+  Badge,
+  Button,
+  Card,
+  ConfirmDialog,
+  EmptyState,
+  Facts,
+  LinkButton,
+  Loaded,
+  Notice,
+  Page,
+  Time,
+  toast,
+} from '../../components';
+import { links } from '../../links';
+import { href, navigate } from '../../router';
+import { RecentFires } from './fires';
+import { ActionLink, RuleSwitch } from './rules';
+import type { Rule } from './types';
+
+export function RulePage({ name }: { name: string }) {
+  const path = apiPath('rules', name);
+  const query = useApi<Rule>(path);
+  const [isDeleting, setDeleting] = useState(false);
+  const missing = (
+    <Card>
+      <EmptyState icon="rule" title="No such rule" action={<LinkButton href={href(['rules'])}>All rules</LinkButton>}>
+        It may have been deleted.
+      </EmptyState>
+    </Card>
+  );
+
+  async function remove() {
+    await request('DELETE', path);
+    toast(`Deleted rule ${name}`);
+    navigate(href(['rules']));
+  }
+
+  return (
+    <Page
+      title={name}
+      parents={[{ label: 'Rules', href: href(['rules']) }]}
+      badges={
+        query.isSuccess && (
+          <Badge tone={query.data.status === 'active' ? 'success' : 'neutral'} dot>
+            {query.data.status === 'active' ? 'Active' : 'Inactive'}
+          </Badge>
+        )
+      }
+      actions={
+        query.isSuccess && (
+          <Button icon="trash" onPress={() => setDeleting(true)}>
+            Delete
+          </Button>
+        )
+      }
+    >
+      <Loaded query={query} missing={missing}>
+        {(rule) => <Details rule={rule} />}
+      </Loaded>
+      {isDeleting && (
+        <ConfirmDialog
+          title={`Delete rule ${name}?`}
+          submitLabel="Delete rule"
+          onSubmit={remove}
+          onClose={() => setDeleting(false)}
+        >
+          <p>Its trigger and action remain.</p>
+        </ConfirmDialog>
+      )}
+    </Page>
+  );
+}
+
+function Details({ rule }: { rule: Rule }) {
+  const trigger = rule.trigger.name;
+  const isOrphan = hasStatus(useApi(apiPath('triggers', trigger)).error, 404);
+  return (
+    <>
+      {isOrphan && (
+        <Notice tone="warning">The trigger {trigger} no longer exists. Create it again, then enable this rule.</Notice>
+      )}
+      <Card title="Rule">
+        <Facts
+          items={[
+            [
+              'Trigger',
+              <a key="trigger" href={links.trigger(trigger)}>
+                {trigger}
+              </a>,
+            ],
+            ['Action', <ActionLink key="action" action={rule.action} />],
+            ['Active', <RuleSwitch key="status" name={rule.name} status={rule.status} />],
+            ['Updated', <Time key="updated" ms={rule.updated} />],
+          ]}
+        />
+      </Card>
+      <RecentFires trigger={trigger} />
+    </>
+  );
+}

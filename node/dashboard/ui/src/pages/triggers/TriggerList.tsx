@@ -1,0 +1,147 @@
+import { useState } from 'react';
+
+import { matcher, textAnnotation } from '../../api/entities';
+import { useList } from '../../api/queries';
+import type { Entity } from '../../api/types';
+import {
+  Button,
+  Card,
+  EmptyState,
+  Loaded,
+  Notice,
+  Page,
+  SearchField,
+  Table,
+  Time,
+  type Column,
+} from '../../components';
+import { formatCount, MISSING, plural } from '../../format';
+import { links } from '../../links';
+import { useQueryParam } from '../../router';
+import { useFeeds } from './feeds';
+import { FeedState, formatLag } from './feedStatus';
+import { NewTriggerDialog } from './NewTriggerDialog';
+import { sourceLabel } from './sources';
+import type { Feed, RuleSummary } from './types';
+
+interface Row {
+  name: string;
+  /** Empty without a feed. */
+  source: string;
+  feed?: Feed;
+  rules?: number;
+}
+
+const COLUMNS: Column<Row>[] = [
+  { header: 'Name', cell: (row) => row.name, sortBy: (row) => row.name },
+  {
+    header: 'Feed',
+    cell: ({ source }) => <span title={source}>{source || MISSING}</span>,
+    sortBy: (row) => row.source,
+    width: 150,
+    secondary: true,
+  },
+  {
+    header: 'State',
+    cell: ({ feed }) => (feed ? <FeedState feed={feed} /> : MISSING),
+    sortBy: (row) => row.feed?.status.state ?? '',
+    width: 120,
+  },
+  { header: 'Rules', cell: (row) => formatCount(row.rules), width: 70, align: 'end', secondary: true },
+  {
+    header: 'Events',
+    cell: (row) => formatCount(row.feed?.status.events),
+    sortBy: (row) => row.feed?.status.events ?? -1,
+    width: 100,
+    align: 'end',
+    secondary: true,
+  },
+  {
+    header: 'Lag',
+    cell: ({ feed }) => (feed ? formatLag(feed) : MISSING),
+    sortBy: (row) => row.feed?.status.lag ?? -1,
+    width: 140,
+    align: 'end',
+  },
+  { header: 'Last error', cell: (row) => <LastError feed={row.feed} />, secondary: true },
+];
+
+export function TriggerList() {
+  const triggers = useList<Entity>('triggers');
+  const rules = useList<RuleSummary>('rules');
+  const feeds = useFeeds({ enabled: Boolean(triggers.data?.length) });
+  const [search, setSearch] = useQueryParam('q');
+  const [isCreating, setCreating] = useState(false);
+
+  const ruleCounts = new Map<string, number>();
+  for (const { trigger } of rules.data ?? []) ruleCounts.set(trigger.name, (ruleCounts.get(trigger.name) ?? 0) + 1);
+  const rowOf = (trigger: Entity): Row => {
+    const feed = feeds.data?.get(trigger.name);
+    const source = sourceLabel(textAnnotation(trigger, 'feed') ?? feed?.source ?? '');
+    return { name: trigger.name, source, feed, rules: rules.data && (ruleCounts.get(trigger.name) ?? 0) };
+  };
+  const matches = matcher(search);
+
+  return (
+    <Page
+      title="Triggers"
+      description="Named events. A feed fires its trigger from a schedule or an outside source."
+      actions={
+        <Button variant="primary" icon="plus" onPress={() => setCreating(true)}>
+          New trigger
+        </Button>
+      }
+    >
+      {feeds.error && !triggers.error && (
+        <Notice tone="warning">The state of the feeds could not be updated. {feeds.error.message}</Notice>
+      )}
+      <Loaded query={triggers}>
+        {(all) => {
+          const rows = all
+            .map(rowOf)
+            .filter((row) => matches(`${row.name} ${row.source} ${row.feed?.status.state ?? ''}`));
+          return (
+            <Card flush>
+              {all.length === 0 ? (
+                <EmptyState icon="trigger" title="No triggers yet">
+                  Create one to run actions on a schedule, from a webhook, or from Kafka, MQTT or a database.
+                </EmptyState>
+              ) : (
+                <>
+                  <div className="toolbar">
+                    <SearchField label="Search triggers" value={search} onChange={setSearch} />
+                    <span className="hint push" role="status">
+                      {plural(rows.length, 'trigger')}
+                    </span>
+                  </div>
+                  <Table
+                    label="Triggers"
+                    columns={COLUMNS}
+                    rows={rows}
+                    rowKey={(row) => row.name}
+                    rowHref={(row) => links.trigger(row.name)}
+                    empty={<EmptyState title="No trigger matches">Search by name, feed or state.</EmptyState>}
+                  />
+                </>
+              )}
+            </Card>
+          );
+        }}
+      </Loaded>
+      {isCreating && <NewTriggerDialog onClose={() => setCreating(false)} />}
+    </Page>
+  );
+}
+
+function LastError({ feed }: { feed?: Feed }) {
+  const error = feed?.status.lastError;
+  if (!error) return MISSING;
+  return (
+    <span title={error.message}>
+      <span className="muted">
+        <Time ms={Date.parse(error.date)} />
+      </span>{' '}
+      {error.message}
+    </span>
+  );
+}

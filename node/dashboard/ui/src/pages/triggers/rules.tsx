@@ -1,0 +1,40 @@
+/** The parts of a rule that several pages show. */
+import { nameWithin } from '../../api/entities';
+import { apiPath, hasStatus, request } from '../../api/http';
+import { useWrite } from '../../api/queries';
+import { useNamespace } from '../../api/session';
+import { Switch, toast } from '../../components';
+import { links } from '../../links';
+import type { Reference, RuleStatus } from './types';
+
+/** An action of another namespace has no page, so it is plain text. */
+export function ActionLink({ action }: { action: Reference }) {
+  const qualified = `/${action.path}/${action.name}`;
+  const name = nameWithin(useNamespace(), qualified);
+  return name ? <a href={links.action(name)}>{name}</a> : qualified;
+}
+
+export function RuleSwitch({ name, status }: { name: string; status: RuleStatus }) {
+  const write = useWrite((next: RuleStatus) => setStatus(name, next));
+
+  function onChange(isActive: boolean) {
+    // Disabling the switch meanwhile would take the keyboard focus away.
+    if (write.isPending) return;
+    const verb = isActive ? 'enabled' : 'disabled';
+    write.mutate(isActive ? 'active' : 'inactive', {
+      onSuccess: () => toast(`Rule ${name} is ${verb}`),
+      onError: (error) => toast(`Rule ${name} was not ${verb}. ${error.message}`, 'danger'),
+    });
+  }
+
+  return <Switch label={`Rule ${name} is active`} hideLabel value={status === 'active'} onChange={onChange} />;
+}
+
+async function setStatus(rule: string, status: RuleStatus): Promise<void> {
+  try {
+    await request('POST', apiPath('rules', rule), { body: { status } });
+  } catch (error) {
+    // This route answers with the text "OK", and `request` rejects whatever is not JSON.
+    if (!hasStatus(error, 200)) throw error;
+  }
+}
