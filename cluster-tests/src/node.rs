@@ -347,6 +347,10 @@ impl TestNode {
         Api::new(self.address, &self.key)
     }
 
+    pub fn program(&self) -> &Path {
+        &self.program
+    }
+
     pub fn key(&self) -> &str {
         &self.key
     }

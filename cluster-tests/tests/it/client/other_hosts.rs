@@ -1,0 +1,75 @@
+//! Responses that a Whisp node gives late or never, from a scripted server.
+
+use std::{
+    io::{BufRead, BufReader, Read, Write},
+    net::TcpListener,
+    thread,
+};
+
+use cluster_tests::client_command::{ClientCommand, Finished};
+
+use super::{program, words};
+
+/// Runs `line` against a host that answers with each status and body in turn. Returns the request lines too.
+fn run(line: &str, responses: &[(&'static str, &'static str)]) -> (Finished, Vec<String>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    let (sender, requests) = std::sync::mpsc::channel();
+    let responses = responses.to_vec();
+    thread::spawn(move || {
+        for (status, body) in responses {
+            let mut stream = BufReader::new(listener.accept().unwrap().0);
+            let head: Vec<String> = (&mut stream).lines().map(Result::unwrap).take_while(|it| !it.is_empty()).collect();
+            let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+            stream.read_exact(&mut vec![0; length.unwrap_or(0)]).unwrap();
+            sender.send(head[0].trim_end_matches(" HTTP/1.1").to_owned()).unwrap();
+            let headers = format!("connection: close\r\nlocation: /moved\r\ncontent-length: {}", body.len());
+            stream.get_mut().write_all(format!("HTTP/1.1 {status}\r\n{headers}\r\n\r\n{body}").as_bytes()).unwrap();
+        }
+    });
+    let user = ClientCommand::unconfigured(program());
+    user.write(".wskprops", format!("APIHOST=http://{address}\nAUTH=a:b\n"));
+    (user.run(&words(line)), requests.try_iter().collect())
+}
+
+#[test]
+fn an_unfinished_blocking_invocation_exits_with_202() {
+    let (finished, _) = run("action invoke slow -r", &[("202 Accepted", r#"{"activationId": "abc"}"#)]);
+    assert_eq!((finished.code, finished.stdout.as_str()), (202, ""));
+    assert_eq!(finished.stderr, "ok: invoked /_/slow, but the request has not yet finished, with id abc\n");
+}
+
+#[test]
+fn redirects_and_pages_of_other_servers_give_one_line() {
+    for (status, code, message) in [
+        ("302 Found", 46, "redirects are not followed"),
+        ("200 OK", 1, "check the API host"),
+        ("502 Bad Gateway", 246, "The host answered 502 Bad Gateway"),
+    ] {
+        let (finished, requests) = run("action invoke a -b", &[(status, "<html>\n</html>"), ("200 OK", "{}")]);
+        assert_eq!((finished.code, finished.stderr.lines().count(), requests.len()), (code, 1, 1), "{finished:?}");
+        assert!(finished.stderr.contains(message), "{finished:?}");
+    }
+}
+
+#[test]
+fn a_trigger_is_kept_while_its_feed_cannot_be_invoked() {
+    let trigger = r#"{"annotations": [{"key": "feed", "value": "/n/feed"}]}"#;
+    let throttled = ("429 Too Many Requests", r#"{"error": "Too many requests", "code": "t"}"#);
+    let (finished, requests) = run("trigger delete t", &[("200 OK", trigger), throttled, ("200 OK", "{}")]);
+    assert_eq!(finished.code, 173, "{finished:?}");
+    assert_eq!(
+        requests,
+        ["GET /api/v1/namespaces/_/triggers/t", "POST /api/v1/namespaces/n/actions/feed?blocking=true"]
+    );
+}
+
+#[test]
+fn refresh_prints_the_changed_bindings() {
+    let (finished, requests) = run("package refresh /n", &[("200 OK", r#"{"added": ["a"], "deleted": ["b"]}"#)]);
+    assert_eq!(requests, ["POST /api/v1/namespaces/n/packages/refresh"]);
+    assert_eq!(
+        finished.stdout,
+        "'n' refreshed successfully\ncreated bindings:\na\nupdated bindings:\ndeleted bindings:\nb\n"
+    );
+}

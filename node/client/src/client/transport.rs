@@ -1,0 +1,147 @@
+//! The host's URL, TLS settings, and connection failures.
+
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use reqwest::{Certificate, Identity, blocking, redirect::Policy};
+use url::{Host, Url};
+
+use crate::{Error, text};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_PEM_BYTES: u64 = 4 << 20;
+
+/// How an HTTPS connection is authenticated.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Tls {
+    pub insecure: bool,
+    /// Replaces the system's roots.
+    pub ca_file: Option<PathBuf>,
+    pub client_cert: Option<PathBuf>,
+    pub client_key: Option<PathBuf>,
+}
+
+/// Parses an API host. Without a scheme it means HTTPS: plain HTTP is used only if it is written out.
+pub(crate) fn parse_host(text: &str) -> Result<Url, Error> {
+    let text = text.trim();
+    let url = if text.contains("://") { Url::parse(text) } else { Url::parse(&format!("https://{text}")) };
+    let is_plain = |url: &Url| url.username().is_empty() && url.password().or(url.query()).or(url.fragment()).is_none();
+    // The message leaves the text out, because a mistaken value may be a key.
+    url.ok().filter(|url| matches!(url.scheme(), "http" | "https") && is_plain(url)).ok_or_else(|| {
+        Error::Failed("The API host is not valid; write it like https://fn.example.com or http://127.0.0.1:3233".into())
+    })
+}
+
+pub(crate) fn is_loopback(url: &Url) -> bool {
+    match url.host() {
+        Some(Host::Domain(name)) => name == "localhost",
+        Some(Host::Ipv4(address)) => address.is_loopback(),
+        Some(Host::Ipv6(address)) => address.is_loopback(),
+        None => false,
+    }
+}
+
+#[expect(deprecated, reason = "ring lacks post-quantum key exchange, but the alternative is a large C library")]
+pub(super) fn http_client(url: &Url, tls: &Tls) -> Result<blocking::Client, Error> {
+    // Fails only if a provider is installed already.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let mut builder = blocking::Client::builder()
+        .user_agent(concat!("whisp/", env!("CARGO_PKG_VERSION")))
+        .connect_timeout(CONNECT_TIMEOUT)
+        // A redirect could take the key to another host, or to plain HTTP.
+        .redirect(Policy::none());
+    if is_loopback(url) {
+        builder = builder.no_proxy();
+    }
+    builder = match &tls.ca_file {
+        // Loading the system's roots is slow, and fails on a machine without any.
+        _ if url.scheme() == "http" => builder.tls_certs_only([]),
+        _ if tls.insecure => builder.tls_danger_accept_invalid_certs(true),
+        Some(path) => builder.tls_certs_only(roots(path)?),
+        None => builder,
+    };
+    if url.scheme() == "https"
+        && let Some(identity) = identity(tls)?
+    {
+        builder = builder.identity(identity);
+    }
+    builder.build().map_err(|error| {
+        Error::Failed(format!("Unable to set up TLS: {}; check --ca-file, --cert and --key", root_cause(&error)))
+    })
+}
+
+pub(crate) fn roots(path: &Path) -> Result<Vec<Certificate>, Error> {
+    let pem = text::decode(text::read_bytes(path, MAX_PEM_BYTES)?).unwrap_or_default();
+    Certificate::from_pem_bundle(pem.as_bytes()).ok().filter(|roots| !roots.is_empty()).ok_or_else(|| {
+        Error::Usage(format!("File '{}' holds no PEM certificate; `whisp tls ca` prints a cluster's", path.display()))
+    })
+}
+
+fn identity(tls: &Tls) -> Result<Option<Identity>, Error> {
+    let (cert, key) = match (&tls.client_cert, &tls.client_key) {
+        (None, None) => return Ok(None),
+        (Some(cert), Some(key)) => (cert, key),
+        _ => return Err(Error::Usage("A client certificate needs both --cert and --key".to_owned())),
+    };
+    let pem = format!("{}\n{}", text::read(cert, MAX_PEM_BYTES)?, text::read(key, MAX_PEM_BYTES)?);
+    Identity::from_pem(pem.as_bytes()).map(Some).map_err(|_| {
+        let (cert, key) = (cert.display(), key.display());
+        Error::Usage(format!("'{cert}' and '{key}' must hold a PEM certificate and its unencrypted private key"))
+    })
+}
+
+/// Explains why a request to `url` got no response.
+pub(super) fn unreachable(url: &Url, error: &reqwest::Error) -> Error {
+    let (host, cause) = (url.as_str().trim_end_matches('/'), root_cause(error));
+    if !error.is_connect() {
+        return interrupted(url, &cause);
+    }
+    let (cause, step) = if cause.contains("UnknownIssuer") {
+        ("its certificate is not trusted", "pass its CA with --ca-file (`whisp tls ca` prints a cluster's)".to_owned())
+    } else if cause.contains("certificate") {
+        (cause.as_str(), "check the host name, --ca-file and --cert".to_owned())
+    } else if cause.contains("InvalidContentType") {
+        ("it does not speak HTTPS", format!("if plain HTTP is intended, write {}", host.replacen("https", "http", 1)))
+    } else if is_loopback(url) {
+        (cause.as_str(), "start a node with `whisp start`, or select another host with --apihost".to_owned())
+    } else {
+        (cause.as_str(), "check the host with `whisp property get --apihost`".to_owned())
+    };
+    Error::Unreachable(format!("cannot connect to {host}: {cause}; {step}"))
+}
+
+/// The connection failed after the request may have been sent.
+pub(super) fn interrupted(url: &Url, cause: &str) -> Error {
+    let host = url.as_str().trim_end_matches('/');
+    Error::Unreachable(if url.scheme() == "http" && cause.contains("invalid HTTP version") {
+        format!("{host} does not speak plain HTTP; try {}", host.replacen("http", "https", 1))
+    } else {
+        format!("no complete response from {host}: {cause}; check whether the request took effect before repeating it")
+    })
+}
+
+pub(super) fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
+    std::iter::successors(Some(error), |&error| error.source()).last().unwrap_or(error).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plain_http_must_be_written_out() {
+        for (text, url) in [
+            ("fn.test", "https://fn.test/"),
+            ("httpbin.test:8443\r", "https://httpbin.test:8443/"),
+            ("localhost:3233", "https://localhost:3233/"),
+            ("HTTP://10.0.0.1/whisp", "http://10.0.0.1/whisp"),
+        ] {
+            assert_eq!(parse_host(text).unwrap().as_str(), url);
+        }
+        for text in ["", "ftp://fn.test", "https://a:secret@fn.test", "uuid:secret", "fn.test/?a"] {
+            assert!(!parse_host(text).unwrap_err().to_string().contains("secret"), "{text}");
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! `whisp action get`.
+
+use std::{
+    fs::{self, File},
+    io::{ErrorKind, Write},
+    path::{self, PathBuf},
+};
+
+use serde_json::json;
+
+use crate::{
+    Collection, Connection, Error, Name, Route,
+    commands::{
+        entity::{Entity, Target},
+        summary,
+    },
+    output::{self, bold},
+    source,
+};
+
+#[derive(Debug, clap::Args)]
+pub struct Get {
+    /// The action, as [/NAMESPACE/][PACKAGE/]NAME
+    name: String,
+    /// Print only this field, such as limits or parameters
+    field: Option<String>,
+    /// Print the description and parameters; * marks a bound parameter and ** a final one
+    #[arg(short, long)]
+    summary: bool,
+    /// Print the action's URL
+    #[arg(short = 'r', long)]
+    url: bool,
+    /// Save the code in a new file named after the action
+    #[arg(long)]
+    save: bool,
+    /// Save the code in this new file
+    #[arg(long, value_name = "FILE")]
+    save_as: Option<PathBuf>,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+impl Get {
+    pub fn run(self) -> Result<(), Error> {
+        let target = Target::new(&self.connection, Collection::Actions, &self.name)?;
+        let field = target.field(self.field.as_deref())?;
+        if self.url {
+            print_url(&target)
+        } else if self.summary && !target.json {
+            let action: Entity = target.get()?.json()?;
+            summary::print("action", &action.full_name(), &action)
+        } else if self.save || self.save_as.is_some() {
+            save(&target, self.save_as)
+        } else {
+            target.show(&target.get()?, field)
+        }
+    }
+}
+
+fn print_url(target: &Target) -> Result<(), Error> {
+    let action: Entity = target.get()?.json()?;
+    // An action that is reached through a binding reports the namespace of the original package.
+    let namespace = match (target.name.namespace.as_str(), &target.name.package) {
+        (crate::DEFAULT_NAMESPACE, Some(_)) => target.client.namespace()?,
+        (crate::DEFAULT_NAMESPACE, None) => action.namespace.clone(),
+        (namespace, _) => namespace.to_owned(),
+    };
+    let name = Name { namespace, ..target.name.clone() };
+    let route = if action.annotation::<bool>("web-export") == Some(true) {
+        Route::new(["web", &name.namespace, name.package.as_deref().unwrap_or("default"), &name.entity])
+    } else {
+        name.route(Collection::Actions)
+    };
+    let url = target.client.url(&route);
+    if target.json {
+        return output::json(&json!({ "url": url }));
+    }
+    output::ok(format_args!("got action {}", bold(&name.entity)))?;
+    output::line(&url)
+}
+
+fn save(target: &Target, path: Option<PathBuf>) -> Result<(), Error> {
+    let route = target.name.route(Collection::Actions);
+    let Entity { exec, .. } = target.client.get_as(&route).map_err(target.unable("get"))?;
+    let code = match (exec.kind.as_str(), &exec.code) {
+        ("sequence", _) => return Err(Error::Usage("Cannot save action sequences".to_owned())),
+        ("blackbox", None) => return Err(Error::Usage("Cannot save Docker images".to_owned())),
+        (_, code) => code.as_deref().unwrap_or_default(),
+    };
+    let (bytes, extension) = source::unpack(&exec.kind, code, exec.binary)?;
+    // The file name comes from the command line, so that a host cannot choose where to write.
+    let path = path.unwrap_or_else(|| format!("{}{extension}", target.name.entity).into());
+    let failed = |error: std::io::Error| {
+        Error::Usage(match error.kind() {
+            ErrorKind::AlreadyExists => {
+                format!("The file '{}' already exists; choose another with --save-as", path.display())
+            }
+            _ => format!("Cannot create file '{}': {error}", path.display()),
+        })
+    };
+    if let Err(error) = File::create_new(&path).map_err(failed)?.write_all(&bytes) {
+        // A partial file would pass for the action's code.
+        let _ = fs::remove_file(&path);
+        return Err(failed(error));
+    }
+    let path = path::absolute(&path).map_err(failed)?.display().to_string();
+    if target.json {
+        return output::json(&json!({ "path": path }));
+    }
+    output::ok(format_args!("saved action code to {}", bold(&path)))
+}

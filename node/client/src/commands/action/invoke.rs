@@ -1,0 +1,68 @@
+//! `whisp action invoke`.
+
+use crate::{
+    Collection, Connection, Error, Outcome,
+    commands::{
+        entity::Target,
+        values::{Assignments, Parameters},
+    },
+    output::{self, bold, clean},
+};
+
+/// The exit code if the action failed: the low byte of the status 502.
+const FAILED: u8 = 246;
+/// The exit code if the host stopped waiting for the action: the status 202.
+const UNFINISHED: u8 = 202;
+
+#[derive(Debug, clap::Args)]
+pub struct Invoke {
+    /// The action, as [/NAMESPACE/][PACKAGE/]NAME
+    name: String,
+    #[command(flatten)]
+    parameters: Assignments<Parameters>,
+    /// Wait for the action and print its activation record
+    #[arg(short, long)]
+    blocking: bool,
+    /// Wait for the action and print only its result
+    #[arg(short, long)]
+    result: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+impl Invoke {
+    pub fn run(self) -> Result<(), Error> {
+        let target = Target::new(&self.connection, Collection::Actions, &self.name)?;
+        let blocking = self.blocking || self.result;
+        let invocation =
+            target.client.invoke(&target.name, &self.parameters.read()?, blocking).map_err(target.unable("invoke"))?;
+        let (name, id) = (target.name.to_string(), &invocation.activation_id);
+        let is_finished = invocation.outcome != Outcome::Pending;
+        let json =
+            output::pretty(if self.result && is_finished { invocation.result() } else { &invocation.reply.text });
+        let exit_code = match invocation.outcome {
+            Outcome::Failed => Some(FAILED),
+            Outcome::Pending if blocking => Some(UNFINISHED),
+            Outcome::Succeeded | Outcome::Pending => None,
+        };
+
+        let Some(exit_code) = exit_code else {
+            if !target.json && !self.result {
+                output::ok(format_args!("invoked {} with id {}", bold(&name), bold(id)))?;
+            }
+            return if target.json || blocking { output::line(&json) } else { Ok(()) };
+        };
+        let (name, id) = (clean(&name), clean(id));
+        if target.json {
+            // The action's failure decides the exit code, even if stdout is closed.
+            let _ = output::line(&json);
+        } else if !is_finished {
+            output::stderr_line(&format!("ok: invoked {name}, but the request has not yet finished, with id {id}"));
+        } else if self.result {
+            output::stderr_line(&json);
+        } else {
+            output::stderr_line(&format!("ok: invoked {name} with id {id}\n{json}"));
+        }
+        Err(Error::Reported(exit_code))
+    }
+}

@@ -1,0 +1,193 @@
+//! `whisp action create` and `update`.
+
+use std::path::Path;
+
+use crate::{
+    Collection, Connection, Error, Name,
+    commands::{
+        entity::{Definition, Entity, Exec, Target, Write},
+        values::{Annotations, Assignments, Pair, Parameters, Values, pairs, raw},
+    },
+    output,
+    source::{self, NATIVE_IMAGE},
+};
+
+const WEB_EXPORT: &str = "web-export";
+const WEB_SECRET: &str = "require-whisk-auth";
+/// The largest integer that JavaScript represents exactly.
+const MAX_SECRET: u64 = (1 << 53) - 1;
+
+#[derive(Debug, clap::Args)]
+pub struct Put {
+    /// The action, as [/NAMESPACE/][PACKAGE/]NAME
+    name: String,
+    /// Source file, archive, executable or folder; with --sequence or --copy, names of actions
+    #[arg(value_hint = clap::ValueHint::AnyPath)]
+    source: Option<String>,
+    /// Runtime, such as nodejs:20 or python:default [default: from the file's extension or the folder's contents]
+    #[arg(long)]
+    kind: Option<String>,
+    /// Name of the function or class to call
+    #[arg(long, value_name = "NAME")]
+    main: Option<String>,
+    /// Run the action in this Docker image
+    #[arg(long, value_name = "IMAGE")]
+    docker: Option<String>,
+    /// SOURCE is an executable, or an archive or folder with one named exec
+    #[arg(long)]
+    native: bool,
+    /// SOURCE is a comma-separated list of actions that run one after another
+    #[arg(long, conflicts_with = "copy")]
+    sequence: bool,
+    /// SOURCE is an action whose code, parameters and annotations are copied
+    #[arg(long)]
+    copy: bool,
+    #[command(flatten)]
+    parameters: Assignments<Parameters>,
+    #[command(flatten)]
+    annotations: Assignments<Annotations>,
+    /// Serve the action over HTTP without a key; raw passes the request body unparsed
+    #[arg(long, value_name = "MODE", ignore_case = true)]
+    web: Option<Web>,
+    /// Require this secret in the X-Require-Whisk-Auth header; true generates one, false removes it
+    #[arg(long, value_name = "SECRET", allow_hyphen_values = true)]
+    web_secure: Option<String>,
+    /// Time limit in milliseconds
+    #[arg(short, long, value_name = "MS")]
+    timeout: Option<u32>,
+    /// Memory limit in megabytes
+    #[arg(short, long, value_name = "MB")]
+    memory: Option<u32>,
+    /// Log limit in megabytes
+    #[arg(short, long, value_name = "MB")]
+    logsize: Option<u32>,
+    /// Activations that one container runs at a time
+    #[arg(short, long, value_name = "N")]
+    concurrency: Option<u32>,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Web {
+    #[value(alias = "yes")]
+    True,
+    #[value(alias = "no")]
+    False,
+    Raw,
+}
+
+impl Put {
+    pub fn run(mut self, write: Write, del_annotations: Vec<String>) -> Result<(), Error> {
+        // Scripts pass unset variables, which wsk treats as absent flags.
+        for flag in [&mut self.kind, &mut self.main, &mut self.docker] {
+            flag.take_if(|value| value.is_empty());
+        }
+        if self.kind.is_some() && self.docker.is_some() {
+            return Err(Error::Conflict("Cannot specify both --kind and --docker at the same time.".to_owned()));
+        }
+        let target = Target::new(&self.connection, Collection::Actions, &self.name)?;
+        let mut annotations = self.annotations.read()?;
+        let mut definition = Definition {
+            parameters: pairs(self.parameters.read()?),
+            limits: self.limits(),
+            del_annotations,
+            ..Definition::default()
+        };
+        match self.source.as_deref() {
+            Some(original) if self.copy => copy(&target, original, &mut definition, &mut annotations)?,
+            Some(components) if self.sequence => definition.exec = Some(sequence(components)?),
+            None if self.copy || self.sequence || write == Write::Create && self.docker.is_none() => {
+                return Err(Error::Usage("An action name and code artifact are required; see --help".to_owned()));
+            }
+            None if self.docker.is_none() => {
+                if self.kind.is_some() || self.main.is_some() || self.native {
+                    output::warning("--kind, --main and --native have no effect without a source");
+                }
+            }
+            source => definition.exec = Some(self.exec(source.map(Path::new))?),
+        }
+        if let Some(web) = self.web {
+            let flags = [(WEB_EXPORT, web != Web::False), ("raw-http", web == Web::Raw), ("final", web != Web::False)];
+            annotations.extend(flags.map(|(key, value)| (key.to_owned(), raw(value))));
+        }
+        if let Some(secret) = &self.web_secure {
+            let stored = if write == Write::Update { target.find()? } else { None };
+            secure(secret, &stored.unwrap_or_default(), &mut annotations, &mut definition.del_annotations)?;
+        }
+        definition.annotations = pairs(annotations);
+        target.done(write.verb(), &target.put(write, &definition)?)
+    }
+
+    fn limits(&self) -> Values {
+        [("timeout", self.timeout), ("memory", self.memory), ("logs", self.logsize), ("concurrency", self.concurrency)]
+            .into_iter()
+            .filter_map(|(name, limit)| Some((name.to_owned(), raw(limit?))))
+            .collect()
+    }
+
+    fn exec(&self, path: Option<&Path>) -> Result<Exec, Error> {
+        let code = path.map(source::load).transpose()?;
+        for target in code.iter().flat_map(|code| &code.outside) {
+            output::warning(format_args!("the archive includes '{}', which a link points to", target.display()));
+        }
+        let image = if self.native { Some(NATIVE_IMAGE.to_owned()) } else { self.docker.clone() };
+        let (kind, image) = match (&self.kind, image, code.as_ref().and_then(|code| code.kind)) {
+            (Some(kind), ..) => (kind.as_str(), None),
+            (None, Some(image), _) => ("blackbox", Some(image)),
+            (None, None, Some(kind)) => (kind, None),
+            (None, None, None) => {
+                return Err(Error::Usage(format!(
+                    "Unable to tell the kind of '{}'; add --kind, such as --kind nodejs:default, or --native",
+                    path.unwrap_or(Path::new("")).display()
+                )));
+            }
+        };
+        let code = code.map(|code| code.text);
+        Ok(Exec { kind: kind.to_owned(), code, image, main: self.main.clone(), ..Exec::default() })
+    }
+}
+
+fn sequence(components: &str) -> Result<Exec, Error> {
+    let names = components.split(',').map(|name| Name::parse(name.trim()).map(|name| name.to_string()));
+    Ok(Exec { kind: "sequence".to_owned(), components: Some(names.collect::<Result<_, _>>()?), ..Exec::default() })
+}
+
+/// Takes the code of `original`, and those of its parameters and annotations that no flag sets.
+fn copy(target: &Target, original: &str, definition: &mut Definition, annotations: &mut Values) -> Result<(), Error> {
+    let name = Name::parse(original)?;
+    let original: Entity = target
+        .client
+        .get_as(&name.route(Collection::Actions))
+        .map_err(|error| error.context(format!("Unable to get action '{}'", name.relative())))?;
+    definition.exec = Some(original.exec);
+    let mut parameters = original.parameters;
+    parameters.retain(|copied| definition.parameters.iter().all(|given| given.key != copied.key));
+    definition.parameters.extend(parameters);
+    for Pair { key, value, .. } in original.annotations {
+        annotations.entry(key).or_insert(value);
+    }
+    Ok(())
+}
+
+/// Applies `--web-secure`. The host merges `annotations` into those of `stored`.
+fn secure(secret: &str, stored: &Entity, annotations: &mut Values, deleted: &mut Vec<String>) -> Result<(), Error> {
+    let given = annotations.get(WEB_EXPORT).map(|value| value.get() == "true");
+    if given.or_else(|| stored.annotation(WEB_EXPORT)) != Some(true) {
+        return Err(Error::Usage("The --web-secure option is only valid when the --web option is enabled.".to_owned()));
+    }
+    let value = match secret.to_ascii_lowercase().as_str() {
+        "" => return Err(Error::Usage("The secret of --web-secure is empty".to_owned())),
+        // Callers hold the generated secret, so a repeated deployment must keep it.
+        "true" => raw(stored.annotation::<u64>(WEB_SECRET).unwrap_or_else(|| rand::random_range(1..=MAX_SECRET))),
+        "false" if stored.annotations.iter().any(|pair| pair.key == WEB_SECRET) => {
+            annotations.remove(WEB_SECRET);
+            deleted.push(WEB_SECRET.to_owned());
+            return Ok(());
+        }
+        "false" => raw(false),
+        _ => raw(secret),
+    };
+    annotations.insert(WEB_SECRET.to_owned(), value);
+    Ok(())
+}

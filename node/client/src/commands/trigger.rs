@@ -1,0 +1,251 @@
+//! `whisp trigger`. The host knows nothing about feeds: the client invokes the action in the `feed` annotation.
+
+use serde_json::{json, value::RawValue};
+
+use super::{
+    entity::{Definition, Entity, Target, Write},
+    listing::List,
+    summary,
+    values::{self, Annotations, Assignments, Parameters, Values, pairs, raw},
+};
+use crate::{
+    Collection, Connection, Error, Invocation, Lifecycle, Name,
+    output::{self, bold},
+};
+
+const FEED: &str = "feed";
+
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// Create a trigger, optionally with a feed that fires it
+    #[command(
+        after_help = "Example:\n  whisp trigger create hourly --feed /whisk.system/alarms/alarm -p cron '0 * * * *'"
+    )]
+    Create {
+        #[command(flatten)]
+        put: Put,
+        /// Feed action, such as /whisk.system/alarms/alarm; --param then configures the feed
+        #[arg(short, long, value_name = "ACTION")]
+        feed: Option<String>,
+    },
+    /// Change a trigger or its feed, or create the trigger if it does not exist
+    Update(Put),
+    /// Fire a trigger
+    Fire {
+        #[command(flatten)]
+        trigger: Trigger,
+        #[command(flatten)]
+        parameters: Assignments<Parameters>,
+    },
+    /// Show a trigger, or the state of its feed
+    Get {
+        #[command(flatten)]
+        trigger: Trigger,
+        /// Print only this field, such as rules or parameters
+        field: Option<String>,
+        /// Print the description and parameters; * marks a bound parameter
+        #[arg(short, long)]
+        summary: bool,
+    },
+    /// Delete a trigger and stop its feed
+    Delete(Trigger),
+    /// List the triggers of a namespace
+    List(List),
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Trigger {
+    /// The trigger, as [/NAMESPACE/]NAME
+    name: String,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Put {
+    #[command(flatten)]
+    trigger: Trigger,
+    #[command(flatten)]
+    parameters: Assignments<Parameters>,
+    #[command(flatten)]
+    annotations: Assignments<Annotations>,
+    /// Set a parameter of the feed; cannot be combined with --param
+    #[arg(short = 'F', long, num_args = 2, value_names = ["KEY", "VALUE"], allow_hyphen_values = true)]
+    feed_param: Vec<String>,
+    /// Set a parameter of the trigger itself; cannot be combined with --param
+    #[arg(short = 'T', long, num_args = 2, value_names = ["KEY", "VALUE"], allow_hyphen_values = true)]
+    trigger_param: Vec<String>,
+}
+
+pub fn run(command: Command) -> Result<(), Error> {
+    match command {
+        Command::Create { put, feed } => {
+            let feed = feed.filter(|feed| !feed.is_empty()).map(|feed| Name::parse(&feed)).transpose()?;
+            put.create(&put.trigger.target()?, feed.as_ref())
+        }
+        Command::Update(put) => put.update(),
+        Command::Fire { trigger, parameters } => fire(&trigger.target()?, &parameters.read()?),
+        Command::Get { trigger, field, summary } => {
+            let target = trigger.target()?;
+            if summary && !target.json {
+                let trigger: Entity = target.get()?.json()?;
+                return summary::print("trigger", &trigger.full_name(), &trigger);
+            }
+            get(&target, field.as_deref())
+        }
+        Command::Delete(trigger) => delete(&trigger.target()?),
+        Command::List(list) => list.run(Collection::Triggers),
+    }
+}
+
+impl Trigger {
+    fn target(&self) -> Result<Target, Error> {
+        Target::new(&self.connection, Collection::Triggers, &self.name)
+    }
+}
+
+impl Put {
+    /// The trigger's definition, and the parameters of its `feed`.
+    fn split(&self, feed: Option<&Name>) -> Result<(Definition, Values), Error> {
+        let conflict = |message: &str| Err(Error::Conflict(message.to_owned()));
+        let (own, for_feed) = match (self.parameters.is_empty(), feed) {
+            (false, _) if !self.feed_param.is_empty() || !self.trigger_param.is_empty() => {
+                return conflict("Cannot combine --feed-param or --trigger-param with --param or --param-file");
+            }
+            (true, None) if !self.feed_param.is_empty() => {
+                return conflict("A trigger without a feed cannot have feed parameters");
+            }
+            (true, _) => (values::parse_words(&self.trigger_param)?, values::parse_words(&self.feed_param)?),
+            (false, None) => (self.parameters.read()?, Values::new()),
+            (false, Some(_)) => (Values::new(), self.parameters.read()?),
+        };
+        Ok((Definition { parameters: pairs(own), ..Definition::default() }, for_feed))
+    }
+
+    fn create(&self, target: &Target, feed: Option<&Name>) -> Result<(), Error> {
+        let (definition, for_feed) = self.split(feed)?;
+        let annotations = pairs(with_feed(self.annotations.read()?, feed));
+        let reply = target.put(Write::Create, &Definition { annotations, ..definition })?;
+        if let Some(feed) = feed {
+            let invocation = target.client.feed(feed, &target.name, Lifecycle::Create, &for_feed).map_err(|error| {
+                roll_back(target, feed, &error);
+                target.unable("create")(error.context(format!("feed {feed}")))
+            })?;
+            if !target.json {
+                output::ok(format_args!(
+                    "invoked {} with id {}",
+                    bold(&feed.to_string()),
+                    bold(&invocation.activation_id)
+                ))?;
+                print_record(&invocation)?;
+            }
+        }
+        target.done("create", &reply)
+    }
+
+    fn update(&self) -> Result<(), Error> {
+        let target = self.trigger.target()?;
+        let Some(stored) = target.find()? else { return self.create(&target, None) };
+        let feed = feed_of(&stored);
+        let (mut definition, for_feed) = self.split(feed.as_ref())?;
+        let annotations = self.annotations.read()?;
+        if !annotations.is_empty() {
+            // The host replaces all annotations, and a trigger without this one could not stop its feed.
+            definition.annotations = pairs(with_feed(annotations, feed.as_ref()));
+        }
+        let changes_trigger = !definition.parameters.is_empty() || !definition.annotations.is_empty();
+        // The feed goes first because it is the likelier to refuse, and then nothing has changed.
+        let invocation = feed
+            .filter(|_| !for_feed.is_empty() || !changes_trigger)
+            .map(|feed| target.client.feed(&feed, &target.name, Lifecycle::Update, &for_feed))
+            .transpose()
+            .map_err(target.unable("update"))?;
+        let reply = if changes_trigger || invocation.is_none() {
+            target.put(Write::Update, &definition)?
+        } else {
+            target.get()?
+        };
+        if let Some(invocation) = invocation.filter(|_| !target.json) {
+            print_record(&invocation)?;
+        }
+        target.done("update", &reply)
+    }
+}
+
+fn with_feed(mut annotations: Values, feed: Option<&Name>) -> Values {
+    annotations.extend(feed.map(|feed| (FEED.to_owned(), raw(feed.to_string()))));
+    annotations
+}
+
+fn feed_of(trigger: &Entity) -> Option<Name> {
+    Name::parse(&trigger.annotation::<String>(FEED)?).ok()
+}
+
+/// Removes a new trigger whose feed failed with `error`.
+fn roll_back(target: &Target, feed: &Name, error: &Error) {
+    // Unless the host refused the invocation, the feed may have started. If it has not, DELETE fails harmlessly.
+    if !matches!(error.status(), Some(400..500)) {
+        let _ = target.client.feed(feed, &target.name, Lifecycle::Delete, &Values::new());
+    }
+    if let Err(error) = target.client.delete(&target.name.route(Collection::Triggers)) {
+        output::warning(format_args!("trigger '{}' remains without a feed: {error}", target.name.relative()));
+    }
+}
+
+fn fire(target: &Target, parameters: &Values) -> Result<(), Error> {
+    let reply =
+        target.client.post(&target.name.route(Collection::Triggers), parameters).map_err(target.unable("fire"))?;
+    let fired: serde_json::Value = if reply.status == 204 {
+        output::warning("the trigger has no active rule, so nothing runs");
+        json!({ "activationId": null })
+    } else {
+        reply.json()?
+    };
+    if target.json {
+        return output::json(&fired);
+    }
+    let id = fired["activationId"].as_str().unwrap_or_default();
+    output::ok(format_args!("triggered {} with id {}", bold(&target.name.to_string()), bold(id)))
+}
+
+fn get(target: &Target, field: Option<&str>) -> Result<(), Error> {
+    let (field, reply) = (target.field(field)?, target.get()?);
+    let Some(feed) = feed_of(&reply.json()?).filter(|_| field.is_none()) else { return target.show(&reply, field) };
+    match target.client.feed(&feed, &target.name, Lifecycle::Read, &Values::new()) {
+        Ok(invocation) if target.json => {
+            let mut members: Values = reply.json()?;
+            members.extend(RawValue::from_string(invocation.result().to_owned()).map(|state| (FEED.to_owned(), state)));
+            output::json(&members)
+        }
+        Ok(invocation) => print_record(&invocation),
+        // Many feeds do not implement READ, and scripts use `get` to test whether a trigger exists.
+        Err(error) => {
+            output::warning(format_args!("unable to read feed {feed}: {error}"));
+            target.show(&reply, None)
+        }
+    }
+}
+
+fn delete(target: &Target) -> Result<(), Error> {
+    let mut stopped = None;
+    if let Some(feed) = feed_of(&target.get()?.json()?) {
+        match target.client.feed(&feed, &target.name, Lifecycle::Delete, &Values::new()) {
+            Ok(invocation) => stopped = Some(invocation),
+            // The feed action did not get to answer, and only the trigger says which feed is still running.
+            Err(error) if matches!(error.status(), None | Some(429 | 500 | 503 | 504)) => {
+                return Err(target.unable("delete")(error.context(format!("feed {feed}"))));
+            }
+            // A broken or missing feed action must not make its trigger undeletable.
+            Err(error) => output::warning(format_args!("unable to stop feed {feed}: {error}")),
+        }
+    }
+    let reply = target.client.delete(&target.name.route(Collection::Triggers)).map_err(target.unable("delete"))?;
+    if let Some(invocation) = stopped.filter(|_| !target.json) {
+        print_record(&invocation)?;
+    }
+    target.done("delete", &reply)
+}
+
+fn print_record(invocation: &Invocation) -> Result<(), Error> {
+    output::line(&output::pretty(&invocation.reply.text))
+}

@@ -1,0 +1,190 @@
+//! The flags that select a host and a key, and their defaults.
+
+use std::{env, fmt, path::PathBuf};
+
+use clap::builder::{OsStringValueParser, TypedValueParser};
+
+use crate::{
+    Client, Error, Properties,
+    client::{
+        Options,
+        transport::{self, Tls},
+    },
+    output,
+};
+
+/// The default address of a node on this machine.
+pub const DEFAULT_HOST: &str = "http://127.0.0.1:3233";
+/// OpenWhisk's public key of the user `guest`, which a node accepts only with `--dev`.
+pub const DEVELOPMENT_KEY: &str =
+    "23bc46b1-71f6-4ed5-8c54-816aa4f8c502:123zO3xZCLrMN6v2BKK1dXYFpXlPkccOFqm12CdAsMgRU4VrNZ9lyGVCGuMDGIwP";
+const NO_KEY: &str = "no key is set: run `whisp setup` (with sudo for the system service), \
+    `eval \"$(whisp dev --env)\"` for `whisp dev`, or `whisp property set --auth KEY`";
+const HEADING: &str = "Connection";
+
+/// The global flags of `wsk`. A flag overrides its environment variable, which overrides `.wskprops`.
+#[derive(Clone, Default, clap::Args)]
+// With `alias wsk='whisp -i'` a script's own `-i` comes second.
+#[command(args_override_self = true)]
+pub struct Connection {
+    /// Print the output as JSON
+    #[arg(long)]
+    pub json: bool,
+    /// URL of the API; HTTPS unless it starts with http:// [default: WHISK_APIHOST, .wskprops, the local node]
+    #[arg(long, value_name = "HOST", help_heading = HEADING)]
+    pub apihost: Option<String>,
+    /// Key of the namespace [default: WHISK_AUTH, .wskprops]
+    #[arg(short = 'u', long, value_name = "UUID:KEY", help_heading = HEADING)]
+    pub auth: Option<String>,
+    /// Version in the API's path [default: WHISK_APIVERSION, .wskprops, v1]
+    #[arg(long, value_name = "VERSION", help_heading = HEADING)]
+    pub apiversion: Option<String>,
+    /// CA certificates (PEM) to trust instead of the system's [default: WHISP_CA_FILE, .wskprops]
+    #[arg(long, value_name = "FILE", value_parser = maybe_empty_path(), help_heading = HEADING)]
+    pub ca_file: Option<PathBuf>,
+    /// Do not verify the host's certificate
+    #[arg(short, long, help_heading = HEADING)]
+    pub insecure: bool,
+    /// Client certificate (PEM)
+    #[arg(long = "cert", value_name = "FILE", value_parser = maybe_empty_path(), help_heading = HEADING)]
+    pub client_cert: Option<PathBuf>,
+    /// Private key (PEM) of the client certificate
+    #[arg(long = "key", value_name = "FILE", value_parser = maybe_empty_path(), help_heading = HEADING)]
+    pub client_key: Option<PathBuf>,
+    /// Log each request on stderr
+    #[arg(short, long, help_heading = HEADING)]
+    pub verbose: bool,
+    /// Same as --verbose
+    #[arg(short, long, hide = true)]
+    pub debug: bool,
+}
+
+/// clap's own parser for paths rejects the empty value, which here means that the flag is absent.
+fn maybe_empty_path() -> impl TypedValueParser<Value = PathBuf> {
+    OsStringValueParser::new().map(PathBuf::from)
+}
+
+/// The settings that are in effect, before defaults.
+pub(crate) struct Settings {
+    pub host: Option<String>,
+    /// The key, and where it came from.
+    pub key: Option<(String, String)>,
+    pub api_version: String,
+    pub tls: Tls,
+}
+
+impl Connection {
+    /// The client for these flags, the environment and `.wskprops`. It makes no request.
+    ///
+    /// # Errors
+    /// If a setting is invalid, or a remote host has no key.
+    pub fn client(&self) -> Result<Client, Error> {
+        let settings = self.settings()?;
+        if settings.host.is_none() && settings.key.is_some() {
+            // The key may be meant for another host.
+            output::warning(format_args!(
+                "no API host is set, so the key goes to {DEFAULT_HOST}; set one with `whisp property set --apihost`"
+            ));
+        }
+        self.client_with(&settings, settings.credentials()?)
+    }
+
+    /// A client that sends no key.
+    pub(crate) fn anonymous_client(&self) -> Result<Client, Error> {
+        self.client_with(&self.settings()?, (String::new(), "check the API host".to_owned()))
+    }
+
+    fn client_with(&self, settings: &Settings, (key, key_hint): (String, String)) -> Result<Client, Error> {
+        let (api_version, verbose) = (settings.api_version.clone(), self.verbose || self.debug);
+        let options = Options { key, key_hint, api_version, verbose, progress: !self.json };
+        Client::with_options(transport::parse_host(settings.host())?, &settings.tls, options)
+    }
+
+    pub(crate) fn settings(&self) -> Result<Settings, Error> {
+        Ok(self.resolve(&Properties::load()?, |name| env::var(name).ok()))
+    }
+
+    fn resolve(&self, properties: &Properties, variable: impl Fn(&str) -> Option<String>) -> Settings {
+        let file = properties.path().map(|path| path.display().to_string()).unwrap_or_default();
+        // An empty value, as from an unset shell variable, counts as absent, as it does for wsk.
+        let first = |flag: &Option<String>, flag_name: &str, variable_name: &str, property: &str| {
+            let property = properties.get(property).map(str::to_owned);
+            [(flag.clone(), flag_name), (variable(variable_name), variable_name), (property, file.as_str())]
+                .into_iter()
+                .filter_map(|(value, source)| Some((value?.trim().to_owned(), source.to_owned())))
+                .find(|(value, _)| !value.is_empty())
+        };
+        let path = |flag: &Option<PathBuf>, fallback: Option<&str>| {
+            flag.clone().filter(|path| !path.as_os_str().is_empty()).or(fallback.map(PathBuf::from))
+        };
+        let ca_file = first(&None, "", "WHISP_CA_FILE", "CA_FILE");
+        Settings {
+            host: first(&self.apihost, "", "WHISK_APIHOST", "APIHOST").map(|(host, _)| host),
+            key: first(&self.auth, "--auth", "WHISK_AUTH", "AUTH"),
+            api_version: first(&self.apiversion, "", "WHISK_APIVERSION", "APIVERSION").map_or("v1".into(), |it| it.0),
+            tls: Tls {
+                insecure: self.insecure,
+                ca_file: path(&self.ca_file, ca_file.as_ref().map(|(path, _)| path.as_str())),
+                client_cert: path(&self.client_cert, properties.get("CERT")),
+                client_key: path(&self.client_key, properties.get("KEY")),
+            },
+        }
+    }
+}
+
+impl Settings {
+    pub fn host(&self) -> &str {
+        self.host.as_deref().map_or(DEFAULT_HOST, |host| host.trim_end_matches('/'))
+    }
+
+    /// The key to send, and the next step if the host rejects it.
+    fn credentials(&self) -> Result<(String, String), Error> {
+        match &self.key {
+            Some((key, source)) => {
+                Ok((key.clone(), format!("check the key in {source}, or set one with `whisp property set --auth KEY`")))
+            }
+            None if transport::is_loopback(&transport::parse_host(self.host())?) => {
+                Ok((DEVELOPMENT_KEY.to_owned(), NO_KEY.to_owned()))
+            }
+            None => Err(Error::Usage(format!(
+                "No key is set for {}; pass --auth or run `whisp property set --auth KEY`",
+                self.host()
+            ))),
+        }
+    }
+}
+
+/// Leaves the key out.
+impl fmt::Debug for Connection {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Connection").field("json", &self.json).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flags_override_variables_which_override_the_file() {
+        let mut properties = Properties::default();
+        for name in ["APIHOST", "AUTH", "APIVERSION"] {
+            properties.set(name, "file").unwrap();
+        }
+        let flags = Connection { apihost: Some("flag/".into()), auth: Some(String::new()), ..Connection::default() };
+        let settings = flags.resolve(&properties, |name| (name != "WHISK_APIVERSION").then(|| "variable\r".into()));
+        assert_eq!((settings.host(), settings.api_version.as_str()), ("flag", "file"));
+        assert_eq!(settings.key, Some(("variable".to_owned(), "WHISK_AUTH".to_owned())));
+    }
+
+    #[test]
+    fn without_settings_only_a_local_node_gets_the_development_key() {
+        let resolve = |host: Option<&str>| {
+            Connection { apihost: host.map(str::to_owned), ..Connection::default() }
+                .resolve(&Properties::default(), |_| None)
+        };
+        assert_eq!(resolve(None).host(), DEFAULT_HOST);
+        assert_eq!(resolve(None).credentials().unwrap().0, DEVELOPMENT_KEY);
+        assert_eq!(resolve(Some("fn.test")).credentials().unwrap_err().exit_code(), 2);
+    }
+}

@@ -1,0 +1,35 @@
+//! A client for the OpenWhisk API, and the commands of `wsk`.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | [`commands`] | the commands: their flags, requests and output |
+//! | `connection` | [`Connection`]: flags, environment and `.wskprops` select a host and a key |
+//! | `properties` | [`Properties`]: the `.wskprops` file |
+//! | `client` | [`Client`]: requests, paged listings, invocations and feeds |
+//! | `name` | [`Name`] and [`Scope`]: qualified names |
+//! | [`source`] | a file, archive or folder becomes the code of an action |
+//! | [`text`] | reading the files that users write |
+//! | [`output`], [`progress`] | the terminal |
+//! | `error` | [`Error`]: one line and an exit code |
+//!
+//! The client works with any OpenWhisk host, so entities stay JSON instead of becoming the node's types.
+
+mod client;
+pub mod commands;
+mod connection;
+mod error;
+mod name;
+pub mod output;
+pub mod progress;
+mod properties;
+pub mod source;
+pub mod text;
+
+pub use self::{
+    client::{Client, Collection, Invocation, Lifecycle, Method, Outcome, Reply, Route},
+    commands::Command,
+    connection::{Connection, DEFAULT_HOST, DEVELOPMENT_KEY},
+    error::{ApiError, Error},
+    name::{DEFAULT_NAMESPACE, Name, Scope},
+    properties::Properties,
+};

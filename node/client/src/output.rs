@@ -1,0 +1,100 @@
+//! Terminal output. Nothing here panics on a closed pipe.
+//!
+//! Text from users or hosts must pass through [`clean`], [`clean_lines`], [`bold`] or the JSON functions, so that it
+//! cannot carry escape sequences.
+
+mod json;
+
+use std::{
+    borrow::Cow,
+    env,
+    fmt::Display,
+    io::{self, IsTerminal, Write},
+};
+
+use serde::Serialize;
+
+pub use self::json::{Layout, pretty, pretty_with};
+use crate::Error;
+
+/// Prints `text` and a newline on stdout, as it is.
+///
+/// # Errors
+/// [`Error::OutputClosed`] if the reader has gone.
+pub fn line(text: &str) -> Result<(), Error> {
+    writeln!(io::stdout().lock(), "{text}").map_err(|error| match error.kind() {
+        io::ErrorKind::BrokenPipe => Error::OutputClosed,
+        _ => Error::Failed(format!("Unable to write the output: {error}")),
+    })
+}
+
+/// Prints `ok: MESSAGE` on stdout.
+pub fn ok(message: impl Display) -> Result<(), Error> {
+    line(&format!("{} {message}", styled("32", "ok:", io::stdout().is_terminal())))
+}
+
+/// Prints `value` as indented JSON on stdout, with sorted keys.
+pub fn json(value: &impl Serialize) -> Result<(), Error> {
+    let text = serde_json::to_string(value).map_err(|error| Error::Failed(error.to_string()))?;
+    line(&pretty(&text))
+}
+
+/// Prints `text` and a newline on stderr, as it is.
+pub fn stderr_line(text: &str) {
+    // There is nowhere left to report a failure.
+    let _ = writeln!(io::stderr().lock(), "{text}");
+}
+
+/// Prints `warning: MESSAGE` on stderr, cleaned.
+pub fn warning(message: impl Display) {
+    stderr_line(&format!("{} {}", styled("33", "warning:", io::stderr().is_terminal()), clean(&message.to_string())));
+}
+
+/// Prints `error: MESSAGE` on stderr, cleaned.
+pub fn error(message: impl Display) {
+    stderr_line(&format!("{} {}", styled("31", "error:", io::stderr().is_terminal()), clean(&message.to_string())));
+}
+
+/// Cleans `text`, and makes it bold if stdout is a terminal.
+pub fn bold(text: &str) -> String {
+    styled("1", &clean(text), io::stdout().is_terminal())
+}
+
+fn styled(style: &str, text: &str, is_terminal: bool) -> String {
+    let is_plain = !is_terminal
+        || env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty())
+        || env::var_os("TERM").is_some_and(|value| value == "dumb");
+    if is_plain { text.to_owned() } else { format!("\x1b[{style}m{text}\x1b[0m") }
+}
+
+/// Replaces control characters with their escapes, such as `\n` and `\u{1b}`.
+pub fn clean(text: &str) -> Cow<'_, str> {
+    escape(text, char::is_control)
+}
+
+/// Like [`clean`], but keeps newlines and tabs.
+pub fn clean_lines(text: &str) -> Cow<'_, str> {
+    escape(text, |c| c.is_control() && c != '\n' && c != '\t')
+}
+
+fn escape(text: &str, is_unsafe: fn(char) -> bool) -> Cow<'_, str> {
+    if !text.contains(is_unsafe) {
+        return text.into();
+    }
+    let mut escaped = String::new();
+    for c in text.chars() {
+        if is_unsafe(c) { escaped.extend(c.escape_default()) } else { escaped.push(c) }
+    }
+    escaped.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn control_characters_are_escaped() {
+        assert_eq!(clean("é\x1b[2J\u{9b}\r\n"), "é\\u{1b}[2J\\u{9b}\\r\\n");
+        assert_eq!(clean_lines("a\tb\n\x07"), "a\tb\n\\u{7}");
+    }
+}

@@ -1,0 +1,158 @@
+//! Turns a file, an archive or a folder into the code of an action.
+
+mod archive;
+
+use std::path::{Path, PathBuf};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+
+pub use self::archive::{Archive, IGNORE_FILE};
+use crate::{Error, text};
+
+/// The limit of `exec.code`. Base64 makes an archive a third larger, so archives can have 36 MB.
+pub const MAX_CODE_BYTES: u64 = 48 << 20;
+const MAX_ARCHIVE_BYTES: u64 = MAX_CODE_BYTES / 4 * 3;
+/// The image that `--native` stands for.
+pub const NATIVE_IMAGE: &str = "openwhisk/dockerskeleton";
+
+/// The file extension and the default kind of each language.
+const LANGUAGES: [(&str, &str); 9] = [
+    ("js", "nodejs:default"),
+    ("py", "python:default"),
+    ("jar", "java:default"),
+    ("swift", "swift:default"),
+    ("php", "php:default"),
+    ("rb", "ruby:default"),
+    ("rs", "rust:default"),
+    ("go", "go:default"),
+    ("balx", "ballerina:default"),
+];
+/// The files that reveal the kind of a folder, strongest evidence first.
+const ENTRY_POINTS: [(&str, &str); 5] = [
+    ("__main__.py", "python:default"),
+    ("package.json", "nodejs:default"),
+    ("index.js", "nodejs:default"),
+    ("index.php", "php:default"),
+    ("main.rb", "ruby:default"),
+];
+
+/// The code of an action.
+#[derive(Debug, Clone)]
+pub struct Code {
+    /// The value of `exec.code`: source text, or an archive in base64.
+    pub text: String,
+    pub binary: bool,
+    /// The kind that the file's extension or the folder's entry point suggests, such as `nodejs:default`.
+    pub kind: Option<&'static str>,
+    /// The targets of symbolic links that lead out of the folder. Their contents were copied into the archive.
+    pub outside: Vec<PathBuf>,
+}
+
+impl Code {
+    fn archive(bytes: &[u8], kind: Option<&'static str>) -> Self {
+        Self { text: STANDARD.encode(bytes), binary: true, kind, outside: Vec::new() }
+    }
+}
+
+/// Loads a source file, an archive, an executable or a folder. The last two are zipped.
+///
+/// # Errors
+/// [`Error::Usage`] if it is missing, unreadable or too large.
+pub fn load(path: &Path) -> Result<Code, Error> {
+    let mut archive = Archive::default();
+    if path.is_dir() {
+        archive.add(path, "")?;
+        return archive.finish();
+    }
+    let bytes = text::read_bytes(path, MAX_CODE_BYTES)?;
+    let (kind, name) = (kind_of(path), path.display());
+    if bytes.starts_with(b"\x7fELF") {
+        return archive::executable(&bytes);
+    }
+    let is_archive = matches!(extension(path).as_str(), "zip" | "jar" | "balx")
+        || matches!(bytes.as_slice(), [b'P', b'K', 3, 4, ..] | [0x1f, 0x8b, ..]);
+    if is_archive && bytes.len() as u64 > MAX_ARCHIVE_BYTES {
+        let limit = MAX_ARCHIVE_BYTES >> 20;
+        return Err(Error::Usage(format!("File '{name}' exceeds the limit of {limit} MB for an archive")));
+    }
+    if is_archive {
+        return Ok(Code::archive(&bytes, kind));
+    }
+    let mut text = text::decode(bytes)
+        .ok_or_else(|| Error::Usage(format!("File '{name}' is neither an archive nor UTF-8 text; save it as UTF-8")))?;
+    // Languages accept CRLF, but the kernel and shells do not.
+    if text.starts_with("#!") {
+        text = text.replace("\r\n", "\n");
+    }
+    Ok(Code { text, binary: false, kind, outside: Vec::new() })
+}
+
+/// The default kind for a file's extension.
+pub fn kind_of(path: &Path) -> Option<&'static str> {
+    let extension = match extension(path).as_str() {
+        "cjs" | "mjs" => "js".to_owned(),
+        other => other.to_owned(),
+    };
+    LANGUAGES.iter().find(|(known, _)| *known == extension).map(|(_, kind)| *kind)
+}
+
+/// The bytes of a stored `exec.code`, and the extension, with its dot or empty, of a file that [`load`] reads back.
+///
+/// # Errors
+/// If binary code is not base64.
+pub fn unpack(kind: &str, code: &str, binary: bool) -> Result<(Vec<u8>, String), Error> {
+    let family = kind.split(':').next();
+    let known = LANGUAGES.iter().find(|(_, kind)| kind.split(':').next() == family).map(|(extension, _)| *extension);
+    let is_compiled = |extension: &&str| matches!(*extension, "jar" | "balx");
+    if !binary {
+        let extension = known.filter(|it| !is_compiled(it)).map(|extension| format!(".{extension}"));
+        return Ok((code.into(), extension.unwrap_or_default()));
+    }
+    let bytes = STANDARD.decode(code.replace(|c: char| c.is_ascii_whitespace(), ""));
+    let bytes = bytes.map_err(|_| Error::Failed("The action's binary code is not valid base64".to_owned()))?;
+    let fallback = if bytes.starts_with(&[0x1f, 0x8b]) { "tar.gz" } else { "zip" };
+    Ok((bytes, format!(".{}", known.filter(is_compiled).unwrap_or(fallback))))
+}
+
+fn extension(path: &Path) -> String {
+    path.extension().unwrap_or_default().to_string_lossy().to_ascii_lowercase()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn load_bytes(name: &str, bytes: &[u8]) -> Result<Code, Error> {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join(name), bytes).unwrap();
+        load(&folder.path().join(name))
+    }
+
+    #[test]
+    fn files_are_text_or_archives() {
+        for (name, bytes, text, kind) in [
+            ("a.JS", &b"\xef\xbb\xbfx;\r\n"[..], "x;\r\n", Some("nodejs:default")),
+            ("a.sh", b"#!/bin/sh\r\nx\r\n", "#!/bin/sh\nx\n", None),
+            ("a.jar", b"abc", "YWJj", Some("java:default")),
+            ("a.tgz", b"\x1f\x8b\x08", "H4sI", None),
+        ] {
+            let code = load_bytes(name, bytes).unwrap();
+            assert_eq!((code.text.as_str(), code.kind), (text, kind));
+        }
+        assert!(load_bytes("a.py", b"caf\xe9").unwrap_err().to_string().contains("save it as UTF-8"));
+        assert!(load_bytes("tool", b"\x7fELF").unwrap().text.starts_with("UEsDB"));
+    }
+
+    #[test]
+    fn saved_code_gets_the_extension_of_its_kind() {
+        for (kind, binary, extension) in [
+            ("nodejs:20", false, ".js"),
+            ("nodejs:20", true, ".zip"),
+            ("java:8", true, ".jar"),
+            ("blackbox", false, ""),
+        ] {
+            assert_eq!(unpack(kind, "YWJj", binary).unwrap().1, extension);
+        }
+        assert_eq!(unpack("python:3", "YW\nJj", true).unwrap().0, b"abc");
+    }
+}

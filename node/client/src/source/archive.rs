@@ -1,0 +1,232 @@
+//! Deterministic zips: the same names, contents and executable bits give the same bytes.
+
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, File},
+    io::{self, Cursor, Read, Write},
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+};
+
+use ignore::gitignore::{Gitignore, GitignoreBuilder};
+use zip::{ZipWriter, write::SimpleFileOptions};
+
+use super::{Code, ENTRY_POINTS, MAX_ARCHIVE_BYTES};
+use crate::{Error, text};
+
+/// The file at the top of a folder that lists, in `.gitignore` syntax, what to leave out.
+pub const IGNORE_FILE: &str = ".whispignore";
+/// Left out unless the ignore file takes them back with `!`.
+const IGNORED: [&str; 9] =
+    [IGNORE_FILE, ".git", ".hg", ".svn", ".DS_Store", "__pycache__", ".wskprops", ".env", ".env.*"];
+const MAX_IGNORE_BYTES: u64 = 1 << 20;
+// These three are the limits of a node's unpacker.
+const MAX_ENTRIES: usize = 100_000;
+const MAX_DEPTH: usize = 100;
+const MAX_UNPACKED_BYTES: u64 = 1 << 30;
+
+/// The files of a zip. Their contents are read by [`Self::finish`].
+#[derive(Debug, Default)]
+pub struct Archive {
+    entries: BTreeMap<String, Entry>,
+    outside: Vec<PathBuf>,
+}
+
+#[derive(Debug)]
+enum Entry {
+    File(PathBuf),
+    Directory,
+    /// A symbolic link with a relative target.
+    Link(String),
+}
+
+/// The state of adding one folder.
+struct Walk<'a> {
+    root: PathBuf,
+    /// The folder's name in the archive, with a trailing slash unless it is empty.
+    prefix: &'a str,
+    ignored: Gitignore,
+    /// The real paths of the directories being read, for detecting cycles.
+    ancestors: Vec<PathBuf>,
+}
+
+impl Archive {
+    /// Adds the file or folder at `path` as `name`, replacing earlier entries of the same name. The contents of a folder
+    /// go to the top if `name` is empty.
+    ///
+    /// In a folder, links to its own files stay links, and links that lead out of it are replaced by their targets.
+    ///
+    /// # Errors
+    /// If something is unreadable or a limit is exceeded.
+    pub fn add(&mut self, path: &Path, name: &str) -> Result<(), Error> {
+        let root = fs::canonicalize(path).map_err(|error| Error::unreadable(path, &error))?;
+        let segments: Vec<&str> = name.split('/').filter(|segment| !matches!(*segment, "" | ".")).collect();
+        if segments.contains(&"..") || segments.is_empty() && !root.is_dir() {
+            return Err(Error::Usage(format!("'{name}' is not a valid path inside an archive")));
+        }
+        if !root.is_dir() {
+            return self.insert(segments.join("/"), Entry::File(root));
+        }
+        let prefix: String = segments.iter().flat_map(|segment| [*segment, "/"]).collect();
+        let mut walk = Walk { ignored: ignore_rules(&root)?, root: root.clone(), prefix: &prefix, ancestors: vec![] };
+        self.add_directory(&mut walk, &root, "")
+    }
+
+    /// Keeps the entries for which `keep` is true. It gets the name in the archive and, for a file, its real path.
+    pub fn retain(&mut self, mut keep: impl FnMut(&str, Option<&Path>) -> bool) {
+        self.entries.retain(|name, entry| match entry {
+            Entry::File(path) => keep(name, Some(path)),
+            Entry::Directory | Entry::Link(_) => keep(name, None),
+        });
+    }
+
+    /// Reads and compresses the files.
+    ///
+    /// # Errors
+    /// If there is no file, one is unreadable, or the archive is too large for an action.
+    pub fn finish(self) -> Result<Code, Error> {
+        if !self.entries.values().any(|entry| matches!(entry, Entry::File(_))) {
+            return Err(Error::Usage(format!("The folder has no files; check the path and its {IGNORE_FILE}")));
+        }
+        let mut zip = ZipWriter::new(Cursor::new(Vec::new()));
+        let mut unpacked = 0;
+        for (name, entry) in &self.entries {
+            match entry {
+                Entry::Directory => zip.add_directory(name.as_str(), options(0o755)).map_err(zip_failed)?,
+                Entry::Link(target) => zip.add_symlink(name, target, options(0o777)).map_err(zip_failed)?,
+                Entry::File(path) => add_file(&mut zip, name, path, &mut unpacked)?,
+            }
+        }
+        let kind = ENTRY_POINTS.iter().find(|(file, _)| self.entries.contains_key(*file)).map(|(_, kind)| *kind);
+        Ok(Code { outside: self.outside, ..close(zip, kind)? })
+    }
+
+    /// `relative` is the directory's path below the folder, with a trailing slash unless it is empty.
+    fn add_directory(&mut self, walk: &mut Walk<'_>, directory: &Path, relative: &str) -> Result<(), Error> {
+        if walk.ancestors.iter().any(|ancestor| ancestor == directory) || walk.ancestors.len() >= MAX_DEPTH {
+            return Err(excluding(relative, &format!("is a cycle of links or deeper than {MAX_DEPTH} levels")));
+        }
+        walk.ancestors.push(directory.to_owned());
+        let unreadable = |error: io::Error| Error::unreadable(directory, &error);
+        for child in fs::read_dir(directory).map_err(unreadable)? {
+            let child = child.map_err(unreadable)?;
+            let name = format!("{relative}{}", child.file_name().to_string_lossy());
+            if walk.ignored.matched(&name, child.path().is_dir()).is_ignore() {
+                continue;
+            }
+            // Unpackers read a backslash as a separator.
+            if child.file_name().to_str().is_none_or(|name| name.contains('\\')) {
+                return Err(excluding(&name, "has a backslash or invalid UTF-8 in its name"));
+            }
+            self.add_child(walk, child.path(), &name)?;
+        }
+        walk.ancestors.pop();
+        Ok(())
+    }
+
+    fn add_child(&mut self, walk: &mut Walk<'_>, mut path: PathBuf, relative: &str) -> Result<(), Error> {
+        let name = format!("{}{relative}", walk.prefix);
+        if path.is_symlink() {
+            path = fs::canonicalize(&path).map_err(|_| excluding(relative, "is a broken link"))?;
+            if let Ok(inside) = path.strip_prefix(&walk.root) {
+                let up = "../".repeat(relative.matches('/').count());
+                let inside = if inside.as_os_str().is_empty() { Path::new(".") } else { inside };
+                return self.insert(name, Entry::Link(format!("{up}{}", inside.display())));
+            }
+            if !self.outside.iter().any(|known| path.starts_with(known)) {
+                self.outside.push(path.clone());
+            }
+        }
+        if path.is_dir() {
+            self.insert(name, Entry::Directory)?;
+            self.add_directory(walk, &path, &format!("{relative}/"))
+        } else if path.is_file() {
+            self.insert(name, Entry::File(path))
+        } else {
+            Err(excluding(relative, "is not a readable file or directory"))
+        }
+    }
+
+    fn insert(&mut self, name: String, entry: Entry) -> Result<(), Error> {
+        self.entries.insert(name, entry);
+        if self.entries.len() > MAX_ENTRIES {
+            return Err(too_large(&format!("{MAX_ENTRIES} files")));
+        }
+        Ok(())
+    }
+}
+
+/// A zip with `program` as its `exec`.
+pub(super) fn executable(program: &[u8]) -> Result<Code, Error> {
+    let mut zip = ZipWriter::new(Cursor::new(Vec::new()));
+    zip.start_file("exec", options(0o755)).map_err(zip_failed)?;
+    zip.write_all(program).map_err(zip_failed)?;
+    close(zip, None)
+}
+
+type Zip = ZipWriter<Cursor<Vec<u8>>>;
+
+fn add_file(zip: &mut Zip, name: &str, path: &Path, unpacked: &mut u64) -> Result<(), Error> {
+    let unreadable = |error: io::Error| Error::unreadable(path, &error);
+    let mut file = File::open(path).map_err(unreadable)?;
+    let is_executable = file.metadata().map_err(unreadable)?.permissions().mode() & 0o111 != 0;
+    // A native action's entry point must be executable even if it was checked out on Windows.
+    let mode = if is_executable || name == "exec" { 0o755 } else { 0o644 };
+    zip.start_file(name, options(mode)).map_err(zip_failed)?;
+    // Copies a megabyte at a time, so that an oversized file is refused before it fills the memory.
+    loop {
+        let copied = io::copy(&mut Read::by_ref(&mut file).take(1 << 20), zip).map_err(unreadable)?;
+        if copied == 0 {
+            return Ok(());
+        }
+        *unpacked += copied;
+        if *unpacked > MAX_UNPACKED_BYTES {
+            return Err(too_large(&format!("{} MB unpacked", MAX_UNPACKED_BYTES >> 20)));
+        }
+        check_size(zip.get_ref().map_or(0, |cursor| cursor.get_ref().len()))?;
+    }
+}
+
+fn close(zip: Zip, kind: Option<&'static str>) -> Result<Code, Error> {
+    let bytes = zip.finish().map_err(zip_failed)?.into_inner();
+    check_size(bytes.len())?;
+    Ok(Code::archive(&bytes, kind))
+}
+
+fn check_size(bytes: usize) -> Result<(), Error> {
+    if bytes as u64 > MAX_ARCHIVE_BYTES {
+        return Err(too_large(&format!("{} MB zipped", MAX_ARCHIVE_BYTES >> 20)));
+    }
+    Ok(())
+}
+
+/// `DEFAULT` compresses with Deflate and dates every entry 1980-01-01.
+fn options(mode: u32) -> SimpleFileOptions {
+    SimpleFileOptions::DEFAULT.unix_permissions(mode)
+}
+
+fn ignore_rules(folder: &Path) -> Result<Gitignore, Error> {
+    let path = folder.join(IGNORE_FILE);
+    let text = if path.exists() { text::read(&path, MAX_IGNORE_BYTES)? } else { String::new() };
+    let own = text.lines().flat_map(|line| line.split('\r')).zip(1..);
+    let mut builder = GitignoreBuilder::new(".");
+    for (line, number) in IGNORED.into_iter().map(|line| (line, 0)).chain(own) {
+        builder.add_line(None, line).map_err(|error| Error::Usage(format!("{}:{number}: {error}", path.display())))?;
+    }
+    builder.build().map_err(|error| Error::Usage(format!("{}: {error}", path.display())))
+}
+
+fn excluding(relative: &str, problem: &str) -> Error {
+    Error::Usage(format!("'{}' {problem}; remove it or list it in {IGNORE_FILE}", relative.trim_end_matches('/')))
+}
+
+fn too_large(limit: &str) -> Error {
+    Error::Usage(format!("The code exceeds the limit of {limit}; list what the action does not need in {IGNORE_FILE}"))
+}
+
+fn zip_failed(error: impl std::fmt::Display) -> Error {
+    Error::Failed(format!("Unable to build the archive: {error}"))
+}

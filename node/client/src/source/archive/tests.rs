@@ -1,0 +1,108 @@
+use std::{fs::Permissions, os::unix::fs::symlink, time::UNIX_EPOCH};
+
+use rand::{RngCore, SeedableRng, rngs::StdRng};
+
+use super::*;
+use crate::source::{load, unpack};
+
+fn folder(files: &[(&str, &str)]) -> tempfile::TempDir {
+    let folder = tempfile::tempdir().unwrap();
+    for (name, text) in files {
+        let path = folder.path().join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
+    }
+    folder
+}
+
+/// `NAME MODE CONTENTS` for each entry.
+fn listing(code: &Code) -> Vec<String> {
+    let mut zip = zip::ZipArchive::new(Cursor::new(unpack("", &code.text, true).unwrap().0)).unwrap();
+    let count = zip.len();
+    let describe = |index| {
+        let mut entry = zip.by_index(index).unwrap();
+        let name = String::from_utf8_lossy(entry.name_raw()).into_owned();
+        format!("{name} {:o} {}", entry.unix_mode().unwrap(), io::read_to_string(&mut entry).unwrap())
+    };
+    (0..count).map(describe).collect()
+}
+
+#[test]
+fn order_time_and_umask_do_not_change_the_bytes() {
+    let one = folder(&[("index.js", "a"), ("lib/b.js", "b"), ("lib/c.js", "c")]);
+    let other = folder(&[("lib/c.js", "c"), ("lib/b.js", "b"), ("index.js", "a")]);
+    let file = File::open(other.path().join("index.js")).unwrap();
+    file.set_modified(UNIX_EPOCH).unwrap();
+    file.set_permissions(Permissions::from_mode(0o600)).unwrap();
+    let code = load(one.path()).unwrap();
+    assert_eq!((&code.text, code.kind), (&load(other.path()).unwrap().text, Some("nodejs:default")));
+
+    file.set_permissions(Permissions::from_mode(0o700)).unwrap();
+    assert_eq!(listing(&load(other.path()).unwrap())[0], "index.js 100755 a");
+}
+
+#[test]
+fn the_ignore_file_extends_and_overrides_the_defaults() {
+    let rules = "\u{feff}*.log\r\n/test/\r\n!.env.public\r\n";
+    let names = ["__main__.py", "a.log", "test/a", "lib/test/a", ".git/HEAD", "lib/.env", ".env.public", ".wskprops"];
+    let folder = folder(&[&names.map(|name| (name, "x"))[..], &[(IGNORE_FILE, rules)]].concat());
+    let code = load(folder.path()).unwrap();
+    let names: Vec<String> = listing(&code).iter().map(|entry| entry.split(' ').next().unwrap().to_owned()).collect();
+    assert_eq!(names, [".env.public", "__main__.py", "lib/", "lib/test/", "lib/test/a"]);
+    assert_eq!(code.kind, Some("python:default"));
+
+    fs::write(folder.path().join(IGNORE_FILE), "a\n{b\n").unwrap();
+    assert!(load(folder.path()).unwrap_err().to_string().contains(".whispignore:2: "));
+    fs::write(folder.path().join(IGNORE_FILE), "*").unwrap();
+    assert!(load(folder.path()).unwrap_err().to_string().contains("has no files"));
+}
+
+#[test]
+fn links_inside_stay_links_and_links_outside_are_copied() {
+    let top = folder(&[("action/bin/tool", "t"), ("shared/util.js", "u")]);
+    let action = top.path().join("action");
+    symlink(action.join("bin/tool"), action.join("bin/alias")).unwrap();
+    symlink("../shared", action.join("shared")).unwrap();
+    let code = load(&action).unwrap();
+    assert_eq!(
+        listing(&code),
+        [
+            "bin/ 40755 ",
+            "bin/alias 120777 ../bin/tool",
+            "bin/tool 100644 t",
+            "shared/ 40755 ",
+            "shared/util.js 100644 u"
+        ]
+    );
+    assert_eq!(code.outside, [top.path().join("shared").canonicalize().unwrap()]);
+
+    for (target, problem) in [("..", "cycle of links"), ("missing", "broken link")] {
+        symlink(target, action.join("bad")).unwrap();
+        assert!(load(&action).unwrap_err().to_string().contains(problem), "{target}");
+        fs::remove_file(action.join("bad")).unwrap();
+    }
+}
+
+#[test]
+fn files_can_be_placed_and_removed() {
+    let folder = folder(&[("lib/a", "a"), ("lib/b", "b"), ("run", "r")]);
+    let mut archive = Archive::default();
+    archive.add(&folder.path().join("lib"), "./vendor/").unwrap();
+    archive.add(&folder.path().join("run"), "exec").unwrap();
+    assert!(archive.add(&folder.path().join("run"), "../up").is_err());
+    archive.retain(|name, _| name != "vendor/b");
+    assert_eq!(listing(&archive.finish().unwrap()), ["exec 100755 r", "vendor/a 100644 a"]);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_folder_over_the_limit_is_refused() {
+        let folder = folder(&[]);
+        let mut noise = vec![0; 37 << 20];
+        StdRng::seed_from_u64(1).fill_bytes(&mut noise);
+        fs::write(folder.path().join("noise"), noise).unwrap();
+        assert!(load(folder.path()).unwrap_err().to_string().contains("limit of 36 MB zipped"));
+    }
+}
