@@ -1,0 +1,66 @@
+//! Times and durations in output and flags.
+
+use std::{env, fs, sync::LazyLock};
+
+use jiff::{Span, SpanRelativeTo, Timestamp, tz::TimeZone};
+
+/// The zone in `TZ` or `/etc/localtime`, or else UTC. jiff's own lookup is a feature that the node leaves off, so that
+/// its schedules never depend on the machine.
+static LOCAL: LazyLock<TimeZone> = LazyLock::new(|| {
+    let from_file = |path: &str| TimeZone::tzif("Local", &fs::read(path).ok()?).ok();
+    let zone = match env::var("TZ").as_deref().map(|name| name.trim_start_matches(':')) {
+        Ok(path) if path.starts_with('/') => from_file(path),
+        Ok(name) => TimeZone::get(name).or_else(|_| TimeZone::posix(name)).ok(),
+        Err(_) => from_file("/etc/localtime"),
+    };
+    zone.unwrap_or(TimeZone::UTC)
+});
+
+/// `2026-01-02 03:04:05` in the local time zone.
+pub(crate) fn local(unix_ms: u64) -> String {
+    local_as(unix_ms, "%Y-%m-%d %H:%M:%S")
+}
+
+/// Like [`local`], with a `strftime` format.
+pub(crate) fn local_as(unix_ms: u64, format: &str) -> String {
+    let time = i64::try_from(unix_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+    time.unwrap_or(Timestamp::MAX).to_zoned_datetime(LOCAL.clone()).strftime(format).to_string()
+}
+
+/// The time `ms` milliseconds ago, in milliseconds since the epoch.
+pub(crate) fn ago(ms: u64) -> u64 {
+    u64::try_from(Timestamp::now().as_millisecond()).unwrap_or(0).saturating_sub(ms)
+}
+
+/// Parses a flag such as `90s`, `10m` or `1d 2h` into milliseconds.
+pub(crate) fn parse_duration(text: &str) -> Result<u64, &'static str> {
+    let span = text.trim().parse::<Span>().ok();
+    let duration = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()).ok());
+    duration.and_then(|it| u64::try_from(it.as_millis()).ok()).ok_or("expected a duration such as 30s, 10m, 2h or 1d")
+}
+
+/// A duration as Go prints it: `0s`, `12ms`, `1.5s` or `1m0.25s`.
+pub(crate) fn duration(ms: u64) -> String {
+    let (hours, minutes, seconds) = (ms / 3_600_000, ms / 60_000 % 60, (ms % 60_000) as f64 / 1000.0);
+    match ms {
+        1..1000 => format!("{ms}ms"),
+        0 | 1000..60_000 => format!("{seconds}s"),
+        60_000..3_600_000 => format!("{minutes}m{seconds}s"),
+        _ => format!("{hours}h{minutes}m{seconds}s"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_are_printed_and_parsed() {
+        let printed = [0, 12, 1000, 1503, 60_250, 3_600_000].map(duration);
+        assert_eq!(printed, ["0s", "12ms", "1s", "1.503s", "1m0.25s", "1h0m0s"]);
+        assert_eq!(["90s", "10m", "1d 2h"].map(parse_duration), [Ok(90_000), Ok(600_000), Ok(93_600_000)]);
+        for invalid in ["", "10", "-1h", "1 month", "soon"] {
+            assert!(parse_duration(invalid).is_err(), "{invalid}");
+        }
+    }
+}

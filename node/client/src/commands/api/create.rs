@@ -1,0 +1,174 @@
+//! `api create`: one operation from arguments, or a whole API from a Swagger file.
+
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
+
+use serde_json::{Value, json};
+
+use super::management::{self, Selection, check_path, general, join, parse_verb};
+use crate::{Client, Collection, Connection, DEFAULT_NAMESPACE, Error, Method, Name, Route, output, text};
+
+/// The largest request that a Whisp host accepts for an API.
+const MAX_SWAGGER_BYTES: u64 = 4 << 20;
+
+#[derive(Debug, clap::Args)]
+#[command(override_usage = "\
+whisp api create [OPTIONS] [BASE_PATH] PATH VERB ACTION
+       whisp api create [OPTIONS] --config-file FILE")]
+pub struct Arguments {
+    /// Base path or API name [default: /], path, HTTP method and web action, such as: /library /books get books
+    #[arg(value_name = "ROUTE", required_unless_present = "config_file", conflicts_with = "config_file")]
+    route: Vec<String>,
+    /// Name of the API [default: its base path]
+    #[arg(short = 'n', long, value_name = "NAME")]
+    apiname: Option<String>,
+    /// Swagger 2.0 document that replaces the API; YAML if its name ends in .yaml or .yml, else JSON
+    #[arg(short, long, value_name = "FILE")]
+    config_file: Option<PathBuf>,
+    /// How the action's result becomes the response; path parameters need http
+    #[arg(long, value_name = "TYPE", default_value = "json", value_parser = ["json", "http", "text", "html", "svg"])]
+    response_type: String,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+/// The arguments of one operation, validated.
+struct NewOperation<'a> {
+    /// A base path, or the name of an existing API.
+    api: &'a str,
+    path: &'a str,
+    verb: &'static str,
+    action: Name,
+}
+
+impl Arguments {
+    pub(super) fn run(self) -> Result<(), Error> {
+        match &self.config_file {
+            Some(file) => self.import(file),
+            None => self.add(&self.operation()?),
+        }
+    }
+
+    fn create(&self, client: &Client, apidoc: &Value) -> Result<Value, Error> {
+        let (query, body) = (vec![("responsetype", self.response_type.to_lowercase())], json!({ "apidoc": apidoc }));
+        management::call(client, Method::POST, "createApi", &query, Some(&body))
+            .map_err(|error| general("Unable to create API", error))
+    }
+
+    fn import(&self, file: &Path) -> Result<(), Error> {
+        let swagger = read_swagger(file).map_err(|error| error.context("Unable to parse swagger file"))?;
+        let apidoc = json!({ "namespace": DEFAULT_NAMESPACE, "swagger": swagger });
+        let operations = Selection::default().operations(&self.create(&self.connection.client()?, &apidoc)?);
+        if self.connection.json {
+            return output::json(&operations);
+        }
+        operations
+            .iter()
+            .try_for_each(|it| print_created(&join(&it.base_path, &it.path), &it.verb, &it.action, &it.url))
+    }
+
+    fn operation(&self) -> Result<NewOperation<'_>, Error> {
+        let refuse = |reason: &str| Err(Error::Failed(reason.to_owned()));
+        let (api, path, verb, action) = match self.route.as_slice() {
+            [path, verb, action] => ("/", path, verb, action),
+            [api, path, verb, action] if !api.is_empty() => (api.as_str(), path, verb, action),
+            _ => return refuse("Expected [BASE_PATH] PATH VERB ACTION, such as: /library /books get books"),
+        };
+        if !parameters(api).is_empty() {
+            return refuse("The base path cannot have parameters; move them to the path.");
+        }
+        if !parameters(path).is_empty() && !self.response_type.eq_ignore_ascii_case("http") {
+            return refuse(
+                "A response type of 'http' is required when using path parameters; add --response-type http",
+            );
+        }
+        if self.apiname.is_some() && !api.starts_with('/') {
+            return refuse("An API name can only be specified once.");
+        }
+        Ok(NewOperation { api, path: check_path(path)?, verb: parse_verb(verb)?, action: Name::parse(action)? })
+    }
+
+    fn add(&self, NewOperation { api, path, verb, action }: &NewOperation) -> Result<(), Error> {
+        let client = self.connection.client()?;
+        let package = action.package.as_deref().unwrap_or("default");
+        let backend = Route::new(["web", &action.namespace, package, &format!("{}.http", action.entity)]);
+        let mut apidoc = json!({
+            "namespace": DEFAULT_NAMESPACE,
+            "gatewayBasePath": api,
+            "gatewayPath": path,
+            "gatewayMethod": verb,
+            "action": {
+                "name": action.relative(),
+                "namespace": action.namespace,
+                "backendMethod": verb,
+                "backendUrl": client.url(&backend),
+                "authkey": client.key(),
+            },
+        });
+        if let Some(secret) = web_secret(&client, action)? {
+            apidoc["action"]["secureKey"] = secret;
+        }
+        if let Some(name) = self.apiname.as_deref().filter(|name| !name.is_empty()) {
+            apidoc["apiName"] = name.into();
+        }
+        if api.starts_with('/') {
+            apidoc["id"] = format!("API:{DEFAULT_NAMESPACE}:{api}").into();
+        }
+        if !parameters(path).is_empty() {
+            let describe = |name| json!({ "name": name, "in": "path", "required": true, "type": "string" });
+            apidoc["pathParameters"] = parameters(path).into_iter().map(describe).collect();
+        }
+        let created = self.create(&client, &apidoc)?;
+        if self.connection.json {
+            return output::json(&Selection { api: None, path: Some(path), verb: Some(verb) }.operations(&created));
+        }
+        let url = join(created["gwApiUrl"].as_str().unwrap_or_default(), path);
+        print_created(&join(api, path), verb, &action.to_string(), &url)
+    }
+}
+
+fn print_created(path: &str, verb: &str, action: &str, url: &str) -> Result<(), Error> {
+    let target = if action.is_empty() { String::new() } else { format!(" for action {}", output::bold(action)) };
+    output::ok(format_args!("created API {} {verb}{target}\n{}", output::clean(path), output::clean(url)))
+}
+
+/// The names of the `{parameter}` segments of `path`.
+fn parameters(path: &str) -> BTreeSet<&str> {
+    let names = path.split('/').filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'));
+    names.filter(|name| !name.is_empty()).collect()
+}
+
+/// Checks that `name` is a web action, and returns the secret that the gateway must send to it.
+fn web_secret(client: &Client, name: &Name) -> Result<Option<Value>, Error> {
+    let action = client.get(&name.route(Collection::Actions).query("code", false));
+    let action = action.map_err(|error| general(format!("Unable to get action '{name}'"), error))?;
+    let annotation = |key: &str| {
+        let found = action["annotations"].as_array()?.iter().find(|annotation| annotation["key"] == key)?;
+        Some(found["value"].clone()).filter(|value| !value.is_null())
+    };
+    if annotation("web-export") != Some(Value::Bool(true)) {
+        return Err(Error::Failed(format!(
+            "Action '{name}' is not a web action. Make it one with `whisp action update \"{name}\" --web true`"
+        )));
+    }
+    Ok(annotation("require-whisk-auth"))
+}
+
+/// The document in `file` as JSON text. The host validates its contents.
+fn read_swagger(file: &Path) -> Result<String, Error> {
+    let invalid = |reason: String| Error::Failed(format!("'{}': {reason}", file.display()));
+    let text = text::read(file, MAX_SWAGGER_BYTES)?;
+    let is_yaml = file.extension().is_some_and(|it| it.eq_ignore_ascii_case("yaml") || it.eq_ignore_ascii_case("yml"));
+    let document: Value = if is_yaml {
+        // A snippet would span lines, and could show a secret.
+        serde_saphyr::from_str(&text).map_err(|error| invalid(error.without_snippet().to_string()))?
+    } else {
+        serde_json::from_str(&text).map_err(|error| invalid(error.to_string()))?
+    };
+    match ["swagger", "basePath", "info", "paths"].into_iter().find(|member| document[member].is_null()) {
+        Some(missing) => Err(invalid(format!("it has no '{missing}'; `whisp api get` prints a complete document"))),
+        None => Ok(document.to_string()),
+    }
+}

@@ -1,0 +1,80 @@
+//! `api key create|list|revoke`.
+
+use clap::Subcommand;
+use serde_json::{Value, json};
+
+use super::reports::{cell, print_table, time_cell};
+use crate::{Connection, DEFAULT_NAMESPACE, Error, Route, output};
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Issue a key and print it; it cannot be shown again
+    Create {
+        #[command(flatten)]
+        of: KeysOf,
+        /// Label that tells the key from others
+        #[arg(short, long, default_value = "", hide_default_value = true)]
+        name: String,
+    },
+    /// List the IDs and labels of keys
+    List(KeysOf),
+    /// Revoke a key
+    Revoke {
+        #[command(flatten)]
+        of: KeysOf,
+        /// ID of the key, from `api key list`
+        #[arg(value_parser = parse_id)]
+        id: String,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub struct KeysOf {
+    /// Base path or name of the API
+    api: String,
+    /// Namespace that shares the API with yours [default: your own]
+    #[arg(long, value_name = "NAMESPACE")]
+    owner: Option<String>,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+impl KeysOf {
+    fn route(&self) -> Route {
+        let route = Route::new(["namespaces", DEFAULT_NAMESPACE, "apikeys"]).query("api", &self.api);
+        self.owner.iter().fold(route, |route, owner| route.query("owner", owner))
+    }
+}
+
+/// Keeps anything else, such as `..`, out of the request's path.
+fn parse_id(text: &str) -> Result<String, &'static str> {
+    let is_id = !text.is_empty() && text.chars().all(|c| c.is_ascii_hexdigit());
+    is_id.then(|| text.to_owned()).ok_or("expected the hexadecimal ID from `whisp api key list`")
+}
+
+pub(super) fn run(command: Command) -> Result<(), Error> {
+    match command {
+        Command::Create { of, name } => {
+            let issued = of.connection.client()?.post(&of.route(), &json!({ "name": name }));
+            let key: Value = issued.map_err(|error| error.context("Unable to create the key"))?.json()?;
+            if of.connection.json { output::json(&key) } else { output::line(&cell(&key["key"])) }
+        }
+        Command::List(of) => {
+            let keys = of.connection.client()?.list_all(&of.route());
+            let keys = keys.map_err(|error| error.context("Unable to list the keys"))?;
+            if of.connection.json {
+                return output::json(&keys);
+            }
+            let row = |key: &Value| {
+                let [id, namespace, enabled, name] = ["id", "namespace", "enabled", "name"].map(|it| cell(&key[it]));
+                vec![id, time_cell(&key["created"]), namespace, enabled, name]
+            };
+            print_table(&["ID", "CREATED", "NAMESPACE", "ENABLED", "NAME"], keys.iter().map(row))
+        }
+        Command::Revoke { of, id } => {
+            let revoked = of.connection.client()?.delete(&of.route().join(&id));
+            let key: Value = revoked.map_err(|error| error.context("Unable to revoke the key"))?.json()?;
+            if of.connection.json { output::json(&key) } else { output::ok(format_args!("revoked key {id}")) }
+        }
+    }
+}
