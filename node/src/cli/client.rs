@@ -133,7 +133,7 @@ fn unreachable(data_dir: &Path, error: &std::io::Error) -> CliError {
         ErrorKind::PermissionDenied => {
             let owner =
                 data_dir.metadata().map_or_else(|_| "another user".to_owned(), |it| format!("uid {}", it.uid()));
-            format!("permission denied: the node on {dir} belongs to {owner}; run this command as that user")
+            format!("permission denied: the node on {dir} belongs to {owner}; run this command as that user, with sudo")
         }
         _ => format!("failed to connect to the node on {dir}: {error}"),
     })

@@ -6,18 +6,20 @@ use std::{
 };
 
 use clap::{
-    Arg, Command, Parser,
+    Arg, Command, FromArgMatches,
     builder::{PossibleValue, TypedValueParser, ValueParser},
 };
 use protocol::size::SizeText;
 
 use crate::config::{self, HumanSize};
 
-/// Like [`Parser::try_parse_from`], but the enumerations and booleans of every subcommand may have any letter case.
-pub(super) fn parse<P: Parser>(
+/// Parses `arguments` by the grammar `command`. The enumerations and booleans of every subcommand may have any letter
+/// case.
+pub(super) fn parse<P: FromArgMatches>(
+    command: Command,
     arguments: impl IntoIterator<Item = impl Into<OsString> + Clone>,
 ) -> Result<P, clap::Error> {
-    let mut command = any_case(P::command());
+    let mut command = any_case(command);
     let mut matches = command.try_get_matches_from_mut(arguments)?;
     P::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
 }

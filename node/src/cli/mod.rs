@@ -1,46 +1,64 @@
-//! The command line. `whisp start` runs a node and `whisp cluster restore` works offline; the other commands call a
-//! running node over its admin socket or, with `--url`, over HTTPS.
+//! The command line. `whisp start` runs a node and `whisp cluster restore` works offline; the other admin commands call
+//! a running node over its admin socket or, with `--url`, over HTTPS. The commands for namespaces and projects come from
+//! [`whisp_client`] and [`whisp_project`], and use the REST API.
 //!
-//! Exit codes: 0 success, 1 refused or failed, 2 usage error, 3 node unreachable, 4 node removed.
+//! Exit codes: 0 success, 1 refused or failed, 2 usage error, 3 node unreachable, 4 node removed. The commands for
+//! namespaces use those of `wsk`.
 
 mod admin_token;
+mod auto_address;
 mod client;
 mod cluster;
 mod doctor;
 mod domains;
+mod help;
 mod lenient;
 mod limits;
 mod nodes;
 mod runtimes;
+mod setup;
+mod shell;
 mod start;
 mod status;
 mod table;
 mod target;
 mod tls;
+mod token;
 mod usage;
 mod user;
+mod wsk;
 
 use std::{ffi::OsString, process::ExitCode};
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 
 use self::target::Target;
 
 /// A clustered, OpenWhisk-compatible serverless platform.
-#[derive(Debug, Parser)]
-#[command(name = "whisp", version, about, propagate_version = true, max_term_width = 100, after_help = EXIT_CODES)]
+#[derive(Parser)]
+#[command(name = "whisp", version, about, propagate_version = true, max_term_width = 100)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
 }
 
-const EXIT_CODES: &str =
-    "Exit codes: 0 success, 1 refused or failed, 2 usage error, 3 node unreachable, 4 node removed.";
+/// The whole grammar, for a program called `name`.
+fn grammar(name: &'static str) -> clap::Command {
+    help::apply(Cli::command().name(name))
+}
 
-#[derive(Debug, Subcommand)]
+#[derive(Subcommand)]
 enum Command {
+    #[command(flatten)]
+    Project(Box<whisp_project::Command>),
+    #[command(flatten)]
+    Client(Box<whisp_client::Command>),
     /// Run a node until it is stopped by Ctrl-C or SIGTERM
     Start(Box<start::Arguments>),
+    /// Create a user on a running node and save its key in ~/.wskprops
+    ///
+    /// Run it again at any time; it reuses the user. Under sudo it writes the file of the user who ran sudo.
+    Setup(setup::Arguments),
     /// Show the status of a running node
     Status(Target),
     /// Create, show, block and delete users, and rotate their keys
@@ -60,8 +78,8 @@ enum Command {
     /// Back up, restore and verify the cluster's data, and finalize upgrades
     #[command(subcommand)]
     Cluster(cluster::Command),
-    /// Print the secret token that nodes need to join the cluster
-    Token(Target),
+    /// Print the cluster's secret token, or the command that adds a machine
+    Token(token::Arguments),
     /// Create, list and revoke the tokens for remote administration
     #[command(subcommand)]
     AdminToken(admin_token::Command),
@@ -73,6 +91,10 @@ enum Command {
     Runtimes(runtimes::Command),
     /// Check this machine and print each problem with its fix
     Doctor(Box<doctor::Arguments>),
+    /// Print a completion script for bash, zsh or fish
+    Completions(shell::Completions),
+    /// Write the manual pages to a directory
+    Man(shell::Manual),
 }
 
 /// Why a command failed.
@@ -119,17 +141,33 @@ impl CliError {
 
 /// Runs the command that `arguments` (with the program's name) ask for.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let cli = match lenient::parse::<Cli>(arguments) {
+    let arguments: Vec<_> = arguments.into_iter().collect();
+    let name = if arguments.first().is_some_and(|program| wsk::is_program_name(program)) { "wsk" } else { "whisp" };
+    let root = grammar(name);
+    let wsk::CommandLine { arguments, noun } = wsk::normalize(&root, arguments);
+    let cli = match lenient::parse::<Cli>(root, arguments) {
         Ok(cli) => cli,
         Err(error) => {
-            // --help goes to stdout with exit code 0, usage errors to stderr with 2. A closed pipe is ignored.
+            // --help goes to stdout with exit code 0, usage errors to stderr. A closed pipe is ignored.
             let _ = error.print();
-            return ExitCode::from(error.exit_code() as u8);
+            let is_wsk = noun.map_or(name == "wsk", |noun| whisp_client::Command::has_subcommand(&noun));
+            return ExitCode::from(if is_wsk && error.use_stderr() { 1 } else { error.exit_code() as u8 });
         }
     };
     let had_a_store = matches!(cli.command, Command::Start(_) | Command::Cluster(cluster::Command::Restore(_)));
     let done = match cli.command {
+        Command::Project(command) => {
+            let Err(error) = command.run() else { return ExitCode::SUCCESS };
+            error.report();
+            return error.exit_code().into();
+        }
+        Command::Client(command) => {
+            let Err(error) = command.run() else { return ExitCode::SUCCESS };
+            error.report();
+            return error.exit_code().into();
+        }
         Command::Start(arguments) => start::run(*arguments),
+        Command::Setup(arguments) => setup::run(arguments),
         Command::Status(target) => status::run(&target),
         Command::User(command) => user::run(command),
         Command::Limits(command) => limits::run(command),
@@ -137,11 +175,13 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         Command::Domain(command) => domains::run(command),
         Command::Node(command) => nodes::run(command),
         Command::Cluster(command) => cluster::run(command),
-        Command::Token(target) => nodes::token(&target),
+        Command::Token(arguments) => token::run(arguments),
         Command::AdminToken(command) => admin_token::run(command),
         Command::Tls(command) => tls::run(command),
         Command::Runtimes(command) => runtimes::run(command),
         Command::Doctor(arguments) => doctor::run(*arguments),
+        Command::Completions(command) => command.run(grammar(name)),
+        Command::Man(command) => command.run(grammar(name)),
     };
     let code = match done {
         Ok(()) => 0,
@@ -173,6 +213,10 @@ fn print(target: &Target, lines: &str, json: &impl serde::Serialize) -> Result<(
     } else {
         lines.trim_end().to_owned()
     };
+    print_text(&text)
+}
+
+fn print_text(text: &str) -> Result<(), CliError> {
     if text.is_empty() {
         return Ok(());
     }
@@ -185,8 +229,6 @@ fn print(target: &Target, lines: &str, json: &impl serde::Serialize) -> Result<(
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
 
     #[test]

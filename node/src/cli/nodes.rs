@@ -1,16 +1,18 @@
-//! `whisp node` and `whisp token`.
+//! `whisp node`.
+
+mod drain;
 
 use clap::Subcommand;
 
 use super::{CliError, Target, client, print};
-use crate::admin::{Done, DrainNode, NodeInfo, NodeState, Token, WhichNode};
+use crate::admin::{Done, DrainNode, NodeInfo, NodeState, WhichNode};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// List all nodes of the cluster
     List(Target),
     /// Stop a node from taking new work or leading Raft groups until `undrain`; persists across restarts
-    Drain(One),
+    Drain(drain::Drain),
     /// Return a drained node to service
     Undrain(One),
     /// Permanently remove a node, running or not; its replicas move to other nodes
@@ -39,8 +41,8 @@ pub fn run(command: Command) -> Result<(), CliError> {
             let nodes: Vec<NodeInfo> = client::get(&target, "/nodes")?;
             print(&target, &table(&nodes), &nodes)
         }
-        Command::Drain(one) => drain(one, true),
-        Command::Undrain(one) => drain(one, false),
+        Command::Drain(command) => command.run(),
+        Command::Undrain(one) => one.set_draining(false),
         Command::Remove(Removed { node, target }) => {
             let _: Done = client::post(&target, "/nodes/remove", &WhichNode { node })?;
             Ok(())
@@ -48,15 +50,11 @@ pub fn run(command: Command) -> Result<(), CliError> {
     }
 }
 
-fn drain(One { node, target }: One, on: bool) -> Result<(), CliError> {
-    let _: Done = client::post(&target, "/nodes/drain", &DrainNode { node, on })?;
-    Ok(())
-}
-
-/// Prints the cluster token.
-pub fn token(target: &Target) -> Result<(), CliError> {
-    let token: Token = client::get(target, "/token")?;
-    print(target, &token.token, &token)
+impl One {
+    fn set_draining(&self, on: bool) -> Result<(), CliError> {
+        let _: Done = client::post(&self.target, "/nodes/drain", &DrainNode { node: self.node.clone(), on })?;
+        Ok(())
+    }
 }
 
 fn table(nodes: &[NodeInfo]) -> String {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::builder::EnumValueParser;
 
-use super::{CliError, lenient::Trimmed};
+use super::{CliError, auto_address, lenient::Trimmed};
 use crate::{
     config::{Address, BackendChoice, HumanSize, ListenOverrides, LogFormat, Overrides, Settings},
     node::{Node, NodeError},
@@ -32,6 +32,12 @@ pub struct Arguments {
     /// Listen address for HTTPS; :443 means all interfaces [default: none]
     #[arg(long, value_name = "HOST:PORT", env = "WHISP_TLS_ADDR")]
     tls_addr: Option<Address>,
+    /// Listen address of the dashboard, such as 127.0.0.1:3280 [default: none]
+    #[arg(long, value_name = "HOST:PORT", env = "WHISP_DASHBOARD_ADDR")]
+    dashboard_addr: Option<Address>,
+    /// Serve the dashboard over HTTPS; needs --tls-addr [default: with --tls-addr, unless it is on loopback]
+    #[arg(long, env = "WHISP_DASHBOARD_TLS", num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
+    dashboard_tls: Option<bool>,
     /// Container backend that runs actions [default: process]
     #[arg(long, value_parser = Trimmed(EnumValueParser::<BackendChoice>::new()), env = "WHISP_BACKEND")]
     backend: Option<BackendChoice>,
@@ -51,7 +57,8 @@ pub struct Arguments {
     #[arg(long, value_name = "URL", env = "WHISP_OTLP_ENDPOINT")]
     otlp_endpoint: Option<String>,
 
-    /// Listen address for cluster traffic, TCP and UDP [default: none (single node); 127.0.0.1:7233 with --join]
+    /// Listen address for cluster traffic, TCP and UDP; the host `auto` is the one that routes to --join
+    /// [default: none (single node); 127.0.0.1:7233 with --join]
     #[arg(long, value_name = "HOST:PORT", env = "WHISP_CLUSTER_ADDR")]
     cluster_addr: Option<Address>,
     /// Address advertised to other nodes; needed if --cluster-addr is 0.0.0.0 or behind NAT
@@ -70,6 +77,8 @@ pub struct Arguments {
 
 impl Arguments {
     pub(super) fn settings(self) -> Result<Settings, CliError> {
+        let seeds = self.join.as_deref().unwrap_or_default();
+        let cluster_addr = self.cluster_addr.map(|address| auto_address::resolve(address, seeds)).transpose()?;
         let overrides = Overrides {
             data_dir: self.data_dir,
             node_name: self.node_name,
@@ -88,7 +97,9 @@ impl Arguments {
         let listen = ListenOverrides {
             api_addr: self.api_addr,
             tls_addr: self.tls_addr,
-            cluster_addr: self.cluster_addr,
+            dashboard_addr: self.dashboard_addr,
+            dashboard_tls: self.dashboard_tls,
+            cluster_addr,
             metrics_addr: self.metrics_addr,
             otlp_endpoint: self.otlp_endpoint,
         };
@@ -109,7 +120,7 @@ pub fn run(arguments: Arguments) -> Result<(), CliError> {
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser;
+    use clap::{CommandFactory, Parser};
 
     use super::*;
     use crate::{cli::lenient, config::Config};
@@ -122,7 +133,7 @@ mod tests {
 
     fn config(arguments: &[&str]) -> Result<Config, String> {
         let arguments = ["start"].iter().chain(arguments);
-        let alone = lenient::parse::<Alone>(arguments).map_err(|error| error.to_string())?;
+        let alone = lenient::parse::<Alone>(Alone::command(), arguments).map_err(|error| error.to_string())?;
         alone.arguments.settings().map(|settings| settings.config).map_err(|error| error.to_string())
     }
 

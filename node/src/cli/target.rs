@@ -1,10 +1,13 @@
 //! The flags that select the node of an admin command.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{ArgMatches, Args, Command, FromArgMatches, error::ErrorKind, parser::ValueSource};
 
 use crate::config::DEFAULT_DATA_DIR;
+
+/// Data directory of the systemd service.
+const SERVICE_DATA_DIR: &str = "/var/lib/whisp";
 
 /// The node to contact and the output format.
 #[derive(Debug)]
@@ -24,9 +27,9 @@ pub(super) struct RemoteNode {
 
 #[derive(Debug, Args)]
 struct Flags {
-    /// Data directory of a node on this machine
-    #[arg(long, value_name = "DIR", env = "WHISP_DATA_DIR", default_value = DEFAULT_DATA_DIR)]
-    data_dir: PathBuf,
+    /// Data directory of a node on this machine [default: ./whisp-data if it exists, else /var/lib/whisp]
+    #[arg(long, value_name = "DIR", env = "WHISP_DATA_DIR")]
+    data_dir: Option<PathBuf>,
     /// URL of a remote node, such as https://fn.example.com; needs an admin token
     #[arg(long, value_name = "URL", env = "WHISP_ADMIN_URL")]
     url: Option<String>,
@@ -60,6 +63,7 @@ impl FromArgMatches for Target {
         if url.is_none() && (is_flag("token_file") || is_flag("ca_file")) {
             return Err(clap::Error::raw(ErrorKind::MissingRequiredArgument, "--token-file and --ca-file need --url"));
         }
+        let data_dir = data_dir.unwrap_or_else(|| default_dir(DEFAULT_DATA_DIR.as_ref(), SERVICE_DATA_DIR.as_ref()));
         Ok(Self { data_dir, remote: url.map(|url| RemoteNode { url, token_file, ca_file }), json })
     }
 
@@ -75,5 +79,26 @@ impl Args for Target {
 
     fn augment_args_for_update(command: Command) -> Command {
         Flags::augment_args_for_update(command)
+    }
+}
+
+/// A node that was started in the working directory takes precedence over the machine's service.
+fn default_dir(local: &Path, service: &Path) -> PathBuf {
+    if !local.exists() && service.is_dir() { service } else { local }.to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_service_is_the_default_only_without_local_data() {
+        let root = tempfile::tempdir().unwrap();
+        let (local, service) = (root.path().join("local"), root.path().join("service"));
+        assert_eq!(default_dir(&local, &service), local);
+        std::fs::create_dir(&service).unwrap();
+        assert_eq!(default_dir(&local, &service), service);
+        std::fs::create_dir(&local).unwrap();
+        assert_eq!(default_dir(&local, &service), local);
     }
 }

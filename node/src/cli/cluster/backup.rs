@@ -11,6 +11,7 @@ use std::{
 use anyhow::Context;
 use raft_store::backup::Reader;
 use serde_json::json;
+use whisp_client::progress::Progress;
 
 use crate::{
     admin::TakeBackup,
@@ -19,7 +20,7 @@ use crate::{
     config::DEFAULT_DATA_DIR,
 };
 
-/// Interval between progress messages.
+/// Interval between progress messages, when there is no terminal for a bar.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 const NOT_WRITTEN: &str = "no backup was written";
 
@@ -54,8 +55,9 @@ impl Backup {
 
 impl Restore {
     pub fn run(self) -> Result<(), CliError> {
-        let mut progress = Progress::begin();
-        let report = &mut |done: &str, bytes| progress.report(|| format!("{} {done}", mb(bytes)));
+        let size = self.file.metadata().ok().map(|metadata| metadata.len());
+        let mut progress = Transfer::begin(size, true);
+        let report = &mut |phase: &str, bytes| progress.report(phase, bytes);
         backup::restore(&self.file, &self.data_dir, report).map_err(|error| CliError::Failed(error.into()))
     }
 }
@@ -77,7 +79,7 @@ fn take(file: &Path, target: &Target, what: &TakeBackup) -> Result<u64, CliError
     let written = (|| {
         // Overwrite whatever an interrupted backup left.
         out.set_len(0).and_then(|()| out.set_permissions(Permissions::from_mode(0o600))).with_context(named)?;
-        let bytes = receive(client::stream(target, "/backup", what)?, &out)?;
+        let bytes = receive(client::stream(target, "/backup", what)?, &out, Transfer::begin(None, !target.json))?;
         out.sync_all().and_then(|()| fs::rename(&unfinished, file)).with_context(named)?;
         let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
         File::open(folder).and_then(|folder| folder.sync_all()).with_context(named)?;
@@ -91,11 +93,10 @@ fn take(file: &Path, target: &Target, what: &TakeBackup) -> Result<u64, CliError
 }
 
 /// Copies a backup, verifying each part. Returns its size.
-fn receive(from: impl Read, to: &File) -> anyhow::Result<u64> {
-    let mut progress = Progress::begin();
+fn receive(from: impl Read, to: &File, mut progress: Transfer) -> anyhow::Result<u64> {
     let (_, mut reader) = Reader::open(Tee { from, to }).context(NOT_WRITTEN)?;
     while reader.next_part().context(NOT_WRITTEN)?.is_some() {
-        progress.report(|| format!("{} written", mb(reader.bytes())));
+        progress.report("written", reader.bytes());
     }
     Ok(reader.bytes())
 }
@@ -114,18 +115,25 @@ impl<R: Read, W: Write> Read for Tee<R, W> {
     }
 }
 
-/// Rate-limited progress messages on stderr.
-struct Progress(Instant);
+/// Shows progress on stderr: as a bar on a terminal, and otherwise as rate-limited messages for a log.
+struct Transfer {
+    bar: Progress,
+    last_message: Instant,
+}
 
-impl Progress {
-    fn begin() -> Self {
-        Self(Instant::now())
+impl Transfer {
+    fn begin(total: Option<u64>, with_bar: bool) -> Self {
+        Self { bar: Progress::bytes("starting", total, with_bar), last_message: Instant::now() }
     }
 
-    fn report(&mut self, text: impl FnOnce() -> String) {
-        if self.0.elapsed() >= PROGRESS_INTERVAL {
-            self.0 = Instant::now();
-            eprintln!("whisp: {}", text());
+    /// `phase` is a past participle, such as `written`.
+    fn report(&mut self, phase: &str, bytes: u64) {
+        if self.bar.is_visible() {
+            self.bar.set_label(phase);
+            self.bar.set_position(bytes);
+        } else if self.last_message.elapsed() >= PROGRESS_INTERVAL {
+            self.last_message = Instant::now();
+            eprintln!("whisp: {} {phase}", mb(bytes));
         }
     }
 }

@@ -2,6 +2,8 @@
 
 mod kinds;
 pub mod node;
+mod progress;
+mod setup;
 mod usage;
 
 use std::{
