@@ -1,0 +1,23 @@
+//! Ctrl-C and SIGTERM, for code without an async runtime.
+
+use std::io;
+
+use tokio::signal::unix::{SignalKind, signal};
+
+/// From now on, each SIGINT and SIGTERM calls `handler` on another thread instead of ending the process.
+pub(super) fn on_stop(mut handler: impl FnMut() + Send + 'static) -> io::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
+    let (mut interrupt, mut terminate) = {
+        let _context = runtime.enter();
+        (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?)
+    };
+    let listen = async move {
+        loop {
+            tokio::select! {
+                _ = interrupt.recv() => handler(),
+                _ = terminate.recv() => handler(),
+            }
+        }
+    };
+    std::thread::Builder::new().name("signals".to_owned()).spawn(move || runtime.block_on(listen)).map(drop)
+}

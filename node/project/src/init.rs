@@ -1,0 +1,162 @@
+//! `whisp init`: writes a new project from an embedded template.
+
+use std::{
+    fs::{self, OpenOptions},
+    io::{self, Write},
+    path::{Path, PathBuf},
+};
+
+use whisp_client::output;
+
+use crate::{Error, project::DEFAULT_PACKAGE};
+
+const MANIFEST: &str = "manifest.yaml";
+/// `whisp deploy` also reads a manifest by this name, which the new one would hide.
+const OTHER_MANIFEST: &str = "manifest.yml";
+/// What stands for the project's name in a template.
+const PLACEHOLDER: &str = "PROJECT_NAME";
+const MAX_NAME_LENGTH: usize = 64;
+/// For a directory whose name has nothing that a package name may contain.
+const FALLBACK_NAME: &str = "app";
+
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
+    /// Directory of the project, created if it is missing. It also names the project and its package
+    #[arg(value_name = "DIR", default_value = ".")]
+    directory: PathBuf,
+    /// Language of the first action
+    #[arg(short, long, value_enum, default_value_t = Template::Nodejs)]
+    template: Template,
+    /// Print the output as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+enum Template {
+    #[value(aliases = ["node", "js", "javascript"])]
+    Nodejs,
+    #[value(alias = "py")]
+    Python,
+}
+
+impl Template {
+    /// Paths and contents.
+    fn files(self) -> [(&'static str, &'static str); 2] {
+        match self {
+            Self::Nodejs => [
+                (MANIFEST, include_str!("../templates/nodejs/manifest.yaml")),
+                ("actions/greet.js", include_str!("../templates/nodejs/actions/greet.js")),
+            ],
+            Self::Python => [
+                (MANIFEST, include_str!("../templates/python/manifest.yaml")),
+                ("actions/greet.py", include_str!("../templates/python/actions/greet.py")),
+            ],
+        }
+    }
+}
+
+pub fn run(Arguments { directory, template, json }: Arguments) -> Result<(), Error> {
+    let is_here = directory == Path::new(".");
+    let path_of = |file: &str| if is_here { PathBuf::from(file) } else { directory.join(file) };
+    let files = template.files().map(|(file, text)| (path_of(file), text));
+    let mut reserved = files.iter().map(|(path, _)| path.clone()).chain([path_of(OTHER_MANIFEST)]);
+    if let Some(taken) = reserved.find(|path| path.symlink_metadata().is_ok()) {
+        let taken = output::clean(&taken.display().to_string()).into_owned();
+        return Err(Error::Failed(format!(
+            "`{taken}` exists, so nothing was written; choose another directory with `whisp init DIR`"
+        )));
+    }
+
+    fs::create_dir_all(&directory).map_err(|error| Error::io("create the directory", &directory, error))?;
+    let resolved = directory.canonicalize().map_err(|error| Error::io("open", &directory, error))?;
+    let name = project_name(&resolved.file_name().unwrap_or_default().to_string_lossy());
+    for (written, (path, text)) in files.iter().enumerate() {
+        if let Err(error) = create(path, &text.replace(PLACEHOLDER, &yaml_scalar(&name))) {
+            // Half a project would make the next attempt fail too.
+            files[..written].iter().for_each(|(path, _)| drop(fs::remove_file(path)));
+            return Err(Error::io("create", path, error));
+        }
+    }
+
+    let created = files.map(|(path, _)| path.display().to_string());
+    if json {
+        return Ok(output::json(&serde_json::json!({ "name": name, "files": created }))?);
+    }
+    for path in &created {
+        output::line(&format!("created {}", output::clean(path)))?;
+    }
+    let enter = if is_here { String::new() } else { format!("cd {} && ", shell_word(&directory)) };
+    Ok(output::line(&format!("Run it locally with: {}whisp dev", output::clean(&enter)))?)
+}
+
+/// Fails if `path` exists, even as a symbolic link.
+fn create(path: &Path, text: &str) -> io::Result<()> {
+    path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    let mut file = OpenOptions::new().write(true).create_new(true).open(path)?;
+    file.write_all(text.as_bytes()).inspect_err(|_| drop(fs::remove_file(path)))
+}
+
+/// A package name that needs no escaping in a URL or a shell.
+fn project_name(directory: &str) -> String {
+    let words = directory.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').filter(|word| !word.is_empty());
+    let mut name = words.collect::<Vec<_>>().join("-");
+    name.truncate(MAX_NAME_LENGTH);
+    if ["", "_", DEFAULT_PACKAGE].contains(&name.as_str()) { FALLBACK_NAME.to_owned() } else { name }
+}
+
+/// Quotes a project name that YAML would read as a number, a boolean or null.
+fn yaml_scalar(name: &str) -> String {
+    let is_keyword = ["null", "true", "false", "yes", "no", "on", "off", "y", "n"].contains(&&*name.to_lowercase());
+    if is_keyword || !name.starts_with(char::is_alphabetic) { format!("\"{name}\"") } else { name.to_owned() }
+}
+
+/// `path` as one argument of a shell command.
+pub(crate) fn shell_word(path: &Path) -> String {
+    let text = path.to_string_lossy();
+    let text = if text.starts_with('-') { format!("./{text}") } else { text.into_owned() };
+    if text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c)) {
+        return text;
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ProjectFiles;
+
+    #[test]
+    fn every_directory_name_gives_a_valid_project() {
+        let long = "x".repeat(200);
+        for (directory, name) in [
+            ("hello", "hello"),
+            ("My App (2).v1", "My-App-2-v1"),
+            ("a: $HOME #x", "a-HOME-x"),
+            ("2027", "2027"),
+            ("1e3", "1e3"),
+            ("No", "No"),
+            ("null", "null"),
+            ("default", "app"),
+            ("日本語", "app"),
+            (&long, &long[..MAX_NAME_LENGTH]),
+        ] {
+            for template in [Template::Nodejs, Template::Python] {
+                let parent = tempfile::tempdir().unwrap();
+                let directory = parent.path().join(directory);
+                run(Arguments { directory: directory.clone(), template, json: true }).unwrap();
+                let project = ProjectFiles::in_directory(directory).load().unwrap();
+                let actions: Vec<_> = project.actions().map(|action| action.name).collect();
+                assert_eq!((project.name(), actions), (name, vec![format!("{name}/greet").as_str()]));
+                assert!(project.warnings().is_empty());
+            }
+        }
+    }
+
+    #[test]
+    fn a_path_stays_one_word_in_a_shell() {
+        for (path, word) in [("a/b-c.d", "a/b-c.d"), ("-p", "./-p"), ("it's $x", r"'it'\''s $x'")] {
+            assert_eq!(shell_word(Path::new(path)), word);
+        }
+    }
+}

@@ -1,0 +1,5 @@
+def main(args: dict[str, str]) -> dict[str, object]:
+    """Gets the inputs from manifest.yaml and the caller's arguments. Over HTTP, `body` becomes the response."""
+    name = args.get("name", "world")
+    print(f"greeting {name}")
+    return {"body": {"greeting": f"{args['salutation']}, {name}!"}}

@@ -1,0 +1,14 @@
+# `whisp dev` runs this project locally and redeploys it on every save. `whisp deploy` deploys it to your host.
+project:
+  name: PROJECT_NAME
+  packages:
+    PROJECT_NAME:
+      actions:
+        greet:
+          function: actions/greet.py
+          runtime: python:default
+          # Anybody can call a web action over HTTP, without a key.
+          web: true
+          # The action gets these with the caller's arguments.
+          inputs:
+            salutation: Hello
