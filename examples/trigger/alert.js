@@ -1,8 +1,9 @@
 /**
- * Compares a reading with the limit, which is a parameter of the trigger.
+ * Compares a reading with the limit, which is an input of the trigger.
  * @param {{sensor: string, celsius: number, limit: number}} params
- * @returns {{alert: string | null}}
+ * @returns {{alert: boolean}}
  */
 function main({ sensor, celsius, limit }) {
-  return { alert: celsius > limit ? `${sensor} is ${celsius - limit} degrees too warm` : null };
+  if (celsius > limit) console.log(`${sensor} is ${celsius - limit} degrees too warm`);
+  return { alert: celsius > limit };
 }

@@ -2,4 +2,6 @@
 
 
 def main(args: dict[str, float]) -> dict[str, int]:
-    return {"fahrenheit": round(args["celsius"] * 9 / 5 + 32)}
+    fahrenheit = round(args["celsius"] * 9 / 5 + 32)
+    print(f"{fahrenheit} F")
+    return {"fahrenheit": fahrenheit}

@@ -1,0 +1,43 @@
+//! The README's quick start and the tutorial, followed as their reader would. The package tests cover installation.
+
+use std::process::Command;
+
+use cluster_tests::{
+    node::{free_address, program},
+    transcript::Reader,
+};
+use whisp_testkit::skip;
+
+#[test]
+fn the_quick_start_prints_what_the_readme_shows() {
+    follow(include_str!("../../../README.md"), 5);
+}
+
+#[test]
+fn the_tutorial_prints_what_it_shows() {
+    follow(include_str!("../../../docs/tutorial.md"), 15);
+}
+
+/// `at_least` keeps a change to the page's format from turning its commands into text that nothing runs.
+fn follow(page: &str, at_least: usize) {
+    let Some(mut reader) = reader() else { return };
+    let (api, dashboard) = (free_address(), free_address());
+    reader.set_variable("WHISP_DEV_PORT", api.port());
+    reader.set_variable("WHISP_DEV_DASHBOARD_PORT", dashboard.port());
+    reader.set_variable("WHISP_API_ADDR", api);
+    reader.replace("127.0.0.1:3233", api);
+    reader.replace("127.0.0.1:3280", dashboard);
+    let commands = reader.follow(page);
+    assert!(commands >= at_least, "only {commands} commands were found");
+}
+
+/// `None` if the test has to be skipped.
+pub(crate) fn reader() -> Option<Reader> {
+    for tool in ["curl", "jq"] {
+        if let Err(error) = Command::new(tool).arg("--version").output() {
+            skip(format!("the documentation's commands need {tool}: {error}"));
+            return None;
+        }
+    }
+    Some(Reader::new(&program(env!("CARGO_BIN_EXE_whisp-node"))))
+}

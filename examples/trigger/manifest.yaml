@@ -1,0 +1,20 @@
+project:
+  name: sensors
+  packages:
+    sensors:
+      actions:
+        convert:
+          function: convert.py
+        alert:
+          function: alert.js
+      triggers:
+        temperature:
+          inputs:
+            limit: 8
+      rules:
+        convert-reading:
+          trigger: temperature
+          action: convert
+        alert-on-reading:
+          trigger: temperature
+          action: alert
