@@ -132,7 +132,7 @@ function optionsFor(
       .every((values) => Array.from<number | null | undefined>(values).every((value) => Number.isInteger(value ?? 0)));
   return {
     ms: 1,
-    padding: [8, 8, 0, 0],
+    padding: [8, 16, 0, 0],
     legend: { show: false },
     cursor: { y: false, drag: { x: false, y: false }, points: { show: false } },
     scales: {

@@ -124,6 +124,9 @@ function WebUrl({ action, path }: { action: Action; path: string[] }) {
       <a className="mono truncate" href={url} target="_blank" rel="noreferrer">
         {url}
       </a>
+      <a className="mono" href={`${url}.json`} target="_blank" rel="noreferrer" title="The whole result as JSON">
+        [.json]
+      </a>
       <CopyButton text={url} label="Copy web URL" />
       {Boolean(annotation(action, 'require-whisk-auth')) && <Badge tone="warning">needs authentication</Badge>}
     </div>
@@ -153,7 +156,10 @@ function Missing({ name }: { name: string }) {
           title="This action does not exist"
           action={<LinkButton href={links.newAction({ name })}>Create it</LinkButton>}
         >
-          It may have been deleted.
+          <p>
+            It may have been deleted, or belong to another namespace. Its{' '}
+            <a href={links.activations({ name })}>activations</a> are still listed.
+          </p>
         </EmptyState>
       </Card>
       {draft && (

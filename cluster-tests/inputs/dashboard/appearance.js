@@ -1,0 +1,74 @@
+// Every page of actions, packages and activations passes axe-core in both themes and fits a phone's width.
+/* global document */
+const assert = require('node:assert/strict');
+
+const { checkAccessibility } = require('./accessibility');
+const { signIn } = require('./sign-in');
+
+const CODE = `// Prices an order.
+function main({ items = 3, fail }) {
+  console.log(\`pricing \${items} items\`);
+  console.error('no discount code was given');
+  return fail ? { error: 'out of stock' } : { items, total: items * 4.5, currency: 'EUR', paid: false };
+}
+`;
+const PHONE = { width: 390, height: 800 };
+
+require('./harness').run(async ({ page, open, key, api, until, screenshot }) => {
+  const desktop = page.viewportSize();
+  async function check(name, ready) {
+    await page.getByText(ready).filter({ visible: true }).first().waitFor();
+    for (const colorScheme of ['dark', 'light']) {
+      await page.emulateMedia({ colorScheme });
+      await checkAccessibility(page);
+    }
+    await screenshot(name);
+    await page.setViewportSize(PHONE);
+    await until(async () =>
+      assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), PHONE.width, name),
+    );
+    await screenshot(`${name}-narrow`);
+    await page.setViewportSize(desktop);
+  }
+
+  await open('/');
+  await check('sign-in', 'Sign in');
+  await signIn(page, key);
+  await check('welcome', 'Welcome to Whisp');
+
+  await api('PUT', 'packages/shop', { parameters: [{ key: 'region', value: 'eu' }] });
+  const annotations = [
+    { key: 'web-export', value: true },
+    { key: 'description', value: 'Computes the total of an order.' },
+  ];
+  await api('PUT', 'actions/shop/price', { exec: { kind: 'nodejs:default', code: CODE }, annotations });
+  await api('PUT', `actions/${'long-name-'.repeat(12)}`, { exec: { kind: 'nodejs:default', code: CODE } });
+  await api('PUT', 'actions/checkout', { exec: { kind: 'sequence', components: ['/_/shop/price', '/_/shop/price'] } });
+  await api('PUT', 'triggers/ordered', {});
+  await api('PUT', 'rules/price-orders', { trigger: '/_/ordered', action: '/_/shop/price' });
+  const sequence = await api('POST', 'actions/checkout?blocking=true', {});
+  const failure = await api('POST', 'actions/shop/price?blocking=true', { fail: true });
+  const fire = await api('POST', 'triggers/ordered', { items: 2 });
+
+  for (const [name, route, ready] of [
+    ['actions', '/actions', 'shop/price'],
+    ['new-action', '/new-action', 'Greeting'],
+    ['sequence', '/actions/checkout', 'Each action receives'],
+    ['packages', '/packages', 'private'],
+    ['package', '/packages/shop', 'Computes the total'],
+    ['activations', '/activations', 'Fired'],
+    ['activation', `/activations/${failure.activationId}`, 'no discount code'],
+    ['waterfall', `/activations/${sequence.activationId}`, 'shop/price'],
+    ['fire', `/activations/${fire.activationId}`, 'Invoked'],
+    ['overview', '/', 'Busiest actions'],
+    ['settings', '/actions/shop/price?tab=settings', 'Show values'],
+  ]) {
+    await open(route);
+    await check(name, ready);
+  }
+  await open('/actions/shop/price');
+  await page.getByRole('button', { name: 'Invoke' }).click();
+  await check('action', 'pricing 3 items');
+  await page.getByRole('button', { name: 'Delete' }).click();
+  await check('delete', 'cannot be restored');
+});
