@@ -231,13 +231,20 @@ def mounts(args):
 
 def outlive(args):
     """A process of a session of its own stays when its container is destroyed."""
+    started, announce = os.pipe()
     if os.fork() == 0:
         os.setsid()
         if os.fork() == 0:
+            os.dup2(announce, 64)
             os.closerange(0, 64)
-            os.execv("/bin/sleep", ["sleep", args["mark"]])
+            program = "import os, time; os.write(64, b'x'); time.sleep(1000)"
+            os.execv(sys.executable, [sys.executable, "-c", program, args["mark"]])
         os._exit(0)
     os.wait()
+    os.close(announce)
+    # The test looks for the mark in a command line, which has it only after the exec.
+    if not os.read(started, 1):
+        raise RuntimeError("the process did not start")
     os._exit(1)
 
 

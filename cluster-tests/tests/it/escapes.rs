@@ -238,11 +238,10 @@ impl Host {
 
     /// A process of a function's own session must not outlive its container.
     fn outlive(&self, node: &TestNode, sandboxed: bool, failures: &mut Vec<String>) {
-        // `sleep` takes fractions of seconds: the number is this node's mark.
-        let mark = format!("1000.{}", node.pid());
+        let mark = format!("outlives-{}", node.pid());
         let arguments = json!({ "attempt": "outlive", "mark": mark });
         node.api().invoke("escapes-python", &arguments).expect(502);
-        let alive = || proc::all().into_iter().find(|process| process.command_line() == format!("sleep {mark} "));
+        let alive = || proc::all().into_iter().find(|process| process.command_line().ends_with(&format!(" {mark} ")));
         let deadline = Instant::now() + Duration::from_secs(if sandboxed { 60 } else { 5 });
         let mut left = alive();
         while left.is_some() && Instant::now() < deadline {
@@ -254,6 +253,7 @@ impl Host {
                 if let Some(pid) = rustix::process::Pid::from_raw(process.pid) {
                     let _ = rustix::process::kill_process(pid, rustix::process::Signal::KILL);
                 }
+                wait::until(Duration::from_secs(60), "the killed process to exit", || !process.is_alive());
                 if sandboxed {
                     failures.push(format!("sandbox outlive: {process:?} lived on"));
                 }
