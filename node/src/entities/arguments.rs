@@ -54,6 +54,11 @@ impl ResolvedAction {
         Ok(self.for_invocation(payload, &members))
     }
 
+    /// Whether [`Self::arguments`] would return every valid payload unchanged.
+    pub(crate) fn takes_payload_as_is(&self) -> bool {
+        self.parameters.0.is_empty()
+    }
+
     /// Like [`Self::arguments`], but `payload` may override final parameters.
     pub(crate) fn arguments_unchecked(&self, payload: &str) -> Result<Arguments, ArgumentsError> {
         Ok(self.for_invocation(payload, &Members::parse(payload)?))

@@ -103,25 +103,47 @@ struct Key<'a>(#[serde(borrow)] Cow<'a, str>);
 /// How deep the arrays and objects of a JSON text are nested.
 fn depth(text: &str) -> usize {
     let (mut depth, mut deepest) = (0usize, 0);
-    let mut bytes = text.bytes();
-    while let Some(byte) = bytes.next() {
+    let mut rest = text.as_bytes();
+    while let Some((byte, after)) = rest.split_first() {
+        rest = after;
         match byte {
             b'{' | b'[' => {
                 depth += 1;
                 deepest = deepest.max(depth);
             }
             b'}' | b']' => depth = depth.saturating_sub(1),
-            b'"' => {
-                while let Some(byte) = bytes.next() {
-                    match byte {
-                        b'\\' => drop(bytes.next()),
-                        b'"' => break,
-                        _ => {}
-                    }
-                }
-            }
+            b'"' => rest = skip_string(rest),
             _ => {}
         }
     }
     deepest
+}
+
+/// The bytes after the closing quotation mark. Strings are most of a large payload, so they are searched with SIMD.
+fn skip_string(mut rest: &[u8]) -> &[u8] {
+    while let Some(at) = memchr::memchr2(b'"', b'\\', rest) {
+        if rest[at] == b'"' {
+            return &rest[at + 1..];
+        }
+        rest = rest.get(at + 2..).unwrap_or_default();
+    }
+    &[]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn brackets_in_strings_add_no_depth() {
+        for (text, expected) in [
+            (r#"{"a":["[[[",{"b":"]]]"}]}"#, 3),
+            (r#"["\"[[",[]]"#, 2),
+            (r#"["\\",[[]]]"#, 3),
+            (r#"["[[\"#, 1),
+            (r#"["[["#, 1),
+        ] {
+            assert_eq!(depth(text), expected, "{text}");
+        }
+    }
 }

@@ -278,10 +278,13 @@ impl Dispatcher {
             Err(next) => return next,
         };
         let work = &mut self.job.work;
-        match action.arguments(&work.arguments) {
-            Ok(arguments) => (work.arguments, work.init_env) = (arguments.run.as_str().to_owned(), arguments.init_env),
-            // The action was updated after the fire was checked.
-            Err(error) => return Some(rejected(work, ActivationStatus::ApplicationError, &error.to_string())),
+        // `load_job` has validated the input, which may be large.
+        if !action.takes_payload_as_is() {
+            match action.arguments(&work.arguments) {
+                Ok(merged) => (work.arguments, work.init_env) = (merged.run.as_str().to_owned(), merged.init_env),
+                // The action was updated after the fire was checked.
+                Err(error) => return Some(rejected(work, ActivationStatus::ApplicationError, &error.to_string())),
+            }
         }
         Some(if action.action_type == ActionType::Primitive { self.admit(action) } else { State::Expanding(action) })
     }
