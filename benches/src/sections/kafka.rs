@@ -14,7 +14,6 @@ use serde_json::{Value, json};
 
 use super::Bench;
 use crate::{
-    floor::Runtime,
     http::Client,
     kafka::Kafka,
     process,
@@ -119,7 +118,10 @@ fn write_messages(path: &Path, count: usize) -> anyhow::Result<()> {
 }
 
 async fn create_feed(node: &Whisp, kafka: &Kafka, topic: &str) -> anyhow::Result<()> {
-    node.put_noop(&format!("{topic}-action"), Runtime::ALL[0], "nodejs:default").await?;
+    // Without a script, a simulated action returns its arguments, and every message would be stored once more.
+    let script = json!({ "run": { "then": { "answer": { "status": 200, "body": {} } } } });
+    let action = json!({ "exec": { "kind": "nodejs:default", "code": script.to_string() } }).to_string();
+    node.call(&node.request("PUT", &format!("/actions/{topic}-action"), action.as_bytes())).await?;
     node.call(&node.request("PUT", &format!("/triggers/{topic}"), b"{}")).await?;
     let rule = json!({ "trigger": format!("/_/{topic}"), "action": format!("/_/{topic}-action") }).to_string();
     node.call(&node.request("PUT", &format!("/rules/{topic}-rule"), rule.as_bytes())).await?;
