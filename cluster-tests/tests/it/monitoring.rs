@@ -1,0 +1,174 @@
+//! The alert rules and the Grafana dashboard in `deploy/monitoring`, against promtool and a real Prometheus.
+
+mod promql;
+
+use std::{collections::BTreeSet, fs, net::SocketAddr, path::Path, process::Command, time::Duration};
+
+use cluster_tests::{
+    client::{ActionOptions, Api},
+    cluster::with_config,
+    node::{Options, TestNode, free_address, program},
+    servers::{self, ServerProcess},
+    wait,
+};
+use serde_json::{Value, json};
+
+use crate::gateway;
+
+const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/monitoring");
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+#[test]
+fn every_alert_passes_its_unit_test() {
+    let Some(directory) = servers::installed("promtool") else { return };
+    for arguments in [["check", "config", "prometheus.yml"], ["test", "rules", "alerts.test.yml"]] {
+        servers::run(Command::new(directory.join("promtool")).args(arguments).current_dir(DIRECTORY), b"");
+    }
+    let names = |file: &str, prefix: &str| -> BTreeSet<String> {
+        read(file).lines().filter_map(|line| Some(line.trim().strip_prefix(prefix)?.to_owned())).collect()
+    };
+    let alerts = names("alerts.yml", "- alert: ");
+    assert!(alerts.contains("WhispNodeDown"));
+    assert_eq!(alerts, names("alerts.test.yml", "- alertname: "));
+}
+
+#[test]
+fn alerts_and_panels_read_what_a_node_exports() {
+    let Some(directory) = servers::installed("prometheus") else { return };
+    let arguments = vec!["--tls-addr".to_owned(), "127.0.0.1:0".to_owned()];
+    let mut node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), Options { arguments, ..with_config("") });
+    // Some series exist only after the first activation and gateway call.
+    let annotations = Some(json!([{ "key": "web-export", "value": true }]));
+    node.api().put_action("echo", "nodejs:20", "echo", ActionOptions { annotations, ..ActionOptions::default() });
+    gateway::add(&node.api(), "/shop", "get /items", "echo", "json").expect(200);
+    node.api().get("//api/tester/shop/items").expect(200);
+    wait::until(TIMEOUT, "the call to be counted", || node.metric("whisp_gateway_calls_total") > 0.0);
+
+    let mut prometheus = Prometheus::start(&directory, node.address());
+    prometheus.pin_time();
+
+    let groups = prometheus.api.get("//api/v1/rules").expect(200);
+    let rules: Vec<&Value> = items(&groups["data"]["groups"]).flat_map(|group| items(&group["rules"])).collect();
+    assert_eq!(rules.len(), read("alerts.yml").matches("- alert: ").count());
+    for rule in rules {
+        assert!(["warning", "critical"].contains(&text(&rule["labels"]["severity"])), "{rule}");
+        assert!(rule["annotations"]["summary"].is_string() && rule["annotations"]["description"].is_string(), "{rule}");
+        assert_eq!(prometheus.unknown_names(text(&rule["query"])), [""; 0], "{rule}");
+        // Other programs may be filling the disk.
+        let is_quiet = prometheus.query(text(&rule["query"])).is_empty();
+        assert!(is_quiet || rule["name"] == "WhispDiskFilling", "on a healthy node: {rule}");
+    }
+    check_dashboard(&prometheus);
+
+    let misspelled = r#"sum by (knd) (rate(node_disk_short[5m])) + whisp_feeds{state="stuck"} + whisp_feedz"#;
+    assert_eq!(prometheus.unknown_names(misspelled), [r#"whisp_feeds{state="stuck"}"#, "whisp_feedz", "knd"]);
+
+    node.stop();
+    prometheus.time = None;
+    let down = format!(r#"ALERTS{{alertname="WhispNodeDown", instance="{}"}}"#, node.address());
+    wait::until(TIMEOUT, "the stopped node to be noticed", || !prometheus.query(&down).is_empty());
+}
+
+/// Runs every query of the dashboard, with the values that Grafana gives its variables by default.
+fn check_dashboard(prometheus: &Prometheus) {
+    let dashboard: Value = serde_json::from_str(&read("grafana.json")).unwrap();
+    let expand =
+        |query: &str| query.replace("$job", "whisp").replace("$instance", ".*").replace("$__rate_interval", "5m");
+
+    for variable in items(&dashboard["templating"]["list"]).filter(|variable| variable["type"] == "query") {
+        let arguments = text(&variable["query"]).strip_prefix("label_values(").unwrap().trim_end_matches(')');
+        let (selector, label) = arguments.rsplit_once(", ").unwrap();
+        assert!(prometheus.query(&expand(selector)).iter().any(|labels| labels[label].is_string()), "{variable}");
+    }
+    let panels: Vec<&Value> = items(&dashboard["panels"]).filter(|panel| panel["type"] != "row").collect();
+    assert!(!panels.is_empty());
+    for target in panels.iter().flat_map(|panel| items(&panel["targets"])) {
+        let query = expand(text(&target["expr"]));
+        assert_eq!(prometheus.unknown_names(&query), [""; 0], "{query}");
+        let results = prometheus.query(&query);
+        assert!(!results.is_empty(), "no data for {query}");
+        let legend = target["legendFormat"].as_str().unwrap_or_default();
+        for (label, _) in legend.split("{{").filter_map(|part| part.split_once("}}")) {
+            assert!(results.iter().all(|labels| labels[label].is_string()), "no label {label} in {query}");
+        }
+    }
+}
+
+struct Prometheus {
+    api: Api,
+    /// The time at which queries are evaluated, in seconds. `None` is now.
+    time: Option<String>,
+    _process: ServerProcess,
+}
+
+impl Prometheus {
+    /// Starts the server in `directory` with the shipped configuration, at shorter intervals.
+    fn start(directory: &Path, target: SocketAddr) -> Self {
+        let (mut process, address) = (ServerProcess::new("prometheus"), free_address());
+        let config = read("prometheus.yml");
+        assert!(config.contains("127.0.0.1:3233"));
+        process.write("prometheus.yml", config.replace("127.0.0.1:3233", &target.to_string()).replace("15s", "1s"));
+        process.write("alerts.yml", read("alerts.yml"));
+        process.spawn(
+            Command::new(directory.join("prometheus"))
+                .args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"])
+                .arg(format!("--web.listen-address={address}")),
+        );
+        process.wait_for_log("Server is ready to receive web requests");
+        Self { api: Api::new(address, ""), time: None, _process: process }
+    }
+
+    /// Evaluates further queries at the time of a successful scrape that is not the first. On a busy machine a later
+    /// scrape may time out, which ends all series.
+    fn pin_time(&mut self) {
+        let query = "timestamp(whisp_gateway_calls_total) and rate(whisp_gateway_calls_total[5m])";
+        let sample = wait::eventually(TIMEOUT, "two scrapes", || self.samples(query).pop().ok_or("there are fewer"));
+        self.time = Some(text(&sample["value"][1]).to_owned());
+    }
+
+    /// The labels of each series that `query` returns.
+    #[track_caller]
+    fn query(&self, query: &str) -> Vec<Value> {
+        self.samples(query).iter().map(|sample| sample["metric"].clone()).collect()
+    }
+
+    #[track_caller]
+    fn samples(&self, query: &str) -> Vec<Value> {
+        let encoded = query.bytes().map(|byte| format!("%{byte:02x}")).collect::<Vec<_>>().concat();
+        let time = self.time.as_deref().unwrap_or_default();
+        let response = self.api.get(&format!("//api/v1/query?query={encoded}&time={time}")).expect(200);
+        items(&response["data"]["result"]).cloned().collect()
+    }
+
+    /// The selectors of `query` that match no series, then the labels it groups by that none of its series has.
+    fn unknown_names(&self, query: &str) -> Vec<String> {
+        let names = promql::names(query);
+        assert!(!names.selectors.is_empty(), "{query}");
+        let (mut unknown, mut series) = (Vec::new(), Vec::new());
+        for selector in names.selectors {
+            // A healthy node has not answered with these statuses, so only the label can be checked.
+            let found = self.query(&selector.replace(r#"status=~"500|503""#, r#"status=~".+""#));
+            if found.is_empty() {
+                unknown.push(selector.to_owned());
+            }
+            series.extend(found);
+        }
+        let missing = names.labels.into_iter().filter(|label| series.iter().all(|labels| labels[*label].is_null()));
+        unknown.extend(missing.map(str::to_owned));
+        unknown
+    }
+}
+
+fn read(file: &str) -> String {
+    fs::read_to_string(Path::new(DIRECTORY).join(file)).unwrap()
+}
+
+#[track_caller]
+fn items(array: &Value) -> std::slice::Iter<'_, Value> {
+    array.as_array().unwrap().iter()
+}
+
+#[track_caller]
+fn text(string: &Value) -> &str {
+    string.as_str().unwrap()
+}

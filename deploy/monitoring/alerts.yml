@@ -1,0 +1,242 @@
+# Prometheus alert rules for Whisp. See docs/observability.md.
+# Each cluster needs a scrape job of its own, with "whisp" in its name.
+groups:
+  - name: whisp-nodes
+    rules:
+      - alert: WhispNotScraped
+        expr: absent(up{job=~".*whisp.*"})
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Prometheus scrapes no Whisp node
+          description: >-
+            Add the nodes to a job with "whisp" in its name. Until then, a node that is down raises no alert.
+
+      - alert: WhispNodeDown
+        expr: up{job=~".*whisp.*"} == 0
+        for: 3m
+        labels:
+          severity: critical
+        annotations:
+          summary: Node {{ $labels.instance }} does not answer
+          description: >-
+            Read its log and restart it. If the machine is lost, add a new node and run `whisp node remove NAME`. A
+            cluster of three does not survive a second failure.
+
+      - alert: WhispNodeRestarting
+        expr: changes(process_start_time_seconds{job=~".*whisp.*"}[30m]) > 3
+        labels:
+          severity: warning
+        annotations:
+          summary: Node {{ $labels.instance }} started {{ $value }} times in 30 minutes
+          description: >-
+            Its log names the cause of each exit; if not, look for the out-of-memory killer in the kernel log. `whisp
+            doctor` checks the host.
+
+      - alert: WhispDiskFull
+        expr: node_disk_short == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Node {{ $labels.instance }} refuses writes because its disk is full
+          description: >-
+            Free space on the disk of its data directory, or shorten `activations.retention`. The node recovers by
+            itself.
+
+      - alert: WhispDiskFilling
+        expr: predict_linear(node_disk_free_bytes[6h], 24 * 3600) < 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: The disk of node {{ $labels.instance }} will be full within a day
+          description: Enlarge the disk of its data directory, or shorten `activations.retention`.
+
+      - alert: WhispCertificateProblem
+        expr: whisp_tls_problems > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Node {{ $labels.instance }} cannot load or renew a certificate, or one expires soon
+          description: >-
+            `whisp status` on that node names the certificate and the cause.
+
+      - alert: WhispCertificateExpiring
+        expr: min by (job, name) (whisp_tls_certificate_expiry_seconds) - time() < 24 * 3600
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: The certificate for {{ $labels.name }} has less than a day left
+          description: Replace its file, or run `whisp status` to see why it is not renewed.
+
+  - name: whisp-cluster
+    rules:
+      - alert: WhispNoQuorum
+        expr: rate(whisp_lease_absent_seconds_total[2m]) > 0.9
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Node {{ $labels.instance }} is cut off from its cluster's majority
+          description: >-
+            It refuses writes and non-blocking invocations. Bring the missing nodes back, or repair the network between
+            them (TCP and UDP, port 7233 by default).
+
+      - alert: WhispNoLeader
+        expr: count by (job, instance) (whisp_raft_leader == 0)
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: Node {{ $labels.instance }} sees no leader in {{ $value }} of its Raft groups
+          description: >-
+            Namespaces in those groups get 503. `whisp status` lists the groups and their voters; bring a majority of
+            them back.
+
+      - alert: WhispPeerUnreachable
+        expr: whisp_gossip_members < on (job) group_left () count by (job) (whisp_gossip_members) - 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Node {{ $labels.instance }} does not hear from all running nodes
+          description: >-
+            Check that UDP passes between the cluster ports of all nodes, and that they have the same token. If the job
+            covers several clusters, give each its own job.
+
+      - alert: WhispFrequentElections
+        expr: max by (job) (changes(whisp_raft_term[30m])) > 10
+        labels:
+          severity: warning
+        annotations:
+          summary: Raft leaders of {{ $labels.job }} keep changing
+          description: >-
+            Look for slow disks, saturated CPUs or packet loss. If they are normal for these machines, choose longer
+            Raft timers (docs/timers.md).
+
+      - alert: WhispReplicaLagging
+        expr: max by (job) (whisp_raft_lag_entries) > 1000
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: A replica of {{ $labels.job }} is {{ $value }} log entries behind
+          description: >-
+            The cluster tolerates one failure less. Look in `whisp node list` for a node that is down, and otherwise for
+            a slow disk or link.
+
+      - alert: WhispMixedVersions
+        expr: count by (job) (count by (job, version) (whisp_info)) > 1
+        for: 6h
+        labels:
+          severity: warning
+        annotations:
+          summary: The nodes of {{ $labels.job }} run different versions
+          description: Finish the upgrade or roll it back. `whisp status` shows the next step.
+
+  - name: whisp-invocations
+    rules:
+      # 502 is the failure of an action. GET is left out because a drained node answers health checks with 503.
+      - alert: WhispRequestsFailing
+        expr: |
+          sum by (job, instance) (rate(whisp_http_requests_total{method=~"PUT|POST|DELETE", status=~"500|503"}[5m]))
+            / sum by (job, instance) (rate(whisp_http_requests_total{method=~"PUT|POST|DELETE"}[5m])) > 0.05
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            Node {{ $labels.instance }} answers {{ $value | humanizePercentage }} of writes and invocations with 500 or
+            503
+          description: >-
+            Run `whisp status` on it and read its log. The usual causes are a lost quorum, a full disk and overload. Web
+            actions that return these statuses count too.
+
+      - alert: WhispInternalErrors
+        expr: |
+          sum by (job, kind) (rate(openwhisk_action_status_total{status="whisk_internal_error"}[5m]))
+            / sum by (job, kind) (rate(openwhisk_action_status_total[5m])) > 0.01
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $value | humanizePercentage }} of {{ $labels.kind }} activations end with an internal error
+          description: >-
+            The fault is not in the actions' code. The error is in the result of each activation and in the log of its
+            node.
+
+      - alert: WhispContainerStartsFailing
+        expr: rate(node_container_start_failures_total[5m]) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Node {{ $labels.instance }} keeps failing to create containers
+          description: >-
+            Its log has the cause. Run `whisp doctor` on the host; with Docker, check the engine and the images. `whisp
+            node drain` moves its work elsewhere meanwhile.
+
+      - alert: WhispOutOfCapacity
+        expr: node_container_waiting > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Activations on node {{ $labels.instance }} keep waiting for container memory
+          description: >-
+            Raise `--memory`, add a node, or lower the memory limits of busy actions. `whisp status` shows which actions
+            hold the containers.
+
+      - alert: WhispBacklog
+        expr: sum by (job) (node_accepted_waiting) > 1000
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $value }} accepted activations of {{ $labels.job }} have not started
+          description: >-
+            Work arrives faster than it runs, and a namespace gets 429 at `activations.backlog`. Add capacity, or find
+            the source with `whisp usage`.
+
+  - name: whisp-feeds
+    rules:
+      - alert: WhispFeedsStalled
+        expr: sum by (job, source, state) (whisp_feeds{state=~"retrying|paused"}) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Feeds of the source {{ $labels.source }} are {{ $labels.state }}
+          description: >-
+            The dashboard's Triggers page and `whisp trigger get NAME` show the cause. A retrying feed cannot read its
+            source; a paused one is held back by a throttle or the backlog.
+
+      # The unit of the lag depends on the source, so this compares it with its own past instead of a threshold.
+      - alert: WhispFeedLagGrowing
+        expr: |
+          sum by (job, source) (min_over_time(whisp_feed_lag[15m]))
+            > sum by (job, source) (max_over_time(whisp_feed_lag[10m] offset 20m))
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: Feeds of the source {{ $labels.source }} keep falling behind
+          description: >-
+            Events are lost once the source discards them. Find the feed on the dashboard's Triggers page, and raise its
+            namespace's limits or add capacity.
+
+      - alert: WhispFeedEventsLost
+        expr: sum by (job, source, outcome) (increase(whisp_feed_events_total{outcome=~"failed|gap"}[30m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: Events of the source {{ $labels.source }} did not fire their trigger ({{ $labels.outcome }})
+          description: >-
+            Each loss left a failed record, which `whisp activation list TRIGGER` shows. "failed" is an event that is
+            too large or undecodable; "gap" is a skipped tick or events that the source no longer had.
