@@ -2,13 +2,15 @@ import { useQuery } from '@tanstack/react-query';
 import type { ReactNode } from 'react';
 
 import { Button, Card, Copyable, Facts, JsonView, Loading, Notice, Stat, Stats, Time } from '../../components';
-import { formatCount } from '../../format';
+import { formatCount, formatDateTime } from '../../format';
 import { invokeFeed, qualifyAction } from './feeds';
 import { formatLag, stallReason } from './feedStatus';
 import type { Feed, Incident } from './types';
 
 /** Members of a configuration that only repeat the trigger's name. */
 const NAMES = new Set(['name', 'namespace', 'triggerName']);
+/** Members that an alarm reports in milliseconds. */
+const DATES = new Set(['date', 'startDate', 'stopDate']);
 
 interface Props {
   trigger: string;
@@ -107,6 +109,7 @@ function describe(incident?: Incident) {
 function settingsOf(config: object, feed: Feed): [string, ReactNode][] {
   const settings = Object.entries(config).filter(([name]) => !NAMES.has(name));
   return settings.map(([name, value]: [string, unknown]) => {
+    if (DATES.has(name) && typeof value === 'number') return [name, formatDateTime(value)];
     const text = typeof value === 'string' ? value : JSON.stringify(value);
     const isWebhookUrl = name === 'url' && feed.source === 'webhook';
     return isWebhookUrl

@@ -62,6 +62,7 @@ const COLUMNS: Column<Row>[] = [
     sortBy: (row) => row.feed?.status.lag ?? -1,
     width: 140,
     align: 'end',
+    secondary: true,
   },
   { header: 'Last error', cell: (row) => <LastError feed={row.feed} />, secondary: true },
 ];

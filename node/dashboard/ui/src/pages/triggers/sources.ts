@@ -103,8 +103,8 @@ export const SOURCES: Source[] = [
     fields: [
       { parameter: 'host', label: 'Host' },
       { parameter: 'dbname', label: 'Database' },
-      { parameter: 'username', label: 'User', isOptional: true },
-      PASSWORD,
+      { parameter: 'username', label: 'User' },
+      { ...PASSWORD, isOptional: false },
     ],
     example: '{"protocol": "http", "port": 5984}',
   },
