@@ -22,6 +22,7 @@ const MAX_DEPTH: usize = 100;
 /// Limits of a document with its aliases expanded.
 const MAX_NODES: usize = 2_000_000;
 const MAX_TEXT_BYTES: usize = 64 << 20;
+const NO_BREAK_SPACE: &str = "this line has a no-break space (U+00A0); replace it with an ordinary space";
 
 #[derive(Debug, Clone)]
 pub(crate) struct Node {
@@ -102,6 +103,18 @@ fn number(text: &str) -> Option<Number> {
 /// # Errors
 /// The first syntax error, duplicate key or exceeded limit.
 pub(crate) fn parse(file: &str, text: &str) -> Result<Node, Problem> {
+    parse_document(file, text).map_err(|problem| {
+        let cause = text.lines().zip(1..=problem.at.line).find(|(line, _)| has_no_break_space(line));
+        cause.map_or(problem, |(_, line)| Location { file: file.into(), line, column: 1 }.problem(NO_BREAK_SPACE))
+    })
+}
+
+/// Text that was copied from a web page often has one in its indentation or after a key, where YAML takes it for a letter.
+fn has_no_break_space(text: &str) -> bool {
+    text.trim_start_matches(' ').starts_with('\u{a0}') || text.contains(":\u{a0}")
+}
+
+fn parse_document(file: &str, text: &str) -> Result<Node, Problem> {
     let mut builder =
         Builder { parser: Parser::new_from_str(text), file: file.into(), anchors: HashMap::new(), nodes: 0, bytes: 0 };
     let Some(root) = builder.node(0)? else {
@@ -157,6 +170,9 @@ impl Builder<'_> {
                 Event::SequenceEnd { .. } | Event::MappingEnd { .. } => return Ok(None),
                 _ => continue,
             };
+            if matches!(&content, Content::Plain(text) if has_no_break_space(text)) {
+                return Err(at.problem(NO_BREAK_SPACE));
+            }
             let node = Node { at, content };
             if let Some(anchor) = anchor {
                 self.charge_copy(&node.at, depth, &node)?;

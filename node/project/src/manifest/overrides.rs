@@ -90,6 +90,9 @@ impl Overrides {
 impl Reader<'_> {
     /// Reads the deployment file except its packages, which it returns: their names may use the project's inputs.
     pub(super) fn deployment_project<'n>(&mut self, deployment: &'n Node) -> Option<&'n Node> {
+        if deployment.is_null() {
+            self.warn(&deployment.at, "the deployment file is empty, so the manifest's values apply");
+        }
         let top = self.fields(Some(deployment), "the deployment file", &["project", "packages"]);
         let keys = ["name", "namespace", "version", "inputs", "packages"];
         let project = self.fields(top.get("project"), "a deployment file's `project`", &keys);

@@ -25,7 +25,7 @@ fn check_names(entities: &[Entity], problems: &mut Vec<Problem>) {
     for entity in entities {
         if let Some(first) = seen.insert(&entity.name, entity) {
             let (name, kind, at) = (&entity.name, first.kind(), &first.at);
-            problems.push(entity.at.problem(format!("`{name}` is also the name of the {kind} at {at}; rename one")));
+            problems.push(entity.at.problem(format!("`{name}` is also the name of the {kind} at {at}; change one")));
         }
     }
     for entity in entities {

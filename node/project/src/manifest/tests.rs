@@ -102,6 +102,9 @@ fn params_override_the_deployment_file_which_overrides_the_manifest() {
         Case { deployment, params: &[("b", "3"), ("c", "4"), ("NAME", "$5")], ..Case::default() }.project(manifest);
     assert_eq!(inputs(&project, "p"), json!({ "a": "file", "b": 3, "c": "4", "d": 8080, "e": "$5", "extra": true }));
 
+    let warnings = Case { deployment: Some(""), ..Case::default() }.project("packages: {}").warnings;
+    assert_eq!(lines(&warnings), ["d: the deployment file is empty, so the manifest's values apply"]);
+
     let deployment = Some("packages:\n pp:\n  actions:\n   a: {runtime: go}");
     Case { deployment, params: &[("bb", "3")], ..Case::default() }.refuses(
         manifest,

@@ -28,6 +28,8 @@ fn errors_have_a_location() {
         ("a: 1\nb: 2\na: 3\n", "f:3:1: the key `a` appears twice"),
         ("a:\n  b: 1\n c: 2\n", "f:3:"),
         ("a: 1\n---\nb: 2\n", "f:3:1: the file has a second YAML document"),
+        ("a:\u{a0}1\nb: 2\n", "f:1:1: this line has a no-break space"),
+        ("a:\n  b:\u{a0}1\n", "f:2:1: this line has a no-break space"),
         ("a: !secret x\n", "f:1:"),
         ("a: &a [*a]\n", "f:1:8: an alias cannot refer"),
         ("{a: 1}: 2\n", "f:1:1: a key must be text"),
