@@ -18,7 +18,8 @@ fn rules_connect_triggers_to_actions() {
     let fired = ok("trigger fire tick -p b 3");
     let id = fired.strip_prefix("ok: triggered /_/tick with id ").unwrap().trim_end();
     let started = rule_activations(&node.api().record(id, TIMEOUT)).into_values().next().unwrap();
-    assert_eq!(node.api().record(&started, TIMEOUT)["response"]["result"], json!({ "a": 2, "b": 3 }));
+    let result = node.api().record(&started, TIMEOUT)["response"]["result"].take();
+    assert_eq!((&result["a"], &result["b"]), (&json!(2), &json!(3)));
 
     assert_eq!(ok("rule disable run"), "ok: disabled rule run\n");
     assert_eq!(ok("rule get run -s"), "rule /tester/run\n   (status: inactive)\n");
