@@ -222,6 +222,8 @@ dashboard.addr = "127.0.0.1:{dashboard_port}"
 raft.shards = 1
 development = {{ host_network = true, inspect = {inspect} }}
 containers.unsafe_no_sandbox = {unsafe_no_sandbox}
+# Containers of old revisions fill the memory budget after a few saves, and prewarming would then log warnings.
+containers.prewarm = []
 "#
     );
     if *inspect {
