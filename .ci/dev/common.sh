@@ -1,6 +1,7 @@
 # Paths, messages and locks that every other file uses.
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
+caller_directory=$PWD
 cache=$(realpath -ms "${WHISP_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/whisp}")
 
 # Without this trap, a child that handles Ctrl-C would look like a failed step and start a fallback.
