@@ -9,6 +9,8 @@ lint_phases() {
   phase mypy typecheck_python
   phase eslint lint_javascript
   phase tsc typecheck_javascript
+  phase eslint-dashboard lint_dashboard
+  phase tsc-dashboard typecheck_dashboard
   phase cargo-deny check_dependencies
   phase clippy lint_rust
 }

@@ -6,15 +6,19 @@ prebuilt_rocksdb_packages=(python3-venv libsnappy-dev libzstd-dev zlib1g-dev)
 # Looks for what the package provides instead of asking dpkg, so other distributions work too.
 has_package() { # NAME
   case $1 in
+    binutils) have strip ;;
     ca-certificates) [[ -d /etc/ssl/certs ]] && have curl ;;
+    debian-archive-keyring) [[ -f /usr/share/keyrings/debian-archive-keyring.gpg ]] ;;
     default-jre-headless) have java ;;
     docker.io) have dockerd ;;
+    dpkg-dev) have dpkg-shlibdeps ;;
     golang-go) have go ;;
     iproute2) have ip ;;
     libclang-dev) has_libclang ;;
     libsnappy-dev) [[ -f $(static_library snappy) ]] ;;
     libssl-dev) pkg-config --exists openssl 2>/dev/null ;;
     libzstd-dev) [[ -f $(static_library zstd) ]] ;;
+    man-db) have lexgrog ;;
     maven) have mvn ;;
     mosquitto-clients) have mosquitto_pub ;;
     nftables) have nft ;;
@@ -23,6 +27,8 @@ has_package() { # NAME
     postgresql) have initdb || compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null ;;
     procps) have ps ;;
     python3-venv) python3 -c 'import ensurepip' 2>/dev/null ;;
+    systemd-container) have systemd-nspawn ;;
+    xz-utils) have xz ;;
     zlib1g-dev) [[ -f $(static_library z) ]] ;;
     *) have "$1" ;;
   esac
@@ -58,7 +64,7 @@ require_packages() { # NAME...
 
 # Provides what building and running a node need, and the named packages.
 require_toolchain() { # [PACKAGE...]
-  local packages=(g++ make pkg-config libclang-dev libssl-dev zlib1g-dev curl ca-certificates iptables iproute2 passt python3 nodejs "$@")
+  local packages=(g++ make pkg-config libclang-dev libssl-dev zlib1g-dev curl ca-certificates iptables iproute2 passt python3 nodejs npm "$@")
   # The optional packages are added so that a fresh machine needs only one apt-get command.
   [[ -z $(missing_packages "${packages[@]}") ]] || require_packages "${packages[@]}" "${prebuilt_rocksdb_packages[@]}"
   # A shell opened before rustup was installed lacks its directory.

@@ -11,6 +11,7 @@ install_test_servers() {
   install_without_service postgresql
   install_couchdb
   install_observability_tools
+  install_browser
 }
 
 # Fills $test_servers/NAME with install/NAME.sh, again whenever the recipe or a PIN_FILE changes.
@@ -52,7 +53,13 @@ install_pebble() {
 install_observability_tools() {
   try_packages python3-venv || return 0
   install_server rotel
-  if have apt-get; then install_server promtool; fi
+  have apt-get || return 0
+  install_server promtool
+  install_server prometheus
+}
+
+install_browser() {
+  try_packages chromium || return 0
 }
 
 # Debian has no CouchDB package.

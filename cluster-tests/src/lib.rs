@@ -8,6 +8,9 @@
 //! | [`slow_disks`] | slow fsyncs for them |
 //! | [`chaos`] | a cluster under load while everything fails, and what must hold nevertheless |
 //! | [`client`] | the API over HTTP |
+//! | [`client_command`] | the program as a client, with a private home |
+//! | [`background`] | a command that keeps running while the test reads its output |
+//! | [`transcript`] | the commands of a Markdown page, and the output that it shows |
 //! | [`https`] | the TLS listener, and clients for it |
 //! | [`placement`] | a cluster in simulation, to see how well activations are placed |
 //! | [`machine`] | network and file system of the test's own, where it may listen and mount as it likes |
@@ -23,8 +26,10 @@
 //! `WHISP_BIN` names another program to test, such as the release binary.
 
 pub mod archive;
+pub mod background;
 pub mod chaos;
 pub mod client;
+pub mod client_command;
 pub mod cluster;
 pub mod collector;
 pub mod feeds;
@@ -38,6 +43,7 @@ pub mod placement;
 pub mod proc;
 pub mod servers;
 pub mod slow_disks;
+pub mod transcript;
 pub mod wait;
 
 /// May this process do what root does?

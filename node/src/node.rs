@@ -2,6 +2,7 @@
 
 pub(crate) mod backends;
 mod catalog;
+mod dashboard;
 mod egress;
 mod error;
 mod feeds;

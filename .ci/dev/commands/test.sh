@@ -1,6 +1,7 @@
 # ./dev test [--full] [FILTER...] [NEXTEST_OPTION...]
 
 source .ci/dev/cgroup.sh
+source .ci/dev/dist-tests.sh
 source .ci/dev/docker.sh
 source .ci/dev/fuzz.sh
 source .ci/dev/interpreters.sh
@@ -17,7 +18,9 @@ main() {
   use_delegated_cgroup "$root/dev" test "$@"
   prepare_tests
   if [[ $profile == full || ${arguments[*]} =~ slow|environment|pinned|interpreter|backends ]]; then install_interpreters; fi
+  if [[ $profile == full || ${arguments[*]} =~ slow|client|shell ]]; then require_packages fish man-db zsh; fi
   if [[ $profile == full || ${arguments[*]} =~ slow|systemd ]]; then build_vm_image; fi
+  if [[ $profile == full || ${arguments[*]} =~ slow|packages|compose|helm ]]; then install_dist_test_tools; fi
   record_phase setup "$SECONDS" ok
 
   if [[ $selection == filtered ]]; then

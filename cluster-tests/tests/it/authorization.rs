@@ -80,6 +80,8 @@ fn api_table() -> Vec<Row> {
         ("GET", "~/activations/{activationId}", none(), OWNER),
         ("GET", "~/activations/{activationId}/logs", none(), OWNER),
         ("GET", "~/activations/{activationId}/result", none(), OWNER),
+        ("GET", "~/activationsearch", none(), OWNER),
+        ("GET", "~/activationstats", none(), OWNER),
         ("GET", "~/limits", none(), OWNER),
         // Entities have no limits of their own, whoever asks.
         ("GET", "~/limits/{entityName}", none(), [401, 400, 400, 401]),
@@ -111,6 +113,7 @@ fn admin_table(key: &str) -> Vec<Row> {
     vec![
         ("GET", "/status", none(), ADMIN),
         ("GET", "/metrics", none(), ADMIN),
+        ("GET", "/overview", none(), ADMIN),
         ("GET", "/token", none(), ADMIN),
         ("GET", "/usage", none(), ADMIN),
         ("POST", "/users/create", subject(), ADMIN),

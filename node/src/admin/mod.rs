@@ -4,7 +4,8 @@
 //!
 //! | request | response |
 //! | --- | --- |
-//! | `GET /status` | [`Status`], plus the members `upgrade`, `timers` and `tls` |
+//! | `GET /status` | [`Status`], plus the members `upgrade`, `timers`, `tls` and `dashboard_url` |
+//! | `GET /overview` | all nodes and Raft groups; see `overview.rs` |
 //! | `GET /metrics` | OpenMetrics text |
 //! | `POST /users/create` [`NewUser`] | [`NamespaceCredentials`] |
 //! | `POST /users/get` [`GetUser`] | list of [`NamespaceCredentials`] |
@@ -26,6 +27,7 @@
 mod audit;
 pub(crate) mod domains;
 mod nodes;
+mod overview;
 pub(crate) mod remote;
 mod socket;
 mod status;
@@ -55,7 +57,7 @@ pub use self::{
     socket::{SOCKET, connect},
     status::{BackendStatus, DiskStatus, SessionStatus, Status, StatusSource},
 };
-pub(crate) use self::{socket::socket_path, status::FullStatus};
+pub(crate) use self::{overview::report::Reporter, socket::socket_path, status::FullStatus};
 use crate::{
     auth::{Credentials, IdentityEntry, LimitsUpdate, NamespaceCredentials, NewUser, UserError, Users},
     backup,
@@ -83,6 +85,7 @@ pub(crate) struct Context {
     pub usage: Reports,
     pub tls: Option<tls::TlsSource>,
     pub own_hosts: domains::OwnHosts,
+    pub dashboard_url: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -177,7 +180,10 @@ pub fn remove_socket(data_dir: &Path) {
 /// If the socket cannot be made.
 pub fn serve(data_dir: &Path, admin: Admin) -> std::io::Result<Server> {
     let usage = Reports::new(admin.nodes.groups.clone(), Prices::default());
-    serve_with(data_dir, Context { admin, usage, tls: None, own_hosts: domains::OwnHosts::default() })
+    serve_with(
+        data_dir,
+        Context { admin, usage, tls: None, own_hosts: domains::OwnHosts::default(), dashboard_url: None },
+    )
 }
 
 /// Like [`serve`], with all parts of a node.
@@ -200,11 +206,13 @@ fn app(
         .app_data(Data::new(context.usage.clone()))
         .app_data(Data::new(context.tls.clone()))
         .app_data(Data::new(context.own_hosts.clone()))
+        .app_data(Data::new(Reporter::new(context)))
         .app_data(JsonConfig::default().limit(MAX_BODY).error_handler(|error, _| {
             let body = Json(Refusal { error: error.to_string() });
             actix_web::error::InternalError::from_response(error, HttpResponse::BadRequest().json(body)).into()
         }))
         .route("/status", get().to(status))
+        .route("/overview", get().to(overview::get))
         .route("/metrics", get().to(exposition))
         .route("/users/create", post().to(create))
         .route("/users/get", post().to(get_user))
@@ -298,7 +306,11 @@ async fn take_backup(admin: Data<Admin>, what: Json<TakeBackup>) -> HttpResponse
     answer
 }
 
-async fn status(admin: Data<Admin>, tls: Data<Option<tls::TlsSource>>) -> Result<Json<FullStatus>, NodesError> {
+async fn status(
+    admin: Data<Admin>,
+    tls: Data<Option<tls::TlsSource>>,
+    reporter: Data<Reporter>,
+) -> Result<Json<FullStatus>, NodesError> {
     let source = Arc::clone(&admin.status);
     // Reads the store.
     let status = tokio::task::spawn_blocking(move || source.collect()).await;
@@ -306,7 +318,8 @@ async fn status(admin: Data<Admin>, tls: Data<Option<tls::TlsSource>>) -> Result
     status.backend.warnings.extend(admin.nodes.invoker.kind_warnings().await);
     let timers = Some(admin.status.groups.timer_report());
     let tls = tls.get_ref().as_ref().map(tls::TlsSource::status);
-    Ok(Json(FullStatus { status, upgrade: Some(upgrade::progress::collect(&admin.nodes).await?), timers, tls }))
+    let upgrade = Some(upgrade::progress::collect(&admin.nodes).await?);
+    Ok(Json(FullStatus { status, upgrade, timers, tls, dashboard_url: reporter.dashboard_url() }))
 }
 
 async fn exposition(request: actix_web::HttpRequest, admin: Data<Admin>) -> HttpResponse {

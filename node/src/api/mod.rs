@@ -7,10 +7,13 @@
 //! Source: apache/openwhisk `RestAPIs.scala`, `Controller.scala`.
 
 mod actions;
+mod activation_search;
+mod activation_stats;
 mod activations;
 mod body;
 mod collections;
 mod connection;
+mod dashboard;
 mod encoding;
 mod error;
 mod exposition;
@@ -60,17 +63,19 @@ use whisp_base::clock;
 use whisp_cluster::raft::{Freshness, Groups, PROPOSE_TIMEOUT};
 
 pub(crate) use self::tls::{Handshakes, TlsListener};
+pub(crate) use self::{
+    activation_stats::ActivationStats,
+    dashboard::{Dashboard, DashboardListener},
+    exposition::{metrics_response, serve_metrics},
+    listeners::Listeners,
+    server::serve_with,
+    services::Services,
+};
 use self::{
     body::{Body, BodyBudget},
     connection::{Answer, Requests},
     error::ApiError,
     extract::{Call, segments, transaction_id},
-};
-pub(crate) use self::{
-    exposition::{metrics_response, serve_metrics},
-    listeners::Listeners,
-    server::serve_with,
-    services::Services,
 };
 pub use self::{metrics::HttpMetrics, server::serve, serving::Serving};
 use crate::{
@@ -149,12 +154,15 @@ async fn answer_as(
     bodies: Data<BodyBudget>,
 ) -> HttpResponse {
     let received_ms = clock::unix_ms();
+    if Dashboard::of(&request).is_some() {
+        return Box::pin(dashboard::answer(&request, body, state, bodies, &transaction, received_ms)).await;
+    }
     let under_api = request.uri().path().strip_prefix(BASE).filter(|rest| rest.is_empty() || rest.starts_with('/'));
-    let outcome = if request.uri().path_and_query().is_some_and(|uri| uri.as_str().len() > MAX_URI) {
+    let outcome = if is_uri_too_long(&request) {
         Err(ApiError::uri_too_long())
     } else if let Some((route, admin)) = remote_admin::route(&request) {
         // Boxed, like the next, to keep these rare paths out of every request's future.
-        return Box::pin(remote_admin::answer(&request, route, admin, body, &transaction)).await;
+        return Box::pin(remote_admin::answer(&request, route, admin, None, body, &transaction)).await;
     } else if let Some(token) = tls::challenge_token(&request) {
         Box::pin(tls::answer_challenge(token, &state)).await
     } else if let Some(claim) = gateway::claims(&request)
@@ -174,19 +182,33 @@ async fn answer_as(
         match under_api {
             Some("" | "/") if request.method() == Method::GET => Ok(info::api()),
             Some(path) if request.method() == Method::GET && is_api_docs(path) => Ok(info::api_docs()),
-            Some(path) => match up_to_date(&request, &state).await {
-                Ok(freshness) => {
-                    let call = Call::new(&request, state, bodies, transaction.clone(), received_ms);
-                    respond::with_freshness(under(call, path, body).await, freshness)
-                }
-                Err(error) => Err(error),
-            },
+            Some(path) => authenticated(&request, path, body, state, bodies, &transaction, received_ms).await,
             None => outside(&request, &state),
         }
     };
     let mut response = outcome.unwrap_or_else(|error| error.respond(&transaction));
     respond::finish(&mut response, &transaction, under_api.is_some());
     response
+}
+
+fn is_uri_too_long(request: &HttpRequest) -> bool {
+    request.uri().path_and_query().is_some_and(|uri| uri.as_str().len() > MAX_URI)
+}
+
+/// Serves a route that needs a key. `path` follows [`BASE`].
+async fn authenticated(
+    request: &HttpRequest,
+    path: &str,
+    body: &mut Body,
+    state: Data<AppState>,
+    bodies: Data<BodyBudget>,
+    transaction: &TransactionId,
+    received_ms: u64,
+) -> Result<HttpResponse, ApiError> {
+    let freshness = up_to_date(request, &state).await?;
+    let (call, path) = (Call::new(request, state, bodies, transaction.clone(), received_ms)?, segments(path)?);
+    let path: Vec<&str> = path.iter().map(AsRef::as_ref).collect();
+    respond::with_freshness(route(&call, &path, body).await, freshness)
 }
 
 /// The read barrier before any cluster state is read, including credentials. Invocations can proceed without a leader.
@@ -204,12 +226,6 @@ async fn up_to_date(request: &HttpRequest, state: &AppState) -> Result<Freshness
         Err(_) if state.groups.store().space().is_full() => Err(ApiError::unavailable(messages::DISK_FULL)),
         Err(error) => Err(error.into()),
     }
-}
-
-async fn under(call: Result<Call, ApiError>, path: &str, body: &mut Body) -> Result<HttpResponse, ApiError> {
-    let (call, path) = (call?, segments(path)?);
-    let path: Vec<&str> = path.iter().map(AsRef::as_ref).collect();
-    route(&call, &path, body).await
 }
 
 fn is_api_docs(path: &str) -> bool {
@@ -280,6 +296,9 @@ async fn route(call: &Call, path: &[&str], body: &mut Body) -> Result<HttpRespon
         (&Method::GET, ["activations", id, "result"]) => {
             activations::get(call, namespace, id, activations::Part::Result).await
         }
+        // Boxed to keep these rare paths out of every request's future.
+        (&Method::GET, ["activationsearch"]) => Box::pin(activation_search::get(call, namespace)).await,
+        (&Method::GET, ["activationstats"]) => Box::pin(activation_stats::get(call, namespace)).await,
 
         (&Method::GET, ["apis"]) => gateway::reports::apis(call, namespace),
         (&Method::GET, ["apiusage"]) => gateway::reports::usage(call, namespace).await,

@@ -5,6 +5,7 @@ use actix_web::{HttpRequest, web::Data};
 /// Complements [`AppState`](super::AppState), whose fields are all public and so cannot grow. A program that calls
 /// [`serve`](super::serve) itself has none of these parts, and their routes answer 404.
 pub(crate) struct Services {
+    pub activation_stats: super::ActivationStats,
     pub admin: crate::admin::remote::Remote,
     pub feeds: whisp_feeds::Feeds,
     pub gateway: whisp_gateway::Gateway,

@@ -10,6 +10,8 @@ mod auth;
 mod catalog;
 mod cluster;
 mod containers;
+pub(crate) mod dashboard;
+mod development;
 mod docker;
 mod egress;
 mod feeds;
@@ -93,6 +95,7 @@ pub struct Settings {
     /// `http.public_url`.
     pub(crate) public_url: Option<String>,
     pub(crate) tls: Option<tls::Tls>,
+    pub(crate) dashboard: Option<dashboard::Dashboard>,
     pub(crate) prices: usage::Prices,
     pub(crate) metrics: telemetry::Metrics,
     pub(crate) tracing: Option<telemetry::Tracing>,
@@ -139,6 +142,7 @@ struct Raw {
     drain_timeout: Option<HumanDuration>,
     http: http::Raw,
     tls: tls::Raw,
+    dashboard: dashboard::Raw,
     cluster: cluster::Raw,
     raft: raft::Raw,
     containers: containers::Raw,
@@ -147,6 +151,7 @@ struct Raw {
     activations: activations::Raw,
     parameter_storage: parameter_storage::Raw,
     auth: auth::Raw,
+    development: development::Raw,
     egress: egress::Raw,
     feeds: feeds::Raw,
     catalog: catalog::Catalog,
@@ -181,6 +186,8 @@ pub(crate) struct ListenOverrides {
     pub tls_addr: Option<Address>,
     pub cluster_addr: Option<Address>,
     pub metrics_addr: Option<Address>,
+    pub dashboard_addr: Option<Address>,
+    pub dashboard_tls: Option<bool>,
     pub otlp_endpoint: Option<String>,
 }
 
@@ -214,6 +221,7 @@ impl From<Config> for Settings {
             gateway: gateway::Gateway::default(),
             public_url: None,
             tls: None,
+            dashboard: None,
             prices: usage::Prices::default(),
             metrics: telemetry::Metrics::default(),
             tracing: None,
@@ -249,6 +257,8 @@ impl Settings {
         let mut written = file.map_or_else(|| Ok(Raw::default()), file::read)?.overridden(overrides);
         put(&mut written.http.api_addr, listen.api_addr);
         put(&mut written.tls.addr, listen.tls_addr);
+        put(&mut written.dashboard.addr, listen.dashboard_addr);
+        put(&mut written.dashboard.tls, listen.dashboard_tls);
         put(&mut written.cluster.addr, listen.cluster_addr);
         put(&mut written.metrics.addr, listen.metrics_addr);
         put(&mut written.tracing.otlp_endpoint, listen.otlp_endpoint);
@@ -279,16 +289,19 @@ impl Raw {
         process.network = self.containers.network_options()?;
         process.pip_index_url = self.containers.pip_index_url()?;
         process.code_cache = self.containers.code_cache()?;
+        self.development.apply(self.dev == Some(true), &mut process)?;
         let (proxy, timers, runtimes) = (self.http.proxy()?, self.raft.timer_settings()?, self.runtimes.clone());
         let (egress, public_url, prices) = (self.egress.checked()?, self.http.public_url()?, self.usage.checked()?);
         let (catalog, feeds) = (self.catalog, self.feeds.checked()?);
         let (metrics, tracing) = (self.metrics.checked()?, self.tracing.checked()?);
         let tls = std::mem::take(&mut self.tls).checked(self.dev == Some(true))?;
+        let dashboard = self.dashboard.checked(self.dev == Some(true), tls.as_ref())?;
         let gateway = self.gateway.checked()?;
         let config = self.checked()?;
         process.runtimes = runtimes.checked(&config.data_dir)?;
         Ok(Settings {
             tls,
+            dashboard,
             config,
             proxy,
             timers,

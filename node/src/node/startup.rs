@@ -9,14 +9,14 @@ use whisp_cluster::{blobs::SharedBlobs, raft::Groups, sessions::lifecycle};
 use whisp_containers::{PoolConfig, Pools, kinds::Kinds, manifest::Manifest, metrics::PoolMetrics, prewarm::StemCell};
 
 use super::{
-    Node, NodeError, Shared, backends, bind, catalog, egress, feeds, gateway,
+    Node, NodeError, Shared, backends, bind, catalog, dashboard, egress, feeds, gateway,
     joining::{self, Joined},
     listen, open, telemetry, threads, tls,
 };
 use crate::{
     activations::{metrics::ActivationMetrics, query::Activations, retention},
-    admin::{self, Admin, Nodes, StatusSource},
-    api::{self, AppState, HttpMetrics, Services, Serving},
+    admin::{self, Admin, Nodes, Reporter, StatusSource},
+    api::{self, ActivationStats, AppState, HttpMetrics, Services, Serving},
     auth::{self, Authenticator, Users},
     backup,
     config::{Config, Settings},
@@ -59,6 +59,7 @@ impl Node {
         let api_addr = api_addr.map_err(|error| NodeError::io("cannot get the API address")(error.into()))?;
         let metrics_socket = telemetry::MetricsSocket::bind(&settings)?;
         let tls = tls::bind(&settings)?;
+        let dashboard = dashboard::bind(&settings)?;
         let raft = threads::start("raft", threads::raft_thread_count())?;
         let work = threads::start("work", 2)?;
 
@@ -199,7 +200,10 @@ impl Node {
         let tls_source = tls.as_ref().map(|tls| tls.source.clone());
         let tls_addr = tls_source.as_ref().map(|tls| tls.address);
         let own_hosts = admin::domains::OwnHosts::of(&settings, &public_url);
-        let context = admin::Context { admin: admin.clone(), usage: usage.clone(), tls: tls_source, own_hosts };
+        let dashboard_url = dashboard.as_ref().map(|dashboard| dashboard.url(tls_source.as_ref()));
+        let context =
+            admin::Context { admin: admin.clone(), usage: usage.clone(), tls: tls_source, own_hosts, dashboard_url };
+        Reporter::new(&context).serve_peers(work.handle());
         let admin_server =
             admin::serve_with(data_dir, context.clone()).map_err(NodeError::io("cannot create the admin socket"))?;
         let serving = Serving::default();
@@ -230,11 +234,18 @@ impl Node {
         }
         let serves_metrics = settings.metrics.on_api;
         let tls = tls.map(tls::Tls::listen).transpose()?;
+        let dashboard = dashboard.map(|bound| bound.listen(&public_url, context.tls.as_ref())).transpose()?;
         let remote_admin = admin::remote::Remote::new(context, backend.gateway().is_some_and(|ip| ip.is_loopback()));
-        let services =
-            Services { admin: remote_admin, feeds: feeds.clone(), gateway: gateway.clone(), usage, serves_metrics };
+        let services = Services {
+            activation_stats: ActivationStats::new(&settings),
+            admin: remote_admin,
+            feeds: feeds.clone(),
+            gateway: gateway.clone(),
+            usage,
+            serves_metrics,
+        };
         let (api_server, listeners) =
-            api::serve_with(&config.http, &settings.proxy, state, Some(services), listeners, tls)
+            api::serve_with(&config.http, &settings.proxy, state, Some(services), listeners, tls, dashboard)
                 .map_err(NodeError::io("cannot serve the API"))?;
         let mut servers = vec![api_server.handle(), admin_server.handle()];
         servers.extend(metrics_socket.serve(&admin.registry)?);

@@ -41,6 +41,8 @@ pub const ROUTES: &[(&str, &str, bool)] = &[
     ("GET", "activations/0123456789abcdef0123456789abcdef/", true),
     ("GET", "activations/0123456789abcdef0123456789abcdef/logs", true),
     ("GET", "activations/0123456789abcdef0123456789abcdef/result", true),
+    ("GET", "activationsearch", true),
+    ("GET", "activationstats", true),
     ("GET", "apis", true),
     ("GET", "apiusage", true),
     ("GET", "apilogs", true),

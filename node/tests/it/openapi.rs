@@ -253,6 +253,8 @@ fn triggers_rules_sequences_and_invokers_answer_as_documented() {
         assert_ne!(call("get", list, None, 200).json(), json!([]), "{list}");
         call("get", &format!("{list}?count=true"), None, 200);
     }
+    assert_ne!(call("get", "activationsearch?limit=1", None, 200).json()["next"], Value::Null);
+    assert_ne!(call("get", "activationstats", None, 200).json()["total"]["activations"], 0);
     for entity in ["rules/r", "triggers/t"] {
         call("get", entity, None, 200);
         call("delete", entity, None, 200);
@@ -289,6 +291,8 @@ fn fits(document: &Value, schema: &Value, value: &Value) -> Result<(), String> {
         // As golden files write what differs.
         "array" => value.is_array() || value == "<ids>",
         "integer" => value.is_u64() || value == "<number>",
+        "number" => value.is_number(),
+        "null" => value.is_null(),
         other => panic!("no type {other}"),
     };
     if schema["type"].as_str().is_some_and(|kind| !is(kind)) {
