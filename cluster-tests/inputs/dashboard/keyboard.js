@@ -45,7 +45,7 @@ require('./harness').run(async ({ page, open, key, api, until }) => {
   await keyboard.type('const main = (p) => ({ half: p.n / 2 });');
   await keyboard.press('Tab');
   await keyboard.press('Control+s');
-  await page.getByText('Version 0.0.2').waitFor();
+  await page.getByText('Version 0.0.2', { exact: true }).waitFor();
   assert.equal((await api('GET', 'actions/greet-a')).exec.code, '  const main = (p) => ({ half: p.n / 2 });');
   await keyboard.press('Escape');
   await keyboard.press('Tab');
