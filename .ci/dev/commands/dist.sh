@@ -7,13 +7,14 @@ source .ci/dev/dist-files.sh
 main() {
   local binary='' out='' gzip_level=1 deb_compression=(-Zgzip -z1)
   parse_arguments "$@"
+  [[ -z $binary ]] || read_version "$binary"
   have dpkg-deb || fail "dist needs Debian's tools; on other systems, use ./dev build --dist"
   require_toolchain binutils dpkg-dev git
   if [[ -z $binary ]]; then
     WHISP_ROCKSDB=source build_binary dist
     binary=target/dist/whisp gzip_level=9 deb_compression=(-Zxz)
+    read_version "$binary"
   fi
-  read_version "$binary"
 
   umask 022
   SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}
