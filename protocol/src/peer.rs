@@ -54,6 +54,8 @@ pub trait PeerCall: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// | 90 to 99 | feature levels: [`level`] |
     /// | 100 to 109 | [`throttle`](crate::throttle) |
     /// | 110 to 119 | feeds, in their own crate |
+    /// | 140 to 149 | the gateway, in its own crate |
+    /// | 150 to 159 | the cluster overview, in the node |
     const ID: u16;
     const LANE: Lane;
     type Answer: Serialize + DeserializeOwned + Send + 'static;
