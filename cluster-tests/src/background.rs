@@ -14,7 +14,7 @@ use tempfile::NamedTempFile;
 use crate::wait;
 
 /// How long any output may take, in a debug build on a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(90);
+pub const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Dropping it ends the command with SIGTERM.
 pub struct Background {
@@ -74,7 +74,7 @@ impl Background {
     /// If the command exits or takes too long.
     #[track_caller]
     pub fn wait_until<T>(&mut self, what: &str, mut find: impl FnMut(&str) -> Option<T>) -> T {
-        wait::eventually(PATIENCE, &format!("`{what}`"), || {
+        wait::eventually(TIMEOUT, &format!("`{what}`"), || {
             let exited = self.child.try_wait().expect("the child is ours");
             let output = self.output();
             let found = find(&output);
@@ -104,7 +104,7 @@ impl Background {
     /// # Panics
     /// If it does not exit.
     pub fn wait(&mut self) -> ExitStatus {
-        wait::eventually(PATIENCE, "the command to exit", || {
+        wait::eventually(TIMEOUT, "the command to exit", || {
             self.child.try_wait().expect("the child is ours").ok_or_else(|| self.output())
         })
     }

@@ -17,7 +17,7 @@ use serde_saphyr::granit_parser::{Event, Marker, Parser, ScalarStyle, StrInput};
 
 use crate::problem::{Location, Problem};
 
-/// Leaves room below the 128 levels to which responses are parsed.
+/// Stays below the 128 levels to which responses are parsed.
 const MAX_DEPTH: usize = 100;
 /// Limits of a document with its aliases expanded.
 const MAX_NODES: usize = 2_000_000;

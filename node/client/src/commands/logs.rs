@@ -8,7 +8,7 @@ pub use super::activation::record::{Activation, Response};
 use super::activation::{name_filter, record::strip_prefix, time};
 use crate::{Connection, Error, output};
 
-/// Most activations that `--tail` can ask for. It leaves room in the window for following.
+/// Most activations that `--tail` can ask for. The rest of the window is reserved for following.
 const MAX_TAIL: i64 = 10_000;
 
 #[derive(Debug, clap::Args)]

@@ -10,7 +10,7 @@ use crate::{
     yaml::write::Mapping,
 };
 
-/// Leaves room for the levels of the manifest above a value.
+/// Allows for the levels of the manifest above a value.
 const MAX_DEPTH: usize = 90;
 
 impl Exporter<'_> {

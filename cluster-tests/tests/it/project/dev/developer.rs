@@ -9,7 +9,7 @@ use std::{
 };
 
 use cluster_tests::{
-    background::{Background, PATIENCE},
+    background::{Background, TIMEOUT},
     client::Api,
     client_command::ClientCommand,
     node::program,
@@ -119,7 +119,7 @@ impl Developer {
     }
 
     pub fn wait_until_gone(&self, footprint: &Footprint) {
-        wait::eventually(PATIENCE, "everything of `whisp dev` to be gone", || {
+        wait::eventually(TIMEOUT, "everything of `whisp dev` to be gone", || {
             proc::reap_adopted();
             let mut left = self.temporary_files();
             left.extend(footprint.processes.iter().filter(|it| it.is_alive()).map(Process::command_line));

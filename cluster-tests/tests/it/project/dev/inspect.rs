@@ -3,7 +3,7 @@
 use std::{fs, process::Command, thread, time::Duration};
 
 use cluster_tests::{
-    background::{Background, PATIENCE},
+    background::{Background, TIMEOUT},
     node::{Options, TestNode, program},
     proc,
 };
@@ -46,7 +46,7 @@ fn a_debugger_stops_at_a_breakpoint_reads_a_variable_and_resumes() {
     let code = developer.read("actions/greet.js");
     let module = code.replace("function main", "export function main");
     developer.save("actions/greet.js", &module);
-    assert_eq!(dev.api().record(&paused, PATIENCE)["response"]["success"], true);
+    assert_eq!(dev.api().record(&paused, TIMEOUT)["response"]["success"], true);
     let mut debugger = attach(&mut dev, "greet.js", LINE);
     let paused = stop_at_breakpoint(&dev, &mut debugger, "module", &format!("{}:{LINE}", source.display()));
     resume(&mut dev, &mut debugger, &paused);
