@@ -306,11 +306,13 @@ fn old_code_goes_when_no_action_names_it_and_not_before() {
     for node in &cluster.nodes {
         assert_eq!(node.api().get("/actions/named?code=true").expect(200)["exec"]["code"], code("named"));
     }
+    drop(cluster);
 
-    // The check would find it.
-    for node in &mut cluster.nodes {
-        node.set_environment(vec![(VARIABLE, format!("{:?}", Mistake::CollectsNamedCode))]);
-    }
+    // The check detects the injected fault. This needs a single node: in a cluster, repair may fetch the code back from
+    // a peer that has not collected yet.
+    let mut cluster = start(1);
+    cluster.nodes[0].api().put_action("named", "nodejs:20", &code("named"), ActionOptions::default());
+    cluster.nodes[0].set_environment(vec![(VARIABLE, format!("{:?}", Mistake::CollectsNamedCode))]);
     restart_a_day_later(&mut cluster, 0);
     assert_ne!(cluster.nodes[0].api().get("/actions/named?code=true").status, 200);
 }
