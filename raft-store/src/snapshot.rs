@@ -11,7 +11,7 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
-use protocol::{FullyQualifiedName, codec, command::MetaKey};
+use protocol::{FullyQualifiedName, codec, command::MetaKey, document::Table};
 use rocksdb::{DB, Snapshot as RocksSnapshot, WriteBatch};
 use serde::{Deserialize, Serialize};
 
@@ -99,6 +99,21 @@ pub fn entities_in(chunk: &[u8]) -> Result<Vec<(FullyQualifiedName, Vec<u8>)>, S
         }
     }
     Ok(entities)
+}
+
+/// The documents of `table` in a chunk of a snapshot of `meta`, each with its key and its stored bytes.
+///
+/// # Errors
+/// [`StoreError`] if the chunk is damaged.
+pub fn documents_in(chunk: &[u8], table: Table) -> Result<Vec<(String, Vec<u8>)>, StoreError> {
+    let (chunk, prefix) = (Chunk::read(chunk)?, Values::key(&MetaKey::Document(table, String::new())));
+    let mut documents = Vec::new();
+    for (key, value) in chunk.pairs()?.into_iter().filter(|(key, _)| key.starts_with(&prefix)) {
+        if let MetaKey::Document(_, key) = apply::key::<Values>(key)? {
+            documents.push((key, apply::value::<Values>(value)?.value));
+        }
+    }
+    Ok(documents)
 }
 
 /// The current state of `machine` as a snapshot.

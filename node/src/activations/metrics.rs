@@ -16,6 +16,10 @@ use prometheus_client::{
 use protocol::{Activation, ActivationStatus};
 use whisp_base::metrics::list;
 
+use crate::entities::versions::CANARY_ANNOTATION;
+
+use crate::invoke::stream::StreamMetrics;
+
 type Times = Family<[(&'static str, String); 1], Histogram, fn() -> Histogram>;
 
 /// Counters and times of activations that ended on this node.
@@ -28,6 +32,10 @@ pub struct ActivationMetrics {
     init: Times,
     duration: Times,
     size: Times,
+    pub(crate) streams: StreamMetrics,
+    /// Labelled by role, not by action or version: those are unbounded, and `/metrics` needs no credentials.
+    canary_status: Family<[(&'static str, String); 2], Counter>,
+    canary_duration: Times,
     /// Metric handles cached by kind, so that an activation needs only one lookup.
     kinds: RwLock<HashMap<String, OfKind>>,
 }
@@ -50,6 +58,10 @@ const STATUSES: [ActivationStatus; 4] = [
     ActivationStatus::WhiskError,
 ];
 
+fn status_label(status: ActivationStatus) -> (&'static str, String) {
+    ("status", status.as_str().replace(' ', "_"))
+}
+
 /// 1 ms to 262 s.
 fn seconds() -> Histogram {
     Histogram::new(exponential_buckets(0.001, 4.0, 10))
@@ -71,6 +83,9 @@ impl ActivationMetrics {
             init: Family::new_with_constructor(seconds),
             duration: Family::new_with_constructor(seconds),
             size: Family::new_with_constructor(bytes),
+            streams: StreamMetrics::register(registry),
+            canary_status: Family::default(),
+            canary_duration: Family::new_with_constructor(seconds),
             kinds: RwLock::default(),
         };
         list::ACTIVATIONS.register(registry, metrics.activations.clone());
@@ -80,11 +95,25 @@ impl ActivationMetrics {
         list::DURATION.register(registry, metrics.duration.clone());
         list::RESPONSE_SIZE.register(registry, metrics.size.clone());
         list::STATUS.register(registry, metrics.status.clone());
+        list::CANARY_STATUS.register(registry, metrics.canary_status.clone());
+        list::CANARY_DURATION.register(registry, metrics.canary_duration.clone());
+        // Export zeros, so that `rate` sees a canary's first failure.
+        for role in ["candidate", "stable"] {
+            metrics.canary_duration.get_or_create_owned(&[("role", role.to_owned())]);
+            for status in STATUSES {
+                metrics.canary_status.get_or_create_owned(&[("role", role.to_owned()), status_label(status)]);
+            }
+        }
         metrics
     }
 
     /// Counts a finished activation, whether or not its record is stored.
     pub fn ended(&self, record: &Activation) {
+        if let Some(role) = record.annotations.get(CANARY_ANNOTATION) {
+            let role = ("role", role.as_str().trim_matches('"').to_owned());
+            self.canary_status.get_or_create(&[role.clone(), status_label(record.response.status)]).inc();
+            self.canary_duration.get_or_create(&[role]).observe(record.duration_ms.unwrap_or(0) as f64 / 1e3);
+        }
         let kind = record.annotations.get("kind").map_or("unknown", |kind| kind.as_str().trim_matches('"'));
         if let Some(of_kind) = self.kinds.read().get(kind) {
             return of_kind.ended(record);
@@ -94,10 +123,7 @@ impl ActivationMetrics {
 
     fn of_kind(&self, kind: &str) -> OfKind {
         let label = [("kind", kind.to_owned())];
-        let status = |status: ActivationStatus| {
-            let name = status.as_str().replace(' ', "_");
-            self.status.get_or_create_owned(&[("kind", kind.to_owned()), ("status", name)])
-        };
+        let status = |status| self.status.get_or_create_owned(&[("kind", kind.to_owned()), status_label(status)]);
         OfKind {
             activations: self.activations.get_or_create_owned(&label),
             cold_starts: self.cold_starts.get_or_create_owned(&label),

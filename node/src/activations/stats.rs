@@ -4,6 +4,7 @@ use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
 use protocol::{
     Activation, ActivationStatus,
+    entity::SemVer,
     usage::{DAY_MS, Totals, usage_of},
 };
 use serde::Serialize;
@@ -15,6 +16,8 @@ const DEFAULT_BUCKETS: u64 = 60;
 /// The default steps in seconds, below a day.
 const STEPS: [u64; 16] = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 10_800, 21_600, 43_200];
 const MAX_ACTIONS: usize = 20;
+/// Exceeds the longest history of an action.
+const MAX_VERSIONS: usize = 64;
 const MB_MS_PER_GB_SECOND: f64 = 1024.0 * 1000.0;
 
 /// A time range and its division into buckets, in milliseconds.
@@ -68,6 +71,8 @@ pub(crate) struct Aggregator {
     total: Samples,
     buckets: Vec<Samples>,
     actions: BTreeMap<Arc<str>, Samples>,
+    /// Only if all records are of one action.
+    versions: Option<BTreeMap<SemVer, Samples>>,
 }
 
 #[derive(Debug, Serialize)]
@@ -83,11 +88,21 @@ pub(crate) struct Stats {
     /// Only those that begin at `complete_since` or later.
     buckets: Vec<Bucket>,
     actions: Vec<ActionFigures>,
+    /// Highest version first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    versions: Option<Vec<VersionFigures>>,
 }
 
 #[derive(Debug, Serialize)]
 struct Bucket {
     start: u64,
+    #[serde(flatten)]
+    figures: Figures,
+}
+
+#[derive(Debug, Serialize)]
+struct VersionFigures {
+    version: SemVer,
     #[serde(flatten)]
     figures: Figures,
 }
@@ -134,7 +149,22 @@ struct Samples {
 impl Aggregator {
     pub fn new(range: Range, sequences: Sequences, limit: usize) -> Self {
         let (total, buckets) = (Samples::default(), vec![Samples::default(); range.index(range.upto) + 1]);
-        Self { range, sequences, limit, records: 0, truncated_at: None, total, buckets, actions: BTreeMap::new() }
+        Self {
+            range,
+            sequences,
+            limit,
+            records: 0,
+            truncated_at: None,
+            total,
+            buckets,
+            actions: BTreeMap::new(),
+            versions: None,
+        }
+    }
+
+    /// Also sums the records of each version. They must all be of one action.
+    pub fn split_by_version(&mut self) {
+        self.versions = Some(BTreeMap::new());
     }
 
     /// How many more records to read. One beyond the limit shows that the series is truncated.
@@ -159,7 +189,8 @@ impl Aggregator {
         let wait_ms = record.annotations.get("waitTime").and_then(|wait| wait.read::<u64>().ok());
         let action = self.actions.entry(Arc::clone(&record.filter_name)).or_default();
         let bucket = self.buckets.get_mut(self.range.index(record.start_ms));
-        for samples in [&mut self.total, action].into_iter().chain(bucket) {
+        let version = self.versions.as_mut().map(|versions| versions.entry(record.version).or_default());
+        for samples in [&mut self.total, action].into_iter().chain(bucket).chain(version) {
             samples.statuses[usize::from(record.response.status.code())] += 1;
             samples.usage.add(&usage);
             samples.durations.push(duration_ms);
@@ -168,7 +199,7 @@ impl Aggregator {
     }
 
     pub fn finish(self, prices: &Prices) -> Stats {
-        let Self { range, records, truncated_at, total, buckets, actions, .. } = self;
+        let Self { range, records, truncated_at, total, buckets, actions, versions, .. } = self;
         let complete_since = truncated_at.map_or(range.since, |start_ms| start_ms + 1);
         let buckets = buckets.into_iter().zip(0..).map(|(samples, n)| (range.since + n * range.step, samples));
         let buckets = buckets.filter(|(start, _)| *start >= complete_since);
@@ -186,6 +217,10 @@ impl Aggregator {
                 .into_iter()
                 .map(|(name, it)| ActionFigures { name, figures: it.figures(prices) })
                 .collect(),
+            versions: versions.map(|versions| {
+                let highest = versions.into_iter().rev().take(MAX_VERSIONS);
+                highest.map(|(version, it)| VersionFigures { version, figures: it.figures(prices) }).collect()
+            }),
         }
     }
 }

@@ -19,6 +19,7 @@ use super::{
     extract::{Call, Paging},
     large,
     respond::{self, json_error},
+    versions,
 };
 use crate::entities::{
     Entities,
@@ -64,11 +65,11 @@ fn summary(entity: &Entity) -> serde_json::Result<Option<String>> {
     serde_json::to_string(&ActionSummary::from(action)).map(Some)
 }
 
-/// `GET …/actions/[{package}/]{name}?code=`: 200 · 403 · 404 · 409 something else by that name.
+/// `GET …/actions/[{package}/]{name}?code=&version=`: 200 · 403 · 404 · 409 something else by that name.
 pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
     let with_code = call.query.boolean("code", true);
     let entities = &call.state.entities;
-    let resolved = entities.resolve(&call.caller.namespace, &name).await;
+    let resolved = entities.resolve_version(&call.caller.namespace, &name, versions::pinned_version(call)?).await;
     if resolved.is_err() && with_code.is_err() {
         call.may_read(&name, &resolved).await?;
     }
@@ -87,8 +88,8 @@ pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, 
     shown(found, !with_code, permit).await
 }
 
-/// `PUT …/actions/[{package}/]{name}?overwrite=`: 200 the stored action · 400 · 403 · 404 no such package · 409 already
-/// exists, wrong entity type or concurrent update · 413.
+/// `PUT …/actions/[{package}/]{name}?overwrite=&canary=`: 200 the stored action · 400 · 403 · 404 no such package · 409 already
+/// exists, wrong entity type, a running canary or concurrent update · 413.
 pub async fn put(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
     let entities = &call.state.entities;
     entities.check_home(&call.caller.namespace, &name).await?;
@@ -107,7 +108,7 @@ pub async fn put(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Resu
         drop(permit);
         permit = call.bodies.reserve(&call.caller.namespace, entities.code_size(&name).await?).await?;
     }
-    let written = entities.put_action(name, put).await?;
+    let written = entities.put_version(name, put, versions::canary_weight(call)?).await?;
     shown(written, false, permit).await
 }
 

@@ -65,6 +65,9 @@ pub(super) async fn get(call: &Call, namespace: EntityName) -> Result<HttpRespon
     let _permit = timeout(QUEUE_TIMEOUT, permits.acquire()).await.map_err(busy)?;
     let sequences = if name.is_some() { Sequences::Counted } else { Sequences::Ignored };
     let mut aggregator = Aggregator::new(range, sequences, MAX_RECORDS);
+    if name.is_some() {
+        aggregator.split_by_version();
+    }
     let mut scan = Scan::new(namespace, Which { name, since_ms: Some(range.since), upto_ms: Some(range.upto) }, None);
     while !scan.is_finished() && aggregator.wanted() > 0 {
         let page = scan.next_page(&call.state.activations, aggregator.wanted().min(PAGE_RECORDS)).await?;

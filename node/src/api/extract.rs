@@ -267,6 +267,16 @@ impl Query {
         self.get(name).map(str::parse).transpose().map_err(|_| ApiError::query(name, format!("it must be {expected}")))
     }
 
+    /// Like [`Self::parsed`], but an empty value is invalid. For parameters whose absence widens the request, so that
+    /// a script's unset variable cannot do so.
+    ///
+    /// # Errors
+    /// 400 naming what is `expected`.
+    pub fn parsed_unless_absent<T: FromStr>(&self, name: &str, expected: &str) -> Result<Option<T>, ApiError> {
+        let value = self.0.iter().find(|(key, _)| key == name).map(|(_, value)| value.parse());
+        value.transpose().map_err(|_| ApiError::query(name, format!("it must be {expected}")))
+    }
+
     /// The parameters that every list has. `collection`: as the texts name it.
     ///
     /// # Errors

@@ -7,8 +7,9 @@ use std::{
 
 use bytes::Bytes;
 use protocol::{
-    FullyQualifiedName, ShardId,
-    entity::action::CodeRef,
+    FullyQualifiedName, ShardId, codec,
+    document::Table,
+    entity::{Entity, SemVer, action::CodeRef},
     level::FeatureLevel,
     peer::blobs::{PART, StoreBlobPart},
 };
@@ -20,6 +21,7 @@ use tokio::sync::mpsc;
 use whisp_base::clock;
 use whisp_cluster::{
     blobs::{ShareError, SharedBlobs},
+    entities::blob_of,
     raft::{
         Groups, PROPOSE_TIMEOUT, ProposeError,
         backup_snapshots::{CopyError, GroupCopy},
@@ -57,6 +59,10 @@ enum TakeError {
     Entity(#[from] EntityError),
     #[error("failed to read the code of {action} (update or delete the action): {cause}")]
     Code { action: FullyQualifiedName, cause: ShareError },
+    #[error(
+        "failed to read the code of version {version} of {action} (run `whisp action history /{action} --delete {version}`): {cause}"
+    )]
+    EarlierCode { action: FullyQualifiedName, version: SemVer, cause: ShareError },
     #[error("the cluster was finalized during the backup; run the backup again")]
     LevelChanged,
     #[error("failed to confirm the feature level: {0}")]
@@ -116,18 +122,29 @@ struct BackupTask {
 impl BackupTask {
     async fn all(&mut self, first: Vec<u8>, meta: &GroupCopy, without: &[ShardId]) -> Result<(), TakeError> {
         self.send(first).await?;
-        // Each code blob, with one action that references it.
-        let mut files: HashMap<[u8; 32], (CodeRef, FullyQualifiedName)> = HashMap::new();
+        // Each code blob, with one action that references it, and the version if that is an earlier one.
+        let mut files: HashMap<[u8; 32], (CodeRef, FullyQualifiedName, Option<SemVer>)> = HashMap::new();
         while let Some(chunk) = meta.next_chunk().await? {
             for (name, entity) in raft_store::entities_in(&chunk).map_err(EntityError::from)? {
-                files.extend(code_file(&name, &entity)?.map(|code| (code.sha256, (code, name))));
+                files.extend(code_file(&name, &entity)?.map(|code| (code.sha256, (code, name, None))));
+            }
+            for (key, value) in raft_store::documents_in(&chunk, Table::ARCHIVED_ACTIONS).map_err(EntityError::from)? {
+                let version: Entity =
+                    codec::decode(&value).map_err(|error| EntityError::Corrupted(format!("{key}: {error}")))?;
+                if let (Some(code), Entity::Action(action)) = (blob_of(&version), &version) {
+                    files.entry(code.sha256).or_insert_with(|| (code.clone(), action.fqn(), Some(action.version)));
+                }
             }
             self.state(meta, chunk).await?;
         }
         // Copy blobs early: an unreferenced blob is kept for only a day.
-        for (code, action) in files.values() {
+        for (code, action, version) in files.values() {
             let read = self.source.blobs.read_once(code).await;
-            self.code(code, read.map_err(|cause| TakeError::Code { action: action.clone(), cause })?).await?;
+            let read = read.map_err(|cause| match *version {
+                None => TakeError::Code { action: action.clone(), cause },
+                Some(version) => TakeError::EarlierCode { action: action.clone(), version, cause },
+            });
+            self.code(code, read?).await?;
         }
         // One shard at a time, because an open snapshot pins disk space on its node.
         for shard in self.source.groups.shards().filter(|shard| !without.contains(shard)) {

@@ -15,12 +15,14 @@ use protocol::{
 };
 
 pub use self::put::PutAction;
-use self::put::{Planned, PlannedCode};
+use self::put::{Planned, Replaced};
+pub(super) use self::put::{PlannedCode, check_kind_allowed, plan_write};
 use super::{
     CachedSource, Entities, EntityError, Source,
     lists::Page,
     reach::{Reached, reach},
-    resolve::entity_with_code,
+    resolve::{entity_with_code, stored_action},
+    versions::{HistoryEdit, Weight},
 };
 
 /// Maximum attempts for a write whose package, or the voter set that stored its code, changes before it is applied.
@@ -80,45 +82,60 @@ impl Entities {
     ///
     /// # Errors
     /// What `PUT` refuses after its body was decoded.
-    pub async fn put_action(
+    pub async fn put_action(&self, name: FullyQualifiedName, put: PutAction) -> Result<ActionWithCode, EntityError> {
+        self.put_version(name, put, None).await
+    }
+
+    /// [`Self::put_action`]. With a `canary` weight, the new version receives only that share of invocations.
+    pub(crate) async fn put_version(
         &self,
         name: FullyQualifiedName,
         mut put: PutAction,
+        canary: Option<Weight>,
     ) -> Result<ActionWithCode, EntityError> {
+        if canary.is_some() {
+            self.0.groups.require(Feature::Versions)?;
+        }
         // Check early: large code is stored before the transaction.
         self.check_disk_space()?;
         let limits = self.limits(&name.path.namespace).await?;
         put::check_content(&put, &limits, &self.0.limits)?;
+        if let Some(given) = &put.content.annotations
+            && crate::retry_policy::checked(given)
+                .map_err(|error| EntityError::bad_request(error.to_string()))?
+                .is_some()
+        {
+            self.0.groups.require(Feature::Retries)?;
+        }
         put.resolve_components(&name.path.namespace);
         if let Some(components) = put.components() {
             self.0.groups.require(Feature::Sequences)?;
             self.check_component_access(&name.path.namespace, components).await?;
         }
         // Read and plan small requests on this thread, which saves two thread wakeups.
-        let cached = if put.is_brief() { entity_with_code(&CachedSource(&self.0.meta), &name).ok() } else { None };
+        let cached = if put.is_brief() { self.read_replaced(&CachedSource(&self.0.meta), &name).ok() } else { None };
         let is_brief = cached.is_some();
-        let mut stored = match cached {
-            Some(stored) => stored,
-            None => self.stored(&name).await?,
+        let mut replaced = match cached {
+            Some(replaced) => replaced,
+            None => self.replaced(&name).await?,
         };
-        if !put.suits(stored.as_ref().map(|(_, entity, _)| entity)) {
+        let has_canary = replaced.history.as_ref().is_some_and(HistoryEdit::has_canary);
+        if !put.suits(replaced.known.is_some()) || has_canary || canary.is_some() {
             // Catch up with the leader before rejecting the request.
             self.up_to_date().await?;
-            stored = self.stored(&name).await?;
+            replaced = self.replaced(&name).await?;
         }
-        let (known, stored_code) = match stored {
-            None => (None, None),
-            Some((revision, Entity::Action(action), code)) => (Some((revision, action)), code),
-            Some(_) => return Err(EntityError::conflict(messages::WRONG_COLLECTION)),
-        };
-        if known.is_some() && !put.overwrite {
+        if replaced.known.is_some() && !put.overwrite {
             return Err(EntityError::conflict(messages::ALREADY_EXISTS));
+        }
+        if replaced.known.is_none() && canary.is_some() {
+            return Err(EntityError::bad_request("A canary needs an existing action as its stable version."));
         }
         if let Some(components) = put.components() {
             self.check_sequence(&name, components).await?;
         }
         let package = name.package();
-        let plan = move |entities: &Self| entities.plan_put(name, put, known, stored_code, &limits);
+        let plan = move |entities: &Self| entities.plan_put(name, put, replaced, canary, &limits);
         let Planned { action, code, mut txn } = if is_brief { plan(self)? } else { self.reading(plan).await? };
         let (code, new_file) = match code {
             PlannedCode::None => (None, None),
@@ -148,13 +165,23 @@ impl Entities {
         Err(EntityError::conflict(messages::CONCURRENT_MODIFICATION))
     }
 
-    /// Reads the entity `name` and its inline code, from disk if necessary.
-    async fn stored(
-        &self,
-        name: &FullyQualifiedName,
-    ) -> Result<Option<(Revision, Entity, Option<Bytes>)>, EntityError> {
+    /// [`Self::read_replaced`], from disk if necessary.
+    async fn replaced(&self, name: &FullyQualifiedName) -> Result<Replaced, EntityError> {
         let name = name.clone();
-        self.reading(move |entities| entity_with_code(&entities.0.meta, &name)).await
+        self.reading_twice(move |entities| entities.read_replaced(&entities.0.meta, &name)).await
+    }
+
+    /// Reads what a `PUT` of `name` would replace. The write is conditional on both the action and its history.
+    fn read_replaced(&self, source: &impl Source, name: &FullyQualifiedName) -> Result<Replaced, EntityError> {
+        match entity_with_code(source, name)? {
+            None => Ok(Replaced::default()),
+            Some((revision, Entity::Action(action), inline_code)) => {
+                let keeps_history = self.0.groups.require(Feature::Versions).is_ok();
+                let history = keeps_history.then(|| HistoryEdit::read(source, name)).transpose()?;
+                Ok(Replaced { known: Some((revision, action)), inline_code, history })
+            }
+            Some(_) => Err(EntityError::conflict(messages::WRONG_COLLECTION)),
+        }
     }
 
     /// Stores `code` on a majority of voters, then commits `txn` on the condition that the voter set is unchanged. A
@@ -184,19 +211,14 @@ impl Entities {
         Err(EntityError::Unavailable("voter set changed after the action's code was stored".to_owned()))
     }
 
-    /// Deletes `name`, whose home [`Entities::check_home`] has passed, and answers what it was.
+    /// Deletes `name` with its history. [`Entities::check_home`] must have passed. Returns what it was.
     ///
     /// # Errors
     /// Not there (404), no action or changed meanwhile (409).
     pub async fn delete_action(&self, name: FullyQualifiedName) -> Result<ActionWithCode, EntityError> {
         let read = name.clone();
-        let (revision, action, code) = self
-            .reading_twice(move |entities| match entity_with_code(&entities.0.meta, &read)? {
-                Some((revision, Entity::Action(action), code)) => Ok((revision, action, code)),
-                Some(_) => Err(EntityError::conflict(messages::WRONG_COLLECTION)),
-                None => Err(EntityError::missing()),
-            })
-            .await?;
+        let (revision, action, code) =
+            self.reading_twice(move |entities| stored_action(&entities.0.meta, &read)).await?;
         let code = match (code, action.exec.code()) {
             (None, Some(file)) => match self.0.blobs.read(file).await {
                 Ok(code) => Some(code),

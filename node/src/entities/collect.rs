@@ -106,14 +106,17 @@ pub(super) mod tests {
     async fn code_goes_a_day_after_the_last_action_that_names_it() {
         let dir = tempfile::tempdir().expect("a folder");
         let (entities, groups) = entities(dir.path(), None).await;
-        let [shared, replaced] = ["a", "b"].map(|text| text.repeat(100 << 10));
+        entities.keep_versions(1);
+        let [shared, replaced, earlier] = ["a", "b", "c"].map(|text| text.repeat(100 << 10));
         put(&entities, "one", &shared).await;
         put(&entities, "two", &shared).await;
         put(&entities, "three", &replaced).await;
+        put(&entities, "three", &earlier).await;
         put(&entities, "three", "short").await;
         put(&entities, "one", "short").await;
+        put(&entities, "one", "shorter").await;
         let files = || std::fs::read_dir(dir.path().join("blobs")).expect("the folder").flatten().collect::<Vec<_>>();
-        assert_eq!(files().len(), 2);
+        assert_eq!(files().len(), 3);
         assert_eq!(entities.collect_code().await.expect("it can be read"), 0, "their day is not over");
         for file in files() {
             let file = File::options().write(true).open(file.path()).expect("a file");
@@ -128,6 +131,10 @@ pub(super) mod tests {
         let kept = entities.resolve(&guest, &two).await.expect("it is there");
         let code = entities.code(&kept).await.expect("it can be read");
         assert_eq!(code.expect("it has code"), shared.as_bytes(), "another action names it still");
+        let three = FullyQualifiedName::parse("guest/three").expect("a name");
+        let kept = entities.resolve_version(&guest, &three, "0.0.2".parse().ok()).await.expect("the history has it");
+        let code = entities.code(&kept).await.expect("it can be read");
+        assert_eq!(code.expect("it has code"), earlier.as_bytes(), "an earlier version references it");
         groups.shutdown().await;
     }
 }

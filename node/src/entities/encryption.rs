@@ -100,6 +100,20 @@ impl Keyring {
         parameters
     }
 
+    /// Like [`Self::lock`], and also encrypts values of other keys again. A value that cannot be decrypted is unchanged.
+    pub(super) fn relock(&self, mut parameters: Parameters) -> Parameters {
+        for parameter in
+            parameters.0.iter_mut().filter(|parameter| self.locks() && parameter.encryption != self.current)
+        {
+            if parameter.encryption.as_deref().and_then(scheme).is_some()
+                && let Ok(value) = self.unlock(parameter)
+            {
+                (parameter.value, parameter.encryption) = (value, None);
+            }
+        }
+        self.lock(parameters)
+    }
+
     /// The value of `parameter` in the clear. One that was encrypted by other means, such as a client's own, stays as it is.
     ///
     /// # Errors

@@ -4,6 +4,7 @@
 //!
 //! - `actions`, `packages`, `triggers`, `rules`: operations on a collection. Each write is one conditional transaction
 //!   (`transactions`).
+//! - `versions`: earlier versions of actions, rollback and canaries.
 //! - `sequences`, `references`: validation of the names by which entities refer to each other.
 //! - `resolve`, `resolved`, `reach`: name resolution and package access control.
 //! - `arguments`, `encryption`: parameter merging and encryption at rest.
@@ -31,20 +32,22 @@ mod sequences;
 mod stored_kinds;
 mod transactions;
 mod triggers;
+pub(crate) mod versions;
 
 use std::sync::{
     Arc, OnceLock,
-    atomic::{AtomicU64, Ordering},
+    atomic::{AtomicU8, AtomicU64, Ordering},
 };
 
 use parking_lot::Mutex;
 use protocol::{
     FullyQualifiedName, Revision,
     command::{MetaCommand, MetaKey, MetaReply, MetaTxn},
+    document::Table,
     entity::Entity,
     limits::SystemLimits,
 };
-use raft_store::{MetaChange, MetaReader};
+use raft_store::{MetaChange, MetaReader, Stored};
 use whisp_cluster::{
     blobs::SharedBlobs,
     entities::decode,
@@ -55,12 +58,15 @@ use whisp_containers::kinds::Kinds;
 pub use whisp_containers::{kinds, manifest};
 use whisp_transport::liveness::Members;
 
-use self::{encryption::Keyring, limits::LimitsCache, resolve::ActionCache, stored_kinds::StoredKinds};
+use self::{
+    encryption::Keyring, limits::LimitsCache, resolve::ActionCache, stored_kinds::StoredKinds, versions::PinnedCache,
+};
 
 /// The entity caches. Created before the Raft groups, which notify them of applied changes.
 #[derive(Debug, Default)]
 pub struct EntityCaches {
     actions: ActionCache,
+    pinned: PinnedCache,
     limits: LimitsCache,
     /// Incremented whenever an entity may have changed.
     entity_changes: AtomicU64,
@@ -74,7 +80,7 @@ impl EntityCaches {
             match change {
                 MetaChange::Put { key, .. } | MetaChange::Deleted(key) => match key {
                     MetaKey::Entity(name) => {
-                        self.actions.0.invalidate(name);
+                        self.invalidate(name);
                         self.entity_changes.fetch_add(1, Ordering::SeqCst);
                     }
                     MetaKey::Limits(namespace) | MetaKey::EnforcedRates(namespace) => {
@@ -83,16 +89,27 @@ impl EntityCaches {
                     MetaKey::Setting(name) if name == protocol::throttle::SETTING => self.limits.0.clear(),
                     // Code changes with the revision of its action only.
                     MetaKey::Code(_) | MetaKey::Subject(_) | MetaKey::AuthKey(_) | MetaKey::Setting(_) => {}
+                    MetaKey::Document(Table::ACTION_HISTORIES, name) => {
+                        if let Ok(name) = FullyQualifiedName::parse(name) {
+                            self.invalidate(&name);
+                        }
+                    }
                     MetaKey::Document(..) => {}
                 },
                 MetaChange::Reset => {
                     self.actions.0.clear();
+                    self.pinned.0.clear();
                     self.entity_changes.fetch_add(1, Ordering::SeqCst);
                     self.limits.0.clear();
                 }
                 MetaChange::SessionOpened(_) | MetaChange::SessionExpired(_) => {}
             }
         }
+    }
+
+    fn invalidate(&self, name: &FullyQualifiedName) {
+        self.actions.0.invalidate(name);
+        self.pinned.0.invalidate(&(name.clone(), None));
     }
 }
 
@@ -108,6 +125,8 @@ struct Inner {
     limits: SystemLimits,
     blobs: SharedBlobs,
     keyring: Keyring,
+    /// The default of the annotation `keep-versions`.
+    kept_versions: AtomicU8,
     members: OnceLock<Members>,
     /// The last scan, with the value of `entity_changes` before it.
     stored_kinds: Mutex<Option<(u64, Arc<StoredKinds>)>>,
@@ -125,7 +144,19 @@ impl Entities {
     ) -> Self {
         let meta = groups.store().meta();
         let (members, stored_kinds) = Default::default();
-        Self(Arc::new(Inner { groups, meta, caches, kinds, limits, blobs, keyring, members, stored_kinds }))
+        let kept_versions = AtomicU8::new(versions::DEFAULT_KEPT);
+        Self(Arc::new(Inner {
+            groups,
+            meta,
+            caches,
+            kinds,
+            limits,
+            blobs,
+            keyring,
+            kept_versions,
+            members,
+            stored_kinds,
+        }))
     }
 
     /// The kinds of this node.
@@ -197,21 +228,24 @@ impl Entities {
 
 /// Where entities are read. Reads may wait for the disk.
 trait Source {
-    fn entity(&self, name: &FullyQualifiedName) -> Result<Option<(Revision, Entity)>, EntityError>;
-    /// The inline code of an action.
-    fn inline_code(&self, name: &FullyQualifiedName) -> Result<Option<Vec<u8>>, EntityError>;
-}
+    fn stored(&self, key: &MetaKey) -> Result<Option<Stored>, EntityError>;
 
-impl Source for MetaReader {
     fn entity(&self, name: &FullyQualifiedName) -> Result<Option<(Revision, Entity)>, EntityError> {
-        match self.get(&MetaKey::Entity(name.clone()))? {
+        match self.stored(&MetaKey::Entity(name.clone()))? {
             None => Ok(None),
             Some(stored) => Ok(Some((stored.revision, decode(name, &stored.value)?))),
         }
     }
 
+    /// The inline code of an action.
     fn inline_code(&self, name: &FullyQualifiedName) -> Result<Option<Vec<u8>>, EntityError> {
-        Ok(self.get(&MetaKey::Code(name.clone()))?.map(|stored| stored.value))
+        Ok(self.stored(&MetaKey::Code(name.clone()))?.map(|stored| stored.value))
+    }
+}
+
+impl Source for MetaReader {
+    fn stored(&self, key: &MetaKey) -> Result<Option<Stored>, EntityError> {
+        Ok(self.get(key)?)
     }
 }
 
@@ -219,14 +253,7 @@ impl Source for MetaReader {
 struct CachedSource<'a>(&'a MetaReader);
 
 impl Source for CachedSource<'_> {
-    fn entity(&self, name: &FullyQualifiedName) -> Result<Option<(Revision, Entity)>, EntityError> {
-        match self.0.get_at_hand(&MetaKey::Entity(name.clone()))? {
-            None => Ok(None),
-            Some(stored) => Ok(Some((stored.revision, decode(name, &stored.value)?))),
-        }
-    }
-
-    fn inline_code(&self, name: &FullyQualifiedName) -> Result<Option<Vec<u8>>, EntityError> {
-        Ok(self.0.get_at_hand(&MetaKey::Code(name.clone()))?.map(|stored| stored.value))
+    fn stored(&self, key: &MetaKey) -> Result<Option<Stored>, EntityError> {
+        Ok(self.0.get_at_hand(key)?)
     }
 }

@@ -3,9 +3,19 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use protocol::{EntityName, EntityPath, ErrorCode, FullyQualifiedName, Revision, entity::Entity, messages};
+use protocol::{
+    EntityName, EntityPath, ErrorCode, FullyQualifiedName, Revision,
+    entity::{Action, Entity, Parameters},
+    messages,
+};
 
-use super::{Entities, EntityError, Source, cache::ReadCache, reach::reach, resolved::ResolvedAction};
+use super::{
+    Entities, EntityError, Source,
+    cache::ReadCache,
+    reach::reach,
+    resolved::ResolvedAction,
+    versions::{Role, Selector, read_live},
+};
 
 /// Bytes of resolved actions that are kept in memory.
 const KEPT: usize = 48 << 20;
@@ -28,7 +38,8 @@ pub(super) struct Resolved {
 }
 
 impl Entities {
-    /// Resolves `name` for `caller`. Uses the blocking pool only on a cache miss.
+    /// Resolves `name` for `caller` to the current version. Uses the blocking pool only on a cache miss. An invocation
+    /// then calls `routed`, which applies a canary.
     ///
     /// # Errors
     /// Not there (404), not the caller's to read (403), something else by that name (409).
@@ -81,17 +92,27 @@ impl Entities {
         provider: &FullyQualifiedName,
         binding: Option<&FullyQualifiedName>,
     ) -> Result<Option<Arc<ResolvedAction>>, EntityError> {
+        self.action_at(provider, binding, None).await
+    }
+
+    /// [`Self::action`], or the version `pin` of it.
+    pub(super) async fn action_at(
+        &self,
+        provider: &FullyQualifiedName,
+        binding: Option<&FullyQualifiedName>,
+        pin: Option<Selector>,
+    ) -> Result<Option<Arc<ResolvedAction>>, EntityError> {
         if let Some(binding) = binding {
             let package = EntityPath::package(binding.path.namespace.clone(), binding.name.clone());
             let name = FullyQualifiedName::new(package, provider.name.clone());
-            match self.resolve(&name.path.namespace, &name).await {
+            match self.resolve_version(&name.path.namespace, &name, pin).await {
                 Ok(action) if action.action.fqn() == *provider => return Ok(Some(action)),
                 Ok(_) | Err(EntityError::Refused(..)) if self.0.keyring.locks() => return Ok(None),
                 Ok(_) | Err(EntityError::Refused(..)) => {}
                 Err(error) => return Err(error),
             }
         }
-        match self.resolve(&provider.path.namespace, provider).await {
+        match self.resolve_version(&provider.path.namespace, provider, pin).await {
             Ok(action) => Ok(Some(action)),
             Err(EntityError::Refused(ErrorCode::NotFound | ErrorCode::Forbidden, _)) => Ok(None),
             Err(error) => Err(error),
@@ -117,6 +138,35 @@ fn read(
     caller: &EntityName,
     name: &FullyQualifiedName,
 ) -> Result<(Resolved, Vec<FullyQualifiedName>), EntityError> {
+    let location = locate(source, caller, name)?;
+    let action = Arc::new(read_live(source, &location)?);
+    Ok((Resolved { action, is_shared: location.is_shared }, location.made_of))
+}
+
+/// Where an action is stored, and what it inherits from the package or binding in its name.
+pub(super) struct Location {
+    pub home: FullyQualifiedName,
+    /// The entities that the resolution depends on.
+    pub made_of: Vec<FullyQualifiedName>,
+    inherited: Option<Parameters>,
+    binding: Option<FullyQualifiedName>,
+    is_shared: bool,
+}
+
+impl Location {
+    pub fn resolved(&self, action: Action, revision: Revision, code: Option<Bytes>, role: Role) -> ResolvedAction {
+        ResolvedAction {
+            role,
+            ..ResolvedAction::new(action, revision, code, self.inherited.as_ref(), self.binding.clone())
+        }
+    }
+}
+
+pub(super) fn locate(
+    source: &impl Source,
+    caller: &EntityName,
+    name: &FullyQualifiedName,
+) -> Result<Location, EntityError> {
     let mut made_of = vec![name.clone()];
     let reached = match name.package() {
         None => None,
@@ -132,21 +182,27 @@ fn read(
         Some(reached) => FullyQualifiedName::new(reached.home().path(), name.name.clone()),
     };
     made_of.push(home.clone());
-    let (revision, action, inline_code) = match entity_with_code(source, &home)? {
-        Some((revision, Entity::Action(action), code)) => (revision, action, code),
-        Some(_) => return Err(EntityError::conflict(messages::WRONG_COLLECTION)),
-        None => return Err(EntityError::missing()),
-    };
     let inherited = reached.as_ref().map(|reached| reached.parameters());
     let binding = reached.as_ref().and_then(|reached| reached.binding());
-    let action = ResolvedAction::new(action, revision, inline_code, inherited.as_ref(), binding);
     let is_shared = reached.is_some_and(|reached| reached.is_shared());
-    Ok((Resolved { action: Arc::new(action), is_shared }, made_of))
+    Ok(Location { home, made_of, inherited, binding, is_shared })
+}
+
+/// The current version of the action stored as `name`, with its inline code.
+pub(super) fn stored_action(
+    source: &impl Source,
+    name: &FullyQualifiedName,
+) -> Result<(Revision, Action, Option<Bytes>), EntityError> {
+    match entity_with_code(source, name)? {
+        Some((revision, Entity::Action(action), code)) => Ok((revision, action, code)),
+        Some(_) => Err(EntityError::conflict(messages::WRONG_COLLECTION)),
+        None => Err(EntityError::missing()),
+    }
 }
 
 /// Maximum attempts to read an entity and its code without an update in between. Only deliberate writes should exhaust
 /// them.
-const READ_ATTEMPTS: usize = 100;
+pub(super) const READ_ATTEMPTS: usize = 100;
 
 /// Reads an entity and the inline code, if any, of the same revision.
 pub(super) fn entity_with_code(

@@ -17,12 +17,15 @@ use protocol::{
 };
 use serde_json::json;
 
+use super::versions::Role;
+
 /// Shared by all invocations of one revision through one path. Immutable except for the run time estimate.
 #[derive(Debug, Clone)]
 pub struct ResolvedAction {
     /// The action as stored, with the provider's path.
     pub action: Action,
-    /// Log index of the write that made it: its content identity.
+    /// Log index of the write that made it: its content identity. It is [pinned](Revision::pinned) if the caller chose
+    /// this version.
     pub revision: Revision,
     /// This revision's code, if stored inline.
     pub inline_code: Option<Bytes>,
@@ -47,6 +50,7 @@ pub struct ResolvedAction {
     pub version: String,
     pub pace: Arc<Pace>,
     pub(crate) action_type: ActionType,
+    pub(super) role: Role,
 }
 
 /// What invoking an action does.
@@ -120,6 +124,7 @@ impl ResolvedAction {
             version: action.version.to_string(),
             pace: Arc::default(),
             action_type: ActionType::of(&action),
+            role: Role::default(),
             revision,
             inline_code,
             binding,
@@ -136,7 +141,8 @@ impl ResolvedAction {
     /// Bytes it takes in memory, roughly.
     pub(super) fn weight(&self) -> usize {
         let size = self.parameters.size() + self.action.parameters.size() + self.action.annotations.size();
-        size as usize + self.inline_code.as_ref().map_or(0, Bytes::len) + self.parameters.0.len() * 256 + 1536
+        let stable = self.stable_version().map_or(0, |stable| stable.weight());
+        size as usize + self.inline_code.as_ref().map_or(0, Bytes::len) + self.parameters.0.len() * 256 + 1536 + stable
     }
 }
 

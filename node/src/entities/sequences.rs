@@ -36,12 +36,18 @@ impl Entities {
             return Err(EntityError::bad_request(messages::SEQUENCE_EMPTY));
         }
         let (name, components) = (name.clone(), components.to_vec());
-        self.reading_twice(move |entities| {
-            let limit = entities.0.limits.sequence_length as usize;
-            Inliner { source: &entities.0.meta, limit, enclosing: vec![name.clone()], actions: 0 }
-                .visit(&name.path.namespace, &components)
-        })
-        .await
+        self.reading_twice(move |entities| entities.check_components(&name, &components)).await
+    }
+
+    /// The part of [`Self::check_sequence`] that blocks on the store.
+    pub(super) fn check_components(
+        &self,
+        name: &FullyQualifiedName,
+        components: &[FullyQualifiedName],
+    ) -> Result<(), EntityError> {
+        let limit = self.0.limits.sequence_length as usize;
+        Inliner { source: &self.0.meta, limit, enclosing: vec![name.clone()], actions: 0 }
+            .visit(&name.path.namespace, components)
     }
 
     /// Checks that `caller` may invoke the direct components of `action`, if it is a sequence. A missing component is

@@ -30,6 +30,11 @@ pub trait Kinds {
     fn rules(&self, kind: &str) -> Option<KindRules>;
     /// All of them, resolved, for the text that refuses another.
     fn names(&self) -> Vec<&str>;
+    /// The form in which a blackbox action stores the image reference `text`, or why it is invalid. `None` selects
+    /// OpenWhisk's rules, which give no cause and drop a digest.
+    fn image(&self, _text: &str) -> Option<Result<String, String>> {
+        None
+    }
 }
 
 /// The member `exec` of a body.
@@ -42,7 +47,7 @@ pub enum ExecBody {
         code: CodeBody,
     },
     Blackbox {
-        /// As parsed and put together again, without a digest.
+        /// Without a digest, unless [`Kinds::image`] keeps it.
         image: String,
         main: Option<String>,
         code: Option<CodeBody>,
@@ -104,7 +109,7 @@ impl ExecBody {
         let kind = members.get("kind").and_then(text).ok_or_else(|| Malformed::new(messages::KIND_NOT_A_STRING))?;
         match kind.trim().to_lowercase().as_str() {
             "sequence" => components(&members).map(|components| Self::Sequence { components }),
-            "blackbox" => Self::blackbox(&members),
+            "blackbox" => Self::blackbox(&members, kinds),
             kind => Self::managed(kind, &members, kinds),
         }
     }
@@ -130,9 +135,12 @@ impl ExecBody {
         Ok(Self::Managed { kind: rules.kind, main, code: CodeBody::new(code) })
     }
 
-    fn blackbox(members: &Members<'_>) -> Result<Self, Malformed> {
+    fn blackbox(members: &Members<'_>, kinds: &dyn Kinds) -> Result<Self, Malformed> {
         let image = members.get("image").and_then(text).ok_or_else(|| Malformed::new(messages::IMAGE_NOT_A_STRING))?;
-        let image = parse_image(&image).ok_or_else(|| Malformed::new(messages::IMAGE_MALFORMED))?;
+        let image = match kinds.image(&image) {
+            Some(checked) => checked.map_err(|cause| Malformed(format!("{}: {cause}", messages::IMAGE_MALFORMED)))?,
+            None => parse_image(&image).ok_or_else(|| Malformed::new(messages::IMAGE_MALFORMED))?,
+        };
         let code = match members.optional("code") {
             None => None,
             Some(raw) => Some(text(raw).ok_or_else(|| Malformed(messages::code_not_attachment(raw.get())))?),

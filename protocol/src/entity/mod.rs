@@ -3,6 +3,7 @@
 
 pub mod action;
 pub mod exec;
+pub mod history;
 pub mod package;
 pub mod parameters;
 pub mod rule;

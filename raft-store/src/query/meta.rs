@@ -142,6 +142,24 @@ impl MetaReader {
         })
     }
 
+    /// Visits all entities and then all earlier versions of actions, which are entities too. One snapshot serves both,
+    /// so a concurrent update or rollback cannot hide a version.
+    pub fn visit_entities_and_versions(
+        &self,
+        visit: &mut dyn FnMut(MetaKey, Vec<u8>) -> ControlFlow<()>,
+    ) -> Result<(), StoreError> {
+        let (view, mut flow) = (self.frozen(), ControlFlow::Continue(()));
+        for prefix in [entities_prefix(), Values::key(&MetaKey::Document(Table::ARCHIVED_ACTIONS, String::new()))] {
+            if flow.is_continue() {
+                scan_prefix(&view, &prefix, &mut |key, value| {
+                    flow = visit(apply::key::<Values>(key)?, apply::value::<Values>(value)?.value);
+                    Ok(flow)
+                })?;
+            }
+        }
+        Ok(())
+    }
+
     /// Visits the documents of `table` whose keys begin with `prefix`, by key.
     pub fn visit_documents(
         &self,

@@ -33,6 +33,13 @@ mod slow {
     }
 
     #[test]
+    fn versions_are_compared_split_and_rolled_back() {
+        let mut node = start(Options::default());
+        browser::run(&node, "versions.js", json!({}));
+        node.stop();
+    }
+
+    #[test]
     fn the_keyboard_alone_is_enough() {
         let mut node = start(Options::default());
         browser::run(&node, "keyboard.js", json!({}));

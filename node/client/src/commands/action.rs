@@ -1,8 +1,11 @@
 //! `whisp action`.
 
+mod canary;
 mod get;
+mod history;
 mod invoke;
 mod put;
+mod stream;
 
 use super::{
     entity::{Target, Write},
@@ -25,12 +28,27 @@ pub enum Command {
         /// Remove an annotation
         #[arg(long, value_name = "KEY")]
         del_annotation: Vec<String>,
+        /// Send only this percentage of invocations to the new version, until `whisp action canary promote`
+        #[arg(long, value_name = "PERCENT", value_parser = canary::parse_weight, allow_negative_numbers = true)]
+        canary: Option<u8>,
     },
     /// Run an action
     #[command(after_help = "Example:\n  whisp action invoke hello --param name you --result")]
+    #[command(disable_version_flag = true)]
     Invoke(invoke::Invoke),
+    /// Call a web action and print its response as it arrives
+    #[command(after_help = "Example:\n  whisp action stream countdown --param from 10")]
+    Stream(stream::Stream),
     /// Show an action or its URL, or save its code
+    #[command(disable_version_flag = true)]
     Get(get::Get),
+    /// List the versions of an action with their errors and latency, or delete earlier ones
+    History(history::History),
+    /// Make a copy of an earlier version the current one
+    Rollback(history::Rollback),
+    /// Split invocations between two versions
+    #[command(subcommand)]
+    Canary(canary::Command),
     /// Delete an action
     Delete {
         /// The action, as [/NAMESPACE/][PACKAGE/]NAME
@@ -44,9 +62,13 @@ pub enum Command {
 
 pub fn run(command: Command) -> Result<(), Error> {
     match command {
-        Command::Create(put) => put.run(Write::Create, Vec::new()),
-        Command::Update { put, del_annotation } => put.run(Write::Update, del_annotation),
+        Command::Create(put) => put.run(Write::Create, Vec::new(), None),
+        Command::Update { put, del_annotation, canary } => put.run(Write::Update, del_annotation, canary),
+        Command::History(history) => history.run(),
+        Command::Rollback(rollback) => rollback.run(),
+        Command::Canary(command) => canary::run(command),
         Command::Invoke(invoke) => invoke.run(),
+        Command::Stream(stream) => stream.run(),
         Command::Get(get) => get.run(),
         Command::Delete { name, connection } => Target::new(&connection, Collection::Actions, &name)?.delete(),
         Command::List(list) => list.run(Collection::Actions),

@@ -10,7 +10,7 @@ mod create;
 mod keys;
 mod list;
 mod management;
-mod reports;
+pub(super) mod reports;
 
 use clap::{Subcommand, ValueEnum};
 use serde_json::{Value, json};

@@ -13,17 +13,17 @@ use raft_store::MetaReader;
 pub use self::error::EntityError;
 use crate::blobs::files::NamedCode;
 
-/// The code blobs referenced by any action. Scans all entities.
+/// The code blobs referenced by any version of any action. Scans all entities and earlier versions.
 ///
 /// # Errors
 /// If any entity is unreadable: skipping it would make its blob look unreferenced.
 pub fn named_code(meta: &MetaReader) -> Result<NamedCode, EntityError> {
     let mut named = NamedCode::new();
     let mut failed = Ok(());
-    meta.visit_entities(&mut |name, stored| {
-        match code_file(&name, &stored.value) {
-            Ok(file) => named.extend(file.map(|code| (code.sha256, code.size))),
-            Err(error) => failed = Err(error),
+    meta.visit_entities_and_versions(&mut |key, value| {
+        match codec::decode(&value) {
+            Ok(entity) => named.extend(blob_of(&entity).map(|code| (code.sha256, code.size))),
+            Err(error) => failed = Err(EntityError::Corrupted(format!("{key:?}: {error}"))),
         }
         if failed.is_err() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
@@ -35,10 +35,15 @@ pub fn named_code(meta: &MetaReader) -> Result<NamedCode, EntityError> {
 /// # Errors
 /// If the bytes cannot be read.
 pub fn code_file(name: &FullyQualifiedName, value: &[u8]) -> Result<Option<CodeRef>, EntityError> {
-    Ok(match decode(name, value)? {
-        Entity::Action(action) => action.exec.code().filter(|code| !code.inline).cloned(),
+    Ok(blob_of(&decode(name, value)?).cloned())
+}
+
+/// The code blob that `entity` references, if it is an action with one.
+pub fn blob_of(entity: &Entity) -> Option<&CodeRef> {
+    match entity {
+        Entity::Action(action) => action.exec.code().filter(|code| !code.inline),
         Entity::Package(_) | Entity::Trigger(_) | Entity::Rule(_) => None,
-    })
+    }
 }
 
 /// Decodes the stored bytes of the entity `name`.

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use protocol::{
     EntityName, ErrorCode, FullyQualifiedName, RawJson, Revision, codec,
-    command::{Condition, ListEntry, MAX_ENTRY, MetaKey, MetaOp, MetaTxn},
+    command::{ListEntry, MAX_ENTRY, MetaKey, MetaOp, MetaTxn},
     entity::{
         Action, CodeRef, Collection, Entity, Exec, ExecBody, Parameter, Parameters, SemVer,
         action::{ActionContent, ActionSettings, INLINE_CODE},
@@ -17,7 +17,11 @@ use protocol::{
 use whisp_base::clock;
 use whisp_cluster::blobs::files;
 
-use crate::entities::{Entities, EntityError};
+use crate::entities::{
+    Entities, EntityError,
+    transactions::unchanged,
+    versions::{self, HistoryEdit, Weight},
+};
 
 /// Bytes of a Raft entry available for an action and its code, after overhead.
 const ENTRY_FOR_DATA: usize = MAX_ENTRY - (16 << 10);
@@ -28,14 +32,31 @@ const BRIEF: u64 = 64 << 10;
 const PER_PARAMETER: u64 = 256;
 
 /// The result of planning a `PUT`.
-pub(super) struct Planned {
+pub(in crate::entities) struct Planned {
     pub action: Action,
     pub code: PlannedCode,
     pub txn: MetaTxn,
 }
 
+impl Planned {
+    /// Adds the conditions of `txn`, and puts its ops first.
+    pub fn prepend(&mut self, txn: MetaTxn) {
+        self.txn.conditions.extend(txn.conditions);
+        self.txn.ops.splice(..0, txn.ops);
+    }
+}
+
+/// What a `PUT` replaces. Empty if it creates the action.
+#[derive(Default)]
+pub(super) struct Replaced {
+    pub known: Option<(Revision, Action)>,
+    pub inline_code: Option<Bytes>,
+    /// `None` below the feature level of versions.
+    pub history: Option<HistoryEdit>,
+}
+
 /// Where the code of a planned action is.
-pub(super) enum PlannedCode {
+pub(in crate::entities) enum PlannedCode {
     /// The image brings its own.
     None,
     /// In the transaction.
@@ -79,13 +100,9 @@ impl PutAction {
         }
     }
 
-    /// May it replace what is `stored`?
-    pub(super) fn suits(&self, stored: Option<&Entity>) -> bool {
-        match stored {
-            None => self.content.exec.is_some(),
-            Some(Entity::Action(_)) => self.overwrite,
-            Some(_) => false,
-        }
+    /// Whether the request is complete for an action that `exists`, or does not.
+    pub(super) fn suits(&self, exists: bool) -> bool {
+        if exists { self.overwrite } else { self.content.exec.is_some() }
     }
 }
 
@@ -95,10 +112,11 @@ impl Entities {
         &self,
         name: FullyQualifiedName,
         mut put: PutAction,
-        known: Option<(Revision, Action)>,
-        stored_code: Option<Bytes>,
+        replaced: Replaced,
+        canary: Option<Weight>,
         limits: &EffectiveLimits,
     ) -> Result<Planned, EntityError> {
+        let Replaced { known, inline_code, history } = replaced;
         let stored = known.as_ref().map(|(_, action)| action);
         let kind = put.content.exec.as_ref().map(ExecBody::kind).or(stored.map(|action| action.exec.kind()));
         if let Some(kind) = kind.filter(|kind| self.kinds().is_deprecated(kind)) {
@@ -118,48 +136,60 @@ impl Entities {
             action.parameters = self.0.keyring.lock(action.parameters);
         }
         check_instances(&action.limits, limits).map_err(EntityError::bad_request)?;
+        whisp_containers::min_warm::of(&action).map_err(|error| EntityError::bad_request(error.to_string()))?;
 
         let code = match sent {
             Some((_, code)) => code.map(Bytes::from),
-            None => stored_code,
+            None => inline_code,
         };
-        let entity = Entity::Action(action.clone());
-        self.check_level(&entity)?;
-        let entry = codec::encode(&entity);
-        if entry.len() > ENTRY_FOR_DATA {
-            return Err(EntityError::refused(
-                ErrorCode::TooLarge,
-                messages::larger_than_allowed("action", entry.len() as u64, protocol::ByteSize(ENTRY_FOR_DATA as u64)),
-            ));
+        self.check_level(&Entity::Action(action.clone()))?;
+        let mut planned = plan_write(action, code, known.as_ref().map(|(revision, _)| *revision))?;
+        if let (Some(known), Some(history)) = (&known, history) {
+            planned.prepend(self.plan_update(history, known, &planned.action, canary)?);
         }
-        let entry = match &code {
-            // The action and its code do not fit into one entry.
-            Some(code) if inline(&action) && entry.len() + code.len() > ENTRY_FOR_DATA => {
-                set_inline(&mut action, false);
-                codec::encode(&Entity::Action(action.clone()))
-            }
-            _ => entry,
-        };
-
-        let key = MetaKey::Entity(name.clone());
-        let condition = match known {
-            None => Condition::Absent(key.clone()),
-            Some((revision, _)) => Condition::At(key.clone(), revision),
-        };
-        let code = match (action.exec.code(), code) {
-            (None, _) => PlannedCode::None,
-            (Some(named), Some(code)) if named.inline => PlannedCode::Inline(code),
-            (Some(named), Some(code)) => PlannedCode::New(named.clone(), code),
-            (Some(named), None) => PlannedCode::Stored(named.clone()),
-        };
-        let code_op = match &code {
-            PlannedCode::Inline(code) => MetaOp::Put { key: MetaKey::Code(name), value: code.to_vec(), list: None },
-            _ => MetaOp::Delete(MetaKey::Code(name)),
-        };
-        let list = Some(ListEntry { collection: Collection::Actions, updated_ms: action.updated_ms });
-        let ops = vec![MetaOp::Put { key, value: entry, list }, code_op];
-        Ok(Planned { action, code, txn: MetaTxn { conditions: vec![condition], ops } })
+        Ok(planned)
     }
+}
+
+/// The transaction that stores `action` with its `code`, if the entity is still at `revision` or still absent. `None`
+/// for `code` keeps the blob that `action` names.
+pub(in crate::entities) fn plan_write(
+    mut action: Action,
+    code: Option<Bytes>,
+    revision: Option<Revision>,
+) -> Result<Planned, EntityError> {
+    let name = action.fqn();
+    let entry = codec::encode(&Entity::Action(action.clone()));
+    if entry.len() > ENTRY_FOR_DATA {
+        return Err(EntityError::refused(
+            ErrorCode::TooLarge,
+            messages::larger_than_allowed("action", entry.len() as u64, protocol::ByteSize(ENTRY_FOR_DATA as u64)),
+        ));
+    }
+    let entry = match &code {
+        // The action and its code do not fit into one entry.
+        Some(code) if inline(&action) && entry.len() + code.len() > ENTRY_FOR_DATA => {
+            set_inline(&mut action, false);
+            codec::encode(&Entity::Action(action.clone()))
+        }
+        _ => entry,
+    };
+
+    let key = MetaKey::Entity(name.clone());
+    let condition = unchanged(&name, revision);
+    let code = match (action.exec.code(), code) {
+        (None, _) => PlannedCode::None,
+        (Some(named), Some(code)) if named.inline => PlannedCode::Inline(code),
+        (Some(named), Some(code)) => PlannedCode::New(named.clone(), code),
+        (Some(named), None) => PlannedCode::Stored(named.clone()),
+    };
+    let code_op = match &code {
+        PlannedCode::Inline(code) => MetaOp::Put { key: MetaKey::Code(name), value: code.to_vec(), list: None },
+        _ => MetaOp::Delete(MetaKey::Code(name)),
+    };
+    let list = Some(ListEntry { collection: Collection::Actions, updated_ms: action.updated_ms });
+    let ops = vec![MetaOp::Put { key, value: entry, list }, code_op];
+    Ok(Planned { action, code, txn: MetaTxn { conditions: vec![condition], ops } })
 }
 
 /// `exec` as it will be stored, and its code.
@@ -192,11 +222,22 @@ pub(super) fn check_content(
         limits.check_body(body).map_err(|text| EntityError::bad_request(format!("requirement failed: {text}")))?;
     }
     if let Some(exec) = &put.content.exec {
-        let kind = exec.kind();
-        let allowed = limits.allowed_kinds.as_deref().unwrap_or(&system.allowed_kinds);
-        if !allowed.is_empty() && !allowed.iter().any(|allowed| allowed == kind) {
-            return Err(EntityError::refused(ErrorCode::Forbidden, messages::kind_not_allowed(kind)));
-        }
+        check_kind_allowed(exec.kind(), limits, system)?;
+    }
+    if let Some(annotations) = &put.content.annotations {
+        versions::kept_by_annotation(annotations)?;
+    }
+    Ok(())
+}
+
+pub(in crate::entities) fn check_kind_allowed(
+    kind: &str,
+    limits: &EffectiveLimits,
+    system: &SystemLimits,
+) -> Result<(), EntityError> {
+    let allowed = limits.allowed_kinds.as_deref().unwrap_or(&system.allowed_kinds);
+    if !allowed.is_empty() && !allowed.iter().any(|allowed| allowed == kind) {
+        return Err(EntityError::refused(ErrorCode::Forbidden, messages::kind_not_allowed(kind)));
     }
     Ok(())
 }

@@ -11,6 +11,10 @@ use super::*;
 struct Stored(HashMap<String, Entity>);
 
 impl Source for Stored {
+    fn stored(&self, _: &protocol::command::MetaKey) -> Result<Option<raft_store::Stored>, EntityError> {
+        Ok(None)
+    }
+
     fn entity(&self, name: &FullyQualifiedName) -> Result<Option<(Revision, Entity)>, EntityError> {
         Ok(self.0.get(&name.to_string()).map(|entity| (Revision(1), entity.clone())))
     }

@@ -27,19 +27,20 @@ pub(crate) enum RuleOutcome {
 }
 
 impl RuleOutcome {
-    /// Whether [`Self::for_input`] can reject the rule.
+    /// Whether [`Self::for_input`] can change the outcome, and so must be called for each fire.
     pub fn depends_on_input(&self) -> bool {
-        matches!(self, Self::Invoke(action) if action.is_final)
+        matches!(self, Self::Invoke(action) if action.is_final || action.stable_version().is_some())
     }
 
-    /// Rejects the rule if `input`, a JSON object, overrides a final parameter of its action.
+    /// Chooses the action's version for one fire. Rejects the rule if `input`, a JSON object, overrides a final
+    /// parameter of that version.
     pub fn for_input(self, input: &RawJson) -> Self {
-        match &self {
-            Self::Invoke(action) if action.is_final && action.arguments(input.as_str()).is_err() => {
-                Self::Rejected(messages::FINAL_PARAMETERS.to_owned())
-            }
-            _ => self,
+        let Self::Invoke(action) = self else { return self };
+        let action = action.routed();
+        if action.is_final && action.arguments(input.as_str()).is_err() {
+            return Self::Rejected(messages::FINAL_PARAMETERS.to_owned());
         }
+        Self::Invoke(action)
     }
 }
 

@@ -5,6 +5,8 @@ use std::{collections::BTreeSet, ops::ControlFlow};
 use protocol::{
     NodeId, Revision,
     command::{Condition, ListEntry, MetaKey, MetaOp, MetaReply, MetaTxn},
+    document::Document,
+    entity::history::{ARCHIVE_TABLES, History, archive_prefix},
     names::FullyQualifiedName,
 };
 
@@ -13,8 +15,8 @@ use crate::{
     apply::{self, State, scan_prefix},
     error::StoreError,
     key_spaces::{
-        CountKey, Counts, List, ListKey, MembershipSpace, PackageList, StoredValue, Values, package_code_prefix,
-        package_contents_prefix,
+        CountKey, Counts, KeySpace, List, ListKey, MembershipSpace, PackageList, StoredValue, Values,
+        package_code_prefix, package_contents_prefix,
     },
 };
 
@@ -35,7 +37,14 @@ pub fn write(
         match op {
             MetaOp::Put { key, value, list } => put(state, revision, key, value, *list, changes)?,
             MetaOp::Delete(key) => delete(state, key, changes)?,
-            MetaOp::DeletePackageContents(package) => delete_contents(state, package, changes)?,
+            MetaOp::DeletePackageContents(package) => {
+                delete_prefixes(state, [package_contents_prefix(package), package_code_prefix(package)], changes)?;
+            }
+            MetaOp::Copy { from, to } => {
+                if let Some(stored) = apply::get::<Values>(state, from)? {
+                    put(state, revision, to, &stored.value, None, changes)?;
+                }
+            }
         }
     }
     Ok(MetaReply::Written { revision })
@@ -91,17 +100,35 @@ fn delete(state: &mut impl State, key: &MetaKey, changes: &mut Vec<MetaChange>) 
         unlist(state, key)?;
         apply::delete::<Values>(state, key);
         changes.push(MetaChange::Deleted(key.clone()));
+        if let MetaKey::Entity(name) = key {
+            delete_history(state, name, changes)?;
+        }
     }
     Ok(())
 }
 
-fn delete_contents(
+/// No history exists below feature level 2, so replicas that lack this step reach the same state.
+fn delete_history(
     state: &mut impl State,
-    package: &FullyQualifiedName,
+    name: &FullyQualifiedName,
+    changes: &mut Vec<MetaChange>,
+) -> Result<(), StoreError> {
+    let index = History::meta_key(&name.to_string());
+    if apply::get::<Values>(state, &index)?.is_none() {
+        return Ok(());
+    }
+    delete(state, &index, changes)?;
+    let prefixes = ARCHIVE_TABLES.map(|table| Values::key(&MetaKey::Document(table, archive_prefix(name))));
+    delete_prefixes(state, prefixes, changes)
+}
+
+fn delete_prefixes(
+    state: &mut impl State,
+    prefixes: [Vec<u8>; 2],
     changes: &mut Vec<MetaChange>,
 ) -> Result<(), StoreError> {
     let mut keys = Vec::new();
-    for prefix in [package_contents_prefix(package), package_code_prefix(package)] {
+    for prefix in prefixes {
         scan_prefix(state, &prefix, &mut |key, _| {
             keys.push(apply::key::<Values>(key)?);
             Ok(ControlFlow::Continue(()))

@@ -5,7 +5,11 @@ use std::ops::ControlFlow;
 use protocol::{
     EntityName, EntityPath, FullyQualifiedName, Revision, SessionId,
     command::{Condition, ListEntry, MetaCommand, MetaKey, MetaOp, MetaReply, MetaTxn, Origin, REPLY_WINDOW},
-    entity::Collection,
+    document::Document,
+    entity::{
+        Collection,
+        history::{History, archive_keys},
+    },
     ids::NodeId,
 };
 
@@ -193,6 +197,34 @@ fn a_packages_contents_go_with_their_code_and_no_others() {
     assert_eq!(meta.changes, [MetaChange::Deleted(key(Some("p"), "a")), MetaChange::Deleted(code(Some("p"), "a"))]);
     assert_eq!(meta.listed(None), ["ns/p", "ns/pp/a"]);
     assert!(matches!(meta.write(vec![Condition::PackageEmpty(package)], vec![]), MetaReply::Written { .. }));
+}
+
+#[test]
+fn deleting_an_action_or_its_package_deletes_only_its_own_history() {
+    let mut meta = Meta::default();
+    let names = [fqn(None, "a"), fqn(Some("p"), "a"), fqn(None, "ab"), fqn(Some("pp"), "a")];
+    for name in &names {
+        let (entity, [archived, code]) = (MetaKey::Entity(name.clone()), archive_keys(name, Revision(1)));
+        let ops = vec![
+            put(entity.clone(), b"old", 1),
+            MetaOp::Copy { from: entity.clone(), to: archived.clone() },
+            MetaOp::Copy { from: MetaKey::Code(name.clone()), to: code.clone() },
+            put(entity, b"new", 2),
+            History::default().put(&name.to_string()),
+        ];
+        meta.write(vec![], ops);
+        assert_eq!(common::get::<Values>(&meta.state, &archived).unwrap().unwrap().value, b"old");
+        assert_eq!(common::get::<Values>(&meta.state, &code).unwrap(), None, "there was nothing to copy");
+    }
+    assert_eq!(meta.listed(None).len(), names.len(), "copies are not listed");
+
+    meta.write(vec![], vec![MetaOp::Delete(key(None, "a")), MetaOp::DeletePackageContents(fqn(None, "p"))]);
+    let is_archived = |name: &FullyQualifiedName| {
+        common::get::<Values>(&meta.state, &archive_keys(name, Revision(1))[0]).unwrap().is_some()
+    };
+    assert_eq!(names.each_ref().map(is_archived), [false, false, true, true]);
+    meta.write(vec![], vec![MetaOp::Delete(key(None, "ab")), MetaOp::DeletePackageContents(fqn(None, "pp"))]);
+    assert!(meta.state.0.is_empty(), "nothing is left behind: {:?}", meta.state);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::{
 use serde_json::json;
 
 use crate::{
-    Collection, Connection, Error, Name, Route,
+    Collection, Connection, Error, Method, Name, Reply, Route,
     commands::{
         entity::{Entity, Target},
         summary,
@@ -36,6 +36,9 @@ pub struct Get {
     /// Save the code in this new file
     #[arg(long, value_name = "FILE")]
     save_as: Option<PathBuf>,
+    /// Get this version, such as 0.0.3, or this revision, such as r1234
+    #[arg(long, value_name = "VERSION", conflicts_with = "url")]
+    version: Option<String>,
     #[command(flatten)]
     connection: Connection,
 }
@@ -44,15 +47,21 @@ impl Get {
     pub fn run(self) -> Result<(), Error> {
         let target = Target::new(&self.connection, Collection::Actions, &self.name)?;
         let field = target.field(self.field.as_deref())?;
+        let route = target.name.route(Collection::Actions);
+        let route = self.version.iter().fold(route, |route, version| route.query("version", version));
+        let get = |code: bool| {
+            let reply = target.client.send(Method::GET, &route.clone().query("code", code), None);
+            reply.and_then(Reply::success).map_err(target.unable("get"))
+        };
         if self.url {
             print_url(&target)
         } else if self.summary && !target.json {
-            let action: Entity = target.get()?.json()?;
+            let action: Entity = get(false)?.json()?;
             summary::print("action", &action.full_name(), &action)
         } else if self.save || self.save_as.is_some() {
-            save(&target, self.save_as)
+            save(&target, &get(true)?, self.save_as)
         } else {
-            target.show(&target.get()?, field)
+            target.show(&get(false)?, field)
         }
     }
 }
@@ -79,9 +88,8 @@ fn print_url(target: &Target) -> Result<(), Error> {
     output::line(&url)
 }
 
-fn save(target: &Target, path: Option<PathBuf>) -> Result<(), Error> {
-    let route = target.name.route(Collection::Actions);
-    let Entity { exec, .. } = target.client.get_as(&route).map_err(target.unable("get"))?;
+fn save(target: &Target, action: &Reply, path: Option<PathBuf>) -> Result<(), Error> {
+    let Entity { exec, .. } = action.json()?;
     let code = match (exec.kind.as_str(), &exec.code) {
         ("sequence", _) => return Err(Error::Usage("Cannot save action sequences".to_owned())),
         ("blackbox", None) => return Err(Error::Usage("Cannot save Docker images".to_owned())),

@@ -78,7 +78,7 @@ enum Web {
 }
 
 impl Put {
-    pub fn run(mut self, write: Write, del_annotations: Vec<String>) -> Result<(), Error> {
+    pub fn run(mut self, write: Write, del_annotations: Vec<String>, canary: Option<u8>) -> Result<(), Error> {
         // Scripts pass unset variables, which wsk treats as absent flags.
         for flag in [&mut self.kind, &mut self.main, &mut self.docker] {
             flag.take_if(|value| value.is_empty());
@@ -116,7 +116,11 @@ impl Put {
             secure(secret, &stored.unwrap_or_default(), &mut annotations, &mut definition.del_annotations)?;
         }
         definition.annotations = pairs(annotations);
-        target.done(write.verb(), &target.put(write, &definition)?)
+        let Some(weight) = canary else { return target.done(write.verb(), &target.put(write, &definition)?) };
+        // A host without versions would ignore the weight and send all invocations to the new code.
+        super::history::require_versions(&target)?;
+        let route = target.name.route(Collection::Actions).query("overwrite", true).query("canary", weight);
+        target.done(write.verb(), &target.client.put(&route, &definition).map_err(target.unable(write.verb()))?)
     }
 
     fn limits(&self) -> Values {

@@ -103,7 +103,7 @@ impl Logs {
 }
 
 /// `value` as text that is safe for a terminal. An absent one is a dash.
-pub(super) fn cell(value: &Value) -> String {
+pub(in crate::commands) fn cell(value: &Value) -> String {
     match value {
         Value::Null => "-".to_owned(),
         Value::String(text) => output::clean(text).into_owned(),
@@ -111,11 +111,11 @@ pub(super) fn cell(value: &Value) -> String {
     }
 }
 
-pub(super) fn time_cell(unix_ms: &Value) -> String {
+pub(in crate::commands) fn time_cell(unix_ms: &Value) -> String {
     unix_ms.as_u64().map_or_else(|| cell(unix_ms), time::local)
 }
 
-pub(super) fn print_table(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> Result<(), Error> {
+pub(in crate::commands) fn print_table(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> Result<(), Error> {
     let mut table = Table::new();
     table.load_style(NOTHING).add_row(header.to_vec()).add_rows(rows);
     for column in table.column_iter_mut() {

@@ -31,6 +31,7 @@ import { useDraft } from './drafts';
 import { Invoke } from './Invoke';
 import { Settings } from './Settings';
 import { isWeb, Traits } from './traits';
+import { Versions } from './Versions';
 
 /** How soon a change by someone else is noticed. */
 const RELOAD_MS = 5000;
@@ -92,6 +93,7 @@ export function ActionPage({ name }: { name: string }) {
                 },
                 { id: 'activations', label: 'Activations', content: <ActivationList action={name} /> },
                 { id: 'metrics', label: 'Metrics', content: <ActionMetrics name={name} /> },
+                ...(isBound ? [] : [{ id: 'versions', label: 'Versions', content: <Versions name={name} /> }]),
                 {
                   id: 'settings',
                   label: 'Settings',
@@ -109,7 +111,7 @@ export function ActionPage({ name }: { name: string }) {
           onSubmit={remove}
           onClose={() => setDeleting(false)}
         >
-          <p>Its code and settings cannot be restored. Sequences, rules and APIs that use it will fail.</p>
+          <p>Its code, settings and history cannot be restored. Sequences, rules and APIs that use it will fail.</p>
         </ConfirmDialog>
       )}
     </Page>

@@ -1,0 +1,126 @@
+//! Action versions across nodes, through a backup, and with rotated encryption keys.
+
+use std::{fs, process::Command, time::Duration};
+
+use cluster_tests::{
+    client::Api,
+    cluster::{Cluster, RELAXED, with_config},
+    node::{TestNode, program},
+    wait,
+};
+use serde_json::{Value, json};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A web action that returns `{"code": label}`. `padding` bytes make its code a blob.
+fn returning(label: &str, padding: usize) -> Value {
+    let script = json!({ "run": { "then": { "answer": { "status": 200, "body": { "code": label } } } } });
+    json!({
+        "exec": { "kind": "nodejs:20", "code": format!("{script}{}", " ".repeat(padding)) },
+        "annotations": [{ "key": "web-export", "value": true }],
+    })
+}
+
+/// The labels that a blocking and a non-blocking invocation of `a` return.
+#[track_caller]
+fn run(api: &Api, query: &str) -> [Value; 2] {
+    let blocking = api.post(&format!("/actions/a?blocking=true{query}"), &json!({})).expect(200);
+    let accepted = api.post(&format!("/actions/a?blocking=false{query}"), &json!({})).activation_id();
+    [blocking, api.record(&accepted, TIMEOUT)].map(|record| record["response"]["result"]["code"].clone())
+}
+
+#[test]
+fn every_node_runs_the_chosen_version_and_new_voters_get_its_code() {
+    let mut cluster = Cluster::start(program(env!("CARGO_BIN_EXE_whisp-node")), 1);
+    let api = cluster.nodes[0].api();
+    api.put("/actions/a", &returning("blob", 100 << 10)).expect(200);
+    api.put("/actions/a?overwrite=true", &returning("stable", 0)).expect(200);
+    api.put("/actions/a?overwrite=true&canary=0", &returning("candidate", 0)).expect(200);
+    crate::gateway::add(&api, "/shop", "GET /a", "a", "json").expect(200);
+    cluster.join();
+    cluster.join();
+    cluster.settle();
+    for node in &cluster.nodes {
+        // Only the history references it, and nothing has run it.
+        wait::until(TIMEOUT, "the voter to store the blob", || {
+            fs::read_dir(node.data_dir().join("blobs")).is_ok_and(|blobs| blobs.count() == 1)
+        });
+    }
+
+    for (weight, label) in [(100, "candidate"), (0, "stable")] {
+        api.put("/canaries/a", &json!({ "weight": weight })).expect(200);
+        for node in &cluster.nodes {
+            assert_eq!(run(&node.api(), ""), [label; 2]);
+            assert_eq!(Api::new(node.address(), "").get("//api/tester/shop/a").expect(200)["code"], label);
+        }
+    }
+
+    // A drained node forwards its invocations.
+    let drained = &cluster.nodes[2];
+    drained.command(&["node", "drain"]);
+    let ran_on_peers = || cluster.nodes[..2].iter().map(|node| node.metric("node_container_starts_total")).sum::<f64>();
+    for (query, label) in [("", "stable"), ("&version=0.0.1", "blob"), ("&version=0.0.3", "candidate")] {
+        wait::until(TIMEOUT, "both invocations to be forwarded", || {
+            let before = ran_on_peers();
+            assert_eq!(run(&drained.api(), query), [label; 2]);
+            ran_on_peers() >= before + 2.0
+        });
+    }
+
+    cluster.nodes[1].api().post("/versions/a", &json!({ "version": "0.0.1" })).expect(200);
+    for node in &cluster.nodes {
+        assert_eq!(run(&node.api(), ""), ["blob"; 2]);
+        node.api().get("/canaries/a").expect(404);
+    }
+    assert_eq!(cluster.nodes[0].different_copies(), [] as [Value; 0]);
+}
+
+#[test]
+fn a_backup_holds_history_and_a_rollback_uses_the_current_key() {
+    let program = program(env!("CARGO_BIN_EXE_whisp-node"));
+    let config = |current: &str, ids: &[&str]| {
+        let keys: Vec<_> = ids.iter().map(|id| format!("\"aes-128/{id}\" = \"{}A==\"", id.repeat(21))).collect();
+        let storage = format!("[parameter_storage]\ncurrent = \"aes-128/{current}\"\nkeys = {{ {} }}", keys.join(", "));
+        format!("{RELAXED}\n[versions]\nkeep = 3\n{storage}\n")
+    };
+    let mut old = TestNode::start(program.clone(), with_config(&config("a", &["a"])));
+    let api = old.api();
+    let code = format!("echo{}", " ".repeat(100 << 10));
+    let secret =
+        json!({ "exec": { "kind": "nodejs:20", "code": code }, "parameters": [{ "key": "code", "value": "secret" }] });
+    let mut stable = returning("stable", 200 << 10);
+    stable["parameters"] = json!([]);
+    for definition in [returning("expired", 0), secret, returning("inline", 0), stable] {
+        api.put("/actions/a?overwrite=true", &definition).expect(200);
+    }
+    api.put("/actions/a?overwrite=true&canary=0", &returning("candidate", 0)).expect(200);
+    let state = |api: &Api| ["/versions/a", "/canaries/a"].map(|path| api.get(path).expect(200));
+    let stored = state(&api);
+    assert_eq!(stored[0].as_array().map(Vec::len), Some(4), "three earlier versions are kept");
+
+    let folder = tempfile::tempdir().expect("a folder");
+    let file = folder.path().join("backup");
+    let file = file.to_str().expect("UTF-8");
+    old.command(&["cluster", "backup", file]);
+    old.kill();
+    let mut new = TestNode::start_on(program.clone(), with_config(&config("b", &["b"])), |data_dir| {
+        let status = Command::new(&program).args(["cluster", "restore", file, "--data-dir"]).arg(data_dir).status();
+        assert!(status.expect("the program can be run").success());
+    });
+    new.use_key(old.key());
+    let api = new.api();
+    assert_eq!(state(&api), stored);
+    assert_eq!(run(&api, ""), ["stable"; 2]);
+    let to_secret = json!({ "version": "0.0.2" });
+    let refusal = api.post("/versions/a", &to_secret).expect(400);
+    assert!(refusal["error"].to_string().contains("'aes-128/a', which is not configured"), "{refusal}");
+
+    new.stop();
+    new.configure(&config("b", &["a", "b"]));
+    new.start_again();
+    let api = new.api();
+    assert_eq!(run(&api, "&version=0.0.3"), ["inline"; 2]);
+    api.post("/versions/a", &to_secret).expect(200);
+    assert_eq!(api.get("/versions/a").expect(200)[0]["encryptionKeys"], json!(["aes-128/b"]));
+    assert_eq!(run(&api, ""), ["secret"; 2]);
+}

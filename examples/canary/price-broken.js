@@ -1,0 +1,4 @@
+/** @returns {{ error: string }} */
+function main() {
+  return { error: 'the price list is missing' };
+}

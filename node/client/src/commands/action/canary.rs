@@ -1,0 +1,100 @@
+//! `whisp action canary`.
+
+use serde_json::{Value, json};
+
+use super::history::{self, route};
+use crate::{
+    Collection, Connection, Error,
+    commands::{api::reports::cell, entity::Target},
+    output::{self, bold},
+};
+
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// Split invocations between the current version and a stable earlier one, or change the split
+    Set {
+        #[command(flatten)]
+        action: Action,
+        /// Percentage of invocations for the current version, from 0 to 100
+        #[arg(value_name = "PERCENT", value_parser = parse_weight, allow_negative_numbers = true)]
+        weight: u8,
+        /// The version that receives the rest [default: the one in service before the current one]
+        #[arg(long, value_name = "VERSION")]
+        stable: Option<String>,
+    },
+    /// Show the split, with errors and latency of both versions since it began
+    Show(Action),
+    /// End the canary and send all invocations to the current version
+    Promote(Action),
+    /// End the canary and roll back to the stable version
+    Abort(Action),
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Action {
+    /// The action, as [/NAMESPACE/][PACKAGE/]NAME
+    name: String,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+impl Action {
+    fn target(&self) -> Result<Target, Error> {
+        Target::new(&self.connection, Collection::Actions, &self.name)
+    }
+}
+
+/// Parses `10` or `10%`.
+pub(super) fn parse_weight(text: &str) -> Result<u8, &'static str> {
+    let percent = text.strip_suffix('%').unwrap_or(text).parse().ok();
+    percent.filter(|percent| *percent <= 100).ok_or("expected a whole percentage from 0 to 100")
+}
+
+pub fn run(command: Command) -> Result<(), Error> {
+    match command {
+        Command::Set { action, weight, stable } => {
+            let (target, body) = (action.target()?, json!({ "weight": weight, "stable": stable }));
+            let reply = target.client.put(&route(&target, "canaries"), &body);
+            let canary = reply.map_err(target.unable("set the canary of"))?.json()?;
+            if target.json { output::json(&canary) } else { print_split(&target, &canary) }
+        }
+        Command::Show(action) => show(&action.target()?),
+        Command::Promote(action) => {
+            let target = action.target()?;
+            let canary = decide(&target, "promote")?;
+            if target.json {
+                return output::json(&canary);
+            }
+            output::ok(format_args!("promoted version {} of {}", bold(&cell(&canary["candidate"])), target.label()))
+        }
+        Command::Abort(action) => {
+            let target = action.target()?;
+            history::print_rollback(&target, &decide(&target, "abort")?)
+        }
+    }
+}
+
+fn decide(target: &Target, decision: &str) -> Result<Value, Error> {
+    let reply = target.client.post(&route(target, "canaries"), &json!({ "decision": decision }));
+    reply.map_err(target.unable(&format!("{decision} the canary of")))?.json()
+}
+
+fn show(target: &Target) -> Result<(), Error> {
+    let mut canary: serde_json::Map<String, Value> =
+        target.client.get_as(&route(target, "canaries")).map_err(target.unable("get the canary of"))?;
+    let mut versions = history::with_stats(target, canary.get("started").and_then(Value::as_u64).unwrap_or(0))?;
+    // The history lists the candidate and the stable version first.
+    versions.truncate(2);
+    if target.json {
+        canary.insert("versions".to_owned(), versions.into());
+        return output::json(&canary);
+    }
+    print_split(target, &canary.into())?;
+    history::print(&versions)
+}
+
+fn print_split(target: &Target, canary: &Value) -> Result<(), Error> {
+    let [weight, candidate, stable] = ["weight", "candidate", "stable"].map(|member| cell(&canary[member]));
+    let (action, candidate, stable) = (target.label(), bold(&candidate), bold(&stable));
+    output::ok(format_args!("{action} sends {weight}% to version {candidate} and the rest to {stable}"))
+}

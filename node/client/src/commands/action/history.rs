@@ -1,0 +1,135 @@
+//! `whisp action history` and `rollback`.
+
+use serde_json::{Value, json};
+
+use crate::{
+    Collection, Connection, Error, Route,
+    commands::{
+        activation::time,
+        api::reports::{cell, print_table, time_cell},
+        entity::Target,
+    },
+    output::{self, bold},
+};
+
+#[derive(Debug, clap::Args)]
+pub struct History {
+    /// The action, as [/NAMESPACE/][PACKAGE/]NAME
+    name: String,
+    /// Count the activations of this period, such as 10m or 7d
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = time::parse_duration)]
+    since: u64,
+    /// Delete this earlier version with its code and parameters
+    #[arg(long, value_name = "VERSION", conflicts_with_all = ["clear", "since"])]
+    delete: Option<String>,
+    /// Delete all earlier versions
+    #[arg(long, conflicts_with = "since")]
+    clear: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Rollback {
+    /// The action, as [/NAMESPACE/][PACKAGE/]NAME
+    name: String,
+    /// A version such as 0.0.3, or a revision such as r1234 [default: the one in service before the current one]
+    #[arg(value_name = "VERSION")]
+    to: Option<String>,
+    /// Roll back even if that exposes the action to more callers, or gives its code the API key
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+impl History {
+    pub fn run(self) -> Result<(), Error> {
+        let target = Target::new(&self.connection, Collection::Actions, &self.name)?;
+        if self.clear || self.delete.is_some() {
+            return delete(&target, self.delete);
+        }
+        let versions = with_stats(&target, time::ago(self.since))?;
+        if target.json { output::json(&versions) } else { print(&versions) }
+    }
+}
+
+impl Rollback {
+    pub fn run(self) -> Result<(), Error> {
+        let target = Target::new(&self.connection, Collection::Actions, &self.name)?;
+        let body = json!({ "version": self.to, "force": self.force });
+        let reply = target.client.post(&route(&target, "versions"), &body).map_err(target.unable("roll back"))?;
+        print_rollback(&target, &reply.json()?)
+    }
+}
+
+/// The action's route in `collection`, which is `versions` or `canaries`.
+pub(super) fn route(target: &Target, collection: &str) -> Route {
+    let name = &target.name;
+    let segments = ["namespaces", name.namespace.as_str(), collection].into_iter();
+    Route::new(segments.chain(name.package.as_deref()).chain([name.entity.as_str()]))
+}
+
+/// Fails unless the host keeps versions of the action. Other hosts ignore the query parameters that choose one.
+pub(super) fn require_versions(target: &Target) -> Result<(), Error> {
+    target.client.get(&route(target, "versions")).map(drop).map_err(target.unable("get the history of"))
+}
+
+/// The action's versions, each with the member `stats`: the figures of its activations from `since_ms` on, or null.
+pub(super) fn with_stats(target: &Target, since_ms: u64) -> Result<Vec<Value>, Error> {
+    let unable = || target.unable("get the history of");
+    let mut versions: Vec<Value> = target.client.get_as(&route(target, "versions")).map_err(unable())?;
+    let stats = Route::new(["namespaces", target.name.namespace.as_str(), "activationstats"]);
+    let stats = stats.query("name", target.name.relative()).query("since", since_ms);
+    // The history matters most during an outage, when the records may be out of reach.
+    let stats = target.client.get(&stats).unwrap_or_else(|error| {
+        output::warning(format_args!("activations are not counted: {error}"));
+        Value::Null
+    });
+    if stats["truncated"] == true {
+        output::warning(format_args!("only activations since {} are counted", time_cell(&stats["completeSince"])));
+    }
+    for version in versions.iter_mut().filter_map(Value::as_object_mut) {
+        let mut all = stats["versions"].as_array().into_iter().flatten();
+        let figures = all.find(|figures| figures.get("version") == version.get("version")).cloned();
+        version.insert("stats".to_owned(), figures.unwrap_or_default());
+    }
+    Ok(versions)
+}
+
+pub(super) fn print(versions: &[Value]) -> Result<(), Error> {
+    let row = |version: &Value| {
+        let stats = &version["stats"];
+        let mut cells = vec![
+            cell(&version["version"]),
+            format!("r{}", cell(&version["revision"])),
+            time_cell(&version["updated"]),
+            cell(&version["kind"]),
+            cell(&version["codeSha256"]).chars().take(8).collect(),
+            format!("{}%", cell(&version["weight"])),
+        ];
+        let figures = [&stats["activations"], &stats["failures"], &stats["duration"]["p50"], &stats["duration"]["p99"]];
+        cells.extend(figures.map(cell));
+        cells
+    };
+    let header = ["VERSION", "REVISION", "UPDATED", "KIND", "CODE", "TRAFFIC", "RUNS", "ERRORS", "P50 MS", "P99 MS"];
+    print_table(&header, versions.iter().map(row))
+}
+
+pub(super) fn print_rollback(target: &Target, outcome: &Value) -> Result<(), Error> {
+    if target.json {
+        return output::json(outcome);
+    }
+    let (restored, version) = (cell(&outcome["restored"]), cell(&outcome["version"]));
+    output::ok(format_args!("restored version {} of {} as {}", bold(&restored), target.label(), bold(&version)))
+}
+
+fn delete(target: &Target, version: Option<String>) -> Result<(), Error> {
+    let route = version.into_iter().fold(route(target, "versions"), |route, it| route.query("version", it));
+    let outcome: Value = target.client.delete(&route).map_err(target.unable("delete versions of"))?.json()?;
+    if target.json {
+        return output::json(&outcome);
+    }
+    let noun = if outcome["deleted"] == 1 { "version" } else { "versions" };
+    output::ok(format_args!("deleted {} earlier {noun} of {}", cell(&outcome["deleted"]), target.label()))
+}

@@ -1,0 +1,200 @@
+/** An action's history with errors and latency per version, rollback, and the canary's controls. */
+import { useState } from 'react';
+
+import { apiPath, request } from '../../api/http';
+import { useApi } from '../../api/queries';
+import type { ActivationStats, Figures } from '../../api/types';
+import {
+  Badge,
+  Button,
+  Card,
+  ConfirmDialog,
+  FormDialog,
+  Loaded,
+  Notice,
+  Select,
+  Switch,
+  Table,
+  TextField,
+  Time,
+  toast,
+  type Column,
+} from '../../components';
+import { formatCount, formatDuration, formatPercent, MISSING } from '../../format';
+import { RangePicker, useStats } from '../overview/range';
+
+const RELOAD_MS = 5000;
+
+interface Version {
+  version: string;
+  revision: number;
+  updated: number;
+  current: boolean;
+  weight: number;
+  /** The stable version of a canary. */
+  stable: boolean;
+  codeSha256: string | null;
+}
+
+type VersionStats = ActivationStats & { versions?: (Figures & { version: string })[] };
+type Dialog = 'split' | 'promote' | 'abort' | Version;
+
+/** Version numbers can repeat, so requests name the revision. */
+const selector = (version: Version) => `r${version.revision}`;
+
+export function Versions({ name }: { name: string }) {
+  const query = useApi<Version[]>(apiPath('versions', name), { refetchInterval: RELOAD_MS });
+  return <Loaded query={query}>{(versions) => <History name={name} versions={versions} />}</Loaded>;
+}
+
+function History({ name, versions }: { name: string; versions: Version[] }) {
+  const stats = useStats(name);
+  const [dialog, setDialog] = useState<Dialog>();
+  const close = () => setDialog(undefined);
+  const [current, ...earlier] = versions;
+  const stable = earlier.find((version) => version.stable);
+  const counted: VersionStats | undefined = stats.data;
+  const figures = (row: Version) => counted?.versions?.find(({ version }) => version === row.version);
+  if (!current) return null;
+
+  const columns: Column<Version>[] = [
+    {
+      header: 'Version',
+      cell: (row) => (
+        <>
+          {row.version} {row.current && <Badge tone="accent">{stable ? 'candidate' : 'current'}</Badge>}
+          {row.stable && <Badge tone="success">stable</Badge>}
+        </>
+      ),
+    },
+    { header: 'Updated', width: 110, secondary: true, cell: (row) => <Time ms={row.updated} /> },
+    {
+      header: 'Code',
+      width: 110,
+      secondary: true,
+      cell: (row) => <code>{row.codeSha256?.slice(0, 8) ?? MISSING}</code>,
+    },
+    { header: 'Traffic', width: 80, align: 'end', cell: (row) => `${row.weight}%` },
+    { header: 'Runs', width: 80, align: 'end', cell: (row) => formatCount(figures(row)?.activations) },
+    { header: 'Errors', width: 80, align: 'end', cell: (row) => formatPercent(errorRate(figures(row))) },
+    { header: 'p50', width: 90, align: 'end', cell: (row) => formatDuration(figures(row)?.duration?.p50) },
+    { header: 'p99', width: 90, align: 'end', cell: (row) => formatDuration(figures(row)?.duration?.p99) },
+    {
+      header: 'Roll back',
+      hideHeader: true,
+      width: 120,
+      align: 'end',
+      cell: (row) =>
+        !row.current && (
+          <Button variant="quiet" aria-label={`Roll back to ${row.version}`} onPress={() => setDialog(row)}>
+            Roll back
+          </Button>
+        ),
+    },
+  ];
+
+  async function decide(decision: 'promote' | 'abort') {
+    await request('POST', apiPath('canaries', name), { body: { decision } });
+    toast(decision === 'promote' ? 'Canary promoted' : 'Canary aborted');
+  }
+
+  return (
+    <>
+      {stable && (
+        <Notice
+          action={
+            <>
+              <Button onPress={() => setDialog('promote')}>Promote</Button>
+              <Button onPress={() => setDialog('abort')}>Abort</Button>
+            </>
+          }
+        >
+          A canary sends {current.weight}% of invocations to {current.version} and the rest to {stable.version}.
+        </Notice>
+      )}
+      {stats.error && <Notice tone="warning">Errors and latency could not be loaded. {stats.error.message}</Notice>}
+      {counted?.truncated && <Notice>Only the newest {formatCount(counted.records)} activations are counted.</Notice>}
+      <div className="row">
+        <RangePicker />
+      </div>
+      <Card
+        title="Versions"
+        flush
+        actions={
+          earlier.length > 0 && (
+            <Button onPress={() => setDialog('split')}>{stable ? 'Change canary' : 'Start canary'}</Button>
+          )
+        }
+      >
+        <Table label="Versions" columns={columns} rows={versions} rowKey={selector} />
+      </Card>
+      {dialog === 'split' && <SplitDialog name={name} current={current} earlier={earlier} onClose={close} />}
+      {dialog === 'promote' && (
+        <FormDialog title="Promote the canary?" submitLabel="Promote" onSubmit={() => decide(dialog)} onClose={close}>
+          <p>Version {current.version} will receive all invocations.</p>
+        </FormDialog>
+      )}
+      {dialog === 'abort' && (
+        <ConfirmDialog title="Abort the canary?" submitLabel="Abort" onSubmit={() => decide(dialog)} onClose={close}>
+          <p>A copy of the stable version will become the current one and receive all invocations.</p>
+        </ConfirmDialog>
+      )}
+      {typeof dialog === 'object' && <RollbackDialog name={name} target={dialog} onClose={close} />}
+    </>
+  );
+}
+
+function errorRate(figures?: Figures): number | undefined {
+  return figures && figures.failures / figures.activations;
+}
+
+function RollbackDialog({ name, target, onClose }: { name: string; target: Version; onClose: () => void }) {
+  const [force, setForce] = useState(false);
+  async function rollBack() {
+    await request('POST', apiPath('versions', name), { body: { version: selector(target), force } });
+    toast(`Restored version ${target.version}`);
+  }
+  return (
+    <ConfirmDialog
+      title={`Roll back to ${target.version}?`}
+      submitLabel="Roll back"
+      onSubmit={rollBack}
+      onClose={onClose}
+    >
+      <p>Its code, parameters, annotations and limits become a new version, which receives all invocations.</p>
+      <Switch label="Force, even if it allows more than the current version" value={force} onChange={setForce} />
+    </ConfirmDialog>
+  );
+}
+
+interface SplitProps {
+  name: string;
+  current: Version;
+  /** A canary's stable version comes first. */
+  earlier: Version[];
+  onClose: () => void;
+}
+
+function SplitDialog({ name, current, earlier, onClose }: SplitProps) {
+  const options = earlier.map((version) => ({ value: selector(version), label: version.version }));
+  const [stable, setStable] = useState(options[0]?.value ?? '');
+  const [weight, setWeight] = useState(earlier[0]?.stable ? String(current.weight) : '10');
+  async function save() {
+    await request('PUT', apiPath('canaries', name), { body: { weight: Number(weight), stable } });
+    toast('Canary saved');
+  }
+  return (
+    <FormDialog title="Canary" submitLabel="Save" onSubmit={save} onClose={onClose}>
+      <TextField
+        label="Percentage"
+        description={`The share of invocations that runs version ${current.version}.`}
+        inputMode="numeric"
+        autoFocus
+        value={weight}
+        onChange={setWeight}
+        validate={(text) => (/^(\d{1,2}|100)$/.test(text.trim()) ? undefined : 'Enter a whole number from 0 to 100.')}
+      />
+      <Select label="Stable version" options={options} value={stable} onChange={setStable} />
+    </FormDialog>
+  );
+}

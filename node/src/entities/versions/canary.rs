@@ -1,0 +1,152 @@
+//! Starts, changes and ends a canary: a split of invocations between the current version and a stable earlier one.
+
+use std::str::FromStr;
+
+use protocol::{
+    ErrorCode, FullyQualifiedName, Revision,
+    command::MetaTxn,
+    entity::{
+        Action, SemVer,
+        history::{Canary, VersionId},
+    },
+};
+use serde::Serialize;
+use whisp_base::clock;
+
+use super::{HistoryEdit, Selector, Versions, checks::Access, index::archived, rollback::RolledBack};
+use crate::entities::{Entities, EntityError};
+
+/// The percentage of invocations that run a canary's candidate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Weight(u8);
+
+impl Weight {
+    /// Completes "it must be".
+    pub const EXPECTED: &str = "a whole percentage from 0 to 100";
+}
+
+impl FromStr for Weight {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        text.parse().ok().filter(|percent| *percent <= 100).map(Self).ok_or(())
+    }
+}
+
+/// A canary as the API shows it.
+#[derive(Debug, Serialize)]
+pub(crate) struct CanaryStatus {
+    candidate: SemVer,
+    stable: SemVer,
+    weight: u8,
+    started: u64,
+}
+
+impl CanaryStatus {
+    fn of(versions: &Versions) -> Result<Self, EntityError> {
+        let Canary { stable, weight, started_ms } = running(versions)?;
+        Ok(Self { candidate: versions.id.version, stable: stable.version, weight, started: started_ms })
+    }
+}
+
+impl Entities {
+    pub(crate) async fn canary(&self, name: FullyQualifiedName) -> Result<CanaryStatus, EntityError> {
+        self.read_versions(name, |_, versions| CanaryStatus::of(&versions)).await
+    }
+
+    /// Starts a canary or changes it. `stable` defaults to the version that was in service before the current one.
+    pub(crate) async fn set_canary(
+        &self,
+        name: FullyQualifiedName,
+        Weight(weight): Weight,
+        stable: Option<Selector>,
+    ) -> Result<CanaryStatus, EntityError> {
+        self.write_versions(name, move |entities, mut versions| {
+            let stable = stable.map_or_else(|| versions.previous(), |selector| versions.earlier(selector))?;
+            let canary = match versions.edit.history.canary {
+                Some(canary) if canary.stable == stable => Canary { weight, ..canary },
+                _ => {
+                    let (earlier, _) = archived(&entities.0.meta, &versions.current.fqn(), stable)?;
+                    entities.check_servable(&earlier)?;
+                    check_pair(&versions.current, &earlier)?;
+                    Canary { stable, weight, started_ms: clock::unix_ms() }
+                }
+            };
+            versions.edit.history.canary = Some(canary);
+            Ok((CanaryStatus::of(&versions)?, versions.into_txn(entities)))
+        })
+        .await
+    }
+
+    /// Sends all invocations to the candidate. Returns the canary as it was.
+    pub(crate) async fn promote_canary(&self, name: FullyQualifiedName) -> Result<CanaryStatus, EntityError> {
+        self.write_versions(name, |entities, mut versions| {
+            let status = CanaryStatus::of(&versions)?;
+            versions.edit.history.canary = None;
+            Ok((status, versions.into_txn(entities)))
+        })
+        .await
+    }
+
+    /// Rolls back to the stable version.
+    pub(crate) async fn abort_canary(&self, name: FullyQualifiedName) -> Result<RolledBack, EntityError> {
+        self.write_versions(name, |entities, versions| {
+            let stable = running(&versions)?.stable;
+            entities.plan_rollback(versions, stable, false)
+        })
+        .await
+    }
+
+    /// The history's part of the transaction that replaces `current` by `new`. With a `weight`, `new` becomes the
+    /// candidate of a canary, so it never receives more than that.
+    pub(in crate::entities) fn plan_update(
+        &self,
+        mut edit: HistoryEdit,
+        (revision, current): &(Revision, Action),
+        new: &Action,
+        weight: Option<Weight>,
+    ) -> Result<MetaTxn, EntityError> {
+        let replaced = VersionId { revision: *revision, version: current.version };
+        match (weight, edit.history.canary) {
+            (None, None) => {}
+            (None, Some(_)) => {
+                return Err(EntityError::conflict(
+                    "The action has a canary. Promote or abort it, or update with a canary weight to replace its candidate.",
+                ));
+            }
+            (Some(Weight(weight)), canary) => {
+                // A current candidate agrees with its stable version, so it can stand in for it.
+                check_pair(new, current)?;
+                let stable = canary.map_or(replaced, |canary| canary.stable);
+                check_distinct(new.version, stable.version)?;
+                edit.history.canary = Some(Canary { stable, weight, started_ms: new.updated_ms });
+            }
+        }
+        edit.archive(replaced);
+        Ok(edit.into_txn(self.kept_versions(new)))
+    }
+}
+
+fn running(versions: &Versions) -> Result<Canary, EntityError> {
+    versions.edit.history.canary.ok_or_else(|| EntityError::refused(ErrorCode::NotFound, "The action has no canary."))
+}
+
+fn check_pair(candidate: &Action, stable: &Action) -> Result<(), EntityError> {
+    check_distinct(candidate.version, stable.version)?;
+    let differences = Access::of(candidate).differences_for_callers(&Access::of(stable));
+    if differences.is_empty() {
+        return Ok(());
+    }
+    Err(EntityError::bad_request(format!(
+        "Both versions of a canary must admit the same callers, but they differ in the annotations {}. Change those in an update of their own.",
+        differences.join(", ")
+    )))
+}
+
+/// Records name only the version number, so statistics could not tell two versions with the same one apart.
+fn check_distinct(candidate: SemVer, stable: SemVer) -> Result<(), EntityError> {
+    if candidate != stable {
+        return Ok(());
+    }
+    Err(EntityError::bad_request(format!("The versions of a canary need different numbers, but both are {stable}.")))
+}
