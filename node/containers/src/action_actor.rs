@@ -1,57 +1,136 @@
-//! One actor per action and invoking namespace. It queues requests that found no warm container, runs the pool's tasks
-//! for the action's containers, and drives their pause and removal timers.
+//! One actor per action and invoking namespace. It owns the action's pool, answers the calls that miss the warm path,
+//! and scales the pool: it runs starts, pauses and resumes, expires idle containers and keeps a [minimum](minimum) warm.
 //!
-//! Actors make no decisions and do no I/O: I/O runs on the main runtime and reports back. They share a dedicated
-//! arbiter, so they never run on a request worker. An actor stops when its action has no containers or waiters.
+//! This file follows a miss in order: [`Pools::place`] sends [`Place`], and the actor forwards the call, finds a
+//! container that has become free, or asks node-wide admission for one.
+//!
+//! Actors do no I/O: tasks run on the pools' runtime and report back. An actor stops when its pool is empty.
 
-use std::{collections::HashMap, io, sync::mpsc, time::Instant};
+mod minimum;
+mod registry;
 
-use actix::{
-    Actor, ActorContext, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message, SpawnHandle, WrapFuture,
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
 };
-use actix_rt::{Arbiter, ArbiterHandle, System};
-use parking_lot::Mutex;
 
-use crate::{AcquireError, Need, PoolKey, Pools, container::Task, pool::Reply, pool_state::WaiterId};
+use actix::{Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler, Message, SpawnHandle, WrapFuture};
+pub use minimum::Initializer;
+use minimum::Minimum;
+use protocol::{NodeId, peer::gossip::NodeLoad};
+use registry::Backlog;
+pub use registry::{Acquire, Actors};
+use tokio::sync::oneshot;
 
-/// Requests a container after a warm-path miss. Answered through `reply`, possibly much later.
-#[derive(Debug, Message)]
+use crate::{
+    AcquireError, Lease, Need, PoolKey, Pools,
+    container::{Outcome, Task},
+    placement::{LocalState, Placed, Placement},
+    pool::{Answer, Pool, Responder},
+    pool_state::WaiterId,
+};
+
+/// How long an actor with an empty pool outlives its last forwarded call, so that a stream of such calls reuses it.
+const LINGER: Duration = Duration::from_secs(1);
+
+impl Pools {
+    /// Asks the action's actor where a call should run, and waits for a container until `deadline` (`None`: without
+    /// end). Without a `placement` the answer is never [`Placed::Forward`].
+    ///
+    /// Cancel safe: a dropped future leaves the queue, and a container already on its way goes to the next waiter.
+    ///
+    /// # Errors
+    /// [`AcquireError`]; nothing ran, so the work may be placed elsewhere.
+    pub async fn place(
+        &self,
+        need: Need,
+        deadline: Option<Instant>,
+        placement: Option<Box<dyn Placement>>,
+    ) -> Result<Placed, AcquireError> {
+        if need.is_unpooled() {
+            return Box::pin(self.acquire_unpooled(need, deadline)).await.map(Placed::Here);
+        }
+        let (asked, waiter) = (Instant::now(), self.next_waiter());
+        let (reply, answer) = oneshot::channel();
+        let result = match self.actors().send(self, &need, Place { waiter, reply, placement }) {
+            Ok(()) => {
+                QueuedRequest { pools: self, key: need.key, waiter, answer, answered: false }.wait(deadline).await
+            }
+            Err(refused) => Err(refused),
+        };
+        match &result {
+            Ok(Placed::Here(lease)) => {
+                self.inner.metrics.handed_out(lease.start);
+                self.inner.metrics.queued_for(asked.elapsed());
+            }
+            Ok(Placed::Forward(_)) | Err(AcquireError::Create(_)) => {}
+            Err(_) => {
+                self.inner.metrics.refusals.inc();
+            }
+        }
+        result
+    }
+}
+
+/// Asks where a call should run. Answered through `reply`, possibly much later.
+#[derive(Message)]
 #[rtype(result = "()")]
-pub struct Acquire {
-    pub need: Need,
-    pub waiter: WaiterId,
-    pub reply: Reply,
+struct Place {
+    waiter: WaiterId,
+    reply: oneshot::Sender<Answer>,
+    placement: Option<Box<dyn Placement>>,
 }
 
 /// Starts, pauses or resumes one of the action's containers.
-#[derive(Debug, Message)]
+#[derive(Message)]
 #[rtype(result = "()")]
 struct Perform(Task);
 
-/// The action had no containers or waiters when this message was sent.
-#[derive(Debug, Message)]
+/// The pool was empty when this message was sent.
+#[derive(Message)]
 #[rtype(result = "()")]
-struct NothingLeft;
+struct PoolEmptied;
 
 struct ActionActor {
-    key: PoolKey,
     pools: Pools,
+    pool: Arc<Pool>,
+    backlog: Arc<Backlog>,
+    minimum: Option<Minimum>,
+    /// The number of consecutive forwarded calls, and the time of the last one.
+    forwarded: Option<(u32, Instant)>,
     timer: Option<(Instant, SpawnHandle)>,
     /// The actor has deregistered and may already have been replaced.
-    left: bool,
+    is_retired: bool,
 }
 
 impl Actor for ActionActor {
     type Context = Context<Self>;
 }
 
-impl Handler<Acquire> for ActionActor {
+impl Handler<Place> for ActionActor {
     type Result = ();
 
-    fn handle(&mut self, message: Acquire, ctx: &mut Context<Self>) {
-        self.pools.enqueue(message);
-        self.pools.actors().one_read(&self.key);
-        self.set_timer_or_leave(ctx);
+    fn handle(&mut self, Place { waiter, reply, placement }: Place, ctx: &mut Context<Self>) {
+        let now = Instant::now();
+        if let Some(peer) = self.better_peer(placement, now) {
+            // The send fails only if the call was cancelled.
+            drop(reply.send(Ok(Placed::Forward(peer))));
+        } else if let Some((action, held)) = self.pool.take_warm() {
+            let lease = Lease::new(self.pools.clone(), Arc::clone(&self.pool), action, held);
+            if let Err(Ok(Placed::Here(unwanted))) = reply.send(Ok(Placed::Here(lease))) {
+                unwanted.hand_back();
+            }
+        } else {
+            self.pools.decide(|state| {
+                // Check under the lock: an earlier cancel found nothing to remove, and a later one finds the waiter.
+                if reply.is_closed() {
+                    return Vec::new();
+                }
+                state.enqueue(&self.pool, waiter, Responder { pool: Arc::clone(&self.pool), reply }, now)
+            });
+        }
+        self.backlog.handled();
+        self.set_timer_or_retire(ctx);
     }
 }
 
@@ -59,31 +138,67 @@ impl Handler<Perform> for ActionActor {
     type Result = ();
 
     fn handle(&mut self, Perform(task): Perform, ctx: &mut Context<Self>) {
-        let end = self.pools.perform(task).into_actor(self);
-        ctx.spawn(end.map(|outcome, actor, ctx| {
+        let outcome = self.pools.perform(task).into_actor(self);
+        ctx.spawn(outcome.map(|outcome, actor, ctx| {
+            if let Outcome::Started { result: Err(error), .. } = &outcome {
+                actor.warm_up_failed(error);
+            }
             actor.pools.settle(outcome);
-            actor.set_timer_or_leave(ctx);
+            actor.maintain_minimum(ctx);
+            actor.set_timer_or_retire(ctx);
         }));
     }
 }
 
-impl Handler<NothingLeft> for ActionActor {
+impl Handler<PoolEmptied> for ActionActor {
     type Result = ();
 
-    fn handle(&mut self, _: NothingLeft, ctx: &mut Context<Self>) {
-        self.set_timer_or_leave(ctx);
+    fn handle(&mut self, _: PoolEmptied, ctx: &mut Context<Self>) {
+        self.set_timer_or_retire(ctx);
     }
 }
 
 impl ActionActor {
-    fn set_timer_or_leave(&mut self, ctx: &mut Context<Self>) {
-        if self.left {
+    fn new(pools: Pools, pool: Arc<Pool>, backlog: Arc<Backlog>) -> Self {
+        Self { pools, pool, backlog, minimum: None, forwarded: None, timer: None, is_retired: false }
+    }
+
+    /// Consults `placement`, and counts the call if it is to be forwarded.
+    fn better_peer(&mut self, placement: Option<Box<dyn Placement>>, now: Instant) -> Option<NodeId> {
+        let forwarded = self.forwarded.take().filter(|(_, last)| now < *last + LINGER).map_or(0, |(count, _)| count);
+        let placement = placement?;
+        let load = NodeLoad { idle: Vec::from_iter(self.pool.idle_hash()), ..self.pools.inner.counters.load() };
+        let peer = placement.better_peer(LocalState { load, containers: self.pool.containers(), forwarded })?;
+        self.forwarded = Some((forwarded.saturating_add(1), now));
+        Some(peer)
+    }
+
+    fn on_timer(&mut self, ctx: &mut Context<Self>) {
+        self.timer = None;
+        let now = Instant::now();
+        // The containers of an action in steady use never expire, so its timer takes no node-wide lock.
+        if self.next_expiry(now).is_some_and(|due| due <= now) {
+            self.pools.decide(|state| state.tick(&self.pool.need.key, now));
+        }
+        self.maintain_minimum(ctx);
+        self.set_timer_or_retire(ctx);
+    }
+
+    fn next_expiry(&self, now: Instant) -> Option<Instant> {
+        self.pool.next_tick(&self.pools.inner.config.limits, now)
+    }
+
+    fn set_timer_or_retire(&mut self, ctx: &mut Context<Self>) {
+        if self.is_retired {
             return;
         }
         let now = Instant::now();
-        let Some(due) = self.pools.next_tick(&self.key, now) else {
-            self.left = self.pools.actors().leave(&self.pools, &self.key);
-            if self.left {
+        let linger = self.forwarded.map(|(_, last)| last + LINGER).filter(|until| *until > now);
+        let check = self.minimum.as_ref().map(|minimum| minimum.next_check(now));
+        let Some(due) = [self.next_expiry(now), linger, check].into_iter().flatten().min() else {
+            // If this fails, a message is on its way: a request, or `PoolEmptied`.
+            self.is_retired = self.pools.actors().retire(&self.pool.need.key);
+            if self.is_retired {
                 ctx.stop();
             }
             return;
@@ -95,105 +210,49 @@ impl ActionActor {
             }
             None => {}
         }
-        let handle = ctx.run_later(due.saturating_duration_since(now), |actor, ctx| {
-            actor.timer = None;
-            actor.pools.tick(&actor.key);
-            actor.set_timer_or_leave(ctx);
-        });
-        self.timer = Some((due, handle));
+        self.timer = Some((due, ctx.run_later(due.saturating_duration_since(now), Self::on_timer)));
     }
 }
 
-/// The actors of a node and the thread they live on.
-#[derive(Debug)]
-pub struct Actors {
-    system: System,
-    arbiter: ArbiterHandle,
-    /// Maximum number of pending `Acquire` messages per actor.
-    bound: usize,
-    entries: Mutex<HashMap<PoolKey, Entry>>,
+/// The caller's side of a [`Place`]. Dropping it cancels the request.
+struct QueuedRequest<'a> {
+    pools: &'a Pools,
+    key: PoolKey,
+    waiter: WaiterId,
+    answer: oneshot::Receiver<Answer>,
+    answered: bool,
 }
 
-#[derive(Debug)]
-struct Entry {
-    actor: Addr<ActionActor>,
-    /// Pending `Acquire` messages. The actor does not stop until it has handled them.
-    unread: usize,
+impl QueuedRequest<'_> {
+    async fn wait(mut self, deadline: Option<Instant>) -> Answer {
+        let answer = match deadline {
+            None => (&mut self.answer).await,
+            Some(deadline) => match tokio::time::timeout_at(deadline.into(), &mut self.answer).await {
+                Ok(answer) => answer,
+                Err(_elapsed) => return self.close_and_take_answer().unwrap_or(Err(AcquireError::Deadline)),
+            },
+        };
+        self.answered = true;
+        // A lost sender: the actors were stopped.
+        answer.unwrap_or(Err(AcquireError::ShuttingDown))
+    }
+
+    /// Closes the reply channel and returns any answer already sent.
+    fn close_and_take_answer(&mut self) -> Option<Answer> {
+        self.answer.close();
+        self.answer.try_recv().ok()
+    }
 }
 
-impl Actors {
-    /// Starts the actor thread. `bound` limits the pending `Acquire` messages per actor.
-    ///
-    /// # Errors
-    /// If the thread cannot be spawned.
-    pub fn start(bound: usize) -> io::Result<Self> {
-        let (sender, receiver) = mpsc::channel();
-        std::thread::Builder::new().name("action-actors".into()).spawn(move || {
-            let runner = System::new();
-            // The send fails only if the spawning thread is gone; the system then idles forever.
-            let _ = sender.send((System::current(), Arbiter::current()));
-            runner.run()
-        })?;
-        let (system, arbiter) =
-            receiver.recv().map_err(|_| io::Error::other("action actor thread exited during startup"))?;
-        Ok(Self { system, arbiter, bound, entries: Mutex::new(HashMap::new()) })
-    }
-
-    /// Sends a miss to the action's actor, which is started if need be.
-    pub fn acquire(&self, pools: &Pools, message: Acquire) -> Result<(), AcquireError> {
-        let mut entries = self.entries.lock();
-        let entry = self.entry(&mut entries, pools, &message.need.key);
-        if entry.unread >= self.bound.max(1) {
-            return Err(AcquireError::Full);
+impl Drop for QueuedRequest<'_> {
+    fn drop(&mut self) {
+        if self.answered {
+            return;
         }
-        entry.unread += 1;
-        entry.actor.do_send(message);
-        Ok(())
-    }
-
-    /// Sends `task` to the action's actor. Never rejected: the pool state needs the outcome of every task.
-    pub fn perform(&self, pools: &Pools, key: &PoolKey, task: Task) {
-        let mut entries = self.entries.lock();
-        self.entry(&mut entries, pools, key).actor.do_send(Perform(task));
-    }
-
-    pub fn nothing_left(&self, key: &PoolKey) {
-        if let Some(entry) = self.entries.lock().get(key) {
-            entry.actor.do_send(NothingLeft);
+        if let Some(Ok(Placed::Here(lease))) = self.close_and_take_answer() {
+            lease.hand_back();
         }
-    }
-
-    /// Actors alive.
-    pub fn count(&self) -> usize {
-        self.entries.lock().len()
-    }
-
-    /// Ends all actors and their thread.
-    pub fn stop(&self) {
-        self.system.stop();
-    }
-
-    fn entry<'a>(&self, entries: &'a mut HashMap<PoolKey, Entry>, pools: &Pools, key: &PoolKey) -> &'a mut Entry {
-        entries.entry(key.clone()).or_insert_with(|| {
-            let (key, pools) = (key.clone(), pools.clone());
-            let start = move |_: &mut Context<ActionActor>| ActionActor { key, pools, timer: None, left: false };
-            Entry { actor: ActionActor::start_in_arbiter(&self.arbiter, start), unread: 0 }
-        })
-    }
-
-    fn one_read(&self, key: &PoolKey) {
-        if let Some(entry) = self.entries.lock().get_mut(key) {
-            entry.unread -= 1;
-        }
-    }
-
-    /// Deregisters the actor if its action has no state or pending messages. The next miss starts a new actor.
-    fn leave(&self, pools: &Pools, key: &PoolKey) -> bool {
-        let mut entries = self.entries.lock();
-        let wanted = entries.get(key).is_some_and(|entry| entry.unread > 0) || pools.knows(key);
-        if !wanted {
-            entries.remove(key);
-        }
-        !wanted
+        // No effect if the waiter was already served. Later answers fail on the closed channel.
+        self.pools.decide(|state| state.cancel(&self.key, self.waiter));
     }
 }

@@ -12,7 +12,7 @@ pub struct Containers {
     pub backend: BackendChoice,
     /// Lets actions run where a layer of the sandbox is missing. They may then read what the node reads. Default off.
     pub unsafe_no_sandbox: bool,
-    /// Sum of the memory limits of all containers, warm, prewarmed and running. Default `2GB`.
+    /// Sum of the memory limits of all containers, warm, prewarmed and running. The default follows the machine.
     pub memory: ByteSize,
     /// Invocations that wait for a container on this node; more are refused with 503. Default 1,000.
     pub run_buffer: usize,

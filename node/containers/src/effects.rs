@@ -10,10 +10,11 @@ use tracing::{debug, error, info, warn};
 
 use crate::{
     AcquireError, Lease, Need, Pools,
-    backend::{ContainerSpec, CreateError},
+    backend::{ALLOW_CONCURRENT, ContainerSpec, CreateError},
     container::{Live, Outcome, Task},
-    pool::{Reply, State},
-    pool_state::{ActionId, ContainerId, Effect, Effects, Held, Refusal},
+    placement::Placed,
+    pool::{Responder, State},
+    pool_state::{ContainerId, Effect, Effects, Held, Refusal},
     prewarm::{CellId, StemCell},
 };
 
@@ -24,11 +25,11 @@ const SLOW_CREATION: Duration = Duration::from_secs(5);
 /// Delay before replacing a stem cell while actions run, so that the activation that took it can finish first.
 const REFILL_DELAY: Duration = Duration::from_millis(100);
 
-type Step = Effect<Live, Reply, CreateError>;
-type Work = Effects<Live, Reply, CreateError>;
+type Step = Effect<Live, Responder, CreateError>;
+type Work = Effects<Live, Responder, CreateError>;
 
 impl Pools {
-    /// Decides under the lock and carries the decision out.
+    /// Decides under the node-wide lock and carries the decision out.
     pub(crate) fn decide(&self, event: impl FnOnce(&mut State) -> Work) {
         let mut work = VecDeque::new();
         self.step(event, &mut work);
@@ -52,15 +53,15 @@ impl Pools {
     /// waiters.
     fn carry_out(&self, effect: Step, work: &mut VecDeque<Step>) {
         match effect {
-            Effect::HandOver { reply, action, held } => {
-                let lease = Lease::new(self.clone(), action, held);
-                if let Err(Ok(unwanted)) = reply.send(Ok(lease))
+            Effect::HandOver { reply: Responder { pool, reply }, action, held } => {
+                let lease = Lease::new(self.clone(), pool, action, held);
+                if let Err(Ok(Placed::Here(unwanted))) = reply.send(Ok(Placed::Here(lease)))
                     && let Some((_, action, held)) = unwanted.into_parts()
                 {
                     self.step(|state| state.hand_back(action, held, Instant::now()), work);
                 }
             }
-            Effect::Refuse { reply, refusal } => {
+            Effect::Refuse { reply: Responder { reply, .. }, refusal } => {
                 let error = match refusal {
                     Refusal::Full => AcquireError::Full,
                     Refusal::TooLarge { needed, largest } => AcquireError::TooLarge { needed, largest },
@@ -228,29 +229,18 @@ impl Pools {
     }
 
     pub(crate) fn spec(&self, id: ContainerId, need: &Need) -> ContainerSpec {
+        let mut env = self.inner.config.env.clone();
+        if need.slots > 1 {
+            // OpenWhisk's images refuse a second activation without it.
+            env.push((ALLOW_CONCURRENT.to_owned(), "true".to_owned()));
+        }
         ContainerSpec {
             name: need.container_name(self.inner.config.node.0, id.0),
             kind: need.kind.clone(),
             image: need.image.clone(),
             memory: need.memory,
-            env: self.inner.config.env.clone(),
+            env,
         }
-    }
-
-    pub(crate) fn give_back(&self, action: ActionId, held: Held<Live>) {
-        self.decide(|state| state.give_back(action, held, Instant::now()));
-    }
-
-    pub(crate) fn hand_back(&self, action: ActionId, held: Held<Live>) {
-        self.decide(|state| state.hand_back(action, held, Instant::now()));
-    }
-
-    pub(crate) fn opened(&self, action: ActionId, held: Held<Live>) {
-        self.decide(|state| state.opened(action, held));
-    }
-
-    pub(crate) fn discard(&self, action: ActionId, held: Held<Live>) {
-        self.decide(|state| state.discard(action, held));
     }
 }
 

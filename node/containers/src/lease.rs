@@ -2,7 +2,8 @@
 
 use std::{
     ops::{Deref, DerefMut},
-    sync::atomic::Ordering,
+    sync::Arc,
+    time::Instant,
 };
 
 use serde::{Deserialize, Serialize};
@@ -10,7 +11,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::{
     container::Live,
-    pool::Pools,
+    pool::{Pool, Pools},
     pool_state::{ActionId, ContainerId, Held, Share},
 };
 
@@ -53,6 +54,7 @@ enum Owner {
 #[derive(Debug)]
 struct Slot {
     pools: Pools,
+    pool: Arc<Pool>,
     action: ActionId,
     id: ContainerId,
     bytes: u64,
@@ -65,10 +67,9 @@ impl Slot {
 }
 
 impl Lease {
-    pub(crate) fn new(pools: Pools, action: ActionId, held: Held<Live>) -> Self {
+    pub(crate) fn new(pools: Pools, pool: Arc<Pool>, action: ActionId, held: Held<Live>) -> Self {
         let Held { id, bytes, start, container } = held;
-        pools.inner.leases.fetch_add(1, Ordering::Relaxed);
-        Self { start, owner: Owner::Pool(Slot { pools, action, id, bytes }), live: Some(container) }
+        Self { start, owner: Owner::Pool(Slot { pools, pool, action, id, bytes }), live: Some(container) }
     }
 
     pub(crate) fn unpooled(container: Live, permit: OwnedSemaphorePermit) -> Self {
@@ -83,7 +84,7 @@ impl Lease {
         {
             let (mine, more) = live.split();
             self.live = Some(mine);
-            slot.pools.opened(slot.action, slot.held(self.start, more));
+            slot.pools.decide(|state| state.opened(slot.action, slot.held(self.start, more)));
         }
     }
 
@@ -91,11 +92,15 @@ impl Lease {
     ///
     /// As in OpenWhisk's `ContainerProxy.scala`, a container may be reused after a success or an application error, but
     /// not after a developer or platform error.
-    pub fn give_back(self) {
+    pub fn give_back(mut self) {
         if self.initialized
-            && let Some((pools, action, held)) = self.into_parts()
+            && let Owner::Pool(slot) = &self.owner
+            && let Some(live) = self.live.take()
         {
-            pools.give_back(action, held);
+            let now = Instant::now();
+            if let Some(held) = slot.pool.put_warm(slot.held(StartKind::Warm, live), now) {
+                slot.pools.decide(|state| state.hand_back(slot.action, held, now));
+            }
         }
     }
 
@@ -107,7 +112,7 @@ impl Lease {
     /// Returns a container that was not used.
     pub fn hand_back(self) {
         if let Some((pools, action, held)) = self.into_parts() {
-            pools.hand_back(action, held);
+            pools.decide(|state| state.hand_back(action, held, Instant::now()));
         }
     }
 
@@ -121,10 +126,10 @@ impl Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        let Owner::Pool(slot) = &self.owner else { return };
-        slot.pools.inner.leases.fetch_sub(1, Ordering::Relaxed);
-        if let Some(live) = self.live.take() {
-            slot.pools.discard(slot.action, slot.held(self.start, live));
+        if let Owner::Pool(slot) = &self.owner
+            && let Some(live) = self.live.take()
+        {
+            slot.pools.decide(|state| state.discard(slot.action, slot.held(self.start, live)));
         }
     }
 }

@@ -2,12 +2,13 @@
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | [`pool`], [`need`] | the entry point: take a warm container or queue for one |
+//! | [`pool`], [`need`] | the entry point, and the warm path |
+//! | [`action_actor`], [`placement`] | one actor per action: answers misses and scales its pool |
+//! | [`pool_state`], [`memory`], [`prewarm`] | per-action state and node-wide admission, without a clock or I/O |
+//! | `effects`, [`container`] | execution of their decisions |
 //! | [`lease`], `shared` | a container in use by one or several activations |
+//! | [`min_warm`] | the annotation that keeps containers initialized, and its fair shares |
 //! | `unpooled` | containers that need no memory and bypass the queue |
-//! | [`pool_state`], [`memory`], [`prewarm`] | all scheduling decisions, without a clock or I/O |
-//! | `effects`, [`container`] | execution of those decisions |
-//! | [`action_actor`] | warm-path misses and idle timers |
 //! | [`backend`] | process, Docker and simulated containers |
 //! | [`runtime`], [`logs`] | the action-proxy protocol and activation logs |
 //! | [`config`], [`manifest`], [`kinds`] | settings and available runtimes |
@@ -24,7 +25,9 @@ pub mod logs;
 pub mod manifest;
 pub mod memory;
 pub mod metrics;
+pub mod min_warm;
 pub mod need;
+pub mod placement;
 pub mod pool;
 pub mod pool_state;
 pub mod prewarm;

@@ -8,22 +8,33 @@
 
 use std::{
     collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::SeqCst},
+    },
     time::{Duration, Instant},
 };
 
 /// Bytes of memory limits: see the module.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub struct Memory {
     limit: u64,
     committed: u64,
     occupied: u64,
-    /// Part of `committed` that idle and paused containers hold, so that a hopeless eviction is not even tried.
-    evictable: u64,
+    /// Counts the part of `committed` that idle and paused containers hold.
+    gate: Arc<Gate>,
+}
+
+impl Clone for Memory {
+    /// An independent copy of the totals.
+    fn clone(&self) -> Self {
+        Self { gate: Arc::new(Gate(AtomicU64::new(self.evictable()))), ..*self }
+    }
 }
 
 impl Memory {
     pub fn new(limit: u64) -> Self {
-        Self { limit, committed: 0, occupied: 0, evictable: 0 }
+        Self { limit, committed: 0, occupied: 0, gate: Arc::default() }
     }
 
     pub fn limit(&self) -> u64 {
@@ -39,7 +50,11 @@ impl Memory {
     }
 
     pub fn evictable(&self) -> u64 {
-        self.evictable
+        self.gate.idle_bytes()
+    }
+
+    pub(crate) fn gate(&self) -> &Arc<Gate> {
+        &self.gate
     }
 
     /// Whether another container of `bytes` can be admitted.
@@ -49,7 +64,7 @@ impl Memory {
 
     /// Whether one would fit after evicting every idle container.
     pub fn fits_by_evicting(&self, bytes: u64) -> bool {
-        self.committed - self.evictable + bytes <= self.limit
+        self.committed - self.evictable() + bytes <= self.limit
     }
 
     /// Whether an admitted container can be created now.
@@ -79,12 +94,49 @@ impl Memory {
 
     /// A container became idle.
     pub fn idle(&mut self, bytes: u64) {
-        self.evictable += bytes;
+        self.gate.0.fetch_add(bytes, SeqCst);
     }
 
     /// An idle container was taken, or is being paused, evicted or removed.
     pub fn not_idle(&mut self, bytes: u64) {
-        self.evictable -= bytes;
+        self.gate.0.fetch_sub(bytes, SeqCst);
+    }
+}
+
+/// The memory of idle containers, and whether the warm path may change it without the node-wide lock.
+///
+/// Both share one atomic word. A container that is returned before the gate closes is therefore counted when admission
+/// looks for memory, and one that is returned later goes through admission. Either way no waiter misses it.
+#[derive(Debug, Default)]
+pub(crate) struct Gate(AtomicU64);
+
+impl Gate {
+    const CLOSED: u64 = 1 << 63;
+
+    pub fn idle_bytes(&self) -> u64 {
+        self.0.load(SeqCst) & !Self::CLOSED
+    }
+
+    pub fn is_open(&self) -> bool {
+        self.0.load(SeqCst) & Self::CLOSED == 0
+    }
+
+    pub fn open(&self) {
+        self.0.fetch_and(!Self::CLOSED, SeqCst);
+    }
+
+    pub fn close(&self) {
+        self.0.fetch_or(Self::CLOSED, SeqCst);
+    }
+
+    /// Counts a container as idle. Returns false if the gate is closed.
+    pub fn try_put(&self, bytes: u64) -> bool {
+        self.0.fetch_update(SeqCst, SeqCst, |word| (word & Self::CLOSED == 0).then(|| word + bytes)).is_ok()
+    }
+
+    /// Counts an idle container as leased. Returns false if the gate is closed.
+    pub fn try_take(&self, bytes: u64) -> bool {
+        self.0.fetch_update(SeqCst, SeqCst, |word| (word & Self::CLOSED == 0).then(|| word - bytes)).is_ok()
     }
 }
 

@@ -1,13 +1,13 @@
 //! The entry point to a node's containers: take a warm one immediately, or queue for one.
 //!
-//! [`Pools::take_warm`] and [`Lease::give_back`] are one short lock each, on whatever thread they are called; a container
-//! that comes back while someone waits goes straight to the waiter under the same lock, so that no wake-up can be lost.
-//! Only a miss crosses to the action's actor.
+//! [`Pools::take_warm`] and [`Lease::give_back`] take only the action's lock, on whatever thread they are called. A miss
+//! goes to the action's [actor](crate::action_actor). The node-wide lock guards memory admission; it is taken before an
+//! action's lock, never after.
 
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
     time::{Duration, Instant},
 };
@@ -21,12 +21,13 @@ use tokio::{
 
 use crate::{
     Lease, Need, PoolKey,
-    action_actor::{Acquire, Actors},
+    action_actor::Actors,
     backend::{Backend, CreateError},
     config,
     container::Live,
     metrics::PoolMetrics,
-    pool_state::{Limits, PoolState, WaiterId},
+    placement::Placed,
+    pool_state::{ActionPool, Counters, Limits, PoolState, WaiterId},
     prewarm::StemCell,
     report::PoolReport,
     unpooled,
@@ -90,7 +91,18 @@ pub enum AcquireError {
 /// The channel that delivers a waiter's result.
 pub type Reply = oneshot::Sender<Result<Lease, AcquireError>>;
 
-pub(crate) type State = PoolState<Live, Reply, CreateError>;
+pub(crate) type Answer = Result<Placed, AcquireError>;
+
+/// How admission answers a waiter.
+#[derive(Debug)]
+pub(crate) struct Responder {
+    /// The waiter's pool, to which its lease returns the container.
+    pub pool: Arc<Pool>,
+    pub reply: oneshot::Sender<Answer>,
+}
+
+pub(crate) type Pool = ActionPool<Live, Responder>;
+pub(crate) type State = PoolState<Live, Responder, CreateError>;
 
 /// All container pools of a node; a cheap handle. [`Pools::shutdown`] ends them.
 #[derive(Clone)]
@@ -103,12 +115,14 @@ pub(crate) struct Inner {
     pub backend: Arc<dyn Backend>,
     /// Creations, pauses and destructions run here, never on a worker that serves requests.
     pub runtime: Handle,
+    /// Node-wide admission.
     pub state: Mutex<State>,
+    pub counters: Arc<Counters>,
+    /// The actions with idle containers as last published, sorted by [`PoolKey::hash32`].
+    published_idle: Mutex<Vec<u32>>,
     pub actors: Actors,
     pub metrics: PoolMetrics,
     next_waiter: AtomicU64,
-    /// Number of outstanding leases.
-    pub leases: AtomicUsize,
     /// One permit per unpooled container.
     pub unpooled: Arc<Semaphore>,
     /// Notified on every state change once draining has begun.
@@ -122,7 +136,7 @@ impl std::fmt::Debug for Pools {
 }
 
 impl Pools {
-    /// Starts the arbiter for the actors and the first stem cells, on `runtime`.
+    /// Starts one arbiter for the actors and the first stem cells, on `runtime`.
     ///
     /// # Errors
     /// If no thread can be started for the arbiter.
@@ -132,11 +146,27 @@ impl Pools {
         runtime: Handle,
         metrics: PoolMetrics,
     ) -> std::io::Result<Self> {
+        Self::start_with(config, backend, runtime, metrics, 1)
+    }
+
+    /// Like [`Pools::start`], and spreads the actors over `arbiters` threads.
+    ///
+    /// # Errors
+    /// If a thread cannot be started.
+    pub fn start_with(
+        config: PoolConfig,
+        backend: Arc<dyn Backend>,
+        runtime: Handle,
+        metrics: PoolMetrics,
+        arbiters: usize,
+    ) -> std::io::Result<Self> {
+        let state = State::new(config.limits.clone(), config.stem_cells.clone());
         let inner = Inner {
-            state: Mutex::new(PoolState::new(config.limits.clone(), config.stem_cells.clone())),
-            actors: Actors::start(config.limits.run_buffer)?,
+            counters: Arc::clone(state.counters()),
+            state: Mutex::new(state),
+            published_idle: Mutex::default(),
+            actors: Actors::start_on(arbiters, config.limits.run_buffer)?,
             next_waiter: AtomicU64::new(0),
-            leases: AtomicUsize::new(0),
             unpooled: Arc::new(Semaphore::new(unpooled::MAX_CONTAINERS)),
             changed: Notify::new(),
             config,
@@ -165,9 +195,10 @@ impl Pools {
     /// The warm path: leases an initialized container for `key`. Returns `None` if there is none, or if activations are
     /// queued for memory, so that they are not overtaken.
     pub fn take_warm(&self, key: &PoolKey) -> Option<Lease> {
-        let (action, held) = self.inner.state.lock().take_warm(key)?;
+        let (pool, (action, held)) =
+            self.actors().with_pool(key, |pool| Some((Arc::clone(pool), pool.take_warm()?)))??;
         self.inner.metrics.handed_out(held.start);
-        Some(Lease::new(self.clone(), action, held))
+        Some(Lease::new(self.clone(), pool, action, held))
     }
 
     /// A container for `need`: idle, resumed, prewarmed or started; waits for one until `deadline` (`None`: without end).
@@ -177,29 +208,10 @@ impl Pools {
     /// # Errors
     /// [`AcquireError`]; nothing ran, so that the work may be placed elsewhere.
     pub async fn acquire(&self, need: Need, deadline: Option<Instant>) -> Result<Lease, AcquireError> {
-        if need.is_unpooled() {
-            return Box::pin(self.acquire_unpooled(need, deadline)).await;
+        match self.place(need, deadline, None).await? {
+            Placed::Here(lease) => Ok(lease),
+            Placed::Forward(_) => unreachable!("only a placement forwards"),
         }
-        let asked = Instant::now();
-        let waiter = WaiterId(self.inner.next_waiter.fetch_add(1, Ordering::Relaxed));
-        let (reply, answer) = oneshot::channel();
-        let mut waiting = QueuedRequest { pools: self, key: need.key.clone(), waiter, answer, answered: false };
-        let sent = self.inner.actors.acquire(self, Acquire { need, waiter, reply });
-        let result = match sent {
-            Err(refused) => Err(refused),
-            Ok(()) => waiting.wait(deadline).await,
-        };
-        match &result {
-            Ok(lease) => {
-                self.inner.metrics.handed_out(lease.start);
-                self.inner.metrics.queued_for(asked.elapsed());
-            }
-            Err(AcquireError::Create(_)) => {}
-            Err(_) => {
-                self.inner.metrics.refusals.inc();
-            }
-        }
-        result
     }
 
     /// Rejects new work and waits up to `within` for leases and waiters to finish. Returns how many remain.
@@ -251,7 +263,7 @@ impl Pools {
 
     /// Activations that have a container. Cheap.
     pub fn leases(&self) -> usize {
-        self.inner.leases.load(Ordering::Relaxed)
+        self.inner.counters.leases()
     }
 
     /// Activations that have a container or wait for one.
@@ -261,12 +273,43 @@ impl Pools {
 
     /// See [`PoolState::lacks_memory`].
     pub fn lacks_memory(&self, key: &PoolKey) -> bool {
-        self.inner.state.lock().lacks_memory(key)
+        self.actors().with_pool(key, |pool| pool.lacks_memory()).unwrap_or(false)
     }
 
-    /// The current load; see [`PoolState::load`].
+    /// The memory for all containers together.
+    pub fn memory_limit(&self) -> ByteSize {
+        self.inner.config.limits.memory
+    }
+
+    /// The current load, which also renews [`Pools::published_load`]. Visits every action, so call it on a timer.
     pub fn load(&self, cores: u16) -> NodeLoad {
-        self.inner.state.lock().load(cores)
+        let load = self.inner.state.lock().load(cores);
+        *self.inner.published_idle.lock() = load.clone().told().idle;
+        load
+    }
+
+    /// The load for placing a call of `key`, which is the only action that it may list as idle. `cores` is not set.
+    pub fn load_for(&self, key: &PoolKey) -> NodeLoad {
+        NodeLoad { idle: Vec::from_iter(self.idle_hash(key)), ..self.inner.counters.load() }
+    }
+
+    /// The load for a reply to a peer: current totals, and the idle actions of the last [`Pools::load`], brought up to
+    /// date for `key`. `cores` is not set.
+    pub fn published_load(&self, key: Option<&PoolKey>) -> NodeLoad {
+        let update = key.map(|key| (key.hash32(), self.idle_hash(key).is_some()));
+        let mut idle = self.inner.published_idle.lock();
+        if let Some((hash, is_idle)) = update {
+            match idle.binary_search(&hash) {
+                Err(at) if is_idle => idle.insert(at, hash),
+                Ok(at) if !is_idle => _ = idle.remove(at),
+                Ok(_) | Err(_) => {}
+            }
+        }
+        NodeLoad { idle: idle.clone(), ..self.inner.counters.load() }.told()
+    }
+
+    fn idle_hash(&self, key: &PoolKey) -> Option<u32> {
+        self.actors().with_pool(key, |pool| pool.idle_hash()).flatten()
     }
 
     /// The state right now.
@@ -274,27 +317,8 @@ impl Pools {
         self.inner.state.lock().report()
     }
 
-    // For the action's actor.
-
-    /// Queues a request that missed the warm path.
-    pub(crate) fn enqueue(&self, message: Acquire) {
-        let Acquire { need, waiter, reply } = message;
-        self.decide(|state| {
-            // Check under the lock: an earlier cancel found nothing to remove, and a later one will find the waiter.
-            if reply.is_closed() { Vec::new() } else { state.acquire(need, waiter, reply, Instant::now()) }
-        });
-    }
-
-    pub(crate) fn tick(&self, key: &PoolKey) {
-        self.decide(|state| state.tick(key, Instant::now()));
-    }
-
-    pub(crate) fn next_tick(&self, key: &PoolKey, now: Instant) -> Option<Instant> {
-        self.inner.state.lock().next_tick(key, now)
-    }
-
-    pub(crate) fn knows(&self, key: &PoolKey) -> bool {
-        self.inner.state.lock().knows(key)
+    pub(crate) fn next_waiter(&self) -> WaiterId {
+        WaiterId(self.inner.next_waiter.fetch_add(1, Ordering::Relaxed))
     }
 
     pub(crate) fn actors(&self) -> &Actors {
@@ -305,49 +329,6 @@ impl Pools {
 fn in_use(state: &State) -> usize {
     let (busy, waiting) = state.in_use();
     busy + waiting
-}
-
-/// A queued request. Dropping it cancels the request.
-struct QueuedRequest<'a> {
-    pools: &'a Pools,
-    key: PoolKey,
-    waiter: WaiterId,
-    answer: oneshot::Receiver<Result<Lease, AcquireError>>,
-    answered: bool,
-}
-
-impl QueuedRequest<'_> {
-    async fn wait(&mut self, deadline: Option<Instant>) -> Result<Lease, AcquireError> {
-        let answer = match deadline {
-            None => (&mut self.answer).await,
-            Some(deadline) => match tokio::time::timeout_at(deadline.into(), &mut self.answer).await {
-                Ok(answer) => answer,
-                Err(_elapsed) => return self.close_and_take_reply().unwrap_or(Err(AcquireError::Deadline)),
-            },
-        };
-        self.answered = true;
-        // A lost sender: the actors were stopped.
-        answer.unwrap_or(Err(AcquireError::ShuttingDown))
-    }
-
-    /// Closes the reply channel and returns any reply already sent.
-    fn close_and_take_reply(&mut self) -> Option<Result<Lease, AcquireError>> {
-        self.answer.close();
-        self.answer.try_recv().ok()
-    }
-}
-
-impl Drop for QueuedRequest<'_> {
-    fn drop(&mut self) {
-        if self.answered {
-            return;
-        }
-        if let Some(Ok(lease)) = self.close_and_take_reply() {
-            lease.hand_back();
-        }
-        // No effect if the waiter was already served. Later replies fail on the closed channel.
-        self.pools.decide(|state| state.cancel(&self.key, self.waiter));
-    }
 }
 
 #[cfg(test)]

@@ -1,5 +1,12 @@
-//! The state machine that assigns, starts, evicts, pauses and removes containers. It has no clock, I/O or actor, and
-//! returns the work to do as [`Effect`]s.
+//! The decisions about containers, without a clock, I/O or actors. Work to do is returned as [`Effect`]s.
+//!
+//! | scope | modules | state |
+//! | --- | --- | --- |
+//! | one action | `action`, `action_pool`, `lifecycle` | its containers and waiters, behind its own lock |
+//! | the node | `admission`, `eviction`, `stem_cells` | memory, the run buffer, queued starts, prewarmed containers |
+//!
+//! A warm hit involves only the action's [`ActionPool`]. Every other event goes through [`PoolState`], which locks one
+//! action at a time and then admits the waiters that fit.
 //!
 //! A waiter gets the first of these that is available:
 //! 1. A container of its action: the fullest shared one with a free slot, the most recently used idle one, a pending or
@@ -8,7 +15,8 @@
 //! 3. A new container, if memory is free or evicting idle containers of any action (least recently used first) would
 //!    free enough.
 //! 4. An entry in the run buffer, which is FIFO across all actions. Not even the warm path overtakes it, so small
-//!    requests cannot starve a large one. A long queue also serves its newest entries; see [`RunBuffer`].
+//!    requests cannot starve a large one. A long queue also serves its newest entries; see
+//!    [`RunBuffer`](crate::memory::RunBuffer).
 //!
 //! A waiter with a reserved slot in a pending container is *admitted*. A container that becomes free goes to its
 //! action's first admitted waiter, and a start that this makes unnecessary is cancelled unless it has begun.
@@ -16,309 +24,178 @@
 //! Source: apache/openwhisk `ContainerPool.scala`, `ContainerPoolTests`.
 
 mod action;
+mod action_pool;
 mod admission;
+mod counters;
 mod decision;
+mod eviction;
 mod lifecycle;
 #[cfg(test)]
 mod random_tests;
+mod stem_cells;
+mod table;
 #[cfg(test)]
 mod tests;
 
-use std::{
-    collections::{BTreeSet, VecDeque},
-    time::Instant,
-};
+use std::{sync::Arc, time::Instant};
 
-pub use action::{ActionId, Idle};
-use action::{Actions, Released, Waiter};
+use action::Action;
+pub use action::Idle;
+pub(crate) use action_pool::ActionPool;
+use admission::Admission;
+pub(crate) use counters::Counters;
 pub use decision::{ContainerId, Effect, Effects, Held, Limits, Refusal, Share, WaiterId};
-use protocol::{ByteSize, peer::gossip::NodeLoad};
+use protocol::peer::gossip::NodeLoad;
+pub use table::ActionId;
+use table::Actions;
 
 use crate::{
-    Need, PoolKey, StartKind,
-    memory::{Memory, RunBuffer, Ticket},
-    prewarm::{CellId, Cells, Failed, StemCell},
-    report::{ActionReport, PoolReport, PrewarmReport},
+    PoolKey, StartKind,
+    memory::Memory,
+    prewarm::StemCell,
+    report::{PoolReport, PrewarmReport},
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Open,
-    /// No new waiters; those there are still served.
+    /// New waiters are refused; existing ones are still served.
     Draining,
-    /// Everything that comes back is destroyed.
+    /// Every returned container is destroyed.
     Closed,
 }
 
-/// The pools of one node. `C` is the container type, `W` a waiter's reply channel, and `E` the creation error.
+/// Node-wide admission for the pools of all actions. `C` is the container type, `W` a waiter's reply channel, and `E`
+/// the creation error.
 #[derive(Debug)]
 pub struct PoolState<C, W, E> {
-    limits: Limits,
-    phase: Phase,
-    memory: Memory,
-    buffer: RunBuffer<ActionId>,
     actions: Actions<C, W>,
-    cells: Cells<C>,
-    /// Queued starts, waiting for memory to be released or for other creations to finish.
-    starts: VecDeque<ActionId>,
-    /// Creations that count against the concurrency limit.
-    creating: BTreeSet<ContainerId>,
-    next_container: u64,
-    next_ticket: u64,
-    effects: Vec<Effect<C, W, E>>,
+    node: Admission<C, W, E>,
+    counters: Arc<Counters>,
 }
 
 impl<C: Share, W, E> PoolState<C, W, E> {
     pub fn new(limits: Limits, cells: Vec<StemCell>) -> Self {
-        Self {
-            phase: Phase::Open,
-            memory: Memory::new(limits.memory.bytes()),
-            buffer: RunBuffer::new(limits.run_buffer),
-            actions: Actions::new(),
-            cells: Cells::new(cells),
-            starts: VecDeque::new(),
-            creating: BTreeSet::new(),
-            next_container: 0,
-            next_ticket: 0,
-            effects: Vec::new(),
-            limits,
-        }
+        let node = Admission::new(limits, cells);
+        Self { actions: Actions::new(), counters: Arc::new(Counters::new(&node.memory)), node }
     }
 
     /// The warm path: leases a container of `key`. `None` if there is none or the run buffer is not empty.
     pub fn take_warm(&mut self, key: &PoolKey) -> Option<(ActionId, Held<C>)> {
-        if !self.buffer.is_empty() || self.phase != Phase::Open {
-            return None;
-        }
-        let id = self.actions.find(key)?;
-        let action = self.actions.get(id);
-        let held = match action.take_shared_slot() {
-            Some(held) => held,
-            None => {
-                let held = action.idle.pop()?.held;
-                self.memory.not_idle(held.bytes);
-                action.lend(held)
-            }
-        };
-        action.busy += 1;
-        Some((id, held))
+        self.actions.pool(self.actions.find(key)?).take_warm()
     }
 
-    /// Handles a request that missed the warm path.
-    pub fn acquire(&mut self, need: Need, waiter: WaiterId, reply: W, now: Instant) -> Effects<C, W, E> {
-        let largest = self.memory.limit().saturating_sub(self.cells.bytes_withheld_from(&need));
-        if self.phase != Phase::Open {
-            self.effects.push(Effect::Refuse { reply, refusal: Refusal::ShuttingDown });
-        } else if need.memory.bytes() > largest {
-            let refusal = Refusal::TooLarge { needed: need.memory, largest: ByteSize(largest) };
-            self.effects.push(Effect::Refuse { reply, refusal });
-        } else {
-            let ticket = Ticket(self.next_ticket);
-            self.next_ticket += 1;
-            let id = self.actions.find_or_insert(need);
-            self.actions.get(id).waiters.push_back(Waiter { id: waiter, ticket, reply, since: now });
-            self.buffer.push(ticket, id, now);
-            self.serve();
-            // On overflow reject this request, unless it was already served and requeued waiters caused the overflow.
-            if self.buffer.is_over_full() && self.buffer.remove(ticket) {
-                let waiters = &mut self.actions.get(id).waiters;
-                let at = waiters.iter().rposition(|waiter| waiter.ticket == ticket);
-                if let Some(refused) = at.and_then(|at| waiters.remove(at)) {
-                    self.effects.push(Effect::Refuse { reply: refused.reply, refusal: Refusal::Full });
-                }
-                // In a long queue the rejected request was the head, and the next one may fit.
-                self.serve();
-                self.forget_if_unused(id);
-            }
-        }
-        self.take_effects()
-    }
-
-    /// Cancels a waiter. No effect if it was already served.
-    pub fn cancel(&mut self, key: &PoolKey, waiter: WaiterId) -> Effects<C, W, E> {
-        let Some(id) = self.actions.find(key) else { return Vec::new() };
-        let action = self.actions.get(id);
-        let Some(at) = action.waiters.iter().position(|other| other.id == waiter) else { return Vec::new() };
-        if let Some(gone) = action.waiters.remove(at) {
-            if at < action.admitted {
-                action.admitted -= 1;
-            } else {
-                self.buffer.remove(gone.ticket);
-            }
-        }
-        self.cancel_excess_starts(id);
-        self.serve();
-        self.forget_if_unused(id);
-        self.take_effects()
-    }
-
-    /// A lease ended well: its container has its code and is ready for the next.
+    /// Ends a lease whose container is initialized and can be reused.
     pub fn give_back(&mut self, id: ActionId, mut held: Held<C>, now: Instant) -> Effects<C, W, E> {
         held.start = StartKind::Warm;
-        self.hand_back(id, held, now)
+        match self.actions.pool(id).put_warm(held, now) {
+            None => Vec::new(),
+            Some(held) => self.hand_back(id, held, now),
+        }
     }
 
     /// Returns a container unused because its waiter was cancelled.
     pub fn hand_back(&mut self, id: ActionId, held: Held<C>, now: Instant) -> Effects<C, W, E> {
-        let action = self.actions.get(id);
-        action.busy -= 1;
-        match action.leave(held, false) {
-            Released::Free(held) => self.offer(id, held, now),
-            Released::InUse => self.slots_freed(id),
-            Released::Condemned(held) => return self.end(id, held),
-        }
-        self.take_effects()
+        self.update(id, |action, node| action.returned(held, now, node))
     }
 
     /// Opens an initialized shared container to other activations. `held` is an extra handle from the initializing
     /// lease.
-    pub fn opened(&mut self, id: ActionId, mut held: Held<C>) -> Effects<C, W, E> {
-        held.start = StartKind::Warm;
-        self.actions.get(id).open(held);
-        self.slots_freed(id);
-        self.take_effects()
+    pub fn opened(&mut self, id: ActionId, held: Held<C>) -> Effects<C, W, E> {
+        self.update(id, |action, node| action.opened(held, node))
     }
 
     /// Ends a lease whose container must not be reused. Other activations in it may finish first.
     pub fn discard(&mut self, id: ActionId, held: Held<C>) -> Effects<C, W, E> {
-        let action = self.actions.get(id);
-        action.busy -= 1;
-        match action.leave(held, true) {
-            Released::Free(held) | Released::Condemned(held) => self.end(id, held),
-            Released::InUse => self.take_effects(),
-        }
+        self.update(id, |action, node| action.discarded(held, node))
     }
 
-    fn end(&mut self, id: ActionId, held: Held<C>) -> Effects<C, W, E> {
-        self.destroy(held, false);
-        // Waiters may have reserved slots in an uninitialized container.
-        self.requeue_unreserved(id);
-        self.serve();
-        self.forget_if_unused(id);
-        self.take_effects()
+    /// Cancels a waiter. No effect if it was already served.
+    pub fn cancel(&mut self, key: &PoolKey, waiter: WaiterId) -> Effects<C, W, E> {
+        self.update_key(key, |action, node| action.cancel(waiter, node))
     }
 
     pub fn started(&mut self, id: ActionId, container: ContainerId, value: C, now: Instant) -> Effects<C, W, E> {
-        self.creating.remove(&container);
-        let action = self.actions.get(id);
-        action.creating -= 1;
-        let held = Held { id: container, bytes: action.bytes(), start: StartKind::Cold, container: value };
-        self.offer(id, held, now);
-        self.begin_starts();
-        self.take_effects()
+        self.node.creating.remove(&container);
+        self.update(id, |action, node| action.started(container, value, now, node))
     }
 
     pub fn start_failed(&mut self, id: ActionId, container: ContainerId, error: E) -> Effects<C, W, E> {
-        self.creating.remove(&container);
-        let action = self.actions.get(id);
-        action.creating -= 1;
-        let bytes = action.bytes();
-        self.memory.uncommit(bytes);
-        self.memory.vacate(bytes);
-        // The failure of a surplus start fails no waiter.
-        if action.pending_slots() < action.admitted {
-            action.admitted -= 1;
-            if let Some(first) = action.waiters.pop_front() {
-                self.effects.push(Effect::Refuse { reply: first.reply, refusal: Refusal::Create(error) });
-            }
-        }
-        self.requeue_unreserved(id);
-        self.serve();
-        self.forget_if_unused(id);
-        self.take_effects()
+        self.node.creating.remove(&container);
+        self.update(id, |action, node| action.start_failed(error, node))
     }
 
     /// Exempts a slow creation, such as one waiting for a registry, from the concurrency limit.
     pub fn takes_long(&mut self, container: ContainerId) -> Effects<C, W, E> {
-        self.creating.remove(&container);
-        self.begin_starts();
-        self.take_effects()
+        self.node.creating.remove(&container);
+        self.finish()
     }
 
-    /// A container is destroyed: its memory is free.
+    /// Releases the memory of a destroyed container.
     pub fn destroyed(&mut self, bytes: u64) -> Effects<C, W, E> {
-        self.memory.vacate(bytes);
-        self.begin_starts();
-        self.take_effects()
+        self.node.memory.vacate(bytes);
+        self.finish()
     }
 
-    pub fn cell_created(
-        &mut self,
-        cell: CellId,
-        id: ContainerId,
-        bytes: u64,
-        value: C,
-        now: Instant,
-    ) -> Effects<C, W, E> {
-        self.creating.remove(&id);
-        let held = Held { id, bytes, start: StartKind::Prewarmed, container: value };
-        if self.phase == Phase::Closed {
-            self.cells.discard(cell);
-            self.destroy(held, false);
-        } else {
-            self.cells.created(cell, held, now);
+    /// Pauses and removes the containers of `key` that have been idle for long enough.
+    pub fn tick(&mut self, key: &PoolKey, now: Instant) -> Effects<C, W, E> {
+        self.update_key(key, |action, node| action.expire(now, node))
+    }
+
+    /// When [`PoolState::tick`] may have something to do for `key`; `None`: not before the next request.
+    pub fn next_tick(&mut self, key: &PoolKey, now: Instant) -> Option<Instant> {
+        self.actions.pool(self.actions.find(key)?).next_tick(&self.node.limits, now)
+    }
+
+    pub fn paused(&mut self, id: ActionId, idle: Idle<C>, now: Instant) -> Effects<C, W, E> {
+        self.update(id, |action, node| action.paused(idle, now, node))
+    }
+
+    /// Records a failed pause. `held` is the container to destroy, or `None` if it is already gone.
+    pub fn pause_failed(&mut self, id: ActionId, held: Option<Held<C>>) -> Effects<C, W, E> {
+        self.update(id, |action, node| action.pause_failed(held, node))
+    }
+
+    pub fn resumed(&mut self, id: ActionId, idle: Idle<C>, now: Instant) -> Effects<C, W, E> {
+        self.update(id, |action, node| action.resumed(idle.held, now, node))
+    }
+
+    /// `held`: as in [`PoolState::pause_failed`]. Its waiter finds another container.
+    pub fn resume_failed(&mut self, id: ActionId, held: Option<Held<C>>) -> Effects<C, W, E> {
+        self.update(id, |action, node| action.resume_failed(held, node))
+    }
+
+    /// Stops accepting new requests. Afterwards no lease begins or ends on the warm path.
+    pub fn drain(&mut self) {
+        if self.node.phase == Phase::Open {
+            self.node.phase = Phase::Draining;
         }
-        self.serve();
-        self.take_effects()
+        self.node.memory.gate().close();
+        // Wait for warm hits that passed the gate before it closed, so that `in_use` includes them.
+        self.actions.iter().for_each(|(_, pool)| drop(pool.lock()));
     }
 
-    /// Cancels a stem cell whose creation has not begun.
-    pub fn cell_called_off(&mut self, cell: CellId, id: ContainerId, bytes: u64) -> Effects<C, W, E> {
-        self.creating.remove(&id);
-        self.cells.discard(cell);
-        self.memory.uncommit(bytes);
-        self.memory.vacate(bytes);
-        self.serve();
-        self.take_effects()
-    }
-
-    /// Records a failed stem cell creation. `reason` is logged.
-    pub fn cell_failed(&mut self, cell: CellId, id: ContainerId, reason: String) -> Effects<C, W, E> {
-        self.creating.remove(&id);
-        let Failed { bytes, retry, is_news } = self.cells.failed(cell, reason.clone());
-        self.memory.uncommit(bytes);
-        self.memory.vacate(bytes);
-        if let Some(after) = retry {
-            self.effects.push(Effect::RetryCell { cell, after, news: is_news.then_some(reason) });
+    /// Rejects all waiters and destroys unleased containers. Leased ones are destroyed when returned.
+    pub fn close(&mut self) -> Effects<C, W, E> {
+        self.node.phase = Phase::Closed;
+        self.node.memory.gate().close();
+        let ids: Vec<_> = self.actions.iter().map(|(id, _)| id).collect();
+        for id in ids {
+            self.apply(id, Action::close);
+            self.forget_if_unused(id);
         }
-        self.serve();
-        self.take_effects()
-    }
-
-    pub fn retry_cell(&mut self, cell: CellId) -> Effects<C, W, E> {
-        self.cells.retry(cell);
-        self.begin_starts();
-        self.take_effects()
-    }
-
-    /// Resizes reactive stem cell pools from the cold starts since the last call, and removes expired cells.
-    pub fn adjust_cells(&mut self, now: Instant) -> Effects<C, W, E> {
-        if self.phase == Phase::Open {
-            for held in self.cells.adjust(now) {
-                self.destroy(held, false);
-            }
-            self.serve();
+        for held in self.node.cells.take_all() {
+            self.node.destroy(held);
         }
-        self.take_effects()
-    }
-
-    /// Whether [`PoolState::adjust_cells`] is to be called from time to time.
-    pub fn cells_are_reactive(&self) -> bool {
-        self.cells.are_reactive()
-    }
-
-    /// Creates the first stem cells.
-    pub fn open(&mut self) -> Effects<C, W, E> {
-        self.begin_starts();
         self.take_effects()
     }
 
     pub fn is_open(&self) -> bool {
-        self.phase == Phase::Open
+        self.node.phase == Phase::Open
     }
 
     pub fn is_closed(&self) -> bool {
-        self.phase == Phase::Closed
+        self.node.phase == Phase::Closed
     }
 
     /// Whether `key` has any containers or waiters.
@@ -328,57 +205,34 @@ impl<C: Share, W, E> PoolState<C, W, E> {
 
     /// Whether `key` has a waiter that is not admitted yet.
     pub fn lacks_memory(&mut self, key: &PoolKey) -> bool {
-        let action = self.actions.find(key).map(|id| self.actions.get(id));
-        action.is_some_and(|action| action.waiters.len() > action.admitted)
+        self.actions.find(key).is_some_and(|id| self.actions.pool(id).lacks_memory())
     }
 
-    /// Leases out and callers waiting.
+    /// The numbers of leases and of waiters.
     pub fn in_use(&self) -> (usize, usize) {
-        self.actions
-            .iter()
-            .fold((0, 0), |(busy, waiting), (_, action)| (busy + action.busy, waiting + action.waiters.len()))
+        (self.counters.leases(), self.counters.waiters())
     }
 
     pub fn memory(&self) -> &Memory {
-        &self.memory
+        &self.node.memory
     }
 
-    /// How busy the pools are, for placement. `cores`: of the node.
+    /// The totals, which can be read without this state.
+    pub(crate) fn counters(&self) -> &Arc<Counters> {
+        &self.counters
+    }
+
+    /// How busy the pools are, on a node with `cores`. Visits every action.
     pub fn load(&self, cores: u16) -> NodeLoad {
-        let mib = |bytes: u64| (bytes >> 20) as u32;
-        let mut load = NodeLoad {
-            cores,
-            memory_free_mb: mib(self.memory.limit().saturating_sub(self.memory.occupied())),
-            memory_reclaimable_mb: mib(self.memory.evictable()),
-            ..NodeLoad::default()
-        };
-        for (_, action) in self.actions.iter() {
-            load.running += action.used() as u32;
-            load.queued += action.waiters.len() as u32;
-            // Paused containers count as idle: resuming is far cheaper than starting.
-            if action.idle.len() + action.paused.len() + action.with_free_slot() > 0 {
-                load.idle.push(action.hash);
-            }
-        }
-        load.idle.sort_unstable();
-        load
+        let mut idle: Vec<u32> = self.actions.iter().filter_map(|(_, pool)| pool.idle_hash()).collect();
+        idle.sort_unstable();
+        NodeLoad { cores, idle, ..self.counters.load() }
     }
 
-    /// The state, for people and tests.
+    /// The state, for people and tests. Visits every action.
     pub fn report(&self) -> PoolReport {
-        let actions = self.actions.iter().map(|(_, action)| ActionReport {
-            namespace: action.need.key.namespace.to_string(),
-            action: action.need.key.action.to_string(),
-            revision: action.need.key.revision.0,
-            kind: action.need.kind.clone(),
-            memory_mb: action.need.memory.as_mib(),
-            idle: action.idle.len(),
-            paused: action.paused.len() + action.pausing,
-            busy: action.used(),
-            starting: action.queued + action.creating,
-            waiters: action.waiters.len(),
-        });
-        let prewarmed = self.cells.counts().map(|(config, wanted, ready, creating)| PrewarmReport {
+        let Admission { memory, buffer, cells, .. } = &self.node;
+        let prewarmed = cells.counts().map(|(config, wanted, ready, creating)| PrewarmReport {
             kind: config.kind.clone(),
             memory_mb: config.memory.as_mib(),
             wanted,
@@ -386,17 +240,66 @@ impl<C: Share, W, E> PoolState<C, W, E> {
             creating,
         });
         PoolReport {
-            memory_total: self.memory.limit(),
-            memory_used: self.memory.occupied(),
-            memory_idle: self.memory.evictable(),
-            run_buffer: self.buffer.len(),
-            draining: self.phase != Phase::Open,
-            actions: actions.collect(),
+            memory_total: memory.limit(),
+            memory_used: memory.occupied(),
+            memory_idle: memory.evictable(),
+            run_buffer: buffer.len(),
+            draining: !self.is_open(),
+            actions: self.actions.iter().map(|(_, pool)| pool.lock().report()).collect(),
             prewarmed: prewarmed.collect(),
         }
     }
 
+    /// Applies `event` to one action, then admits the waiters of any action that it made room for.
+    fn update(
+        &mut self,
+        id: ActionId,
+        event: impl FnOnce(&mut Action<C, W>, &mut Admission<C, W, E>),
+    ) -> Effects<C, W, E> {
+        self.apply(id, event);
+        self.serve();
+        self.forget_if_unused(id);
+        self.take_effects()
+    }
+
+    fn update_key(
+        &mut self,
+        key: &PoolKey,
+        event: impl FnOnce(&mut Action<C, W>, &mut Admission<C, W, E>),
+    ) -> Effects<C, W, E> {
+        self.actions.find(key).map_or_else(Vec::new, |id| self.update(id, event))
+    }
+
+    /// Runs `event` under the lock of one action. `event` cannot reach another action, so locks never nest.
+    fn apply<T>(&mut self, id: ActionId, event: impl FnOnce(&mut Action<C, W>, &mut Admission<C, W, E>) -> T) -> T {
+        let mut action = self.actions.pool(id).lock();
+        let result = event(&mut action, &mut self.node);
+        self.node.eviction.include(&mut action);
+        result
+    }
+
+    /// Ends an event that concerns no single action.
+    fn finish(&mut self) -> Effects<C, W, E> {
+        self.serve();
+        self.take_effects()
+    }
+
+    fn forget_if_unused(&mut self, id: ActionId) {
+        if let Some(pool) = self.actions.remove_if_unused(id) {
+            self.node.eviction.remove(id, &mut pool.lock());
+            self.node.effects.push(Effect::ActionGone { need: Arc::clone(&pool.need) });
+        }
+    }
+
+    /// Publishes what the warm path and placement read without the node-wide lock, and returns the work to do.
     fn take_effects(&mut self) -> Effects<C, W, E> {
-        std::mem::take(&mut self.effects)
+        let Admission { memory, buffer, phase, effects, .. } = &mut self.node;
+        if buffer.is_empty() && *phase == Phase::Open {
+            memory.gate().open();
+        } else {
+            memory.gate().close();
+        }
+        self.counters.set_occupied(memory.occupied());
+        std::mem::take(effects)
     }
 }

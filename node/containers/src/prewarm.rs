@@ -280,6 +280,7 @@ impl<C> Cell<C> {
     }
 
     fn matches(&self, need: &Need) -> bool {
-        need.image.is_none() && self.config.kind == need.kind && self.config.memory == need.memory
+        // A shared container needs an environment that stem cells do not have.
+        need.slots == 1 && need.image.is_none() && self.config.kind == need.kind && self.config.memory == need.memory
     }
 }

@@ -1,7 +1,7 @@
 //! One container that several activations use at once.
 //!
 //! A task owns the container. Each activation has a handle and its own connection, and healthy connections are reused.
-//! Output is discarded because it cannot be attributed to an activation.
+//! Output is discarded unless the runtime tags it with its activation.
 //!
 //! Source: apache/openwhisk `docs/intra-concurrency.md`.
 
@@ -10,6 +10,7 @@ use std::{convert::Infallible, io, sync::Arc};
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use protocol::ActivationId;
 use tokio::{
     runtime::Handle,
     sync::{mpsc, oneshot},
@@ -17,6 +18,7 @@ use tokio::{
 
 use crate::{
     backend::{BinaryCode, CollectedLogs, Connection, Container, CreateError, LogRequest, Loss, PreparedCode},
+    logs::ConcurrentLogs,
     runtime::{Endpoint, proxy_client::ProxyConnection},
 };
 
@@ -26,6 +28,7 @@ const COMMAND_CAPACITY: usize = 16;
 /// What all handles to one container share.
 pub(crate) struct Common {
     name: String,
+    logs: Option<Arc<ConcurrentLogs>>,
     commands: mpsc::Sender<Command>,
     /// Idle connections, at most as many as the peak number of users.
     connections: Mutex<Vec<ProxyConnection>>,
@@ -50,9 +53,9 @@ impl Common {
     /// Gives `container` to a task of `runtime`. When the last handle is dropped, so is the container.
     pub fn new(container: Box<dyn Container>, runtime: &Handle) -> Arc<Self> {
         let (commands, taken) = mpsc::channel(COMMAND_CAPACITY);
-        let name = container.name().to_owned();
+        let (name, logs) = (container.name().to_owned(), container.concurrent_logs().cloned());
         runtime.spawn(own(container, taken));
-        Arc::new(Self { name, commands, connections: Mutex::default() })
+        Arc::new(Self { name, logs, commands, connections: Mutex::default() })
     }
 
     /// Takes an idle connection.
@@ -133,6 +136,16 @@ impl Container for Part {
 
     async fn connect(&mut self) -> io::Result<Connection> {
         self.0.ask(Command::Connect).await.unwrap_or_else(|| Err(gone()))
+    }
+
+    fn begin_activation(&mut self, id: ActivationId) {
+        if let Some(logs) = &self.0.logs {
+            logs.begin(id);
+        }
+    }
+
+    fn concurrent_logs(&self) -> Option<&Arc<ConcurrentLogs>> {
+        self.0.logs.as_ref()
     }
 
     async fn drain_logs(&mut self) -> Infallible {

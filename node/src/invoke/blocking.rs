@@ -16,12 +16,12 @@ use whisp_containers::{AcquireError, Lease};
 
 use super::{
     InvokeError, Invoked, Invoker, Job, Parts,
-    container_wait::Waited,
     detach::DetachOnDrop,
-    need, never_ran, no_container, pool_key,
+    never_ran, no_container, pool_key,
     remote::is_over,
     run,
     run::{Ending, Ran},
+    schedule::{Scheduled, Source},
 };
 use crate::{activations::record, entities::resolved::ResolvedAction, telemetry::in_this_transaction};
 
@@ -80,7 +80,7 @@ impl Invoker {
     ) -> Outcome {
         let invoker = self.clone();
         let run = async move {
-            if let Some(outcome) = Box::pin(invoker.run_elsewhere(&job, &action, deadline)).await {
+            if let Some(outcome) = Box::pin(invoker.run_elsewhere(&job, &action, deadline, None)).await {
                 return outcome;
             }
             if is_over(deadline) {
@@ -103,7 +103,7 @@ impl Invoker {
         if groups.up_to_date(PROPOSE_TIMEOUT).await.is_err() {
             return false;
         }
-        let now = entities.action(&work.action, work.binding.as_ref()).await;
+        let now = entities.action_for(work).await;
         now.is_ok_and(|now| now.is_none_or(|now| now.revision != work.revision))
     }
 
@@ -124,28 +124,24 @@ impl Invoker {
         if let Some(record) = self.beyond_limits(work, &action) {
             return Ok(self.end_without_run(work, record));
         }
-        let pools = &self.0.parts.pools;
-        let key = pool_key(work, &action);
-        // With a free core, a local warm container is the fastest choice.
-        let warm = if anywhere && self.is_saturated(&action) { None } else { pools.take_warm(&key) };
-        if warm.is_none() && anywhere {
-            if !self.runs_here(&action) {
+        let source = if anywhere { Source::Caller { deadline } } else { Source::Peer { deadline } };
+        let may_stay = !anywhere || !self.prefers_peer(work, &action);
+        let warm = if may_stay { self.0.parts.pools.take_warm(&pool_key(work, &action)) } else { None };
+        // A call that gets a warm container is registered only by its run.
+        let active = warm.is_none().then(|| self.0.active.register(work, job.flow.as_deref(), &action));
+        let lease = match warm {
+            Some(lease) => lease,
+            None if anywhere && !self.runs_here(&action) => {
                 return Box::pin(self.run_on_peer(job, action, permit, deadline)).await;
             }
-            if let Some(outcome) = Box::pin(self.run_elsewhere(&job, &action, deadline)).await {
-                return outcome;
-            }
-        }
-        let lease = match warm.or_else(|| pools.take_warm(&key)) {
-            Some(lease) => lease,
-            None => match Box::pin(self.wait_for_container(&job, &action, deadline, anywhere)).await {
-                Waited::Left(outcome) => return outcome,
-                Waited::Here(Ok(lease)) => lease,
+            None => match Box::pin(self.schedule(&job, &action, source, active.as_ref())).await {
+                Scheduled::Left(outcome) => return outcome,
+                Scheduled::Here(Ok(lease)) => lease,
                 // The wait timed out before the start: the node that received the call accepts it as non-blocking work.
-                Waited::Here(Err(AcquireError::Deadline)) if anywhere => {
+                Scheduled::Here(Err(AcquireError::Deadline)) if anywhere => {
                     return Box::pin(self.accept(*job, action, permit)).await;
                 }
-                Waited::Here(Err(error)) => match no_container(work, &error) {
+                Scheduled::Here(Err(error)) => match no_container(work, &error) {
                     Some(response) => return Ok(self.end_without_run(work, never_ran(work, &action, response))),
                     None => return Err(error.into()),
                 },
@@ -184,7 +180,7 @@ impl Invoker {
         deadline: Instant,
         early: oneshot::Sender<Outcome>,
     ) -> (Ran, Acceptance) {
-        let mut running = std::pin::pin!(run::run(self, &job.work, action, lease));
+        let mut running = std::pin::pin!(run::run(self, job, action, lease));
         tokio::select! {
             biased;
             ran = &mut running => return (ran, Acceptance::None),
@@ -209,23 +205,6 @@ impl Invoker {
             _ = accepting => running.await,
         };
         (ran, if can_propose { Acceptance::Proposed } else { Acceptance::None })
-    }
-
-    /// Waits for a local container, or runs the work on a node that has one sooner. Forwarded work goes back to its
-    /// sender instead.
-    async fn wait_for_container(
-        &self,
-        job: &Job,
-        action: &ResolvedAction,
-        deadline: Instant,
-        anywhere: bool,
-    ) -> Waited<Result<Lease, AcquireError>, Outcome> {
-        let pools = &self.0.parts.pools;
-        let acquire = || pools.acquire(need(pools, &job.work, action), Some(deadline));
-        let leave = || async move {
-            if anywhere { self.run_elsewhere(job, action, deadline).await } else { Some(Err(InvokeError::SentBack)) }
-        };
-        self.acquire_or_forward(&job.work, action, acquire, leave).await
     }
 
     /// The caller's deadline has passed while the action runs: from now on it must end in a record, whatever happens

@@ -109,12 +109,12 @@ impl Invoker {
     ) -> Result<Invoked, InvokeError> {
         let (work, mut attempts) = (&job.work, Attempts::new());
         loop {
-            if let Some(outcome) = self.run_elsewhere(&job, &action, deadline).await {
+            if let Some(outcome) = self.run_elsewhere(&job, &action, deadline, None).await {
                 return outcome;
             }
             let fail = |response| Ok(self.end_without_run(work, never_ran(work, &action, response)));
             // Peers refuse a revision that was replaced after the call arrived.
-            match self.0.parts.entities.action(&work.action, work.binding.as_ref()).await {
+            match self.0.parts.entities.action_for(work).await {
                 Ok(None) => return fail(failure(ActivationStatus::ApplicationError, messages::ACTION_REMOVED)),
                 Ok(Some(latest)) if latest.revision != action.revision => {
                     if self.runs_here(&latest) || latest.action_type != action.action_type {

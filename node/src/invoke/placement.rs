@@ -7,9 +7,10 @@
 //! sends the activation back if it knows a better node. `cluster-tests/tests/it/placement.rs` compares the result with
 //! an omniscient scheduler.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use protocol::{NodeId, peer::gossip::NodeLoad};
+use whisp_containers::placement::LocalState;
 
 /// Cost factor for a node without an idle container: a cold start takes more CPU time than most activations.
 const COLD_START_COST: f32 = 2.0;
@@ -19,6 +20,13 @@ const NO_MEMORY_COST: f32 = 100.0;
 const STALE_LOAD_DISCOUNT: f32 = 0.6;
 /// How many times an activation may be sent back.
 const REFUSALS: u32 = 3;
+/// Approximate CPU time, on both nodes together, of forwarding one activation.
+const FORWARD_COST: Duration = Duration::from_millis(1);
+/// Number of forwarded activations that cost about as much as one cold start.
+const FORWARDS_PER_START: u32 = 64;
+/// Maximum factor by which competition for cores is assumed to stretch a run. Activations that wait for I/O do not
+/// compete, so their number alone must not make a long action brief.
+const MAX_STRETCH: usize = 8;
 
 /// A peer's last reported load.
 #[derive(Debug, Clone, Copy)]
@@ -52,6 +60,22 @@ impl Wish {
     pub fn is_last(&self) -> bool {
         self.refusals >= REFUSALS
     }
+}
+
+/// The run time below which an action is brief, on a node with `running` activations. Run times are measured by the
+/// clock, so they grow with the load. With a fixed limit, a busy node would forward brief actions and get busier.
+pub(super) fn brief_limit(running: usize, cores: u16) -> Duration {
+    FORWARD_COST * (running / usize::from(cores.max(1))).clamp(1, MAX_STRETCH) as u32
+}
+
+/// Adjusts `wish` to what the action's actor knows. `None` if the activation stays whatever the peers offer.
+pub(super) fn for_miss(wish: Wish, local: &LocalState) -> Option<Wish> {
+    if wish.is_brief && local.containers > 0 {
+        // Even if memory is full, one of these is free sooner than a peer could answer.
+        return None;
+    }
+    // A peer's warm container is cheaper than a cold start, until the forwards add up to one.
+    Some(Wish { is_brief: wish.is_brief && local.forwarded >= FORWARDS_PER_START, ..wish })
 }
 
 /// Returns a peer that suits `wish` better than this node, whose load is `own`. A draining node gets no work unless all
@@ -115,8 +139,6 @@ fn draw(lot: u64, node: NodeId) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     /// Four cores, and no idle containers.
@@ -173,6 +195,34 @@ mod tests {
         let full = NodeLoad { memory_free_mb: 0, ..load(20) };
         assert_eq!(better(&full, &[idle(0)], &brief), Some(0));
         assert_eq!(better(&NodeLoad { draining: true, ..load(0) }, &[idle(0)], &brief), Some(0));
+    }
+
+    /// The peer that an actor with `containers` and `forwarded` calls picks.
+    fn on_miss(own: &NodeLoad, containers: usize, forwarded: u32, wish: Wish) -> Option<u64> {
+        let wish = for_miss(wish, &LocalState { load: own.clone(), containers, forwarded })?;
+        better(own, &[idle(0)], &wish)
+    }
+
+    #[test]
+    fn a_brief_action_waits_for_its_own_busy_containers() {
+        let (brief, full) = (Wish { is_brief: true, ..wish() }, NodeLoad { memory_free_mb: 0, ..load(8) });
+        assert_eq!(on_miss(&full, 8, 0, brief), None);
+        assert_eq!(on_miss(&full, 8, 0, wish()), Some(0), "a long action does not");
+        assert_eq!(on_miss(&full, 0, FORWARDS_PER_START, brief), Some(0), "other actions hold the memory");
+    }
+
+    #[test]
+    fn a_brief_action_starts_locally_once_forwarding_has_cost_as_much() {
+        let brief = Wish { is_brief: true, ..wish() };
+        assert_eq!(on_miss(&load(0), 0, FORWARDS_PER_START - 1, brief), Some(0));
+        assert_eq!(on_miss(&load(0), 0, FORWARDS_PER_START, brief), None);
+        assert_eq!(on_miss(&load(0), 0, FORWARDS_PER_START, wish()), Some(0), "a long action keeps going");
+    }
+
+    #[test]
+    fn the_limit_for_brief_actions_grows_with_the_load_up_to_a_bound() {
+        let limits = [0, 2, 8, 16, 1000].map(|running| brief_limit(running, 2).as_millis());
+        assert_eq!(limits, [1, 1, 4, 8, 8]);
     }
 
     #[test]

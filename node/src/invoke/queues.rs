@@ -32,6 +32,8 @@ struct State<W> {
     queues: HashMap<QueueKey, Queue<W>>,
     /// Pending container requests per shard.
     asking: Vec<usize>,
+    /// Work items in all queues.
+    len: usize,
 }
 
 /// How many more containers may be requested for `shard` under the total limit `most`. Each shard has a guaranteed
@@ -88,11 +90,11 @@ pub(super) enum Look {
 
 impl<W> Queues<W> {
     pub fn new(shards: usize) -> Self {
-        Self(Mutex::new(State { queues: HashMap::new(), asking: vec![0; shards] }))
+        Self(Mutex::new(State { queues: HashMap::new(), asking: vec![0; shards], len: 0 }))
     }
 
     pub fn len(&self) -> usize {
-        self.0.lock().queues.values().map(|queue| queue.waiting.len()).sum()
+        self.0.lock().len
     }
 
     /// Whether the action has queued work, which new work must not overtake.
@@ -102,6 +104,7 @@ impl<W> Queues<W> {
 
     pub fn push(&self, key: &QueueKey, waiting: W, now: Instant) -> Pushed {
         let mut state = self.0.lock();
+        state.len += 1;
         let (queue, asking) = state.queue(key);
         queue.waiting.push_back((waiting, now));
         // Otherwise the watcher requests a container once the limit allows.
@@ -114,7 +117,7 @@ impl<W> Queues<W> {
 
     /// Tells the watcher whether the queue needs more containers.
     pub fn look(&self, key: &QueueKey, now: Instant) -> Look {
-        let State { queues, asking } = &mut *self.0.lock();
+        let State { queues, asking, .. } = &mut *self.0.lock();
         let Some(queue) = queues.get_mut(key) else { return Look::Leave };
         let Some((_, since)) = queue.waiting.front() else {
             queue.watched = false;
@@ -135,12 +138,16 @@ impl<W> Queues<W> {
 
     /// Dequeues the next work item.
     pub fn next(&self, key: &QueueKey) -> Option<W> {
-        self.0.lock().queues.get_mut(key)?.waiting.pop_front().map(|(waiting, _)| waiting)
+        let mut state = self.0.lock();
+        let (waiting, _) = state.queues.get_mut(key)?.waiting.pop_front()?;
+        state.len -= 1;
+        Some(waiting)
     }
 
     /// Empties all queues.
     pub fn take_all(&self) -> Vec<W> {
         let state = &mut *self.0.lock();
+        state.len = 0;
         let waiting = state.queues.values_mut().flat_map(|queue| std::mem::take(&mut queue.waiting));
         waiting.map(|(waiting, _)| waiting).collect()
     }
@@ -163,7 +170,7 @@ impl<W> Queues<W> {
     /// Applies `leave`. Returns true if queued work is left unattended and the caller must request a container; that
     /// request is already counted.
     fn leave(&self, key: &QueueKey, leave: impl FnOnce(&mut Queue<W>)) -> bool {
-        let State { queues, asking } = &mut *self.0.lock();
+        let State { queues, asking, .. } = &mut *self.0.lock();
         let Some(queue) = queues.get_mut(key) else { return false };
         asking[queue.shard] -= queue.asking;
         leave(queue);
@@ -211,7 +218,7 @@ mod tests {
 
     fn is_empty(queues: &Queues<Waiting>) -> bool {
         let state = queues.0.lock();
-        state.queues.is_empty() && state.asking == [0]
+        state.queues.is_empty() && state.asking == [0] && state.len == 0
     }
 
     #[test]

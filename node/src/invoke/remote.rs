@@ -9,7 +9,7 @@ use std::{
 };
 
 use protocol::{
-    ActivationStatus, NodeId, ShardId,
+    Activation, ActivationStatus, NodeId, ShardId,
     command::AcceptedWork,
     flow::Flow,
     peer::{
@@ -25,7 +25,9 @@ use whisp_transport::liveness::{Member, Members};
 use super::{
     FULL_PAUSE, InvokeError, Invoked, Invoker, Job, Parts, failure, never_ran,
     placement::{self, Known, Wish},
-    pool_key, transaction,
+    pool_key,
+    stream::Sink,
+    transaction,
 };
 use crate::{entities::resolved::ResolvedAction, telemetry::in_transaction};
 
@@ -35,8 +37,6 @@ const GRACE: Duration = Duration::from_secs(3);
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the receiver waits to reach the sender's applied index.
 const CATCH_UP: Duration = Duration::from_millis(500);
-/// Approximate CPU time, on both nodes together, of forwarding one activation.
-const FORWARD_COST: Duration = Duration::from_millis(1);
 /// Forwarding stops after this many peers were unable to run the activation.
 const MOST_UNABLE: usize = 3;
 /// Interval between load reports.
@@ -78,11 +78,14 @@ impl Remote {
 }
 
 impl Invoker {
-    /// Whether this node has live peers and is either draining or has no free core for `action`.
-    pub(super) fn is_saturated(&self, action: &ResolvedAction) -> bool {
+    /// Whether `work` should pass over a local warm container: this node is draining, or it has no free core and a
+    /// peer has both a free core and a warm container.
+    pub(super) fn prefers_peer(&self, work: &AcceptedWork, action: &ResolvedAction) -> bool {
         let Parts { pools, remote, .. } = &self.0.parts;
-        let is_full = pools.leases() >= usize::from(remote.cores) && !action.pace.is_below(FORWARD_COST);
-        (is_full || self.is_draining()) && !remote.members.live().is_empty()
+        let is_saturated = pools.leases() >= usize::from(remote.cores) && !self.is_brief(action);
+        (is_saturated || self.is_draining())
+            && !remote.members.live().is_empty()
+            && self.better_place(&self.own_load(work, action), action, &self.wish(work, action, false), &[]).is_some()
     }
 
     /// Is this node to take no new work, if another can?
@@ -98,18 +101,23 @@ impl Invoker {
         }
         let live = remote.members.live();
         let others = self.candidates(live.iter(), action).into_iter().map(known);
-        placement::has_vacancy(&self.containers_load(), others, &wish(work, action))
+        placement::has_vacancy(&self.own_load(work, action), others, &self.wish(work, action, false))
     }
 
-    /// Runs `job` on another node if one is better for it. `None`: it is to run here, and nothing ran elsewhere.
+    /// Runs `job` on the peer `first`, or on another that is better than this node. `None`: it is to run here, and
+    /// nothing ran elsewhere.
     pub(super) async fn run_elsewhere(
         &self,
         job: &Job,
         action: &ResolvedAction,
         deadline: Instant,
+        first: Option<NodeId>,
     ) -> Option<Result<Invoked, InvokeError>> {
-        match self.send(job, action, deadline, None).await? {
-            Sent::Answered(RunOutcome::Done(record)) => Some(Ok(Invoked::Done(Arc::new(*record)))),
+        match self.send(job, action, deadline, None, first).await? {
+            Sent::Answered(RunOutcome::Done(record)) => {
+                learn_pace(action, &record);
+                Some(Ok(Invoked::Done(Arc::new(*record))))
+            }
             Sent::Answered(RunOutcome::Accepted(id)) => Some(Ok(Invoked::Accepted(id))),
             Sent::Answered(RunOutcome::StillRunning(id)) => Some(Err(InvokeError::StillRunning(id))),
             Sent::Answered(RunOutcome::Bounced | RunOutcome::Elsewhere | RunOutcome::Started) => None,
@@ -119,42 +127,49 @@ impl Invoker {
 
     /// Starts this node's accepted work on a better node, if any. If a peer started it without saying so, the shard
     /// denies a second start.
-    pub(super) async fn start_elsewhere(&self, waiting: Waiting, job: &Job, action: &ResolvedAction) -> Offered {
+    pub(super) async fn start_elsewhere(
+        &self,
+        waiting: Waiting,
+        job: &Job,
+        action: &ResolvedAction,
+        first: Option<NodeId>,
+    ) -> Offered {
         let accepted = Some((waiting.shard, waiting.attempt));
-        match self.send(job, action, Instant::now() + START_TIMEOUT, accepted).await {
+        match self.send(job, action, Instant::now() + START_TIMEOUT, accepted, first).await {
             Some(Sent::Answered(RunOutcome::Started)) => Offered::Started,
             Some(Sent::Answered(RunOutcome::Bounced)) => Offered::TimedOut,
             _ => Offered::Kept,
         }
     }
 
-    /// Sends `job` to the best peer, then to the next if that one sends it back or cannot run it. Returns `None` if
-    /// the work stays on this node.
+    /// Sends `job` to `first` or the best peer, then to the next if that one sends it back or cannot run it. Returns
+    /// `None` if the work stays on this node.
     async fn send(
         &self,
         job: &Job,
         action: &ResolvedAction,
         deadline: Instant,
         accepted: Option<(ShardId, u32)>,
+        mut first: Option<NodeId>,
     ) -> Option<Sent> {
         let Parts { groups, remote, .. } = &self.0.parts;
         let work = &job.work;
-        let more_wait =
-            accepted.is_some() && self.0.accepted.has_waiting(&(work.namespace.clone(), work.action.clone()));
-        let mut wish = Wish { more_wait, ..wish(work, action) };
+        let mut wish = self.wish(work, action, accepted.is_some());
         let mut unable = Vec::new();
         while unable.len() < MOST_UNABLE {
-            // Exclude queued accepted work from the local load, or it would never get local containers.
-            let node = self.better_place(&self.containers_load(), action, &wish, &unable)?;
+            let node =
+                first.take().or_else(|| self.better_place(&self.own_load(work, action), action, &wish, &unable))?;
             let wait = deadline.saturating_duration_since(Instant::now());
             let (applied, wait_ms, must_stay) =
                 (groups.store().meta().applied(), wait.as_millis() as u64, wish.is_last());
             // Accepted work runs the latest revision, which may not be the one that it was accepted for.
             let sent = AcceptedWork { revision: action.revision, ..work.clone() };
             let run = RunHere { work: sent, applied, wait_ms, must_stay, accepted };
-            let answer = match &job.flow {
-                None => groups.peers().call(node, &run, wait + GRACE).await,
-                Some(flow) => groups.peers().call(node, &RunStep { run, flow: Flow::clone(flow) }, wait + GRACE).await,
+            let (peers, within) = (groups.peers(), wait + GRACE);
+            let answer = match (&job.flow, &job.stream) {
+                (None, None) => peers.call(node, &run, within).await,
+                (None, Some(sink)) => sink.forward(peers, node, run, within).await,
+                (Some(flow), _) => peers.call(node, &RunStep { run, flow: Flow::clone(flow) }, within).await,
             };
             match answer {
                 Ok(RanHere { load, outcome }) => {
@@ -194,7 +209,13 @@ impl Invoker {
     }
 
     /// Another node, none of the `unable`, that is better for `wish` than this one with the load `own`.
-    fn better_place(&self, own: &NodeLoad, action: &ResolvedAction, wish: &Wish, unable: &[NodeId]) -> Option<NodeId> {
+    pub(super) fn better_place(
+        &self,
+        own: &NodeLoad,
+        action: &ResolvedAction,
+        wish: &Wish,
+        unable: &[NodeId],
+    ) -> Option<NodeId> {
         let live = self.0.parts.remote.members.live();
         let others = self.candidates(live.iter().filter(|other| !unable.contains(&other.node)), action);
         let best = |own| placement::better_place(own, others.iter().copied().map(known), wish);
@@ -220,39 +241,58 @@ impl Invoker {
     pub fn run_for_others(&self) {
         let (peers, runtime) = (self.0.parts.groups.peers(), &self.0.parts.background);
         let invoker = self.clone();
-        peers.serve(runtime, move |caller, call: RunHere| invoker.clone().serve(caller.node, call, None));
+        peers.serve(runtime, move |caller, call: RunHere| invoker.clone().serve(caller.node, call, None, None));
+        self.stream_for_others();
         let invoker = self.clone();
         peers.serve(runtime, move |caller, call: RunStep| {
-            invoker.clone().serve(caller.node, call.run, Some(Arc::new(call.flow)))
+            invoker.clone().serve(caller.node, call.run, Some(Arc::new(call.flow)), None)
         });
     }
 
-    async fn serve(self, sender: Option<NodeId>, call: RunHere, flow: Option<Arc<Flow>>) -> RanHere {
+    pub(super) async fn serve(
+        self,
+        sender: Option<NodeId>,
+        call: RunHere,
+        flow: Option<Arc<Flow>>,
+        stream: Option<Sink>,
+    ) -> RanHere {
         // Register the task before checking for shutdown, as in `invoke`.
         let _under_way = self.0.tasks.token();
-        let outcome = if self.is_stopping() {
-            RunOutcome::Bounced
-        } else {
-            in_transaction(transaction(&call.work), self.run_for(sender, call, flow)).await
+        let action = if self.is_stopping() { None } else { self.forwarded_action(&call).await };
+        let key = action.as_ref().map(|action| pool_key(&call.work, action));
+        let outcome = match action {
+            Some(action) => {
+                in_transaction(transaction(&call.work), self.run_for(sender, call, action, flow, stream)).await
+            }
+            None => RunOutcome::Bounced,
         };
-        RanHere { load: self.load().told(), outcome }
+        let load = self.node_load(self.0.parts.pools.published_load(key.as_ref()));
+        RanHere { load: self.with_accepted(load), outcome }
     }
 
-    async fn run_for(&self, sender: Option<NodeId>, call: RunHere, flow: Option<Arc<Flow>>) -> RunOutcome {
-        let RunHere { work, applied, wait_ms, must_stay, accepted } = call;
-        let parts = &self.0.parts;
-        if parts.groups.applied(applied, CATCH_UP).await.is_err() {
-            return RunOutcome::Bounced;
-        }
-        let action = match parts.entities.action(&work.action, work.binding.as_ref()).await {
-            Ok(Some(action)) if action.revision == work.revision && self.runs_here(&action) => action,
-            _ => return RunOutcome::Bounced,
-        };
-        if !must_stay && self.better_place(&self.load(), &action, &wish(&work, &action), &[]).is_some() {
+    /// The action of `call`, if this node has its revision and can run it.
+    async fn forwarded_action(&self, call: &RunHere) -> Option<Arc<ResolvedAction>> {
+        let (parts, work) = (&self.0.parts, &call.work);
+        parts.groups.applied(call.applied, CATCH_UP).await.ok()?;
+        let action = parts.entities.action_for(work).await.ok()??;
+        (action.revision == work.revision && self.runs_here(&action)).then_some(action)
+    }
+
+    async fn run_for(
+        &self,
+        sender: Option<NodeId>,
+        call: RunHere,
+        action: Arc<ResolvedAction>,
+        flow: Option<Arc<Flow>>,
+        stream: Option<Sink>,
+    ) -> RunOutcome {
+        let RunHere { work, wait_ms, must_stay, accepted, .. } = call;
+        let own = self.with_accepted(self.own_load(&work, &action));
+        if !must_stay && self.better_place(&own, &action, &self.wish(&work, &action, false), &[]).is_some() {
             return RunOutcome::Elsewhere;
         }
         let (id, deadline) = (work.activation_id, Instant::now() + Duration::from_millis(wait_ms));
-        let job = Job { work, flow };
+        let job = Job { work, flow, stream };
         if let Some((shard, attempt)) = accepted {
             return self.start_for_owner(sender, Waiting { id, shard, attempt }, job, action, deadline).await;
         }
@@ -265,17 +305,44 @@ impl Invoker {
         }
     }
 
-    /// How busy this node is now.
+    /// How busy this node is now. This visits every action, so it is not for the path of a call.
     pub fn load(&self) -> NodeLoad {
-        let load = self.containers_load();
+        self.with_accepted(self.node_load(self.0.parts.pools.load(0)))
+    }
+
+    /// This node's load as it concerns `work`. It excludes queued accepted work, which would otherwise never get local
+    /// containers.
+    fn own_load(&self, work: &AcceptedWork, action: &ResolvedAction) -> NodeLoad {
+        self.node_load(self.0.parts.pools.load_for(&pool_key(work, action)))
+    }
+
+    /// Completes the load of the `pools` with the state of the node.
+    pub(super) fn node_load(&self, pools: NodeLoad) -> NodeLoad {
+        let (draining, disk_short) = (self.is_draining(), self.space().was_short());
+        NodeLoad { cores: self.0.parts.remote.cores, draining, disk_short, ..pools }
+    }
+
+    fn with_accepted(&self, load: NodeLoad) -> NodeLoad {
         NodeLoad { queued: load.queued + self.queued() as u32, ..load }
     }
 
-    /// This node's load, excluding queued accepted work.
-    fn containers_load(&self) -> NodeLoad {
+    /// The placement request for `work`. `is_owned`: it is accepted work of this node.
+    pub(super) fn wish(&self, work: &AcceptedWork, action: &ResolvedAction, is_owned: bool) -> Wish {
+        Wish {
+            key: pool_key(work, action).hash32(),
+            memory_mb: action.action.limits.memory_mb,
+            more_wait: is_owned && self.0.accepted.has_waiting(&(work.namespace.clone(), work.action.clone())),
+            is_brief: self.is_brief(action),
+            came: Instant::now(),
+            lot: rand::random(),
+            refusals: 0,
+        }
+    }
+
+    /// Whether `action` is known to cost less than forwarding it.
+    fn is_brief(&self, action: &ResolvedAction) -> bool {
         let Parts { pools, remote, .. } = &self.0.parts;
-        let (draining, disk_short) = (self.is_draining(), self.space().was_short());
-        NodeLoad { draining, disk_short, ..pools.load(remote.cores) }
+        action.pace.is_below(placement::brief_limit(pools.leases(), remote.cores))
     }
 
     /// Periodically publishes this node's load and wakes a waiter to check the peers' load. Never returns.
@@ -297,14 +364,14 @@ fn known(member: &Member) -> Known<'_> {
     Known { node: member.node, load: &member.load, heard: member.heard }
 }
 
-fn wish(work: &AcceptedWork, action: &ResolvedAction) -> Wish {
-    Wish {
-        key: pool_key(work, action).hash32(),
-        memory_mb: action.action.limits.memory_mb,
-        more_wait: false,
-        is_brief: action.pace.is_below(FORWARD_COST),
-        came: Instant::now(),
-        lot: rand::random(),
-        refusals: 0,
+/// Updates the run time estimate from a peer's `record`. A node that only forwards an action could not otherwise find
+/// out that it is brief.
+fn learn_pace(action: &ResolvedAction, record: &Activation) {
+    if let Some(duration_ms) = record.duration_ms
+        && record.response.status == ActivationStatus::Success
+        && record.annotations.get("initTime").is_none()
+    {
+        // Records round down to milliseconds.
+        action.pace.ran(Duration::from_millis(duration_ms) + Duration::from_micros(500));
     }
 }

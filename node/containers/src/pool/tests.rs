@@ -18,6 +18,9 @@ use crate::{
     runtime::proxy_client::{Answer, AnswerBody, AnswerLimits, Endpoint, Observed, ProxyConnection},
 };
 
+mod actors;
+
+const ARBITERS: usize = 2;
 /// Longer than anything here takes: whoever waits so long was forgotten.
 const FOREVER: Duration = Duration::from_secs(60);
 
@@ -36,7 +39,7 @@ fn start_with(backend: impl Backend, limits: Limits, stem_cells: Vec<StemCell>) 
     let prewarm_interval = Duration::from_millis(20);
     let config = PoolConfig { node: NodeId(7), limits, stem_cells, prewarm_interval, env: Vec::new() };
     let metrics = PoolMetrics::register(&mut Registry::default());
-    Pools::start(config, Arc::new(backend), Handle::current(), metrics).expect("a thread for the actors")
+    Pools::start_with(config, Arc::new(backend), Handle::current(), metrics, ARBITERS).expect("a thread for the actors")
 }
 
 fn start(fake: &Fake, limits: Limits) -> Pools {

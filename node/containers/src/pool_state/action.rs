@@ -1,20 +1,9 @@
-//! Per-action pool state, and the table of all actions.
+//! The containers and waiters of one action, and the slots of its shared containers.
 
-use std::{
-    collections::{HashMap, VecDeque},
-    sync::Arc,
-    time::Instant,
-};
+use std::{collections::VecDeque, sync::Arc, time::Instant};
 
-use super::{ContainerId, Effect, Effects, Held, Share, WaiterId};
-use crate::{Need, PoolKey, StartKind, memory::Ticket};
-
-/// Generational index of an action's state. A stale id never matches another action.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct ActionId {
-    index: u32,
-    generation: u32,
-}
+use super::{ActionId, Held, Share, WaiterId, counters::Usage, eviction::Rank};
+use crate::{Need, StartKind, memory::Ticket, report::ActionReport};
 
 /// A container nobody uses.
 #[derive(Debug)]
@@ -38,12 +27,12 @@ pub(super) struct Shared<C> {
     /// The pool's own handle.
     pub held: Held<C>,
     pub users: usize,
-    pub admission: Admission,
+    pub sharing: Sharing,
 }
 
 /// Whether a shared container accepts more activations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Admission {
+pub(super) enum Sharing {
     /// The first user is initializing the container. Others may join afterwards.
     Closed,
     Open,
@@ -60,12 +49,16 @@ pub(super) enum Released<C> {
     Condemned(Held<C>),
 }
 
-/// The state of one action and invoking namespace. Exists while it has containers or waiters.
+/// The state of one action and invoking namespace.
 #[derive(Debug)]
 pub(super) struct Action<C, W> {
     pub need: Arc<Need>,
-    /// [`PoolKey::hash32`] of its key.
-    pub hash: u32,
+    /// Set while admission knows the action: while it has containers, waiters or a minimum.
+    pub id: Option<ActionId>,
+    /// The action's entry in the eviction order, if any.
+    pub rank: Option<Rank>,
+    /// The number of containers to keep without calls.
+    pub minimum: usize,
     /// Most recently used last. Empty while a waiter is admitted, since a freed container goes to the first waiter.
     pub idle: Vec<Idle<C>>,
     /// Most recently used last, each with the time it was paused.
@@ -89,10 +82,12 @@ pub(super) struct Action<C, W> {
 }
 
 impl<C, W> Action<C, W> {
-    fn new(need: Need) -> Self {
+    pub fn new(need: Arc<Need>) -> Self {
         Self {
-            hash: need.key.hash32(),
-            need: Arc::new(need),
+            need,
+            id: None,
+            rank: None,
+            minimum: 0,
             idle: Vec::new(),
             paused: VecDeque::new(),
             busy: 0,
@@ -105,6 +100,10 @@ impl<C, W> Action<C, W> {
             waiters: VecDeque::new(),
             admitted: 0,
         }
+    }
+
+    pub fn id(&self) -> ActionId {
+        self.id.expect("an action with containers or waiters is registered")
     }
 
     /// Moves the waiter with `ticket` ahead of all other unadmitted waiters.
@@ -128,7 +127,7 @@ impl<C, W> Action<C, W> {
 
     /// Slots that will open in pending and initializing containers without any lease ending. At least `admitted`.
     pub fn pending_slots(&self) -> usize {
-        let closed = self.shared.iter().filter(|shared| shared.admission == Admission::Closed);
+        let closed = self.shared.iter().filter(|shared| shared.sharing == Sharing::Closed);
         self.coming() * self.need.slots + closed.map(|shared| self.need.slots - shared.users).sum::<usize>()
     }
 
@@ -143,13 +142,44 @@ impl<C, W> Action<C, W> {
         self.queued - self.admitted.saturating_sub(others).div_ceil(self.need.slots)
     }
 
-    /// Takes the idle or paused container `id`.
-    pub fn take_idle(&mut self, id: ContainerId) -> Option<Held<C>> {
-        if let Some(at) = self.idle.iter().position(|idle| idle.held.id == id) {
-            return Some(self.idle.remove(at).held);
+    /// Containers that have been created.
+    pub fn existing(&self) -> usize {
+        self.idle.len() + self.paused.len() + self.used() + self.pausing + self.resuming
+    }
+
+    /// Existing containers and starts.
+    pub fn planned(&self) -> usize {
+        self.existing() + self.queued + self.creating
+    }
+
+    /// Whether the action can lose a container and still have its minimum.
+    pub fn has_surplus(&self) -> bool {
+        self.existing() > self.minimum
+    }
+
+    /// The rank of the container that eviction would take.
+    pub fn lowest_rank(&self) -> Option<Rank> {
+        let evictable = self.idle.iter().chain(self.paused.iter().map(|(idle, _)| idle));
+        evictable.map(|idle| idle.last_used).min().map(|last_used| self.rank_at(last_used))
+    }
+
+    /// Whether the eviction order already covers a container that becomes idle at `now`.
+    pub fn is_ranked_before(&self, now: Instant) -> bool {
+        self.rank.is_some_and(|bound| bound <= self.rank_at(now))
+    }
+
+    fn rank_at(&self, last_used: Instant) -> Rank {
+        Rank { is_reserved: !self.has_surplus(), last_used }
+    }
+
+    /// Takes the idle or paused container that was used least recently.
+    pub fn take_least_recently_used(&mut self) -> Option<Held<C>> {
+        let oldest = self.lowest_rank()?.last_used;
+        if let Some(at) = self.paused.iter().position(|(idle, _)| idle.last_used == oldest) {
+            return self.paused.remove(at).map(|(idle, _)| idle.held);
         }
-        let at = self.paused.iter().position(|(idle, _)| idle.held.id == id)?;
-        self.paused.remove(at).map(|(idle, _)| idle.held)
+        let at = self.idle.iter().position(|idle| idle.last_used == oldest)?;
+        Some(self.idle.remove(at).held)
     }
 
     /// Number of shared containers with a free slot.
@@ -161,7 +191,26 @@ impl<C, W> Action<C, W> {
         self.idle.is_empty()
             && self.paused.is_empty()
             && self.waiters.is_empty()
-            && self.busy + self.pausing + self.coming() == 0
+            && self.busy + self.pausing + self.coming() + self.minimum == 0
+    }
+
+    pub fn usage(&self) -> Usage {
+        Usage { leases: self.busy, running: self.used(), waiters: self.waiters.len() }
+    }
+
+    pub fn report(&self) -> ActionReport {
+        ActionReport {
+            namespace: self.need.key.namespace.to_string(),
+            action: self.need.key.action.to_string(),
+            revision: self.need.key.revision.0,
+            kind: self.need.kind.clone(),
+            memory_mb: self.need.memory.as_mib(),
+            idle: self.idle.len(),
+            paused: self.paused.len() + self.pausing,
+            busy: self.used(),
+            starting: self.queued + self.creating,
+            waiters: self.waiters.len(),
+        }
     }
 }
 
@@ -171,9 +220,9 @@ impl<C: Share, W> Action<C, W> {
         let slots = self.need.slots;
         let open = self.shared.iter().enumerate().filter(|(_, shared)| shared.has_free_slot(slots));
         let (at, _) = open.max_by_key(|(_, shared)| shared.users)?;
-        let Shared { held, users, admission } = self.shared.swap_remove(at);
+        let Shared { held, users, sharing } = self.shared.swap_remove(at);
         let (kept, given) = held.split();
-        self.shared.push(Shared { held: kept, users: users + 1, admission });
+        self.shared.push(Shared { held: kept, users: users + 1, sharing });
         Some(given)
     }
 
@@ -182,117 +231,44 @@ impl<C: Share, W> Action<C, W> {
         if self.need.slots == 1 {
             return held;
         }
-        let admission = if held.start == StartKind::Warm { Admission::Open } else { Admission::Closed };
+        let sharing = if held.start == StartKind::Warm { Sharing::Open } else { Sharing::Closed };
         let (kept, given) = held.split();
-        self.shared.push(Shared { held: kept, users: 1, admission });
+        self.shared.push(Shared { held: kept, users: 1, sharing });
         given
     }
 
     /// Marks a shared container as initialized and merges the extra handle `held`.
     pub fn open(&mut self, held: Held<C>) {
         if let Some(at) = self.shared.iter().position(|shared| shared.held.id == held.id) {
-            let Shared { held: kept, users, admission } = self.shared.swap_remove(at);
-            let admission = if admission == Admission::Closed { Admission::Open } else { admission };
-            self.shared.push(Shared { held: kept.join(held), users, admission });
+            let Shared { held: kept, users, sharing } = self.shared.swap_remove(at);
+            let sharing = if sharing == Sharing::Closed { Sharing::Open } else { sharing };
+            self.shared.push(Shared { held: kept.join(held), users, sharing });
         }
     }
 
     /// Releases one user's handle. If `condemned`, the container must not be reused.
     pub fn leave(&mut self, held: Held<C>, condemned: bool) -> Released<C> {
         let at = self.shared.iter().position(|shared| shared.held.id == held.id);
-        let Some(Shared { held: kept, users, mut admission }) = at.map(|at| self.shared.swap_remove(at)) else {
+        let Some(Shared { held: kept, users, mut sharing }) = at.map(|at| self.shared.swap_remove(at)) else {
             return if condemned { Released::Condemned(held) } else { Released::Free(held) };
         };
         if condemned {
-            admission = Admission::Condemned;
+            sharing = Sharing::Condemned;
         }
         let held = kept.join(held);
-        match (users - 1, admission) {
-            (0, Admission::Condemned) => Released::Condemned(held),
-            (0, Admission::Closed | Admission::Open) => Released::Free(held),
-            (users, admission) => {
-                self.shared.push(Shared { held, users, admission });
+        match (users - 1, sharing) {
+            (0, Sharing::Condemned) => Released::Condemned(held),
+            (0, Sharing::Closed | Sharing::Open) => Released::Free(held),
+            (users, sharing) => {
+                self.shared.push(Shared { held, users, sharing });
                 Released::InUse
             }
         }
     }
 }
 
-impl<C, W> Action<C, W> {
-    pub fn hand_to_first<E>(&mut self, id: ActionId, held: Held<C>, effects: &mut Effects<C, W, E>) {
-        if let Some(first) = self.waiters.pop_front() {
-            self.busy += 1;
-            effects.push(Effect::HandOver { reply: first.reply, action: id, held });
-        }
-    }
-}
-
 impl<C> Shared<C> {
     fn has_free_slot(&self, slots: usize) -> bool {
-        self.admission == Admission::Open && self.users < slots
-    }
-}
-
-/// All actions, looked up by key on arrival and by id afterwards.
-#[derive(Debug)]
-pub(super) struct Actions<C, W> {
-    by_key: HashMap<PoolKey, ActionId>,
-    slots: Vec<(u32, Option<Action<C, W>>)>,
-    free: Vec<u32>,
-}
-
-impl<C, W> Actions<C, W> {
-    pub fn new() -> Self {
-        Self { by_key: HashMap::new(), slots: Vec::new(), free: Vec::new() }
-    }
-
-    pub fn find(&self, key: &PoolKey) -> Option<ActionId> {
-        self.by_key.get(key).copied()
-    }
-
-    pub fn find_or_insert(&mut self, need: Need) -> ActionId {
-        if let Some(id) = self.find(&need.key) {
-            return id;
-        }
-        let index = self.free.pop().unwrap_or_else(|| {
-            self.slots.push((0, None));
-            (self.slots.len() - 1) as u32
-        });
-        let (generation, slot) = &mut self.slots[index as usize];
-        let id = ActionId { index, generation: *generation };
-        self.by_key.insert(need.key.clone(), id);
-        *slot = Some(Action::new(need));
-        id
-    }
-
-    /// # Panics
-    /// If `id` is stale. Whatever holds an id (a lease, a start, a waiter, an idle container) also keeps its action
-    /// from being removed, so that a stale one is an error of this module.
-    pub fn get(&mut self, id: ActionId) -> &mut Action<C, W> {
-        let (generation, slot) = &mut self.slots[id.index as usize];
-        match slot {
-            Some(action) if *generation == id.generation => action,
-            _ => panic!("action {id:?} was removed while still referenced"),
-        }
-    }
-
-    /// Removes the action if nothing of it is left, and returns what it was.
-    pub fn remove_if_unused(&mut self, id: ActionId) -> Option<Arc<Need>> {
-        let (generation, slot) = &mut self.slots[id.index as usize];
-        if *generation != id.generation || !slot.as_ref().is_some_and(Action::owns_nothing) {
-            return None;
-        }
-        let action = slot.take()?;
-        *generation = generation.wrapping_add(1);
-        self.free.push(id.index);
-        self.by_key.remove(&action.need.key);
-        Some(action.need)
-    }
-
-    pub fn iter(&self) -> impl Iterator<Item = (ActionId, &Action<C, W>)> {
-        let indexed = (0..).zip(&self.slots);
-        indexed.filter_map(|(index, (generation, slot))| {
-            slot.as_ref().map(|action| (ActionId { index, generation: *generation }, action))
-        })
+        self.sharing == Sharing::Open && self.users < slots
     }
 }

@@ -1,147 +1,283 @@
-//! Pausing, resuming and removing idle containers, and pool shutdown.
+//! One action's decisions: which container a waiter gets, when to ask for another, and when to pause or remove one.
+//! Memory comes from, and returns to, the node's [`Admission`].
 
-use std::time::Instant;
+use std::{sync::Arc, time::Instant};
 
-use super::{ActionId, Effect, Effects, Held, Idle, Phase, PoolState, Refusal, Share};
-use crate::PoolKey;
+use super::{
+    ContainerId, Effect, Held, Idle, Limits, Phase, Refusal, Share, WaiterId,
+    action::{Action, Released},
+    admission::Admission,
+};
+use crate::{StartKind, memory::Ticket};
 
-impl<C: Share, W, E> PoolState<C, W, E> {
-    /// Pauses and removes what has been idle for long enough.
-    pub fn tick(&mut self, key: &PoolKey, now: Instant) -> Effects<C, W, E> {
-        let Some(id) = self.actions.find(key) else { return Vec::new() };
-        let grace = self.limits.pause_grace;
-        let action = self.actions.get(id);
-        let mut removed = Vec::new();
-        while action.paused.front().is_some_and(|(_, since)| now.duration_since(*since) >= self.limits.idle_timeout) {
-            removed.extend(action.paused.pop_front().map(|(idle, _)| idle.held));
-        }
-        let due = |idle: &mut Idle<C>| now.duration_since(idle.last_used) >= grace.unwrap_or(self.limits.idle_timeout);
-        for idle in action.idle.extract_if(.., due) {
-            if grace.is_some() {
-                action.pausing += 1;
-                self.memory.not_idle(idle.held.bytes);
-                self.effects.push(Effect::Pause { action: id, need: action.need.clone(), idle });
-            } else {
-                removed.push(idle.held);
-            }
-        }
-        for held in removed {
-            self.memory.not_idle(held.bytes);
-            self.destroy(held, false);
-        }
-        self.serve();
-        self.forget_if_unused(id);
-        self.take_effects()
-    }
-
-    /// When [`PoolState::tick`] may have something to do for `key`; `None`: not before someone acquires again.
-    pub fn next_tick(&mut self, key: &PoolKey, now: Instant) -> Option<Instant> {
-        let id = self.actions.find(key)?;
-        let action = self.actions.get(id);
-        let wait = self.limits.pause_grace.unwrap_or(self.limits.idle_timeout);
-        let due = action.idle.iter().map(|idle| idle.last_used + wait).min();
-        let removal = action.paused.front().map(|(_, since)| *since + self.limits.idle_timeout);
-        // Busy containers become idle, and waiters may get a stem cell, without the actor being notified.
-        let users = action.busy + action.pausing + action.coming() + action.waiters.len();
-        let later = (users > 0).then(|| now + wait);
-        due.into_iter().chain(removal).chain(later).min()
-    }
-
-    /// Stops accepting new requests.
-    pub fn drain(&mut self) {
-        if self.phase == Phase::Open {
-            self.phase = Phase::Draining;
-        }
-    }
-
-    /// Rejects all waiters and destroys unleased containers. Leased ones are destroyed when returned.
-    pub fn close(&mut self) -> Effects<C, W, E> {
-        self.phase = Phase::Closed;
-        let ids: Vec<_> = self.actions.iter().map(|(id, _)| id).collect();
-        for id in ids {
-            let action = self.actions.get(id);
-            action.admitted = 0;
-            for waiter in action.waiters.drain(..) {
-                self.buffer.remove(waiter.ticket);
-                self.effects.push(Effect::Refuse { reply: waiter.reply, refusal: Refusal::ShuttingDown });
-            }
-            action.pausing_claimed = 0;
-            let paused = action.paused.drain(..).map(|(idle, _)| idle);
-            let unused: Vec<_> = action.idle.drain(..).chain(paused).collect();
-            for idle in unused {
-                self.memory.not_idle(idle.held.bytes);
-                self.destroy(idle.held, false);
-            }
-            self.cancel_excess_starts(id);
-            self.forget_if_unused(id);
-        }
-        for held in self.cells.take_all() {
-            self.destroy(held, false);
-        }
-        self.take_effects()
-    }
-
-    pub fn paused(&mut self, id: ActionId, idle: Idle<C>, now: Instant) -> Effects<C, W, E> {
-        let action = self.actions.get(id);
-        action.pausing -= 1;
-        if self.phase == Phase::Closed {
-            self.destroy(idle.held, false);
-        } else if action.pausing_claimed > 0 {
-            action.pausing_claimed -= 1;
-            action.resuming += 1;
-            self.effects.push(Effect::Resume { action: id, need: action.need.clone(), idle });
+/// Waiters.
+impl<C: Share, W> Action<C, W> {
+    /// Gives the waiter with `ticket` an existing container, or a slot in a pending one. Returns false if the action
+    /// needs another container.
+    pub fn admit_without_start<E>(&mut self, ticket: Ticket, node: &mut Admission<C, W, E>) -> bool {
+        self.promote(ticket);
+        if let Some(held) = self.take_shared_slot() {
+            self.hand_to_first(held, node);
+        } else if let Some(idle) = self.idle.pop() {
+            node.memory.not_idle(idle.held.bytes);
+            let held = self.lend(idle.held);
+            self.hand_to_first(held, node);
+        } else if self.pending_slots() > self.admitted {
+            // A spare slot in a shared container, or a start whose waiter was cancelled or served elsewhere.
+            self.admitted += 1;
+        } else if let Some((idle, _)) = self.paused.pop_back() {
+            self.admitted += 1;
+            node.memory.not_idle(idle.held.bytes);
+            self.resume(idle, node);
+        } else if self.pausing > self.pausing_claimed {
+            self.pausing_claimed += 1;
+            self.admitted += 1;
+        } else if let Some(held) = node.cells.take(&self.need) {
+            // The cell goes to the first waiter. If that waiter was admitted, this one inherits its reservation.
+            let held = self.lend(held);
+            self.hand_to_first(held, node);
         } else {
-            self.memory.idle(idle.held.bytes);
-            action.paused.push_back((idle, now));
-            self.serve();
+            return false;
         }
-        self.forget_if_unused(id);
-        self.take_effects()
+        true
     }
 
-    /// Records a failed pause. `held` is the container to destroy, or `None` if it is already gone.
-    pub fn pause_failed(&mut self, id: ActionId, held: Option<Held<C>>) -> Effects<C, W, E> {
-        let action = self.actions.get(id);
-        action.pausing -= 1;
-        action.pausing_claimed = action.pausing_claimed.min(action.pausing);
-        self.lost(id, held)
+    /// Admits the first unadmitted waiter to a new container, whose memory must fit.
+    pub fn queue_start<E>(&mut self, node: &mut Admission<C, W, E>) {
+        node.memory.commit(self.bytes());
+        node.starts.push_back(self.id());
+        self.queued += 1;
+        self.admitted += 1;
     }
 
-    pub fn resumed(&mut self, id: ActionId, idle: Idle<C>, now: Instant) -> Effects<C, W, E> {
-        self.actions.get(id).resuming -= 1;
-        self.offer(id, idle.held, now);
-        self.take_effects()
+    /// Refuses the waiter with `ticket`, which did not fit into the run buffer.
+    pub fn reject<E>(&mut self, ticket: Ticket, node: &mut Admission<C, W, E>) {
+        let at = self.waiters.iter().rposition(|waiter| waiter.ticket == ticket);
+        if let Some(refused) = at.and_then(|at| self.waiters.remove(at)) {
+            node.effects.push(Effect::Refuse { reply: refused.reply, refusal: Refusal::Full });
+        }
     }
 
-    /// `held`: as in [`PoolState::pause_failed`]. Its waiter finds another container.
-    pub fn resume_failed(&mut self, id: ActionId, held: Option<Held<C>>) -> Effects<C, W, E> {
-        self.actions.get(id).resuming -= 1;
-        self.lost(id, held)
+    pub fn cancel<E>(&mut self, waiter: WaiterId, node: &mut Admission<C, W, E>) {
+        let Some(at) = self.waiters.iter().position(|other| other.id == waiter) else { return };
+        let Some(cancelled) = self.waiters.remove(at) else { return };
+        if at < self.admitted {
+            self.admitted -= 1;
+        } else {
+            node.buffer.remove(cancelled.ticket);
+        }
+        self.cancel_excess_starts(node);
     }
 
-    /// Handles a failed pause or resume. Waiters that had reserved the container are requeued.
-    fn lost(&mut self, id: ActionId, held: Option<Held<C>>) -> Effects<C, W, E> {
-        let bytes = self.actions.get(id).bytes();
-        match held {
-            Some(held) => self.destroy(held, false),
-            None => {
-                self.memory.uncommit(bytes);
-                self.memory.vacate(bytes);
+    fn hand_to_first<E>(&mut self, held: Held<C>, node: &mut Admission<C, W, E>) {
+        if let Some(first) = self.waiters.pop_front() {
+            self.busy += 1;
+            node.effects.push(Effect::HandOver { reply: first.reply, action: self.id(), held });
+        }
+    }
+
+    /// Gives admitted waiters the free slots in shared containers, and cancels the starts that this makes unnecessary.
+    fn fill_slots<E>(&mut self, node: &mut Admission<C, W, E>) {
+        while self.admitted > 0
+            && let Some(held) = self.take_shared_slot()
+        {
+            self.admitted -= 1;
+            self.hand_to_first(held, node);
+        }
+        self.cancel_excess_starts(node);
+    }
+
+    fn cancel_excess_starts<E>(&mut self, node: &mut Admission<C, W, E>) {
+        for _ in 0..self.excess() {
+            self.queued -= 1;
+            // Cancel the latest one. The action has one entry for each queued start.
+            if let Some(at) = node.starts.iter().rposition(|other| *other == self.id()) {
+                node.starts.remove(at);
             }
+            node.memory.uncommit(self.bytes());
         }
-        self.requeue_unreserved(id);
-        self.serve();
-        self.forget_if_unused(id);
-        self.take_effects()
     }
 
     /// Requeues admitted waiters whose reserved slots were lost, newest first, at their original positions.
-    pub(super) fn requeue_unreserved(&mut self, id: ActionId) {
-        let action = self.actions.get(id);
-        while action.pending_slots() < action.admitted {
-            action.admitted -= 1;
-            let waiter = &action.waiters[action.admitted];
-            self.buffer.put_back(waiter.ticket, id, waiter.since);
+    fn requeue_unreserved<E>(&mut self, node: &mut Admission<C, W, E>) {
+        while self.pending_slots() < self.admitted {
+            self.admitted -= 1;
+            let waiter = &self.waiters[self.admitted];
+            node.buffer.put_back(waiter.ticket, self.id(), waiter.since);
         }
+    }
+}
+
+/// Starts and leases.
+impl<C: Share, W> Action<C, W> {
+    pub fn started<E>(&mut self, id: ContainerId, container: C, now: Instant, node: &mut Admission<C, W, E>) {
+        self.creating -= 1;
+        self.offer(Held { id, bytes: self.bytes(), start: StartKind::Cold, container }, now, node);
+    }
+
+    pub fn start_failed<E>(&mut self, error: E, node: &mut Admission<C, W, E>) {
+        self.creating -= 1;
+        // The failure of a surplus start fails no waiter.
+        if self.pending_slots() < self.admitted {
+            self.admitted -= 1;
+            if let Some(first) = self.waiters.pop_front() {
+                node.effects.push(Effect::Refuse { reply: first.reply, refusal: Refusal::Create(error) });
+            }
+        }
+        self.lose(None, node);
+    }
+
+    /// Lets other activations into a shared container that was initialized.
+    pub fn opened<E>(&mut self, held: Held<C>, node: &mut Admission<C, W, E>) {
+        self.open(Held { start: StartKind::Warm, ..held });
+        self.fill_slots(node);
+    }
+
+    /// Ends a lease whose container can be reused.
+    pub fn returned<E>(&mut self, held: Held<C>, now: Instant, node: &mut Admission<C, W, E>) {
+        self.busy -= 1;
+        match self.leave(held, false) {
+            Released::Free(held) => self.offer(held, now, node),
+            Released::InUse => self.fill_slots(node),
+            Released::Condemned(held) => self.lose(Some(held), node),
+        }
+    }
+
+    /// Ends a lease whose container must not be reused.
+    pub fn discarded<E>(&mut self, held: Held<C>, node: &mut Admission<C, W, E>) {
+        self.busy -= 1;
+        if let Released::Free(held) | Released::Condemned(held) = self.leave(held, true) {
+            self.lose(Some(held), node);
+        }
+    }
+
+    /// Gives a free container to the first admitted waiter, or makes it idle.
+    fn offer<E>(&mut self, mut held: Held<C>, now: Instant, node: &mut Admission<C, W, E>) {
+        if node.phase == Phase::Closed {
+            node.destroy(held);
+        } else if self.admitted > 0 {
+            self.admitted -= 1;
+            let held = self.lend(held);
+            self.hand_to_first(held, node);
+            self.fill_slots(node);
+        } else if held.start == StartKind::Warm {
+            node.memory.idle(held.bytes);
+            self.idle.push(Idle { held, last_used: now });
+        } else {
+            // The container still has to be initialized, so warm ones are taken before it.
+            node.memory.idle(held.bytes);
+            held.start = StartKind::Prewarmed;
+            self.idle.insert(0, Idle { held, last_used: now });
+        }
+    }
+
+    /// Destroys `held`, or releases the memory of a container that is already gone. Waiters that had reserved slots in
+    /// the container are requeued.
+    fn lose<E>(&mut self, held: Option<Held<C>>, node: &mut Admission<C, W, E>) {
+        match held {
+            Some(held) => node.destroy(held),
+            None => node.release(self.bytes()),
+        }
+        self.requeue_unreserved(node);
+    }
+}
+
+/// Idle containers and shutdown.
+impl<C: Share, W> Action<C, W> {
+    /// Pauses and removes the containers that have been idle for long enough.
+    pub fn expire<E>(&mut self, now: Instant, node: &mut Admission<C, W, E>) {
+        let is_due = |deadline: Option<Instant>| deadline.is_some_and(|deadline| deadline <= now);
+        while is_due(self.paused_deadline(&node.limits))
+            && let Some((idle, _)) = self.paused.pop_front()
+        {
+            node.memory.not_idle(idle.held.bytes);
+            node.destroy(idle.held);
+        }
+        while let Some(at) = self.idle.iter().position(|idle| is_due(self.idle_deadline(idle, &node.limits))) {
+            let idle = self.idle.remove(at);
+            node.memory.not_idle(idle.held.bytes);
+            if node.limits.pause_grace.is_some() {
+                self.pausing += 1;
+                node.effects.push(Effect::Pause { action: self.id(), need: Arc::clone(&self.need), idle });
+            } else {
+                node.destroy(idle.held);
+            }
+        }
+    }
+
+    pub fn paused<E>(&mut self, idle: Idle<C>, now: Instant, node: &mut Admission<C, W, E>) {
+        self.pausing -= 1;
+        if node.phase == Phase::Closed {
+            node.destroy(idle.held);
+        } else if self.pausing_claimed > 0 {
+            self.pausing_claimed -= 1;
+            self.resume(idle, node);
+        } else {
+            node.memory.idle(idle.held.bytes);
+            self.paused.push_back((idle, now));
+        }
+    }
+
+    pub fn pause_failed<E>(&mut self, held: Option<Held<C>>, node: &mut Admission<C, W, E>) {
+        self.pausing -= 1;
+        self.pausing_claimed = self.pausing_claimed.min(self.pausing);
+        self.lose(held, node);
+    }
+
+    fn resume<E>(&mut self, idle: Idle<C>, node: &mut Admission<C, W, E>) {
+        self.resuming += 1;
+        node.effects.push(Effect::Resume { action: self.id(), need: Arc::clone(&self.need), idle });
+    }
+
+    pub fn resumed<E>(&mut self, held: Held<C>, now: Instant, node: &mut Admission<C, W, E>) {
+        self.resuming -= 1;
+        self.offer(held, now, node);
+    }
+
+    pub fn resume_failed<E>(&mut self, held: Option<Held<C>>, node: &mut Admission<C, W, E>) {
+        self.resuming -= 1;
+        self.lose(held, node);
+    }
+
+    /// Rejects all waiters and destroys the unleased containers.
+    pub fn close<E>(&mut self, node: &mut Admission<C, W, E>) {
+        (self.admitted, self.pausing_claimed, self.minimum) = (0, 0, 0);
+        for waiter in self.waiters.drain(..) {
+            node.buffer.remove(waiter.ticket);
+            node.effects.push(Effect::Refuse { reply: waiter.reply, refusal: Refusal::ShuttingDown });
+        }
+        for idle in self.idle.drain(..).chain(self.paused.drain(..).map(|(idle, _)| idle)) {
+            node.memory.not_idle(idle.held.bytes);
+            node.destroy(idle.held);
+        }
+        self.cancel_excess_starts(node);
+    }
+}
+
+/// Deadlines.
+impl<C, W> Action<C, W> {
+    /// When [`Action::expire`] may have something to do.
+    pub fn next_expiry(&self, limits: &Limits, now: Instant) -> Option<Instant> {
+        let idle = self.idle.iter().filter_map(|idle| self.idle_deadline(idle, limits));
+        // Busy containers become idle, and waiters may get a stem cell, without the actor being notified.
+        let users = self.busy + self.pausing + self.coming() + self.waiters.len();
+        let later = (users > 0).then(|| now + limits.pause_grace.unwrap_or(limits.idle_timeout));
+        idle.chain(self.paused_deadline(limits)).chain(later).min()
+    }
+
+    /// When `idle` is paused, or removed if pausing is disabled.
+    fn idle_deadline(&self, idle: &Idle<C>, limits: &Limits) -> Option<Instant> {
+        match limits.pause_grace {
+            // The actor is about to initialize it.
+            Some(_) if self.minimum > 0 && idle.held.start != StartKind::Warm => None,
+            Some(grace) => Some(idle.last_used + grace),
+            None => self.has_surplus().then(|| idle.last_used + limits.idle_timeout),
+        }
+    }
+
+    /// When the oldest paused container is removed.
+    fn paused_deadline(&self, limits: &Limits) -> Option<Instant> {
+        let (_, since) = self.paused.front().filter(|_| self.has_surplus())?;
+        Some(*since + limits.idle_timeout)
     }
 }

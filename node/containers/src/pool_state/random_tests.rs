@@ -13,8 +13,8 @@ use proptest::prelude::*;
 use protocol::{ByteSize, EntityName, EntityPath, FullyQualifiedName, Revision};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
-use super::{action::Admission, *};
-use crate::manifest::Reactive;
+use super::{action::Sharing, *};
+use crate::{Need, manifest::Reactive, prewarm::CellId};
 
 /// A container in this model is its number, a waiter is its own.
 type State = PoolState<u64, u64, &'static str>;
@@ -303,6 +303,24 @@ impl World {
         }
     }
 
+    /// What an actor does for its minimum: changes it, grows to it, and takes a container to initialize.
+    fn keep_warm(&mut self) {
+        let index = self.random.random_range(0..self.needs.len());
+        let need = self.needs[index].clone();
+        let pool = match self.state.actions.find(&need.key) {
+            Some(id) => Arc::clone(self.state.actions.pool(id)),
+            None => ActionPool::new(need.clone(), self.state.counters()),
+        };
+        let mut effects = self.state.set_minimum(&pool, self.random.random_range(0..3));
+        let grown = self.state.grow(&need.key, self.now);
+        assert!(grown.is_empty() || self.state.node.buffer.is_empty(), "a minimum overtook a waiter");
+        effects.extend(grown);
+        self.take_in(effects);
+        if let Some((action, held)) = pool.take_uninitialized() {
+            self.lease(index, action, held);
+        }
+    }
+
     fn adjust(&mut self) {
         let effects = self.state.adjust_cells(self.now);
         self.take_in(effects);
@@ -311,7 +329,8 @@ impl World {
     fn step(&mut self) {
         self.now += Duration::from_millis(self.random.random_range(0..500));
         match self.random.random_range(0..100) {
-            0..35 => self.acquire(),
+            0..33 => self.acquire(),
+            33..35 => self.keep_warm(),
             35..39 => self.cancel(),
             39..42 => self.initialize(),
             42..65 => self.end_lease(true),
@@ -343,7 +362,12 @@ impl World {
 
         let mut places = BTreeSet::new();
         let (mut queued_bytes, mut idle_bytes, mut waiters, mut admitted) = (0, 0, 0, 0);
-        for (_, action) in self.state.actions.iter() {
+        let mut running = 0;
+        for (_, pool) in self.state.actions.iter() {
+            let action = pool.lock();
+            running += action.used();
+            let is_ranked = action.lowest_rank().is_none_or(|rank| action.rank.is_some_and(|bound| bound <= rank));
+            assert!(is_ranked, "eviction finds every idle container in order");
             queued_bytes += action.queued as u64 * action.bytes();
             waiters += action.waiters.len();
             admitted += action.admitted;
@@ -363,37 +387,41 @@ impl World {
                 let users = self.leases.iter().filter(|(_, held)| held.container == shared.held.container).count();
                 assert_eq!((users, users > 0), (shared.users, true), "who is in it");
                 let (unfit, new) = (&self.unfit, !self.initialized.contains(&shared.held.container));
-                assert_eq!(shared.admission == Admission::Condemned, unfit.contains(&shared.held.container));
-                assert!(shared.admission == Admission::Condemned || (shared.admission == Admission::Closed) == new);
+                assert_eq!(shared.sharing == Sharing::Condemned, unfit.contains(&shared.held.container));
+                assert!(shared.sharing == Sharing::Condemned || (shared.sharing == Sharing::Closed) == new);
             }
         }
         assert_eq!(committed, being_created + living + queued_bytes, "what is meant to live");
         assert_eq!(evictable, idle_bytes);
+        assert_eq!(self.state.in_use(), (self.leases.len(), self.waiting.len()), "the counters are exact");
+        let load = self.state.load(1);
+        assert_eq!((load.running as usize, u64::from(load.memory_free_mb)), (running, (limit - occupied) >> 20));
+        assert_eq!(memory.gate().is_open(), self.state.node.buffer.is_empty(), "no warm hit overtakes a waiter");
         assert_eq!(waiters, self.waiting.len(), "nobody is forgotten");
-        assert_eq!(self.state.buffer.len(), waiters - admitted, "who has no promise has a ticket");
+        assert_eq!(self.state.node.buffer.len(), waiters - admitted, "who has no promise has a ticket");
         let leased: BTreeSet<u64> = self.leases.iter().map(|(_, held)| held.container).collect();
         let elsewhere = leased.into_iter().chain(self.pausing.iter().map(|(_, idle)| idle.held.container));
         let elsewhere = elsewhere.chain(self.resuming.iter().map(|(_, idle)| idle.held.container));
         for container in elsewhere {
             assert!(places.insert(container), "one place");
         }
-        let in_cells: usize = self.state.cells.counts().map(|(_, _, ready, _)| ready).sum();
+        let in_cells: usize = self.state.node.cells.counts().map(|(_, _, ready, _)| ready).sum();
         assert_eq!(places.len() + in_cells, self.alive.len(), "no container is lost");
 
         // Nobody waits in vain: the head needs more than there is, even if all that is idle were evicted.
-        if let Some((_, id)) = self.state.buffer.head() {
-            let action = self.state.actions.get(id);
+        if let Some((_, id)) = self.state.node.buffer.head() {
+            let action = self.state.actions.pool(id).lock();
             assert!(action.idle.is_empty() && action.paused.is_empty() && action.pausing == action.pausing_claimed);
             assert_eq!(action.with_free_slot(), 0);
             assert_eq!(action.pending_slots(), action.admitted);
             let bytes = action.bytes();
-            assert!(!self.state.memory.fits_by_evicting(bytes));
+            assert!(!self.state.memory().fits_by_evicting(bytes));
         }
-        if let Some(id) = self.state.starts.front().copied() {
-            let bytes = self.state.actions.get(id).bytes();
+        if let Some(id) = self.state.node.starts.front().copied() {
+            let bytes = self.state.actions.pool(id).lock().bytes();
             let slots_used = self.creating.len() + self.cells.len();
             assert!(
-                slots_used == self.creations || !self.state.memory.has_room(bytes),
+                slots_used == self.creations || !self.state.memory().has_room(bytes),
                 "a start does not wait in vain"
             );
         }
@@ -479,7 +507,7 @@ fn histories_reach_evictions_queues_and_service() {
     let mut queued = 0;
     for _ in 0..setup.steps {
         world.step();
-        queued += usize::from(!world.state.buffer.is_empty());
+        queued += usize::from(!world.state.node.buffer.is_empty());
     }
     assert!(world.served > 300, "{} served", world.served);
     assert!(world.shared > 50, "{} came to others", world.shared);
@@ -515,10 +543,13 @@ fn admission_is_first_come_first_served() {
             }
             world.now += Duration::from_millis(1);
             world.check();
-            let in_buffer = world.state.buffer.head().map(|(ticket, _)| ticket);
+            let in_buffer = world.state.node.buffer.head().map(|(ticket, _)| ticket);
             let actions = world.state.actions.iter();
-            let admitted = actions.flat_map(|(_, action)| action.waiters.iter().take(action.admitted));
-            highest_admitted = admitted.map(|waiter| waiter.ticket).max().max(highest_admitted);
+            let admitted = actions.filter_map(|(_, pool)| {
+                let action = pool.lock();
+                action.waiters.iter().take(action.admitted).map(|waiter| waiter.ticket).max()
+            });
+            highest_admitted = admitted.max().max(highest_admitted);
             if let (Some(head), Some(admitted)) = (in_buffer, highest_admitted) {
                 assert!(admitted < head, "seed {seed}: {admitted:?} overtook {head:?}");
             }

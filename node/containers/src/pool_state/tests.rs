@@ -5,9 +5,11 @@ use std::time::{Duration, Instant};
 use protocol::{ByteSize, EntityName, EntityPath, FullyQualifiedName, Revision};
 
 use super::*;
+use crate::{Need, prewarm::CellId};
 
 /// Stem cells.
 mod cells;
+mod minimum;
 
 type State = PoolState<&'static str, u32, &'static str>;
 type Did = Effect<&'static str, u32, &'static str>;

@@ -7,6 +7,8 @@
 //!     └→ Expanding → replaced by the first step of its flow
 //! ```
 //!
+//! Retryable work that no rule caused enters at `Retryable`, which leads to `Loaded`.
+//!
 //! Work that leaves the machine in any other way stays in its shard for another node or session.
 
 use std::{sync::Arc, time::Instant};
@@ -28,6 +30,7 @@ use whisp_containers::AcquireError;
 use super::{
     OwnedActivation, Session,
     reservation::{ReservedContainer, give_back, lend_while},
+    retries,
 };
 use crate::{
     activations::record,
@@ -37,12 +40,11 @@ use crate::{
         resolved::{ActionType, ResolvedAction},
     },
     invoke::{
-        FULL_PAUSE, Invoker, Job,
-        container_wait::Waited,
-        failure,
+        FULL_PAUSE, Invoker, Job, failure,
         kinds::{self, Attempts, Support},
-        need, never_ran, no_container, pool_key,
+        never_ran, no_container, pool_key,
         remote::Offered,
+        schedule::{Scheduled, Source},
         transaction,
     },
     telemetry::{in_this_transaction, in_transaction},
@@ -52,6 +54,8 @@ use crate::{
 pub(super) enum State {
     /// A rule's activation. Its arguments are the fire's input, without the action's parameters.
     Unmerged,
+    /// An attempt of retryable work, which is stored without the action's parameters.
+    Retryable,
     /// The payload is in memory.
     Loaded,
     /// The action exists and may run. The work needs a container, here or on a peer.
@@ -106,13 +110,11 @@ impl Invoker {
         if self.space().is_short() {
             return RunOutcome::Bounced;
         }
-        let (pools, work) = (&self.0.parts.pools, &job.work);
-        let acquire = || pools.acquire(need(pools, work, &action), Some(deadline));
-        // Only the owner can move the work to another node.
-        let held = match self.acquire_or_forward(work, &action, acquire, || async { Some(()) }).await {
-            Waited::Here(Ok(lease)) => Some(self.reserve(work, &action, lease)),
+        let work = &job.work;
+        let held = match self.schedule(&job, &action, Source::Peer { deadline }, None).await {
+            Scheduled::Here(Ok(lease)) => Some(self.reserve(work, &action, lease)),
             // An owner that lacks the kind cannot reproduce the failure, and would offer the work forever.
-            Waited::Here(Err(error)) if owner.is_some_and(|owner| self.is_unable(owner, &action)) => {
+            Scheduled::Here(Err(error)) if owner.is_some_and(|owner| self.is_unable(owner, &action)) => {
                 let Some(record) = without_container(work, &action, &error) else { return RunOutcome::Bounced };
                 let Some(session) = self.grant(waiting).await else { return RunOutcome::Bounced };
                 let invoker = self.clone();
@@ -120,8 +122,9 @@ impl Invoker {
                 self.background(in_this_transaction(end));
                 return RunOutcome::Started;
             }
-            Waited::Here(Err(_)) => return RunOutcome::Bounced,
-            Waited::Left(()) => return RunOutcome::Elsewhere,
+            Scheduled::Here(Err(_)) => return RunOutcome::Bounced,
+            // Only the owner can move the work to another node.
+            Scheduled::Left(_) => return RunOutcome::Elsewhere,
         };
         let dispatcher = Dispatcher { invoker: self.clone(), owned: OwnedActivation { waiting, claim }, job, held };
         match dispatcher.run(State::Reserved(action)).await {
@@ -132,7 +135,22 @@ impl Invoker {
 
     /// The job of `waiting` and its first state. `None` if it is unreadable or has finished.
     async fn load_job(&self, waiting: Waiting) -> Option<(Job, State)> {
-        match self.read(waiting).await? {
+        let read = || self.0.parts.groups.accepted_work(waiting.shard, waiting.id);
+        let (stored, is_retryable) = self.read_payload(waiting.id, read, retries::decode).await?;
+        let (mut job, mut state) = self.unseal_job(waiting, stored).await?;
+        if is_retryable {
+            retries::become_attempt(&mut job, waiting.id);
+            match &mut state {
+                State::Loaded => state = State::Retryable,
+                State::Rejected(record) => record.activation_id = waiting.id,
+                _ => {}
+            }
+        }
+        Some((job, state))
+    }
+
+    async fn unseal_job(&self, waiting: Waiting, stored: StoredWork) -> Option<(Job, State)> {
+        match stored {
             StoredWork::Action(mut work) => {
                 let state = if self.unseal_arguments(&mut work) { State::Loaded } else { undecryptable(&work) };
                 Some((Job::plain(work), state))
@@ -142,7 +160,7 @@ impl Invoker {
                     Some(arguments) => (arguments, State::Loaded),
                     None => (String::new(), undecryptable(&work)),
                 };
-                Some((Job { work: AcceptedWork { arguments, ..work }, flow: Some(flow) }, state))
+                Some((Job { work: AcceptedWork { arguments, ..work }, stream: None, flow: Some(flow) }, state))
             }
             StoredWork::Rule { mut work, fire } => {
                 let read = || self.0.parts.groups.fire_input(waiting.shard, fire);
@@ -193,7 +211,7 @@ impl Invoker {
             }
             tokio::time::sleep(FULL_PAUSE).await;
         }
-        let (status, text) = match self.0.parts.entities.action(&work.action, work.binding.as_ref()).await {
+        let (status, text) = match self.0.parts.entities.action_for(work).await {
             Ok(Some(action)) => return Ok(action),
             Ok(None) => (ActivationStatus::ApplicationError, messages::ACTION_REMOVED),
             Err(error) => {
@@ -235,6 +253,7 @@ impl Dispatcher {
         loop {
             let next = match state {
                 State::Unmerged => self.merge().await,
+                State::Retryable => self.add_parameters().await,
                 State::Loaded => self.resolve().await,
                 State::Resolved(action) => self.place(action).await,
                 State::Reserved(action) => self.ask_to_start(action).await,
@@ -289,6 +308,17 @@ impl Dispatcher {
         Some(if action.action_type == ActionType::Primitive { self.admit(action) } else { State::Expanding(action) })
     }
 
+    async fn add_parameters(&mut self) -> Option<State> {
+        let action = match self.action().await {
+            Ok(action) => action,
+            Err(next) => return next,
+        };
+        Some(match retries::add_parameters(&mut self.job.work, &action) {
+            Ok(()) => State::Loaded,
+            Err(text) => rejected(&self.job.work, ActivationStatus::ApplicationError, &text),
+        })
+    }
+
     async fn resolve(&mut self) -> Option<State> {
         let action = match self.action().await {
             Ok(action) => action,
@@ -320,26 +350,13 @@ impl Dispatcher {
         if !invoker.runs_here(&action) {
             return Box::pin(self.place_on_peer(&action)).await;
         }
-        let leave =
-            || async { (invoker.start_elsewhere(waiting, job, &action).await == Offered::Started).then_some(()) };
-        if leave().await.is_some() {
-            return None;
-        }
-        let acquire = || async {
-            tokio::select! {
-                biased;
-                // Do not start a container for work that will not run.
-                () = invoker.0.stopping.cancelled() => Err(AcquireError::ShuttingDown),
-                lease = invoker.container_and_disk_space(&job.work, &action) => lease,
-            }
-        };
-        match invoker.acquire_or_forward(&job.work, &action, acquire, leave).await {
-            Waited::Left(()) => None,
-            Waited::Here(Ok(lease)) => {
+        match invoker.schedule(job, &action, Source::Shard(waiting), None).await {
+            Scheduled::Left(_) => None,
+            Scheduled::Here(Ok(lease)) => {
                 self.held = Some(invoker.reserve(&job.work, &action, lease));
                 Some(State::Reserved(action))
             }
-            Waited::Here(Err(error)) => {
+            Scheduled::Here(Err(error)) => {
                 without_container(&job.work, &action, &error).map(Box::new).map(State::Rejected)
             }
         }
@@ -350,7 +367,7 @@ impl Dispatcher {
         let (invoker, job, waiting) = (&self.invoker, &self.job, self.owned.waiting);
         let mut attempts = Attempts::new();
         while !invoker.is_stopping() {
-            match invoker.start_elsewhere(waiting, job, action).await {
+            match invoker.start_elsewhere(waiting, job, action, None).await {
                 Offered::Started => return None,
                 Offered::TimedOut => attempts = Attempts::new(),
                 Offered::Kept => {}

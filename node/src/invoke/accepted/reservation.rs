@@ -147,7 +147,7 @@ impl Invoker {
 
     /// Acquires a container once there is disk space for the record. Until then containers stay available to calls that
     /// need no space.
-    pub(super) async fn container_and_disk_space(
+    pub(in crate::invoke) async fn container_and_disk_space(
         &self,
         work: &AcceptedWork,
         action: &ResolvedAction,

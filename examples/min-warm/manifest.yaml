@@ -1,0 +1,10 @@
+project:
+  name: min-warm
+  packages:
+    min-warm:
+      actions:
+        primes:
+          function: primes.js
+          runtime: nodejs:default
+          annotations:
+            min-warm: 1

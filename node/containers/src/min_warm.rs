@@ -1,0 +1,162 @@
+//! The `min-warm` annotation: its validation, and how many containers each node keeps for it. No I/O or clock.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BinaryHeap, VecDeque},
+    hash::{DefaultHasher, Hash, Hasher},
+};
+
+use protocol::{
+    ByteSize, EntityName, FullyQualifiedName, NodeId,
+    entity::{Action, Exec},
+};
+
+/// The annotation's key. Its value is the number of initialized containers in the whole cluster.
+pub const ANNOTATION: &str = "min-warm";
+/// The largest value.
+pub const MAX: usize = 100;
+
+/// Why an action's annotation is invalid.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidMinWarm {
+    #[error("The annotation '{ANNOTATION}' must be an integer from 0 to {MAX}.")]
+    OutOfRange,
+    #[error("The annotation '{ANNOTATION}' does not apply to a sequence; set it on the components.")]
+    Sequence,
+    #[error("The annotation '{ANNOTATION}' must not exceed the action's limit of {0} instances.")]
+    AboveInstances(u32),
+}
+
+/// The minimum that `action` asks for; 0 without the annotation.
+///
+/// # Errors
+/// [`InvalidMinWarm`]
+pub fn of(action: &Action) -> Result<usize, InvalidMinWarm> {
+    let Some(value) = action.annotations.get(ANNOTATION) else { return Ok(0) };
+    let count = value.read::<usize>().ok().filter(|count| *count <= MAX).ok_or(InvalidMinWarm::OutOfRange)?;
+    match action.limits.instances {
+        _ if count > 0 && matches!(action.exec, Exec::Sequence { .. }) => Err(InvalidMinWarm::Sequence),
+        Some(instances) if count > instances as usize => Err(InvalidMinWarm::AboveInstances(instances)),
+        _ => Ok(count),
+    }
+}
+
+/// The part of the `count` containers of `action` that `node` keeps. The `nodes` get equal parts, and rendezvous
+/// hashing assigns the remainder, so few containers move when a node joins or leaves.
+pub fn share(action: &FullyQualifiedName, count: usize, node: NodeId, nodes: &[NodeId]) -> usize {
+    if !nodes.contains(&node) {
+        return 0;
+    }
+    let mut hasher = DefaultHasher::new();
+    action.hash(&mut hasher);
+    let score = |node: NodeId| {
+        let mut hasher = hasher.clone();
+        node.0.hash(&mut hasher);
+        (hasher.finish(), node.0)
+    };
+    let own = score(node);
+    let rank = nodes.iter().filter(|other| score(**other) > own).count();
+    count / nodes.len() + usize::from(rank < count % nodes.len())
+}
+
+/// One action's share on one node.
+#[derive(Debug, Clone)]
+pub struct Demand {
+    pub action: FullyQualifiedName,
+    pub count: usize,
+    /// The memory limit of one container.
+    pub memory: ByteSize,
+}
+
+/// How many containers each of `demands` gets on a node with `memory` for containers.
+///
+/// Minimums may use half of the memory. The next container always goes to the namespace that has the least so far,
+/// and there to its actions in turn. A namespace thus gains nothing by asking for more or by having more actions.
+pub fn grant(demands: &[Demand], memory: ByteSize) -> Vec<usize> {
+    let mut queues: BTreeMap<&EntityName, VecDeque<usize>> = BTreeMap::new();
+    for (index, demand) in demands.iter().enumerate().filter(|(_, demand)| demand.count > 0) {
+        queues.entry(&demand.action.path.namespace).or_default().push_back(index);
+    }
+    let mut namespaces: BinaryHeap<_> = queues.into_iter().map(|(name, queue)| Reverse((0, name, queue))).collect();
+    let (mut granted, mut free) = (vec![0; demands.len()], memory.bytes() / 2);
+    while let Some(Reverse((mut used, name, mut queue))) = namespaces.pop() {
+        let Some(index) = queue.pop_front() else { continue };
+        let bytes = demands[index].memory.bytes();
+        if bytes <= free {
+            free -= bytes;
+            used += bytes;
+            granted[index] += 1;
+            if granted[index] < demands[index].count {
+                queue.push_back(index);
+            }
+        }
+        namespaces.push(Reverse((used, name, queue)));
+    }
+    granted
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn name(text: &str) -> FullyQualifiedName {
+        FullyQualifiedName::parse(text).expect("a name")
+    }
+
+    fn demand(action: &str, count: usize, memory_mb: u64) -> Demand {
+        Demand { action: name(action), count, memory: ByteSize::mib(memory_mb) }
+    }
+
+    #[test]
+    fn a_greedy_namespace_gets_only_what_others_leave() {
+        let greedy = || (0..4).map(|index| demand(&format!("greedy/a{index}"), MAX, 256));
+        let with = |other| grant(&greedy().chain([other]).collect::<Vec<_>>(), ByteSize::mib(4096));
+        assert_eq!(with(demand("modest/a", 2, 256)), [2, 2, 1, 1, 2]);
+        assert_eq!(with(demand("rival/a", MAX, 128)), [1, 1, 1, 1, 8], "equal memory, not equal counts");
+    }
+
+    #[test]
+    fn a_container_that_does_not_fit_blocks_no_smaller_one() {
+        let demands = [demand("a/large", 1, 1024), demand("a/small", 9, 128), demand("b/none", 0, 128)];
+        assert_eq!(grant(&demands, ByteSize::mib(1024)), [0, 4, 0]);
+    }
+
+    #[test]
+    fn single_containers_spread_over_the_nodes_and_stay_when_another_node_leaves() {
+        let nodes = [1, 2, 3].map(NodeId);
+        let mut counts = [0; 3];
+        for action in (0..900).map(|index| name(&format!("ns/a{index}"))) {
+            let home = nodes.iter().position(|node| share(&action, 1, *node, &nodes) == 1).expect("a node has it");
+            counts[home] += 1;
+            assert_eq!(share(&action, 1, nodes[home], &nodes[..2]), usize::from(home < 2));
+        }
+        assert!(counts.iter().all(|count| (240..360).contains(count)), "{counts:?}");
+    }
+
+    proptest! {
+        #[test]
+        fn shares_are_even_and_add_up(action in "[a-z]{1,8}", count in 0..=MAX, size in 1u64..12) {
+            let (action, nodes) = (name(&format!("ns/{action}")), (1..=size).map(NodeId).collect::<Vec<_>>());
+            let shares: Vec<usize> = nodes.iter().map(|node| share(&action, count, *node, &nodes)).collect();
+            prop_assert_eq!(shares.iter().sum::<usize>(), count);
+            prop_assert!(shares.iter().all(|share| share.abs_diff(shares[0]) <= 1));
+        }
+
+        #[test]
+        fn grants_fill_half_of_the_memory_and_no_more(
+            asked in prop::collection::vec((0..3, 0usize..6, 1u64..5), 0..10),
+            memory_mb in 0u64..8192,
+        ) {
+            let of = |&(namespace, count, size): &(i32, usize, u64)| demand(&format!("n{namespace}/a"), count, size * 128);
+            let demands: Vec<Demand> = asked.iter().map(of).collect();
+            let granted = grant(&demands, ByteSize::mib(memory_mb));
+            let used: u64 = demands.iter().zip(&granted).map(|(demand, count)| demand.memory.as_mib() * *count as u64).sum();
+            prop_assert!(2 * used <= memory_mb);
+            for (demand, count) in demands.iter().zip(granted) {
+                prop_assert!(count == demand.count || (count < demand.count && 2 * (used + demand.memory.as_mib()) > memory_mb));
+            }
+        }
+    }
+}

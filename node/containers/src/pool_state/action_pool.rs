@@ -1,0 +1,158 @@
+//! One action's pool behind its own lock, and the warm path, which takes no other lock.
+//!
+//! The warm path is open while the action has no waiters and the node's [`Gate`](crate::memory::Gate) is open.
+//! Otherwise a container that is taken or returned concerns admission, and goes through
+//! [`PoolState`](super::PoolState).
+
+use std::{
+    ops::{Deref, DerefMut},
+    sync::Arc,
+    time::Instant,
+};
+
+use parking_lot::{Mutex, MutexGuard};
+
+use super::{
+    ActionId, Counters, Held, Idle, Limits, Share,
+    action::{Action, Released, Sharing},
+    counters::Usage,
+};
+use crate::{Need, StartKind};
+
+/// The containers and waiters of one action and invoking namespace. Its actor shares it with leases and admission.
+#[derive(Debug)]
+pub(crate) struct ActionPool<C, W> {
+    pub need: Arc<Need>,
+    /// [`PoolKey::hash32`](crate::PoolKey::hash32) of its key.
+    hash: u32,
+    counters: Arc<Counters>,
+    action: Mutex<Action<C, W>>,
+}
+
+impl<C: Share, W> ActionPool<C, W> {
+    /// Leases a free slot of a shared container, or else the most recently used idle container.
+    pub fn take_warm(&self) -> Option<(ActionId, Held<C>)> {
+        let mut action = self.lock();
+        if !action.waiters.is_empty() || !self.counters.gate.is_open() {
+            return None;
+        }
+        if let Some(held) = action.take_shared_slot() {
+            action.busy += 1;
+            return Some((action.id(), held));
+        }
+        let top = action.idle.len().checked_sub(1)?;
+        self.lease_idle(&mut action, top)
+    }
+
+    /// Leases an idle container that still needs its code.
+    pub fn take_uninitialized(&self) -> Option<(ActionId, Held<C>)> {
+        let mut action = self.lock();
+        let at = action.idle.iter().position(|idle| idle.held.start != StartKind::Warm)?;
+        if action.waiters.is_empty() { self.lease_idle(&mut action, at) } else { None }
+    }
+
+    fn lease_idle(&self, action: &mut Action<C, W>, at: usize) -> Option<(ActionId, Held<C>)> {
+        if !self.counters.gate.try_take(action.bytes()) {
+            return None;
+        }
+        let held = action.idle.remove(at).held;
+        action.busy += 1;
+        Some((action.id(), action.lend(held)))
+    }
+
+    /// Ends the lease of an initialized container. Returns `held` if admission has to handle it instead.
+    #[must_use]
+    pub fn put_warm(&self, held: Held<C>, now: Instant) -> Option<Held<C>> {
+        let mut action = self.lock();
+        let shared = action.shared.iter().find(|shared| shared.held.id == held.id);
+        let gate = &self.counters.gate;
+        let is_local = action.waiters.is_empty()
+            && match shared.map(|shared| (shared.sharing, shared.users)) {
+                None | Some((Sharing::Open, 1)) => action.is_ranked_before(now) && gate.try_put(held.bytes),
+                Some((Sharing::Open, _)) => gate.is_open(),
+                Some((Sharing::Closed | Sharing::Condemned, _)) => false,
+            };
+        if !is_local {
+            return Some(held);
+        }
+        action.busy -= 1;
+        if let Released::Free(held) = action.leave(held, false) {
+            action.idle.push(Idle { held, last_used: now });
+        }
+        None
+    }
+}
+
+impl<C, W> ActionPool<C, W> {
+    pub fn new(need: Need, counters: &Arc<Counters>) -> Arc<Self> {
+        let (hash, need) = (need.key.hash32(), Arc::new(need));
+        let action = Mutex::new(Action::new(Arc::clone(&need)));
+        Arc::new(Self { need, hash, counters: Arc::clone(counters), action })
+    }
+
+    /// The hash that announces the action as idle, if it has a free slot. Paused containers count, because resuming is
+    /// far cheaper than starting.
+    pub fn idle_hash(&self) -> Option<u32> {
+        let action = self.lock();
+        (action.idle.len() + action.paused.len() + action.with_free_slot() > 0).then_some(self.hash)
+    }
+
+    /// The action's containers, including starting ones.
+    pub fn containers(&self) -> usize {
+        self.lock().planned()
+    }
+
+    /// The action's containers, except idle ones that still need their code.
+    pub fn warm_containers(&self) -> usize {
+        let action = self.lock();
+        action.existing() - action.idle.iter().filter(|idle| idle.held.start != StartKind::Warm).count()
+    }
+
+    /// Whether a waiter is not admitted yet.
+    pub fn lacks_memory(&self) -> bool {
+        let action = self.lock();
+        action.waiters.len() > action.admitted
+    }
+
+    /// Whether admission knows this pool. If not, it is empty and only its actor can change that.
+    pub fn is_registered(&self) -> bool {
+        self.lock().id.is_some()
+    }
+
+    /// When a container may have to be paused or removed; `None`: not before the next request.
+    pub fn next_tick(&self, limits: &Limits, now: Instant) -> Option<Instant> {
+        self.lock().next_expiry(limits, now)
+    }
+
+    pub(super) fn lock(&self) -> Locked<'_, C, W> {
+        let action = self.action.lock();
+        Locked { before: action.usage(), action, counters: &self.counters }
+    }
+}
+
+/// The lock of a pool. Releasing it updates the node's [`Counters`], so no event can forget to.
+pub(super) struct Locked<'a, C, W> {
+    action: MutexGuard<'a, Action<C, W>>,
+    before: Usage,
+    counters: &'a Counters,
+}
+
+impl<C, W> Drop for Locked<'_, C, W> {
+    fn drop(&mut self) {
+        self.counters.replace(self.before, self.action.usage());
+    }
+}
+
+impl<C, W> Deref for Locked<'_, C, W> {
+    type Target = Action<C, W>;
+
+    fn deref(&self) -> &Action<C, W> {
+        &self.action
+    }
+}
+
+impl<C, W> DerefMut for Locked<'_, C, W> {
+    fn deref_mut(&mut self) -> &mut Action<C, W> {
+        &mut self.action
+    }
+}

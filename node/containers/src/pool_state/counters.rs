@@ -1,0 +1,74 @@
+//! Totals over all actions, so that reading the node's load takes no lock and visits no action.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+};
+
+use protocol::peer::gossip::NodeLoad;
+
+use crate::memory::{Gate, Memory};
+
+/// One action's contribution to the [`Counters`].
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Usage {
+    pub leases: usize,
+    /// Containers in use; fewer than `leases` if they are shared.
+    pub running: usize,
+    pub waiters: usize,
+}
+
+/// The totals of a node. Each is exact, but they are not updated together.
+#[derive(Debug)]
+pub(crate) struct Counters {
+    pub(super) gate: Arc<Gate>,
+    memory_limit: u64,
+    occupied: AtomicU64,
+    leases: AtomicUsize,
+    running: AtomicUsize,
+    waiters: AtomicUsize,
+}
+
+impl Counters {
+    pub(super) fn new(memory: &Memory) -> Self {
+        let (occupied, leases, running, waiters) = Default::default();
+        Self { gate: Arc::clone(memory.gate()), memory_limit: memory.limit(), occupied, leases, running, waiters }
+    }
+
+    /// Records that an action's usage has changed.
+    pub(super) fn replace(&self, before: Usage, after: Usage) {
+        let replace = |total: &AtomicUsize, before: usize, after: usize| {
+            if before != after {
+                // Atomic addition wraps, so this also subtracts.
+                total.fetch_add(after.wrapping_sub(before), Relaxed);
+            }
+        };
+        replace(&self.leases, before.leases, after.leases);
+        replace(&self.running, before.running, after.running);
+        replace(&self.waiters, before.waiters, after.waiters);
+    }
+
+    pub(super) fn set_occupied(&self, bytes: u64) {
+        self.occupied.store(bytes, Relaxed);
+    }
+
+    pub fn leases(&self) -> usize {
+        self.leases.load(Relaxed)
+    }
+
+    pub fn waiters(&self) -> usize {
+        self.waiters.load(Relaxed)
+    }
+
+    /// The load without the node's cores and the list of idle actions.
+    pub fn load(&self) -> NodeLoad {
+        let mib = |bytes: u64| (bytes >> 20) as u32;
+        NodeLoad {
+            running: self.running.load(Relaxed) as u32,
+            queued: self.waiters() as u32,
+            memory_free_mb: mib(self.memory_limit.saturating_sub(self.occupied.load(Relaxed))),
+            memory_reclaimable_mb: mib(self.gate.idle_bytes()),
+            ..NodeLoad::default()
+        }
+    }
+}

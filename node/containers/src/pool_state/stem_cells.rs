@@ -1,0 +1,96 @@
+//! Admission of stem cells, which are refilled with memory that no call needs.
+
+use std::time::Instant;
+
+use super::{ContainerId, Effect, Effects, Held, Phase, PoolState, Share, admission::Admission};
+use crate::{
+    StartKind,
+    prewarm::{CellId, Failed},
+};
+
+impl<C: Share, W, E> PoolState<C, W, E> {
+    /// Creates the first stem cells.
+    pub fn open(&mut self) -> Effects<C, W, E> {
+        self.finish()
+    }
+
+    pub fn cell_created(
+        &mut self,
+        cell: CellId,
+        id: ContainerId,
+        bytes: u64,
+        value: C,
+        now: Instant,
+    ) -> Effects<C, W, E> {
+        self.node.creating.remove(&id);
+        let held = Held { id, bytes, start: StartKind::Prewarmed, container: value };
+        if self.node.phase == Phase::Closed {
+            self.node.cells.discard(cell);
+            self.node.destroy(held);
+        } else {
+            self.node.cells.created(cell, held, now);
+        }
+        self.finish()
+    }
+
+    /// Cancels a stem cell whose creation has not begun.
+    pub fn cell_called_off(&mut self, cell: CellId, id: ContainerId, bytes: u64) -> Effects<C, W, E> {
+        self.node.creating.remove(&id);
+        self.node.cells.discard(cell);
+        self.node.release(bytes);
+        self.finish()
+    }
+
+    /// Records a failed stem cell creation. `reason` is logged.
+    pub fn cell_failed(&mut self, cell: CellId, id: ContainerId, reason: String) -> Effects<C, W, E> {
+        self.node.creating.remove(&id);
+        let Failed { bytes, retry, is_news } = self.node.cells.failed(cell, reason.clone());
+        self.node.release(bytes);
+        if let Some(after) = retry {
+            self.node.effects.push(Effect::RetryCell { cell, after, news: is_news.then_some(reason) });
+        }
+        self.finish()
+    }
+
+    pub fn retry_cell(&mut self, cell: CellId) -> Effects<C, W, E> {
+        self.node.cells.retry(cell);
+        self.finish()
+    }
+
+    /// Resizes reactive stem cell pools from the cold starts since the last call, and removes expired cells.
+    pub fn adjust_cells(&mut self, now: Instant) -> Effects<C, W, E> {
+        if self.node.phase == Phase::Open {
+            for held in self.node.cells.adjust(now) {
+                self.node.destroy(held);
+            }
+        }
+        self.finish()
+    }
+
+    /// Whether [`PoolState::adjust_cells`] must be called periodically.
+    pub fn cells_are_reactive(&self) -> bool {
+        self.node.cells.are_reactive()
+    }
+}
+
+impl<C, W, E> Admission<C, W, E> {
+    pub(super) fn refill_cells(&mut self) {
+        while self.creating.len() < self.limits.creations {
+            let memory = &self.memory;
+            let Some((cell, bytes)) = self.cells.wanted().find(|(_, bytes)| memory.fits(*bytes)) else { break };
+            if !memory.has_room(bytes) {
+                // The cell fits as soon as a container is destroyed.
+                return;
+            }
+            self.memory.commit(bytes);
+            let (id, config) = (self.begin_creation(bytes), self.cells.creating(cell).clone());
+            self.effects.push(Effect::CreateCell { cell, id, config });
+        }
+        let short: Vec<_> = self.cells.wanted().filter(|(_, bytes)| !self.memory.fits(*bytes)).collect();
+        for (cell, _) in short {
+            if let Some(config) = self.cells.is_short(cell) {
+                self.effects.push(Effect::CellDoesNotFit { config });
+            }
+        }
+    }
+}
