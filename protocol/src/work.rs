@@ -9,6 +9,7 @@ use crate::{
     codec::{self, DecodeError},
     command::{AcceptedWork, Finish},
     flow::Flow,
+    retry::RetryTerms,
 };
 
 /// The payload of an accepted activation, as its shard stores it.
@@ -43,8 +44,9 @@ impl StoredWork {
     }
 
     /// # Errors
-    /// [`DecodeError`] unless `bytes` came from [`Self::encode`].
+    /// [`DecodeError`] unless `bytes` came from [`Self::encode`], with or without [`RetryTerms`].
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        let (_, bytes) = RetryTerms::detach(bytes);
         match bytes {
             [TAGGED, rest @ ..] => codec::decode(rest),
             _ => codec::decode(bytes).map(Self::Action),
@@ -55,7 +57,7 @@ impl StoredWork {
 /// An activation that an op accepts on behalf of the op's session.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NewWork {
-    /// An encoded [`StoredWork`], opaque to `apply`.
+    /// An encoded [`StoredWork`]. `apply` reads only its [`RetryTerms`].
     #[serde(with = "codec::bytes")]
     pub work: Vec<u8>,
     /// As [`Accept::if_lost`](crate::command::Accept::if_lost).

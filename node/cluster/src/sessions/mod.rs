@@ -1,6 +1,8 @@
 //! A session is one incarnation of a node. Its expiry is the cluster's only decision that the node is gone.
 //!
-//! [`lifecycle`] opens this process's session; [`recovery`] fences ended sessions and reassigns their work.
+//! [`lifecycle`] opens this process's session; [`recovery`] fences ended sessions and reassigns their work, and
+//! `backoff` hands it retries when they are due.
 
+mod backoff;
 pub mod lifecycle;
 pub mod recovery;

@@ -26,7 +26,7 @@ use raft_store::{GroupId, NewestSession, Raft, StoreError};
 use tokio::sync::{Notify, watch};
 
 use super::{
-    lifecycle,
+    backoff, lifecycle,
     lifecycle::{SessionError, Waiting},
 };
 use crate::raft::{
@@ -101,7 +101,7 @@ pub async fn run(groups: Groups, inbox: Inbox, takes_work: impl Fn(NodeId) -> bo
             shard,
             notified: None,
         };
-        recovery.keep(wakeups.clone())
+        join(recovery.keep(wakeups.clone()), backoff::run(&groups, shard, wakeups.clone()))
     });
     stopped.run_until_cancelled(join(follow(&groups, look), join_all(shards))).await;
 }

@@ -1,6 +1,6 @@
 //! Work that was answered with 202: accepted, placed by its owner, started at most once per attempt, ended exactly once.
 
-use std::{collections::BTreeMap, ops::ControlFlow};
+use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc};
 
 use protocol::{
     Activation, ActivationId, ActivationStatus, RawJson, SessionId,
@@ -9,7 +9,11 @@ use protocol::{
 };
 use serde::Serialize;
 
-use super::{Batch, ID_RANGE_MS, ShardChange, fires, records, steps};
+use super::{
+    Batch, ID_RANGE_MS, ShardChange, dead_letters, fires, records,
+    retries::{self, Outcome},
+    steps,
+};
 use crate::{
     apply::{self, State},
     error::StoreError,
@@ -32,6 +36,9 @@ pub fn accept(
     batch: &mut Batch,
 ) -> Result<ShardReply, StoreError> {
     if let Some(refusal) = refusal(state, now_ms, &accept.if_lost, accept.backlog_limit, batch)? {
+        return Ok(refusal);
+    }
+    if let Some(refusal) = dead_letters::refusal(state, &accept.if_lost.namespace, &accept.work)? {
         return Ok(refusal);
     }
     insert(state, accept.owner, &accept.work, &accept.if_lost, accept.started, batch)?;
@@ -72,15 +79,25 @@ pub fn insert(
     batch: &mut Batch,
 ) -> Result<(), StoreError> {
     let (id, namespace) = (if_lost.activation_id, &if_lost.namespace);
-    batch.forget(&id);
-    let backlog = apply::get::<Backlog>(state, namespace)?.unwrap_or(0);
-    apply::put::<Backlog>(state, namespace, &backlog.saturating_add(1));
     let started = started.then_some(owner);
     let unfinished = UnfinishedValue { namespace: namespace.clone(), owner: Some(owner), attempt: 0, started };
-    apply::put::<UnfinishedSpace>(state, &id, &unfinished);
-    apply::put::<Holders>(state, &(owner, id), &());
+    schedule(state, &id, unfinished, batch)?;
     apply::put_as::<Work>(state, &id, &WorkOf { work });
     apply::put::<IfLost>(state, &id, if_lost);
+    retries::register(state, namespace, id, work)
+}
+
+/// Adds `id` to the unfinished work and to the backlog of its namespace. The caller stores its payload.
+pub fn schedule(
+    state: &mut impl State,
+    id: &ActivationId,
+    unfinished: UnfinishedValue,
+    batch: &mut Batch,
+) -> Result<(), StoreError> {
+    batch.forget(id);
+    let backlog = apply::get::<Backlog>(state, &unfinished.namespace)?.unwrap_or(0);
+    apply::put::<Backlog>(state, &unfinished.namespace, &backlog.saturating_add(1));
+    hold(state, id, None, unfinished);
     Ok(())
 }
 
@@ -106,7 +123,7 @@ pub fn start(
     })
 }
 
-/// Gives unowned work at `attempt` to `session`.
+/// Gives unowned work at `attempt` to `session`, unless it is in backoff.
 pub fn assign(
     state: &mut impl State,
     id: &ActivationId,
@@ -119,6 +136,9 @@ pub fn assign(
         let repeated =
             unfinished.attempt == attempt && unfinished.started.is_none() && unfinished.owner == Some(session);
         return Ok(if repeated { ShardReply::Assigned } else { ShardReply::NotAssigned });
+    }
+    if retries::due_ms(state, id)?.is_some() {
+        return Ok(ShardReply::NotAssigned);
     }
     hold(state, id, None, UnfinishedValue { owner: Some(session), ..unfinished });
     Ok(ShardReply::Assigned)
@@ -149,8 +169,8 @@ fn take_back(state: &mut impl State, id: &ActivationId, unfinished: UnfinishedVa
     batch.changes.push(ShardChange::TakenBack(*id));
 }
 
-/// Ends the say of `session` and of older ones of its node: what they had not started has no owner now, what they had
-/// started is finished as lost.
+/// Fences `session` and the older ones of its node. Their unstarted work loses its owner. Their started work is recorded
+/// as lost, and retried if it has a policy.
 pub fn fence(
     state: &mut impl State,
     now_ms: u64,
@@ -178,10 +198,11 @@ pub fn fence(
         let unfinished = apply::get::<UnfinishedSpace>(state, &id)?.ok_or_else(|| broken(&id, "a holder"))?;
         if unfinished.started.is_some() {
             let record = apply::get::<IfLost>(state, &id)?.ok_or_else(|| broken(&id, "no record for its loss"))?;
-            let record = lost_record(record, now_ms, node_name);
-            let enclosing = remove(state, &id, &unfinished)?;
-            steps::fail(state, enclosing, &record, batch)?;
-            records::store(state, record.into(), 0, None)?;
+            let mut record = Arc::new(lost_record(record, now_ms, node_name));
+            if let Outcome::Final(enclosing) = retries::end_attempt(state, now_ms, &unfinished, &mut record, batch)? {
+                steps::fail(state, enclosing, &record, batch)?;
+            }
+            records::store(state, record, 0, None)?;
             batch.changes.push(ShardChange::Finished(id));
             lost += 1;
         } else {
@@ -192,22 +213,33 @@ pub fn fence(
     Ok(ShardReply::Fenced { taken_back, lost })
 }
 
-/// Removes accepted work that ended. If it was a step, returns the records of its enclosing flows.
+/// Removes accepted work for good, without a retry. If it was a step, returns the records of its enclosing flows.
 pub fn remove(
     state: &mut impl State,
     id: &ActivationId,
     unfinished: &UnfinishedValue,
 ) -> Result<Vec<Activation>, StoreError> {
+    unschedule(state, id, unfinished)?;
+    discard_payload(state, id)
+}
+
+/// Undoes [`schedule`]. The payload stays.
+pub fn unschedule(state: &mut impl State, id: &ActivationId, unfinished: &UnfinishedValue) -> Result<(), StoreError> {
     if let Some(holder) = unfinished.holder() {
         apply::delete::<Holders>(state, &(holder, *id));
     }
     apply::delete::<UnfinishedSpace>(state, id);
-    apply::delete::<Work>(state, id);
-    apply::delete::<IfLost>(state, id);
     match apply::get::<Backlog>(state, &unfinished.namespace)?.unwrap_or(0) {
         0 | 1 => apply::delete::<Backlog>(state, &unfinished.namespace),
         n => apply::put::<Backlog>(state, &unfinished.namespace, &(n - 1)),
     }
+    retries::forget(state, id)
+}
+
+/// Deletes the payload of `id`. If it was a step, returns the records of its enclosing flows.
+pub fn discard_payload(state: &mut impl State, id: &ActivationId) -> Result<Vec<Activation>, StoreError> {
+    apply::delete::<Work>(state, id);
+    apply::delete::<IfLost>(state, id);
     let Some(parent) = apply::get::<Parents>(state, id)? else { return Ok(Vec::new()) };
     apply::delete::<Parents>(state, id);
     match parent {
@@ -243,7 +275,7 @@ fn lost_record(record: Activation, now_ms: u64, node_name: &str) -> Activation {
     }
 }
 
-fn broken(id: &ActivationId, has: &str) -> StoreError {
+pub fn broken(id: &ActivationId, has: &str) -> StoreError {
     StoreError::Unreadable {
         what: format!("accepted activation {id}"),
         cause: format!("it has {has} but is incomplete"),

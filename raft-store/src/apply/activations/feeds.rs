@@ -6,7 +6,7 @@ use protocol::{
     feed::{DELIVERY_WINDOW, DeliveryId, FeedCommit, FeedId, FeedOp, FeedReply, FeedState, Guard, Progress},
 };
 
-use super::{Batch, ID_RANGE_MS, accepted, fires, records};
+use super::{Batch, ID_RANGE_MS, accepted, dead_letters, fires, records};
 use crate::{
     apply::{self, State, after_prefix},
     error::StoreError,
@@ -112,6 +112,11 @@ fn commit(
         let added: u64 = earlier.iter().map(|fire| fire.activations.len() as u64).sum();
         if u64::from(count) + added >= u64::from(last.backlog_limit) {
             return Ok(ShardReply::BacklogFull { count });
+        }
+    }
+    for fire in &commit.fires {
+        if let Some(refusal) = dead_letters::refusal_of_fire(state, fire)? {
+            return Ok(refusal);
         }
     }
 

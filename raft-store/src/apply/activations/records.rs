@@ -43,6 +43,7 @@ pub fn finish(state: &mut impl State, finish: &Finish, batch: &mut Batch) -> Res
         store(state, Arc::clone(&finish.record), finish.log_parts, Some(finish.session))?;
     } else {
         apply::put::<Ended>(state, &(id.day(), id), &());
+        super::idempotency::keep_result(state, &finish.record)?;
     }
     batch.changes.push(ShardChange::Finished(id));
     Ok(ShardReply::Finished)

@@ -5,11 +5,15 @@ use std::sync::Arc;
 
 use protocol::{
     Activation, SessionId,
-    command::{Finish, ShardReply},
+    command::ShardReply,
+    retry::RetryReply,
     work::{AcceptStep, Advance, Step},
 };
 
-use super::{Batch, accepted, records};
+use super::{
+    Batch, accepted, dead_letters, records,
+    retries::{self, Outcome},
+};
 use crate::{
     apply::{self, State},
     error::StoreError,
@@ -23,15 +27,24 @@ pub fn accept(
     accept: &AcceptStep,
     batch: &mut Batch,
 ) -> Result<ShardReply, StoreError> {
-    if let Some(refusal) = accepted::refusal(state, now_ms, &accept.step.work.if_lost, accept.backlog_limit, batch)? {
+    let new = &accept.step.work;
+    if let Some(refusal) = accepted::refusal(state, now_ms, &new.if_lost, accept.backlog_limit, batch)? {
+        return Ok(refusal);
+    }
+    if let Some(refusal) = dead_letters::refusal(state, &new.if_lost.namespace, &new.work)? {
         return Ok(refusal);
     }
     insert(state, accept.owner, &accept.step, batch)?;
     Ok(ShardReply::Accepted)
 }
 
-/// Finishes the current step and accepts the next.
-pub fn advance(state: &mut impl State, advance: &Advance, batch: &mut Batch) -> Result<ShardReply, StoreError> {
+/// Finishes the current step and accepts the next, unless the current one failed and is retried.
+pub fn advance(
+    state: &mut impl State,
+    now_ms: u64,
+    advance: &Advance,
+    batch: &mut Batch,
+) -> Result<ShardReply, StoreError> {
     // Only this op can have created its next step, so a known one identifies a retry.
     if let Some(next) = &advance.next
         && accepted::is_known(state, &next.work.if_lost.activation_id)?
@@ -43,20 +56,26 @@ pub fn advance(state: &mut impl State, advance: &Advance, batch: &mut Batch) -> 
     if advance.finished.is_empty() && current.as_ref().and_then(UnfinishedValue::holder) != Some(advance.session) {
         return Ok(ShardReply::Dropped);
     }
-    match current {
-        Some(unfinished) => drop(accepted::remove(state, &advance.current, &unfinished)?),
-        None if records::has_ended(state, &advance.current)? => return Ok(ShardReply::Dropped),
+    let mut finished = advance.finished.clone();
+    match (current, finished.first_mut().filter(|step| step.record.activation_id == advance.current)) {
+        (Some(unfinished), Some(step)) => {
+            if let Outcome::Retried = retries::end_attempt(state, now_ms, &unfinished, &mut step.record, batch)? {
+                records::finish(state, step, batch)?;
+                return Ok(ShardReply::Retry(RetryReply::StepRetried));
+            }
+        }
+        (Some(unfinished), None) => drop(accepted::remove(state, &advance.current, &unfinished)?),
+        (None, _) if records::has_ended(state, &advance.current)? => return Ok(ShardReply::Dropped),
         // The step belongs to a blocking call whose acceptance did not commit.
-        None => {}
+        (None, _) => {}
     }
     let mut result = None;
-    for finish in &advance.finished {
-        let mut record = Arc::clone(&finish.record);
-        match &record.response.result {
+    for mut finish in finished {
+        match &finish.record.response.result {
             Some(own) => result = Some(own.clone()),
-            None => Arc::make_mut(&mut record).response.result = result.clone(),
+            None => Arc::make_mut(&mut finish.record).response.result = result.clone(),
         }
-        records::finish(state, &Finish { record, ..finish.clone() }, batch)?;
+        records::finish(state, &finish, batch)?;
     }
     if let Some(next) = &advance.next {
         // A node that lost contact with an earlier step may have recorded the flow as failed.

@@ -1,0 +1,142 @@
+//! Dead letters: work whose last attempt failed. The payload stays where that attempt stored it, and only a redrive or
+//! a purge removes it.
+
+use protocol::{
+    Activation, ActivationId, EntityName, RawJson,
+    command::ShardReply,
+    json::Members,
+    retry::{DeadLetter, DeadLetterSize, Redrive, RetryReply, RetryTerms, WhenFull},
+    work::Fire,
+};
+
+use super::{Batch, accepted, retries};
+use crate::{
+    apply::{self, ReadState, State},
+    error::StoreError,
+    key_spaces::{
+        DeadLetterSizes, DeadLetters, FireInputs, IfLost, KeySpace, Parent, Parents, RetryState, Work, WorkValue,
+    },
+};
+
+/// Why the new `work` of `namespace` cannot be accepted, or `None` if it can.
+///
+/// Work that is already accepted may still fail, so the limit can be exceeded by at most the namespace's backlog.
+pub fn refusal(state: &impl ReadState, namespace: &EntityName, work: &[u8]) -> Result<Option<ShardReply>, StoreError> {
+    let Some(RetryTerms { limit, when_full: WhenFull::Refuse, .. }) = RetryTerms::of(work) else { return Ok(None) };
+    let size = size(state, namespace)?;
+    Ok(size.reaches(&limit).then_some(ShardReply::DeadLettersFull(size)))
+}
+
+/// [`refusal`] for the activations of a fire, which are accepted together or not at all.
+pub fn refusal_of_fire(state: &impl ReadState, fire: &Fire) -> Result<Option<ShardReply>, StoreError> {
+    let namespace = &fire.trigger.record.namespace;
+    fire.activations.iter().find_map(|new| refusal(state, namespace, &new.work).transpose()).transpose()
+}
+
+pub(crate) fn size(state: &impl ReadState, namespace: &EntityName) -> Result<DeadLetterSize, StoreError> {
+    Ok(apply::get::<DeadLetterSizes>(state, namespace)?.unwrap_or_default())
+}
+
+/// Keeps the work whose last attempt ended in `record`. If it was a step, returns the records of its enclosing flows.
+pub fn insert(
+    state: &mut impl State,
+    now_ms: u64,
+    retry: &RetryState,
+    record: &Activation,
+) -> Result<Vec<Activation>, StoreError> {
+    let (id, namespace) = (record.activation_id, &record.namespace);
+    let (fire, enclosing) = match apply::get::<Parents>(state, &id)? {
+        Some(Parent::Fire(fire)) => (Some(fire), Vec::new()),
+        Some(Parent::Flows(enclosing)) => {
+            apply::delete::<Parents>(state, &id);
+            (None, enclosing)
+        }
+        None => (None, Vec::new()),
+    };
+    let mut bytes = 0;
+    for key in [Some(Work::key(&id)), fire.as_ref().map(FireInputs::key)].into_iter().flatten() {
+        bytes += state.get(&key)?.map_or(0, |value| value.len() as u64);
+    }
+    let path = record.annotations.get("path").and_then(|path| path.read().ok());
+    let letter = DeadLetter {
+        id: retry.first,
+        last_attempt: id,
+        attempts: retry.number,
+        policy: retry.policy,
+        action: path.unwrap_or_else(|| record.name.to_string()),
+        cause: record.cause,
+        fire,
+        redrive_of: retry.redrive_of,
+        failed_ms: now_ms,
+        status: record.response.status,
+        error: record.response.result.as_ref().map(error_text).unwrap_or_default(),
+        bytes,
+    };
+    apply::put::<DeadLetters>(state, &(namespace.clone(), letter.id), &letter);
+    let before = size(state, namespace)?;
+    let after = DeadLetterSize { count: before.count + 1, bytes: before.bytes + bytes };
+    apply::put::<DeadLetterSizes>(state, namespace, &after);
+    Ok(enclosing)
+}
+
+/// Accepts the work of a dead letter again, with its policy and all its attempts.
+pub fn redrive(
+    state: &mut impl State,
+    now_ms: u64,
+    redrive: &Redrive,
+    batch: &mut Batch,
+) -> Result<ShardReply, StoreError> {
+    let Redrive { namespace, id, new_id, step, backlog_limit } = redrive;
+    if accepted::is_known(state, new_id)? {
+        return Ok(ShardReply::Duplicate);
+    }
+    let Some(letter) = apply::get::<DeadLetters>(state, &(namespace.clone(), *id))? else {
+        return Ok(ShardReply::Retry(RetryReply::NoDeadLetter));
+    };
+    let stored = &letter.last_attempt;
+    let record = apply::get::<IfLost>(state, stored)?.ok_or_else(|| accepted::broken(stored, "a dead letter"))?;
+    let record = Activation { activation_id: *new_id, ..record };
+    if let Some(refusal) = accepted::refusal(state, now_ms, &record, *backlog_limit, batch)? {
+        return Ok(refusal);
+    }
+    unlist(state, namespace, &letter)?;
+    if let Some(step) = step {
+        apply::put::<Work>(state, stored, &WorkValue { work: step.work.clone() });
+        apply::put::<Parents>(state, stored, &Parent::Flows(step.enclosing.clone()));
+    }
+    let retry = RetryState { policy: letter.policy, first: *new_id, number: 1, redrive_of: Some(*id), due_ms: None };
+    retries::schedule(state, stored, *new_id, &retry, batch)?;
+    Ok(ShardReply::Accepted)
+}
+
+/// Deletes those of `ids` that are dead letters of `namespace`.
+pub fn purge(state: &mut impl State, namespace: &EntityName, ids: &[ActivationId]) -> Result<ShardReply, StoreError> {
+    for id in ids {
+        if let Some(letter) = apply::get::<DeadLetters>(state, &(namespace.clone(), *id))? {
+            unlist(state, namespace, &letter)?;
+            accepted::discard_payload(state, &letter.last_attempt)?;
+        }
+    }
+    Ok(ShardReply::Retry(RetryReply::Purged))
+}
+
+fn unlist(state: &mut impl State, namespace: &EntityName, letter: &DeadLetter) -> Result<(), StoreError> {
+    apply::delete::<DeadLetters>(state, &(namespace.clone(), letter.id));
+    match size(state, namespace)? {
+        DeadLetterSize { count: 0 | 1, .. } => apply::delete::<DeadLetterSizes>(state, namespace),
+        DeadLetterSize { count, bytes } => {
+            let after = DeadLetterSize { count: count - 1, bytes: bytes.saturating_sub(letter.bytes) };
+            apply::put::<DeadLetterSizes>(state, namespace, &after);
+        }
+    }
+    Ok(())
+}
+
+/// The member `error` of `result`, or else all of it, as text of a bounded length.
+fn error_text(result: &RawJson) -> String {
+    let members = Members::parse(result.as_str()).ok();
+    let error = members.as_ref().and_then(|members| members.get("error")).map_or_else(|| result.clone(), RawJson::from);
+    let mut text: String = error.read().unwrap_or_else(|_| error.as_str().to_owned());
+    text.truncate(text.floor_char_boundary(DeadLetter::MAX_ERROR_BYTES));
+    text
+}

@@ -1,0 +1,207 @@
+//! Retries. When an attempt of retryable work fails, its payload moves to a new id. That attempt has no owner, and
+//! cannot be assigned one, until its backoff ends.
+
+use std::{ops::ControlFlow, sync::Arc};
+
+use protocol::{
+    Activation, ActivationId, ActivationStatus, EntityName, RawJson,
+    command::{Finish, ShardReply},
+    retry::{RetryOp, RetryReply, RetryTerms, WhenFull, annotation},
+};
+
+use super::{Batch, ShardChange, accepted, dead_letters, records, steps};
+use crate::{
+    apply::{self, ReadState, State},
+    error::StoreError,
+    key_spaces::{
+        Backoffs, CurrentAttempts, IfLost, KeySpace, Parent, Parents, Retries, RetryState, UnfinishedSpace,
+        UnfinishedValue, Work,
+    },
+};
+
+/// Attempts that one op wakes, which bounds the time to apply it.
+const WAKE_BATCH: usize = 4096;
+
+/// What follows an attempt.
+pub enum Outcome {
+    Retried,
+    /// There is no further attempt. If it was a step, these are the records of its enclosing flows.
+    Final(Vec<Activation>),
+}
+
+pub fn apply(state: &mut impl State, now_ms: u64, op: &RetryOp, batch: &mut Batch) -> Result<ShardReply, StoreError> {
+    match op {
+        RetryOp::Wake { now_ms } => wake(state, *now_ms, batch),
+        RetryOp::Redrive(redrive) => dead_letters::redrive(state, now_ms, redrive, batch),
+        RetryOp::Purge { namespace, ids } => dead_letters::purge(state, namespace, ids),
+    }
+}
+
+/// Makes the new activation `id` retryable if its `work` has a policy.
+pub fn register(
+    state: &mut impl State,
+    namespace: &EntityName,
+    id: ActivationId,
+    work: &[u8],
+) -> Result<(), StoreError> {
+    let Some(RetryTerms { policy: Some(policy), limit, when_full }) = RetryTerms::of(work) else { return Ok(()) };
+    if when_full == WhenFull::Refuse || !dead_letters::size(state, namespace)?.reaches(&limit) {
+        apply::put::<Retries>(state, &id, &RetryState { policy, first: id, number: 1, redrive_of: None, due_ms: None });
+    }
+    Ok(())
+}
+
+/// Like [`records::finish`], and retries failed work or makes it a dead letter.
+pub fn finish(
+    state: &mut impl State,
+    now_ms: u64,
+    finish: &Finish,
+    batch: &mut Batch,
+) -> Result<ShardReply, StoreError> {
+    let id = finish.record.activation_id;
+    if batch.new.contains(&id) || apply::get::<Retries>(state, &id)?.is_none() {
+        return records::finish(state, finish, batch);
+    }
+    let unfinished = apply::get::<UnfinishedSpace>(state, &id)?.ok_or_else(|| accepted::broken(&id, "a policy"))?;
+    let mut finish = finish.clone();
+    if let Outcome::Final(enclosing) = end_attempt(state, now_ms, &unfinished, &mut finish.record, batch)?
+        && finish.store
+    {
+        steps::fail(state, enclosing, &finish.record, batch)?;
+    }
+    records::finish(state, &finish, batch)
+}
+
+/// Removes the unfinished work that ended in `record`, or moves it to its next attempt or a dead letter. Adds the links
+/// between attempts to `record`, which the caller stores.
+pub fn end_attempt(
+    state: &mut impl State,
+    now_ms: u64,
+    unfinished: &UnfinishedValue,
+    record: &mut Arc<Activation>,
+    batch: &mut Batch,
+) -> Result<Outcome, StoreError> {
+    let id = record.activation_id;
+    let Some(retry) = apply::get::<Retries>(state, &id)? else {
+        return accepted::remove(state, &id, unfinished).map(Outcome::Final);
+    };
+    let record = Arc::make_mut(record);
+    link(record, &retry);
+    let is_withdrawn = record.annotations.get(annotation::WITHDRAWN).is_some();
+    if record.response.status == ActivationStatus::Success || record.response.is_cancelled() || is_withdrawn {
+        return accepted::remove(state, &id, unfinished).map(Outcome::Final);
+    }
+    accepted::unschedule(state, &id, unfinished)?;
+    if retry.number > retry.policy.max {
+        record.annotations.set(annotation::DEAD_LETTER, id_json(retry.first));
+        return dead_letters::insert(state, now_ms, &retry, record).map(Outcome::Final);
+    }
+    let next = retry.policy.next_attempt(id, retry.number, now_ms);
+    record.annotations.set(annotation::NEXT_ATTEMPT, id_json(next));
+    let retry = RetryState { number: retry.number + 1, due_ms: Some(next.unix_ms()), ..retry };
+    schedule(state, &id, next, &retry, batch)?;
+    Ok(Outcome::Retried)
+}
+
+/// Makes the payload stored under `from` the unowned attempt `id`.
+pub fn schedule(
+    state: &mut impl State,
+    from: &ActivationId,
+    id: ActivationId,
+    retry: &RetryState,
+    batch: &mut Batch,
+) -> Result<(), StoreError> {
+    let missing = || accepted::broken(from, "a policy");
+    let work = take::<Work>(state, from)?.ok_or_else(missing)?;
+    let mut if_lost = take::<IfLost>(state, from)?.ok_or_else(missing)?;
+    (if_lost.activation_id, if_lost.start_ms, if_lost.end_ms) = (id, id.unix_ms(), Some(id.unix_ms()));
+    link(&mut if_lost, retry);
+    if let Some(mut parent) = take::<Parents>(state, from)? {
+        // A flow's log names the latest attempt of its step.
+        if let Parent::Flows(enclosing) = &mut parent
+            && let Some(flow) = enclosing.first_mut()
+        {
+            if_lost.cause = Some(flow.activation_id);
+            flow.logs.pop();
+            flow.logs.push(id.to_string());
+        }
+        apply::put::<Parents>(state, &id, &parent);
+    }
+    let unfinished = UnfinishedValue { namespace: if_lost.namespace.clone(), owner: None, attempt: 0, started: None };
+    accepted::schedule(state, &id, unfinished, batch)?;
+    apply::put::<Work>(state, &id, &work);
+    apply::put::<IfLost>(state, &id, &if_lost);
+    apply::put::<Retries>(state, &id, retry);
+    if id != retry.first {
+        apply::put::<CurrentAttempts>(state, &retry.first, &id);
+    }
+    if let Some(due_ms) = retry.due_ms {
+        apply::put::<Backoffs>(state, &(due_ms, id), &());
+        batch.changes.push(ShardChange::RetryScheduled(id));
+    } else {
+        batch.changes.push(ShardChange::TakenBack(id));
+    }
+    Ok(())
+}
+
+/// Drops the policy of the unfinished work `id`, so that it is neither retried nor made a dead letter.
+pub fn forget(state: &mut impl State, id: &ActivationId) -> Result<(), StoreError> {
+    let Some(retry) = take::<Retries>(state, id)? else { return Ok(()) };
+    if *id != retry.first {
+        apply::delete::<CurrentAttempts>(state, &retry.first);
+    }
+    if let Some(due_ms) = retry.due_ms {
+        apply::delete::<Backoffs>(state, &(due_ms, *id));
+    }
+    Ok(())
+}
+
+/// The unfinished attempt of the work whose first attempt is `id`, or else `id` itself.
+pub(crate) fn current_attempt(state: &impl ReadState, id: &ActivationId) -> Result<ActivationId, StoreError> {
+    Ok(apply::get::<CurrentAttempts>(state, id)?.unwrap_or(*id))
+}
+
+/// When the attempt `id` is due, while it is in backoff.
+pub(crate) fn due_ms(state: &impl ReadState, id: &ActivationId) -> Result<Option<u64>, StoreError> {
+    Ok(apply::get::<Retries>(state, id)?.and_then(|retry| retry.due_ms))
+}
+
+fn wake(state: &mut impl State, now_ms: u64, batch: &mut Batch) -> Result<ShardReply, StoreError> {
+    let later = Backoffs::key(&(now_ms.saturating_add(1), ActivationId::from_bytes([0; 16])));
+    let mut due = Vec::new();
+    state.scan(&[Backoffs::NUMBER], &later, &mut |key, _| {
+        due.push(apply::key::<Backoffs>(key)?);
+        Ok(if due.len() < WAKE_BATCH { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+    })?;
+    for key @ (_, id) in &due {
+        let retry = apply::get::<Retries>(state, id)?.ok_or_else(|| accepted::broken(id, "a backoff"))?;
+        apply::put::<Retries>(state, id, &RetryState { due_ms: None, ..retry });
+        apply::delete::<Backoffs>(state, key);
+        batch.changes.push(ShardChange::TakenBack(*id));
+    }
+    Ok(ShardReply::Retry(RetryReply::Woken { count: due.len() as u64 }))
+}
+
+fn link(record: &mut Activation, retry: &RetryState) {
+    record.annotations.set(annotation::ATTEMPT, u64::from(retry.number));
+    let first = (retry.number > 1).then_some(retry.first);
+    for (key, id) in [(annotation::RETRY_OF, first), (annotation::REDRIVE_OF, retry.redrive_of)] {
+        match id {
+            Some(id) => record.annotations.set(key, id_json(id)),
+            None => record.annotations.remove(key),
+        }
+    }
+}
+
+fn id_json(id: ActivationId) -> RawJson {
+    RawJson::string(&id.to_string())
+}
+
+/// Reads and deletes a value.
+pub fn take<S: KeySpace>(state: &mut impl State, key: &S::Key) -> Result<Option<S::Value>, StoreError> {
+    let value = apply::get::<S>(state, key)?;
+    if value.is_some() {
+        apply::delete::<S>(state, key);
+    }
+    Ok(value)
+}
