@@ -1,5 +1,6 @@
-//! Activation records: construction, storage, queries, statistics, retention and metrics.
+//! Activation records: construction, storage, queries, statistics, retention and metrics. Also dead letters.
 
+pub(crate) mod dead_letters;
 pub mod metrics;
 pub mod query;
 pub mod record;

@@ -43,12 +43,14 @@ pub fn record(work: &AcceptedWork, action: &ResolvedAction, response: Response, 
         Parameter::new("timeout", times.timed_out),
         Parameter::new("limits", recorded.limits.clone()),
     ];
+    annotations.extend(protocol::cancel::annotation(&response));
     if let Some(init_ms) = times.init_ms {
         annotations.push(Parameter::new("initTime", init_ms));
     }
     if let Some(binding) = &recorded.binding {
         annotations.push(Parameter::new("binding", binding.clone()));
     }
+    annotations.extend(action.version_annotation());
     annotations.extend(caused_by(work));
     Activation {
         namespace: work.namespace.clone(),

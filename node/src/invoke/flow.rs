@@ -9,6 +9,7 @@
 mod blocking;
 mod conductor;
 mod frame;
+mod redrive;
 
 use std::sync::Arc;
 
@@ -22,6 +23,7 @@ use protocol::{
 use whisp_base::clock;
 
 use self::conductor::Continuation;
+pub(super) use self::redrive::reopen;
 use super::{Job, failure};
 use crate::entities::{
     Entities, EntityError,
@@ -49,7 +51,7 @@ pub(super) struct NextStep {
 
 impl NextStep {
     pub fn into_job(self) -> (Job, Arc<ResolvedAction>) {
-        (Job { work: *self.work, flow: Some(self.flow) }, self.action)
+        (Job { work: *self.work, flow: Some(self.flow), stream: None }, self.action)
     }
 }
 
@@ -104,6 +106,10 @@ pub(super) async fn resume(
         // Asking a conductor here would continue it a second time.
         return abort(flow, &record.response);
     }
+    if record.response.is_cancelled() {
+        // A conductor must not handle this like the failure of a component.
+        return abort(flow, &record.response);
+    }
     let mut interpreter = Interpreter { entities, caller: work, flow };
     let next = interpreter.receive(record.response.clone());
     interpreter.run(next).await
@@ -152,7 +158,7 @@ impl Interpreter<'_> {
         let mut finished = Vec::new();
         loop {
             let (action, input) = match next {
-                Instruction::Call(name, input) => match self.entities.resolve(&self.caller.namespace, &name).await {
+                Instruction::Call(name, input) => match self.resolve_component(&name).await {
                     Ok(action) if action.action_type == ActionType::Primitive => {
                         *self.components() += 1;
                         (action, input)
@@ -166,7 +172,7 @@ impl Interpreter<'_> {
                         continue;
                     }
                 },
-                Instruction::Conduct(name, input) => match self.entities.resolve(&self.caller.namespace, &name).await {
+                Instruction::Conduct(name, input) => match self.resolve_conductor(&name).await {
                     Ok(action) if action.action_type != ActionType::Sequence => (action, input),
                     _ => {
                         next = Instruction::Return(frame::internal_error(&self.flow.top));
@@ -200,6 +206,14 @@ impl Interpreter<'_> {
                 Err(error) => next = Instruction::Return(application_error(&error.to_string())),
             }
         }
+    }
+
+    async fn resolve_component(&self, name: &FullyQualifiedName) -> Result<Arc<ResolvedAction>, EntityError> {
+        self.entities.resolve(&self.caller.namespace, name).await.map(ResolvedAction::routed)
+    }
+
+    async fn resolve_conductor(&self, name: &FullyQualifiedName) -> Result<Arc<ResolvedAction>, EntityError> {
+        self.entities.resolve_conductor(&self.caller.namespace, name, &self.flow.top.record).await
     }
 
     /// The invocation of `action` by the innermost frame, without arguments. The frame logs its id.

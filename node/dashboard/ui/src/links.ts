@@ -8,6 +8,7 @@ export const links = {
   activation: (id: string) => href(['activations', id]),
   /** Filters: `name` (exact), `q` (part of a name), `status` and `range`. */
   activations: (filters?: Query) => href(['activations'], filters),
+  deadLetter: (id: string) => href(['dead-letters', id]),
   trigger: (name: string) => href(['triggers', name]),
   rule: (name: string) => href(['rules', name]),
 };

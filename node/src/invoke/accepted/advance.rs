@@ -7,6 +7,7 @@ use protocol::{
     Activation, ActivationId, ActivationStatus, SessionId, codec,
     command::{AcceptedWork, Finish, ShardOp, ShardReply},
     flow::Flow,
+    idempotency::KeyClaim,
     messages,
     work::Advance,
 };
@@ -22,29 +23,31 @@ use crate::{
     invoke::{
         InvokeError, Invoked, Invoker, failure,
         flow::{self, Transition},
+        idempotency::with_key,
     },
 };
 
 impl Invoker {
-    /// Accepts a non-blocking call of the flow `action`. Not cancel safe, like [`Self::accept`].
+    /// Accepts a call of the flow `action`, and binds `key` to it. Not cancel safe, like [`Self::accept`].
     pub(in crate::invoke) async fn accept_flow(
         self,
         work: AcceptedWork,
         action: Arc<ResolvedAction>,
+        key: Option<KeyClaim>,
     ) -> Result<Invoked, InvokeError> {
         let id = work.activation_id;
         let (finished, next) = flow::begin(&self.0.parts.entities, &work, &action, false).await.split();
         if let Some(step) = next {
             let (job, action) = step.into_job();
             let permit = self.reserve_arguments(&job.work)?;
-            return self.accept(job, action, permit).await.map(|_| Invoked::Accepted(id));
+            return self.accept_with(job, action, permit, key).await.map(|_| Invoked::Accepted(id));
         }
         // The flow failed before its first step. A 202 still promises a record.
         if self.space().is_short() {
             return Err(InvokeError::NoSpace);
         }
         let op = |session| advance_op(session, id, self.flow_records(&work, &finished, false, session), None);
-        match self.propose_in_session(&work, op).await {
+        match self.propose_in_session(&work, |session| with_key(op(session), id, key.as_ref())).await {
             Ok(Proposed { reply: ShardReply::Advanced | ShardReply::Dropped, .. }) => {
                 finished.iter().for_each(|record| self.0.parts.metrics.ended(record));
                 Ok(Invoked::Accepted(id))
@@ -127,6 +130,7 @@ impl Invoker {
                     return self.launch(next, Some(session.clone()));
                 }
             }
+            Ok(ShardReply::Retry(_)) => tracing::debug!(activation_id = %id, "step failed and will be retried"),
             // This is a retry of the last advance, or the activation was recorded as lost or has another owner.
             Ok(reply) => tracing::info!(activation_id = %id, ?reply, "flow is finished or continues elsewhere"),
             Err(error) => abandoned(id, &error),

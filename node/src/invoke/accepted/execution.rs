@@ -63,7 +63,7 @@ impl Invoker {
             return self.end_unstarted(job, record, claim, session).await;
         }
         let ReservedContainer { key, lease, turn } = held;
-        let Ran { response, times, used } = run::run(self, work, &action, lease).await;
+        let Ran { response, times, used } = run::run(self, &job, &action, lease).await;
         let record = Arc::new(record::record(work, &action, response, &times));
         let store = self.stores(self.0.parts.config.store_accepted, work, &record);
         let free = |lease| self.pass_on(ReservedContainer { key, lease, turn });

@@ -26,6 +26,8 @@ use crate::{
 };
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// How often a paused feed tries again while its namespace has too many dead letters. Each try is a commit.
+const DEAD_LETTERS_RETRY: Duration = Duration::from_secs(2);
 
 pub(super) struct FeedBatch {
     pub invoker: Invoker,
@@ -118,6 +120,10 @@ impl FeedBatch {
             Ok(ShardReply::BacklogFull { count }) => {
                 Err(Refusal::BacklogFull { count, allowed: invoker.0.parts.config.backlog_limit })
             }
+            Ok(ShardReply::DeadLettersFull(size)) => {
+                let reason = invoker.dead_letters_full(size).to_string();
+                Err(Refusal::Throttled { reason, retry_after: DEAD_LETTERS_RETRY })
+            }
             Ok(_) => Err(unavailable(messages::NOT_CONFIRMED)),
             Err(ProposeError::TooLarge { .. }) => Err(Refusal::TooLarge),
             Err(error) => Err(unavailable(error.text())),
@@ -147,9 +153,9 @@ impl Invoker {
         };
         let may_have_work = match (&reply, first_record) {
             (Ok(ShardReply::Feed(FeedReply::Committed { .. })), _) => true,
-            // The only refusal that can pass: a delayed attempt could still commit, with nobody to run its activations.
+            // These refusals can pass: a delayed attempt could still commit, with nobody to run its activations.
             // Ending its first id rules that out, unless it has just happened.
-            (Ok(ShardReply::BacklogFull { .. }), Some(first)) if is_in_doubt => {
+            (Ok(ShardReply::BacklogFull { .. } | ShardReply::DeadLettersFull(_)), Some(first)) if is_in_doubt => {
                 let withdraw = ShardOp::Finish(Arc::new(Finish { store: false, ..first }));
                 matches!(groups.insist_shard(shard, withdraw).await, Ok(ShardReply::Dropped))
             }

@@ -16,7 +16,7 @@ impl Invoker {
         if !has_secrets || self.0.parts.groups.require(Feature::Feeds).is_err() {
             return codec::encode(work);
         }
-        let arguments = format!("\"{}\"", STANDARD.encode(self.seal(work.activation_id, &work.arguments)));
+        let arguments = as_arguments(&self.seal(work.activation_id, &work.arguments));
         codec::encode(&AcceptedWork { arguments, ..work.clone() })
     }
 
@@ -26,4 +26,9 @@ impl Invoker {
         let plain = STANDARD.decode(text).ok().and_then(|sealed| self.unseal(work.activation_id, &sealed));
         plain.map(|plain| work.arguments = plain).is_some()
     }
+}
+
+/// The stored form of `sealed` arguments.
+pub(super) fn as_arguments(sealed: &[u8]) -> String {
+    format!("\"{}\"", STANDARD.encode(sealed))
 }

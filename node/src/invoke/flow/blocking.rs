@@ -20,6 +20,8 @@ impl Invoker {
         deadline: Instant,
     ) -> Result<Invoked, InvokeError> {
         let (entities, id) = (&self.0.parts.entities, work.activation_id);
+        // Steps register themselves. This entry keeps the flow listed between them.
+        let _active = self.0.active.register(&work, None, &action);
         let mut transition = begin(entities, &work, &action, true).await;
         // Free the payload.
         let work = by_same_caller(&{ work }, &action);

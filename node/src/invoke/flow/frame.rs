@@ -16,6 +16,7 @@ use crate::{
     activations::record::caused_by,
     entities::resolved::{ResolvedAction, limits_annotation},
     invoke::failure,
+    retry_policy,
 };
 
 /// The frame of `work`, an invocation of the sequence or conductor `action`.
@@ -28,7 +29,12 @@ pub(super) fn open(work: &AcceptedWork, action: &ResolvedAction) -> Frame {
         Parameter::new("kind", RawJson::string("sequence")),
     ];
     annotations.extend(recorded.binding.clone().map(|binding| Parameter::new("binding", binding)));
+    annotations.extend(action.version_annotation());
     annotations.extend(caused_by(work));
+    // The steps inherit the policy from here.
+    if retry_policy::of(&stored.annotations).is_some() {
+        annotations.extend(stored.annotations.0.iter().find(|entry| entry.key == retry_policy::ANNOTATION).cloned());
+    }
     let progress = match &stored.exec {
         Exec::Sequence { components } => Progress::Sequence { remaining: components.iter().rev().cloned().collect() },
         Exec::Managed { .. } | Exec::Blackbox { .. } => {
@@ -61,6 +67,7 @@ pub(super) fn close(frame: Frame, response: Response) -> Activation {
     if let Some(memory_mb) = frame.max_memory_mb {
         record.annotations.set("limits", limits_annotation(&ActionLimits { memory_mb, ..frame.limits }));
     }
+    record.annotations.0.extend(protocol::cancel::annotation(&response));
     // Steps run on different nodes, whose clocks may differ.
     Activation { end_ms: Some(clock::unix_ms().max(record.start_ms)), response, ..record }
 }

@@ -1,0 +1,13 @@
+//! The pages of dead letters.
+
+use cluster_tests::cluster::with_config;
+use serde_json::json;
+
+use super::{browser, start};
+
+#[test]
+fn dead_letters_are_shown_redriven_and_purged() {
+    let mut node = start(with_config("[dead_letters]\nmax_count = 2\n"));
+    browser::run(&node, "dead-letters.js", json!({}));
+    node.stop();
+}

@@ -1,0 +1,95 @@
+//! A dead letter as the API shows it. Nothing is decrypted for that.
+
+use protocol::{
+    ActivationId, RawJson,
+    json::{Members, ObjectWriter},
+    retry::{DeadLetter, StoredPayload},
+    work::StoredWork,
+};
+use serde::Serialize;
+
+/// The HTTP headers of a web action's caller, which may hold credentials.
+const HEADERS: &str = "__ow_headers";
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct DeadLetterDocument<'a> {
+    activation_id: ActivationId,
+    action: &'a str,
+    attempts: u32,
+    last_attempt: ActivationId,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cause: Option<ActivationId>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fire: Option<ActivationId>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    redrive_of: Option<ActivationId>,
+    failed: u64,
+    status: &'static str,
+    error: &'a str,
+    size: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    payload: Option<RawJson>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    payload_omitted: Option<Omitted>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Omitted {
+    /// Too large for a list.
+    Large,
+    /// Stored encrypted, because it may hold credentials.
+    Encrypted,
+    Unreadable,
+}
+
+impl<'a> DeadLetterDocument<'a> {
+    /// `stored` is `None` if the query left the payload out.
+    pub fn new(letter: &'a DeadLetter, stored: Option<&StoredPayload>) -> Self {
+        let payload = stored.map_or(Err(Omitted::Large), visible_payload);
+        Self {
+            activation_id: letter.id,
+            action: &letter.action,
+            attempts: letter.attempts,
+            last_attempt: letter.last_attempt,
+            cause: letter.cause,
+            fire: letter.fire,
+            redrive_of: letter.redrive_of,
+            failed: letter.failed_ms,
+            status: letter.status.as_str(),
+            error: &letter.error,
+            size: letter.bytes,
+            payload_omitted: payload.as_ref().err().copied(),
+            payload: payload.ok(),
+        }
+    }
+}
+
+fn visible_payload(stored: &StoredPayload) -> Result<RawJson, Omitted> {
+    match StoredWork::decode(&stored.work).map_err(|_| Omitted::Unreadable)? {
+        StoredWork::Action(work) => without_headers(&work.arguments),
+        StoredWork::Rule { .. } => stored.event.clone().ok_or(Omitted::Unreadable),
+        StoredWork::Step { .. } => Err(Omitted::Encrypted),
+    }
+}
+
+/// Plain `arguments` are an object, and sealed ones a string.
+fn without_headers(arguments: &str) -> Result<RawJson, Omitted> {
+    let members = Members::parse(arguments).map_err(|_| Omitted::Encrypted)?;
+    let mut visible = ObjectWriter::new(String::with_capacity(arguments.len()));
+    members.iter().filter(|(key, _)| *key != HEADERS).for_each(|(key, value)| visible.raw(key, value.get()));
+    Ok(visible.into_json())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn headers_and_sealed_arguments_are_not_shown() {
+        let shown = without_headers(r#"{"a":[1.0],"__ow_headers":{"authorization":"Basic x"},"\u005f_ow_headers":1}"#);
+        assert_eq!(shown.unwrap().as_str(), r#"{"a":[1.0]}"#);
+        assert_eq!(without_headers(r#""c2VhbGVk""#).unwrap_err(), Omitted::Encrypted);
+    }
+}

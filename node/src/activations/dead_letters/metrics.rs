@@ -1,0 +1,50 @@
+//! Metrics of dead letters. The gauges cover the shards that this node leads, so their sum over all nodes is the total.
+
+use std::fmt;
+
+use prometheus_client::{
+    collector::Collector,
+    encoding::{DescriptorEncoder, EncodeMetric},
+    metrics::gauge::ConstGauge,
+    registry::Registry,
+};
+use whisp_base::metrics::list;
+
+use super::DeadLetters;
+
+pub(super) fn register(registry: &mut Registry, letters: DeadLetters) {
+    list::DEAD_LETTERS_REDRIVEN.register(registry, letters.redriven.clone());
+    list::DEAD_LETTERS_PURGED.register(registry, letters.purged.clone());
+    list::DEAD_LETTER_REFUSALS.register(registry, letters.refusals.clone());
+    registry.register_collector(Box::new(Sizes(letters)));
+}
+
+struct Sizes(DeadLetters);
+
+impl fmt::Debug for Sizes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Sizes")
+    }
+}
+
+impl Collector for Sizes {
+    fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
+        let (groups, limit) = (&self.0.groups, self.0.limit());
+        let (mut count, mut bytes, mut full) = (0, 0, 0);
+        for shard in groups.shards().filter(|shard| groups.leads(*shard)) {
+            // Unreadable sizes are left out rather than shown as 0.
+            let Ok(sizes) = groups.store().shard(shard).dead_letter_sizes() else { return Ok(()) };
+            for (_, size) in sizes {
+                count += size.count;
+                bytes += size.bytes;
+                full += u64::from(size.reaches(&limit));
+            }
+        }
+        for (metric, value) in
+            [(list::DEAD_LETTERS, count), (list::DEAD_LETTER_BYTES, bytes), (list::DEAD_LETTERS_FULL, full)]
+        {
+            ConstGauge::new(value as i64).encode(metric.encode(&mut encoder)?)?;
+        }
+        Ok(())
+    }
+}
