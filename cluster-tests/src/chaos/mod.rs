@@ -6,6 +6,7 @@
 //! | [`registers`] | management operations through all nodes; a checker of linearizability judges them |
 //! | [`invocations`] | blocking calls and accepted work |
 //! | [`flows`] | trigger fires and sequences, and their checker |
+//! | [`retries`] | retryable work with repeated idempotency keys, and its checker |
 //! | [`Starts`] | every start of user code, noted outside the cluster |
 //! | [`accepted`] | when accepted work has its record, and what that says |
 //! | [`records`] | whether each activation has one |
@@ -35,6 +36,7 @@ pub mod overload;
 pub mod quorum;
 mod records;
 mod registers;
+mod retries;
 pub mod rolling;
 mod starts;
 pub mod takeover;
@@ -66,6 +68,7 @@ pub use findings::Findings;
 use flows::Flows;
 use invocations::{Counts, Invocations};
 use registers::Registers;
+use retries::Retries;
 pub use starts::Starts;
 
 /// The disk of each node, in megabytes, of which so much is to stay free.
@@ -92,7 +95,7 @@ const MIN_LOAD_TIMEOUT: Duration = Duration::from_secs(60);
 pub enum Mix {
     /// Plain actions only, which every feature level has.
     Actions,
-    /// Trigger fires and sequences take the place of some of those invocations.
+    /// Trigger fires and sequences take the place of some of those invocations. Random faults also get retryable work.
     WithFlows,
 }
 
@@ -250,6 +253,7 @@ pub fn run_with(plan: &Plan, mix: Mix) -> Report {
     let registers = Registers::default();
     let mut invocations = Invocations::new(&clients.apis[0]);
     let flows = (mix == Mix::WithFlows).then(|| Flows::create(&clients.apis[0]));
+    let retries = (mix == Mix::WithFlows).then(|| Retries::create(&cluster.nodes, HURRY));
     let mut effects = Effects::default();
     let mut rng = StdRng::seed_from_u64(plan.seed);
     let done = thread::scope(|scope| {
@@ -268,6 +272,10 @@ pub fn run_with(plan: &Plan, mix: Mix) -> Report {
         for rng in [another(), another(), another()] {
             callers.push(scope.spawn(move || invocations.fire(clients, rng)));
         }
+        if let Some(retries) = &retries {
+            // Not from `rng`, so that a seed gives the same faults with and without this client.
+            scope.spawn(move || retries.send(clients, StdRng::seed_from_u64(!plan.seed)));
+        }
         let updates = another();
         scope.spawn(move || invocations.update(clients, updates));
         scope.spawn(move || invocations.accepted.watch(clients, || callers.iter().all(|caller| caller.is_finished())));
@@ -276,6 +284,7 @@ pub fn run_with(plan: &Plan, mix: Mix) -> Report {
         wait::eventually(MIN_LOAD_TIMEOUT, "the minimum load", || {
             let mut lacking = too_few_calls(MIN_LOAD, &invocations.counts());
             lacking.extend(flows.iter().flat_map(|flows| flows.lacking(&flows::Kind::ALL)));
+            lacking.extend(retries.iter().flat_map(Retries::lacking));
             if lacking.is_empty() { Ok(()) } else { Err(lacking.join(", ")) }
         });
         done
@@ -292,6 +301,9 @@ pub fn run_with(plan: &Plan, mix: Mix) -> Report {
     let recorded = invocations.accepted.check(&api, &done.0, plan.recorded_within, &mut wrong);
     if let Some(flows) = flows {
         wrong.extend(flows.check(&api, &done.0));
+    }
+    if let Some(retries) = retries {
+        wrong.extend(retries.check(plan.time));
     }
     let Counts { stale_connected, answered_connected, answered_in_peace, failed_in_peace, .. } = calls;
     if stale_connected as f64 > plan.stale * answered_connected as f64 {
