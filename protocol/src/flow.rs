@@ -20,6 +20,13 @@ pub struct Flow {
     pub blocking: bool,
 }
 
+impl Flow {
+    /// The record so far of the sequence or composition that the caller invoked.
+    pub fn outermost(&self) -> &Activation {
+        &self.outer.first().unwrap_or(&self.top).record
+    }
+}
+
 /// One unfinished sequence or composition.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Frame {

@@ -4,6 +4,7 @@ mod invocation;
 mod reply;
 mod route;
 pub(crate) mod transport;
+pub(crate) mod web;
 
 use std::{
     fmt,
@@ -46,6 +47,7 @@ pub struct Client {
     http: blocking::Client,
     url: Url,
     options: Options,
+    idempotency_key: Option<String>,
 }
 
 #[derive(Clone)]
@@ -76,7 +78,13 @@ impl Client {
     }
 
     pub(crate) fn with_options(url: Url, tls: &Tls, options: Options) -> Result<Self, Error> {
-        Ok(Self { http: transport::http_client(&url, tls)?, url, options })
+        Ok(Self { http: transport::http_client(&url, tls)?, url, options, idempotency_key: None })
+    }
+
+    /// Sends `key` as the `Idempotency-Key` of this client's invocations and fires.
+    #[must_use]
+    pub fn with_idempotency_key(self, key: Option<String>) -> Self {
+        Self { idempotency_key: key, ..self }
     }
 
     /// The host's URL, without a trailing slash.
@@ -186,6 +194,9 @@ impl Client {
         let mut request = self.http.request(method.clone(), url).header(ACCEPT, "application/json").timeout(TIMEOUT);
         if !self.key().is_empty() {
             request = request.basic_auth(user, Some(password));
+        }
+        if let Some(key) = self.idempotency_key.as_ref().filter(|_| method == Method::POST) {
+            request = request.header("Idempotency-Key", key);
         }
         if let Some((length, body)) = body {
             let timeout = TIMEOUT + Duration::from_secs(length / MIN_UPLOAD_RATE);

@@ -1,10 +1,18 @@
 //! Reads activation records. Each query covers one namespace and goes to the leader of that namespace's shard.
 
+use std::time::{Duration, Instant};
+
 use protocol::{
     Activation, ActivationId, EntityName,
+    cancel::{Active, ActiveQuery},
+    idempotency::{Binding, KeyDigest, Outcome},
     peer::leader::{Found, Query, Which},
 };
 use whisp_cluster::raft::{Groups, ProposeError};
+
+/// Bounds of the interval at which an outcome is polled. In between, it is a quarter of the time waited so far.
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(2);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Reads the records of all namespaces. Cheap to clone.
 #[derive(Clone)]
@@ -51,6 +59,52 @@ impl Activations {
     pub async fn count(&self, namespace: &EntityName, which: Which) -> Result<u64, ProposeError> {
         match self.ask(namespace, Query::Count { namespace: namespace.clone(), which }).await? {
             Found::Count(count) => Ok(count),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// How the activation `id` ended, if it has.
+    pub(crate) async fn outcome(&self, namespace: &EntityName, id: ActivationId) -> Result<Outcome, ProposeError> {
+        match self.ask(namespace, Query::Outcome { namespace: namespace.clone(), id }).await? {
+            Found::Outcome(outcome) => Ok(outcome),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Like [`Self::outcome`], and waits up to `wait` for the activation to end.
+    pub(crate) async fn await_outcome(
+        &self,
+        namespace: &EntityName,
+        id: ActivationId,
+        wait: Duration,
+    ) -> Result<Outcome, ProposeError> {
+        let began = Instant::now();
+        loop {
+            match self.outcome(namespace, id).await? {
+                Outcome::Pending if began.elapsed() < wait => {
+                    tokio::time::sleep((began.elapsed() / 4).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL)).await;
+                }
+                outcome => return Ok(outcome),
+            }
+        }
+    }
+
+    /// The accepted work that `query` selects.
+    pub(crate) async fn unfinished(&self, query: ActiveQuery) -> Result<Vec<Active>, ProposeError> {
+        match self.ask(&query.namespace.clone(), Query::Active(query)).await? {
+            Found::Active(active) => Ok(active),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// The binding of an idempotency key, which may have expired.
+    pub(crate) async fn binding(
+        &self,
+        namespace: &EntityName,
+        digest: KeyDigest,
+    ) -> Result<Option<Binding>, ProposeError> {
+        match self.ask(namespace, Query::IdempotencyKey { namespace: namespace.clone(), digest }).await? {
+            Found::Binding(binding) => Ok(binding),
             other => Err(unexpected(&other)),
         }
     }

@@ -1,4 +1,4 @@
-//! Deletes expired records, whole UTC days at a time.
+//! Deletes expired records, whole UTC days at a time, and expired idempotency keys.
 
 use std::time::Duration;
 
@@ -29,7 +29,10 @@ pub async fn run(groups: Groups, retention: Duration) {
         let others = times_elsewhere(&groups).await;
         let now_ms = clock::unix_ms();
         match is_right(now_ms, &others) {
-            Some(true) => drop_before(&groups, first_kept_day(now_ms, retention)).await,
+            Some(true) => {
+                drop_before(&groups, first_kept_day(now_ms, retention)).await;
+                expire_keys(&groups).await;
+            }
             Some(false) => {
                 tracing::warn!(
                     now_ms,
@@ -81,6 +84,22 @@ async fn drop_before(groups: &Groups, day: u32) {
             Err(error) => {
                 tracing::warn!(%shard, %error, "failed to delete expired records; retrying in an hour");
             }
+        }
+    }
+}
+
+/// This only frees space: a key stops counting at its time of expiry, whether or not it has been deleted.
+async fn expire_keys(groups: &Groups) {
+    for shard in groups.shards().filter(|shard| groups.leads(*shard)) {
+        // A shard without keys may be below the feature level of the op.
+        let reader = groups.store().shard(shard);
+        let mut more = matches!(tokio::task::spawn_blocking(move || reader.has_idempotency_keys()).await, Ok(Ok(true)));
+        while more {
+            let outcome = groups.propose_shard(shard, ShardOp::ExpireKeys).await;
+            if let Err(error) = &outcome {
+                tracing::warn!(%shard, %error, "failed to delete expired idempotency keys; retrying in an hour");
+            }
+            more = matches!(outcome, Ok(ShardReply::KeysExpired { more: true }));
         }
     }
 }

@@ -12,6 +12,7 @@ use super::{
     body::Body,
     error::ApiError,
     extract::{Call, headers_json},
+    idempotency::KeyedRequest,
     invoke,
 };
 use crate::{
@@ -19,7 +20,7 @@ use crate::{
     invoke::accepted::{Firing, RuleOutcome, has_active_rule, parameters_json},
 };
 
-/// 202 with the id of the trigger's record · 204 no active rule · 400 · 403 · 404 · 409 · 413 · 429 · 503.
+/// 202 with the id of the trigger's record · 204 no active rule · 400 · 403 · 404 · 409 · 413 · 422 · 429 · 503.
 pub async fn fire(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
     if call.state.serving.is_draining() {
         return Err(ApiError::unavailable(messages::NODE_STOPS));
@@ -33,6 +34,12 @@ pub async fn fire(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Res
         "" => RawJson::empty_object(),
         text => Members::parse(text)?.to_json(text),
     };
+    let keyed = KeyedRequest::of(call, "triggers", &name, payload.as_str())?;
+    if let Some(keyed) = &keyed
+        && let Some(earlier) = keyed.earlier().await?
+    {
+        return Ok(earlier.mark(invoke::accepted(&earlier.id)));
+    }
     let trigger = entities.trigger(&name).await?;
     if !has_active_rule(&trigger) {
         return Ok(HttpResponse::NoContent().finish());
@@ -66,5 +73,8 @@ pub async fn fire(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Res
         received_ms: call.received_ms,
         extra_logging: call.extra_logging,
     };
-    Ok(invoke::accepted(&invoker.fire(firing, input).await?))
+    let fired = invoker.fire(firing, input, keyed.as_ref().map(KeyedRequest::claim)).await;
+    let Some(keyed) = keyed else { return Ok(invoke::accepted(&fired?)) };
+    let bound = keyed.accepted(fired)?;
+    Ok(bound.mark(invoke::accepted(&bound.id)))
 }

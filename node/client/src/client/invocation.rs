@@ -42,13 +42,23 @@ impl Client {
     /// # Errors
     /// If the host refuses. An action that fails is an [`Outcome`].
     pub fn invoke(&self, action: &Name, parameters: &impl Serialize, blocking: bool) -> Result<Invocation, Error> {
+        self.invoke_at(action.route(Collection::Actions), parameters, blocking)
+    }
+
+    /// [`Self::invoke`] for an action's route, which may have a query.
+    pub(crate) fn invoke_at(
+        &self,
+        route: super::Route,
+        parameters: &impl Serialize,
+        blocking: bool,
+    ) -> Result<Invocation, Error> {
         #[derive(Deserialize)]
         #[serde(rename_all = "camelCase")]
         struct Record {
             activation_id: String,
             response: Option<IgnoredAny>,
         }
-        let route = action.route(Collection::Actions).query("blocking", blocking);
+        let route = route.query("blocking", blocking);
         let reply = self.send(Method::POST, &route, Some(to_json(parameters)?))?;
         let record = match reply.json::<Record>() {
             Ok(record) if reply.is_success() || record.response.is_some() => record,

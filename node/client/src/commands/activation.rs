@@ -1,5 +1,6 @@
-//! `activation list|get|logs|result|poll`.
+//! `activation list|get|logs|result|poll|active|cancel`.
 
+mod active;
 pub(crate) mod record;
 pub(crate) mod time;
 
@@ -41,6 +42,10 @@ pub enum Command {
     Result(Which),
     /// Print the logs of activations as they finish; `whisp logs -f` is easier to read
     Poll(Poll),
+    /// List queued and running activations, the oldest first
+    Active(active::Active),
+    /// Cancel a queued or running activation
+    Cancel(active::Cancel),
 }
 
 #[derive(Debug, clap::Args)]
@@ -112,6 +117,8 @@ pub fn run(command: Command) -> Result<(), Error> {
         Command::Logs { which, strip } => print_logs(&which.fetch("logs for ")?, strip, which.connection.json),
         Command::Result(which) => output::line(&output::pretty(which.fetch("result for ")?.result_json())),
         Command::Poll(poll) => poll.run(),
+        Command::Active(active) => active.run(),
+        Command::Cancel(cancel) => cancel.run(),
     }
 }
 

@@ -6,7 +6,7 @@ use super::{
     entity::{Definition, Entity, Target, Write},
     listing::List,
     summary,
-    values::{self, Annotations, Assignments, Parameters, Values, pairs, raw},
+    values::{self, Annotations, Assignments, IdempotencyKey, Parameters, Values, pairs, raw},
 };
 use crate::{
     Collection, Connection, Error, Invocation, Lifecycle, Name,
@@ -36,6 +36,8 @@ pub enum Command {
         trigger: Trigger,
         #[command(flatten)]
         parameters: Assignments<Parameters>,
+        #[command(flatten)]
+        idempotency: IdempotencyKey,
     },
     /// Show a trigger, or the state of its feed
     Get {
@@ -84,7 +86,11 @@ pub fn run(command: Command) -> Result<(), Error> {
             put.create(&put.trigger.target()?, feed.as_ref())
         }
         Command::Update(put) => put.update(),
-        Command::Fire { trigger, parameters } => fire(&trigger.target()?, &parameters.read()?),
+        Command::Fire { trigger, parameters, idempotency } => {
+            let mut target = trigger.target()?;
+            target.client = target.client.with_idempotency_key(idempotency.key);
+            fire(&target, &parameters.read()?)
+        }
         Command::Get { trigger, field, summary } => {
             let target = trigger.target()?;
             if summary && !target.json {

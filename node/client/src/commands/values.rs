@@ -153,6 +153,20 @@ fn compact(json: &RawValue) -> Box<RawValue> {
     RawValue::from_string(protocol::json::compact(json.get()).into_owned()).unwrap_or_else(|_| json.to_owned())
 }
 
+/// The flag `--idempotency-key`.
+#[derive(Debug, clap::Args)]
+pub struct IdempotencyKey {
+    /// Start nothing if this key was already used for this entity, and report the first activation instead
+    #[arg(id = "idempotency_key", long = "idempotency-key", value_name = "KEY", value_parser = parse_idempotency_key)]
+    pub key: Option<String>,
+}
+
+fn parse_idempotency_key(text: &str) -> Result<String, &'static str> {
+    let key = text.trim();
+    let is_valid = (1..=255).contains(&key.len()) && key.bytes().all(|byte| (b' '..=b'~').contains(&byte));
+    is_valid.then(|| key.to_owned()).ok_or("expected 1 to 255 printable ASCII characters")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -7,7 +7,9 @@ use protocol::{
     activation::Response,
     command::{Accept, AcceptedWork, ShardOp, ShardReply},
     flow::Flow,
+    idempotency::KeyClaim,
     messages,
+    retry::annotation::WITHDRAWN,
     work::{AcceptStep, NewWork, Step, StoredWork},
 };
 use tokio::sync::OwnedSemaphorePermit;
@@ -24,7 +26,8 @@ use super::{
 use crate::{
     entities::resolved::{ActionType, ResolvedAction},
     invoke::{
-        FULL_PAUSE, InvokeError, Invoked, Invoker, Job, failure, flow, in_flight::ClaimGuard, never_ran, pool_key,
+        FULL_PAUSE, InvokeError, Invoked, Invoker, Job, failure, flow, idempotency::with_key, in_flight::ClaimGuard,
+        never_ran, pool_key,
     },
     telemetry::in_this_transaction,
 };
@@ -50,12 +53,23 @@ pub(super) struct Proposed {
 
 impl Invoker {
     /// Persists `job` and queues or starts it. Not cancel safe: dropping it between the two steps strands the work.
-    /// `_permit` covers the arguments' memory until this returns.
-    pub(in crate::invoke) async fn accept(
+    /// `permit` covers the arguments' memory until this returns.
+    pub(in crate::invoke) fn accept(
+        self,
+        job: Job,
+        action: Arc<ResolvedAction>,
+        permit: Option<OwnedSemaphorePermit>,
+    ) -> impl Future<Output = Result<Invoked, InvokeError>> {
+        self.accept_with(job, action, permit, None)
+    }
+
+    /// Like [`Self::accept`], and binds `key` in the same commit.
+    pub(in crate::invoke) async fn accept_with(
         self,
         job: Job,
         action: Arc<ResolvedAction>,
         _permit: Option<OwnedSemaphorePermit>,
+        key: Option<KeyClaim>,
     ) -> Result<Invoked, InvokeError> {
         if self.space().is_short() {
             return Err(InvokeError::NoSpace);
@@ -66,7 +80,8 @@ impl Invoker {
         let limit = if is_under_way { u32::MAX } else { self.0.parts.config.backlog_limit };
         let candidate = self.candidate(job, action);
         let Candidate { job, action, started, .. } = &candidate;
-        let op = |owner| self.accept_op(job, action, owner, *started, limit);
+        let root = job.flow.as_ref().map_or(id, |flow| flow.outermost().activation_id);
+        let op = |owner| with_key(self.accept_op(job, action, owner, *started, limit), root, key.as_ref());
         match self.propose_in_session(&job.work, op).await {
             Ok(Proposed { reply: ShardReply::Accepted | ShardReply::Duplicate, session }) => {
                 tracing::debug!(activation_id = %id, started, "activation accepted");
@@ -74,10 +89,13 @@ impl Invoker {
                 Ok(Invoked::Accepted(id))
             }
             refused => {
-                let Candidate { job, action, held, owned, .. } = candidate;
-                give_back(held);
+                let mut candidate = candidate;
+                give_back(candidate.held.take());
                 if refused.as_ref().is_err_and(may_still_commit) {
-                    self.withdraw(&job.work, &action, owned.claim);
+                    match key {
+                        None => self.withdraw(&candidate.job.work, &candidate.action, candidate.owned.claim),
+                        Some(_) => self.background(in_this_transaction(self.clone().settle_keyed(candidate))),
+                    }
                 }
                 Err(self.refusal(refused))
             }
@@ -143,6 +161,8 @@ impl Invoker {
             Ok(ShardReply::BacklogFull { count }) => {
                 InvokeError::BacklogFull { count, allowed: self.0.parts.config.backlog_limit }
             }
+            Ok(ShardReply::KeyRefused(refusal)) => InvokeError::Key(refusal),
+            Ok(ShardReply::DeadLettersFull(size)) => self.dead_letters_full(size),
             Ok(reply) => InvokeError::NotRecorded(format!("{reply:?}")),
             Err(ProposeError::TooLarge { .. }) => InvokeError::TooLarge,
             Err(error) => InvokeError::NotRecorded(error.to_string()),
@@ -153,7 +173,8 @@ impl Invoker {
     /// work would never be scheduled and would count against the backlog forever.
     fn withdraw(&self, work: &AcceptedWork, action: &ResolvedAction, claim: ClaimGuard) {
         let response = failure(ActivationStatus::WhiskError, messages::RESOURCE_PROVISION_ERROR);
-        let record = never_ran(work, action, response);
+        let mut record = never_ran(work, action, response);
+        record.annotations.set(WITHDRAWN, true);
         let invoker = self.clone();
         self.background(in_this_transaction(async move {
             if let Some(place) = invoker.0.parts.records.place(&record, true).await {
@@ -162,8 +183,23 @@ impl Invoker {
         }));
     }
 
-    /// The op that accepts `job`. `started` means that the work already has a container and is never rerun, so its
-    /// payload is not stored. `backlog_limit` caps the namespace's unfinished activations.
+    /// Decides a keyed acceptance whose outcome is unknown. If it has committed, it must run rather than be withdrawn,
+    /// because repeated requests may already have been answered with its id. Otherwise its key stays free.
+    async fn settle_keyed(self, candidate: Candidate) {
+        let Waiting { id, shard, .. } = candidate.owned.waiting;
+        let withdraw = async {
+            let session = self.next_session().await.id;
+            self.0.parts.groups.insist_shard(shard, ShardOp::Withdraw { session, id }).await
+        };
+        // After an error or fencing, the shard reassigns what this session owns.
+        if let Some(Ok(ShardReply::Duplicate)) = self.unless_given_up(withdraw).await {
+            tracing::info!(activation_id = %id, "unconfirmed activation may have committed; scheduling it");
+            self.launch(candidate, None);
+        }
+    }
+
+    /// The op that accepts `job`. `started` means that the work already has a container. `backlog_limit` caps the
+    /// namespace's unfinished activations.
     pub(in crate::invoke) fn accept_op(
         &self,
         job: &Job,
@@ -176,19 +212,19 @@ impl Invoker {
             let step = self.step(&job.work, flow, action, started);
             return ShardOp::AcceptStep(Arc::new(AcceptStep { owner, step, backlog_limit }));
         }
-        let work = if started { Vec::new() } else { self.encode_work(&job.work, action) };
+        let work = self.stored_payload(&job.work, action, None, started, |work| self.encode_work(work, action));
         let if_lost = record_if_lost(&job.work, action);
         ShardOp::Accept(Arc::new(Accept { owner, work, if_lost, started, backlog_limit }))
     }
 
     /// The step `work` of `flow` as its shard stores it. `started` is as in [`Self::accept_op`].
     pub(super) fn step(&self, work: &AcceptedWork, flow: &Arc<Flow>, action: &ResolvedAction, started: bool) -> Step {
-        let stored = || StoredWork::Step {
+        let stored = |work: &AcceptedWork| StoredWork::Step {
             sealed_arguments: self.seal(work.activation_id, &work.arguments),
             work: AcceptedWork { arguments: String::new(), ..work.clone() },
             flow: Arc::clone(flow),
         };
-        let bytes = if started { Vec::new() } else { stored().encode() };
+        let bytes = self.stored_payload(work, action, Some(flow), started, |work| stored(work).encode());
         let work = NewWork { work: bytes, if_lost: record_if_lost(work, action), started };
         Step { work, enclosing: flow::records_if_lost(flow) }
     }

@@ -8,6 +8,7 @@ use protocol::{
     codec,
     command::{AcceptedWork, Finish, ShardOp, ShardReply},
     entity::{Parameters, RuleLink, SemVer},
+    idempotency::KeyClaim,
     identity::Identity,
     json::ObjectWriter,
     messages,
@@ -22,7 +23,10 @@ use super::{
 };
 use crate::{
     entities::resolved::ResolvedAction,
-    invoke::{InvokeError, Invoker, Job, by_same_caller, detach::DetachOnDrop, traces::child_transaction},
+    invoke::{
+        InvokeError, Invoker, Job, by_same_caller, detach::DetachOnDrop, idempotency::with_key,
+        traces::child_transaction,
+    },
     telemetry::in_this_transaction,
 };
 
@@ -83,11 +87,17 @@ pub(crate) enum FireError {
 
 impl Invoker {
     /// Accepts `firing` and returns the id of the trigger's record. The work continues if this future is dropped.
-    /// `input` is its parameters, headers and payload merged, which is the payload of each rule's action.
+    /// `input` is its parameters, headers and payload merged, which is the payload of each rule's action. The
+    /// same commit binds `key`.
     ///
     /// # Errors
     /// [`FireError`].
-    pub(crate) async fn fire(&self, firing: Firing, input: RawJson) -> Result<ActivationId, FireError> {
+    pub(crate) async fn fire(
+        &self,
+        firing: Firing,
+        input: RawJson,
+        key: Option<KeyClaim>,
+    ) -> Result<ActivationId, FireError> {
         // Register the task before checking for shutdown, so that drain cannot miss it.
         let _under_way = self.0.tasks.token();
         if self.0.tasks.is_closed() {
@@ -96,10 +106,15 @@ impl Invoker {
         if self.space().is_short() {
             return Err(InvokeError::NoSpace.into());
         }
-        DetachOnDrop::new(self.clone().accept_fire(firing, input), &self.0.tasks).await
+        DetachOnDrop::new(self.clone().accept_fire(firing, input, key), &self.0.tasks).await
     }
 
-    async fn accept_fire(self, firing: Firing, input: RawJson) -> Result<ActivationId, FireError> {
+    async fn accept_fire(
+        self,
+        firing: Firing,
+        input: RawJson,
+        key: Option<KeyClaim>,
+    ) -> Result<ActivationId, FireError> {
         let _permit = self.reserve_bytes(input.as_str().len() + firing.payload.as_str().len())?;
         let id = ActivationId::new(clock::unix_ms());
         let mut candidates = Vec::new();
@@ -110,7 +125,7 @@ impl Invoker {
             started
         });
         let store = self.stores_fire(&draft);
-        let op = |session| ShardOp::Fire(Arc::new(draft.to_fire(session, store)));
+        let op = |session| with_key(ShardOp::Fire(Arc::new(draft.to_fire(session, store))), id, key.as_ref());
         match self.propose_in_session(&draft.fire, op).await {
             Ok(Proposed { reply: ShardReply::Accepted | ShardReply::Duplicate, session }) => {
                 tracing::debug!(activation_id = %id, rules = candidates.len(), "fire accepted");
@@ -144,7 +159,8 @@ impl Invoker {
             let transaction_id = child_transaction(&fire.transaction_id, id);
             let work = AcceptedWork { activation_id, transaction_id, ..by_same_caller(&fire, action) };
             let if_lost = record_if_lost(&work, action);
-            let stored = StoredWork::Rule { work: work.clone(), fire: id }.encode();
+            let encode = |work: &AcceptedWork| StoredWork::Rule { work: work.clone(), fire: id }.encode();
+            let stored = self.stored_payload(&work, action, None, false, encode);
             activations.push(NewWork { work: stored, if_lost, started: claim(work, action) });
         }
         Draft {

@@ -6,17 +6,20 @@ use protocol::{
     work::{Fire, FireInput},
 };
 
-use super::{Batch, accepted, records};
+use super::{Batch, accepted, dead_letters, records};
 use crate::{
     apply::{self, State},
     error::StoreError,
     key_spaces::{FireInputs, FireReferences, Parent, Parents},
 };
 
-/// Records the fire and accepts its activations, unless it is a duplicate or the backlog is full.
+/// Records the fire and accepts its activations, unless it is a duplicate or exceeds a limit of its namespace.
 pub fn fire(state: &mut impl State, now_ms: u64, fire: &Fire, batch: &mut Batch) -> Result<ShardReply, StoreError> {
     let record = &fire.trigger.record;
     if let Some(refusal) = accepted::refusal(state, now_ms, record, fire.backlog_limit, batch)? {
+        return Ok(refusal);
+    }
+    if let Some(refusal) = dead_letters::refusal_of_fire(state, fire)? {
         return Ok(refusal);
     }
     accept(state, fire, batch)?;

@@ -4,7 +4,7 @@ use crate::{
     Collection, Connection, Error, Outcome,
     commands::{
         entity::Target,
-        values::{Assignments, Parameters},
+        values::{Assignments, IdempotencyKey, Parameters},
     },
     output::{self, bold, clean},
 };
@@ -26,16 +26,27 @@ pub struct Invoke {
     /// Wait for the action and print only its result
     #[arg(short, long)]
     result: bool,
+    /// Run this version, such as 0.0.3, or this revision, such as r1234
+    #[arg(long, value_name = "VERSION")]
+    version: Option<String>,
+    #[command(flatten)]
+    idempotency: IdempotencyKey,
     #[command(flatten)]
     connection: Connection,
 }
 
 impl Invoke {
     pub fn run(self) -> Result<(), Error> {
-        let target = Target::new(&self.connection, Collection::Actions, &self.name)?;
+        let mut target = Target::new(&self.connection, Collection::Actions, &self.name)?;
+        target.client = target.client.with_idempotency_key(self.idempotency.key);
         let blocking = self.blocking || self.result;
+        let mut route = target.name.route(Collection::Actions);
+        if let Some(version) = &self.version {
+            super::history::require_versions(&target)?;
+            route = route.query("version", version);
+        }
         let invocation =
-            target.client.invoke(&target.name, &self.parameters.read()?, blocking).map_err(target.unable("invoke"))?;
+            target.client.invoke_at(route, &self.parameters.read()?, blocking).map_err(target.unable("invoke"))?;
         let (name, id) = (target.name.to_string(), &invocation.activation_id);
         let is_finished = invocation.outcome != Outcome::Pending;
         let json =

@@ -19,9 +19,11 @@ import {
 } from '../../components';
 import { formatDateTime, formatDuration, MISSING } from '../../format';
 import { links } from '../../links';
+import { Attempts } from '../dead-letters/letter';
 import { Logs } from './Logs';
 import { entityLink, hasSteps, isTrigger, kindOf, nameOf, StatusBadge, timeAnnotation } from './record';
 import { RuleOutcomes } from './RuleOutcomes';
+import { StreamStats } from '../streams/StreamStats';
 import { Waterfall } from './Waterfall';
 
 const QUICK_POLLS = 10;
@@ -147,6 +149,8 @@ function Summary({ record }: { record: Activation }) {
           hint={`Version ${record.version} · ${limits ? `${limits.memory} MB` : MISSING}`}
         />
       </Stats>
+      <StreamStats record={record} />
+      <Attempts record={record} />
       {hasSteps(record) && <Waterfall record={record} />}
       {result}
       {!hasSteps(record) && (

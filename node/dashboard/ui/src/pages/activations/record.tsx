@@ -18,6 +18,7 @@ export function isActivationId(text: string): boolean {
 
 /** Summaries have a status code, and full records a status text. */
 export function statusOf(record: ActivationSummary | Activation): { label: string; tone: Tone } {
+  if (annotation(record, 'cancelled') === true) return { label: 'Cancelled', tone: 'neutral' };
   const found =
     'response' in record
       ? STATUSES.find(({ text }) => text === record.response.status)

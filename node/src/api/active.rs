@@ -1,0 +1,133 @@
+//! `…/active-activations` and `…/activations/{id}/cancel`: the queued and running activations of the caller's own
+//! namespace.
+
+use actix_web::{HttpResponse, http::StatusCode};
+use prometheus_client::{
+    metrics::{counter::Counter, family::Family},
+    registry::Registry,
+};
+use protocol::{
+    ActivationId, EntityName, ErrorCode,
+    cancel::{Active, ActiveQuery, ActiveState},
+    level::Feature,
+};
+use serde::Serialize;
+use whisp_base::metrics;
+
+use super::{Services, activations::activation_query, error::ApiError, extract::Call, respond};
+use crate::invoke::Cancellation;
+
+/// The end of the last page, which bounds the replies of nodes and shards.
+const MAX_LISTED: usize = 10_000;
+const ALREADY_ENDED: &str = "The activation has already ended.";
+const UNREACHABLE: &str = "The activation was not found, but may be on a node that did not answer. Try again later.";
+
+/// Counts requests to cancel.
+pub(crate) struct CancellationMetrics(Family<[(&'static str, &'static str); 1], Counter>);
+
+impl CancellationMetrics {
+    pub fn register(registry: &mut Registry) -> Self {
+        let this = Self(Family::default());
+        for outcome in ["cancelled", "requested", "too_late", "not_found"] {
+            this.counter(outcome);
+        }
+        metrics::list::CANCELLATIONS.register(registry, this.0.clone());
+        this
+    }
+
+    fn counter(&self, outcome: &'static str) -> Counter {
+        self.0.get_or_create(&[("outcome", outcome)]).clone()
+    }
+}
+
+/// An item of the list. Times are in milliseconds since the epoch.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ActiveDocument<'a> {
+    activation_id: ActivationId,
+    namespace: &'a EntityName,
+    name: &'a str,
+    state: &'static str,
+    created: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    start: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    due: Option<u64>,
+    /// The step or later attempt that `state` is about.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    current: Option<Current<'a>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Current<'a> {
+    activation_id: ActivationId,
+    name: &'a str,
+}
+
+impl<'a> ActiveDocument<'a> {
+    fn new(namespace: &'a EntityName, active: &'a Active) -> Self {
+        let Active { root, current, state } = active;
+        let (state, start, due) = match *state {
+            ActiveState::Queued => ("queued", None, None),
+            ActiveState::Backoff { due_ms } => ("backoff", None, Some(due_ms)),
+            ActiveState::Running { start_ms, .. } => ("running", start_ms, None),
+        };
+        let current = (current.id != root.id).then(|| Current { activation_id: current.id, name: &current.name });
+        Self {
+            activation_id: root.id,
+            namespace,
+            name: &root.name,
+            state,
+            created: root.id.unix_ms(),
+            start,
+            due,
+            current,
+        }
+    }
+}
+
+/// `GET …/active-activations?name=&limit=&skip=&count=`: 200 list or count, oldest first · 400 · 403 · 503.
+pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
+    call.must_own(&namespace, &namespace)?;
+    let paging = call.query.paging(&call.state, "activations")?;
+    let name = activation_query(&call.query)?.name;
+    if paging.skip >= MAX_LISTED {
+        return Err(ApiError::query("skip", format!("only the oldest {MAX_LISTED} active activations can be listed")));
+    }
+    call.state.groups.require(Feature::Cancellation)?;
+    let limit = if paging.count { MAX_LISTED } else { MAX_LISTED.min(paging.skip + paging.limit) };
+    let query = ActiveQuery { namespace: namespace.clone(), id: None, name, limit: limit as u32 };
+    let active = call.state.invoker.active(query).await?;
+    if paging.count {
+        return Ok(respond::count("activations", paging.counted(active.len() as u64)));
+    }
+    let page = active.iter().skip(paging.skip).map(|active| ActiveDocument::new(&namespace, active));
+    Ok(respond::ok(&page.collect::<Vec<_>>()))
+}
+
+/// `POST …/activations/{id}/cancel`: 200 its record says that it was cancelled · 202 it was told to stop · 400 no id ·
+/// 403 · 404 · 409 it has ended by itself · 503.
+pub async fn cancel(call: &Call, namespace: EntityName, id: &str) -> Result<HttpResponse, ApiError> {
+    #[derive(Serialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Cancelled {
+        activation_id: ActivationId,
+        confirmed: bool,
+    }
+    let id: ActivationId = id.parse().map_err(|error| ApiError::bad_request(format!("{error}")))?;
+    call.must_own(&namespace, format_args!("{namespace}/{id}"))?;
+    call.state.groups.require(Feature::Cancellation)?;
+    let answer = |status, activation_id, confirmed| Ok(respond::json(status, &Cancelled { activation_id, confirmed }));
+    let (outcome, response) = match call.state.invoker.cancel(&namespace, id).await? {
+        Cancellation::Confirmed(id) => ("cancelled", answer(StatusCode::OK, id, true)),
+        Cancellation::Requested(id) => ("requested", answer(StatusCode::ACCEPTED, id, false)),
+        Cancellation::TooLate => ("too_late", Err(ApiError::new(ErrorCode::Conflict, ALREADY_ENDED))),
+        Cancellation::NotFound => ("not_found", Err(ApiError::missing())),
+        Cancellation::Unreachable => ("not_found", Err(ApiError::unavailable(UNREACHABLE))),
+    };
+    if let Some(services) = Services::of(call.request()) {
+        services.cancellations.counter(outcome).inc();
+    }
+    response
+}

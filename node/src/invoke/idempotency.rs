@@ -1,0 +1,75 @@
+//! Invocations with an idempotency key. Each is accepted work, even if its caller waits: one commit binds the key and
+//! stores the work, so a bound key always leads to a record, whichever node fails. Callers wait for that record.
+
+use std::{sync::Arc, time::Duration};
+
+use protocol::{
+    ActivationId, EntityName,
+    command::ShardOp,
+    idempotency::{KeyClaim, Keyed, Outcome},
+};
+
+use super::{FULL_PAUSE, Invocation, InvokeError, Invoked, Invoker, Job, detach::DetachOnDrop};
+use crate::{activations::query::Activations, entities::resolved::ActionType};
+
+impl Invoker {
+    /// Accepts `invocation` and binds `key` to it. The work continues if this future is dropped.
+    ///
+    /// # Errors
+    /// [`InvokeError`], which is [`InvokeError::Key`] if another request has the key.
+    pub(crate) async fn accept_keyed(
+        &self,
+        invocation: Invocation,
+        key: KeyClaim,
+    ) -> Result<ActivationId, InvokeError> {
+        // Register the task before checking for shutdown, so that drain cannot miss it.
+        let (tasks, _under_way) = (&self.0.tasks, self.0.tasks.token());
+        if tasks.is_closed() {
+            return Err(InvokeError::Stopping);
+        }
+        let (work, action) = self.new_work(invocation);
+        let id = work.activation_id;
+        if action.action_type == ActionType::Primitive {
+            let permit = self.reserve_arguments(&work)?;
+            DetachOnDrop::new(self.clone().accept_with(Job::plain(work), action, permit, Some(key)), tasks).await?;
+        } else {
+            DetachOnDrop::new(self.clone().accept_flow(work, action, Some(key)), tasks).await?;
+        }
+        Ok(id)
+    }
+
+    /// Waits up to `wait` for the accepted activation `id` to end. Shutdown ends the wait, because the work may be on
+    /// another node.
+    pub(crate) async fn await_result(&self, namespace: &EntityName, id: ActivationId, wait: Duration) -> Invoked {
+        let activations = self.activations();
+        let ended = async {
+            loop {
+                match activations.await_outcome(namespace, id, wait).await {
+                    Ok(Outcome::Ended(record)) => return Invoked::Done(Arc::from(record)),
+                    // The work is durable, so the caller can wait through an election.
+                    Err(error) if error.may_pass() => tokio::time::sleep(FULL_PAUSE).await,
+                    Ok(Outcome::Pending | Outcome::Unrecorded) | Err(_) => return Invoked::Accepted(id),
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            invoked = ended => invoked,
+            () = tokio::time::sleep(wait) => Invoked::Accepted(id),
+            // Completes once a drain has closed the tracker and this node's own activations have ended.
+            () = self.0.tasks.wait() => Invoked::Accepted(id),
+        }
+    }
+
+    pub(super) fn activations(&self) -> Activations {
+        Activations::new(self.0.parts.groups.clone())
+    }
+}
+
+/// `op`, which accepts the activation `id`, on the condition that it gets `key`, if there is one.
+pub(super) fn with_key(op: ShardOp, id: ActivationId, key: Option<&KeyClaim>) -> ShardOp {
+    match key {
+        Some(claim) => ShardOp::Keyed(Arc::new(Keyed { claim: claim.clone(), id, op })),
+        None => op,
+    }
+}

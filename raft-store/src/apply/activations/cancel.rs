@@ -1,0 +1,56 @@
+//! Cancellation of accepted work. The first record of an activation wins, so a node that is still running the work
+//! can neither record it again, nor retry it, nor continue its flow.
+
+use std::sync::Arc;
+
+use protocol::{
+    Activation,
+    activation::Response,
+    cancel::{self, Cancel},
+    command::ShardReply,
+};
+
+use super::{Batch, ShardChange, accepted, idempotency, records};
+use crate::{
+    apply::{self, State},
+    error::StoreError,
+    key_spaces::{Ended, IfLost, UnfinishedSpace},
+};
+
+/// Ends the activation and its enclosing flows as cancelled, if it is unfinished work of the namespace.
+pub fn cancel(state: &mut impl State, now_ms: u64, op: &Cancel, batch: &mut Batch) -> Result<ShardReply, StoreError> {
+    let unfinished = apply::get::<UnfinishedSpace>(state, &op.id)?.filter(|work| work.namespace == op.namespace);
+    let (Some(unfinished), Some(record)) = (unfinished, apply::get::<IfLost>(state, &op.id)?) else {
+        return Ok(ShardReply::Dropped);
+    };
+    // The shard does not know when work started, so it counts from the acceptance, as for lost work.
+    let start_ms = if unfinished.started.is_some() { record.start_ms.min(now_ms) } else { now_ms };
+    let enclosing = accepted::remove(state, &op.id, &unfinished)?;
+    for record in [Activation { start_ms, duration_ms: None, ..record }].into_iter().chain(enclosing) {
+        let id = record.activation_id;
+        batch.forget(&id);
+        if records::has_ended(state, &id)? {
+            continue;
+        }
+        let record = Arc::new(cancelled(record, now_ms, now_ms - start_ms));
+        if op.store {
+            records::store(state, record, 0, None)?;
+        } else {
+            apply::put::<Ended>(state, &(id.day(), id), &());
+            idempotency::keep_result(state, &record)?;
+        }
+        batch.changes.push(ShardChange::Finished(id));
+    }
+    Ok(ShardReply::Finished)
+}
+
+/// `record`, cancelled at `now_ms` after its last step had run for `ran_ms`.
+fn cancelled(mut record: Activation, now_ms: u64, ran_ms: u64) -> Activation {
+    record.annotations.set(cancel::ANNOTATION, true);
+    Activation {
+        end_ms: Some(now_ms.max(record.start_ms)),
+        duration_ms: Some(record.duration_ms.unwrap_or(0).saturating_add(ran_ms)),
+        response: Response::cancelled(),
+        ..record
+    }
+}

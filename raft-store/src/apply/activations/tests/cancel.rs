@@ -1,0 +1,80 @@
+//! Listing and cancelling accepted work.
+
+use std::sync::Arc;
+
+use protocol::{
+    cancel::{ActiveQuery, ActiveState, Cancel},
+    level::FeatureLevel,
+    work::{AcceptStep, Advance, NewWork, Step},
+};
+
+use super::*;
+use crate::query::active;
+
+const ME: SessionId = SessionId { node: NodeId(1), incarnation: 1 };
+const FLOW: u64 = 1;
+
+fn step(n: u64) -> Step {
+    let work = NewWork { work: vec![1], if_lost: record(id(n)), started: true };
+    Step { work, enclosing: vec![record(id(2)), record(id(FLOW))] }
+}
+
+/// A shard with the queued activation 5, and with the running step 6 of the flow 2 inside the flow 1.
+fn busy() -> Shard {
+    let mut shard = Shard::default();
+    shard.run(&ShardOp::RaiseLevel(FeatureLevel::PROGRAMMING_MODEL));
+    shard.run(&accept(id(5), ME, false, 9));
+    shard.run(&ShardOp::AcceptStep(Arc::new(AcceptStep { owner: ME, step: step(6), backlog_limit: 9 })));
+    shard
+}
+
+fn cancel(n: u64, namespace: &str, store: bool) -> ShardOp {
+    ShardOp::Cancel(Cancel { namespace: EntityName::new(namespace).unwrap(), id: id(n), store })
+}
+
+fn is_cancelled(shard: &Shard, n: u64) -> bool {
+    let record = shard.record(id(n)).unwrap().record;
+    record.response.is_cancelled() && record.annotations.get("cancelled").is_some()
+}
+
+#[test]
+fn a_flow_is_listed_once_and_only_in_its_namespace() {
+    let shard = busy();
+    let list = |namespace, id| {
+        let query = ActiveQuery { namespace: EntityName::new(namespace).unwrap(), id, name: None, limit: 9 };
+        let found = active::list(&shard.state, &query).unwrap();
+        found.into_iter().map(|active| (active.root.id, active.current.id, active.state)).collect::<Vec<_>>()
+    };
+    let flow = (id(FLOW), id(6), ActiveState::Running { node: ME.node, start_ms: None });
+    assert_eq!(list("ns", None), [flow, (id(5), id(5), ActiveState::Queued)]);
+    assert_eq!(list("ns", Some(id(FLOW))), [flow]);
+    assert_eq!(list("ns", Some(id(6))), [flow]);
+    assert_eq!((list("other", None), list("other", Some(id(6)))), (vec![], vec![]));
+}
+
+#[test]
+fn cancelled_work_never_starts_and_keeps_its_one_record() {
+    let mut shard = busy();
+    assert_eq!(shard.run(&cancel(5, "other", true)), ShardReply::Dropped);
+    assert_eq!(shard.at(NOW + 50, &cancel(5, "ns", true)), ShardReply::Finished);
+    assert_eq!(shard.run(&start(id(5), ME, 0)), ShardReply::NotGranted);
+    assert_eq!(shard.run(&finish(id(5), ME, true)), ShardReply::Dropped);
+    assert_eq!(shard.run(&cancel(5, "ns", true)), ShardReply::Dropped);
+    assert!(is_cancelled(&shard, 5));
+    assert_eq!((shard.backlog(), shard.record(id(5)).unwrap().record.duration_ms), (1, Some(0)));
+}
+
+#[test]
+fn cancelling_a_step_ends_its_flows_before_their_next_step() {
+    for store in [true, false] {
+        let mut shard = busy();
+        assert_eq!(shard.run(&cancel(6, "ns", store)), ShardReply::Finished);
+        let finished = vec![Finish { session: ME, record: record(id(6)).into(), log_parts: 0, store: true }];
+        let advance = Advance { session: ME, current: id(6), finished, next: Some(step(7)) };
+        assert_eq!(shard.run(&ShardOp::Advance(Arc::new(advance))), ShardReply::Dropped);
+        assert_eq!((shard.backlog(), shard.unfinished(id(7))), (1, None));
+        for n in [6, 2, FLOW] {
+            assert!(if store { is_cancelled(&shard, n) } else { shard.record(id(n)).is_none() }, "{n}");
+        }
+    }
+}
