@@ -261,7 +261,7 @@ async function installDependencies({ dependencies }) {
 
 // ---- /run -------------------------------------------------------------------------------------------------------
 
-async function run(message) {
+async function run(message, connection) {
     if (handler === undefined) return refuse(403, 'System not initialized.');
     if (status !== 'ready') return refuse(403, `System not ready, status is ${status}.`);
     let args = message.value;
@@ -280,7 +280,8 @@ async function run(message) {
     } catch (error) {
         explainMissingLibrary(error);
         report(error);
-        status = 'stopped';
+        // Other activations may be on their way to this container.
+        if (!allowConcurrent) status = 'stopped';
         await writeSentinels();
         return new Refusal(502, `An error has occurred: ${error}`);
     }
@@ -288,6 +289,7 @@ async function run(message) {
     try {
         result = await pending;
         if (result === undefined) result = {};
+        else if (isStream(result?.body)) result = await stream(result, connection);
     } catch (error) {
         if (explainMissingLibrary(error)) report(error.message);
         // A rejection is an answer of the application.
@@ -309,6 +311,19 @@ async function run(message) {
     if (!allowConcurrent && status === 'running') status = 'ready';
     await writeSentinels();
     return answer;
+}
+
+function isStream(body) {
+    if (typeof body !== 'object' || body === null) return false;
+    return typeof body[Symbol.asyncIterator] === 'function' || body[Symbol.toStringTag] === 'Generator';
+}
+
+// Sends the result ahead of its body, then the body. What `run` answers afterwards ends the stream.
+async function stream({ body, ...head }, connection) {
+    const { ResponseStream } = require('./streams.js');
+    connection.stream = new ResponseStream(connection.socket, stringify(head));
+    await connection.stream.send(body);
+    return {};
 }
 
 function setContext() {
@@ -354,6 +369,8 @@ const streamOf = (fd) => (fd === 1 ? process.stdout : process.stderr);
 
 // Ends the activation's output, before its answer: whoever reads the answer finds all lines in the pipes.
 function writeSentinels() {
+    // Concurrent activations tag their output instead.
+    if (listens) return undefined;
     const waits = [];
     for (const fd of [1, 2]) {
         if (streamOf(fd).writableLength === 0) {
@@ -375,7 +392,8 @@ function writeSentinels() {
 
 function parseHead(head) {
     const [requestLine, ...fields] = head.split('\r\n');
-    const [method, target] = requestLine.split(' ');
+    // A cancellation that crossed the end of its stream leaves an empty line.
+    const [method, target] = requestLine.trimStart().split(' ');
     let length = 0;
     for (const field of fields) {
         const colon = field.indexOf(':');
@@ -386,14 +404,17 @@ function parseHead(head) {
 
 const routes = { __proto__: null, '/init': init, '/run': run };
 
-// Takes what arrives on a connection and answers through `send`; returns who takes it.
-function attach(send) {
+// Takes what arrives on `socket` and answers through `send`; returns who takes it.
+function attach(socket, send) {
+    const connection = { socket, send, stream: undefined };
+    socket.on('close', () => connection.stream?.cancel());
     // What has arrived of the current request.
     let pieces = [];
     let arrived = 0;
     let request;
 
     return function receive(piece) {
+        if (connection.stream !== undefined) return connection.stream.cancel();
         pieces.push(piece);
         arrived += piece.length;
         if (request === undefined) {
@@ -415,29 +436,34 @@ function attach(send) {
         pieces = [];
         arrived = 0;
         request = undefined;
-        serve(route, body, send);
+        serve(route, body, connection);
     };
 }
 
-function serve(route, body, send) {
+function serve(route, body, connection) {
     let work;
     try {
         if (!route || !body) throw new SyntaxError('no such request');
         const message = body.length === 0 ? {} : parse(body.utf8Slice(0, body.length));
         if (typeof message !== 'object' || message === null) throw new SyntaxError('neither object nor array');
-        work = route(message);
+        work = route(message, connection);
     } catch {
-        return answer(new Refusal(500, 'Bad request.'), send);
+        return answer(new Refusal(500, 'Bad request.'), connection);
     }
-    work.then((result) => answer(result, send));
+    work.then((result) => answer(result, connection));
 }
 
-function answer(result, send) {
+function answer(result, connection) {
     const failed = result instanceof Refusal;
     const body = failed ? stringify({ error: result.error }) : typeof result === 'string' ? result : stringify(result);
+    if (connection.stream !== undefined) {
+        connection.stream.end(body);
+        connection.stream = undefined;
+        return;
+    }
     const length = byteLength(body);
     const head = `HTTP/1.1 ${failed ? result.code : 200} X\r\nContent-Type: application/json\r\nContent-Length: ${length}`;
-    send(`${head}\r\n\r\n${body}`, length);
+    connection.send(`${head}\r\n\r\n${body}`, length);
 }
 
 // As under OpenWhisk, the script is the runtime's and has no arguments.
@@ -475,7 +501,6 @@ function converse() {
         }
         socket.write(rest);
     };
-    const receive = attach(send);
     // Requests arrive in one buffer, without a stream's bookkeeping; what is kept of it is copied.
     const arrivals = Buffer.allocUnsafeSlow(64 << 10);
     const onread = {
@@ -486,6 +511,7 @@ function converse() {
         },
     };
     const socket = new net.Socket({ fd: SOCKET, readable: true, writable: true, onread });
+    const receive = attach(socket, send);
     socket.resume();
     socket.on('error', () => process.exit(1));
     // The node is gone, and with it all who could ask.
@@ -494,6 +520,7 @@ function converse() {
 
 // A connection for each run that is under way.
 function listen() {
+    routes['/run'] = require('./concurrent.js').withTaggedOutput(routes['/run']);
     let lifeline;
     const server = net.createServer((socket) => {
         // Whoever asked has given up; it may be the action's doing that nothing was answered.
@@ -505,7 +532,7 @@ function listen() {
             socket.resume();
             return;
         }
-        socket.on('data', attach((text) => {
+        socket.on('data', attach(socket, (text) => {
             if (!socket.destroyed) socket.write(text);
         }));
     });

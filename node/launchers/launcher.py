@@ -27,9 +27,10 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, HERE)
 import whisp_layout as layout
 import whisp_process as process
+import whisp_stream as streams
 
 sys.path[:] = [path for path in sys.path if path != HERE]
-del sys.modules["whisp_layout"], sys.modules["whisp_process"], sys.path_importer_cache[HERE]
+del sys.modules["whisp_layout"], sys.modules["whisp_process"], sys.modules["whisp_stream"], sys.path_importer_cache[HERE]
 
 SENTINEL = b"XXX_THE_END_OF_A_WHISK_ACTIVATION_XXX\n"
 NO_BINARY = "The action failed to generate or locate a binary. See logs for details."
@@ -80,6 +81,8 @@ class Launcher:
     def respond(self, handler, *arguments):
         try:
             answer = handler(*arguments)
+            if answer is None:
+                return  # It was streamed.
             code = 200
         except Refusal as refusal:
             code = refusal.code
@@ -233,6 +236,10 @@ class Launcher:
             raise Refusal(500, "no action defined yet")
         try:
             result = self.call(json.loads(body))
+            chunks = None
+            if isinstance(result, dict) and hasattr(result.get("body"), "__next__"):
+                result = dict(result)
+                chunks = result.pop("body")
             text = ENCODE(result)
             answer = text.encode("utf-8") + b"\n"
         except SystemExit:
@@ -240,6 +247,8 @@ class Launcher:
         except BaseException as error:
             self.log_error(error)
             self.exited()
+        if chunks is not None:
+            return self.stream(answer, chunks)
         self.end_logs()
         if not (result is None or isinstance(result, (dict, list, tuple))):
             raise Refusal(502, NO_DICTIONARY)
@@ -250,6 +259,22 @@ class Launcher:
             except ValueError:
                 raise Refusal(502, NO_DICTIONARY)
         return answer
+
+    def stream(self, head, chunks):
+        """Sends the result ahead of its body, then the body. If the action exits, the stream gets no end."""
+        streams.begin(self.connection, head)
+        outcome = {}
+        try:
+            streams.send(self.connection, chunks)
+        except Exception as error:
+            outcome = {"error": str(error) + self.log_error(error, end="\n")}
+        except BaseException as error:
+            if not isinstance(error, SystemExit):
+                self.log_error(error)
+            self.ending = True
+        self.end_logs()
+        if not self.ending:
+            streams.end(self.connection, json.dumps(outcome).encode())
 
     def call(self, request):
         payload = {}

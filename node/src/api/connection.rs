@@ -3,7 +3,8 @@
 //! actix-http times out only a connection's first request head, allows heads of 128 KiB, has no write timeout, and
 //! rejects invalid HTTP with an empty body. With pipelining, it frames responses according to the latest request. This
 //! wrapper limits the time and size of every head, disconnects stalled clients, gives every rejection the API's error
-//! body, and passes on a request only after the previous response has been written.
+//! body, and passes on a request only after the previous response has been written. When a response's body fails,
+//! actix-http discards what it has not written yet; here that is sent first.
 
 use std::{
     cell::{Cell, RefCell},
@@ -19,6 +20,7 @@ use actix_web::{
     web::Bytes,
 };
 use protocol::ErrorCode;
+use rustix::net::sockopt::set_socket_linger;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     time::{Instant, Sleep, sleep, sleep_until},
@@ -49,6 +51,13 @@ pub struct Requests {
     /// exactly like a rejection by actix-http, so only this state tells them apart. actix-http rejects only
     /// heads, and the next head is withheld until then.
     answering: Cell<bool>,
+    /// The client has closed its side of the connection.
+    read_eof: Cell<bool>,
+    /// A response's body has failed, so the connection is to be dropped after the next flush.
+    aborting: Cell<bool>,
+    /// An incomplete body that has neither a length nor chunks is being sent. Only a reset tells the client that such a
+    /// body was cut short.
+    unframed: Cell<bool>,
     /// Wakes the connection if it paused reading until a response is sent.
     waiting: RefCell<Option<Waker>>,
 }
@@ -59,6 +68,11 @@ impl Requests {
         self.open.set(self.open.get() + 1);
         self.answering.set(true);
         OpenRequest(Rc::clone(self))
+    }
+
+    /// The connection's task is woken when this becomes true.
+    pub fn has_read_eof(&self) -> bool {
+        self.read_eof.get()
     }
 
     /// Whether every request that has begun is answered and its response written.
@@ -84,6 +98,13 @@ impl Requests {
 #[derive(Debug)]
 pub struct OpenRequest(Rc<Requests>);
 
+impl OpenRequest {
+    /// Notes that the response's body ends with the connection.
+    pub fn set_unframed(&self) {
+        self.0.unframed.set(true);
+    }
+}
+
 impl Drop for OpenRequest {
     fn drop(&mut self) {
         self.0.open.set(self.0.open.get() - 1);
@@ -107,7 +128,24 @@ impl MessageBody for Answer {
     }
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Self::Error>>> {
-        self.get_mut().body.as_pin_mut().poll_next(cx)
+        let Self { body, request, .. } = self.get_mut();
+        let Some(OpenRequest(requests)) = request else { return body.as_pin_mut().poll_next(cx) };
+        if requests.aborting.get() {
+            return Poll::Pending;
+        }
+        match ready!(body.as_pin_mut().poll_next(cx)) {
+            Some(Ok(bytes)) => Poll::Ready(Some(Ok(bytes))),
+            None => {
+                requests.unframed.set(false);
+                Poll::Ready(None)
+            }
+            // No waker is needed: actix-http flushes whenever the body is pending.
+            Some(Err(_)) => {
+                *body = BoxBody::new(());
+                requests.aborting.set(true);
+                Poll::Pending
+            }
+        }
     }
 }
 
@@ -136,6 +174,8 @@ pub struct Guarded {
     /// The write timeout, started when a write blocks.
     stalled: Option<Pin<Box<Sleep>>>,
     linger: Option<LingeringClose>,
+    /// Closing the socket resets the connection, even if this process is killed.
+    resets_on_close: bool,
 }
 
 impl Guarded {
@@ -151,6 +191,7 @@ impl Guarded {
             late: None,
             stalled: None,
             linger: None,
+            resets_on_close: false,
         }
     }
 
@@ -196,6 +237,7 @@ impl Guarded {
         ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
         let come = &buffer.filled()[before..];
         if come.is_empty() {
+            self.requests.read_eof.set(true);
             return Poll::Ready(Ok(()));
         }
         self.next = Bytes::copy_from_slice(come);
@@ -287,8 +329,16 @@ impl AsyncWrite for Guarded {
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         this.requests.flushed();
+        if this.resets_on_close != this.requests.unframed.get() {
+            this.resets_on_close = !this.resets_on_close;
+            set_socket_linger(this.stream.socket(), this.resets_on_close.then_some(Duration::ZERO))?;
+        }
         let flushed = Pin::new(&mut this.stream).poll_flush(cx);
-        this.time_write(cx, flushed)
+        ready!(this.time_write(cx, flushed))?;
+        if this.requests.aborting.get() {
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the response's body failed")));
+        }
+        Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

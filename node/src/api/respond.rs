@@ -19,7 +19,7 @@ use protocol::{ActivationId, ErrorCode, TransactionId};
 use serde::Serialize;
 use whisp_cluster::raft::Freshness;
 
-use super::{error::ApiError, extract::new_transaction_id};
+use super::{connection::OpenRequest, error::ApiError, extract::new_transaction_id};
 
 /// No charset: wskdeploy does not recognize one in lower case.
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
@@ -97,8 +97,9 @@ pub fn stream(json: impl Stream<Item = Result<Bytes, io::Error>> + 'static) -> H
 }
 
 /// For clients older than HTTP/1.1: a body without a length ends with the connection.
-pub fn without_chunks(response: &mut HttpResponse) {
+pub fn without_chunks(response: &mut HttpResponse, request: Option<&OpenRequest>) {
     if response.body().size() == BodySize::Stream {
+        request.into_iter().for_each(OpenRequest::set_unframed);
         response.head_mut().no_chunking(true);
         response.head_mut().set_connection_type(ConnectionType::Close);
     }

@@ -75,6 +75,8 @@ pub(crate) fn serve_with(
         let (state, bodies, stopping) = (state.clone(), bodies.clone(), stopping.clone());
         let (metrics, closing, trusted) = (metrics.clone(), closing.clone(), proxy.trusted_proxies.clone());
         let services = services.clone();
+        // Connections inherit this. Nagle's algorithm would hold a stream's chunk until the last one is acknowledged.
+        rustix::net::sockopt::set_tcp_nodelay(&listener, true)?;
         // Equivalent to `actix_web::HttpServer`, with each connection wrapped in `Guarded`.
         server = server.listen("api", listener, move || {
             let app = App::new()

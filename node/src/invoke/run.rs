@@ -1,26 +1,33 @@
-//! Runs one activation on a leased container: `/init` if needed, then `/run`. Afterwards collects logs, releases the
-//! container and writes the record.
+//! Runs one activation on a leased container: `/init` if needed (`init`), then `/run`, both sent by `call`. After the
+//! response, `end` collects logs, releases the container and writes the record.
 
+mod call;
+mod end;
 mod init;
 
-use std::{io::ErrorKind, panic::AssertUnwindSafe, sync::Arc, time::Duration};
+use std::{panic::AssertUnwindSafe, time::Duration};
 
 use futures_util::FutureExt;
-use protocol::{
-    Activation, ActivationStatus, ByteSize, action_proxy::Run, activation::Response, command::AcceptedWork, messages,
-};
+use protocol::{ActivationStatus, action_proxy::Run, activation::Response, command::AcceptedWork, messages};
 use whisp_base::clock;
 use whisp_containers::{
     Lease, StartKind,
-    backend::{LogRequest, Loss, has_ended},
-    container::Live,
+    backend::Loss,
     runtime::{
-        outcome::{InitVerdict, RunVerdict, classify_init, classify_run},
+        outcome::{RunVerdict, classify_run},
         proxy_client::{AnswerLimits, CallOutcome, Endpoint, Observed, ProxyConnection},
     },
 };
 
-use super::{Invoker, failure, no_container};
+use self::{call::call, init::initialize};
+pub(super) use self::{
+    end::{Ending, end, end_step},
+    init::warm_up,
+};
+use super::{
+    Invoker, Job, failure, no_container,
+    stream::{Relay, Summary},
+};
 use crate::{
     activations::record::Times,
     entities::{encryption::UnlockError, resolved::ResolvedAction},
@@ -44,31 +51,39 @@ pub(super) struct Used {
     lease: Option<Lease>,
     /// May the container run another activation?
     reusable: bool,
+    /// Set if the result's body was a stream.
+    stream: Option<Summary>,
 }
 
-/// What is left to do with the record.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Ending {
-    /// The shard holds the activation as unfinished, so it must be ended there even if its record is not stored.
-    pub accepted: bool,
-    pub store: bool,
-}
-
-/// Runs `work` on the leased container, or on another if that one is found dead before anything was sent.
+/// Runs `job` on the leased container, or on another if that one is found dead before anything was sent.
 ///
 /// A panic destroys the container and fails the activation, which still gets its record.
-pub(super) async fn run(invoker: &Invoker, work: &AcceptedWork, action: &ResolvedAction, lease: Lease) -> Ran {
-    let ran = AssertUnwindSafe(run_somewhere(invoker, work, action, lease)).catch_unwind().await;
+pub(super) async fn run(invoker: &Invoker, job: &Job, action: &ResolvedAction, lease: Lease) -> Ran {
+    let ran = AssertUnwindSafe(run_somewhere(invoker, job, action, lease)).catch_unwind().await;
     let abnormal = || failure(ActivationStatus::WhiskError, messages::ABNORMAL_RUN);
-    ran.unwrap_or_else(|_panic| nowhere(work, Some(abnormal())))
+    ran.unwrap_or_else(|_panic| nowhere(&job.work, Some(abnormal())))
 }
 
-async fn run_somewhere(invoker: &Invoker, work: &AcceptedWork, action: &ResolvedAction, mut lease: Lease) -> Ran {
+async fn run_somewhere(invoker: &Invoker, job: &Job, action: &ResolvedAction, mut lease: Lease) -> Ran {
+    let work = &job.work;
+    let (active, start_ms) = (invoker.0.active.register(work, job.flow.as_deref(), action), clock::unix_ms());
+    if active.is_cancelled() {
+        lease.hand_back();
+        return nowhere(work, Some(Response::cancelled()));
+    }
+    active.start(start_ms);
     let mut attempts = 0;
+    let mut stream: Option<Summary> = None;
     loop {
-        let (reason, was_dead) = match attempt(invoker, work, action, &mut lease).await {
+        let attempted = tokio::select! {
+            biased;
+            () = active.cancelled() => cancelled(work, start_ms),
+            attempted = attempt(invoker, job, action, &mut lease, &mut stream) => attempted,
+        };
+        let (reason, was_dead) = match attempted {
             Attempt::Ran { response, times, reusable } => {
-                return Ran { response, times, used: Used { lease: Some(lease), reusable } };
+                let reusable = reusable && !stream.is_some_and(|stream| stream.is_killed);
+                return Ran { response, times, used: Used { lease: Some(lease), reusable, stream } };
             }
             Attempt::NotStarted { reason, was_dead } => (reason, was_dead),
         };
@@ -93,8 +108,15 @@ fn nowhere(work: &AcceptedWork, response: Option<Response>) -> Ran {
     Ran {
         response: response.unwrap_or_else(platform),
         times: Times::never_ran(work.received_ms, clock::unix_ms()),
-        used: Used { lease: None, reusable: false },
+        used: Used { lease: None, reusable: false, stream: None },
     }
+}
+
+/// Only destroying its container stops an action. A shared container is destroyed once its other activations end.
+fn cancelled(work: &AcceptedWork, start_ms: u64) -> Attempt {
+    let (wait_ms, end_ms) = (start_ms.saturating_sub(work.received_ms), clock::unix_ms().max(start_ms));
+    let times = Times { start_ms, end_ms, wait_ms, ..Times::default() };
+    Attempt::Ran { response: Response::cancelled(), times, reusable: false }
 }
 
 enum Attempt {
@@ -110,15 +132,21 @@ enum Attempt {
     },
 }
 
-async fn attempt(invoker: &Invoker, work: &AcceptedWork, action: &ResolvedAction, lease: &mut Lease) -> Attempt {
+/// `stream` is set as soon as the action opens one.
+async fn attempt(
+    invoker: &Invoker,
+    job: &Job,
+    action: &ResolvedAction,
+    lease: &mut Lease,
+    stream: &mut Option<Summary>,
+) -> Attempt {
+    let work = &job.work;
     let limits = &action.action.limits;
     let timeout = Duration::from_millis(limits.timeout_ms.into());
-    let api_key = match action.provides_api_key {
-        true => invoker.0.parts.keys.credentials_of(&work.key_uuid),
-        false => None,
-    };
+    let api_key = api_key(invoker, work, action);
     let mut times = Times { wait_ms: clock::unix_ms().saturating_sub(work.received_ms), ..Times::default() };
 
+    lease.container.begin_activation(work.activation_id);
     let keyring = invoker.0.parts.entities.keyring();
     let arguments = match action.run_arguments(keyring, &work.arguments) {
         Ok(arguments) => arguments,
@@ -126,41 +154,10 @@ async fn attempt(invoker: &Invoker, work: &AcceptedWork, action: &ResolvedAction
     };
 
     if !lease.initialized {
-        let env = match action.run_env(keyring, &work.init_env) {
-            Ok(env) => env,
-            Err(error) => return unreadable(work, &error, times),
+        times = match Box::pin(initialize(invoker, work, action, lease, api_key.as_deref(), times)).await {
+            Ok(times) => times,
+            Err(ended) => return ended,
         };
-        let code = match Box::pin(init::code(invoker, work, action, lease)).await {
-            Ok(code) => code,
-            Err(response) => {
-                let now_ms = clock::unix_ms();
-                times = Times { start_ms: now_ms, end_ms: now_ms, ..times };
-                return Attempt::Ran { response, times, reusable: false };
-            }
-        };
-        // Fetching and unpacking code is waiting time, like an image pull: it does not count towards the timeout.
-        times.wait_ms = clock::unix_ms().saturating_sub(work.received_ms);
-        let body = init::body(work, action, code, env, api_key.as_deref());
-        times.start_ms = clock::unix_ms();
-        let system = invoker.0.parts.entities.system_limits();
-        let system = AnswerLimits { limit: system.payload, truncation: system.truncation };
-        let called = call(lease, Endpoint::Init, body.as_bytes(), timeout, system).await;
-        let init_ms = called.elapsed.as_millis() as u64;
-        times.init_ms = Some(init_ms);
-        times.end_ms = times.start_ms + init_ms;
-        let loss = loss(invoker, lease, Endpoint::Init, &called).await;
-        match classify_init(&called, timeout, loss) {
-            InitVerdict::Initialized => {
-                tracing::debug!(activation_id = %work.activation_id, init_ms, "container initialized");
-                lease.start_took += called.elapsed;
-                lease.set_initialized();
-            }
-            InitVerdict::Reschedule => return not_started(&called),
-            InitVerdict::Failed { response, timed_out } => {
-                times.timed_out = timed_out;
-                return Attempt::Ran { response, times, reusable: false };
-            }
-        }
     }
 
     let run_began_ms = clock::unix_ms();
@@ -180,7 +177,17 @@ async fn attempt(invoker: &Invoker, work: &AcceptedWork, action: &ResolvedAction
     invoker.add_traceparent(&mut body, work);
     let sizes = invoker.0.parts.entities.limits_in_effect(&work.namespace).sizes;
     let answer_limits = AnswerLimits { limit: sizes.payload, truncation: sizes.truncation };
-    let called = call(lease, Endpoint::Run, body.as_bytes(), timeout, answer_limits).await;
+    let mut called = call(lease, Endpoint::Run, body.as_bytes(), timeout, answer_limits).await;
+    if lease.connection.as_ref().is_some_and(ProxyConnection::has_stream) {
+        let relay = Relay {
+            activation_id: work.activation_id,
+            sink: job.stream.as_ref(),
+            timeout,
+            result_limit: sizes.payload,
+            metrics: &invoker.0.parts.metrics.streams,
+        };
+        called = Box::pin(relay.run(lease, called, stream.insert(Summary::default()))).await;
+    }
     // Init and run count, the gap between them does not.
     times.end_ms = run_began_ms + called.elapsed.as_millis() as u64;
     times.start_ms = run_began_ms.saturating_sub(times.init_ms.unwrap_or(0));
@@ -195,6 +202,10 @@ async fn attempt(invoker: &Invoker, work: &AcceptedWork, action: &ResolvedAction
         }
         RunVerdict::Reschedule => not_started(&called),
     }
+}
+
+fn api_key(invoker: &Invoker, work: &AcceptedWork, action: &ResolvedAction) -> Option<String> {
+    action.provides_api_key.then(|| invoker.0.parts.keys.credentials_of(&work.key_uuid)).flatten()
 }
 
 async fn loss(invoker: &Invoker, lease: &mut Lease, during: Endpoint, called: &CallOutcome) -> Loss {
@@ -223,142 +234,5 @@ fn not_started(called: &CallOutcome) -> Attempt {
     match &called.observed {
         Observed::NotSent(error) => Attempt::NotStarted { reason: error.to_string(), was_dead: true },
         _ => Attempt::NotStarted { reason: "container is shutting down".to_owned(), was_dead: false },
-    }
-}
-
-/// Posts `body` while draining the container's output. Retries until `timeout` if the container is not listening yet.
-/// Reconnects once if needed, because some proxies close idle connections.
-async fn call(
-    lease: &mut Lease,
-    endpoint: Endpoint,
-    body: &[u8],
-    timeout: Duration,
-    limits: AnswerLimits,
-) -> CallOutcome {
-    let was_open = lease.connection.is_some();
-    let called = call_once(lease, endpoint, body, timeout, limits).await;
-    match &called.observed {
-        Observed::NotSent(error) if was_open && error.kind() != ErrorKind::TimedOut => {
-            lease.connection = None;
-            call_once(lease, endpoint, body, timeout, limits).await
-        }
-        _ => called,
-    }
-}
-
-async fn call_once(
-    lease: &mut Lease,
-    endpoint: Endpoint,
-    body: &[u8],
-    timeout: Duration,
-    limits: AnswerLimits,
-) -> CallOutcome {
-    let began = std::time::Instant::now();
-    if lease.connection.as_ref().is_none_or(|connection| !connection.is_usable()) {
-        match Box::pin(connect(lease, endpoint, timeout)).await {
-            Ok(connection) => lease.connection = Some(connection),
-            Err(error) => {
-                // Nothing was sent, but the user's image exited and would do so in another container too.
-                let by_its_own_doing = endpoint == Endpoint::Init && error.kind() == ErrorKind::ConnectionAborted;
-                let observed = if by_its_own_doing { Observed::Lost(error) } else { Observed::NotSent(error) };
-                return CallOutcome { observed, elapsed: began.elapsed() };
-            }
-        }
-    }
-    // Waiting for a container to listen is a part of its initialization.
-    let waited = if endpoint == Endpoint::Init { began.elapsed() } else { Duration::ZERO };
-    let Live { container, connection, .. } = &mut **lease;
-    let Some(connection) = connection else {
-        let error = std::io::Error::from(std::io::ErrorKind::NotConnected);
-        return CallOutcome { observed: Observed::NotSent(error), elapsed: began.elapsed() };
-    };
-    let called = tokio::select! {
-        biased;
-        called = connection.call(endpoint, body, timeout.saturating_sub(waited), limits) => called,
-        never = container.drain_logs() => match never {},
-    };
-    CallOutcome { elapsed: called.elapsed + waited, ..called }
-}
-
-async fn connect(lease: &mut Lease, endpoint: Endpoint, timeout: Duration) -> std::io::Result<ProxyConnection> {
-    let deadline = tokio::time::Instant::now() + timeout;
-    loop {
-        match lease.container.connect().await.and_then(ProxyConnection::new) {
-            Ok(connection) => return Ok(connection),
-            // Only a new container may need time to listen; nothing was sent, so trying again is harmless.
-            Err(error) if endpoint == Endpoint::Run || has_ended(&error) => return Err(error),
-            Err(error) if tokio::time::Instant::now() >= deadline => return Err(error),
-            Err(_) => tokio::time::sleep(whisp_containers::backend::CONNECT_RETRY).await,
-        }
-    }
-}
-
-/// Work deferred until after the response: collects logs, passes a reusable container to `free` and submits the record.
-/// `until` is dropped after the commit.
-pub(super) async fn end(
-    invoker: &Invoker,
-    used: Used,
-    record: Arc<Activation>,
-    action: &ResolvedAction,
-    ending: Ending,
-    free: impl FnOnce(Lease),
-    until: impl Send + 'static,
-) {
-    let (record, used) = collect_logs(invoker, used, record, action).await;
-    let records = &invoker.0.parts.records;
-    // Acquire the permit before releasing the container, so that a slow disk applies backpressure.
-    let place = match ending {
-        Ending { accepted: false, store: false } => None,
-        Ending { accepted, .. } => records.place(&record, accepted).await,
-    };
-    release(used, free);
-    if let Some(place) = place {
-        records.finish(record, ending.store, place, until).await;
-    }
-}
-
-/// Like [`end`] for a step of an accepted flow, whose record is returned instead: it commits with the next step. That
-/// needs no permit, because a flow cannot produce another record before this one is committed.
-pub(super) async fn end_step(
-    invoker: &Invoker,
-    used: Used,
-    record: Arc<Activation>,
-    action: &ResolvedAction,
-    free: impl FnOnce(Lease),
-) -> Arc<Activation> {
-    let (record, used) = collect_logs(invoker, used, record, action).await;
-    release(used, free);
-    record
-}
-
-/// Completes and counts `record`. A container whose logs are unreliable is no longer reusable.
-async fn collect_logs(
-    invoker: &Invoker,
-    mut used: Used,
-    mut record: Arc<Activation>,
-    action: &ResolvedAction,
-) -> (Arc<Activation>, Used) {
-    if let Some(lease) = &mut used.lease {
-        let developer_error = record.response.status == ActivationStatus::DeveloperError;
-        let request = LogRequest {
-            limit: ByteSize::mib(action.action.limits.logs_mb.into()),
-            wait_for_sentinels: !developer_error,
-            developer_error,
-        };
-        let logs = lease.container.collect_logs(request).await;
-        if !logs.lines.is_empty() {
-            Arc::make_mut(&mut record).logs = logs.lines;
-        }
-        used.reusable &= !logs.unreliable;
-    }
-    invoker.0.parts.metrics.ended(&record);
-    (record, used)
-}
-
-fn release(used: Used, free: impl FnOnce(Lease)) {
-    match used.lease {
-        Some(lease) if used.reusable => free(lease),
-        // Dropping a lease destroys its container.
-        gone => drop(gone),
     }
 }

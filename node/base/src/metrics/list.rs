@@ -73,6 +73,12 @@ metrics! {
     RAFT_APPLIED: Gauge "whisp_raft_applied_index" ["group"] "Index of the last log entry applied on this node";
     RAFT_LAG: Gauge "whisp_raft_lag_entries" ["group"]
         "Log entries by which the slowest member lags, for groups that this node leads";
+    RAFT_QUIESCENT: Gauge "whisp_raft_quiescent_shards" []
+        "Shard replicas on this node that are idle and have stopped their own timers";
+    RAFT_HEARTBEAT_BATCHES: Counter "whisp_raft_heartbeat_batches_total" []
+        "Answered peer calls that carried the heartbeats of quiescent shards";
+    RAFT_BATCHED_HEARTBEATS: Counter "whisp_raft_batched_heartbeats_total" []
+        "Heartbeats in the batches of quiescent shards";
     LEASE_REQUESTS: Counter "whisp_lease_requests_total" ["outcome"]
         "Read lease requests by this node: granted, refused (counted while it holds no lease) or unanswered";
     LEASE_ABSENT: Counter "whisp_lease_absent_seconds_total" []
@@ -111,6 +117,8 @@ metrics! {
     START: Histogram "node_container_start_seconds" [] "Time to create a container, excluding initialization";
     CONTAINERS: Gauge "node_containers" ["state"]
         "Containers that are starting, busy, idle, paused, or prewarmed without code";
+    MIN_WARM: Gauge "node_min_warm_containers" ["state"]
+        "Containers for actions' minimums: assigned to this node, granted by its memory, and warm";
     WAITING: Gauge "node_container_waiting" [] "Activations queued for container memory";
     MEMORY_LIMIT: Gauge "node_container_memory_limit_bytes" [] "Maximum sum of the memory limits of all containers";
     MEMORY_USED: Gauge "node_container_memory_used_bytes" [] "Sum of the memory limits of existing containers";
@@ -118,10 +126,29 @@ metrics! {
     DOCKER_CALL: Histogram "node_docker_call_seconds" ["call"]
         "Docker API call latency: create, start, inspect, pause, unpause, remove, list, logs, pull, network, version";
     DOCKER_FAILURES: Counter "node_docker_call_failures_total" ["call"] "Docker API calls that failed or timed out";
+    IMAGE_PULLS: Counter "node_image_pulls_total" ["outcome"]
+        "Image pulls by the process backend: downloaded, unchanged (the cached copy is current) or failed";
+    IMAGE_DOWNLOAD: Histogram "node_image_download_seconds" [] "Time to download and unpack the layers of an image";
+    IMAGE_DOWNLOADED: Counter "node_image_downloaded_bytes_total" [] "Bytes of image layers received from registries";
+    IMAGE_CACHE: Gauge "node_image_cache_bytes" [] "Disk space used by cached images";
+    IMAGE_CAPACITY: Gauge "node_image_cache_capacity_bytes" [] "Disk space that cached images may use";
     RUNNING: Gauge "node_invocations_running" []
         "In-flight invocations, including those waiting for their logs or record";
     ACCEPTED_WAITING: Gauge "node_accepted_waiting" []
         "Accepted activations that this node has not yet started to schedule";
+    IDEMPOTENT_REQUESTS: Counter "whisp_idempotent_requests_total" ["outcome"]
+        "Invocations and fires with an idempotency key: started, replayed, mismatch or too_many_keys";
+    CANCELLATIONS: Counter "whisp_cancellations_total" ["outcome"]
+        "Requests to cancel an activation: cancelled, requested (not confirmed), too_late or not_found";
+    RETRIES: Counter "whisp_retries_total" [] "Retries whose backoff ended in shards that this node leads";
+    DEAD_LETTERS: Gauge "whisp_dead_letters" [] "Dead letters in shards that this node leads";
+    DEAD_LETTER_BYTES: Gauge "whisp_dead_letter_bytes" [] "Stored size of those dead letters' payloads";
+    DEAD_LETTERS_FULL: Gauge "whisp_dead_letter_full_namespaces" []
+        "Namespaces in those shards whose dead letters are at their limit";
+    DEAD_LETTER_REFUSALS: Counter "whisp_dead_letter_refusals_total" []
+        "Invocations, fires and batches of feed events refused because of that limit";
+    DEAD_LETTERS_REDRIVEN: Counter "whisp_dead_letter_redrives_total" [] "Dead letters redriven through this node";
+    DEAD_LETTERS_PURGED: Counter "whisp_dead_letter_purges_total" [] "Dead letters purged through this node";
     FEEDS: Gauge "whisp_feeds" ["source", "state"]
         "Feeds assigned to this node that are active, connecting, paused, retrying, suspended or disabled";
     FEED_LAG: Gauge "whisp_feed_lag" ["source"]
@@ -133,6 +160,10 @@ metrics! {
         "Time of the last such error in seconds since the Unix epoch";
     SPANS: Counter "whisp_trace_spans_total" ["outcome"]
         "Sampled spans: exported, failed (the collector did not accept them) or dropped (the queue was full)";
+    CANARY_STATUS: Counter "whisp_canary_activations_total" ["role", "status"]
+        "Activations of actions with a canary, by the role of their version (candidate or stable) and by outcome";
+    CANARY_DURATION: Histogram "whisp_canary_duration_seconds" ["role"]
+        "Run time of those activations, including initialization";
     ACTIVATIONS: Counter "openwhisk_action_activations_total" ["kind"] "Completed activations";
     COLD_STARTS: Counter "openwhisk_action_coldStarts_total" ["kind"]
         "Completed activations that initialized a container";
@@ -142,6 +173,10 @@ metrics! {
         "Initialization time of activations that initialized a container";
     DURATION: Histogram "openwhisk_action_duration_seconds" ["kind"] "Run time of the action, including initialization";
     RESPONSE_SIZE: Histogram "openwhisk_action_response_size_bytes" ["kind"] "Size of the action's response";
+    STREAMS: Counter "whisp_streams_total" ["ended"]
+        "Streamed bodies of actions by how they ended: completed, disconnected, failed or timed_out";
+    STREAMS_OPEN: Gauge "whisp_streams_open" [] "Streamed bodies that actions on this node are producing";
+    STREAM_BYTES: Counter "whisp_stream_bytes_total" [] "Bytes of streamed bodies read from actions on this node";
     STATUS: Counter "openwhisk_action_status_total" ["kind", "status"]
         "Activations by outcome: success, application_error, action_developer_error or whisk_internal_error";
 }

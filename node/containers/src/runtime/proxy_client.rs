@@ -5,6 +5,8 @@
 //!
 //! Source: apache/openwhisk `ApacheBlockingContainerClient.scala`, `docs/actions-new.md`.
 
+pub mod stream;
+
 use std::{
     io::{self, IoSlice},
     os::fd::{AsFd, BorrowedFd},
@@ -19,6 +21,7 @@ use tokio::{
 };
 use whisp_base::http1::{ChunkedDecoder, Framing, Head, MAX_HEAD, parse_head};
 
+use self::stream::OPENS_STREAM;
 use super::{
     busy_poll::InFlightCall,
     socket::{READ_SIZE, Registered, Socket, ensure_idle, is_readable, read_some},
@@ -41,6 +44,8 @@ pub struct ProxyConnection {
     last_run: Option<Duration>,
     /// False during a call, and after one that left the connection in an unknown state.
     usable: bool,
+    /// The last answer opened a stream, whose frames are still to be read.
+    has_stream: bool,
     /// When the connection was opened or its last call ended.
     idle_since: Instant,
 }
@@ -120,8 +125,15 @@ impl ProxyConnection {
     /// # Errors
     /// If the socket cannot be made non-blocking.
     pub fn new(connection: Connection) -> io::Result<Self> {
-        let socket = Socket::new(connection)?;
-        Ok(Self { socket, buffer: Vec::new(), unread: 0, last_run: None, usable: true, idle_since: Instant::now() })
+        Ok(Self {
+            socket: Socket::new(connection)?,
+            buffer: Vec::new(),
+            unread: 0,
+            last_run: None,
+            usable: true,
+            has_stream: false,
+            idle_since: Instant::now(),
+        })
     }
 
     /// True if another call may be made; otherwise the container must be connected anew or destroyed.
@@ -157,7 +169,9 @@ impl ProxyConnection {
         } else {
             Observed::NotSent(io::Error::new(io::ErrorKind::NotConnected, "connection is no longer usable"))
         };
-        self.usable = progress.clean;
+        self.has_stream =
+            endpoint == Endpoint::Run && matches!(observed, Observed::Answer(Answer { status: OPENS_STREAM, .. }));
+        self.usable = progress.clean && !self.has_stream;
         self.idle_since = Instant::now();
         let elapsed = self.idle_since - began;
         if endpoint == Endpoint::Run && matches!(observed, Observed::Answer(_)) {

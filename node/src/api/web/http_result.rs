@@ -18,11 +18,13 @@ use protocol::json::Members;
 use serde_json::Value;
 
 use super::{
-    media::MediaType,
     output::{Entity, HTML, JSON, OutputError, Reply, string},
     pretty::pretty,
 };
-use crate::api::respond::{ACTIVATION_ID, REQUEST_ID, STALE};
+use crate::{
+    api::respond::{ACTIVATION_ID, REQUEST_ID, STALE},
+    media_type::MediaType,
+};
 
 const INVALID: OutputError = OutputError::Invalid("message/http");
 
@@ -45,11 +47,29 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 /// # Errors
 /// `result` is not a valid response, or its body does not fit its content type.
 pub fn transcode(result: &str) -> Result<Reply, OutputError> {
+    reply(result, |members, content_type| {
+        let body = members.optional("body").map(|body| body.get()).filter(|body| *body != r#""""#);
+        body.map(|body| entity(body, media_type(content_type)?)).transpose()
+    })
+}
+
+/// Like [`transcode`] for a result whose body follows as a stream. The entity is empty, and typed like a string.
+pub fn transcode_head(head: &str) -> Result<Reply, OutputError> {
+    reply(head, |_, content_type| {
+        let content_type = media_type(content_type)?.map_or(HTML.into(), |media| media.of_response().into());
+        Ok(Some(Entity { content_type, body: Bytes::new() }))
+    })
+}
+
+/// `entity` gets the result's members and its `Content-Type`.
+fn reply(
+    result: &str,
+    entity: impl FnOnce(&Members<'_>, Option<&str>) -> Result<Option<Entity>, OutputError>,
+) -> Result<Reply, OutputError> {
     let members = Members::parse(result).map_err(|_| INVALID)?;
     let headers = members.get("headers").map(|headers| Headers::parse(headers.get())).transpose()?.unwrap_or_default();
     let status = members.get("statusCode").map(|code| status(code.get()).ok_or(INVALID)).transpose()?;
-    let body = members.optional("body").map(|body| body.get()).filter(|body| *body != r#""""#);
-    let entity = body.map(|body| entity(body, headers.content_type.as_deref())).transpose()?;
+    let entity = entity(&members, headers.content_type.as_deref())?;
 
     let status = status.unwrap_or(if entity.is_some() { StatusCode::OK } else { StatusCode::NO_CONTENT });
     // actix-http would send the body without a length, and the client would read it as the next response.
@@ -119,9 +139,12 @@ impl Headers {
     }
 }
 
+fn media_type(content_type: Option<&str>) -> Result<Option<MediaType>, OutputError> {
+    content_type.map(|header| MediaType::parse(header).ok_or(OutputError::UnknownType)).transpose()
+}
+
 /// Encodes the JSON value `body`, which is neither `null` nor an empty string.
-fn entity(body: &str, content_type: Option<&str>) -> Result<Entity, OutputError> {
-    let media = content_type.map(|header| MediaType::parse(header).ok_or(OutputError::UnknownType)).transpose()?;
+fn entity(body: &str, media: Option<MediaType>) -> Result<Entity, OutputError> {
     let (content_type, body): (Cow<'static, str>, Bytes) = match (string(body), media) {
         (Some(text), None) => (HTML.into(), text.into()),
         (Some(text), Some(media)) => (media.of_response().into(), decode(text, &media)?),

@@ -13,7 +13,8 @@ use protocol::{
     json::{Members, ObjectError, ObjectWriter},
 };
 
-use super::{Forwarded, media::MediaType, target::Target};
+use super::{Forwarded, target::Target};
+use crate::media_type::MediaType;
 use crate::{
     api::extract::header_members,
     entities::{

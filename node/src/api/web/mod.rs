@@ -7,7 +7,8 @@
 //! - `target`: the owner, the action and its web annotations.
 //! - `input`: the request as the action's arguments.
 //! - `output`, `http_result`: the action's result as a response.
-//! - `media`, `pretty`: media types with content negotiation, and indented JSON.
+//! - `stream`: a body that the action is still producing.
+//! - `media`, `pretty`: content negotiation, and indented JSON.
 //!
 //! Source: apache/openwhisk `WebActions.scala`, `docs/webactions.md`.
 
@@ -17,6 +18,7 @@ mod input;
 mod media;
 mod output;
 mod pretty;
+mod stream;
 mod target;
 mod url;
 
@@ -40,6 +42,7 @@ use protocol::{
 pub(super) use self::forwarded::Forwarded;
 use self::{
     input::{Content, Input},
+    stream::StreamedBody,
     target::{SECRET_HEADER, Target},
     url::{Extension, WebUrl},
 };
@@ -53,11 +56,14 @@ use super::{
 };
 use crate::{
     entities::arguments::{Arguments, ArgumentsError},
-    invoke::{Invocation, InvokeError, Invoked},
+    invoke::{
+        Invocation, InvokeError, Invoked,
+        stream::{Answered, Opened},
+    },
     throttle::Permit,
 };
 
-/// After this long the caller gets 202, and the activation continues.
+/// After this long without a result or a stream the caller gets 202, and the activation continues.
 const MAX_WAIT: Duration = Duration::from_secs(60);
 /// The methods that reach an action, in the order that OpenWhisk lists them.
 const METHODS: &str = "OPTIONS, GET, DELETE, POST, PUT, HEAD, PATCH";
@@ -173,9 +179,10 @@ impl WebCall<'_> {
         // Free the body now: the call may wait for a minute.
         drop(received);
         let response = match arguments {
-            Ok(arguments) => match self.invoke(target, arguments, permit).await {
-                Ok(Invoked::Done(record)) => self.result(&record, url.extension)?,
-                Ok(Invoked::Accepted(id)) => {
+            Ok(arguments) => match self.invoke(target, arguments, url.extension, permit).await {
+                Ok(Answered::Whole(Invoked::Done(record))) => self.result(&record, url.extension)?,
+                Ok(Answered::Stream(opened)) => self.streamed(opened)?,
+                Ok(Answered::Whole(Invoked::Accepted(id))) => {
                     let mut response = indented(self.error_shaped(StatusCode::ACCEPTED, NOT_READY));
                     respond::name_activation(&mut response, &id);
                     response
@@ -229,8 +236,9 @@ impl WebCall<'_> {
         &self,
         target: &Target,
         arguments: Arguments,
+        extension: Extension,
         permit: &mut Option<Permit>,
-    ) -> Result<Invoked, ApiError> {
+    ) -> Result<Answered, ApiError> {
         let kind = target.action.action.exec.kind();
         if self.state.entities.kinds().is_deprecated(kind) {
             return Err(ApiError::bad_request(messages::runtime_deprecated(kind)));
@@ -245,7 +253,12 @@ impl WebCall<'_> {
             received_ms: self.received_ms,
             extra_logging: extract::extra_logging(self.request),
         };
-        self.state.invoker.invoke_admitted(invocation, permit.take()).await.map_err(|error| match error {
+        let (invoker, permit) = (&self.state.invoker, permit.take());
+        let answered = match extension {
+            Extension::Http => invoker.invoke_streaming(invocation, permit).await,
+            _ => invoker.invoke_admitted(invocation, permit).await.map(Answered::Whole),
+        };
+        answered.map_err(|error| match error {
             InvokeError::Overloaded => ApiError::default_of(ErrorCode::Unavailable),
             error => error.into(),
         })
@@ -257,10 +270,20 @@ impl WebCall<'_> {
     /// 406 if the client does not accept its content type.
     fn result(&self, record: &Activation, extension: Extension) -> Result<HttpResponse, ApiError> {
         let mut response = match output::transcode(&record.response, extension) {
-            Ok(reply) => reply.negotiate(self.request.headers())?,
+            Ok(reply) => reply.negotiate(self.request.headers(), None)?,
             Err(error) => self.refusal(&error.into()),
         };
         respond::name_activation(&mut response, &record.activation_id);
+        Ok(response)
+    }
+
+    /// Like [`Self::result`] for an activation that has opened a stream. A response without that body cancels it.
+    fn streamed(&self, Opened { activation_id, head, body }: Opened) -> Result<HttpResponse, ApiError> {
+        let mut response = match http_result::transcode_head(&head) {
+            Ok(reply) => reply.negotiate(self.request.headers(), Some(StreamedBody::new(body, self.request)))?,
+            Err(error) => self.refusal(&error.into()),
+        };
+        respond::name_activation(&mut response, &activation_id);
         Ok(response)
     }
 

@@ -12,7 +12,7 @@ use actix_web::{
 };
 use protocol::{ActivationStatus, ErrorCode, activation::Response, json::Members};
 
-use super::{http_result, media, pretty::pretty, url::Extension};
+use super::{http_result, media, pretty::pretty, stream::StreamedBody, url::Extension};
 use crate::api::error::ApiError;
 
 pub const JSON: &str = "application/json";
@@ -108,22 +108,27 @@ pub fn string(json: &str) -> Option<String> {
 
 impl Reply {
     /// The response for a request with the headers `request`. Errors and empty bodies are sent whatever it accepts.
+    /// `stream` takes the place of the entity's body.
     ///
     /// # Errors
     /// 406
-    pub fn negotiate(self, request: &HeaderMap) -> Result<HttpResponse, ApiError> {
+    pub fn negotiate(self, request: &HeaderMap, stream: Option<StreamedBody>) -> Result<HttpResponse, ApiError> {
         let mut response = HttpResponse::new(self.status);
         for (name, value) in self.headers {
             response.headers_mut().append(name, value);
         }
         let Some(Entity { content_type, body }) = self.entity else { return Ok(response) };
-        if self.status.as_u16() < 400 && !body.is_empty() && !media::is_accepted(request, &content_type) {
+        let is_empty = body.is_empty() && stream.is_none();
+        if self.status.as_u16() < 400 && !is_empty && !media::is_accepted(request, &content_type) {
             let text = format!("Resource representation is only available with these types:\n{content_type}");
             return Err(ApiError::new(ErrorCode::NotAcceptable, text));
         }
         let content_type = HeaderValue::from_bytes(content_type.as_bytes()).map_err(|_| OutputError::UnknownType)?;
         response.headers_mut().insert(CONTENT_TYPE, content_type);
-        Ok(response.set_body(body).map_into_boxed_body())
+        Ok(match stream {
+            Some(stream) => response.set_body(stream).map_into_boxed_body(),
+            None => response.set_body(body).map_into_boxed_body(),
+        })
     }
 }
 

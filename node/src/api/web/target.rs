@@ -35,7 +35,7 @@ impl Target {
     /// another namespace's private package.
     pub async fn find(state: &AppState, name: &FullyQualifiedName) -> Result<Self, ApiError> {
         let owner = state.keys.owner(&name.path.namespace)?.ok_or_else(ApiError::missing)?;
-        match state.entities.resolve(&owner.namespace, name).await {
+        match state.entities.resolve(&owner.namespace, name).await.map(ResolvedAction::routed) {
             Ok(action) if is_exported(&action) => Ok(Self {
                 owner,
                 is_raw: is_set(&action, "raw-http"),

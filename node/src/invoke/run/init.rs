@@ -1,4 +1,6 @@
-//! Gets an action's code to a new container and builds the body of `/init`.
+//! Initializes a new container: gets the action's code to it and sends `/init`.
+
+use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::{
@@ -12,16 +14,87 @@ use whisp_base::clock;
 use whisp_containers::{
     Lease,
     backend::{BinaryCode, CreateError, PreparedCode},
+    runtime::{
+        outcome::{InitVerdict, classify_init},
+        proxy_client::{AnswerLimits, Endpoint},
+    },
 };
 
+use super::{Attempt, api_key, call::call, loss, not_started, unreadable};
 use crate::{
+    activations::record::Times,
     entities::resolved::ResolvedAction,
     invoke::{Invoker, failure},
     telemetry::context::transaction_id,
 };
 
+/// Sends `/init` and adds it to `times`. An error ends the attempt.
+pub(super) async fn initialize(
+    invoker: &Invoker,
+    work: &AcceptedWork,
+    action: &ResolvedAction,
+    lease: &mut Lease,
+    api_key: Option<&str>,
+    mut times: Times,
+) -> Result<Times, Attempt> {
+    let timeout = Duration::from_millis(action.action.limits.timeout_ms.into());
+    let env = match action.run_env(invoker.0.parts.entities.keyring(), &work.init_env) {
+        Ok(env) => env,
+        Err(error) => return Err(unreadable(work, &error, times)),
+    };
+    let code = match Box::pin(code(invoker, work, action, lease)).await {
+        Ok(code) => code,
+        Err(response) => {
+            let now_ms = clock::unix_ms();
+            times = Times { start_ms: now_ms, end_ms: now_ms, ..times };
+            return Err(Attempt::Ran { response, times, reusable: false });
+        }
+    };
+    // Fetching and unpacking code is waiting time, like an image pull: it does not count towards the timeout.
+    times.wait_ms = clock::unix_ms().saturating_sub(work.received_ms);
+    let body = body(work, action, code, env, api_key);
+    times.start_ms = clock::unix_ms();
+    let system = invoker.0.parts.entities.system_limits();
+    let system = AnswerLimits { limit: system.payload, truncation: system.truncation };
+    let called = call(lease, Endpoint::Init, body.as_bytes(), timeout, system).await;
+    let init_ms = called.elapsed.as_millis() as u64;
+    times.init_ms = Some(init_ms);
+    times.end_ms = times.start_ms + init_ms;
+    let loss = loss(invoker, lease, Endpoint::Init, &called).await;
+    match classify_init(&called, timeout, loss) {
+        InitVerdict::Initialized => {
+            tracing::debug!(activation_id = %work.activation_id, init_ms, "container initialized");
+            lease.start_took += called.elapsed;
+            lease.set_initialized();
+        }
+        InitVerdict::Reschedule => return Err(not_started(&called)),
+        InitVerdict::Failed { response, timed_out } => {
+            times.timed_out = timed_out;
+            return Err(Attempt::Ran { response, times, reusable: false });
+        }
+    }
+    Ok(times)
+}
+
+/// Initializes a container without running an activation. An error is the reason, shortened for the log.
+pub(in crate::invoke) async fn warm_up(
+    invoker: &Invoker,
+    work: &AcceptedWork,
+    action: &ResolvedAction,
+    lease: &mut Lease,
+) -> Result<(), String> {
+    let api_key = api_key(invoker, work, action);
+    match initialize(invoker, work, action, lease, api_key.as_deref(), Times::default()).await {
+        Ok(_) => Ok(()),
+        Err(Attempt::NotStarted { reason, .. }) => Err(reason),
+        Err(Attempt::Ran { response, .. }) => {
+            Err(response.result.map_or_else(String::new, |result| result.as_str().chars().take(200).collect()))
+        }
+    }
+}
+
 /// The code as `/init` presents it.
-pub(super) enum Code {
+enum Code {
     /// The image brings its own.
     None,
     Text(String),
@@ -31,7 +104,7 @@ pub(super) enum Code {
 }
 
 /// Reads the action's code, unless the back end has it cached. An error is the activation's response.
-pub(super) async fn code(
+async fn code(
     invoker: &Invoker,
     work: &AcceptedWork,
     action: &ResolvedAction,
@@ -70,7 +143,7 @@ pub(super) async fn code(
     }
 }
 
-pub(super) fn body(
+fn body(
     work: &AcceptedWork,
     action: &ResolvedAction,
     code: Code,
