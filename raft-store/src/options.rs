@@ -68,8 +68,11 @@ pub enum InstallStage {
     AfterSwitch,
 }
 
+/// Threads for flushes and compactions, unless [`crate::Store::open_with_jobs`] sets their number.
+pub(crate) const DEFAULT_BACKGROUND_JOBS: u16 = 2;
+
 /// Options of the database as a whole.
-pub(crate) fn database(options: &Options) -> DbOptions {
+pub(crate) fn database(options: &Options, background_jobs: u16) -> DbOptions {
     let mut db = DbOptions::default();
     db.create_if_missing(true);
     db.create_missing_column_families(true);
@@ -83,7 +86,7 @@ pub(crate) fn database(options: &Options) -> DbOptions {
     db.set_track_and_verify_wals_in_manifest(true);
     db.set_max_total_wal_size(options.max_wal);
     db.set_db_write_buffer_size(4 * options.write_buffer);
-    db.set_max_background_jobs(2);
+    db.set_max_background_jobs(background_jobs.into());
     db.set_bytes_per_sync(1 << 20);
     db.set_max_open_files(512);
     db.set_max_file_opening_threads(2);
@@ -99,11 +102,11 @@ pub(crate) fn database(options: &Options) -> DbOptions {
     db
 }
 
-/// Few shards: what is larger than a shard is not cached at all.
+/// Has 4 to 64 shards, each with its own lock. They stay large, because a block that exceeds its shard is not cached.
 fn block_cache(capacity: usize) -> Cache {
     let mut options = LruCacheOptions::default();
     options.set_capacity(capacity);
-    options.set_num_shard_bits(2);
+    options.set_num_shard_bits((capacity / (8 << 20)).clamp(4, 64).ilog2().cast_signed());
     Cache::new_lru_cache_opts(&options)
 }
 

@@ -119,6 +119,14 @@ impl Store {
     /// # Errors
     /// [`OpenError`] if another process has it, another version wrote it, or what was durable is damaged.
     pub fn open(dir: &Path, options: Options) -> Result<Self, OpenError> {
+        Self::open_with_jobs(dir, options, options::DEFAULT_BACKGROUND_JOBS)
+    }
+
+    /// Like [`Store::open`], with up to `background_jobs` concurrent flushes and compactions.
+    ///
+    /// # Errors
+    /// As [`Store::open`].
+    pub fn open_with_jobs(dir: &Path, options: Options, background_jobs: u16) -> Result<Self, OpenError> {
         let io = |source| OpenError::Io { dir: dir.to_owned(), source };
         #[cfg(target_arch = "x86_64")]
         if !(std::arch::is_x86_feature_detected!("sse4.2") && std::arch::is_x86_feature_detected!("pclmulqdq")) {
@@ -136,7 +144,7 @@ impl Store {
                 "dropped the torn tail of the write-ahead log: writes that were never acknowledged"
             );
         }
-        let db = open_database(dir, &options)?;
+        let db = open_database(dir, &options, background_jobs)?;
         let data_version = data_version::check(&db, dir)?;
         let db = Arc::new(db);
         let flusher = Flusher::start(db.clone(), options.faults.clone()).map_err(io)?;
@@ -395,8 +403,8 @@ fn is_data(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "sst" || extension == "log")
 }
 
-fn open_database(dir: &Path, options: &Options) -> Result<DB, OpenError> {
-    let database = options::database(options);
+fn open_database(dir: &Path, options: &Options, background_jobs: u16) -> Result<DB, OpenError> {
+    let database = options::database(options, background_jobs);
     if dir.join("CURRENT").exists() {
         let families = DB::list_cf(&database, dir).map_err(|error| open_error(dir, &error))?;
         if families.iter().any(|name| ![CF_DEFAULT, CF_LOG, CF_STATE].contains(&name.as_str())) {

@@ -6,6 +6,11 @@ source .ci/dev/nodes.sh
 api_address() { echo "127.0.0.1:$((3232 + $1))"; }
 cluster_address() { echo "127.0.0.1:$((7232 + $1))"; }
 
+# Each node would otherwise claim three quarters of the machine for its own containers.
+memory_per_node() { # NODES
+  awk -v nodes="$1" '/^MemTotal:/ { mb = int($2 / 1024 * 3 / 4 / nodes); print (mb < 512 ? 512 : mb) "MB" }' /proc/meminfo
+}
+
 main() {
   local size=${*:-3} seeds='' n
   [[ $size =~ ^[1-9]$ ]] || fail "a local cluster has 1 to 9 nodes, not '$size'"
@@ -22,6 +27,7 @@ main() {
     start_node --node-name "n$n" --data-dir "whisp-cluster/n$n" --api-addr "$(api_address "$n")" \
       --dashboard-addr "$(dashboard_address "$(api_address "$n")")" \
       --cluster-addr "$(cluster_address "$n")" --join "$seeds" --bootstrap-expect "$size" \
+      --memory "${WHISP_MEMORY:-$(memory_per_node "$size")}" \
       --token whisp-cluster-on-one-machine >"whisp-cluster/n$n.log" 2>&1
   done
   for n in $(seq "$size"); do

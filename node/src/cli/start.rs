@@ -44,7 +44,7 @@ pub struct Arguments {
     /// Run actions even if a sandbox layer is unavailable; they may then read anything the node can
     #[arg(long, env = "WHISP_UNSAFE_NO_SANDBOX", num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
     unsafe_no_sandbox: Option<bool>,
-    /// Memory budget for containers, counted as the sum of their limits [default: 2GB]
+    /// Memory budget for containers, counted as the sum of their limits [default: 3/4 of the machine or cgroup]
     #[arg(long, value_name = "SIZE", allow_hyphen_values = true, env = "WHISP_MEMORY")]
     memory: Option<HumanSize>,
     /// Log format; set the level with WHISP_LOG, such as WHISP_LOG=debug [default: text]

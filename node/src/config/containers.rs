@@ -11,7 +11,13 @@ use serde::Deserialize;
 use whisp_containers::config::{BackendChoice, Containers, Prewarm};
 use whisp_sandbox::{Ipv4Subnet, NetworkOptions};
 
-use super::{ConfigError, HumanDuration, HumanSize, docker, http::cores};
+use super::{
+    ConfigError, HumanDuration, HumanSize, docker,
+    machine::{Machine, cores},
+};
+
+/// On a small machine, the default memory grows up to this size to fit the configured prewarmed containers.
+const MAX_MEMORY_FOR_PREWARM: ByteSize = ByteSize::mib(2048);
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -85,11 +91,14 @@ impl Raw {
     }
 
     pub fn checked(self) -> Result<Containers, ConfigError> {
-        let memory = self.memory.map_or(ByteSize::mib(2048), ByteSize::from);
         let prewarm = match self.prewarm {
             None => None,
             Some(written) => Some(written.into_iter().map(RawPrewarm::checked).collect::<Result<Vec<_>, _>>()?),
         };
+        let sizes = prewarm.iter().flatten().map(|cells| cells.memory.bytes().saturating_mul(cells.count as u64));
+        let prewarmed = ByteSize(sizes.fold(0, u64::saturating_add));
+        let default_memory = || Machine::detect().container_memory().max(prewarmed.min(MAX_MEMORY_FOR_PREWARM));
+        let memory = self.memory.map_or_else(default_memory, ByteSize::from);
         let denied = self.denied_networks.iter().map(|network| network.trim().parse()).collect::<Result<_, String>>();
         let containers = Containers {
             backend: self.backend.unwrap_or_default(),
@@ -113,9 +122,7 @@ impl Raw {
         if containers.prewarm_interval.is_zero() {
             return Err(ConfigError::invalid("containers.prewarm_interval", "must be positive"));
         }
-        let cells = containers.prewarm.iter().flatten();
-        let prewarmed: u128 = cells.map(|cells| u128::from(cells.memory.bytes()) * cells.count as u128).sum();
-        if prewarmed > u128::from(containers.memory.bytes()) {
+        if prewarmed > containers.memory {
             return Err(ConfigError::invalid("containers.prewarm", "total memory exceeds containers.memory"));
         }
         Ok(containers)
@@ -183,7 +190,7 @@ mod tests {
              "increment":1}},{"initialCount":1,"memory":"512 MB"}]}],
             "ruby":[{"kind":"ruby:2.5","image":{"name":"i"},"stemCells":[{"initialCount":1,"memory":"256 MB"}]}]}}"#;
         let default = [cell("nodejs:20", 256, 1), cell("python:3.11", 256, 1)];
-        assert_eq!(configured("", None), default);
+        assert_eq!(configured("[containers]\nmemory = \"1GB\"", None), default);
         assert_eq!(configured("[containers]\nmemory = \"512MB\"", None), default[..1], "half is for actions");
         let ttl = Duration::from_secs(120);
         let follow = Some(Reactive { min_count: 1, max_count: 4, ttl, threshold: 1, increment: 1 });

@@ -7,7 +7,7 @@ use std::{
 
 use serde::Deserialize;
 
-use super::{ConfigError, HumanDuration, IpNetwork};
+use super::{ConfigError, HumanDuration, IpNetwork, machine::cores, resources::MAX_THREADS};
 
 const MAX_SHUTDOWN_DELAY: Duration = Duration::from_secs(3600);
 
@@ -77,14 +77,14 @@ impl Raw {
     pub fn checked(self) -> Result<Http, ConfigError> {
         let http = Http {
             api_addr: self.api_addr.map_or(Ok((Ipv4Addr::LOCALHOST, 3233).into()), |it| it.listen("http.api_addr"))?,
-            workers: self.workers.unwrap_or_else(cores),
+            workers: self.workers.unwrap_or_else(|| cores().min(MAX_THREADS)),
             connections_per_worker: self.connections_per_worker.unwrap_or(10_000),
             keep_alive: self.keep_alive.map_or(Duration::from_secs(70), Duration::from),
             head_timeout: self.head_timeout.map_or(Duration::from_secs(10), Duration::from),
             body_timeout: self.body_timeout.map_or(Duration::from_secs(60), Duration::from),
         };
-        if !(1..=512).contains(&http.workers) {
-            return Err(ConfigError::invalid("http.workers", "must be 1 to 512"));
+        if !(1..=MAX_THREADS).contains(&http.workers) {
+            return Err(ConfigError::invalid("http.workers", format!("must be 1 to {MAX_THREADS}")));
         }
         if http.connections_per_worker == 0 {
             return Err(ConfigError::invalid("http.connections_per_worker", "must be at least 1"));
@@ -96,10 +96,6 @@ impl Raw {
         }
         Ok(http)
     }
-}
-
-pub(super) fn cores() -> usize {
-    std::thread::available_parallelism().map_or(1, usize::from)
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! `[limits]`: system limits, which no namespace can exceed. The defaults are those of [`SystemLimits`].
+//! `[limits]`: system limits, which no namespace can exceed. The defaults are those of [`SystemLimits`], except
+//! that actions may opt in to concurrency.
 
 use std::time::Duration;
 
@@ -46,10 +47,13 @@ impl<T> Default for RawBounds<T> {
 const LARGEST: ByteSize = ByteSize::mib(48);
 /// Arguments, results and stored parameters must fit in a Raft log entry.
 const LARGEST_VALUE: ByteSize = ByteSize::mib(1);
+/// Each activation needs a connection, and a container is limited to about 1,000 open files.
+const MAX_CONCURRENCY: u32 = 500;
 
 impl Raw {
     pub fn checked(self) -> Result<SystemLimits, ConfigError> {
         let default = SystemLimits::default();
+        let concurrency = Bounds { max: MAX_CONCURRENCY, ..default.concurrency };
         let size = |key, written: Option<HumanSize>, default: ByteSize, largest: ByteSize| {
             let size = written.map_or(default, ByteSize::from);
             if size > largest {
@@ -62,7 +66,7 @@ impl Raw {
             timeout_ms: self.timeout.checked("limits.timeout", default.timeout_ms, whole_ms)?,
             memory_mb: self.memory.checked("limits.memory", default.memory_mb, whole_mb)?,
             logs_mb: self.logs.checked("limits.logs", default.logs_mb, whole_mb)?,
-            concurrency: self.concurrency.checked("limits.concurrency", default.concurrency, valid_concurrency)?,
+            concurrency: self.concurrency.checked("limits.concurrency", concurrency, valid_concurrency)?,
             exec: size("limits.code_size", self.code_size, default.exec, LARGEST)?,
             parameters: size("limits.parameter_size", self.parameter_size, default.parameters, LARGEST_VALUE)?,
             payload: size("limits.payload_size", self.payload_size, default.payload, LARGEST_VALUE)?,
@@ -100,9 +104,8 @@ impl<T> RawBounds<T> {
     }
 }
 
-/// Each activation needs a connection, and a container is limited to about 1,000 open files.
 fn valid_concurrency(activations: u32) -> Option<u32> {
-    Some(activations).filter(|activations| (1..=500).contains(activations))
+    Some(activations).filter(|activations| (1..=MAX_CONCURRENCY).contains(activations))
 }
 
 fn whole_ms(HumanDuration(duration): HumanDuration) -> Option<u32> {

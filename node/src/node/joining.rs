@@ -39,7 +39,7 @@ use super::{NodeError, listen, threads::on};
 use crate::{
     activations::store::Records,
     auth::{DataKey, Directory},
-    config::Config,
+    config::{Config, resources::Resources},
     entities::EntityCaches,
 };
 
@@ -87,12 +87,14 @@ impl Observer for Caches {
 /// Joins or bootstraps a cluster, or rejoins the one in the data directory. Returns once this node has a session.
 pub(super) async fn join(
     config: &Arc<Config>,
+    resources: Resources,
     timers: Configured,
     api_addr: SocketAddr,
     raft: &Runtime,
     work: &Runtime,
 ) -> Result<Joined, NodeError> {
-    let Admitted { store, peers, address, token, entered, timers } = enter(config, timers, raft, work).await?;
+    let Admitted { store, peers, address, token, entered, timers } =
+        enter(config, resources, timers, raft, work).await?;
     let (node, key) = (entered.member.node, entered.key.clone());
 
     // Create the caches before the groups start, so that they miss no change.
@@ -192,6 +194,7 @@ struct Admitted {
 
 async fn enter(
     config: &Arc<Config>,
+    resources: Resources,
     configured: Configured,
     raft: &Runtime,
     work: &Runtime,
@@ -199,11 +202,12 @@ async fn enter(
     let store_dir = config.data_dir.join("store");
     let has_data = store_dir.exists();
     let options = raft_store::Options {
+        block_cache: usize::try_from(resources.block_cache.bytes()).unwrap_or(usize::MAX),
         min_free: config.min_free_disk.bytes(),
         faults: raft_store::Faults { no_sync: makes(Mistake::NoSync), ..raft_store::Faults::default() },
         ..raft_store::Options::default()
     };
-    let store = Store::open(&store_dir, options)?;
+    let store = Store::open_with_jobs(&store_dir, options, resources.background_jobs)?;
     let identity = bootstrap::identity(&store, config.cluster.token.as_deref())?;
     let (peers, address) = peers(config, &identity, raft, work)?;
     let token = identity.token.clone();

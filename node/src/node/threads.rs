@@ -32,13 +32,6 @@ impl Drop for Threads {
     }
 }
 
-/// Thread count for openraft and the proposers. Their tasks wake each other constantly, which is cheapest on one
-/// thread, so more are used only with spare cores. Slow work is offloaded.
-pub(super) fn raft_thread_count() -> usize {
-    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    (cores / 2).clamp(1, 4)
-}
-
 pub(super) fn start(name: &str, threads: usize) -> Result<Threads, NodeError> {
     let runtime = Builder::new_multi_thread()
         .worker_threads(threads)

@@ -222,7 +222,7 @@ fn every_limit_holds_exactly() {
         bound("timeout", 300_000, 400, above("duration", " milliseconds", 300_000), Box::new(limited("timeout"))),
         bound("memory", 512, 400, above("memory size", " MB", 512), Box::new(limited("memory"))),
         bound("logs", 10, 400, above("log size", " MB", 10), Box::new(limited("logs"))),
-        bound("concurrency", 1, 400, above("concurrency", "", 1), Box::new(limited("concurrency"))),
+        bound("concurrency", 500, 400, above("concurrency", "", 500), Box::new(limited("concurrency"))),
         bound(
             "instances",
             30,

@@ -55,7 +55,7 @@ fn bounds_of_an_actions_limits() {
             "requirement failed: duration 99 milliseconds below allowed threshold of 100 milliseconds",
         ),
         (json!({"logs": 11}), "requirement failed: log size 11 MB exceeds allowed threshold of 10 MB"),
-        (json!({"concurrency": 2}), "requirement failed: concurrency 2 exceeds allowed threshold of 1"),
+        (json!({"concurrency": 501}), "requirement failed: concurrency 501 exceeds allowed threshold of 500"),
         (
             json!({"timeout": 1.5}),
             "The request content was malformed:\nrequirement failed: time limit must be whole number",

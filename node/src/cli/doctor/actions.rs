@@ -102,7 +102,9 @@ impl Action {
             image: Some("openwhisk/dockerskeleton"),
             code: SHELL,
         });
-        interpreted.chain(executable).collect()
+        // A trial must not download an image into the scratch directory.
+        let on_host = |action: &Self| !backend.images().is_some_and(|images| images.runs(&action.kind, action.image));
+        interpreted.chain(executable).filter(on_host).collect()
     }
 
     /// Where to look if this action fails.

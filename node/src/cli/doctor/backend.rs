@@ -48,9 +48,9 @@ impl Trial<'_> {
         };
         let settings = self.temporary_settings(report);
         // Not cancellable: a back end that is half started could not be shut down.
-        let backend = match backends::start(&settings, self.manifest, api_addr, runtime, &mut Registry::default()).await
-        {
-            Ok(backend) => backend,
+        let started = backends::start(&settings, self.manifest, api_addr, runtime, &mut Registry::default()).await;
+        let (backend, egress) = match started {
+            Ok(started) => started,
             Err(error) => {
                 let fix = match error {
                     NodeError::Docker(_) => "check the engine and [containers.docker], or use --backend process",
@@ -63,11 +63,13 @@ impl Trial<'_> {
         let kinds = Kinds::new(self.manifest, &backend.kinds());
         runtimes::check(self.settings, self.manifest, &kinds, backend.name(), report);
         interrupted.run_until_cancelled(self.run_actions(&*backend, &kinds, api_addr, report)).await;
+        interrupted.run_until_cancelled(runtimes::check_images(self.settings, &*backend, report)).await;
         // Read last, because some problems are discovered only by the first container.
         for warning in backend.warnings() {
             report.relay(CHECK, warning);
         }
         backend.shutdown().await;
+        egress.shutdown().await;
     }
 
     /// The settings with every directory moved into the scratch directory. Names of interfaces, firewall chains,
@@ -76,6 +78,7 @@ impl Trial<'_> {
         let mut settings = self.settings.clone();
         settings.config.data_dir = self.scratch.to_owned();
         settings.process.runtimes.dir = Some(self.scratch.join("runtimes"));
+        settings.egress.network = None;
         // Leave the configured subnet to a node that may use it; such a node has the subnet's first address.
         let subnet = &mut settings.process.network.subnet;
         if !matches!(self.node, NodeState::Absent) {

@@ -1,18 +1,18 @@
 //! Checks of the kernel, the processor, resource limits and the clock.
 
-use std::path::Path;
-
 use protocol::ByteSize;
 use rustix::process::{Resource, getrlimit};
 
 use super::report::Report;
-use crate::config::Config;
+use crate::config::{
+    Config,
+    machine::{FILES_PER_CONTAINER, Machine},
+};
 
 /// The first release that has every system call of the sandbox, Landlock included.
 const OLDEST_KERNEL: (u32, u32) = (5, 13);
 /// Descriptors for the store, peers and listeners.
 const NODE_FILES: u64 = 1024;
-const FILES_PER_CONTAINER: u64 = 10;
 /// Memory left for the node itself and the rest of the system.
 const NODE_MEMORY: ByteSize = ByteSize::mib(256);
 
@@ -36,7 +36,7 @@ pub(super) fn processor(report: &mut Report) {
         let fix = "use a newer processor; in a virtual machine, pass the host's through (QEMU: -cpu host)";
         return report.error("processor", raft_store::OpenError::Processor.to_string(), fix);
     }
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let cores = Machine::detect().cores;
     report.ok("processor", format!("{}, cores: {cores}", std::env::consts::ARCH));
 }
 
@@ -61,13 +61,9 @@ pub(super) fn open_files(config: &Config, report: &mut Report) {
 }
 
 pub(super) fn memory(config: &Config, report: &mut Report) {
-    let info = rustix::system::sysinfo();
-    #[allow(clippy::useless_conversion, reason = "the field has 32 bits on some targets")]
-    let machine = ByteSize(u64::from(info.totalram) * u64::from(info.mem_unit));
-    let (total, of) = match cgroup_memory_limit().filter(|limit| *limit < machine) {
-        Some(limit) => (limit.as_mib(), "this control group"),
-        None => (machine.as_mib(), "this machine"),
-    };
+    let machine = Machine::detect();
+    let (total, of) =
+        (machine.memory.as_mib(), if machine.is_cgroup_limited { "this control group" } else { "this machine" });
     let (budget, usable) = (config.containers.memory.as_mib(), total.saturating_sub(NODE_MEMORY.as_mib()));
     let largest_action = u64::from(config.limits.memory_mb.max);
     if budget > usable {
@@ -87,23 +83,6 @@ pub(super) fn memory(config: &Config, report: &mut Report) {
     } else {
         report.ok("memory", format!("containers may use {budget} MB of the {total} MB of {of}"));
     }
-}
-
-/// The lowest memory limit of this process's cgroup and its ancestors, in v1 or v2.
-fn cgroup_memory_limit() -> Option<ByteSize> {
-    let memberships = std::fs::read_to_string("/proc/self/cgroup").ok()?;
-    let limit = |line: &str| {
-        let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
-        let (mount, file) = match controllers {
-            "" => ("/sys/fs/cgroup", "memory.max"),
-            "memory" => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
-            _ => return None,
-        };
-        let files =
-            Path::new(group.trim_start_matches('/')).ancestors().map(|dir| Path::new(mount).join(dir).join(file));
-        files.filter_map(|file| std::fs::read_to_string(file).ok()?.trim().parse::<u64>().ok()).min()
-    };
-    memberships.lines().filter_map(limit).min().map(ByteSize)
 }
 
 pub(super) fn clock(config: &Config, report: &mut Report) {

@@ -1,7 +1,11 @@
-//! Checks of kinds, interpreters and stock libraries.
+//! Checks of kinds, interpreters, stock libraries and images.
 
 use whisp_containers::{
-    backend::runtimes::{self, LibraryState},
+    backend::{
+        Backend,
+        process::images::ImageName,
+        runtimes::{self, LibraryState},
+    },
     kinds::Kinds,
     manifest::Manifest,
 };
@@ -20,7 +24,7 @@ pub(super) fn check(settings: &Settings, manifest: &Manifest, kinds: &Kinds, bac
         report.warning(
             CHECK,
             format!("the runtimes manifest lists kinds that cannot run here: {}", missing.join(" ")),
-            "install their interpreters, map them in [runtimes.interpreters], or use --backend docker",
+            "install their interpreters, map them in [runtimes.interpreters], enable [images], or use --backend docker",
         );
     }
     // Docker's images bring their own interpreters and libraries.
@@ -53,5 +57,29 @@ pub(super) fn check(settings: &Settings, manifest: &Manifest, kinds: &Kinds, bac
             format!("stock libraries are missing or outdated for {}", incomplete.join(" ")),
             "run `whisp runtimes install` with the node's --data-dir or --config",
         );
+    }
+}
+
+/// Asks the registry about the first kind's image, which tests the network rules, TLS and the credentials. Starting
+/// the back end has already shown that this host can run images.
+pub(super) async fn check_images(settings: &Settings, backend: &dyn Backend, report: &mut Report) {
+    const CHECK: &str = "images";
+    let Some(images) = backend.images() else {
+        if settings.images.is_some() {
+            let problem = format!("[images] has no effect on the {} back end", backend.name());
+            report.warning(CHECK, problem, "use --backend process, or remove the section");
+        }
+        return;
+    };
+    let kinds: Vec<&str> = images.kinds().chain(["blackbox"]).collect();
+    report.ok(CHECK, format!("these kinds run in images: {}", kinds.join(" ")));
+    let Some(kind) = images.kinds().next() else { return };
+    match images.check(ImageName::Kind(kind)).await {
+        Ok(reference) => report.ok(CHECK, format!("the registry has {reference}")),
+        Err(error) => report.warning(
+            CHECK,
+            error.to_string(),
+            "check containers.docker.runtimes_registry, the credentials and egress.allowed_networks (docs/oci-images.md)",
+        ),
     }
 }

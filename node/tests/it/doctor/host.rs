@@ -37,6 +37,9 @@ fn the_memory_budget_is_compared_with_the_machine_the_cgroup_and_the_largest_act
         // The limit of an ancestor, in the places of v1 and v2.
         shell("cd /sys/fs/cgroup; mkdir memory; echo 1073741824 | tee memory.max memory/memory.limit_in_bytes");
         findings("1GB").has("warning", "memory", &["this control group has 1024 MB", "set --memory to 768MB"]);
+        // The default follows the limit.
+        shell("cd /sys/fs/cgroup; echo 2147483648 | tee memory.max memory/memory.limit_in_bytes");
+        Findings::of(doctor("/tmp/data", QUICK)).has("ok", "memory", &["1536 MB of the 2048 MB of this control group"]);
     });
 }
 
