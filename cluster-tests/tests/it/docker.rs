@@ -1,6 +1,8 @@
 //! Nodes whose actions run in Docker containers, through the API: what users of OpenWhisk's runtime images and of images of
 //! their own see, and what is left of a node's containers.
 
+mod logs;
+
 use std::{net::Ipv4Addr, os::unix::fs::MetadataExt, path::Path, time::Duration};
 
 use cluster_tests::{
@@ -145,7 +147,7 @@ fn runtime_actions_stay_warm_log_and_call_back() {
 fn activations_meet_in_one_container() {
     let Some(engine) = Engine::find() else { return };
     let image = Image::nodejs(engine);
-    let (node, _folder) = node(&image, "docker", "[limits]\nconcurrency = { max = 8 }");
+    let (node, _folder) = node(&image, "docker", "");
     let api = node.api();
     let code = "let there = []
         const main = () => new Promise((done) => {

@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, thread, time::Duration};
 
 use cluster_tests::{
-    client::{Api, annotation},
+    client::{Api, annotation, logs},
     gate,
     node::{Options, TestNode, program},
     wait,
@@ -12,8 +12,7 @@ use cluster_tests::{
 use serde_json::{Value, json};
 
 fn start() -> TestNode {
-    let config = "containers.prewarm = []\nlimits.concurrency = { max = 8 }\n".to_owned();
-    TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), Options { config, ..Options::default() })
+    TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), Options::default())
 }
 
 /// Each container tells its own token. `meet` answers when as many as it says are there; `exit` ends the process then.
@@ -70,6 +69,11 @@ fn result(record: &Value) -> &Value {
     &record["response"]["result"]
 }
 
+/// The messages that one stream contributed to the logs of `record`.
+fn messages<'a>(record: &'a Value, stream: &str) -> Vec<&'a str> {
+    logs(record).into_iter().filter_map(|line| line[31..].strip_prefix(stream)?.strip_prefix(": ")).collect()
+}
+
 fn tokens(records: &[Value]) -> BTreeSet<String> {
     records
         .iter()
@@ -99,7 +103,7 @@ fn activations_meet_in_one_container() {
         assert_eq!(record["response"]["status"], "success", "{record}");
         assert_eq!(result(record)["names"], json!(names(4)), "{record}");
         assert_eq!(annotation(record, "limits").unwrap()["concurrency"], 4);
-        assert_eq!(record["logs"], json!([]), "whose a line is, nobody can tell");
+        assert_eq!(messages(record, "stdout"), [format!("here is {}", result(record)["name"].as_str().unwrap())]);
     }
     assert!(warm.iter().all(|record| annotation(record, "initTime").is_none()));
     assert_eq!(tokens(&cold), tokens(&warm));
@@ -115,6 +119,58 @@ fn activations_meet_in_one_container() {
     let ids: Vec<String> = meeting(4).iter().map(|arguments| api.fire("meet", arguments)).collect();
     let accepted: Vec<Value> = ids.iter().map(|id| api.record(id, Duration::from_secs(30))).collect();
     assert!(accepted.iter().all(|record| record["response"]["status"] == "success"), "{accepted:#?}");
+}
+
+/// Four activations take turns: each waits for the other three at every step.
+const INTERLEAVED: &str = "
+let waiting = []
+const meet = () => new Promise((done) => { if (waiting.push(done) === 4) waiting.splice(0).forEach((go) => go()) })
+async function main({ name, fail }) {
+    await meet()
+    process.stdout.write(`${name} begins a line, `)
+    await meet()
+    await new Promise((done) => setTimeout(() => done(console.log('and ends it in a timer')), 1))
+    console.error(`${name} on stderr`)
+    await meet()
+    console.log(name + '€'.repeat(5000))
+    await meet()
+    if (name === 'n0') require('child_process').execFileSync('echo', ['from a child'], { stdio: 'inherit' })
+    await meet()
+    if (fail === 'crash' && name === 'n0') setImmediate(() => { throw new Error('uncaught') })
+    if (fail === 'crash') await new Promise(() => {})
+    if (fail === 'flood' && name === 'n0') for (let n = 0; n < 200; n++) console.log('x'.repeat(10000))
+    await meet()
+    process.stdout.write(`${name} ends without a newline`)
+    return {}
+}";
+
+#[test]
+fn interleaved_logs_reach_their_own_records() {
+    let node = start();
+    let api = node.api();
+    let limits = json!({ "concurrency": 4, "logs": 1 });
+    api.put("/actions/log", &json!({ "exec": { "kind": "nodejs:default", "code": INTERLEAVED }, "limits": limits }))
+        .expect(200);
+    for (round, fail) in ["nothing", "flood", "nothing", "crash"].into_iter().enumerate() {
+        let arguments: Vec<Value> = names(4).iter().map(|name| json!({ "name": name, "fail": fail })).collect();
+        for (record, name) in invoke_all(&api, "log", &arguments).iter().zip(names(4)) {
+            assert!(round == 0 || annotation(record, "initTime").is_none(), "the container was replaced");
+            let (stdout, stderr) = (messages(record, "stdout"), messages(record, "stderr"));
+            let first = format!("{name} begins a line, and ends it in a timer");
+            // A child's output has no tag, so all four get it.
+            assert_eq!(stdout[..3], [first.as_str(), &format!("{name}{}", "€".repeat(5000)), "from a child"]);
+            assert_eq!(stderr[0], format!("{name} on stderr"));
+            if fail == "crash" {
+                assert_eq!(record["response"]["status"], DEVELOPER);
+                assert!(stdout.len() == 3 && stderr.contains(&"Error: uncaught"), "{stderr:?}");
+            } else if fail == "flood" && name == "n0" {
+                assert!(stderr[1].starts_with("Logs were truncated"), "{stderr:?}");
+            } else {
+                assert_eq!(stdout[3..], [format!("{name} ends without a newline")]);
+                assert_eq!(stderr.len(), 1, "{stderr:?}");
+            }
+        }
+    }
 }
 
 #[test]
@@ -152,7 +208,7 @@ fn whoever_takes_the_container_down_takes_all_with_it() {
         assert_eq!(record["response"], response, "{record}");
         assert_eq!(annotation(&record, "timeout"), Some(&json!(false)));
         assert_eq!(annotation(&record, "initTime"), None);
-        assert_eq!(record["logs"], json!([]));
+        assert_eq!(messages(&record, "stdout").len(), 1, "its own line survives: {record}");
     }
     // The next have a container of their own, together.
     let after = invoke_all(&api, "exit", &meeting(3));
@@ -189,6 +245,7 @@ fn one_that_is_too_slow_disturbs_nobody_and_is_the_last_of_its_container() {
     });
     assert_eq!(hung["response"], response, "{hung}");
     assert_eq!(annotation(&hung, "timeout"), Some(&json!(true)));
+    assert_eq!(messages(&hung, "stdout"), ["here is hung"]);
     assert_eq!(beside["response"]["status"], "success", "{beside}");
     assert_eq!(annotation(&beside, "timeout"), Some(&json!(false)));
     assert_eq!(token(&beside), token(&first), "it was in the same container");

@@ -1,9 +1,14 @@
-//! Converts a container's raw output into the log lines of an activation record. No I/O or clock.
+//! Converts a container's raw output into the log lines of an activation record. [`LogBuffer`] has no I/O or clock.
 //!
 //! Lengths are counted as Docker's `json-file` driver would write the lines, because the limit is defined by them.
 //!
 //! Source: apache/openwhisk `DockerToActivationLogStore.scala`, `LogLine`; moby `daemon/logger/jsonfilelog`,
 //! `daemon/logger/copier.go`.
+
+mod concurrent;
+mod frames;
+mod pending;
+pub(crate) mod pipes;
 
 use std::{
     collections::VecDeque,
@@ -13,6 +18,8 @@ use std::{
 use memchr::{memchr, memmem};
 use protocol::{ByteSize, messages};
 use time::UtcDateTime;
+
+pub use self::{concurrent::ConcurrentLogs, pending::PendingLogs};
 
 /// How to collect the logs of one activation.
 #[derive(Debug, Clone, Copy)]
@@ -156,6 +163,11 @@ impl LogBuffer {
     /// Whether one of the last 100 uncollected lines contains `text`.
     pub(crate) fn recently_logged(&self, text: &str) -> bool {
         self.lines.iter().rev().take(100).any(|line| line.text.contains(text))
+    }
+
+    /// Whether `stream` has had its sentinel since the last collection.
+    pub(crate) fn has_sentinel(&self, stream: Stream) -> bool {
+        self.sentinels[stream as usize]
     }
 
     /// True once both streams have had their sentinel since the last collection.

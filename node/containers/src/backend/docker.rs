@@ -12,18 +12,20 @@
 //! | `docker/firewall.rs` | blocking of metadata services and denied networks |
 //! | `docker/container.rs` | one container |
 //! | `docker/logs.rs` | activation log collection |
+//! | `docker/log_queue.rs` | log collection that overlaps with later activations |
 //! | `docker/log_file.rs` | reader for the `local` log driver |
 //! | `docker/metrics.rs` | call latencies and failures |
 //! | `docker/removal.rs` | removal of containers, including orphans |
 
 mod arguments;
 mod container;
-mod credentials;
+pub(super) mod credentials;
 mod engine;
 mod extra;
 mod firewall;
-mod images;
+pub(super) mod images;
 mod log_file;
+mod log_queue;
 mod logs;
 mod metrics;
 mod network;

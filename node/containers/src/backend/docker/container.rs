@@ -10,6 +10,7 @@ use std::{
 
 use async_trait::async_trait;
 use bollard::models::ContainerInspectResponse;
+use protocol::ActivationId;
 use tokio::{
     net::TcpStream,
     time::{self, Instant},
@@ -17,11 +18,13 @@ use tokio::{
 
 use super::{
     engine::{Call, Engine, EngineError},
+    log_queue::LogQueue,
     logs::{End, Logs},
     removal::Claim,
 };
 use crate::{
     backend::{CONNECT_RETRY, CollectedLogs, Connection, Container, LogRequest, Loss},
+    logs::PendingLogs,
     runtime::Endpoint,
 };
 
@@ -55,7 +58,7 @@ pub(super) struct DockerContainer {
     network: String,
     /// `None` if the container had exited before its first inspection.
     incarnation: Option<Incarnation>,
-    logs: Logs,
+    logs: LogQueue,
     sentinelled: bool,
     /// The image is user-supplied, so its failures are developer errors.
     is_user_image: bool,
@@ -105,7 +108,7 @@ impl DockerContainer {
             claim,
             network,
             incarnation: None,
-            logs,
+            logs: LogQueue::new(logs),
             sentinelled,
             is_user_image,
             has_exited: false,
@@ -122,8 +125,10 @@ impl DockerContainer {
         }
         container.has_exited = !state.running;
         container.incarnation = state.incarnation;
-        if let Some(log) = state.log {
-            container.logs.locate(log);
+        if let Some(log) = state.log
+            && let Some(logs) = container.logs.reader().await
+        {
+            logs.locate(log);
         }
         Ok(container)
     }
@@ -233,6 +238,14 @@ impl Container for DockerContainer {
         self.connect().await
     }
 
+    fn begin_activation(&mut self, _: ActivationId) {
+        self.logs.begin();
+    }
+
+    fn detach_logs(&mut self, request: LogRequest) -> Option<PendingLogs> {
+        if request.wait_for_sentinels && self.sentinelled { self.logs.detach(request) } else { None }
+    }
+
     async fn drain_logs(&mut self) -> Infallible {
         self.logs.drain().await
     }
@@ -307,7 +320,9 @@ impl Container for DockerContainer {
         Ok(())
     }
 
-    async fn destroy(self: Box<Self>) {
+    async fn destroy(mut self: Box<Self>) {
+        // Removal would delete the logs that pending collections have not read yet.
+        self.logs.reader().await;
         self.claim.remove().await;
     }
 }

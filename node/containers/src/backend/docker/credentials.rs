@@ -23,7 +23,7 @@ const DOCKER_HUB_NAMES: [&str; 2] = ["docker.io", "index.docker.io"];
 
 /// A credentials file. Reread for each pull, because some registry tokens expire within hours.
 #[derive(Debug, Clone)]
-pub(super) struct Credentials {
+pub(in crate::backend) struct Credentials {
     path: PathBuf,
 }
 

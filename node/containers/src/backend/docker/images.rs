@@ -51,7 +51,7 @@ pub struct ImageConfig {
 
 /// The image of one container.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Image {
+pub(in crate::backend) struct Image {
     pub name: String,
     pub sentinelled: bool,
     /// The image is user-supplied, so its failures are developer errors.
@@ -79,27 +79,37 @@ impl ImageConfig {
     }
 
     /// The image of `spec`.
-    pub(super) fn of(&self, spec: &ContainerSpec) -> Result<Image, CreateError> {
-        let Some(image) = &spec.image else {
-            let missing = || CreateError::Developer(format!("The kind '{}' cannot run on this node.", spec.kind));
-            let managed = self.managed.get(&spec.kind).ok_or_else(missing)?;
-            return Ok(Image {
-                name: from_registry(&self.runtimes_registry, &managed.name),
-                sentinelled: managed.sentinelled,
-                is_user_image: false,
-                always_pulled: false,
-            });
-        };
+    pub(in crate::backend) fn of(&self, spec: &ContainerSpec) -> Result<Image, CreateError> {
+        let missing = || CreateError::Developer(format!("The kind '{}' cannot run on this node.", spec.kind));
+        match &spec.image {
+            Some(image) => Ok(self.of_blackbox(image)),
+            None => self.of_kind(&spec.kind).ok_or_else(missing),
+        }
+    }
+
+    /// The manifest's image for `kind`.
+    pub(in crate::backend) fn of_kind(&self, kind: &str) -> Option<Image> {
+        let managed = self.managed.get(kind)?;
+        Some(Image {
+            name: from_registry(&self.runtimes_registry, &managed.name),
+            sentinelled: managed.sentinelled,
+            is_user_image: false,
+            always_pulled: false,
+        })
+    }
+
+    /// The image that a blackbox action names.
+    pub(in crate::backend) fn of_blackbox(&self, image: &str) -> Image {
         let listed = self.blackboxes.iter().any(|listed| are_same(listed, image));
         let folder = |prefix: &String| image.strip_prefix(prefix.as_str()).is_some_and(|rest| rest.starts_with('/'));
         let local = self.local_images_prefix.as_ref().is_some_and(folder);
         let registry = if listed { &self.runtimes_registry } else { &self.user_images_registry };
-        Ok(Image {
-            name: if local { image.clone() } else { from_registry(registry, image) },
+        Image {
+            name: if local { image.to_owned() } else { from_registry(registry, image) },
             sentinelled: listed || local,
             is_user_image: true,
             always_pulled: !listed && !local,
-        })
+        }
     }
 }
 

@@ -4,7 +4,17 @@
 //! Otherwise one API log stream is followed for the container's lifetime, which costs the engine far more. Either way no
 //! line is duplicated or lost between activations.
 
-use std::{convert::Infallible, path::PathBuf, pin::pin, time::Duration};
+use std::{
+    collections::VecDeque,
+    convert::Infallible,
+    path::PathBuf,
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use bollard::{
     container::LogOutput,
@@ -40,6 +50,9 @@ const QUIET_PERIOD: (Duration, Duration) = (Duration::from_millis(5), Duration::
 /// Capacity of the log stream channel, in entries of at most 16 KiB.
 const STREAM_CAPACITY: usize = 64;
 
+/// How much output of later activations may arrive ahead of a sentinel before that sentinel counts as missing.
+const MAX_READ_AHEAD: usize = 16 << 20;
+
 /// Entries that are requested again after a log stream has ended.
 const FINAL_TAIL: usize = 1000;
 
@@ -55,7 +68,12 @@ pub(super) struct Logs {
     file: Option<LogFile>,
     /// The entry source, chosen on first use and read from the beginning.
     entries: Option<Entries>,
+    /// Entries of later activations that arrived ahead of an earlier one's sentinel. They are read first.
+    read_ahead: VecDeque<Entry>,
+    /// The newest entry from the source.
     last: Option<Entry>,
+    /// A collection was unreliable, so all later ones are too.
+    is_unreliable: bool,
     is_broken: bool,
     /// The container has exited and its log is complete.
     has_exited: bool,
@@ -101,7 +119,9 @@ impl Logs {
             container,
             file: None,
             entries: None,
+            read_ahead: VecDeque::new(),
             last: None,
+            is_unreliable: false,
             is_broken: false,
             has_exited: false,
             buffer: LogBuffer::new(capacity),
@@ -117,7 +137,7 @@ impl Logs {
     pub async fn drain(&mut self) -> Infallible {
         time::sleep(DRAIN_DELAY).await;
         while let Some(Ok(entry)) = self.next().await {
-            self.take(entry);
+            self.take(&entry);
         }
         std::future::pending().await
     }
@@ -130,7 +150,7 @@ impl Logs {
         let longest = longest_wait(request.limit);
         self.has_exited |= end == End::OfContainer;
         let mut complete = match end {
-            End::Sentinels => self.read_to_sentinels(longest).await,
+            End::Sentinels => self.read_to_sentinels(longest, || false).await,
             // The log is certain to end, so a quiet period only means that the engine is slow.
             End::OfContainer => time::timeout(longest, self.read_to_end()).await.is_ok_and(|whole| whole),
             End::Now => {
@@ -154,7 +174,16 @@ impl Logs {
             complete &= time::timeout(longest, self.read_to_end()).await.is_ok_and(|whole| whole);
         }
         let mut logs = self.buffer.collect(request, !complete, clock::now());
-        logs.unreliable |= must_exit;
+        logs.unreliable |= must_exit || self.is_unreliable;
+        logs
+    }
+
+    /// Ends an activation at its sentinels. Later activations may write to the log once `has_successor` is set.
+    pub async fn collect_overlapped(&mut self, request: LogRequest, has_successor: Arc<AtomicBool>) -> CollectedLogs {
+        let has_successor = || has_successor.load(Ordering::SeqCst);
+        let complete = self.read_to_sentinels(longest_wait(request.limit), has_successor).await;
+        let logs = self.buffer.collect(request, !complete, clock::now());
+        self.is_unreliable |= logs.unreliable;
         logs
     }
 
@@ -171,20 +200,31 @@ impl Logs {
     }
 
     /// Reads until both sentinels arrive. Gives up after a quiet period, since they may never come.
-    async fn read_to_sentinels(&mut self, longest: Duration) -> bool {
+    ///
+    /// The engine copies the two streams independently, so one may continue with the next activation's output before
+    /// the other has had its sentinel. Those entries are kept for the next collection.
+    async fn read_to_sentinels(&mut self, longest: Duration, has_successor: impl Fn() -> bool) -> bool {
         let latest = Instant::now() + longest;
-        while !self.buffer.is_complete() {
+        let (mut ahead, mut ahead_bytes) = (VecDeque::new(), 0);
+        while !self.buffer.is_complete() && ahead_bytes <= MAX_READ_AHEAD {
             let soon = latest.min(Instant::now() + SILENCE);
-            let Ok(Some(Ok(entry))) = time::timeout_at(soon, self.next()).await else { return false };
-            self.take(entry);
+            let Ok(Some(Ok(entry))) = time::timeout_at(soon, self.next()).await else { break };
+            if self.buffer.has_sentinel(entry.stream) && has_successor() {
+                ahead_bytes += size_of::<Entry>() + entry.time.len() + entry.message.len();
+                ahead.push_back(entry);
+            } else {
+                self.take(&entry);
+            }
         }
-        true
+        ahead.append(&mut self.read_ahead);
+        self.read_ahead = ahead;
+        self.buffer.is_complete()
     }
 
     async fn read_to_end(&mut self) -> bool {
         while let Some(next) = self.next().await {
             let Ok(entry) = next else { return false };
-            self.take(entry);
+            self.take(&entry);
         }
         if matches!(self.entries, Some(Entries::File(_))) {
             return true;
@@ -193,7 +233,8 @@ impl Logs {
         let Ok(tail) = self.tail(FINAL_TAIL).await else { return false };
         let seen = tail.iter().rposition(|entry| self.last.as_ref() == Some(entry)).map_or(0, |last| last + 1);
         let has_gap = seen == 0 && tail.len() == FINAL_TAIL;
-        tail.into_iter().skip(seen).for_each(|entry| self.take(entry));
+        tail.iter().skip(seen).for_each(|entry| self.take(entry));
+        self.last = tail.into_iter().skip(seen).next_back().or(self.last.take());
         !has_gap
     }
 
@@ -201,11 +242,11 @@ impl Logs {
     async fn read_to(&mut self, newest: Option<Entry>, settled: Duration) -> bool {
         while newest.is_some() && self.last != newest {
             let Some(Ok(entry)) = self.next().await else { return false };
-            self.take(entry);
+            self.take(&entry);
         }
         while let Ok(Some(next)) = time::timeout(settled, self.next()).await {
             let Ok(entry) = next else { return false };
-            self.take(entry);
+            self.take(&entry);
         }
         true
     }
@@ -228,6 +269,9 @@ impl Logs {
 
     /// The next entry; `None` when there will be no more. Cancel safe.
     async fn next(&mut self) -> Option<Result<Entry, Broken>> {
+        if let Some(entry) = self.read_ahead.pop_front() {
+            return Some(Ok(entry));
+        }
         if self.is_broken {
             return Some(Err(Broken));
         }
@@ -236,7 +280,11 @@ impl Logs {
             Entries::File(file) => next_of(file, has_exited).await,
             Entries::Stream(entries) => entries.recv().await,
         };
-        self.is_broken = matches!(next, Some(Err(Broken)));
+        match &next {
+            Some(Ok(entry)) => self.last = Some(entry.clone()),
+            Some(Err(Broken)) => self.is_broken = true,
+            None => {}
+        }
         next
     }
 
@@ -248,9 +296,8 @@ impl Logs {
         })
     }
 
-    fn take(&mut self, entry: Entry) {
+    fn take(&mut self, entry: &Entry) {
         self.buffer.push_entry(entry.stream, &entry.time, &entry.message);
-        self.last = Some(entry);
     }
 }
 
