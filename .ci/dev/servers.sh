@@ -8,6 +8,7 @@ install_test_servers() {
   install_kafka
   install_mosquitto
   install_pebble
+  install_registry
   install_without_service postgresql
   install_couchdb
   install_observability_tools
@@ -44,6 +45,10 @@ install_kafka() {
 install_mosquitto() {
   install_without_service mosquitto
   try_packages mosquitto-clients || return 0
+}
+
+install_registry() {
+  install_without_service docker-registry
 }
 
 install_pebble() {

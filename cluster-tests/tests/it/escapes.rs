@@ -4,8 +4,8 @@
 
 use std::{
     fs,
-    io::Write,
-    net::{Ipv4Addr, TcpListener},
+    io::{self, Write},
+    net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream},
     os::{
         linux::net::SocketAddrExt,
         unix::{
@@ -28,7 +28,7 @@ use cluster_tests::{
     proc, wait,
 };
 use serde_json::{Value, json};
-use whisp_testkit::isolation;
+use whisp_testkit::{isolation, oci::Image, registry::Registry};
 
 /// Known to nobody but the test, in places that functions must not see.
 const SECRET: &str = "a-secret-of-the-host-3141592653";
@@ -58,8 +58,9 @@ struct Attempt {
     by: &'static [&'static str],
 }
 
-const BOTH: &[&str] = &["python", "nodejs"];
-const PYTHON: &[&str] = &["python"];
+/// `image` runs the Python action in an OCI image, which needs the sandbox.
+const BOTH: &[&str] = &["python", "image", "nodejs"];
+const PYTHON: &[&str] = &["python", "image"];
 
 fn try_all(host: &Host) {
     let mut failures = Vec::new();
@@ -67,7 +68,7 @@ fn try_all(host: &Host) {
         let mut node = host.start_node(!sandboxed);
         let neighbour = host.start_neighbour(&node);
         for attempt in host.attempts(&node, &neighbour) {
-            for language in attempt.by {
+            for language in attempt.by.iter().filter(|language| sandboxed || **language != "image") {
                 let mut arguments = attempt.arguments.clone();
                 arguments["attempt"] = json!(attempt.name);
                 if attempt.name == "leftovers" || attempt.name == "shared_memory" {
@@ -103,8 +104,9 @@ struct Host {
     elsewhere: u16,
     metadata: u16,
     folder: tempfile::TempDir,
-    /// Without it the other machine would be gone, and with it the address `HERE`.
-    _outside: TcpListener,
+    /// The address of `_registry` on the other machine.
+    registry_address: SocketAddr,
+    _registry: Registry,
 }
 
 impl Drop for Host {
@@ -136,7 +138,12 @@ impl Host {
             });
             port
         };
-        let outside = machine::outside();
+        // pasta connects the pull worker of a node without root. Some hosts reserve its device for root.
+        machine::run("mount", &["-t", "tmpfs", "none", "/dev/net"]);
+        machine::run("mknod", &["-m", "666", "/dev/net/tun", "c", "10", "200"]);
+        let registry = Registry::start().expect("./dev installs docker-registry");
+        registry.push("escapes:1", &Image::python(&["ctypes", "signal"]));
+        let registry_address = relay(machine::outside(), registry.address);
         let host = Self {
             user,
             victim: command.spawn().expect("every system can sleep"),
@@ -144,7 +151,8 @@ impl Host {
             elsewhere: serve(machine::HERE, 0),
             metadata: serve(machine::METADATA, 80),
             folder,
-            _outside: outside,
+            registry_address,
+            _registry: registry,
         };
         let listen = |path: &Path| {
             let listener = UnixListener::bind(path).expect("the folder is ours");
@@ -163,17 +171,19 @@ impl Host {
     }
 
     fn start_node(&self, unsafe_no_sandbox: bool) -> TestNode {
-        let options = Options { unsafe_no_sandbox, user: self.user, ..Options::default() };
+        let registry = self.registry_address;
+        let config =
+            format!("[images]\nenabled = {}\nkinds = []\ninsecure_registries = ['{registry}']", !unsafe_no_sandbox);
+        let options = Options { unsafe_no_sandbox, config, user: self.user, ..Options::default() };
         let node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), options);
         let warnings = node.status()["backend"]["warnings"].clone();
         if unsafe_no_sandbox {
             assert!(warnings.to_string().contains("sandbox"), "the missing sandbox is not reported: {warnings}");
         } else {
-            // What another user cannot have without root's help is said, and is no hole: limits by watching, no network.
+            // Without root, the node enforces memory limits by polling. That is reported, but weakens no isolation.
             let tolerated = |warning: &Value| {
-                let of_user = ["no writable memory cgroup", "containers have no network"];
                 self.user.is_some()
-                    && of_user.iter().any(|it| warning.as_str().is_some_and(|text| text.starts_with(it)))
+                    && warning.as_str().is_some_and(|text| text.starts_with("no writable memory cgroup"))
             };
             let missing = warnings.as_array().is_none_or(|all| !all.iter().all(tolerated));
             assert!(!missing, "the sandbox is not whole: {warnings}");
@@ -183,6 +193,11 @@ impl Host {
         let limits = ActionOptions { timeout_ms: Some(20_000), ..ActionOptions::default() };
         api.put_action("escapes-python", "python:default", &python, limits.clone());
         api.put_action("escapes-nodejs", "nodejs:default", &input_text("escapes.js"), limits.clone());
+        let exec = json!({ "kind": "blackbox", "image": format!("{registry}/escapes:1"), "code": python });
+        api.put("/actions/escapes-image", &json!({ "exec": exec, "limits": { "timeout": 20_000 } })).expect(200);
+        if !unsafe_no_sandbox {
+            node.command(&["image", "pull", &format!("{registry}/escapes:1")]);
+        }
         api.put_action("litter", "python:default", &python, limits);
         api.put_action("neighbour", "nodejs:default", &input_text("sibling.js"), ActionOptions::default());
         node
@@ -263,6 +278,21 @@ impl Host {
             None => failures.push("bare outlive: no process lived on".to_owned()),
         }
     }
+}
+
+/// Forwards the connections of `listener` to `to` for as long as the test runs. Returns the listener's address.
+fn relay(listener: TcpListener, to: SocketAddr) -> SocketAddr {
+    let address = listener.local_addr().expect("a listener has an address");
+    thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let server = TcpStream::connect(to).expect("the registry runs");
+            for pair in [[&client, &server], [&server, &client]] {
+                let [mut from, mut to] = pair.map(|stream| stream.try_clone().expect("a descriptor"));
+                thread::spawn(move || io::copy(&mut from, &mut to).and_then(|_| to.shutdown(Shutdown::Write)));
+            }
+        }
+    });
+    address
 }
 
 fn serve_unix(listener: UnixListener) {

@@ -82,6 +82,10 @@ impl Backend for Catalog {
         self.inner.executables_only()
     }
 
+    fn images(&self) -> Option<&whisp_containers::backend::process::images::Images> {
+        self.inner.images()
+    }
+
     fn gateway(&self) -> Option<IpAddr> {
         self.inner.gateway()
     }

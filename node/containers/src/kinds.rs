@@ -9,6 +9,7 @@ use std::{
 
 use protocol::entity::exec::{self, KindRules};
 use serde::Serialize;
+use whisp_images::Reference;
 
 use crate::manifest::{Manifest, Runtime};
 
@@ -50,6 +51,8 @@ pub struct Kinds {
     any_deprecated: bool,
     /// Kinds that accept only precompiled executables.
     executables_only: Vec<String>,
+    /// The node pulls images itself, so it checks references by the rules of its own client.
+    pulls_images: bool,
     /// What these kinds were selected from.
     manifest: Arc<Manifest>,
     offered: Vec<String>,
@@ -73,7 +76,7 @@ impl Kinds {
         offered.extend(self.offered.iter().cloned());
         let default = |family: &str| self.resolve(&format!("{family}:default"));
         let all = Self::select(Arc::clone(&self.manifest), offered, default);
-        Cow::Owned(all.with_executables_only(self.executables_only.clone()))
+        Cow::Owned(all.with_executables_only(self.executables_only.clone()).with_image_pulls(self.pulls_images))
     }
 
     /// As [`Kinds::new`]. `default` overrides the default kind of a family.
@@ -121,12 +124,26 @@ impl Kinds {
             }
         }
         let any_deprecated = families.values().flatten().any(|kind| kind.deprecated);
-        Self { any_deprecated, families, positions, executables_only: Vec::new(), manifest, offered }
+        Self {
+            any_deprecated,
+            families,
+            positions,
+            executables_only: Vec::new(),
+            pulls_images: false,
+            manifest,
+            offered,
+        }
     }
 
     /// Marks `kinds` as accepting only executables, because the back end has no compiler for them.
     pub fn with_executables_only(self, kinds: Vec<String>) -> Self {
         Self { executables_only: kinds, ..self }
+    }
+
+    /// Says whether the node pulls images itself. Blackbox actions then keep the digest of their image, and an invalid
+    /// reference is refused with its cause.
+    pub fn with_image_pulls(self, pulls_images: bool) -> Self {
+        Self { pulls_images, ..self }
     }
 
     /// Whether actions of `kind` must come as executables.
@@ -175,6 +192,11 @@ impl exec::Kinds for Kinds {
 
     fn names(&self) -> Vec<&str> {
         self.families.values().flatten().map(|kind| kind.kind.as_str()).collect()
+    }
+
+    fn image(&self, text: &str) -> Option<Result<String, String>> {
+        let check = || text.parse::<Reference>().map(|_| text.to_owned()).map_err(|cause| cause.to_string());
+        self.pulls_images.then(check)
     }
 }
 

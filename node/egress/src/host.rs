@@ -65,6 +65,12 @@ pub enum EgressError {
 #[derive(Clone)]
 pub struct Egress(Arc<Inner>);
 
+impl std::fmt::Debug for Egress {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Egress").field(&self.0.config).finish()
+    }
+}
+
 struct Inner {
     config: EgressConfig,
     runtime: Handle,

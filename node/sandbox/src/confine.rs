@@ -7,7 +7,6 @@ use std::{
 
 use crate::{control::Layer, landlock, seccomp, spec::User, sys};
 
-/// Makes the host's OOM killer choose a container before the node.
 const OOM_SCORE: &str = "500";
 
 pub(crate) type Step = (Layer, &'static str, io::Error);
@@ -35,9 +34,14 @@ pub(crate) fn limit(nofile: u32, nproc: u32) -> Result<(), Step> {
     sys::limit(libc::RLIMIT_NPROC, nproc.into()).map_err(failed)?;
     // A limit of 1 disables both core files and the host's core dump handler; see `seccomp.rs`.
     sys::limit(libc::RLIMIT_CORE, 1).map_err(failed)?;
+    prefer_as_oom_victim();
+    Ok(())
+}
+
+/// Makes the host's OOM killer choose this process and its descendants before the node.
+pub(crate) fn prefer_as_oom_victim() {
     // Best effort: isolation does not depend on this.
     let _ = std::fs::write("/proc/self/oom_score_adj", OOM_SCORE);
-    Ok(())
 }
 
 /// Makes `fds` the descriptors from 0 on; moves `keep` to the number after them and closes everything else.

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
     connectivity::InnerPolicy,
+    image::ImageSetup,
     spec::{ReadOnlyPath, User},
 };
 
@@ -50,12 +51,15 @@ pub(crate) enum Order {
     Network(Option<Address>),
     /// Assigns the sandbox to a container.
     Adopt { host_name: String, scratch_bytes: u64 },
-    /// Start the payload with the four attached descriptors, then drop privileges.
-    Exec { argv: Vec<String>, env: Vec<(String, String)>, nproc: u32, nofile: u32 },
+    /// Start the payload with the four attached descriptors, then drop privileges. With `image`, pivot into the
+    /// mounted image first.
+    Exec { argv: Vec<String>, env: Vec<(String, String)>, nproc: u32, nofile: u32, image: Option<ImageSetup> },
     /// Drop privileges; a zygote's child will join the sandbox by itself.
     AwaitJoin,
     /// Stop (`true`) or resume all processes. Valid after `Exec` or `AwaitJoin`.
     Stop(bool),
+    /// Answer with a new TCP socket of the sandbox's network namespace. Valid after `Exec` or `AwaitJoin`.
+    Socket,
 }
 
 /// Addresses for the container's end of a veth pair.
@@ -98,6 +102,8 @@ pub(crate) enum Layer {
     Seccomp,
     Identity,
     Exec,
+    /// The files or settings of a container image.
+    Image,
 }
 
 /// A connected pair; both ends close on exec.

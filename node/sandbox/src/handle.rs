@@ -19,6 +19,7 @@ use tokio::{
 use crate::{
     control::Order,
     host::Shared,
+    image::{ImageProcess, ImageSetup, ImageStartError},
     mounts::{self, CodeMount, Mounted},
     plain::Plain,
     prepared::{JoinFds, PreparedSandbox},
@@ -135,18 +136,54 @@ impl Sandbox {
     /// # Errors
     /// If the payload cannot be executed. The sandbox is then unusable.
     pub async fn spawn(&mut self, mut payload: Payload) -> Result<(), SandboxError> {
-        self.take_use()?;
-        let folder = self.work_dir.to_string_lossy().into_owned();
         for (name, value) in self.variables() {
             if !payload.env.iter().any(|(other, _)| *other == name) {
                 payload.env.push((name, value));
             }
         }
+        self.start(payload, None).await
+    }
+
+    /// Like [`Sandbox::spawn`], with the mounted [`CodeMount::Image`] as the root. The program is searched on the
+    /// payload's `PATH`, and only `HOME` is added to its environment.
+    ///
+    /// # Errors
+    /// If the image cannot be entered or its program cannot be executed. The sandbox is then unusable.
+    pub async fn spawn_in_image(&mut self, payload: Payload, process: ImageProcess) -> Result<(), ImageStartError> {
+        let refused = |why: &str| Err(SandboxError::step("start an image")(io::Error::other(why.to_owned())).into());
+        if !matches!(self.kind, Some(Kind::Prepared(_))) {
+            return refused("the sandbox is disabled");
+        }
+        // An image could name `/proc/self/exe` as its program, and so obtain the node's binary on a writable mount.
+        if !self.shared.landlock && !self.shared.privileges.switches_user() {
+            return refused("a node that shares its user with actions needs Landlock");
+        }
+        let has_cgroup = self.shared.cgroups.limits_memory();
+        Ok(self.start(payload, Some(ImageSetup { process, has_cgroup })).await?)
+    }
+
+    /// A new, non-blocking TCP socket in the network namespace of a running sandbox. Connecting it to loopback reaches
+    /// the payload and nothing else, however the sandbox is connected to the host.
+    ///
+    /// # Errors
+    /// [`SandboxError::Gone`] if the payload has exited.
+    pub async fn tcp_socket(&self) -> Result<OwnedFd, SandboxError> {
+        let failed = || SandboxError::step("create a socket in the sandbox");
+        let Some(Kind::Prepared(sandbox)) = &self.kind else { return Err(failed()(io::ErrorKind::Unsupported.into())) };
+        let channel = sandbox.channel();
+        let reply = spawn_blocking(move || channel.request(&Order::Socket, &[])).await;
+        let mut sockets = reply.map_err(|error| failed()(io::Error::other(error)))??;
+        sockets.pop().ok_or_else(|| failed()(io::ErrorKind::InvalidData.into()))
+    }
+
+    async fn start(&mut self, payload: Payload, image: Option<ImageSetup>) -> Result<(), SandboxError> {
+        self.take_use()?;
+        let folder = self.work_dir.to_string_lossy().into_owned();
         match self.kind.as_mut() {
             Some(Kind::Prepared(sandbox)) => {
                 let channel = sandbox.channel();
-                let order =
-                    Order::Exec { argv: payload.argv, env: payload.env, nproc: PIDS_LIMIT, nofile: NOFILE_LIMIT };
+                let (argv, env) = (payload.argv, payload.env);
+                let order = Order::Exec { argv, env, nproc: PIDS_LIMIT, nofile: NOFILE_LIMIT, image };
                 let fds = [payload.stdin, payload.stdout, payload.stderr, payload.connection];
                 let give = move || channel.send(&order, &fds.each_ref().map(|fd| fd.as_fd()));
                 spawn_blocking(give)

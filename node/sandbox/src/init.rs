@@ -10,13 +10,17 @@ use std::{
     process::ExitCode,
 };
 
-use rustix::event::{PollFd, PollFlags, poll};
+use rustix::{
+    event::{PollFd, PollFlags, poll},
+    net::{AddressFamily, SocketFlags, SocketType},
+};
 
 use crate::{
     confine,
     connectivity::InnerPolicy,
     control,
     control::{Answer, Failure, Layer, Order, Setup},
+    image::{self, ImageSetup},
     init_network, landlock, privileges, root,
     spec::{User, WORK_DIR},
     sys,
@@ -25,6 +29,9 @@ use crate::{
 /// The namespaces of a sandbox, in the order in which others must enter them: the user namespace gives the right to the rest, and
 /// the mount namespace comes last because it changes what paths mean.
 const NAMESPACES: [&str; 6] = ["user", "net", "uts", "ipc", "pid", "mnt"];
+
+/// Where payloads may create, change and remove files, unless they run in an image.
+const WRITABLE: [&str; 3] = [WORK_DIR, "/tmp", "/dev/shm"];
 
 /// Exit code used when there is no payload exit code to pass on.
 const EXIT_INIT_FAILURE: u8 = 125;
@@ -114,8 +121,7 @@ fn run_init(control: BorrowedFd<'_>, setup: &Setup) -> Result<u8, Failure> {
     let root::Root { processes, hosts } =
         root::enter(setup).map_err(|(step, error)| failed(Layer::Mounts, step)(error))?;
     let mut hosts = Some(hosts);
-    let ruleset = setup.landlock.then(landlock::ruleset).transpose();
-    let ruleset = ruleset.map_err(failed(Layer::Landlock, "create the Landlock ruleset"))?;
+    let mut ruleset = create_ruleset(setup, &WRITABLE)?;
     let scratch = fs::File::open("/tmp").map_err(failed(Layer::Mounts, "open the scratch directory"))?;
     // Prevent other processes of this user from inspecting or tracing init.
     sys::prctl(libc::PR_SET_DUMPABLE, 0).map_err(failed(Layer::Identity, "make the init process non-dumpable"))?;
@@ -132,14 +138,17 @@ fn run_init(control: BorrowedFd<'_>, setup: &Setup) -> Result<u8, Failure> {
             return Ok(EXIT_INIT_FAILURE);
         };
         let done = match order {
-            Order::Network(_) | Order::Stop(_) => {
+            Order::Network(_) | Order::Stop(_) | Order::Socket => {
                 Err(failed(Layer::Network, "handle an out-of-order control command")(io::Error::from(
                     io::ErrorKind::InvalidInput,
                 )))
             }
             Order::Adopt { host_name, scratch_bytes } => adopt(hosts.take(), &host_name, scratch_bytes).map(|()| false),
-            Order::Exec { argv, env, nproc, nofile } => {
-                let exec = Exec { argv: &argv, env: &env, nproc, nofile, owner: setup.user };
+            Order::Exec { argv, mut env, nproc, nofile, image } => {
+                if let Some(image) = &image {
+                    ruleset = enter_image(setup, image, &mut env)?;
+                }
+                let exec = Exec { argv: &argv, env: &env, nproc, nofile, owner: setup.user, image: image.as_ref() };
                 start(&exec, fds, user, ruleset.as_ref()).map(|pid| {
                     payload = Some(pid);
                     true
@@ -185,12 +194,40 @@ fn adopt(hosts: Option<fs::File>, host_name: &str, scratch_bytes: u64) -> Result
     root::resize_scratch(scratch_bytes).map_err(failed(Layer::Mounts, "resize the scratch tmpfs"))
 }
 
+fn create_ruleset(setup: &Setup, writable: &[&str]) -> Result<Option<OwnedFd>, Failure> {
+    let ruleset = setup.landlock.then(|| landlock::ruleset(writable)).transpose();
+    ruleset.map_err(failed(Layer::Landlock, "create the Landlock ruleset"))
+}
+
+/// Pivots into the image and completes `env`. Returns the Landlock ruleset for the new root.
+fn enter_image(setup: &Setup, image: &ImageSetup, env: &mut Vec<(String, String)>) -> Result<Option<OwnedFd>, Failure> {
+    let home = image::enter(image, setup.user)?;
+    if env.iter().all(|(name, _)| name != "HOME") {
+        env.push(("HOME".to_owned(), home));
+    }
+    create_ruleset(setup, &["/"])
+}
+
 struct Exec<'a> {
     argv: &'a [String],
     env: &'a [(String, String)],
     nproc: u32,
     nofile: u32,
     owner: User,
+    image: Option<&'a ImageSetup>,
+}
+
+impl Exec<'_> {
+    /// The paths at which to look for the program, in order. Like a shell, it searches `PATH` for a bare name.
+    fn programs(&self) -> Vec<String> {
+        let program = &self.argv[0];
+        match self.env.iter().find(|(name, _)| name == "PATH") {
+            Some((_, path)) if !program.contains('/') => {
+                path.split(':').filter(|entry| !entry.is_empty()).map(|entry| format!("{entry}/{program}")).collect()
+            }
+            _ => vec![program.clone()],
+        }
+    }
 }
 
 /// Forks and executes the payload; returns its process id when the new program runs.
@@ -251,13 +288,15 @@ fn execute(
     fds.into_iter().for_each(|fd| {
         let _ = std::os::fd::IntoRawFd::into_raw_fd(fd);
     });
+    let (layer, work_dir) =
+        exec.image.map_or((Layer::Exec, WORK_DIR), |image| (Layer::Image, image.process.work_dir.as_str()));
     let prepared = (|| {
         rustix::process::setsid().map_err(|error| (Layer::Exec, "start a session", error.into()))?;
         sys::reset_signals();
         confine::limit(exec.nofile, exec.nproc)?;
         // Only the container's user may enter the working directory, so switch user first.
         confine::drop_privileges(user, has_ruleset.then(|| ruleset.as_fd()))?;
-        std::env::set_current_dir(WORK_DIR).map_err(|error| (Layer::Exec, "enter the working directory", error))
+        std::env::set_current_dir(work_dir).map_err(|error| (layer, "enter the working directory", error))
     })();
     let failure = match prepared {
         Ok(()) => {
@@ -265,9 +304,17 @@ fn execute(
                 texts.iter().map(|text| text.as_ptr()).chain([std::ptr::null()]).collect::<Vec<_>>()
             };
             let (arguments, environment) = (pointers(argv), pointers(env));
-            // SAFETY: both arrays end with null and point to texts that live until the process is replaced.
-            unsafe { libc::execve(argv[0].as_ptr(), arguments.as_ptr(), environment.as_ptr()) };
-            failed(Layer::Exec, &format!("execute `{}`", exec.argv[0]))(io::Error::last_os_error())
+            let mut error = io::Error::from_raw_os_error(libc::ENOENT);
+            for program in exec.programs() {
+                let program = CString::new(program)?;
+                // SAFETY: both arrays end with null and point to texts that live until the process is replaced.
+                unsafe { libc::execve(program.as_ptr(), arguments.as_ptr(), environment.as_ptr()) };
+                // A program that exists but cannot run explains more than those that are missing.
+                if error.kind() == io::ErrorKind::NotFound {
+                    error = io::Error::last_os_error();
+                }
+            }
+            failed(layer, &format!("execute `{}`", exec.argv[0]))(error)
         }
         Err((layer, step, error)) => failed(layer, step)(error),
     };
@@ -290,7 +337,7 @@ fn own_pipes(fds: &[OwnedFd], owner: User, needed: bool) {
     }
 }
 
-/// Reaps children and handles stop and resume commands until the payload or the node exits. Returns the payload's
+/// Reaps children and handles commands until the payload or the node exits. Returns the payload's
 /// exit code.
 ///
 /// Without a payload this runs until the node disconnects, because a joined process is not a child of init.
@@ -315,7 +362,7 @@ fn reap(control: BorrowedFd<'_>, signals: BorrowedFd<'_>, payload: Option<i32>) 
             Ok(_) | Err(rustix::io::Errno::INTR) => {}
             Err(_) => return EXIT_INIT_FAILURE,
         }
-        if !events[0].revents().is_empty() && !handle_stop(control) {
+        if !events[0].revents().is_empty() && !handle_command(control) {
             return EXIT_INIT_FAILURE;
         }
         // Pending signals coalesce; the `waitpid` loop above reaps every exited child.
@@ -325,18 +372,34 @@ fn reap(control: BorrowedFd<'_>, signals: BorrowedFd<'_>, payload: Option<i32>) 
     }
 }
 
-/// Handles a stop or resume command, the only kind valid after dropping privileges. Returns `false` if the node
-/// disconnected or sent anything else.
-fn handle_stop(control: BorrowedFd<'_>) -> bool {
-    let Ok(Some((Order::Stop(stop), _))) = control::receive::<Order>(control) else { return false };
+/// Handles one of the commands that are valid after dropping privileges. Returns `false` if the node disconnected or
+/// sent any other.
+fn handle_command(control: BorrowedFd<'_>) -> bool {
+    let done = match control::receive::<Order>(control) {
+        Ok(Some((Order::Stop(stop), _))) => stop_all(stop).map(|()| None),
+        Ok(Some((Order::Socket, _))) => tcp_socket().map(Some),
+        _ => return false,
+    };
+    let sent = match done {
+        Ok(fd) => control::send(control, &Answer::Done, fd.as_ref().map(AsFd::as_fd).as_slice()),
+        Err(failure) => control::send(control, &Answer::Failed(failure), &[]),
+    };
+    sent.is_ok()
+}
+
+fn stop_all(stop: bool) -> Result<(), Failure> {
     // SAFETY: a call without pointers. All processes of the namespace but this one, in one sweep that none can escape by forking.
     let sent = unsafe { libc::kill(-1, if stop { libc::SIGSTOP } else { libc::SIGCONT }) };
     let error = io::Error::last_os_error();
     // `ESRCH` only means that there was no process to signal.
-    let answer = if sent == 0 || error.raw_os_error() == Some(libc::ESRCH) {
-        Answer::Done
-    } else {
-        Answer::Failed(failed(Layer::Identity, "stop or resume processes")(error))
-    };
-    control::send(control, &answer, &[]).is_ok()
+    if sent == 0 || error.raw_os_error() == Some(libc::ESRCH) {
+        return Ok(());
+    }
+    Err(failed(Layer::Identity, "stop or resume processes")(error))
+}
+
+fn tcp_socket() -> Result<OwnedFd, Failure> {
+    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+    let socket = rustix::net::socket_with(AddressFamily::INET, SocketType::STREAM, flags, None);
+    socket.map_err(failed(Layer::Exec, "create a TCP socket"))
 }

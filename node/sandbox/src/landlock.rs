@@ -10,11 +10,6 @@ use landlock::{
     Scope,
 };
 
-use crate::spec::WORK_DIR;
-
-/// Where payloads may create, change and remove files.
-const WRITABLE: [&str; 3] = [WORK_DIR, "/tmp", "/dev/shm"];
-
 /// Devices that may be opened for writing.
 const DEVICES: [&str; 5] = ["/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom"];
 
@@ -40,13 +35,13 @@ pub(crate) fn is_available() -> bool {
     version >= 1
 }
 
-/// The rules, for a process that sees the sandbox's root as `/`.
+/// The rules for a process that sees the sandbox's root as `/`, and may change files below `writable`.
 ///
 /// Requires ABI v1 (Linux 5.13) and handles newer access rights where the kernel supports them.
 ///
 /// # Errors
 /// If the kernel has no Landlock, or it is not enabled.
-pub(crate) fn ruleset() -> io::Result<OwnedFd> {
+pub(crate) fn ruleset(writable: &[&str]) -> io::Result<OwnedFd> {
     let newest = ABI::V6;
     let all = AccessFs::from_all(newest);
     let mut rules = Ruleset::default()
@@ -62,7 +57,7 @@ pub(crate) fn ruleset() -> io::Result<OwnedFd> {
         .create()
         .map_err(io::Error::other)?;
     let readable = [("/", AccessFs::from_read(newest))].into_iter();
-    let writable = WRITABLE.into_iter().map(|path| (path, all));
+    let writable = writable.iter().map(|path| (*path, all));
     let devices = DEVICES.into_iter().map(|path| (path, AccessFs::ReadFile | AccessFs::WriteFile));
     let terminals =
         TERMINALS.into_iter().map(|path| (path, AccessFs::ReadFile | AccessFs::WriteFile | AccessFs::IoctlDev));

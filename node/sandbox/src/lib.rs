@@ -16,12 +16,12 @@
 //! [`SandboxConfig::read_only`]. It can write to `/action`, `/tmp` and `/dev/shm`, which share one size-limited
 //! tmpfs that counts towards its memory. It sees only its own processes and loopback interface. The tmpfs has no
 //! path on the host, and no file on it outlives the container. [`Sandbox::mount_code`] adds shared, read-only code under a
-//! writable layer on that tmpfs.
+//! writable layer on that tmpfs, and [`Sandbox::spawn_in_image`] makes such a mount the root.
 //!
 //! | layer | file |
 //! | --- | --- |
 //! | init process and its control protocol | `init.rs`, `control.rs` |
-//! | root file system, code mounts | `root.rs`, `mounts.rs` |
+//! | root file system, code mounts, images | `root.rs`, `mounts.rs`, `image.rs` |
 //! | uid, capabilities, limits, descriptors | `confine.rs` |
 //! | Landlock, seccomp | `landlock.rs`, `seccomp.rs` |
 //! | memory, processes, freezing | `cgroup.rs`, else `watch.rs` |
@@ -47,6 +47,7 @@ mod dns;
 mod firewall;
 mod handle;
 mod host;
+mod image;
 mod init;
 mod init_network;
 mod landlock;
@@ -69,6 +70,7 @@ pub use destination::Destination;
 pub use firewall::BridgeFirewall;
 pub use handle::Sandbox;
 pub use host::{SandboxHost, remove_cgroups};
+pub use image::{ImageProcess, ImageStartError};
 pub use init::init_main;
 pub use mounts::{CODE_DIR, CodeMount, Mounted, mount_main};
 pub use spec::{

@@ -49,6 +49,8 @@ pub enum CodeMount {
     Overlay(Vec<PathBuf>),
     /// A host directory that the payload may fill. It becomes the property of the sandbox's user.
     Writable(PathBuf),
+    /// An unpacked image, mounted like an `Overlay`, for [`Sandbox::spawn_in_image`](crate::Sandbox::spawn_in_image).
+    Image(PathBuf),
 }
 
 /// The outcome of a mount.
@@ -111,7 +113,15 @@ fn serve(request: &Request, namespace: BorrowedFd<'_>) -> io::Result<Mounted> {
         sys::unshare_mounts()?;
     }
     match &request.mount {
-        CodeMount::Overlay(layers) => overlay(layers, request, namespace),
+        CodeMount::Overlay(layers) => {
+            let mut names = Vec::new();
+            for layer in layers {
+                let entries = fs::read_dir(layer)?.flatten();
+                names.extend(entries.map(|entry| entry.file_name()).take(MAX_LINKS - names.len()));
+            }
+            overlay(layers, &names, request, namespace)
+        }
+        CodeMount::Image(root) => overlay(std::slice::from_ref(root), &[], request, namespace),
         CodeMount::Writable(directory) => {
             set_owner(directory, request.user)?;
             let tree = detach(directory)?;
@@ -122,13 +132,18 @@ fn serve(request: &Request, namespace: BorrowedFd<'_>) -> io::Result<Mounted> {
     }
 }
 
-fn overlay(layers: &[PathBuf], request: &Request, namespace: BorrowedFd<'_>) -> io::Result<Mounted> {
+/// Mounts `layers`, and links their top-level entries `names` from [`WORK_DIR`].
+fn overlay(
+    layers: &[PathBuf],
+    names: &[OsString],
+    request: &Request,
+    namespace: BorrowedFd<'_>,
+) -> io::Result<Mounted> {
     // Everything that needs the host's files happens before entering the sandbox.
-    let (mut names, mut foreign_to) = (Vec::new(), None);
+    let mut foreign_to = None;
     for layer in layers {
         let owner = fs::metadata(layer)?.uid();
         foreign_to = foreign_to.or(request.user.filter(|user| user.uid != owner));
-        names.extend(fs::read_dir(layer)?.flatten().map(|entry| entry.file_name()).take(MAX_LINKS - names.len()));
     }
     let plain = layers.iter().map(|layer| read_only(layer, None)).collect::<io::Result<Vec<_>>>()?;
     let mapped = foreign_to
@@ -146,7 +161,7 @@ fn overlay(layers: &[PathBuf], request: &Request, namespace: BorrowedFd<'_>) -> 
     let mut refusal = Errno::INVAL;
     for (trees, outcome) in mapped.map(|trees| (trees, Mounted::Owned)).into_iter().chain([(plain, unmapped)]) {
         match stack(&trees, options)? {
-            Ok(()) => return link_entries(&names).map(|()| outcome),
+            Ok(()) => return link_entries(names).map(|()| outcome),
             Err(error @ (Errno::NODEV | Errno::INVAL | Errno::PERM | Errno::ACCESS | Errno::OPNOTSUPP)) => {
                 refusal = error
             }

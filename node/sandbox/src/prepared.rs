@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     process::{PidfdFlags, Signal, WaitId, WaitIdOptions, pidfd_send_signal, waitid},
@@ -18,6 +19,7 @@ use crate::{
     control,
     control::{Answer, Failure, Layer, Order, Setup},
     host::Shared,
+    image::ImageFault,
     spec::{SandboxError, SandboxSpec, User},
     watch::processes,
 };
@@ -140,7 +142,7 @@ impl PreparedSandbox {
             }
         };
         let pidfd = guard.finish();
-        let channel = ControlChannel { control: Arc::new(control) };
+        let channel = ControlChannel { control: Arc::new(Mutex::new(control)) };
         Ok(Self {
             slot,
             pid,
@@ -237,21 +239,28 @@ impl PreparedSandbox {
     }
 }
 
-/// The node's end of the control socket. The sandbox's lifecycle ensures one command at a time.
+/// The node's end of the control socket.
 #[derive(Debug, Clone)]
 pub(crate) struct ControlChannel {
-    control: Arc<OwnedFd>,
+    /// Locked for a whole exchange, which continues on its blocking thread if the caller is cancelled.
+    control: Arc<Mutex<OwnedFd>>,
 }
 
 impl ControlChannel {
     /// Sends a command and blocks until init has carried it out.
     pub(crate) fn send(&self, order: &Order, fds: &[BorrowedFd<'_>]) -> Result<(), SandboxError> {
-        match control::send(self.control.as_fd(), order, fds) {
+        self.request(order, fds).map(drop)
+    }
+
+    /// Like [`ControlChannel::send`], and returns the descriptors of the reply.
+    pub(crate) fn request(&self, order: &Order, fds: &[BorrowedFd<'_>]) -> Result<Vec<OwnedFd>, SandboxError> {
+        let control = self.control.lock();
+        match control::send(control.as_fd(), order, fds) {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Err(SandboxError::Gone),
             other => other.map_err(SandboxError::step("send a control command"))?,
         }
-        match expect(&self.control)? {
-            (Answer::Done, _) => Ok(()),
+        match expect(&control)? {
+            (Answer::Done, fds) => Ok(fds),
             _ => Err(SandboxError::step("read a control reply")(io::ErrorKind::InvalidData.into())),
         }
     }
@@ -336,6 +345,7 @@ fn explain(failure: Failure) -> SandboxError {
         Layer::Exec => {
             return SandboxError::Step { step, source: io::Error::other(why) };
         }
+        Layer::Image => return SandboxError::Step { step, source: io::Error::other(ImageFault(why)) },
     };
     SandboxError::Missing { layer, why: format!("failed to {step}: {why}"), remedy }
 }

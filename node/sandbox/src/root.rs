@@ -283,7 +283,8 @@ fn proc(root: &Path) -> io::Result<OwnedFd> {
     Ok(processes.into())
 }
 
-fn switch(root: &Path) -> io::Result<()> {
+/// Makes the mount at `root` the root, and detaches the previous one.
+pub(crate) fn switch(root: &Path) -> io::Result<()> {
     std::env::set_current_dir(root)?;
     // The old root lands on top of the new one and is taken away from there.
     rustix::process::pivot_root(".", ".")?;

@@ -93,6 +93,12 @@ pub(crate) fn unshare_mounts() -> io::Result<()> {
     check(unsafe { libc::unshare(libc::CLONE_NEWNS) }).map(drop)
 }
 
+/// Moves this process into a cgroup namespace whose roots are its current cgroups.
+pub(crate) fn unshare_cgroups() -> io::Result<()> {
+    // SAFETY: takes flags.
+    check(unsafe { libc::unshare(libc::CLONE_NEWCGROUP) }).map(drop)
+}
+
 /// Which side of a [`fork`] this is.
 pub(crate) enum Fork {
     Child,

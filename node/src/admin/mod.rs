@@ -20,12 +20,13 @@
 //! | `POST /limits/get` [`OfNamespace`] | [`LimitsUpdate`] |
 //! | `POST /limits/set` [`SetLimits`], `POST /limits/delete` [`OfNamespace`] | `{}` |
 //! | `GET /throttling`, `POST /throttling` | whether throttling is on; see `throttling.rs` |
-//! | `/admin-tokens`, `/tls`, `/usage` | see `tokens.rs`, `tls.rs` and `usage.rs` |
+//! | `/admin-tokens`, `/images`, `/tls`, `/usage` | see `tokens.rs`, `images.rs`, `tls.rs` and `usage.rs` |
 //!
 //! Errors are `{"error": text}`, with status 400 for client errors and 503 otherwise.
 
 mod audit;
 pub(crate) mod domains;
+pub(crate) mod images;
 mod nodes;
 mod overview;
 pub(crate) mod remote;
@@ -236,6 +237,7 @@ fn app(
         .configure(tokens::routes)
         .configure(tls::routes)
         .configure(domains::routes)
+        .configure(images::routes)
         .wrap(from_fn(audit::audit))
 }
 

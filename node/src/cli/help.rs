@@ -23,11 +23,11 @@ const CLIENT_GROUPS: [(&str, &[&str]); 2] = [
     ("Develop a project", &["init", "dev", "deploy", "undeploy", "export"]),
     (
         "Work with a namespace (compatible with wsk)",
-        &["action", "activation", "logs", "package", "trigger", "rule", "api", "list", "namespace", "property"],
+        &["action", "activation", "logs", "package", "trigger", "rule", "dlq", "api", "list", "namespace", "property"],
     ),
 ];
 const SERVER_GROUPS: [(&str, &[&str]); 2] = [
-    ("Run a node", &["start", "setup", "status", "doctor", "runtimes"]),
+    ("Run a node", &["start", "setup", "status", "doctor", "runtimes", "image"]),
     ("Administer a cluster", &["user", "limits", "usage", "domain", "node", "token", "cluster", "admin-token", "tls"]),
 ];
 const SHELL_GROUP: (&str, &[&str]) = ("Set up your shell", &["completions", "man"]);

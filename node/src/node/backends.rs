@@ -1,6 +1,6 @@
 //! Starts the configured container backend.
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{io, net::SocketAddr, sync::Arc};
 
 use prometheus_client::registry::Registry;
 use protocol::ByteSize;
@@ -9,25 +9,29 @@ use whisp_containers::{
     backend::{
         Backend, docker,
         docker::{DockerBackend, DockerConfig, DockerMetrics, DockerOptions, ImageConfig},
-        process::{ProcessBackend, ProcessConfig},
+        process::{ProcessBackend, ProcessConfig, images::ImageOptions},
         simulated::{SimulatedBackend, SimulatedConfig},
     },
     kinds::Kinds,
     manifest::Manifest,
 };
+use whisp_egress::Egress;
 use whisp_sandbox::SandboxConfig;
 
-use super::{NodeError, threads::on};
+use super::{NodeError, egress, threads::on};
 use crate::config::{BackendChoice, Config, Settings};
 
+/// Also returns the node's workers, through which the backend pulls images.
 pub(crate) async fn start(
     settings: &Settings,
     manifest: &Manifest,
     api_addr: SocketAddr,
     work: &Runtime,
     registry: &mut Registry,
-) -> Result<Arc<dyn Backend>, NodeError> {
+) -> Result<(Arc<dyn Backend>, Egress), NodeError> {
     let config = &settings.config;
+    let egress = egress::start(settings, api_addr, work)?;
+    let process = async || process_backend(settings, image_options(settings, manifest, &egress), api_addr, work).await;
     let mut docker = async || {
         let mut options = DockerOptions::default();
         options.api_port = Some(api_addr.port());
@@ -38,24 +42,29 @@ pub(crate) async fn start(
         metrics.register(registry);
         Ok::<_, docker::StartError>(backend)
     };
-    match config.containers.backend {
-        BackendChoice::Simulated => Ok(Arc::new(SimulatedBackend::new(SimulatedConfig::default()))),
-        BackendChoice::Process => process_backend(settings, api_addr, work).await,
-        BackendChoice::Docker => Ok(Arc::new(docker().await?)),
+    let backend: Arc<dyn Backend> = match config.containers.backend {
+        BackendChoice::Simulated => Arc::new(SimulatedBackend::new(SimulatedConfig::default())),
+        BackendChoice::Process => process().await?,
+        BackendChoice::Docker => Arc::new(docker().await?),
         BackendChoice::Auto => match docker().await {
-            Ok(backend) => Ok(Arc::new(backend)),
+            Ok(backend) => Arc::new(backend),
             Err(docker::StartError::Engine(error)) if !error.is_refusal() => {
                 tracing::info!(%error, "Docker is unavailable; using the process backend");
-                process_backend(settings, api_addr, work).await
+                process().await?
             }
             // A reachable but misconfigured engine is an error, not a reason to fall back.
-            Err(error) => Err(error.into()),
+            Err(error) => return Err(error.into()),
         },
+    };
+    if let Some(images) = backend.images() {
+        images.register_metrics(registry);
     }
+    Ok((backend, egress))
 }
 
 async fn process_backend(
     settings: &Settings,
+    images: Option<ImageOptions>,
     api_addr: SocketAddr,
     work: &Runtime,
 ) -> Result<Arc<dyn Backend>, NodeError> {
@@ -69,8 +78,30 @@ async fn process_backend(
     process.overlap = config.limits.concurrency.max > 1;
     let mut options = settings.process.clone();
     options.min_free_disk = Some(config.min_free_disk);
-    let backend = on(work, ProcessBackend::start_with(process, options)).await?;
-    Ok(Arc::new(backend))
+    let no_images = NodeError::io("cannot enable [images]");
+    if images.is_some() && config.containers.unsafe_no_sandbox {
+        return Err(no_images(io::Error::other("images need the sandbox, which --unsafe-no-sandbox disables")));
+    }
+    on(work, async move {
+        let mut backend = ProcessBackend::start_with(process, options).await?;
+        if let Some(images) = images
+            && let Err(error) = backend.enable_images(images).await
+        {
+            backend.shutdown().await;
+            return Err(no_images(error));
+        }
+        Ok(Arc::new(backend) as Arc<dyn Backend>)
+    })
+    .await
+}
+
+fn image_options(settings: &Settings, manifest: &Manifest, egress: &Egress) -> Option<ImageOptions> {
+    let (config, images) = (&settings.config, settings.images.clone()?);
+    let DockerConfig { images: names, credentials, .. } = docker_config(config, manifest);
+    let mut options = ImageOptions::new(config.data_dir.join("images"), names, egress.clone());
+    options.settings = images;
+    options.credentials = credentials;
+    Some(options)
 }
 
 fn docker_config(config: &Config, manifest: &Manifest) -> DockerConfig {

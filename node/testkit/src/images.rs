@@ -107,7 +107,7 @@ impl Image {
 
     /// One that serves with this machine's Python.
     pub fn python(engine: Engine) -> Self {
-        Self::import(engine, &python_files(), &[r#"CMD ["/python3", "-I", "-S", "/server.py"]"#])
+        Self::import(engine, &python_files(&[]), &[r#"CMD ["/python3", "-I", "-S", "/server.py"]"#])
     }
 
     /// One that serves with `program`.
@@ -122,7 +122,7 @@ impl Image {
     /// # Panics
     /// If the engine refuses.
     pub fn nodejs(engine: Engine) -> Self {
-        let node = on_path("node").or_else(|| on_path("nodejs")).expect("./dev installs Node.js");
+        let node = nodejs_program();
         let version = words_of(Command::new(&node).arg("--version")).concat();
         // This file is an input too: it decides what the image contains.
         let key = cache::key("nodejs", &[version.as_bytes(), NODEJS_SERVER, include_bytes!("images.rs")].concat());
@@ -173,8 +173,12 @@ impl Drop for Image {
     }
 }
 
+pub(crate) fn nodejs_program() -> PathBuf {
+    on_path("node").or_else(|| on_path("nodejs")).expect("./dev installs Node.js")
+}
+
 /// A root file system with Node.js and `server.js`.
-fn nodejs_files(node: &Path) -> Vec<u8> {
+pub(crate) fn nodejs_files(node: &Path) -> Vec<u8> {
     let mut files = Files::default();
     files.add_program(node, "bin/node");
     files.add_scripts_of_nodejs(node);
@@ -182,16 +186,17 @@ fn nodejs_files(node: &Path) -> Vec<u8> {
     files.finish()
 }
 
-/// A root file system with the system's Python, of it what `server.py` needs.
-fn python_files() -> Vec<u8> {
+/// A root file system with the system's Python, of it what `server.py` and `modules` need.
+pub(crate) fn python_files(modules: &[&str]) -> Vec<u8> {
     // Version managers put scripts on the path; the program itself knows where it is, and what it loads.
     let script = "import json, os, socket, sys, traceback, encodings.idna, unicodedata\n\
+                  for name in sys.argv[1:]: __import__(name)\n\
                   print(sys.executable)\n\
                   for m in list(sys.modules.values()):\n    f = getattr(m, '__file__', None)\n    f and print(f)";
     let program =
         ["/usr/bin/python3".into()].into_iter().chain(on_path("python3")).find(|path: &PathBuf| path.is_file());
     let program = program.expect("./dev installs Python");
-    let output = Command::new(program).args(["-I", "-S", "-c", script]).output().expect("Python runs");
+    let output = Command::new(program).args(["-I", "-S", "-c", script]).args(modules).output().expect("Python runs");
     let text = String::from_utf8(output.stdout).expect("paths are UTF-8");
     let mut paths = text.lines().map(Path::new);
     let executable = paths.next().expect("its own path");

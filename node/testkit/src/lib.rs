@@ -10,11 +10,14 @@
 //! | [`isolation`] | private namespaces for tests that attempt sandbox escapes |
 //! | [`cache`] | fixtures built once per machine |
 //! | [`images`] | Docker images built from local files, and a minimal engine client |
+//! | [`oci`], [`registry`] | the same images in OCI format, and a local registry |
 
 pub mod cache;
 pub mod images;
 pub mod isolation;
+pub mod oci;
 mod ports;
+pub mod registry;
 mod seed;
 mod skip;
 

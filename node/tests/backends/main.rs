@@ -4,6 +4,7 @@ mod archives;
 mod docker;
 mod environment;
 mod executables;
+mod images;
 mod logs;
 mod nodejs;
 mod packages;

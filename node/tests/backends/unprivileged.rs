@@ -6,9 +6,14 @@ use crate::support::program;
 
 const NOBODY: &str = "65534";
 
-/// The tests that are run again: each begins its own back ends, with the sandbox and without.
-const TESTS: [&str; 3] =
-    ["nodejs::the_contract_holds", "python::the_contract_holds", "executables::the_contract_holds_for_action_loops"];
+/// The tests that are run again. Each starts its own back ends.
+const TESTS: [&str; 5] = [
+    "nodejs::the_contract_holds",
+    "python::the_contract_holds",
+    "executables::the_contract_holds_for_action_loops",
+    "images::the_contract_holds_for_a_python_image",
+    "images::roots::a_container_gets_its_layers_and_settings_and_a_private_writable_root",
+];
 
 #[test]
 fn the_contract_holds_for_another_user() {

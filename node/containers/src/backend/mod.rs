@@ -6,15 +6,15 @@ pub mod process;
 pub mod runtimes;
 pub mod simulated;
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use protocol::ByteSize;
+use protocol::{ActivationId, ByteSize};
 
 use crate::runtime::Endpoint;
 pub use crate::{
-    logs::{CollectedLogs, LogRequest},
+    logs::{CollectedLogs, ConcurrentLogs, LogRequest, PendingLogs},
     runtime::connection::{Connection, Loss},
 };
 
@@ -30,6 +30,11 @@ pub trait Backend: Send + Sync + 'static {
     /// Kinds whose actions must be precompiled, because the back end has no compiler.
     fn executables_only(&self) -> Vec<String> {
         Vec::new()
+    }
+
+    /// The images that the back end pulls and caches by itself, if it does.
+    fn images(&self) -> Option<&process::images::Images> {
+        None
     }
 
     /// Host address at which containers reach the API, if it differs from the API's listen address.
@@ -121,8 +126,22 @@ pub trait Container: Send + Sync {
         Err(std::io::ErrorKind::Unsupported.into())
     }
 
-    /// Discards the output of a shared container, which cannot be attributed to an activation. Never returns. Cancel
-    /// safe.
+    /// Called before the first request of each activation.
+    fn begin_activation(&mut self, _id: ActivationId) {}
+
+    /// The logs by activation, if the runtime tags its output. They replace [`Container::collect_logs`].
+    fn concurrent_logs(&self) -> Option<&Arc<ConcurrentLogs>> {
+        None
+    }
+
+    /// Like [`Container::collect_logs`], but frees the container for its next activation at once. `None` if the logs
+    /// must be collected first.
+    fn detach_logs(&mut self, _request: LogRequest) -> Option<PendingLogs> {
+        None
+    }
+
+    /// Reads the output of a shared container into [`Container::concurrent_logs`], or discards it if there are none.
+    /// Never returns. Cancel safe.
     async fn discard_logs(&mut self) -> std::convert::Infallible {
         std::future::pending().await
     }
@@ -170,6 +189,10 @@ pub enum CreateError {
     #[error("{0}")]
     Developer(String),
 }
+
+/// The variable that is `true` in containers whose action allows concurrent activations. OpenWhisk's images refuse a
+/// second activation without it.
+pub const ALLOW_CONCURRENT: &str = "__OW_ALLOW_CONCURRENT";
 
 /// Pause between attempts to reach a container that does not listen yet.
 pub const CONNECT_RETRY: Duration = Duration::from_millis(50);

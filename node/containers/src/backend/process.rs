@@ -4,7 +4,9 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `process/code.rs` | the disk cache of unpacked archives and installed requirements |
+//! | `process/cache.rs`, `process/job.rs` | a bounded disk cache, and the sandboxed programs that fill it |
+//! | `process/code.rs` | unpacked archives and installed requirements |
+//! | `process/images.rs` | OCI images, which replace the launchers and the host's interpreters |
 //! | `process/container.rs` | one container |
 //! | `process/files.rs`, `process/launch.rs` | the launchers and how they are started |
 //! | `process/launcher_socket.rs` | the socket to its launcher |
@@ -12,9 +14,12 @@
 //! | `process/zygotes.rs` | fork servers, one per Python version |
 //! | `runtimes.rs`, `interpreters.rs` | interpreters and stock libraries |
 
+mod cache;
 mod code;
 mod container;
 mod files;
+pub mod images;
+mod job;
 mod launch;
 mod launcher_socket;
 mod output;
@@ -37,12 +42,13 @@ use self::{
     code::{CodeCache, Jobs, Launcher, Python},
     container::ProcessContainer,
     files::Files,
+    images::{ImageOptions, Images},
     launcher_socket::{LauncherSocket, SocketDir},
     output::Output,
     zygotes::Zygotes,
 };
 use super::{
-    Backend, Container, ContainerSpec, CreateError,
+    ALLOW_CONCURRENT, Backend, Container, ContainerSpec, CreateError,
     interpreters::{Interpreter, Language},
     runtimes::{RuntimeOptions, Runtimes},
 };
@@ -52,7 +58,7 @@ const LOG_TARGET: &str = "node::containers::backend::process";
 
 const DEFAULT_CODE_CACHE: ByteSize = ByteSize::mib(4096);
 
-/// Free disk space that the code cache leaves above the level at which the node refuses writes.
+/// Free disk space that the caches leave above the level at which the node refuses writes.
 const DISK_MARGIN: ByteSize = ByteSize::mib(256);
 
 /// Settings of the process back end beyond those in [`ProcessConfig`].
@@ -85,7 +91,7 @@ pub struct ProcessConfig {
     pub pyenv_root: Option<PathBuf>,
     /// The largest log limit of any action: more is never kept.
     pub log_capacity: ByteSize,
-    /// Allow concurrent activations in one container. Only the Node.js launcher supports this.
+    /// Allow concurrent activations in Node.js containers that are created with [`ALLOW_CONCURRENT`].
     pub overlap: bool,
     /// Start the zygote of the default Python with the node; others start when they are first needed.
     pub warm_zygote: bool,
@@ -127,6 +133,9 @@ pub struct ProcessBackend {
     runtimes: Runtimes,
     /// `None` without a sandbox.
     code: Option<Arc<CodeCache>>,
+    images: Option<Images>,
+    /// Free disk space that the caches leave to the store.
+    reserve: ByteSize,
     /// Paths as they are seen inside.
     launchers: Launchers,
     zygotes: Arc<Zygotes>,
@@ -150,7 +159,7 @@ const COMPILED_KINDS: [&str; 4] = ["go:1.20", "rust:1.34", "swift:5.3", "swift:5
 /// What upstream's manifest has as the default.
 const UPSTREAM_PYTHON: &str = "python:3.10";
 
-/// The only blackbox image that is emulated without Docker, with one process per activation.
+/// The only blackbox image that can be emulated, with one process per activation.
 const SKELETON_IMAGE: &str = "openwhisk/dockerskeleton";
 
 impl ProcessBackend {
@@ -183,11 +192,10 @@ impl ProcessBackend {
             python: inside("launcher.py"),
             program: host.visible(&files.program),
         };
+        let reserve = ByteSize(options.min_free_disk.map_or(0, ByteSize::bytes).saturating_add(DISK_MARGIN.bytes()));
         let open_cache = || {
             let jobs =
                 Jobs::new(Arc::clone(&host), &launchers.program, &inside(files::INSTALLER.0), options.pip_index_url);
-            let reserve =
-                ByteSize(options.min_free_disk.map_or(0, ByteSize::bytes).saturating_add(DISK_MARGIN.bytes()));
             let capacity = options.code_cache.unwrap_or(DEFAULT_CODE_CACHE);
             CodeCache::open(&config.state_dir.join("code"), capacity, reserve, jobs).map(Arc::new)
         };
@@ -203,7 +211,28 @@ impl ProcessBackend {
             zygotes.warm(python.clone());
         }
         let (log_capacity, inspect) = (config.log_capacity, options.inspect);
-        Ok(Self { host, runtimes, code, launchers, zygotes, log_capacity, socket_dir, inspect })
+        Ok(Self { host, runtimes, code, images: None, reserve, launchers, zygotes, log_capacity, socket_dir, inspect })
+    }
+
+    /// Runs blackbox actions and the selected kinds in their images from now on.
+    ///
+    /// # Errors
+    /// If the options are invalid, or this host cannot run images. The back end is then unchanged.
+    pub async fn enable_images(&mut self, options: ImageOptions) -> io::Result<()> {
+        let parts = images::Parts {
+            host: Arc::clone(&self.host),
+            program: self.launchers.program.clone(),
+            interpreted: self.runtimes.interpreters().keys().cloned().collect(),
+            reserve: self.reserve,
+            log_capacity: self.log_capacity,
+        };
+        self.images = Some(Images::open(options, parts).await?);
+        Ok(())
+    }
+
+    /// The images, if they run the containers of `kind` and `image`.
+    fn images_for(&self, kind: &str, image: Option<&str>) -> Option<&Images> {
+        self.images.as_ref().filter(|images| images.runs(kind, image))
     }
 
     /// The sandboxes: where containers find the API, and where the node must listen for them.
@@ -223,8 +252,8 @@ impl ProcessBackend {
                 exec("skeleton")
             } else {
                 Err(CreateError::Developer(format!(
-                    "The image '{image}' needs Docker, which this node does not use. Without it, only \
-                     '{SKELETON_IMAGE}' can run."
+                    "The image '{image}' needs Docker or the [images] setting, and this node uses neither. Without \
+                     them, only '{SKELETON_IMAGE}' can run."
                 )))
             };
         }
@@ -236,7 +265,7 @@ impl ProcessBackend {
                     let mut argv = vec![text(&interpreter.program)?];
                     argv.extend(launch::node_options(spec.memory));
                     argv.extend([text(&self.launchers.node)?, text(&self.launchers.program)?]);
-                    argv.extend(self.socket_dir.is_some().then(|| "listen".to_owned()));
+                    argv.extend(self.is_concurrent(spec).then(|| "listen".to_owned()));
                     Ok(Start::Spawn(argv))
                 }
             };
@@ -245,6 +274,11 @@ impl ProcessBackend {
             return exec("loop");
         }
         Err(CreateError::Developer(format!("The kind '{}' cannot run on this node.", spec.kind)))
+    }
+
+    /// Whether the container for `spec` gets a listening socket and tags its output. Others keep the faster socket pair.
+    fn is_concurrent(&self, spec: &ContainerSpec) -> bool {
+        spec.env.iter().any(|(name, value)| name == ALLOW_CONCURRENT && value == "true") && self.overlaps(&spec.kind)
     }
 
     async fn try_create(&self, spec: &ContainerSpec) -> Result<Box<dyn Container>, Failure> {
@@ -256,19 +290,14 @@ impl ProcessBackend {
             Start::Spawn(_) if self.runtimes.interpreters().contains_key(&spec.kind) => Launcher::Node,
             Start::Spawn(_) => Launcher::Executable,
         };
-        let sandbox_spec = SandboxSpec {
-            name: spec.name.clone(),
-            memory: spec.memory,
-            // In proportion to the memory, as OpenWhisk has it: 256 MB have the weight of a plain process.
-            cpu_shares: Some((spec.memory.as_mib() * 4).clamp(2, 262_144) as u32),
-        };
-        let mut sandbox = self.host.create(sandbox_spec).await.map_err(platform)?;
+        let mut sandbox = self.host.create(sandbox_spec(spec)).await.map_err(platform)?;
         let (launcher_socket, theirs) = match &self.socket_dir {
-            Some(socket_dir) if self.overlaps(&spec.kind) => socket_dir.listener(),
+            Some(socket_dir) if self.is_concurrent(spec) => socket_dir.listener(),
             _ => LauncherSocket::pair(),
         }
         .map_err(platform)?;
-        let (output, writers) = Output::new(self.log_capacity).map_err(platform)?;
+        let new_output = if self.is_concurrent(spec) { Output::tagged } else { Output::new };
+        let (output, writers) = new_output(self.log_capacity).map_err(platform)?;
         let stdin: OwnedFd = std::fs::File::open("/dev/null").map_err(platform)?.into();
         let may_inspect = self.inspect && matches!(launcher, Launcher::Node);
         let mut env = [self.runtimes.environment(&spec.kind), spec.env.clone()].concat();
@@ -318,6 +347,15 @@ impl From<CreateError> for Failure {
     }
 }
 
+fn sandbox_spec(spec: &ContainerSpec) -> SandboxSpec {
+    SandboxSpec {
+        name: spec.name.clone(),
+        memory: spec.memory,
+        // In proportion to the memory, as OpenWhisk has it: 256 MB have the weight of a plain process.
+        cpu_shares: Some((spec.memory.as_mib() * 4).clamp(2, 262_144) as u32),
+    }
+}
+
 fn platform(error: impl std::fmt::Display) -> CreateError {
     CreateError::Platform(error.to_string())
 }
@@ -334,17 +372,24 @@ impl Backend for ProcessBackend {
     }
 
     fn kinds(&self) -> Vec<String> {
-        let compiled = COMPILED_KINDS.map(str::to_owned);
-        self.runtimes.available_kinds().into_iter().chain(compiled).chain(["blackbox".to_owned()]).collect()
+        let on_host = self.runtimes.available_kinds().into_iter().chain(COMPILED_KINDS.map(str::to_owned));
+        let in_images = self.images.iter().flat_map(|images| images.kinds()).map(str::to_owned);
+        let on_host = on_host.filter(|kind| self.images_for(kind, None).is_none());
+        on_host.chain(in_images).chain(["blackbox".to_owned()]).collect()
     }
 
     fn executables_only(&self) -> Vec<String> {
-        COMPILED_KINDS.map(str::to_owned).to_vec()
+        COMPILED_KINDS.into_iter().filter(|kind| self.images_for(kind, None).is_none()).map(str::to_owned).collect()
+    }
+
+    fn images(&self) -> Option<&Images> {
+        self.images.as_ref()
     }
 
     fn overlaps(&self, kind: &str) -> bool {
         let is_node = |interpreter: &Interpreter| interpreter.language == Language::Node;
-        self.socket_dir.is_some() && self.runtimes.interpreters().get(kind).is_some_and(is_node)
+        let in_image = self.images.as_ref().is_some_and(|images| images.overlaps(kind));
+        self.socket_dir.is_some() && (in_image || self.runtimes.interpreters().get(kind).is_some_and(is_node))
     }
 
     fn gateway(&self) -> Option<std::net::IpAddr> {
@@ -353,10 +398,14 @@ impl Backend for ProcessBackend {
 
     fn warnings(&self) -> Vec<String> {
         let code = self.code.iter().flat_map(|code| code.warnings());
-        self.host.warnings().into_iter().chain(self.runtimes.warnings()).chain(code).collect()
+        let images = self.images.iter().flat_map(Images::warnings);
+        self.host.warnings().into_iter().chain(self.runtimes.warnings()).chain(code).chain(images).collect()
     }
 
     async fn create(&self, spec: ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
+        if let Some(images) = self.images_for(&spec.kind, spec.image.as_deref()) {
+            return images.create(&spec).await;
+        }
         match self.try_create(&spec).await {
             // The broken zygote is gone; the next attempt starts another or does without.
             Err(Failure::ZygoteBroke(_)) => self.try_create(&spec).await,
@@ -371,6 +420,9 @@ impl Backend for ProcessBackend {
     async fn shutdown(&self) {
         if let Some(code) = &self.code {
             code.stop().await;
+        }
+        if let Some(images) = &self.images {
+            images.stop().await;
         }
         self.zygotes.stop().await;
         self.host.shutdown().await;

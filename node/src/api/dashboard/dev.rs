@@ -40,7 +40,10 @@ pub(super) fn credentials(request: &HttpRequest, state: &AppState) -> Option<Cre
 
 /// The caller, if the stand-in token admits `request` to the admin route `route`.
 pub(super) fn admin(request: &HttpRequest, route: &str) -> Option<Caller> {
-    let is_open = matches!((request.method(), route), (&Method::GET, "/overview") | (&Method::POST, "/nodes/drain"));
+    let is_open = matches!(
+        (request.method(), route),
+        (&Method::GET, "/overview" | "/images") | (&Method::POST, "/nodes/drain" | "/images/pull" | "/images/remove")
+    );
     let token = request.headers().get(AUTHORIZATION)?.to_str().ok()?.strip_prefix("Bearer ")?;
     (is_open && token == ADMIN_TOKEN && is_from_developer(request)).then(|| Caller::developer(peer_address(request)))
 }

@@ -3,41 +3,34 @@
 //! An archive is unpacked once per hash, and a Python action's `requirements.txt` is installed once per hash, namespace
 //! and kind. Containers mount the results as overlay layers. Whenever the cache cannot help, the launcher unpacks the
 //! archive into the container's scratch space instead.
-//!
-//! | file | contents |
-//! | --- | --- |
-//! | `code/cache.rs` | which layers exist, and their eviction |
-//! | `code/disk.rs` | the cache directory |
-//! | `code/jobs.rs` | the sandboxes that fill a layer |
+//! `code/jobs.rs` has the sandboxes that fill a layer.
 
-mod cache;
-mod disk;
 mod jobs;
 
 use std::{
     io,
     path::{Path, PathBuf},
     sync::{Arc, OnceLock},
+    time::Duration,
 };
 
 use protocol::ByteSize;
 use sha2::{Digest, Sha256};
 use whisp_sandbox::{CODE_DIR, CodeMount, Mounted, Sandbox};
 
-pub(super) use self::{
-    cache::Layer,
-    jobs::{Jobs, Python},
-};
-use self::{
-    cache::{Cache, FillError},
-    disk::Disk,
-};
+pub(super) use self::jobs::{Jobs, Python};
+use super::cache::{Cache, Disk, Durability, FillError, Layer, Policy};
 use crate::{
     backend::{BinaryCode, PreparedCode},
     runtime::archive::Format,
 };
 
 const LOG_TARGET: &str = "node::containers::backend::process::code";
+
+/// Code that no container has used for this long is removed, so deleted actions do not stay on disk.
+const IDLE_EXPIRY: Duration = Duration::from_secs(24 * 3600);
+
+const FILL_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Which launcher a container runs.
 #[derive(Debug, Clone)]
@@ -80,7 +73,15 @@ pub(super) struct CodeCache {
 impl CodeCache {
     /// Opens the cache in `directory`. It stays below `capacity` and leaves `reserve` free on the disk.
     pub fn open(directory: &Path, capacity: ByteSize, reserve: ByteSize, jobs: Jobs) -> io::Result<Self> {
-        let cache = Cache::start(Disk::open(directory, reserve.bytes())?, capacity.bytes())?;
+        let policy = Policy {
+            content: "code",
+            capacity: capacity.bytes(),
+            idle_expiry: IDLE_EXPIRY,
+            fill_timeout: FILL_TIMEOUT,
+            full_warning: "the code cache is full, so some archives are unpacked into their containers' memory: raise \
+                           containers.code_cache or free disk space",
+        };
+        let cache = Cache::start(Disk::open(directory, reserve.bytes(), Durability::UntilReboot)?, policy)?;
         Ok(Self { cache, jobs: Arc::new(jobs), unsupported: OnceLock::new() })
     }
 
@@ -129,7 +130,7 @@ impl CodeCache {
         let layer = match pending.await {
             Ok(layer) => layer,
             Err(FillError::Refused(reason)) => return Err(CodeError::Refused(reason)),
-            Err(FillError::Failed(reason)) => return Err(CodeError::Platform(reason)),
+            Err(FillError::Failed(reason) | FillError::Unavailable(reason)) => return Err(CodeError::Platform(reason)),
             Err(FillError::NoSpace) => return Ok(PreparedCode::Inline.into()),
         };
         let mut provided = Provided { code: PreparedCode::Directory(CODE_DIR), layers: vec![layer], note: None };

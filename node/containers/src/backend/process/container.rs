@@ -8,14 +8,15 @@ use tokio::time::Instant;
 use whisp_sandbox::Sandbox;
 
 use super::{
-    code::{CodeCache, CodeError, Launcher, Layer},
+    cache::Layer,
+    code::{CodeCache, CodeError, Launcher},
     launch::NO_DEBUGGER,
     launcher_socket::LauncherSocket,
     output::Output,
 };
 use crate::{
     backend::{BinaryCode, CollectedLogs, Connection, Container, CreateError, LogRequest, Loss, PreparedCode},
-    logs::Stream,
+    logs::{ConcurrentLogs, Stream},
     runtime::{Endpoint, archive::Format},
 };
 
@@ -72,21 +73,30 @@ impl ProcessContainer {
             }
         }
     }
+}
 
-    async fn killed_for_memory(&mut self) -> bool {
-        let until = Instant::now() + EXIT_REASON_TIMEOUT;
-        loop {
-            // Check liveness first: an OOM kill is recorded before the processes exit.
-            let alive = self.sandbox.is_alive();
-            if self.sandbox.killed_for_memory() {
-                return true;
-            }
-            if !alive || Instant::now() >= until {
-                return false;
-            }
-            tokio::time::sleep(REASON_POLL).await;
+/// Waits briefly for the sandbox to exit, and tells whether it exceeded its memory limit.
+pub(super) async fn killed_for_memory(sandbox: &Sandbox) -> bool {
+    let until = Instant::now() + EXIT_REASON_TIMEOUT;
+    loop {
+        // Check liveness first: an OOM kill is recorded before the processes exit.
+        let alive = sandbox.is_alive();
+        if sandbox.killed_for_memory() {
+            return true;
         }
+        if !alive || Instant::now() >= until {
+            return false;
+        }
+        tokio::time::sleep(REASON_POLL).await;
     }
+}
+
+pub(super) async fn destroy(name: &str, sandbox: Sandbox, paused: bool) {
+    // A frozen process handles the kill signal only after it is thawed.
+    if paused && let Err(error) = sandbox.thaw().await {
+        tracing::warn!(target: LOG_TARGET, container = name, %error, "failed to unpause container before removal");
+    }
+    sandbox.destroy().await;
 }
 
 #[async_trait]
@@ -128,6 +138,10 @@ impl Container for ProcessContainer {
         }
     }
 
+    fn concurrent_logs(&self) -> Option<&Arc<ConcurrentLogs>> {
+        self.output.concurrent()
+    }
+
     async fn discard_logs(&mut self) -> Infallible {
         self.output.discard().await
     }
@@ -144,7 +158,7 @@ impl Container for ProcessContainer {
     }
 
     async fn why_lost(&mut self, during: Endpoint) -> Loss {
-        if self.killed_for_memory().await {
+        if killed_for_memory(&self.sandbox).await {
             return Loss::OutOfMemory;
         }
         // V8 aborts with this message if it reaches its heap limit before the container reaches its memory limit.
@@ -174,11 +188,7 @@ impl Container for ProcessContainer {
 
     async fn destroy(self: Box<Self>) {
         let Self { name, sandbox, paused, layers, .. } = *self;
-        // A frozen process handles the kill signal only after it is thawed.
-        if paused && let Err(error) = sandbox.thaw().await {
-            tracing::warn!(target: LOG_TARGET, container = name, %error, "failed to unpause container before removal");
-        }
-        sandbox.destroy().await;
+        destroy(&name, sandbox, paused).await;
         drop(layers);
     }
 }

@@ -3,10 +3,13 @@
 use protocol::ByteSize;
 
 /// File names and contents. Containers see them in `/whisp`.
-pub(super) const FILES: [(&str, &str); 7] = [
+pub(super) const FILES: &[(&str, &str)] = &[
     ("launcher.js", include_str!("../../../../launchers/launcher.js")),
+    ("concurrent.js", include_str!("../../../../launchers/concurrent.js")),
     ("es-modules.js", include_str!("../../../../launchers/es-modules.js")),
     ("inspect.js", include_str!("../../../../launchers/inspect.js")),
+    ("streams.js", include_str!("../../../../launchers/streams.js")),
+    ("whisp_stream.py", include_str!("../../../../launchers/whisp_stream.py")),
     ("launcher.py", include_str!("../../../../launchers/launcher.py")),
     ("whisp_layout.py", include_str!("../../../../launchers/whisp_layout.py")),
     ("whisp_process.py", include_str!("../../../../launchers/whisp_process.py")),

@@ -1,77 +1,55 @@
 //! A container's stdout and stderr pipes, and the output buffered since the last collection.
 
-use std::{
-    convert::Infallible,
-    io,
-    os::fd::{AsFd, BorrowedFd, OwnedFd},
-    time::Duration,
-};
+use std::{convert::Infallible, io, sync::Arc, time::Duration};
 
 use protocol::ByteSize;
-use rustix::{
-    fs::OFlags,
-    pipe::{PipeFlags, pipe_with},
-};
-use tokio::{
-    io::{Interest, unix::AsyncFd},
-    time::Instant,
-};
+use tokio::time::Instant;
 use whisp_base::clock;
 
 use crate::{
     backend::{CollectedLogs, LogRequest},
-    logs::{LogBuffer, SILENCE, Stream, longest_wait},
+    logs::{
+        ConcurrentLogs, LogBuffer, SILENCE, Stream, longest_wait,
+        pipes::{Pipes, Writers},
+    },
 };
 
 /// Delay before draining the pipes. A shorter activation whose output fits in a pipe (64 KiB) needs no concurrent
 /// reader.
 const DRAIN_DELAY: Duration = Duration::from_millis(1);
 
-/// Bytes taken from one pipe at a time, so that a flood in one cannot starve the other.
-const READ_BUDGET: usize = 256 << 10;
-
-/// Reading ends of stdout and stderr, and the lines that came out.
+/// The pipes of stdout and stderr, and the lines that came out.
 #[derive(Debug)]
 pub(super) struct Output {
-    stdout: Pipe,
-    stderr: Pipe,
+    pipes: Arc<Pipes>,
     logs: LogBuffer,
-}
-
-#[derive(Debug)]
-struct Pipe {
-    stream: Stream,
-    fd: OwnedFd,
-    /// All writers are gone.
-    ended: bool,
-}
-
-/// Ends for a container to write to.
-pub(super) struct Writers {
-    pub stdout: OwnedFd,
-    pub stderr: OwnedFd,
+    /// Takes the place of `logs` if the launcher runs activations concurrently.
+    concurrent: Option<Arc<ConcurrentLogs>>,
 }
 
 impl Output {
     /// Makes both pipes. `capacity`: driver bytes kept, the largest log limit of any action.
     pub fn new(capacity: ByteSize) -> io::Result<(Self, Writers)> {
-        let pipe = |stream| -> io::Result<(Pipe, OwnedFd)> {
-            let (fd, writer) = pipe_with(PipeFlags::CLOEXEC)?;
-            // Only the read end is non-blocking: programs expect writes to a full pipe to block.
-            rustix::fs::fcntl_setfl(&fd, OFlags::NONBLOCK)?;
-            Ok((Pipe { stream, fd, ended: false }, writer))
-        };
-        let (stdout, stdout_writer) = pipe(Stream::Stdout)?;
-        let (stderr, stderr_writer) = pipe(Stream::Stderr)?;
-        let output = Self { stdout, stderr, logs: LogBuffer::new(capacity) };
-        Ok((output, Writers { stdout: stdout_writer, stderr: stderr_writer }))
+        let (pipes, writers) = Pipes::new()?;
+        Ok((Self { pipes: Arc::new(pipes), logs: LogBuffer::new(capacity), concurrent: None }, writers))
+    }
+
+    /// Like [`Self::new`], for a launcher that tags its output with activation IDs.
+    pub fn tagged(capacity: ByteSize) -> io::Result<(Self, Writers)> {
+        let (mut output, writers) = Self::new(capacity)?;
+        output.concurrent = Some(Arc::new(ConcurrentLogs::new(Arc::clone(&output.pipes), capacity)));
+        Ok((output, writers))
+    }
+
+    pub fn concurrent(&self) -> Option<&Arc<ConcurrentLogs>> {
+        self.concurrent.as_ref()
     }
 
     /// Reads output into the buffer forever. Cancel safe: bytes are read and buffered in one step.
     pub async fn drain(&mut self) -> Infallible {
         tokio::time::sleep(DRAIN_DELAY).await;
         loop {
-            if self.readable().await.is_err() {
+            if self.pipes.readable().await.is_err() {
                 // No reactor or no descriptors: what the pipes hold is still there for the collection.
                 std::future::pending::<Infallible>().await;
             }
@@ -79,13 +57,13 @@ impl Output {
         }
     }
 
-    /// Reads and discards output forever. Cancel safe.
+    /// Reads output forever, and discards what is not for [`Self::concurrent`]. Cancel safe.
     pub async fn discard(&mut self) -> Infallible {
         let nothing = LogRequest { limit: ByteSize(0), wait_for_sentinels: false, developer_error: false };
         loop {
             self.read_available();
             self.logs.collect(nothing, false, clock::now());
-            if self.readable().await.is_err() {
+            if self.pipes.readable().await.is_err() {
                 // As in `drain`. The container blocks once its pipes are full.
                 std::future::pending::<Infallible>().await;
             }
@@ -94,6 +72,9 @@ impl Output {
 
     /// Collects the activation's logs, waiting for the sentinels if `request` asks for that.
     pub async fn collect(&mut self, request: LogRequest) -> CollectedLogs {
+        if let Some(concurrent) = &self.concurrent {
+            return concurrent.collect_unclaimed(request);
+        }
         self.read_available();
         let mut missing = false;
         if request.wait_for_sentinels && request.limit.bytes() > 0 {
@@ -101,7 +82,8 @@ impl Output {
             while !self.logs.is_complete() && !missing {
                 let until = latest.min(Instant::now() + SILENCE);
                 // Without writers there is nothing to wait for; an error ends the wait like silence does.
-                missing = self.ended() || !matches!(tokio::time::timeout_at(until, self.readable()).await, Ok(Ok(())));
+                missing = self.pipes.ended()
+                    || !matches!(tokio::time::timeout_at(until, self.pipes.readable()).await, Ok(Ok(())));
                 self.read_available();
             }
             missing = !self.logs.is_complete();
@@ -112,71 +94,27 @@ impl Output {
     /// Appends a platform message after the output written so far.
     pub fn add(&mut self, stream: Stream, line: &str) {
         self.read_available();
-        self.logs.push(stream, format!("{line}\n").as_bytes(), clock::now());
+        let line = format!("{line}\n");
+        match &self.concurrent {
+            Some(concurrent) => concurrent.add(stream, line.as_bytes()),
+            None => self.logs.push(stream, line.as_bytes(), clock::now()),
+        }
     }
 
     /// Whether one of the last uncollected lines contains `text`.
     pub fn recently_logged(&mut self, text: &str) -> bool {
         self.read_available();
-        self.logs.recently_logged(text)
-    }
-
-    fn ended(&self) -> bool {
-        self.stdout.ended && self.stderr.ended
-    }
-
-    /// Waits until a pipe has bytes or ends; for ever once both have ended.
-    async fn readable(&self) -> io::Result<()> {
-        let (stdout, stderr) = (self.stdout.registered()?, self.stderr.registered()?);
-        tokio::select! {
-            ready = readable(stdout.as_ref()) => ready,
-            ready = readable(stderr.as_ref()) => ready,
+        match &self.concurrent {
+            Some(concurrent) => concurrent.recently_logged(text),
+            None => self.logs.recently_logged(text),
         }
     }
 
     fn read_available(&mut self) {
-        for pipe in [&mut self.stdout, &mut self.stderr] {
-            pipe.read_available(&mut self.logs);
+        match &self.concurrent {
+            Some(concurrent) => concurrent.read_available(),
+            None => self.pipes.read_available(|stream, bytes| self.logs.push(stream, bytes, clock::now())),
         }
-    }
-}
-
-impl Pipe {
-    fn registered(&self) -> io::Result<Option<AsyncFd<BorrowedFd<'_>>>> {
-        if self.ended {
-            return Ok(None);
-        }
-        // SAFETY: a `BorrowedFd` is open, and stays the same, for as long as it can be used.
-        Ok(Some(unsafe { AsyncFd::register_with_interest(self.fd.as_fd(), Interest::READABLE) }?))
-    }
-
-    fn read_available(&mut self, logs: &mut LogBuffer) {
-        let mut buffer = [0; 16 << 10];
-        let mut taken = 0;
-        while !self.ended && taken < READ_BUDGET {
-            match rustix::io::read(&self.fd, &mut buffer) {
-                Ok(0) => self.ended = true,
-                Ok(read) => {
-                    logs.push(self.stream, &buffer[..read], clock::now());
-                    taken += read;
-                    // A short read means that the pipe is empty.
-                    if read < buffer.len() {
-                        return;
-                    }
-                }
-                Err(rustix::io::Errno::INTR) => {}
-                Err(rustix::io::Errno::AGAIN) => return,
-                // No other error is expected on this pipe; treat it as EOF.
-                Err(_) => self.ended = true,
-            }
-        }
-    }
-}
-
-async fn readable(pipe: Option<&AsyncFd<BorrowedFd<'_>>>) -> io::Result<()> {
-    match pipe {
-        Some(pipe) => pipe.readable().await.map(drop),
-        None => std::future::pending().await,
     }
 }
 

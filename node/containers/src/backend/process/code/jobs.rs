@@ -18,14 +18,17 @@ use std::{
 use bytes::Bytes;
 use protocol::ByteSize;
 use rustix::{fs::MemfdFlags, pipe::PipeFlags};
-use tokio::{io::AsyncReadExt, net::unix::pipe, sync::Semaphore, task::spawn_blocking};
-use whisp_sandbox::{CODE_DIR, CodeMount, Payload, Sandbox, SandboxHost, SandboxSpec};
+use tokio::{sync::Semaphore, task::spawn_blocking};
+use whisp_sandbox::{CODE_DIR, CodeMount, Sandbox, SandboxHost, SandboxSpec};
 
-use super::{
-    cache::{FillError, Layer},
-    mount_layers,
+use super::mount_layers;
+use crate::{
+    backend::process::{
+        cache::{FillError, Layer},
+        job::{Exit, Job, null},
+    },
+    runtime::archive::{EXIT_IO_ERROR, Format},
 };
-use crate::runtime::archive::{EXIT_IO_ERROR, Format};
 
 /// Limits of one unpacker and one installation. Half of a sandbox's memory is its scratch quota.
 const UNPACK_MEMORY: ByteSize = ByteSize::mib(512);
@@ -34,9 +37,6 @@ const JOB_TIMEOUT: Duration = Duration::from_secs(300);
 
 const CONCURRENT_UNPACKS: usize = 2;
 const CONCURRENT_INSTALLS: usize = 1;
-
-/// How much of the end of a job's output is kept.
-const OUTPUT_TAIL: usize = 4096;
 
 /// The interpreter that requirements are installed for.
 #[derive(Debug, Clone)]
@@ -94,10 +94,8 @@ impl Jobs {
             .map(str::to_owned);
         let mut env = python.env.clone();
         env.extend(self.pip_index_url.clone().map(|url| ("PIP_INDEX_URL".to_owned(), url)));
-        let (installed, unpacked) = tokio::join!(
-            run(sandbox, argv.into(), env, null()?, writer),
-            self.unpack_from(Format::TarGz, reader, into)
-        );
+        let job = Job { argv: argv.into(), env, stdin: null()?, result: writer, timeout: JOB_TIMEOUT };
+        let (installed, unpacked) = tokio::join!(job.run(sandbox), self.unpack_from(Format::TarGz, reader, into));
         match installed? {
             Exit { code: Some(0), .. } => unpacked,
             // If the unpacker gave up first, the installer only reports a broken pipe.
@@ -111,7 +109,8 @@ impl Jobs {
         sandbox.mount_code(CodeMount::Writable(into)).await.map_err(FillError::failed)?;
         let format = if format == Format::Zip { "zip" } else { "tar.gz" };
         let argv = [self.whisp.as_str(), "unpack", format, CODE_DIR].map(str::to_owned);
-        match run(sandbox, argv.into(), Vec::new(), archive, null()?).await? {
+        let job = Job { argv: argv.into(), env: Vec::new(), stdin: archive, result: null()?, timeout: JOB_TIMEOUT };
+        match job.run(sandbox).await? {
             Exit { code: Some(0), .. } => Ok(()),
             Exit { code: Some(code), output } if code == i32::from(EXIT_IO_ERROR) => Err(FillError::Failed(output)),
             Exit { output, .. } => Err(FillError::Refused(output)),
@@ -132,54 +131,10 @@ pub(super) async fn write_executable(bytes: Bytes, into: PathBuf) -> Result<(), 
     spawn_blocking(write).await.map_err(FillError::failed)?.map_err(FillError::failed)
 }
 
-/// How a job ended.
-struct Exit {
-    code: Option<i32>,
-    /// The end of its stdout and stderr.
-    output: String,
-}
-
-/// Runs a program with `result` as its descriptor 3. All its processes have exited when this returns `Ok`.
-async fn run(
-    mut sandbox: Sandbox,
-    argv: Vec<String>,
-    env: Vec<(String, String)>,
-    stdin: OwnedFd,
-    result: OwnedFd,
-) -> Result<Exit, FillError> {
-    let (reader, stdout) = rustix::pipe::pipe_with(PipeFlags::CLOEXEC).map_err(FillError::failed)?;
-    let mut reader = pipe::Receiver::from_owned_fd(reader).map_err(FillError::failed)?;
-    let stderr = stdout.try_clone().map_err(FillError::failed)?;
-    sandbox.spawn(Payload { argv, env, stdin, stdout, stderr, connection: result }).await.map_err(FillError::failed)?;
-    let mut tail = Vec::new();
-    let finished = async {
-        let mut buffer = vec![0; OUTPUT_TAIL];
-        while let Ok(read @ 1..) = reader.read(&mut buffer).await {
-            tail.extend_from_slice(&buffer[..read]);
-            tail.drain(..tail.len().saturating_sub(OUTPUT_TAIL));
-        }
-        sandbox.exited().await;
-    };
-    let timed_out = tokio::time::timeout(JOB_TIMEOUT, finished).await.is_err();
-    let mut output = String::from_utf8_lossy(&tail).into_owned();
-    if timed_out {
-        output.push_str(&format!("stopped after the time limit of {} s", JOB_TIMEOUT.as_secs()));
-    } else if sandbox.killed_for_memory() {
-        output.push_str("stopped at the memory limit");
-    }
-    let code = sandbox.exit_code().filter(|_| !timed_out);
-    sandbox.destroy().await;
-    Ok(Exit { code, output: output.trim().to_owned() })
-}
-
 /// A seekable file with `bytes`.
 fn in_memory(bytes: &[u8]) -> io::Result<OwnedFd> {
     let mut file = File::from(rustix::fs::memfd_create("archive", MemfdFlags::CLOEXEC)?);
     file.write_all(bytes)?;
     file.rewind()?;
     Ok(file.into())
-}
-
-fn null() -> Result<OwnedFd, FillError> {
-    File::open("/dev/null").map(OwnedFd::from).map_err(FillError::failed)
 }

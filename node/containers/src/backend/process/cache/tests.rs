@@ -9,10 +9,15 @@ use rand::{RngCore, SeedableRng, rngs::StdRng};
 use super::*;
 
 const MIB: usize = 1 << 20;
+const IDLE_EXPIRY: Duration = Duration::from_secs(3600);
+
+fn policy(capacity: u64) -> Policy {
+    Policy { content: "code", capacity, idle_expiry: IDLE_EXPIRY, fill_timeout: Duration::MAX, full_warning: "full" }
+}
 
 /// A cache with space for two layers of 1 MiB.
 fn start(directory: &Path) -> Arc<Cache> {
-    Cache::start(Disk::open(directory, 0).unwrap(), (MIB * 5 / 2) as u64).unwrap()
+    Cache::start(Disk::open(directory, 0, Durability::UntilReboot).unwrap(), policy((MIB * 5 / 2) as u64)).unwrap()
 }
 
 fn fill(cache: &Arc<Cache>, key: &str) -> Pending {
@@ -63,7 +68,7 @@ async fn the_least_recently_used_layer_is_evicted_unless_it_is_held() {
     assert_eq!(cache.warning(), None);
     assert_eq!(fill(&cache, "d").await.unwrap_err(), FillError::NoSpace);
     assert_eq!(on_disk(directory.path()), ["a", "c"]);
-    assert!(cache.warning().unwrap().contains("containers.code_cache"));
+    assert_eq!(cache.warning().as_deref(), Some("full"));
     drop((held, also_held));
 }
 
@@ -90,9 +95,24 @@ async fn a_refusal_is_remembered_until_it_expires_and_a_failure_is_not() {
 }
 
 #[tokio::test]
+async fn a_released_layer_goes_when_it_is_no_longer_held_unless_it_is_requested_again() {
+    let directory = tempfile::tempdir().unwrap();
+    let cache = start(directory.path());
+    let held = [fill(&cache, "a").await.unwrap(), fill(&cache, "b").await.unwrap()];
+    cache.release("a").await;
+    cache.release("b").await;
+    assert_eq!((on_disk(directory.path()).len(), cache.usage()["a"].holders), (2, 1));
+    cache.ready("b").unwrap();
+    drop(held);
+    cache.evict().await;
+    assert_eq!(on_disk(directory.path()), ["b"]);
+}
+
+#[tokio::test]
 async fn nothing_is_written_below_the_disk_reserve() {
     let directory = tempfile::tempdir().unwrap();
-    let cache = Cache::start(Disk::open(directory.path(), u64::MAX).unwrap(), u64::MAX).unwrap();
+    let disk = Disk::open(directory.path(), u64::MAX, Durability::UntilReboot).unwrap();
+    let cache = Cache::start(disk, policy(u64::MAX)).unwrap();
     assert_eq!(fill(&cache, "a").await.unwrap_err(), FillError::NoSpace);
     assert_eq!(on_disk(directory.path()), [""; 0]);
 }

@@ -1,5 +1,7 @@
 //! A bounded set of layers. Each is filled once, however many containers wait for it, and evicted least recently used
-//! first once no container holds it.
+//! first once no container holds it. Code and images each have such a cache.
+
+mod disk;
 
 use std::{
     collections::HashMap,
@@ -18,27 +20,40 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use super::disk::{self, Disk, Stored};
+use self::disk::Stored;
+pub(super) use self::disk::{Disk, Durability};
 
 const LOG_TARGET: &str = "node::containers::backend::process::code";
 
-/// Layers that no container has used for this long are removed, so deleted actions do not stay on disk.
-const IDLE_EXPIRY: Duration = Duration::from_secs(24 * 3600);
-
 /// How long a refusal or a lack of space is remembered, so that repeated invocations do not repeat the work.
 const FAILURE_EXPIRY: Duration = Duration::from_secs(120);
-
-/// Timeout for filling a layer, including the wait for other fills.
-const FILL_TIMEOUT: Duration = Duration::from_secs(600);
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How often free disk space is checked during a fill.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
+pub(super) struct Policy {
+    /// What a layer holds, for log messages.
+    pub content: &'static str,
+    pub capacity: u64,
+    /// Layers that no container has used for this long are removed.
+    pub idle_expiry: Duration,
+    /// For filling a layer, including the wait for other fills.
+    pub fill_timeout: Duration,
+    /// Shown while a layer does not fit.
+    pub full_warning: &'static str,
+}
+
+/// The size of a layer, and how many hold it.
+pub(super) struct Usage {
+    pub bytes: u64,
+    pub holders: usize,
+}
+
 /// A directory of the cache. It is not evicted while anyone else holds it.
 #[derive(Debug)]
-pub(in super::super) struct Layer {
+pub(super) struct Layer {
     stored: Stored,
     world_writable: OnceCell<()>,
 }
@@ -62,7 +77,10 @@ pub(super) enum FillError {
     /// The action's fault.
     #[error("{0}")]
     Refused(String),
-    #[error("the node's code cache has no space")]
+    /// The source did not deliver the content. Unlike a refusal, this is not remembered.
+    #[error("{0}")]
+    Unavailable(String),
+    #[error("the node's cache has no space")]
     NoSpace,
     /// The platform's fault.
     #[error("{0}")]
@@ -80,21 +98,28 @@ pub(super) type Pending = BoxFuture<'static, Outcome>;
 
 enum Slot {
     Filling(Shared<Pending>),
-    Ready { layer: Arc<Layer>, used: Instant },
-    Failed { error: FillError, at: Instant },
+    /// `used` is `None` for a released layer.
+    Ready {
+        layer: Arc<Layer>,
+        used: Option<Instant>,
+    },
+    Failed {
+        error: FillError,
+        at: Instant,
+    },
 }
 
 impl Slot {
     fn ready(stored: Stored) -> (Arc<Layer>, Self) {
         let layer = Arc::new(Layer { stored, world_writable: OnceCell::new() });
-        (Arc::clone(&layer), Self::Ready { layer, used: Instant::now() })
+        (Arc::clone(&layer), Self::Ready { layer, used: Some(Instant::now()) })
     }
 
     fn outcome(&mut self) -> Pending {
         match self {
             Self::Filling(pending) => pending.clone().boxed(),
             Self::Ready { layer, used } => {
-                *used = Instant::now();
+                *used = Some(Instant::now());
                 future::ready(Ok(Arc::clone(layer))).boxed()
             }
             Self::Failed { error, .. } => future::ready(Err(error.clone())).boxed(),
@@ -104,7 +129,7 @@ impl Slot {
 
 pub(super) struct Cache {
     disk: Disk,
-    capacity: u64,
+    policy: Policy,
     slots: Mutex<HashMap<String, Slot>>,
     tasks: TaskTracker,
     stopping: CancellationToken,
@@ -112,11 +137,11 @@ pub(super) struct Cache {
 
 impl Cache {
     /// Adopts the layers on `disk` and starts evicting in the background.
-    pub fn start(disk: Disk, capacity: u64) -> io::Result<Arc<Self>> {
+    pub fn start(disk: Disk, policy: Policy) -> io::Result<Arc<Self>> {
         let (layers, garbage) = disk.scan()?;
         let slots = layers.into_iter().map(|stored| (stored.key.clone(), Slot::ready(stored).1)).collect();
         let (tasks, stopping) = (TaskTracker::new(), CancellationToken::new());
-        let cache = Arc::new(Self { disk, capacity, slots: Mutex::new(slots), tasks, stopping });
+        let cache = Arc::new(Self { disk, policy, slots: Mutex::new(slots), tasks, stopping });
         cache.tasks.spawn_blocking(move || garbage.iter().for_each(|path| disk::remove(path)));
         let weak = Arc::downgrade(&cache);
         cache.tasks.spawn(cache.stopping.clone().run_until_cancelled_owned(async move {
@@ -139,9 +164,34 @@ impl Cache {
     pub fn warning(&self) -> Option<String> {
         let full =
             self.slots.lock().values().any(|slot| matches!(slot, Slot::Failed { error: FillError::NoSpace, .. }));
-        let text = "the code cache is full, so some archives are unpacked into their containers' memory: raise \
-                    containers.code_cache or free disk space";
-        full.then(|| text.to_owned())
+        full.then(|| self.policy.full_warning.to_owned())
+    }
+
+    /// The complete layers, by key.
+    pub fn usage(&self) -> HashMap<String, Usage> {
+        let usage = |layer: &Arc<Layer>| Usage { bytes: layer.stored.bytes, holders: Arc::strong_count(layer) - 1 };
+        layers(&self.slots.lock()).map(|(layer, _)| (layer.stored.key.clone(), usage(layer))).collect()
+    }
+
+    /// The layer `key`, if it is complete.
+    pub fn ready(&self, key: &str) -> Option<Arc<Layer>> {
+        let mut slots = self.slots.lock();
+        let Slot::Ready { layer, used } = slots.get_mut(key)? else { return None };
+        *used = Some(Instant::now());
+        Some(Arc::clone(layer))
+    }
+
+    /// Removes the layer `key` once nobody holds it, unless it is requested again before.
+    pub async fn release(self: &Arc<Self>, key: &str) {
+        {
+            let mut slots = self.slots.lock();
+            if let Some(Slot::Ready { used, .. }) = slots.get_mut(key) {
+                *used = None;
+            }
+            // What did not fit may fit now.
+            slots.retain(|_, slot| !matches!(slot, Slot::Failed { error: FillError::NoSpace, .. }));
+        }
+        self.evict().await;
     }
 
     /// The layer `key`, if it exists, is being filled, or has just failed.
@@ -176,12 +226,13 @@ impl Cache {
         F: Future<Output = Result<(), FillError>>,
     {
         let directory = self.disk.create().map_err(FillError::failed)?;
+        let Policy { content, fill_timeout: timeout, .. } = self.policy;
         let filled = tokio::select! {
             biased;
             () = self.stopping.cancelled() => Err(FillError::failed("the node is stopping")),
             () = self.out_of_space() => Err(FillError::NoSpace),
-            () = tokio::time::sleep(FILL_TIMEOUT) => {
-                Err(FillError::Failed(format!("preparing the code took more than {} s", FILL_TIMEOUT.as_secs())))
+            () = tokio::time::sleep(timeout) => {
+                Err(FillError::Failed(format!("preparing {content} took more than {} s", timeout.as_secs())))
             }
             filled = fill(directory.clone()) => filled,
         };
@@ -212,7 +263,7 @@ impl Cache {
             let in_use: u64 =
                 layers(&slots).filter(|(layer, _)| is_held(layer)).map(|(layer, _)| layer.stored.bytes).sum();
             let outcome = stored.and_then(|stored| {
-                if in_use + stored.bytes > self.capacity {
+                if in_use + stored.bytes > self.policy.capacity {
                     rejected = Some(stored.path);
                     return Err(FillError::NoSpace);
                 }
@@ -225,10 +276,13 @@ impl Cache {
             }
             outcome
         };
+        let content = self.policy.content;
         match &outcome {
-            Ok(layer) => tracing::info!(target: LOG_TARGET, key, bytes = layer.stored.bytes, "added code to the cache"),
-            Err(FillError::Refused(_)) => {}
-            Err(error) => tracing::warn!(target: LOG_TARGET, key, %error, "failed to cache code"),
+            Ok(layer) => {
+                tracing::info!(target: LOG_TARGET, key, bytes = layer.stored.bytes, "added {content} to the cache");
+            }
+            Err(FillError::Refused(_) | FillError::Unavailable(_)) => {}
+            Err(error) => tracing::warn!(target: LOG_TARGET, key, %error, "failed to cache {content}"),
         }
         let rejected = rejected.and_then(|path| self.discard(&path));
         remove(rejected.into_iter().collect()).await;
@@ -245,19 +299,19 @@ impl Cache {
             let now = Instant::now();
             slots.retain(|_, slot| match slot {
                 Slot::Failed { at, .. } => now - *at < FAILURE_EXPIRY,
-                Slot::Ready { layer, used } if is_held(layer) => {
+                Slot::Ready { layer, used: Some(used) } if is_held(layer) => {
                     *used = now;
                     true
                 }
                 Slot::Ready { .. } | Slot::Filling(_) => true,
             });
             let total: u64 = layers(&slots).map(|(layer, _)| layer.stored.bytes).sum();
-            let mut excess = total.saturating_sub(self.capacity).max(shortfall);
+            let mut excess = total.saturating_sub(self.policy.capacity).max(shortfall);
             let mut unused: Vec<_> = layers(&slots).filter(|(layer, _)| !is_held(layer)).collect();
             unused.sort_by_key(|(_, used)| *used);
             let mut victims = Vec::new();
             for (layer, used) in unused {
-                if excess == 0 && now - used < IDLE_EXPIRY {
+                if excess == 0 && used.is_some_and(|used| now - used < self.policy.idle_expiry) {
                     break;
                 }
                 excess = excess.saturating_sub(layer.stored.bytes);
@@ -274,11 +328,11 @@ impl Cache {
 
     fn discard(&self, layer: &Path) -> Option<PathBuf> {
         let discarded = self.disk.discard(layer);
-        discarded.inspect_err(|error| tracing::warn!(target: LOG_TARGET, %error, "failed to evict cached code")).ok()
+        discarded.inspect_err(|error| tracing::warn!(target: LOG_TARGET, %error, "failed to evict cached files")).ok()
     }
 }
 
-fn layers(slots: &HashMap<String, Slot>) -> impl Iterator<Item = (&Arc<Layer>, Instant)> {
+fn layers(slots: &HashMap<String, Slot>) -> impl Iterator<Item = (&Arc<Layer>, Option<Instant>)> {
     slots.values().filter_map(|slot| match slot {
         Slot::Ready { layer, used } => Some((layer, *used)),
         Slot::Filling(_) | Slot::Failed { .. } => None,
@@ -295,7 +349,7 @@ async fn remove(garbage: Vec<PathBuf>) {
         return;
     }
     if let Err(error) = spawn_blocking(move || garbage.iter().for_each(|path| disk::remove(path))).await {
-        tracing::warn!(target: LOG_TARGET, %error, "failed to remove cached code");
+        tracing::warn!(target: LOG_TARGET, %error, "failed to remove cached files");
     }
 }
 

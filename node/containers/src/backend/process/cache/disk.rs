@@ -1,7 +1,5 @@
 //! The cache directory. A layer is a subdirectory named `KEY-BYTES`; any other entry is unfinished or discarded.
-//!
-//! Layers are never synced, since that would delay the store's writes. They survive a restart of the node, but not of
-//! the machine: `.stamp` holds the boot ID.
+//! The layers are valid only while `.stamp` matches the node.
 
 use std::{
     fs::{self, DirBuilder, Metadata, Permissions},
@@ -17,9 +15,19 @@ const STAMP: &str = ".stamp";
 /// Space charged at least for each file or directory, so that the capacity also bounds inodes.
 const MIN_ENTRY_BYTES: u64 = 4096;
 
+/// How long layers stay valid.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in super::super) enum Durability {
+    /// Layers are never synced, since that would delay the store's writes. The stamp holds the boot ID.
+    UntilReboot,
+    /// The file system is synced before a layer is committed.
+    Synced,
+}
+
 #[derive(Debug)]
-pub(super) struct Disk {
+pub(in super::super) struct Disk {
     directory: PathBuf,
+    durability: Durability,
     /// Free space that the cache leaves to the store.
     reserve: u64,
 }
@@ -33,17 +41,22 @@ pub(super) struct Stored {
 }
 
 impl Disk {
-    pub fn open(directory: &Path, reserve: u64) -> io::Result<Self> {
+    pub fn open(directory: &Path, reserve: u64, durability: Durability) -> io::Result<Self> {
         // Layers belong to sandbox users and may be world-writable, so only the node may enter.
         DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
-        Ok(Self { directory: directory.canonicalize()?, reserve })
+        Ok(Self { directory: directory.canonicalize()?, durability, reserve })
     }
 
     /// Returns the usable layers, and the paths that the caller must [`remove`].
-    pub fn scan(&self) -> io::Result<(Vec<Stored>, Vec<PathBuf>)> {
-        let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok();
+    pub(super) fn scan(&self) -> io::Result<(Vec<Stored>, Vec<PathBuf>)> {
         let user = rustix::process::geteuid().as_raw();
-        let stamp = boot.map(|boot| format!("{} {user} {boot}", env!("CARGO_PKG_VERSION")));
+        let stamp = match self.durability {
+            Durability::UntilReboot => {
+                let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok();
+                boot.map(|boot| format!("{} {user} {boot}", env!("CARGO_PKG_VERSION")))
+            }
+            Durability::Synced => Some(format!("synced {user}")),
+        };
         let current = stamp.is_some() && fs::read_to_string(self.directory.join(STAMP)).ok() == stamp;
         let (mut layers, mut garbage) = (Vec::new(), Vec::new());
         for entry in fs::read_dir(&self.directory)?.collect::<io::Result<Vec<_>>>()? {
@@ -75,12 +88,16 @@ impl Disk {
     }
 
     /// Turns the filled `directory` into the layer `key`.
-    pub fn commit(&self, directory: &Path, key: &str) -> io::Result<Stored> {
+    pub(super) fn commit(&self, directory: &Path, key: &str) -> io::Result<Stored> {
         let mut bytes = MIN_ENTRY_BYTES;
         walk(directory, |_, metadata| {
             bytes += (metadata.blocks() * 512).max(MIN_ENTRY_BYTES);
             Ok(())
         })?;
+        if self.durability == Durability::Synced {
+            // One call is much cheaper than an fsync for each of many small files.
+            rustix::fs::syncfs(fs::File::open(directory)?)?;
+        }
         let path = self.directory.join(format!("{key}-{bytes}"));
         fs::rename(directory, &path)?;
         Ok(Stored { key: key.to_owned(), path, bytes })
@@ -110,7 +127,7 @@ pub(super) fn remove(path: &Path) {
     }
     match removed {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            tracing::warn!(target: LOG_TARGET, path = %path.display(), %error, "failed to remove cached code");
+            tracing::warn!(target: LOG_TARGET, path = %path.display(), %error, "failed to remove cached files");
         }
         _ => {}
     }

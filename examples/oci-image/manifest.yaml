@@ -1,0 +1,7 @@
+project:
+  name: oci-image
+  packages:
+    images:
+      actions:
+        greet:
+          docker: greeter:1

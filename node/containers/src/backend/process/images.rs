@@ -1,0 +1,219 @@
+//! Runs OCI images as the root of a sandbox, with the pull policy of the Docker back end (decision 0035).
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `images/options.rs` | settings, and which kinds run in images |
+//! | `images/store.rs` | the cached images; one pull for concurrent starts |
+//! | `images/records.rs` | which image a reference stood for when it was pulled |
+//! | `images/puller.rs` | drives the pull worker and the unpacker of [`whisp_images`] |
+//! | `images/container.rs` | one container |
+//! | `images/report.rs`, `images/metrics.rs` | observability |
+
+mod container;
+mod metrics;
+mod options;
+mod puller;
+mod records;
+mod report;
+mod store;
+
+use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc};
+
+use parking_lot::Mutex;
+use prometheus_client::registry::Registry;
+use protocol::{ByteSize, messages};
+use whisp_images::{PullError, Reference};
+use whisp_sandbox::SandboxHost;
+
+use self::{
+    container::Starter,
+    options::Selection,
+    puller::Puller,
+    store::{Cached, Store},
+};
+pub use self::{
+    options::{ImageOptions, ImageSettings},
+    report::{CachedImage, ImageReport},
+};
+use super::is_skeleton;
+use crate::backend::{
+    Container, ContainerSpec, CreateError,
+    docker::{ImageConfig, images::Image},
+};
+
+/// The images of one node.
+pub struct Images {
+    names: ImageConfig,
+    selection: Selection,
+    store: Arc<Store>,
+    starter: Starter,
+    /// Why the last pull for a kind failed. Users see only an internal error, so the operator gets a warning.
+    failures: Mutex<BTreeMap<String, PullError>>,
+}
+
+/// What [`Images`] needs from the back end.
+pub(super) struct Parts {
+    pub host: Arc<SandboxHost>,
+    /// The path of `whisp` inside sandboxes.
+    pub program: PathBuf,
+    /// The kinds for which the host has an interpreter.
+    pub interpreted: Vec<String>,
+    /// Free disk space that the cache leaves to the store.
+    pub reserve: ByteSize,
+    pub log_capacity: ByteSize,
+}
+
+/// An image as an operator names it.
+#[derive(Debug, Clone, Copy)]
+pub enum ImageName<'a> {
+    /// As in a blackbox action.
+    Reference(&'a str),
+    Kind(&'a str),
+}
+
+/// Why an operator's request failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ImageError {
+    #[error("invalid image reference: {0}")]
+    Invalid(#[from] whisp_images::ReferenceError),
+    #[error("the kind '{0}' does not run in an image on this node")]
+    UnknownKind(String),
+    #[error("{0} is not in this node's cache")]
+    NotCached(Reference),
+    #[error("cannot pull {0}: {1}")]
+    Pull(Reference, PullError),
+}
+
+impl Images {
+    /// Opens the cache, and checks that this host can run images. Contacts no registry.
+    pub(super) async fn open(options: ImageOptions, parts: Parts) -> io::Result<Self> {
+        let Parts { host, program, interpreted, reserve, log_capacity } = parts;
+        let selection = Selection::new(&options, &interpreted).map_err(io::Error::other)?;
+        let starter = Starter { host: Arc::clone(&host), log_capacity };
+        starter.probe(&options.directory.join("probe")).await?;
+        let puller = Puller::new(&options, host, &program).await?;
+        let store = Store::open(&options, reserve, puller).await?;
+        Ok(Self { names: options.names, selection, store, starter, failures: Mutex::default() })
+    }
+
+    /// The kinds of the manifest that run in their images.
+    pub fn kinds(&self) -> impl Iterator<Item = &str> {
+        self.selection.kinds.iter().map(String::as_str)
+    }
+
+    /// Whether containers of `kind` run in an image. `image` is that of a blackbox action.
+    pub fn runs(&self, kind: &str, image: Option<&str>) -> bool {
+        match image {
+            Some(image) => self.selection.skeleton || !is_skeleton(image),
+            None => self.selection.kinds.contains(kind),
+        }
+    }
+
+    /// As on Docker, except that the emulated skeleton rules out all blackbox actions.
+    pub(super) fn overlaps(&self, kind: &str) -> bool {
+        if kind == "blackbox" { self.selection.skeleton } else { kind.starts_with("nodejs:") && self.runs(kind, None) }
+    }
+
+    pub(super) async fn create(&self, spec: &ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
+        let image = self.names.of(spec)?;
+        let cached = self.obtain(&image).await;
+        if !image.is_user_image {
+            self.note_outcome(&spec.kind, cached.as_ref().err());
+        }
+        let cached = cached.map_err(|error| match error {
+            PullError::Image(cause) if image.is_user_image => {
+                CreateError::Developer(format!("{} Cause: {cause}.", messages::image_pull_error(&image.name)))
+            }
+            error => CreateError::Platform(format!("cannot pull {}: {error}", image.name)),
+        })?;
+        Ok(Box::new(self.starter.start(spec, &image, cached).await?))
+    }
+
+    /// Applies the pull policy.
+    async fn obtain(&self, image: &Image) -> Result<Cached, PullError> {
+        let reference = image.name.parse::<Reference>().map_err(|error| PullError::Image(error.to_string()))?;
+        let is_mutable = image.always_pulled && reference.digest().is_none();
+        match self.store.get(&reference) {
+            Some(cached) if !is_mutable => Ok(cached),
+            Some(cached) if !image.must_be_pulled() => Ok(self.store.pull(&reference).await.unwrap_or(cached)),
+            _ => self.store.pull(&reference).await,
+        }
+    }
+
+    fn note_outcome(&self, kind: &str, error: Option<&PullError>) {
+        match error {
+            Some(error) => self.failures.lock().insert(kind.to_owned(), error.clone()),
+            None => self.failures.lock().remove(kind),
+        };
+    }
+
+    /// Downloads an image unless the cached copy is current. Running containers keep the previous one.
+    ///
+    /// # Errors
+    /// [`ImageError`].
+    pub async fn pull(&self, name: ImageName<'_>) -> Result<CachedImage, ImageError> {
+        let reference = self.resolve(name)?;
+        let pulled = self.store.pull(&reference).await;
+        if let ImageName::Kind(kind) = name {
+            self.note_outcome(kind, pulled.as_ref().err());
+        }
+        drop(pulled.map_err(|error| ImageError::Pull(reference.clone(), error))?);
+        self.store.describe(&reference).ok_or(ImageError::NotCached(reference))
+    }
+
+    /// Asks the registry for an image's digest, without downloading it.
+    ///
+    /// # Errors
+    /// [`ImageError`].
+    pub async fn check(&self, name: ImageName<'_>) -> Result<Reference, ImageError> {
+        let reference = self.resolve(name)?;
+        match self.store.puller().current_digest(&reference).await {
+            Ok(_) => Ok(reference),
+            Err(error) => Err(ImageError::Pull(reference, error)),
+        }
+    }
+
+    /// Makes the next container of an image pull it again. Its files are deleted once no container uses them.
+    ///
+    /// # Errors
+    /// [`ImageError`].
+    pub async fn remove(&self, name: ImageName<'_>) -> Result<CachedImage, ImageError> {
+        let reference = self.resolve(name)?;
+        self.store.remove(&reference).await.ok_or(ImageError::NotCached(reference))
+    }
+
+    fn resolve(&self, name: ImageName<'_>) -> Result<Reference, ImageError> {
+        let image = match name {
+            ImageName::Reference(text) => {
+                // Report a mistake in the operator's text, before a registry is put in front of it.
+                text.parse::<Reference>()?;
+                self.names.of_blackbox(text)
+            }
+            ImageName::Kind(kind) => {
+                let image = self.names.of_kind(kind).filter(|_| self.runs(kind, None));
+                image.ok_or_else(|| ImageError::UnknownKind(kind.to_owned()))?
+            }
+        };
+        Ok(image.name.parse()?)
+    }
+
+    pub fn report(&self) -> ImageReport {
+        let reference = |kind: &str| Some((kind.to_owned(), self.resolve(ImageName::Kind(kind)).ok()?.to_string()));
+        ImageReport { kinds: self.kinds().filter_map(reference).collect(), ..self.store.report() }
+    }
+
+    pub fn register_metrics(&self, registry: &mut Registry) {
+        metrics::register(registry, &self.store);
+    }
+
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let warning = |(kind, error): (&String, &PullError)| {
+            format!("cannot pull the image of {kind} ({error}): fix the cause and run `whisp image pull --kind {kind}`")
+        };
+        self.failures.lock().iter().map(warning).chain(self.store.warning()).collect()
+    }
+
+    pub(super) async fn stop(&self) {
+        self.store.stop().await;
+    }
+}

@@ -1,0 +1,125 @@
+//! The part of an image's configuration that says how to run it.
+//!
+//! Source: opencontainers/image-spec `config.md`, `conversion.md`.
+
+use serde::{Deserialize, Serialize};
+
+use crate::manifest::Platform;
+
+/// All settings travel to a sandbox in one message.
+const MAX_SETTINGS_BYTES: usize = 64 << 10;
+
+/// Docker's, for images that set none.
+const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
+/// The first process of an image.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunConfig {
+    /// `Entrypoint` followed by `Cmd`; never empty.
+    pub argv: Vec<String>,
+    env: Vec<(String, String)>,
+    /// Absolute.
+    pub work_dir: String,
+    pub user: String,
+}
+
+#[derive(Deserialize)]
+struct Document {
+    #[serde(flatten)]
+    platform: Platform,
+    config: Option<Fields>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Fields {
+    entrypoint: Option<Vec<String>>,
+    cmd: Option<Vec<String>>,
+    env: Option<Vec<String>>,
+    working_dir: Option<String>,
+    user: Option<String>,
+}
+
+impl RunConfig {
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, String> {
+        let invalid = |error: serde_json::Error| format!("the image's configuration is invalid: {error}");
+        let document: Document = serde_json::from_slice(bytes).map_err(invalid)?;
+        document.platform.check()?;
+        let Fields { entrypoint, cmd, env, working_dir, user } = document.config.unwrap_or_default();
+        // `ENTRYPOINT [""]` clears the entry point of a base image.
+        let entrypoint = entrypoint.filter(|words| words != &[""]);
+        let env = env.iter().flatten().filter_map(|variable| variable.split_once('='));
+        let config = Self {
+            argv: entrypoint.into_iter().chain(cmd).flatten().collect(),
+            env: env.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+            work_dir: format!("/{}", working_dir.unwrap_or_default().trim_start_matches('/')),
+            user: user.unwrap_or_default(),
+        };
+        if config.argv.is_empty() {
+            return Err("the image has neither an Entrypoint nor a Cmd".to_owned());
+        }
+        if serde_json::to_vec(&config).map_err(invalid)?.len() > MAX_SETTINGS_BYTES {
+            return Err(format!("the image's command and environment exceed {MAX_SETTINGS_BYTES} bytes"));
+        }
+        let variables = config.env.iter().flat_map(|(name, value)| [name, value]);
+        if config.argv.iter().chain(variables).chain([&config.work_dir]).any(|text| text.contains('\0')) {
+            return Err("the image's command or environment contains a NUL character".to_owned());
+        }
+        Ok(config)
+    }
+
+    /// The image's environment, in which `overrides` replace variables of the same name.
+    pub fn environment(&self, overrides: &[(String, String)]) -> Vec<(String, String)> {
+        let mut all = vec![("PATH".to_owned(), DEFAULT_PATH.to_owned())];
+        for (name, value) in self.env.iter().chain(overrides) {
+            all.retain(|(other, _)| other != name);
+            all.push((name.clone(), value.clone()));
+        }
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn parse(config: Value) -> Result<RunConfig, String> {
+        let architecture = if cfg!(target_arch = "x86_64") { "amd64" } else { "arm64" };
+        RunConfig::parse(json!({"os": "linux", "architecture": architecture, "config": config}).to_string().as_bytes())
+    }
+
+    #[test]
+    fn the_command_is_the_entry_point_and_its_arguments() {
+        let argv = |config| parse(config).unwrap().argv;
+        assert_eq!(argv(json!({"Entrypoint": ["a", "b"], "Cmd": ["c"]})), ["a", "b", "c"]);
+        assert_eq!(argv(json!({"Entrypoint": ["a"], "Cmd": null, "Env": null})), ["a"]);
+        assert_eq!(argv(json!({"Entrypoint": [""], "Cmd": ["c"]})), ["c"]);
+        assert_eq!(parse(json!({"Cmd": ["c"], "WorkingDir": ""})).unwrap().work_dir, "/");
+    }
+
+    #[test]
+    fn the_last_value_of_a_variable_wins() {
+        let config =
+            parse(json!({"Cmd": ["c"], "Env": ["A=1", "PATH=/x", "BARE", "B=1=2", "A=2", "C=image"]})).unwrap();
+        let all = config.environment(&[("C".to_owned(), "node".to_owned())]);
+        let all: Vec<_> = all.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        assert_eq!(all, ["PATH=/x", "B=1=2", "A=2", "C=node"]);
+    }
+
+    #[test]
+    fn unusable_configurations_are_refused_with_the_cause() {
+        for (config, cause) in [
+            (Value::Null, "neither an Entrypoint nor a Cmd"),
+            (json!({"Cmd": "c"}), "is invalid"),
+            (json!({"Cmd": ["c"], "Env": ["A=\0"]}), "NUL"),
+            (json!({"Cmd": ["c".repeat(MAX_SETTINGS_BYTES)]}), "exceed"),
+        ] {
+            let error = parse(config).unwrap_err();
+            assert!(error.contains(cause), "{error}");
+        }
+        let error = RunConfig::parse(br#"{"os": "linux", "architecture": "s390x"}"#).unwrap_err();
+        assert!(error.starts_with("the image is for linux/s390x"), "{error}");
+    }
+}
