@@ -131,3 +131,34 @@ fn late_blocking_calls_are_retried_and_cancelled_work_is_not() {
     assert_eq!(annotation(&cancelled, "retryOf"), Some(&json!(first)));
     assert_eq!(api.get("/dead-letters").expect(200), json!([]));
 }
+
+mod slow {
+    use cluster_tests::{
+        client::ActionOptions,
+        node::{Options, TestNode, program},
+        wait,
+    };
+
+    use super::*;
+
+    /// After a minute a stream becomes accepted work.
+    #[test]
+    fn a_long_stream_that_fails_is_not_retried() {
+        let node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), Options::default());
+        let api = node.api();
+        let code = "async function* body() {
+            yield 'begun'
+            await new Promise((resolve) => setTimeout(resolve, 65_000))
+            throw new Error('broken')
+        }
+        const main = () => ({ body: body() })";
+        let annotations = json!([{ "key": "web-export", "value": true }, { "key": "retry", "value": { "max": 0 } }]);
+        let options = ActionOptions { annotations: Some(annotations), timeout_ms: Some(120_000), ..Default::default() };
+        api.put_action("long", "nodejs:default", code, options);
+        let response = api.request("GET", "//api/v1/web/tester/default/long", None);
+        assert!(response.is_err(), "the response breaks off: {response:?}");
+        let record = wait::eventually(TIMEOUT, "the record", || api.all_records().pop().ok_or("there is none"));
+        assert_eq!(record["response"]["success"], false, "{record}");
+        assert_eq!(api.get("/dead-letters").expect(200), json!([]));
+    }
+}
