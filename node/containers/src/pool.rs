@@ -293,19 +293,22 @@ impl Pools {
         NodeLoad { idle: Vec::from_iter(self.idle_hash(key)), ..self.inner.counters.load() }
     }
 
-    /// The load for a reply to a peer: current totals, and the idle actions of the last [`Pools::load`], brought up to
-    /// date for `key`. `cores` is not set.
-    pub fn published_load(&self, key: Option<&PoolKey>) -> NodeLoad {
-        let update = key.map(|key| (key.hash32(), self.idle_hash(key).is_some()));
-        let mut idle = self.inner.published_idle.lock();
-        if let Some((hash, is_idle)) = update {
-            match idle.binary_search(&hash) {
-                Err(at) if is_idle => idle.insert(at, hash),
-                Ok(at) if !is_idle => _ = idle.remove(at),
-                Ok(_) | Err(_) => {}
-            }
+    /// The load for a reply to a peer: current totals, and the idle actions as last published. `cores` is not set.
+    pub fn published_load(&self) -> NodeLoad {
+        let idle = self.inner.published_idle.lock().clone();
+        NodeLoad { idle, ..self.inner.counters.load() }.told()
+    }
+
+    /// Brings [`Pools::published_load`] up to date for `key`. If a container `is_returning`, it already counts as idle
+    /// unless a waiter may take it.
+    pub fn publish_action(&self, key: &PoolKey, is_returning: bool) {
+        let is_idle = (is_returning && self.inner.counters.waiters() == 0) || self.idle_hash(key).is_some();
+        let (hash, mut idle) = (key.hash32(), self.inner.published_idle.lock());
+        match idle.binary_search(&hash) {
+            Err(at) if is_idle => idle.insert(at, hash),
+            Ok(at) if !is_idle => _ = idle.remove(at),
+            Ok(_) | Err(_) => {}
         }
-        NodeLoad { idle: idle.clone(), ..self.inner.counters.load() }.told()
     }
 
     fn idle_hash(&self, key: &PoolKey) -> Option<u32> {

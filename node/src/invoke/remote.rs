@@ -266,7 +266,13 @@ impl Invoker {
             }
             None => RunOutcome::Bounced,
         };
-        let load = self.node_load(self.0.parts.pools.published_load(key.as_ref()));
+        let pools = &self.0.parts.pools;
+        if let Some(key) = key {
+            // The reply overtakes the container's return. Reporting it as busy would give the next call a cold start.
+            let is_returning = matches!(&outcome, RunOutcome::Done(record) if keeps_container(record));
+            pools.publish_action(&key, is_returning);
+        }
+        let load = self.node_load(pools.published_load());
         RanHere { load: self.with_accepted(load), outcome }
     }
 
@@ -358,6 +364,10 @@ impl Invoker {
 /// Whether `deadline` has passed, with a margin for a peer that counts whole milliseconds on its own clock.
 pub(super) fn is_over(deadline: Instant) -> bool {
     Instant::now() + FULL_PAUSE >= deadline
+}
+
+fn keeps_container(record: &Activation) -> bool {
+    matches!(record.response.status, ActivationStatus::Success | ActivationStatus::ApplicationError)
 }
 
 fn known(member: &Member) -> Known<'_> {

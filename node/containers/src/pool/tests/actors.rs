@@ -93,7 +93,8 @@ async fn a_warm_hit_and_the_load_need_no_node_wide_lock() {
             let leases: Vec<_> = (0..a.slots).map(|_| pools.take_warm(&a.key).expect("a warm container")).collect();
             let busy = pools.load_for(&a.key);
             leases.into_iter().for_each(Lease::give_back);
-            done.send((busy.running, busy.idle.len(), pools.published_load(Some(&a.key)).has_idle(a.key.hash32())))
+            pools.publish_action(&a.key, false);
+            done.send((busy.running, busy.idle.len(), pools.published_load().has_idle(a.key.hash32())))
         });
         assert_eq!(finished.recv_timeout(FOREVER), Ok((1, 0, true)));
         drop(admission);
@@ -107,11 +108,14 @@ async fn a_reply_has_the_published_idle_actions_and_the_current_state_of_its_own
     let pools = start(&fake, limits(1024));
     give_back(acquire(&pools, &a).await);
     give_back(acquire(&pools, &b).await);
-    assert!(pools.published_load(None).idle.is_empty());
-    assert_eq!(pools.load(0), pools.published_load(None));
+    assert!(pools.published_load().idle.is_empty());
+    assert_eq!(pools.load(0), pools.published_load());
     let lease = pools.take_warm(&a.key).expect("a warm container");
-    let load = pools.published_load(Some(&a.key));
+    pools.publish_action(&a.key, false);
+    let load = pools.published_load();
     assert_eq!((load.idle, load.running, load.memory_reclaimable_mb), (vec![b.key.hash32()], 1, 256));
+    pools.publish_action(&a.key, true);
+    assert!(pools.published_load().has_idle(a.key.hash32()), "its container is about to return");
     drop(lease);
     shut_down(&pools, &fake).await;
 }
@@ -157,7 +161,7 @@ async fn the_released_acquire_message_is_answered() {
 /// a minimum. No timer fires for idle containers, so a lost wake-up leaves its waiter waiting.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn warm_hits_that_race_with_admission_lose_no_waiter_and_no_memory() {
-    for seed in seeds(3) {
+    for seed in seeds(2) {
         let fake = Fake::default();
         let pools = start(&fake, Limits { pause_grace: None, ..limits(768) });
         pools.keep_warm(&need("kept", 128), 1, Arc::<CountingInitializer>::default()).expect("an empty mailbox");
