@@ -5,6 +5,7 @@ use std::{fs, process::Command, time::Duration};
 use cluster_tests::{
     client::Api,
     cluster::{Cluster, RELAXED, with_config},
+    feeds::TestFeed,
     node::{TestNode, program},
     wait,
 };
@@ -54,6 +55,19 @@ fn every_node_runs_the_chosen_version_and_new_voters_get_its_code() {
             assert_eq!(Api::new(node.address(), "").get("//api/tester/shop/a").expect(200)["code"], label);
         }
     }
+
+    // Feeds resolve their rules once per batch of events, apart from fires over HTTP.
+    let token = "0123456789abcdef0123456789abcdef";
+    TestFeed::create(&cluster.nodes[0], "hook", "webhook/receive", &json!({ "token": token }));
+    api.put("/actions/fed", &returning("stable", 0)).expect(200);
+    api.put("/actions/fed?overwrite=true&canary=0", &returning("candidate", 0)).expect(200);
+    api.put_rule("to-fed", "hook", "fed");
+    api.post(&format!("//api/v1/hooks/tester/hook/{token}"), &json!({})).expect(202);
+    let version = wait::eventually(TIMEOUT, "the rule's activation", || {
+        let records = api.get("/activations?name=fed").expect(200);
+        records.get(0).map(|record| record["version"].clone()).ok_or("no record")
+    });
+    assert_eq!(version, "0.0.1");
 
     // A drained node forwards its invocations.
     let drained = &cluster.nodes[2];
