@@ -28,6 +28,13 @@ require('./harness').run(async ({ page, open, key, api }) => {
   await press('Invoke');
   await page.getByRole('group', { name: 'Result' }).getByText('"only"').waitFor();
 
+  const streaming = `const main = () => ({ body: (function* () { yield 'one'; yield 'two' })() });`;
+  await api('PUT', 'actions/streaming', { exec: { kind: 'nodejs:default', code: streaming } });
+  await open(`/activations/${(await api('POST', 'actions/streaming?blocking=true', {})).activationId}`);
+  await sees('The action ended its body');
+  await sees('6 B');
+  await api('DELETE', 'actions/streaming');
+
   await open('/new-action');
   await choose('Kind', 'sequence');
   await field('Actions').fill('bound/list\n\n /_/tools/list ');
