@@ -34,6 +34,7 @@ pub(crate) struct Counts {
     stale_requests: AtomicU64,
     sessions_expired: AtomicU64,
     fences: AtomicU64,
+    retries: AtomicU64,
 }
 
 impl Counts {
@@ -60,6 +61,11 @@ impl Counts {
     /// Counts a session that this node expired as leader of `meta`.
     pub fn session_expired(&self) {
         self.sessions_expired.fetch_add(1, Relaxed);
+    }
+
+    /// Counts retries whose backoff this node ended as their shard's leader.
+    pub fn retries_woken(&self, count: u64) {
+        self.retries.fetch_add(count, Relaxed);
     }
 
     /// An earlier session is fenced in one more shard.
@@ -117,6 +123,10 @@ impl ClusterMetrics {
         family(encoder, &list::RAFT_LEADER, of_groups(&|group| group.leader.unwrap_or(0)))?;
         family(encoder, &list::RAFT_TERM, of_groups(&|group| group.term))?;
         family(encoder, &list::RAFT_APPLIED, of_groups(&|group| group.applied))?;
+        let quiescence = self.groups.quiescence();
+        number(encoder, &list::RAFT_QUIESCENT, quiescence.shards() as u64)?;
+        number(encoder, &list::RAFT_HEARTBEAT_BATCHES, quiescence.batches.answered.load(Relaxed))?;
+        number(encoder, &list::RAFT_BATCHED_HEARTBEATS, quiescence.batches.heartbeats.load(Relaxed))?;
         // Only the leader knows the replication lag.
         let lag = |group: &GroupReport| group.lags.iter().map(|(_, entries)| *entries).max().unwrap_or(0);
         family(encoder, &list::RAFT_LAG, of_groups(&lag))
@@ -137,6 +147,7 @@ impl ClusterMetrics {
             (list::STALE_REQUESTS, &counts.stale_requests),
             (list::SESSIONS_EXPIRED, &counts.sessions_expired),
             (list::FENCES, &counts.fences),
+            (list::RETRIES, &counts.retries),
         ] {
             number(encoder, &metric, count.load(Relaxed))?;
         }

@@ -18,7 +18,10 @@ use raft_store::{GroupId, Observer, Raft, Store, StoreError};
 use serde::{Serialize, de::DeserializeOwned};
 use whisp_transport::peers::Peers;
 
-use super::{Setting, StartError, elections, leader, network::Network, notifications::Notifications, server::Hosted};
+use super::{
+    Setting, StartError, elections, leader, network::Network, notifications::Notifications, quiescence::Quiescence,
+    server::Hosted,
+};
 use crate::{timing::NodeTimers, upgrade};
 
 /// Timeout for a group to recover its state at startup.
@@ -33,6 +36,7 @@ pub(crate) struct Host {
     pub address: Arc<str>,
     pub timers: Arc<NodeTimers>,
     pub hosted: Hosted,
+    pub quiescence: Arc<Quiescence>,
     pub notifications: Arc<Notifications>,
     /// Groups that are not there yet are created, with this node as their only member.
     pub founding: bool,
@@ -52,7 +56,8 @@ impl Host {
         let has_followed = self.store.holds(group)?;
         let observer: Arc<dyn Observer> = Arc::clone(&self.notifications) as _;
         let state_machine = self.store.state_machine(group, observer);
-        let network = Network { peers: self.peers.clone(), group, timers: Arc::clone(&self.timers) };
+        let quiescence = Arc::clone(&self.quiescence);
+        let network = Network { peers: self.peers.clone(), group, timers: Arc::clone(&self.timers), quiescence };
         let raft = Raft::new(self.node.0, Arc::new(config), network, self.store.log(group), state_machine)
             .await
             .map_err(|error| failed(error.to_string()))?;
@@ -95,6 +100,10 @@ impl Host {
                 false => Duration::ZERO,
             };
             tokio::spawn(elections::enable(raft.clone(), timers, silence, left));
+        }
+        // Read leases depend on the heartbeats of `meta`, so it always runs on openraft's own timer.
+        if group != GroupId::Meta {
+            tokio::spawn(Arc::clone(&self.quiescence).run(group, raft.clone(), timers));
         }
         Ok(raft)
     }

@@ -11,6 +11,7 @@
 //! | `group` | opening and initializing one group |
 //! | `elections` | when a replica may campaign |
 //! | `heartbeats` | acknowledging heartbeats ahead of a slow disk |
+//! | `quiescence`, `heartbeat_batch` | stopping the ticks of idle shards, and coalescing their heartbeats |
 //! | `network`, `server` | sending and answering Raft RPCs and snapshots |
 //! | `notifications` | notifying caches and watchers of applied changes |
 //! | [`backup_snapshots`] | point-in-time snapshots for backups |
@@ -20,6 +21,7 @@ pub mod backup_snapshots;
 pub mod consistency;
 mod elections;
 pub(crate) mod group;
+mod heartbeat_batch;
 mod heartbeats;
 pub(crate) mod leader;
 mod level;
@@ -27,6 +29,7 @@ pub(crate) mod network;
 pub(crate) mod notifications;
 pub mod proposer;
 mod query;
+mod quiescence;
 mod requests;
 mod server;
 pub(crate) mod shared_index;
@@ -62,9 +65,11 @@ use whisp_transport::peers::Peers;
 
 use self::{
     backup_snapshots::BackupSnapshots,
+    heartbeat_batch::HeartbeatBatches,
     leader::{Leader, is_alone},
     notifications::Notifications,
     proposer::Proposer,
+    quiescence::Quiescence,
     server::Hosted,
     shared_index::SharedIndex,
 };
@@ -178,6 +183,7 @@ struct Inner {
     timers: Arc<NodeTimers>,
     settings: ClusterSettings,
     hosted: Hosted,
+    quiescence: Arc<Quiescence>,
     notifications: Arc<Notifications>,
     reads: Arc<Reads>,
     /// Coalesces read index requests to the leader of `meta`.
@@ -234,8 +240,18 @@ impl Groups {
         }
         let notifications = Arc::new(Notifications::new(observer));
         let hosted: Hosted = Arc::new(RwLock::new(HashMap::new()));
-        let mut host =
-            group::Host { node, store, peers, address, timers, hosted, notifications, founding: founding.is_some() };
+        let quiescence = Arc::new(Quiescence::new(HeartbeatBatches::new(peers.clone())));
+        let mut host = group::Host {
+            node,
+            store,
+            peers,
+            address,
+            timers,
+            hosted,
+            quiescence,
+            notifications,
+            founding: founding.is_some(),
+        };
         let reads = Arc::new(Reads::new(node, host.store.meta(), Arc::clone(&host.timers), alone));
         server::serve(&host, &reads);
         let meta = host.open(GroupId::Meta).await?;
@@ -259,7 +275,7 @@ impl Groups {
             }
         }
         host.founding = false;
-        let group::Host { node, store, peers, address, timers, hosted, notifications, .. } = host;
+        let group::Host { node, store, peers, address, timers, hosted, quiescence, notifications, .. } = host;
         let groups = Self(Arc::new(Inner {
             leaders: (0..=settings.shards).map(|_| AtomicU64::new(0)).collect(),
             node,
@@ -269,6 +285,7 @@ impl Groups {
             timers,
             settings,
             hosted,
+            quiescence,
             notifications,
             reads,
             read_index: SharedIndex::default(),
@@ -338,6 +355,10 @@ impl Groups {
         &self.0.timers
     }
 
+    pub(crate) fn quiescence(&self) -> &Quiescence {
+        &self.0.quiescence
+    }
+
     pub(crate) fn reads(&self) -> &Arc<Reads> {
         &self.0.reads
     }
@@ -402,7 +423,7 @@ impl Groups {
     }
 
     pub(crate) fn host(&self) -> group::Host {
-        let Inner { node, store, peers, address, timers, hosted, notifications, .. } = &*self.0;
+        let Inner { node, store, peers, address, timers, hosted, quiescence, notifications, .. } = &*self.0;
         group::Host {
             node: *node,
             store: store.clone(),
@@ -410,6 +431,7 @@ impl Groups {
             address: Arc::clone(address),
             timers: Arc::clone(timers),
             hosted: Arc::clone(hosted),
+            quiescence: Arc::clone(quiescence),
             notifications: Arc::clone(notifications),
             founding: false,
         }

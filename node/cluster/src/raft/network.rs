@@ -33,6 +33,7 @@ use raft_store::{
 };
 use whisp_transport::peers::{PeerError, Peers};
 
+use super::quiescence::Quiescence;
 use crate::timing::NodeTimers;
 
 /// Entries may take this long to be on the follower's disk, however short the heartbeats are.
@@ -48,10 +49,11 @@ const RETRY: Duration = Duration::from_millis(50);
 
 /// Creates a group's RPC client for each member.
 #[derive(Clone)]
-pub struct Network {
+pub(crate) struct Network {
     pub peers: Peers,
     pub group: GroupId,
     pub timers: Arc<NodeTimers>,
+    pub quiescence: Arc<Quiescence>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -63,21 +65,24 @@ impl RaftNetworkFactory<TypeConfig> for Network {
         if self.peers.address(to).is_none() && !node.addr.is_empty() {
             self.peers.learn(to, &node.addr);
         }
-        Link { peers: self.peers.clone(), group: self.group, to, timers: Arc::clone(&self.timers), is_old: false }
+        let Self { peers, group, timers, quiescence } = self.clone();
+        Link { peers, group, to, timers, quiescence, is_old: false }
     }
 }
 
 /// RPC client for one member.
-pub struct Link {
+pub(crate) struct Link {
     peers: Peers,
     group: GroupId,
     to: NodeId,
     timers: Arc<NodeTimers>,
-    /// The member runs a binary of level 1, which serves no [`Timed`] calls.
+    quiescence: Arc<Quiescence>,
+    /// The member runs a binary of level 1, which serves neither [`Timed`] calls nor heartbeat batches.
     is_old: bool,
 }
 
 type Refused = RPCError<TypeConfig>;
+type RaftAnswer = <RaftCall as PeerCall>::Answer;
 
 impl Link {
     /// Sends a call whose answer Raft counts as an acknowledgement, and first records the follower's timers.
@@ -103,12 +108,28 @@ impl Link {
         answer
     }
 
+    /// Like [`Self::call_follower`], for the heartbeat of a quiescent shard.
+    async fn call_in_batch(&mut self, call: RaftCall, within: Duration) -> Result<RaftAnswer, PeerError> {
+        match self.quiescence.batches.send(self.to, call.clone(), within).await {
+            Ok((timers, answer)) => {
+                self.timers.acknowledged(self.group, timers.into());
+                Ok(answer)
+            }
+            Err(PeerError::Unserved(_)) => self.call_follower(call, within).await,
+            Err(error) => Err(error),
+        }
+    }
+
     async fn ask<Q: Wire, A: Wire>(&mut self, rpc: RaftRpc, question: &Q, within: Duration) -> Result<A, Refused> {
-        let call = RaftCall { group: self.group.number(), rpc, body: question.to_bytes() };
-        let answer = match rpc {
-            RaftRpc::Append => self.call_follower(call, within).await,
-            RaftRpc::Vote | RaftRpc::PreVote | RaftRpc::TransferLeader => self.peers.call(self.to, &call, within).await,
-        };
+        let answer = self.peers.call(self.to, &self.encode(rpc, question), within).await;
+        self.decode(answer, within)
+    }
+
+    fn encode(&self, rpc: RaftRpc, question: &impl Wire) -> RaftCall {
+        RaftCall { group: self.group.number(), rpc, body: question.to_bytes() }
+    }
+
+    fn decode<A: Wire>(&self, answer: Result<RaftAnswer, PeerError>, within: Duration) -> Result<A, Refused> {
         let body = answer.map_err(|error| self.failed(&error, within))?.map_err(|cause| unreachable(&cause))?;
         A::from_bytes(&body).map_err(|error| unreachable(&error.to_string()))
     }
@@ -139,9 +160,14 @@ impl RaftNetworkV2<TypeConfig> for Link {
         let within = if call.entries.is_empty() {
             option.hard_ttl()
         } else {
+            self.quiescence.wake(self.group);
             option.hard_ttl().max(APPEND_TIMEOUT) + self.timers.latency.appends(1)
         };
-        self.ask(RaftRpc::Append, &call, within).await
+        let is_batched = call.entries.is_empty() && !self.is_old && self.quiescence.is_quiescent(self.group);
+        let call = self.encode(RaftRpc::Append, &call);
+        let answer =
+            if is_batched { self.call_in_batch(call, within).await } else { self.call_follower(call, within).await };
+        self.decode(answer, within)
     }
 
     /// Sends one append at a time, which read leases depend on. Yields after each response so that Raft processes it

@@ -49,6 +49,10 @@ pub(super) fn read(reader: &ShardReader, query: Query) -> Result<Found, StoreErr
             backlog: reader.backlog(&namespace)?,
         },
         Query::DeferredEvents { feed } => Found::Work(reader.deferred_events(feed)?),
+        Query::IdempotencyKey { namespace, digest } => Found::Binding(reader.idempotency_key(&namespace, digest)?),
+        Query::Outcome { namespace, id } => Found::Outcome(reader.outcome(&namespace, id)?),
+        Query::Active(query) => Found::Active(reader.active(&query)?),
+        Query::DeadLetters(query) => Found::DeadLetters(reader.dead_letters(&query)?),
         Query::Usage(query) => Found::Usage(reader.usage(&query)?),
         Query::FireInput { id } => Found::Work(reader.fire_input(&id)?),
     })

@@ -24,7 +24,11 @@ use raft_store::{
 };
 use whisp_transport::peers::Caller;
 
-use super::{group::Host, heartbeats::Heartbeats};
+use super::{
+    group::Host,
+    heartbeat_batch::{HeartbeatBatch, gather},
+    heartbeats::Heartbeats,
+};
 use crate::{read_lease::renewal::Reads, timing::NodeTimers};
 
 const LOG_TARGET: &str = "node::cluster::raft_network";
@@ -51,6 +55,15 @@ pub(crate) fn serve(host: &Host, reads: &Arc<Reads>) {
     peers.serve(on, move |_, Timed(call): Timed<RaftCall>| {
         let this = Arc::clone(&this);
         async move { (this.promised(call.group), this.answer(call).await) }
+    });
+    let this = Arc::clone(&server);
+    peers.serve(on, move |_, HeartbeatBatch(heartbeats)| {
+        let this = Arc::clone(&this);
+        async move {
+            let this = &this;
+            let answer = |call: RaftCall| async move { (this.promised(call.group), this.answer(call).await) };
+            gather(heartbeats.into_iter().map(answer), this.timers.groups().shards.heartbeat / 2).await
+        }
     });
     let this = Arc::clone(&server);
     peers.serve(on, move |caller, Timed(part): Timed<SnapshotPart>| {
