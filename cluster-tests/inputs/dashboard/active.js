@@ -1,12 +1,14 @@
 // The list of active activations. `input.id` is a running activation of the sequence `chain`, at its step `held`.
 const assert = require('node:assert/strict');
 const { controlsOf } = require('./controls');
+const { signIn } = require('./sign-in');
 
 require('./harness').run(async (tools) => {
-  const { page, open, until, input } = tools;
+  const { page, open, key, until, input } = tools;
   const { press, submit, cells, review } = controlsOf(tools);
 
   await open('/activations');
+  await signIn(page, key);
   await page.getByRole('link', { name: 'Queued and running' }).click();
   await until(async () => {
     const rows = (await cells('Active activations')).map((row) => row.slice(0, 3));

@@ -4,11 +4,14 @@
 //! both operations ask every live node and the shard. A node that holds a cancelled activation stops it and writes its
 //! record, with the logs so far. The shard ends what no node holds.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
 use futures_util::future::join_all;
 use protocol::{
-    ActivationId, EntityName,
+    ActivationId, EntityName, NodeId,
     cancel::{Active, ActiveQuery, Cancel},
     command::ShardOp,
     idempotency::Outcome,
@@ -153,9 +156,21 @@ impl Invoker {
 
     /// The answer of each live peer, or `None` if it gave none.
     async fn call_peers<C: PeerCall>(&self, call: &C) -> Vec<Option<C::Answer>> {
-        let (peers, live) = (self.0.parts.groups.peers(), self.members().live());
-        let answers = join_all(live.iter().map(|member| peers.call(member.node, call, PEER_TIMEOUT))).await;
+        let (peers, live) = (self.0.parts.groups.peers(), self.live_peers().await);
+        let answers = join_all(live.into_iter().map(|node| peers.call(node, call, PEER_TIMEOUT))).await;
         answers.into_iter().map(Result::ok).collect()
+    }
+
+    /// The peers that are live in gossip or have a session. Gossip alone misses a node that is slow or has just started.
+    async fn live_peers(&self) -> BTreeSet<NodeId> {
+        let groups = &self.0.parts.groups;
+        let mut nodes: BTreeSet<NodeId> = self.members().live().iter().map(|member| member.node).collect();
+        let meta = groups.store().meta();
+        if let Ok(Ok(sessions)) = tokio::task::spawn_blocking(move || meta.sessions()).await {
+            nodes.extend(sessions.iter().filter(|newest| newest.open).map(|newest| newest.session.node));
+        }
+        nodes.remove(&groups.node());
+        nodes
     }
 
     fn active_here(&self, query: &ActiveQuery) -> Vec<Active> {

@@ -212,7 +212,12 @@ impl Invoker {
             let step = self.step(&job.work, flow, action, started);
             return ShardOp::AcceptStep(Arc::new(AcceptStep { owner, step, backlog_limit }));
         }
-        let work = self.stored_payload(&job.work, action, None, started, |work| self.encode_work(work, action));
+        let work = if started && job.stream.as_ref().is_some_and(|sink| sink.is_answered()) {
+            // An open stream is not retried: no client would read the next attempt.
+            Vec::new()
+        } else {
+            self.stored_payload(&job.work, action, None, started, |work| self.encode_work(work, action))
+        };
         let if_lost = record_if_lost(&job.work, action);
         ShardOp::Accept(Arc::new(Accept { owner, work, if_lost, started, backlog_limit }))
     }
