@@ -18,6 +18,7 @@ has_package() { # NAME
     libsnappy-dev) [[ -f $(static_library snappy) ]] ;;
     libssl-dev) pkg-config --exists openssl 2>/dev/null ;;
     libzstd-dev) [[ -f $(static_library zstd) ]] ;;
+    linux-perf) have perf ;;
     man-db) have lexgrog ;;
     maven) have mvn ;;
     mosquitto-clients) have mosquitto_pub ;;

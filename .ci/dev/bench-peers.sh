@@ -1,0 +1,17 @@
+# The programs that only the benchmarks compare Whisp with. Each is optional: the report names those that are missing.
+
+use_current_etcd() {
+  local directory
+  directory=$cache/tools/etcd-current-$(digest <.ci/tools/etcd/go.sum)
+  install_once "$directory" etcd-current etcd-current || say "continuing without a current etcd"
+  prepend_path "$directory"
+}
+
+# The native program goes on the path, because the package's `workerd` command is a Node.js wrapper around it.
+use_workerd() {
+  local directory native=node_modules/@cloudflare/workerd-linux-64/bin
+  [[ $(uname -m) != aarch64 ]] || native=node_modules/@cloudflare/workerd-linux-arm64/bin
+  directory=$cache/tools/workerd-$(digest <.ci/tools/workerd/package-lock.json)
+  install_once "$directory" "$native/workerd" npm .ci/tools/workerd workerd || say "continuing without workerd"
+  prepend_path "$directory/$native"
+}
