@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use crate::{
     http::{self, Address, Client},
-    process::Owned,
+    process::{Owned, clean_command},
 };
 
 /// How long a bare interpreter may take to answer.
@@ -104,11 +104,11 @@ impl Interpreter {
     }
 
     fn command(&self, socket: &Path) -> Command {
-        let mut command = Command::new(&self.program);
+        let mut command = clean_command(&self.program, &self.folder);
         if self.runtime == Runtime::Python {
             command.args(["-I", "-S"]);
         }
-        command.arg(&self.server).arg(socket).current_dir(&self.folder).stdin(Stdio::null());
+        command.arg(&self.server).arg(socket);
         command
     }
 
@@ -118,6 +118,10 @@ impl Interpreter {
     /// If it does not start.
     pub fn serve(&self) -> anyhow::Result<BareServer> {
         let socket = self.folder.join(format!("{}.sock", self.runtime.name()));
+        // An earlier section's server leaves its socket behind.
+        if socket.exists() {
+            std::fs::remove_file(&socket)?;
+        }
         let mut command = self.command(&socket);
         let mut process = Owned::spawn(command.arg("tcp").stdout(Stdio::piped()), Signal::KILL)?;
         let output = process.child().stdout.take().context("the output is a pipe")?;
@@ -136,8 +140,9 @@ impl Interpreter {
         let socket = self.folder.join(format!("{}-start.sock", self.runtime.name()));
         let address = Address::Unix(socket.clone());
         let request = direct_call();
+        let mut command = self.command(&socket);
         let start = Instant::now();
-        let _process = Owned::spawn(&mut self.command(&socket), Signal::KILL)?;
+        let _process = Owned::spawn(&mut command, Signal::KILL)?;
         let mut client = loop {
             match Client::open(&address).await {
                 Ok(client) => break client,
@@ -165,8 +170,14 @@ pub struct BareServer {
 /// The call that a container gets from the platform, in shape and size.
 #[must_use]
 pub fn direct_call() -> Vec<u8> {
+    direct_call_with("/run", &serde_json::json!({ "name": "bench" }))
+}
+
+/// The same with other `arguments`. The bare Node.js server returns them if `path` is `/echo`.
+#[must_use]
+pub fn direct_call_with(path: &str, arguments: &serde_json::Value) -> Vec<u8> {
     let body = serde_json::json!({
-        "value": { "name": "bench" },
+        "value": arguments,
         "namespace": "guest",
         "action_name": "/guest/noop",
         "action_version": "0.0.1",
@@ -176,5 +187,5 @@ pub fn direct_call() -> Vec<u8> {
         "transaction_id": "Zq3xkW1TgYpXv0nRb8dJ5mLh2cFsA9uE",
         "deadline": "1795262400000",
     });
-    http::request("POST", "/run", None, body.to_string().as_bytes())
+    http::request("POST", path, None, body.to_string().as_bytes())
 }

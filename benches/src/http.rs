@@ -19,8 +19,25 @@ pub enum Address {
     Unix(PathBuf),
 }
 
-trait Duplex: AsyncRead + AsyncWrite + Unpin {}
+pub(crate) trait Duplex: AsyncRead + AsyncWrite + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Unpin> Duplex for T {}
+
+pub(crate) async fn connect(address: &Address) -> io::Result<Box<dyn Duplex>> {
+    let stream: Box<dyn Duplex> = match address {
+        Address::Tcp(address) => {
+            let stream = TcpStream::connect(address).await?;
+            stream.set_nodelay(true)?;
+            Box::new(stream)
+        }
+        Address::Tls(address, config) => {
+            let stream = TcpStream::connect(address).await?;
+            stream.set_nodelay(true)?;
+            Box::new(TlsConnector::from(Arc::clone(config)).connect(address.ip().into(), stream).await?)
+        }
+        Address::Unix(path) => Box::new(UnixStream::connect(path).await?),
+    };
+    Ok(stream)
+}
 
 /// One kept-alive connection.
 pub struct Client {
@@ -39,20 +56,7 @@ impl Client {
     /// # Errors
     /// If nobody listens at `address`.
     pub async fn open(address: &Address) -> io::Result<Client> {
-        let stream: Box<dyn Duplex> = match address {
-            Address::Tcp(address) => {
-                let stream = TcpStream::connect(address).await?;
-                stream.set_nodelay(true)?;
-                Box::new(stream)
-            }
-            Address::Tls(address, config) => {
-                let stream = TcpStream::connect(address).await?;
-                stream.set_nodelay(true)?;
-                Box::new(TlsConnector::from(Arc::clone(config)).connect(address.ip().into(), stream).await?)
-            }
-            Address::Unix(path) => Box::new(UnixStream::connect(path).await?),
-        };
-        Ok(Client { stream, inbox: Vec::with_capacity(16 * 1024) })
+        Ok(Client { stream: connect(address).await?, inbox: Vec::with_capacity(16 * 1024) })
     }
 
     /// Sends `request`, as [`request`] writes it, and reads the whole answer.

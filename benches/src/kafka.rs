@@ -10,7 +10,10 @@ use std::{
 use anyhow::{Context, bail, ensure};
 use rustix::process::Signal;
 
-use crate::{process::Owned, whisp::free_port};
+use crate::{
+    process::{Owned, clean_command},
+    whisp::free_port,
+};
 
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -44,10 +47,9 @@ impl Kafka {
         );
         fs::write(folder.join("kafka.properties"), properties)?;
         let java = |class: &str| {
-            let mut command = Command::new("java");
+            let mut command = clean_command("java", &folder);
             // The optimizing compiler would compete with the measured programs for minutes.
             command.args(["-Xmx512m", "-XX:TieredStopAtLevel=1", "-cp"]).arg(jars.join("*")).arg(class);
-            command.current_dir(&folder);
             command
         };
         run(java("kafka.tools.StorageTool").args([
@@ -85,7 +87,7 @@ impl Kafka {
     /// # Errors
     /// If it fails.
     pub fn kcat(&self, arguments: &[&str], input: Stdio) -> anyhow::Result<()> {
-        run(Command::new("kcat").args(["-b", &self.address]).args(arguments).stdin(input))
+        run(clean_command("kcat", &self.folder).args(["-b", &self.address]).args(arguments).stdin(input))
     }
 
     /// # Errors

@@ -1,24 +1,34 @@
-//! What an invocation, a start and a write cost on this machine, each beside what the machine itself charges for it.
+//! Benchmarks of the `whisp` binary, each beside a floor or a peer from the same run.
 //!
-//! - [`sections`]: one file per question: warm calls, starts, Docker, accepted activations, entity writes, memory, history
+//! - [`sections`]: one file per benchmark, with its targets
+//! - [`comparison`]: interleaved rounds of several systems; [`profile`]: where their CPU time goes
+//! - [`whisp`], [`cluster`]: the nodes under test, as real processes
 //! - [`floor`]: bare interpreters that answer the same call without a platform (`floors/bare.{js,py}`)
-//! - [`docker`]: a container that is made and called without a platform
-//! - [`kafka`]: a broker, and kcat as its client
-//! - [`whisp`]: the nodes under test, real processes of the release binary
-//! - [`load`], [`http`]: closed and open loops of clients on kept-alive connections
-//! - [`machine`], [`process`]: facts about the machine, its fsync, and processes that end with us
-//! - [`report`]: tables with ratios and budgets, and the same as JSON
+//! - [`peers`]: nginx, workerd and etcd; [`docker`]: a container without a platform; [`kafka`]: a broker and kcat
+//! - [`load`]: closed and open loops of clients, which call an [`endpoint`] through [`http`] or [`chunked`]
+//! - [`machine`], [`process`]: facts about the machine and its disk, and child processes
+//! - [`report`]: tables with ratios and targets, and the same as JSON
+//! - [`plot`], [`capacity`]: the picture and the capacity model, both made from a [`saved`] report
 //!
-//! `docs/performance.md` says how to read the numbers. Everything runs on one thread of the program, so that a second core is
-//! left to what is measured; systems that are compared take turns within each round, floor first.
+//! `docs/performance.md` describes the method. The program uses one thread, which leaves the other cores to the
+//! measured systems.
 
+pub mod capacity;
+pub mod chunked;
+pub mod cluster;
+pub mod comparison;
 pub mod docker;
+pub mod endpoint;
 pub mod floor;
 pub mod http;
 pub mod kafka;
 pub mod load;
 pub mod machine;
+pub mod peers;
+pub mod plot;
 pub mod process;
+pub mod profile;
 pub mod report;
+pub mod saved;
 pub mod sections;
 pub mod whisp;

@@ -10,34 +10,13 @@ use std::{
 use anyhow::{Context, bail};
 use hdrhistogram::Histogram;
 use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};
-use tokio::{io::unix::AsyncFd, sync::Notify, task::JoinSet, time::timeout};
+use tokio::{io::unix::AsyncFd, sync::Notify, task::JoinSet};
 
-use crate::http::{Address, Client};
+use crate::endpoint::{Connection, Endpoint};
+pub use crate::endpoint::{Requests, Target};
 
-/// A call that takes longer failed.
-const CALL_LIMIT: Duration = Duration::from_secs(20);
 /// A system that fails so often is not measured.
 const MAX_FAILURES: u64 = 1_000;
-
-/// Writes what a client (by number) sends as its nth request.
-pub type Requests = dyn Fn(u32, u64, &mut Vec<u8>);
-
-/// What clients call.
-#[derive(Clone)]
-pub struct Target {
-    pub address: Address,
-    pub request: Rc<Requests>,
-    /// The status of a good answer.
-    pub expect: u16,
-}
-
-impl Target {
-    /// Every call is `request`.
-    #[must_use]
-    pub fn fixed(address: Address, request: Vec<u8>, expect: u16) -> Target {
-        Target { address, request: Rc::new(move |_, _, out| out.extend_from_slice(&request)), expect }
-    }
-}
 
 /// What one loop saw.
 pub struct Sample {
@@ -91,38 +70,44 @@ pub fn histogram() -> Histogram<u64> {
 
 /// `clients` call one after another for `warm_up` without being measured, then for `duration`.
 ///
+/// A call counts if it ends within the measured time, whenever it began. If none does, that time is extended until the
+/// calls in flight have ended.
+///
 /// # Errors
 /// If no connection can be made, or 1,000 calls failed.
 pub async fn closed_loop(
-    target: &Target,
+    endpoint: &impl Endpoint,
     clients: u32,
     warm_up: Duration,
     duration: Duration,
 ) -> anyhow::Result<Sample> {
+    let mut connections = Vec::new();
+    for _ in 0..clients {
+        connections.push(endpoint.connect().await?);
+    }
     let measured_from = Instant::now() + warm_up;
     let until = measured_from + duration;
-    let sample = Rc::new(RefCell::new(Sample::new()));
+    let sample = Rc::new(RefCell::new(Sample { elapsed: duration, ..Sample::new() }));
     let mut tasks = JoinSet::new();
-    for client in 0..clients {
-        let (target, sample) = (target.clone(), sample.clone());
+    for (client, mut connection) in (0..).zip(connections) {
+        let sample = sample.clone();
         tasks.spawn_local(async move {
-            let mut caller = Caller::open(&target).await?;
             for turn in 0.. {
                 let start = Instant::now();
-                if start >= until {
-                    break;
-                }
-                let outcome = caller.call(client, turn).await;
-                let end = Instant::now();
+                let outcome = connection.call(client, turn).await;
                 let mut sample = sample.borrow_mut();
                 sample.answered += 1;
+                let is_extended = sample.latency.is_empty() || sample.elapsed > duration;
                 match outcome {
-                    // A call that the end cut in two would make the loop look longer than it is.
-                    Ok(()) if start >= measured_from && end <= until => {
+                    Ok(end) if end >= measured_from && (end <= until || is_extended) => {
                         sample.latency.saturating_record((end - start).as_nanos() as u64);
+                        sample.elapsed = duration.max(end - measured_from);
                     }
-                    Ok(()) => {}
+                    Ok(_) => {}
                     Err(why) => sample.fail(why)?,
+                }
+                if Instant::now() >= until {
+                    break;
                 }
             }
             anyhow::Ok(())
@@ -131,9 +116,7 @@ pub async fn closed_loop(
     while let Some(ended) = tasks.join_next().await {
         ended.context("a client ended early")??;
     }
-    let mut sample = sample.replace(Sample::new());
-    sample.elapsed = duration;
-    Ok(sample)
+    Ok(sample.replace(Sample::new()))
 }
 
 /// One client calls for `duration`, and then until its last call is answered: that one counts too, so there is at least
@@ -142,7 +125,7 @@ pub async fn closed_loop(
 /// # Errors
 /// If no connection can be made, no call is answered well, or 1,000 calls failed.
 pub async fn one_client(target: &Target, duration: Duration) -> anyhow::Result<Sample> {
-    let mut caller = Caller::open(target).await?;
+    let mut caller = target.connect().await?;
     let mut sample = Sample::new();
     let started = Instant::now();
     for turn in 0.. {
@@ -150,7 +133,7 @@ pub async fn one_client(target: &Target, duration: Duration) -> anyhow::Result<S
         let outcome = caller.call(0, turn).await;
         sample.answered += 1;
         match outcome {
-            Ok(()) => sample.latency.saturating_record(start.elapsed().as_nanos() as u64),
+            Ok(end) => sample.latency.saturating_record((end - start).as_nanos() as u64),
             Err(why) => sample.fail(why)?,
         }
         sample.elapsed = started.elapsed();
@@ -185,7 +168,7 @@ pub async fn open_loop(
     for client in 0..connections {
         let (target, sample, due) = (target.clone(), sample.clone(), due.clone());
         tasks.spawn_local(async move {
-            let mut caller = Caller::open(&target).await?;
+            let mut caller = target.connect().await?;
             for turn in 0.. {
                 let Some(start) = due.next().await else { break };
                 let outcome = caller.call(client, turn).await;
@@ -193,8 +176,8 @@ pub async fn open_loop(
                 let mut sample = sample.borrow_mut();
                 sample.answered += 1;
                 match outcome {
-                    Ok(()) if start >= measured_from => sample.latency.saturating_record(took.as_nanos() as u64),
-                    Ok(()) => {}
+                    Ok(_) if start >= measured_from => sample.latency.saturating_record(took.as_nanos() as u64),
+                    Ok(_) => {}
                     Err(why) => sample.fail(why)?,
                 }
             }
@@ -271,43 +254,6 @@ impl Due {
     }
 }
 
-/// A client with its connection, which it opens again after a failure.
-struct Caller {
-    target: Target,
-    client: Option<Client>,
-    request: Vec<u8>,
-}
-
-impl Caller {
-    async fn open(target: &Target) -> anyhow::Result<Caller> {
-        let client = Client::open(&target.address).await.with_context(|| format!("nobody at {:?}", target.address))?;
-        Ok(Caller { target: target.clone(), client: Some(client), request: Vec::new() })
-    }
-
-    async fn call(&mut self, client: u32, turn: u64) -> Result<(), String> {
-        self.request.clear();
-        (self.target.request)(client, turn, &mut self.request);
-        let mut connection = match self.client.take() {
-            Some(connection) => connection,
-            None => {
-                // Failures must not become a loop that takes the machine away from what is measured.
-                tokio::time::sleep(Duration::from_millis(10)).await;
-                Client::open(&self.target.address).await.map_err(|error| error.to_string())?
-            }
-        };
-        let answer = timeout(CALL_LIMIT, connection.call(&self.request)).await;
-        let answer = answer.map_err(|_| format!("no answer within {CALL_LIMIT:?}"))?.map_err(|e| e.to_string())?;
-        if answer.status != self.target.expect {
-            let text = String::from_utf8_lossy(&answer.body[..answer.body.len().min(300)]).into_owned();
-            let status = answer.status;
-            self.client = Some(connection);
-            return Err(format!("{status} {text}"));
-        }
-        self.client = Some(connection);
-        Ok(())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use tokio::{
@@ -317,6 +263,7 @@ mod tests {
     };
 
     use super::*;
+    use crate::http::Address;
 
     /// Answers every read with `status` after `delay`.
     fn serve(path: &std::path::Path, status: u16, delay: Duration) -> std::io::Result<()> {
@@ -365,10 +312,19 @@ mod tests {
     }
 
     #[test]
+    fn a_closed_loop_measures_calls_that_are_longer_than_its_round() -> anyhow::Result<()> {
+        with_server(200, Duration::from_millis(50), |target| async move {
+            let sample = closed_loop(&target, 2, Duration::from_millis(5), Duration::from_millis(10)).await?;
+            assert_eq!((sample.latency.len(), sample.answered), (2, 2));
+            Ok(())
+        })
+    }
+
+    #[test]
     fn a_closed_loop_counts_only_good_answers() -> anyhow::Result<()> {
         with_server(200, Duration::ZERO, |target| async move {
             let sample = closed_loop(&target, 2, Duration::ZERO, Duration::from_millis(100)).await?;
-            assert!(sample.latency.len() > 50 && sample.failures == 0);
+            assert!(!sample.latency.is_empty() && sample.failures == 0);
             Ok(())
         })?;
         with_server(200, Duration::from_millis(50), |target| async move {

@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::Context;
 use hdrhistogram::Histogram;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::load::histogram;
 
@@ -18,7 +18,7 @@ use crate::load::histogram;
 const APPEND: [u8; 320] = [b'x'; 320];
 
 /// Facts that explain a number to somebody who was not there.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Machine {
     pub cores: usize,
     pub processor: String,

@@ -1,15 +1,37 @@
 //! Child processes that end with this program, and what the kernel says about them.
 
 use std::{
+    ffi::OsStr,
     fs, io,
     os::unix::process::CommandExt,
-    path::Path,
-    process::{Child, Command, ExitStatus},
+    path::{Path, PathBuf},
+    process::{Child, Command, ExitStatus, Stdio},
     time::{Duration, Instant},
 };
 
 use anyhow::Context;
 use rustix::process::{Pid, Signal};
+
+/// The search path of an action.
+const SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
+/// A command with the environment that an action gets, in `folder`. Every floor and peer is started with it.
+///
+/// Inherited variables would change what is measured: `NODE_EXTRA_CA_CERTS` makes Node.js start about four times
+/// slower, and `NODE_OPTIONS`, `GOMAXPROCS`, `ETCD_*` and `JAVA_TOOL_OPTIONS` reconfigure their programs.
+pub fn clean_command(program: impl AsRef<OsStr>, folder: &Path) -> Command {
+    let program = program.as_ref();
+    let mut command = Command::new(find_program(program).unwrap_or_else(|| program.into()));
+    command.env_clear().env("PATH", SEARCH_PATH).env("LANG", "C.UTF-8");
+    command.envs([("HOME", folder), ("PWD", folder), ("TMPDIR", folder)]).current_dir(folder).stdin(Stdio::null());
+    command
+}
+
+/// Looks `program` up in this process's `PATH`.
+pub fn find_program(program: impl AsRef<OsStr>) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH")?;
+    std::env::split_paths(&path).map(|folder| folder.join(program.as_ref())).find(|file| file.is_file())
+}
 
 /// A child that is killed when this value goes, and asked to end when this program dies.
 pub struct Owned {
@@ -78,6 +100,9 @@ impl Drop for Owned {
     }
 }
 
+/// Bytes in the unit that reports call MB.
+pub const MIB: f64 = 1024.0 * 1024.0;
+
 /// Memory of a process in bytes.
 #[derive(Debug, Clone, Copy, serde::Serialize)]
 pub struct Memory {
@@ -104,12 +129,39 @@ pub fn memory(pid: u32) -> anyhow::Result<Memory> {
 /// # Errors
 /// If the process has ended.
 pub fn cpu_time(pid: u32) -> anyhow::Result<Duration> {
+    stat_times(pid, 2)
+}
+
+/// The CPU time of the processes `pids` and of all their descendants, including those that have exited.
+///
+/// # Errors
+/// If one of `pids` has ended.
+pub fn cpu_time_with_descendants(pids: &[u32]) -> anyhow::Result<Duration> {
+    let mut total = Duration::ZERO;
+    for pid in pids {
+        total += stat_times(*pid, 4)?;
+        // One that exits meanwhile is counted with its parent next time.
+        total += descendants(*pid)?.into_iter().filter_map(|child| stat_times(child, 4).ok()).sum::<Duration>();
+    }
+    Ok(total)
+}
+
+/// The sum of the first `count` of `utime`, `stime`, `cutime` and `cstime`.
+fn stat_times(pid: u32, count: usize) -> anyhow::Result<Duration> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).context("the process has ended")?;
     // The name may hold spaces and brackets; after the last bracket comes the third field.
     let fields = stat.rsplit_once(") ").map_or("", |(_, rest)| rest).split(' ');
-    let ticks: Option<u64> = fields.skip(11).take(2).map(|field| field.parse::<u64>().ok()).sum();
+    let ticks: Option<u64> = fields.skip(11).take(count).map(|field| field.parse::<u64>().ok()).sum();
     let per_second = rustix::param::clock_ticks_per_second();
     Ok(Duration::from_secs_f64(ticks.context("/proc/PID/stat has no times")? as f64 / per_second as f64))
+}
+
+/// The CPU time of the processes `pids` together.
+///
+/// # Errors
+/// If one has ended.
+pub fn total_cpu_time(pids: &[u32]) -> anyhow::Result<Duration> {
+    pids.iter().map(|pid| cpu_time(*pid)).sum()
 }
 
 /// Name and processor time of each thread that lives.
@@ -159,9 +211,30 @@ pub fn descendants(pid: u32) -> anyhow::Result<Vec<u32>> {
     Ok(found)
 }
 
+/// The processes `pids` and all their descendants.
+///
+/// # Errors
+/// If `/proc` cannot be read.
+pub fn with_descendants(pids: &[u32]) -> anyhow::Result<Vec<u32>> {
+    let mut all = pids.to_vec();
+    for pid in pids {
+        all.extend(descendants(*pid)?);
+    }
+    Ok(all)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_clean_command_inherits_no_variable() -> anyhow::Result<()> {
+        let output = String::from_utf8(clean_command("env", Path::new("/")).output()?.stdout)?;
+        let mut names: Vec<&str> = output.lines().filter_map(|line| line.split('=').next()).collect();
+        names.sort_unstable();
+        assert_eq!(names, ["HOME", "LANG", "PATH", "PWD", "TMPDIR"]);
+        Ok(())
+    }
 
     #[test]
     fn a_child_is_seen_and_ends_with_its_owner() -> anyhow::Result<()> {

@@ -32,6 +32,37 @@ pub struct Section {
     pub warnings: Vec<String>,
 }
 
+impl Section {
+    #[must_use]
+    pub fn new(name: &'static str, title: impl Into<String>) -> Section {
+        let title = title.into();
+        Section { name, title, rows: Vec::new(), facts: Vec::new(), budgets: Vec::new(), warnings: Vec::new() }
+    }
+
+    pub fn add_fact(&mut self, what: impl Into<String>, value: f64, unit: &'static str) {
+        self.facts.push(Fact { what: what.into(), value, unit });
+    }
+
+    /// The row of `system` under the load of so many clients; `None` if it was not measured.
+    #[must_use]
+    pub fn row(&self, system: &str, count: u32) -> Option<&Row> {
+        let load = clients(count);
+        self.rows.iter().find(|row| row.system == system && row.load == load)
+    }
+
+    /// `system` relative to `other` under the load of so many clients; `None` unless both were measured.
+    #[must_use]
+    pub fn ratio(&self, system: &str, other: &str, count: u32) -> Option<OverFloor> {
+        self.row(system, count)?.clone().over(self.row(other, count)).over_floor
+    }
+}
+
+/// The `load` of a row that a closed loop measured.
+#[must_use]
+pub fn clients(count: u32) -> String {
+    if count == 1 { "1 client".to_owned() } else { format!("{count} clients") }
+}
+
 /// Latency and rate of one system under one load; medians over the rounds.
 #[derive(Debug, Clone, Serialize)]
 pub struct Row {
@@ -44,7 +75,7 @@ pub struct Row {
     pub p50_range_us: (f64, f64),
     pub calls: u64,
     pub failures: u64,
-    /// Processor time of the node per call, on all its threads, what it does after the answer included.
+    /// CPU time per call of all threads of the node or nodes, including work after the response. Excludes containers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node_cpu_us: Option<f64>,
     /// `None`: this is a floor.
@@ -241,7 +272,8 @@ impl Display for Section {
                 "system"
             )?;
             for row in &self.rows {
-                write_row(f, row, width)?;
+                let mut floors = self.rows.iter().filter_map(|other| other.over_floor.as_ref());
+                write_row(f, row, width, floors.any(|over| over.floor == row.system))?;
             }
         }
         for fact in &self.facts {
@@ -257,12 +289,12 @@ impl Display for Section {
     }
 }
 
-fn write_row(f: &mut Formatter<'_>, row: &Row, width: usize) -> fmt::Result {
+fn write_row(f: &mut Formatter<'_>, row: &Row, width: usize, is_floor: bool) -> fmt::Result {
     let spread = format!("{}..{}", number(row.p50_range_us.0), number(row.p50_range_us.1));
     let (rate, p50, p99) = (number(row.per_second), number(row.p50_us), number(row.p99_us));
     write!(f, "  {:width$} {:>14} {rate:>10} {p50:>9} {p99:>9} {spread:>15}  ", row.system, row.load)?;
     match &row.over_floor {
-        None => write!(f, "floor")?,
+        None => write!(f, "{}", if is_floor { "floor" } else { "-" })?,
         Some(over) => {
             write!(f, "p50 {:+.0} us ({:.2} x), rate {:.2} x", over.added_p50_us, over.p50_ratio, over.rate_ratio)?
         }
@@ -286,7 +318,7 @@ impl Display for Budget {
 }
 
 /// Three digits that matter, thousands apart.
-fn number(value: f64) -> String {
+pub(crate) fn number(value: f64) -> String {
     if !value.is_finite() {
         return "-".to_owned();
     }

@@ -3,19 +3,20 @@
 use std::{
     fs::File,
     io,
-    net::{Ipv4Addr, SocketAddr, TcpListener},
+    net::SocketAddr,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     process::{Command, Stdio},
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::{
+    endpoint::Target,
     floor::Runtime,
     http::{self, Address, Client},
     process::Owned,
@@ -93,7 +94,7 @@ impl Setup {
     }
 }
 
-/// A running node. Dropping it without [`Whisp::stop`] kills it; what it leaves then lies in the run's folder.
+/// A running node. Dropping it stops it too, so that a failed section leaves no containers; only its data remains.
 pub struct Whisp {
     process: Owned,
     command: Command,
@@ -108,18 +109,45 @@ impl Whisp {
     /// # Errors
     /// If it ends or is not ready within a minute; the end of its log is part of the error.
     pub async fn start(binary: &Path, folder: &Path, name: &str, setup: Setup) -> anyhow::Result<Whisp> {
+        let mut arguments = vec!["--backend".to_owned(), setup.backend.name().to_owned()];
+        if !setup.arguments.iter().any(|argument| argument == "--memory") {
+            arguments.extend(["--memory", MEMORY].map(str::to_owned));
+        }
+        arguments.extend_from_slice(&setup.arguments);
+        Self::launch(binary, folder, name, &setup.to_toml(), &arguments).await
+    }
+
+    /// Like [`Whisp::start`], with no setting beyond the node's name, address and data directory.
+    ///
+    /// # Errors
+    /// As [`Whisp::start`].
+    pub async fn start_with_defaults(binary: &Path, folder: &Path, name: &str) -> anyhow::Result<Whisp> {
+        Self::launch(binary, folder, name, "", &[]).await
+    }
+
+    async fn launch(
+        binary: &Path,
+        folder: &Path,
+        name: &str,
+        toml: &str,
+        arguments: &[String],
+    ) -> anyhow::Result<Whisp> {
         let folder = folder.join(name);
         std::fs::create_dir(&folder)?;
         let config = folder.join("whisp.toml");
-        std::fs::write(&config, setup.to_toml())?;
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
+        std::fs::write(&config, toml)?;
+        let address = whisp_testkit::free_address();
         let log = File::create(folder.join("log"))?;
         let mut command = Command::new(binary);
+        // These would override the configuration file.
+        for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"WHISP_")) {
+            command.env_remove(name);
+        }
         command.arg("start").arg("--dev").arg("--config").arg(&config);
-        command.arg("--data-dir").arg(folder.join("data")).args(["--node-name", name, "--memory", MEMORY]);
-        command.args(["--api-addr", &address.to_string(), "--backend", setup.backend.name()]);
-        command.args(&setup.arguments).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        // Asked, not killed: a killed node cannot remove its containers and their network.
+        command.arg("--data-dir").arg(folder.join("data"));
+        command.args(["--node-name", name, "--api-addr", &address.to_string()]);
+        command.args(arguments).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        // SIGTERM, because a killed node cannot remove its containers and their network.
         let process = Owned::spawn(&mut command, Signal::TERM)
             .with_context(|| format!("cannot start {}; `./dev build` makes it", binary.display()))?;
         let authorization = format!("Basic {}", STANDARD.encode(GUEST));
@@ -241,6 +269,12 @@ impl Whisp {
         self.request("POST", &format!("/actions/{action}?blocking=true&result=true"), br#"{"name":"bench"}"#)
     }
 
+    /// An endpoint whose calls are blocking invocations of `action`.
+    #[must_use]
+    pub fn blocking_calls(&self, action: &str) -> Target {
+        Target::fixed(self.address(), self.blocking_invoke(action), 200)
+    }
+
     /// An invocation of `action` that is answered with 202.
     #[must_use]
     pub fn accepted_invoke(&self, action: &str) -> Vec<u8> {
@@ -267,10 +301,32 @@ impl Whisp {
     /// # Errors
     /// If the node refuses it.
     pub async fn put_noop(&self, name: &str, runtime: Runtime, kind: &str) -> anyhow::Result<()> {
-        let body = json!({ "exec": { "kind": kind, "code": runtime.noop() } });
-        self.call(&self.request("PUT", &format!("/actions/{name}?overwrite=true"), body.to_string().as_bytes()))
-            .await?;
-        Ok(())
+        self.put_action(name, &json!({ "exec": { "kind": kind, "code": runtime.noop() } })).await
+    }
+
+    /// Creates or replaces an action.
+    ///
+    /// # Errors
+    /// If the node refuses it.
+    pub async fn put_action(&self, name: &str, action: &Value) -> anyhow::Result<()> {
+        let request = self.request("PUT", &format!("/actions/{name}?overwrite=true"), action.to_string().as_bytes());
+        self.call(&request).await.map(drop)
+    }
+
+    /// Times one blocking invocation of `action`, from request to result.
+    ///
+    /// # Errors
+    /// If it fails.
+    pub async fn time_invocation(&self, action: &str) -> anyhow::Result<Duration> {
+        let mut client = Client::open(&self.address()).await?;
+        // The node accepts the connection before the clock starts.
+        client.call(&http::request("GET", "/ping", None, b"")).await?;
+        let request = self.blocking_invoke(action);
+        let start = Instant::now();
+        let response = client.call(&request).await?;
+        let took = start.elapsed();
+        ensure!(response.status == 200, "{action}: {} {}", response.status, String::from_utf8_lossy(response.body));
+        Ok(took)
     }
 
     /// # Errors
@@ -290,6 +346,14 @@ impl Whisp {
     }
 }
 
+impl Drop for Whisp {
+    fn drop(&mut self) {
+        if matches!(self.process.ended(), Ok(None)) {
+            self.process.end(STOP_LIMIT);
+        }
+    }
+}
+
 /// Bytes of blocks that the files below `folder` take. Files that go meanwhile do not count.
 fn disk_bytes(folder: &Path) -> io::Result<u64> {
     let mut bytes = 0;
@@ -305,12 +369,12 @@ fn disk_bytes(folder: &Path) -> io::Result<u64> {
     Ok(bytes)
 }
 
-/// A port that nobody listens on now. The kernel hands the next ones to others first, so it stays free for a while.
+/// An unused loopback port, outside the range of outgoing connections.
 ///
 /// # Errors
-/// If there is none.
+/// None at present.
 pub fn free_port() -> anyhow::Result<u16> {
-    Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port())
+    Ok(whisp_testkit::free_address().port())
 }
 
 #[cfg(test)]

@@ -1,15 +1,51 @@
 # ./dev bench [ARGS...]
 
+source .ci/dev/bench-peers.sh
 source .ci/dev/binary.sh
+source .ci/dev/docker.sh
 source .ci/dev/servers.sh
 
 main() {
-  build_binary release
-  use_etcd
-  install_kafka
-  use_nginx
+  local extra_arguments=()
+  require_toolchain
+  if [[ ${1:-} == plot || " $* " =~ \ (-h|--help)\  ]]; then
+    : # These need neither a node nor peers.
+  elif [[ ${1:-} == capacity ]]; then
+    simulate_placement
+    extra_arguments=(--simulation "$cache/placement.json")
+  else
+    build_binary release
+    prepare_peers "$@"
+  fi
   lock_shared_target
-  say "benchmarks"
-  (($# > 0)) || cargo bench --locked -p benches --bench peers 9>&-
-  cargo run --release --locked -p benches --bin load -- "$@" 9>&-
+  if [[ " $* " == *" --all "* ]]; then cargo bench --locked -p benches --bench peers 9>&-; fi
+  cargo build --release --locked -p benches --bin load 9>&-
+  local program
+  program=$(realpath "${CARGO_TARGET_DIR:-target}/release/load")
+  cd "$caller_directory" || exit # Paths in ARGS are relative to it.
+  "$program" "$@" "${extra_arguments[@]}" 9>&-
 }
+
+prepare_peers() { # ARGS...
+  use_etcd
+  use_current_etcd
+  use_nginx
+  use_workerd
+  install_registry
+  if ((EUID == 0)) && ! docker_is_running; then
+    require_packages docker.io
+    docker_is_running || start_docker
+  fi
+  if [[ " $* " =~ \ (kafka|--all)\  ]]; then install_kafka; fi
+  if [[ " $* " == *" --profile "* ]]; then require_packages linux-perf; fi
+}
+
+# The subshell keeps the tests' target directory and its lock from the caller.
+simulate_placement() (
+  use_rocksdb
+  use_shared_target
+  say "simulating placement on 10 and 100 nodes"
+  # Naming a test target enables the features of dev-dependencies, so the artifacts of ./dev test are reused.
+  cargo build --workspace --locked --bin placement --test it 9>&-
+  "$CARGO_TARGET_DIR/debug/placement" >"$cache/placement.json"
+)

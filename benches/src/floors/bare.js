@@ -9,7 +9,7 @@ const answer = (request, response) => {
   request.on('data', (part) => parts.push(part))
   request.on('end', () => {
     const params = JSON.parse(Buffer.concat(parts)).value
-    const body = JSON.stringify(main(params))
+    const body = JSON.stringify(request.url === '/echo' ? params : main(params))
     response.writeHead(200, { 'Content-Type': 'application/json', 'Content-Length': Buffer.byteLength(body) })
     response.end(body)
   })

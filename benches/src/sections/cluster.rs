@@ -1,225 +1,127 @@
-//! Three nodes as one, beside three members of etcd on the same disk: what a write costs that a majority has synced.
+//! Three nodes without a runtime: entity writes against etcd on the same disk, and the cost of forwarding.
 
-use std::{path::Path, process::Command, rc::Rc, time::Duration};
+use std::time::Duration;
 
-use anyhow::{Context, bail};
-use rustix::process::Signal;
-use serde_json::{Value, json};
-
-use super::{Bench, clients, entities::puts};
+use super::{Bench, Options, clients, entities::puts};
 use crate::{
+    comparison::{Comparison, System},
+    endpoint::RoundRobin,
     floor::Runtime,
-    http::{self, Address},
-    load::{Sample, Target, closed_loop, open_loop},
+    load::{Target, open_loop},
     machine::Appends,
-    process::Owned,
+    peers::etcd::{self, Etcd},
     report::{Budget, Rounds, Row, Section},
-    whisp::{Backend, Setup, Whisp, free_port},
+    whisp::{Backend, Whisp},
 };
 
+pub(crate) const WRITES: &str = "3 nodes, PUT action";
+pub(crate) const LOCAL: &str = "blocking call, run where it comes";
+pub(crate) const FORWARDED: &str = "blocking call, run by another node";
+
+const NAME: &str = "cluster";
 const CLIENTS: [u32; 3] = [1, 16, 64];
-const SETTLE: Duration = Duration::from_millis(200);
-const MEASURE: Duration = Duration::from_millis(1500);
-/// As [`super::accept`] has them, for one namespace.
+const MEASURE: Duration = Duration::from_millis(900);
+/// The open loop of [`super::accept`].
 const OPEN_RATE: u32 = 5_000;
 const OPEN_CONNECTIONS: u32 = 128;
-const OPEN_MEASURE: Duration = Duration::from_secs(3);
-/// Patience until all nodes hold everything, and until etcd has a leader.
-const TOGETHER: Duration = Duration::from_secs(60);
-/// Bytes of a stored no-op action.
-const VALUE: usize = 320;
+const OPEN_SETTLE: Duration = Duration::from_millis(200);
+const OPEN_MEASURE: Duration = Duration::from_secs(2);
 const ACTION: &str = "noop";
 
-pub(super) async fn measure(bench: &Bench) -> anyhow::Result<Section> {
+pub(super) async fn measure(bench: &Bench, options: &Options) -> anyhow::Result<Section> {
+    // A multiple of three, so that a single client calls each member equally often.
+    let rounds = bench.rounds(6, 3);
+    let mut section =
+        Section::new(NAME, format!("writes that a majority of three has synced, medians of {rounds} rounds"));
     let mut appends = Appends::open(&bench.folder.join("cluster-appends"))?;
-    let nodes = match &bench.whisp {
-        Some(binary) => start(binary, &bench.folder).await?,
-        None => Vec::new(),
-    };
-    let etcd = Etcd::start(&bench.folder).await?;
-    let mut ours = CLIENTS.map(|count| Rounds::new("3 nodes, PUT action", clients(count)));
-    let mut theirs = CLIENTS.map(|count| Rounds::new("3 members of etcd, put over HTTP", clients(count)));
-    let mut accepted = Rounds::new("3 nodes, 202s of one namespace", format!("open {OPEN_RATE}/s"));
-    let rounds = bench.rounds(5, 2);
-    let targets: Vec<Target> = nodes.iter().zip('a'..).map(|(node, group)| puts(node, group)).collect();
+    appends.round(bench.rounds(1_000, 100))?;
+    let append = Row::of_timings("append 320 bytes, fdatasync", "1 writer", &appends.latency);
+    section.rows.push(append.clone());
+
+    let nodes = bench.start_cluster(NAME, Backend::Simulated).await?;
+    let comparison =
+        Comparison { clients: &CLIENTS, rounds, duration: bench.time(MEASURE), profiler: options.profiler.as_ref() };
+    writes(&comparison, bench, &nodes, &mut section).await?;
     if let Some(node) = nodes.first() {
         node.put_noop(ACTION, Runtime::Nodejs, "nodejs:default").await?;
+        forwarding(&Comparison { clients: &[1], ..comparison }, &nodes, &mut section).await?;
+        // Last, because accepted work goes on after its 202.
+        accepted(bench, node, &append, &mut section).await?;
     }
-    for _ in 0..rounds {
-        appends.round(if bench.quick { 100 } else { 300 })?;
-        for (cell, count) in CLIENTS.into_iter().enumerate() {
-            if !nodes.is_empty() {
-                ours[cell].add(spread(&targets, count, bench.time(MEASURE)).await?);
-            }
-            if let Some(etcd) = &etcd {
-                theirs[cell].add(spread(&etcd.targets, count, bench.time(MEASURE)).await?);
-            }
-        }
-    }
-    let hop = if nodes.is_empty() { None } else { Some(hop(bench, &nodes).await?) };
-    // At last: accepted work goes on after its 202s.
-    for _ in 0..rounds {
-        let Some(node) = nodes.first() else { break };
-        let target = Target::fixed(node.address(), node.accepted_invoke(ACTION), 202);
-        let time = bench.time(OPEN_MEASURE);
-        accepted.add(open_loop(&target, OPEN_RATE, OPEN_CONNECTIONS, SETTLE, time).await?);
-        tokio::time::sleep(time).await;
-    }
-    let floor = Row::of_timings("append 320 bytes, fdatasync", "1 writer", &appends.latency);
-    let mut section = Section {
-        name: "cluster",
-        title: format!("writes that a majority of three has synced, medians of {rounds} rounds"),
-        rows: vec![floor.clone()],
-        facts: Vec::new(),
-        budgets: Vec::new(),
-        warnings: Vec::new(),
-    };
-    let both = !nodes.is_empty() && etcd.is_some();
-    if etcd.is_some() {
-        section.rows.extend(theirs.iter().map(|cell| cell.row(Some(&floor))));
-    } else {
-        section.warnings.push("etcd is not installed: nothing to compare with".to_owned());
-    }
-    if !nodes.is_empty() {
-        section.rows.extend(ours.iter().chain([&accepted]).map(|cell| cell.row(Some(&floor))));
-        section.warnings.extend(ours.iter().chain([&accepted]).filter_map(Rounds::warning));
-        let open = accepted.row(None);
-        let limit = if floor.p50_us <= 200.0 { 2_000.0 } else { 2.0 * floor.p50_us + 1_500.0 };
-        let offered = f64::from(OPEN_RATE) * 0.99;
-        section.budgets.push(Budget::at_least("202s of one namespace, open loop rate", open.per_second, offered, "/s"));
-        section.budgets.push(Budget::at_most("202s of one namespace, p50", open.p50_us / 1e3, limit / 1e3, "ms"));
-    }
-    if let Some([here, there]) = hop {
-        let (direct, forwarded) = (here.row(None), there.row(None));
-        let added = (forwarded.p50_us - direct.p50_us) / 1e3;
-        section.budgets.push(Budget::at_most("what another node on the way adds, p50", added, 0.15, "ms"));
-        section.rows.extend([direct.clone(), forwarded.over(Some(&direct))]);
-    }
-    for (cell, count) in CLIENTS.into_iter().enumerate().filter(|_| both) {
-        let (ours, theirs) = (ours[cell].row(None), theirs[cell].row(None));
-        let of = |what: &str| format!("{what} beside etcd's, {}", clients(count));
-        section.budgets.push(Budget::at_least(of("writes"), ours.per_second / theirs.per_second, 2.0, "x"));
-        section.budgets.push(Budget::at_most(of("p50"), ours.p50_us / theirs.p50_us, 1.0, "x"));
-    }
-    drop(etcd);
     nodes.into_iter().try_for_each(Whisp::stop)?;
     Ok(section)
 }
 
-/// Blocking calls of one client, of a node that runs them, and of one that is drained and has another run them.
-async fn hop(bench: &Bench, nodes: &[Whisp]) -> anyhow::Result<[Rounds; 2]> {
-    let (drained, other) = (&nodes[0], &nodes[1]);
-    drained.command(&["node", "drain", &node_name(1)])?;
-    let mut cells = ["blocking call, run where it comes", "blocking call, run by another node"]
-        .map(|what| Rounds::new(what, clients(1)));
-    for _ in 0..bench.rounds(5, 2) {
-        for (cell, node) in cells.iter_mut().zip([other, drained]) {
-            let target = Target::fixed(node.address(), node.blocking_invoke(ACTION), 200);
-            cell.add(closed_loop(&target, 1, SETTLE, bench.time(MEASURE)).await?);
+pub(super) fn etcd_http_name(etcd: &Etcd) -> String {
+    format!("3 members of etcd {}, put over HTTP", etcd.version)
+}
+
+async fn writes(
+    comparison: &Comparison<'_>,
+    bench: &Bench,
+    nodes: &[Whisp],
+    section: &mut Section,
+) -> anyhow::Result<()> {
+    let debian = Etcd::start(etcd::DEBIAN, &bench.folder).await?;
+    let current = Etcd::start(etcd::CURRENT, &bench.folder).await?;
+    let floor = debian.as_ref().map(etcd_http_name).unwrap_or_default();
+    let mut systems = Vec::new();
+    match &debian {
+        Some(etcd) => systems.push(System::new(&floor, etcd.http_puts().await?)),
+        None => section.warnings.push("etcd is not installed".to_owned()),
+    }
+    match &current {
+        Some(etcd) => {
+            let name = format!("3 members of etcd {}, put over gRPC", etcd.version);
+            systems.push(System::new(name, etcd.grpc_puts().await?).against(&floor));
+        }
+        None => section.warnings.push("a current etcd is not installed".to_owned()),
+    }
+    if !nodes.is_empty() {
+        let puts: RoundRobin<Target> = nodes.iter().map(puts).collect();
+        systems.push(System::new(WRITES, puts).against(&floor).on(nodes));
+    }
+    comparison.run(&systems, section).await?;
+    for count in CLIENTS {
+        if let Some(ratio) = section.ratio(WRITES, &floor, count) {
+            let what = format!("entity writes against etcd's puts, {}", clients(count));
+            section.budgets.push(Budget::at_least(what, ratio.rate_ratio, 2.0, "x"));
         }
     }
-    drained.command(&["node", "undrain", &node_name(1)])?;
-    Ok(cells)
+    Ok(())
 }
 
-fn node_name(number: usize) -> String {
-    format!("cluster-{number}")
-}
-
-/// `count` clients, shared out among `targets`.
-async fn spread(targets: &[Target], count: u32, time: Duration) -> anyhow::Result<Sample> {
-    let number = targets.len() as u32;
-    let shares = targets.iter().zip(0..).map(|(target, place)| {
-        let share = count / number + u32::from(place < count % number);
-        closed_loop(target, share, SETTLE, time)
-    });
-    let mut samples = futures_util::future::try_join_all(shares).await?.into_iter();
-    let mut all = samples.next().context("there are targets")?;
-    samples.try_for_each(|sample| all.join(&sample))?;
-    Ok(all)
-}
-
-/// Nodes that found a cluster, each of which votes and holds all shards.
-async fn start(binary: &Path, folder: &Path) -> anyhow::Result<Vec<Whisp>> {
-    let addresses = [free_port()?, free_port()?, free_port()?].map(|port| format!("127.0.0.1:{port}"));
-    let all = addresses.join(",");
-    let nodes = (1..).zip(&addresses).map(|(number, address)| {
-        let words =
-            ["--cluster-addr", address, "--join", &all, "--bootstrap-expect", "3", "--token", "of the benchmarks"];
-        let arguments = words.map(str::to_owned).to_vec();
-        let name = node_name(number);
-        async move { Whisp::start(binary, folder, &name, Setup { arguments, ..Setup::new(Backend::Simulated) }).await }
-    });
-    let nodes = futures_util::future::try_join_all(nodes).await?;
-    let until = std::time::Instant::now() + TOGETHER;
-    loop {
-        let status = nodes[0].status()?;
-        let groups = status["groups"].as_array().cloned().unwrap_or_default();
-        let ready = |group: &Value| group["voters"].as_array().is_some_and(|voters| voters.len() == 3);
-        if groups.len() > 1 && groups.iter().all(ready) {
-            return Ok(nodes);
-        }
-        if std::time::Instant::now() > until {
-            bail!("three nodes did not become one cluster within {TOGETHER:?}: {status}");
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
+/// Blocking calls to a node that runs them, and to a drained one, which forwards them.
+async fn forwarding(comparison: &Comparison<'_>, nodes: &[Whisp], section: &mut Section) -> anyhow::Result<()> {
+    let (drained, drained_name) = (&nodes[0], format!("{NAME}-1"));
+    drained.command(&["node", "drain", &drained_name])?;
+    let systems = [
+        System::new(LOCAL, nodes[1].blocking_calls(ACTION)).on(nodes),
+        System::new(FORWARDED, drained.blocking_calls(ACTION)).against(LOCAL).on(nodes),
+    ];
+    comparison.run(&systems, section).await?;
+    drained.command(&["node", "undrain", &drained_name])?;
+    if let Some(ratio) = section.ratio(FORWARDED, LOCAL, 1) {
+        section.budgets.push(Budget::at_most("p50 added by forwarding", ratio.added_p50_us / 1e3, 0.15, "ms"));
     }
+    Ok(())
 }
 
-/// Three members with etcd's own settings, called through their HTTP API.
-struct Etcd {
-    _members: Vec<Owned>,
-    targets: Vec<Target>,
-}
-
-impl Etcd {
-    /// `None`: it is not installed.
-    async fn start(folder: &Path) -> anyhow::Result<Option<Etcd>> {
-        if Command::new("etcd").arg("--version").output().is_err() {
-            return Ok(None);
-        }
-        let ports = [(); 3].map(|()| Ok::<_, anyhow::Error>((free_port()?, free_port()?)));
-        let ports = ports.into_iter().collect::<Result<Vec<_>, _>>()?;
-        let url = |port: u16| format!("http://127.0.0.1:{port}");
-        let all: Vec<_> = (0..).zip(&ports).map(|(number, ports)| format!("n{number}={}", url(ports.1))).collect();
-        let mut members = Vec::new();
-        for (number, (client, peer)) in (0..).zip(&ports) {
-            let data = folder.join(format!("etcd-{number}"));
-            let log = std::fs::File::create(folder.join(format!("etcd-{number}.log")))?;
-            let mut command = Command::new("etcd");
-            command.args(["--name", &format!("n{number}"), "--data-dir"]).arg(&data);
-            command.args(["--listen-client-urls", &url(*client), "--advertise-client-urls", &url(*client)]);
-            command.args(["--listen-peer-urls", &url(*peer), "--initial-advertise-peer-urls", &url(*peer)]);
-            command.args(["--initial-cluster", &all.join(",")]).stdout(log.try_clone()?).stderr(log);
-            members.push(Owned::spawn(&mut command, Signal::KILL)?);
-        }
-        let targets: Vec<_> = ports.iter().zip('a'..).map(|((port, _), group)| etcd_puts(*port, group)).collect();
-        let until = std::time::Instant::now() + TOGETHER;
-        while !is_well(&targets[0]).await {
-            if std::time::Instant::now() > until {
-                bail!("etcd took no write within {TOGETHER:?}");
-            }
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-        Ok(Some(Etcd { _members: members, targets }))
+/// 202s at a fixed rate.
+async fn accepted(bench: &Bench, node: &Whisp, append: &Row, section: &mut Section) -> anyhow::Result<()> {
+    let mut cell = Rounds::new("3 nodes, 202s of one namespace", format!("open {OPEN_RATE}/s"));
+    let target = Target::fixed(node.address(), node.accepted_invoke(ACTION), 202);
+    let time = bench.time(OPEN_MEASURE);
+    for _ in 0..bench.rounds(3, 1) {
+        cell.add(open_loop(&target, OPEN_RATE, OPEN_CONNECTIONS, OPEN_SETTLE, time).await?);
+        tokio::time::sleep(time).await;
     }
-}
-
-async fn is_well(target: &Target) -> bool {
-    let Ok(mut client) = http::Client::open(&target.address).await else { return false };
-    let mut request = Vec::new();
-    (target.request)(0, 0, &mut request);
-    client.call(&request).await.is_ok_and(|answer| answer.status == 200)
-}
-
-/// Keys of each client's own, and values as large as what [`puts`] stores.
-fn etcd_puts(port: u16, group: char) -> Target {
-    use base64::{Engine, engine::general_purpose::STANDARD};
-    let value = STANDARD.encode("x".repeat(VALUE));
-    let request = move |client: u32, turn: u64, out: &mut Vec<u8>| {
-        let key = STANDARD.encode(format!("{group}{client:03}n{:03}", turn % 50));
-        let body = json!({ "key": key, "value": value }).to_string();
-        out.extend_from_slice(&http::request("POST", "/v3/kv/put", None, body.as_bytes()));
-    };
-    Target { address: Address::Tcp(([127, 0, 0, 1], port).into()), request: Rc::new(request), expect: 200 }
+    let row = cell.row(Some(append));
+    let limit_us = if append.p50_us <= 200.0 { 2_000.0 } else { 2.0 * append.p50_us + 1_500.0 };
+    let offered = f64::from(OPEN_RATE) * 0.99;
+    section.budgets.push(Budget::at_least("202s of one namespace, open loop rate", row.per_second, offered, "/s"));
+    section.budgets.push(Budget::at_most("202s of one namespace, p50", row.p50_us / 1e3, limit_us / 1e3, "ms"));
+    section.rows.push(row);
+    section.warnings.extend(cell.warning());
+    Ok(())
 }

@@ -1,13 +1,12 @@
 //! First invocations: how long a user waits when no container has the action's code yet.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use hdrhistogram::Histogram;
 
 use super::Bench;
 use crate::{
     floor::{Interpreter, Runtime},
-    http::Client,
     load::histogram,
     report::{Budget, Row, Section},
     whisp::{Backend, Setup, Whisp},
@@ -34,7 +33,7 @@ pub(super) async fn measure(bench: &Bench) -> anyhow::Result<Section> {
             first_invocation(node, "unmeasured", interpreter).await?;
         }
     }
-    let rounds = bench.rounds(30, 5);
+    let rounds = bench.rounds(20, 5);
     let mut floors = [histogram(), histogram()];
     let mut starts = [[histogram(), histogram()], [histogram(), histogram()]];
     for round in 0..rounds {
@@ -75,23 +74,19 @@ pub(super) async fn measure(bench: &Bench) -> anyhow::Result<Section> {
 /// Stores a new action, waits until the node is at rest, and times its first invocation from request to result.
 async fn first_invocation(node: &Whisp, name: &str, interpreter: &Interpreter) -> anyhow::Result<Duration> {
     node.put_noop(name, interpreter.runtime, &interpreter.kind()).await?;
-    let mut client = Client::open(&node.address()).await?;
-    let request = node.blocking_invoke(name);
     tokio::time::sleep(REST).await;
-    let start = Instant::now();
-    let answer = client.call(&request).await?;
-    let took = start.elapsed();
-    anyhow::ensure!(answer.status == 200, "{}: {}", answer.status, String::from_utf8_lossy(answer.body));
+    let took = node.time_invocation(name).await?;
     node.delete(name).await?;
     Ok(took)
 }
 
 fn budget(runtime: Runtime, how: &str, p50_us: f64, floor_us: f64) -> Budget {
     let what = format!("{} {how}, p50", runtime.name());
+    let against_floor = |limit| Budget::at_most(format!("{what} against a bare start"), p50_us / floor_us, limit, "x");
     match (runtime, how) {
-        (Runtime::Python, "prewarmed") => Budget::at_most(what, p50_us / 1e3, 5.0, "ms"),
-        (Runtime::Nodejs, "prewarmed") => Budget::at_most(what, p50_us / 1e3, 10.0, "ms"),
-        _ => Budget::at_most(what, p50_us / floor_us, 1.15, "x of the bare start"),
+        (Runtime::Python, "prewarmed") => Budget::at_most(&what, p50_us / 1e3, 5.0, "ms"),
+        (Runtime::Nodejs, "prewarmed") => against_floor(0.1),
+        _ => against_floor(1.15),
     }
 }
 

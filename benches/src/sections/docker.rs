@@ -6,19 +6,21 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use serde_json::json;
 
-use super::{Bench, clients};
+use super::{Bench, Options};
 use crate::{
+    comparison::{Comparison, System},
     docker::{Engine, Image, RawContainer, SOCKET, containers, engine_version, network},
     floor::{Runtime, direct_call},
-    http::Client,
     load::{Target, closed_loop, histogram},
-    report::{Budget, Rounds, Row, Section},
+    report::{Budget, Row, Section},
     whisp::{Backend, Setup, Whisp},
 };
 
+const DIRECT: &str = "direct calls of a container";
+const SEPARATE: &str = "whisp docker, warm";
+const SHARED: &str = "whisp docker, warm, in one container";
 const KIND: &str = "nodejs:20";
 const CLIENTS: [u32; 2] = [1, 8];
-const SETTLE: Duration = Duration::from_millis(150);
 const MEASURE: Duration = Duration::from_millis(600);
 /// Calls that each container has to have answered: until then Node.js still compiles what it runs.
 const HOT: u64 = 3_000;
@@ -28,10 +30,9 @@ const MAX_WARM_UP: u32 = 120;
 const REST_LIMIT: Duration = Duration::from_secs(30);
 const REST: Duration = Duration::from_millis(200);
 
-pub(super) async fn measure(bench: &Bench) -> anyhow::Result<Section> {
+pub(super) async fn measure(bench: &Bench, options: &Options) -> anyhow::Result<Section> {
     let Some(version) = engine_version() else {
-        let title = format!("skipped: no Docker engine answers at {SOCKET}");
-        return Ok(Section { name: "docker", title, rows: vec![], facts: vec![], budgets: vec![], warnings: vec![] });
+        return Ok(Section::new("docker", format!("skipped: no Docker engine answers at {SOCKET}")));
     };
     let image = Image::nodejs(Engine);
     let (name, tag) = image.name.rsplit_once(':').unwrap_or((&image.name, "latest"));
@@ -43,18 +44,12 @@ pub(super) async fn measure(bench: &Bench) -> anyhow::Result<Section> {
         containers: format!("runtimes_manifest = {manifest:?}\n{more}"),
         ..Setup::new(Backend::Docker)
     };
-    let (mut rows, mut budgets) = (Vec::new(), Vec::new());
-    first(bench, &image, &setup, &mut rows, &mut budgets).await?;
+    let mut section =
+        Section::new("docker", format!("a no-op in an image with OpenWhisk's contract, Docker {version}"));
+    first(bench, &image, &setup, &mut section.rows, &mut section.budgets).await?;
     let sharing = format!("[limits]\nconcurrency = {{ max = {} }}\n", CLIENTS[1]);
-    let warnings = warm(bench, &image, setup(Vec::new(), &sharing), &mut rows, &mut budgets).await?;
-    Ok(Section {
-        name: "docker",
-        title: format!("a no-op in an image with OpenWhisk's contract, Docker {version}"),
-        rows,
-        facts: Vec::new(),
-        budgets,
-        warnings,
-    })
+    warm(bench, options, &image, setup(Vec::new(), &sharing), &mut section).await?;
+    Ok(section)
 }
 
 /// First invocations, one at a time: by hand, cold, and of a stem cell.
@@ -81,7 +76,7 @@ async fn first(
         None => "bridge".to_owned(),
     };
     let mut floor = histogram();
-    for round in 0..bench.rounds(15, 4) {
+    for round in 0..bench.rounds(10, 2) {
         for (node, _, cells, _) in &nodes {
             at_rest(node, *cells).await?;
         }
@@ -97,7 +92,7 @@ async fn first(
         let row = Row::of_timings(format!("whisp docker, {how}"), "one start", &starts);
         budgets.push(match how {
             "prewarmed" => Budget::at_most("docker prewarmed, p50", row.p50_us / 1e3, 40.0, "ms"),
-            _ => Budget::at_most("docker cold, p50", row.p50_us / floor.p50_us, 1.15, "x of doing it by hand"),
+            _ => Budget::at_most("docker cold, p50 against a direct start", row.p50_us / floor.p50_us, 1.15, "x"),
         });
         rows.push(row.over(Some(&floor)));
         node.stop()?;
@@ -108,13 +103,8 @@ async fn first(
 /// Stores a new action, waits until the engine is at rest, and times its first invocation from request to result.
 async fn first_invocation(node: &Whisp, name: &str, cells: usize) -> anyhow::Result<Duration> {
     node.put_noop(name, Runtime::Nodejs, KIND).await?;
-    let mut client = Client::open(&node.address()).await?;
-    let request = node.blocking_invoke(name);
     at_rest(node, cells).await?;
-    let start = Instant::now();
-    let answer = client.call(&request).await?;
-    let took = start.elapsed();
-    ensure!(answer.status == 200, "{}: {}", answer.status, String::from_utf8_lossy(answer.body));
+    let took = node.time_invocation(name).await?;
     node.delete(name).await?;
     Ok(took)
 }
@@ -134,67 +124,53 @@ async fn at_rest(node: &Whisp, cells: usize) -> anyhow::Result<()> {
     }
 }
 
-/// Warm invocations beside direct calls of one container with the same image. Returns what makes the numbers less.
+/// Warm invocations against direct calls of one container with the same image.
 async fn warm(
     bench: &Bench,
+    options: &Options,
     image: &Image,
     setup: Setup,
-    rows: &mut Vec<Row>,
-    budgets: &mut Vec<Budget>,
-) -> anyhow::Result<Vec<String>> {
+    section: &mut Section,
+) -> anyhow::Result<()> {
     let direct = RawContainer::start(image, "bridge").await?;
     let target = Target::fixed(direct.address.clone(), direct_call(), 200);
-    warm_up(&target, || Ok(1)).await?;
-    let mut systems = vec![("direct calls of a container", target)];
+    let hot = if bench.quick { HOT / 10 } else { HOT };
+    warm_up(&target, hot, || Ok(1)).await?;
+    let mut systems = vec![System::new(DIRECT, target)];
     let node = bench.start("docker-warm", setup).await?;
     if let Some(node) = &node {
         node.put_noop("noop", Runtime::Nodejs, KIND).await?;
-        let target = Target::fixed(node.address(), node.blocking_invoke("noop"), 200);
         let label = node.containers_label()?;
-        warm_up(&target, || Ok(containers(&label)?.len())).await?;
-        systems.push(("whisp docker, warm", target));
+        warm_up(&node.blocking_calls("noop"), hot, || Ok(containers(&label)?.len())).await?;
+        systems.push(System::new(SEPARATE, node.blocking_calls("noop")).against(DIRECT).on([node]));
         // As direct calls do: several at once in one container.
         let exec = json!({ "kind": KIND, "code": Runtime::Nodejs.noop() });
-        let body = json!({ "exec": exec, "limits": { "concurrency": CLIENTS[1] } }).to_string();
-        node.call(&node.request("PUT", "/actions/shared", body.as_bytes())).await?;
-        let target = Target::fixed(node.address(), node.blocking_invoke("shared"), 200);
-        warm_up(&target, || Ok(1)).await?;
-        systems.push(("whisp docker, warm, in one container", target));
+        node.put_action("shared", &json!({ "exec": exec, "limits": { "concurrency": CLIENTS[1] } })).await?;
+        warm_up(&node.blocking_calls("shared"), hot, || Ok(1)).await?;
+        systems.push(System::new(SHARED, node.blocking_calls("shared")).against(DIRECT).on([node]));
     }
-    let mut cells =
-        CLIENTS.map(|count| systems.iter().map(|(name, _)| Rounds::new(*name, clients(count))).collect::<Vec<_>>());
-    for _ in 0..bench.rounds(5, 2) {
-        for (count, cells) in CLIENTS.into_iter().zip(&mut cells) {
-            for ((_, target), cell) in systems.iter().zip(cells) {
-                cell.add(closed_loop(target, count, SETTLE, bench.time(MEASURE)).await?);
-            }
+    let (rounds, duration) = (bench.rounds(5, 2), bench.time(MEASURE));
+    let comparison = Comparison { clients: &CLIENTS, rounds, duration, profiler: options.profiler.as_ref() };
+    comparison.run(&systems, section).await?;
+
+    let best_rate =
+        |name: &str| section.rows.iter().filter(|row| row.system == name).map(|row| row.per_second).reduce(f64::max);
+    for (name, label) in [(SEPARATE, "warm"), (SHARED, "warm in one container")] {
+        if let Some((ours, direct)) = best_rate(name).zip(best_rate(DIRECT)) {
+            let what = format!("{label}, throughput against direct calls");
+            section.budgets.push(Budget::at_least(what, ours / direct, 0.8, "x"));
         }
     }
-    let mut best = vec![0.0_f64; systems.len()];
-    for cells in &cells {
-        let floor = cells[0].row(None);
-        for (index, (cell, best)) in cells.iter().zip(&mut best).enumerate() {
-            let row = if index == 0 { floor.clone() } else { cell.row(Some(&floor)) };
-            *best = best.max(row.per_second);
-            rows.push(row);
-        }
-    }
-    if let Some(node) = node {
-        for ((name, _), rate) in systems.iter().zip(&best).skip(1) {
-            budgets.push(Budget::at_least(format!("{name}, throughput"), rate / best[0], 0.8, "x of direct calls"));
-        }
-        node.stop()?;
-    }
-    Ok(cells.iter().flatten().filter_map(Rounds::warning).collect())
+    node.into_iter().try_for_each(Whisp::stop)
 }
 
-/// Calls with all clients until no container was started for a while and those that there are have answered enough.
-async fn warm_up(target: &Target, containers: impl Fn() -> anyhow::Result<usize>) -> anyhow::Result<()> {
+/// Calls with all clients until no container was started for a while and each has answered `hot` calls.
+async fn warm_up(target: &Target, hot: u64, containers: impl Fn() -> anyhow::Result<usize>) -> anyhow::Result<()> {
     let (mut before, mut answered) = (0, 0);
     for _ in 0..MAX_WARM_UP {
         answered += closed_loop(target, CLIENTS[1], Duration::ZERO, Duration::from_millis(500)).await?.answered;
         let now = containers()?;
-        if now == before && answered >= HOT * now as u64 {
+        if now == before && answered >= hot * now as u64 {
             break;
         }
         before = now;

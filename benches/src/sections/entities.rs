@@ -22,7 +22,7 @@ const MEASURE: Duration = Duration::from_millis(900);
 pub(super) async fn measure(bench: &Bench) -> anyhow::Result<Section> {
     let mut appends = Appends::open(&bench.folder.join("entities-appends"))?;
     let node = bench.start("entities", Setup::new(Backend::Simulated)).await?;
-    let target = node.as_ref().map(|node| puts(node, 'c'));
+    let target = node.as_ref().map(puts);
     let mut cells = CLIENTS.map(|count| Rounds::new("whisp, PUT action", clients(count)));
     let rounds = bench.rounds(5, 2);
     for _ in 0..rounds {
@@ -50,14 +50,14 @@ pub(super) async fn measure(bench: &Bench) -> anyhow::Result<Section> {
     })
 }
 
-/// Clients write actions of their own, so that no write waits for another one's outcome. Those of another `group`, too.
-pub(super) fn puts(node: &Whisp, group: char) -> Target {
+/// Clients write actions of their own, so that no write waits for another one's outcome.
+pub(super) fn puts(node: &Whisp) -> Target {
     let body = json!({ "exec": { "kind": "nodejs:default", "code": Runtime::Nodejs.noop() } }).to_string();
     let template = node.request("PUT", "/actions/c000n000?overwrite=true", body.as_bytes());
     let at = template.windows(8).position(|window| window == b"c000n000").expect("the path is part of the request");
     let request = move |client: u32, turn: u64, out: &mut Vec<u8>| {
         out.extend_from_slice(&template);
-        out[at..at + 8].copy_from_slice(format!("{group}{client:03}n{:03}", turn % NAMES).as_bytes());
+        out[at..at + 8].copy_from_slice(format!("c{client:03}n{:03}", turn % NAMES).as_bytes());
     };
     Target { address: node.address(), request: Rc::new(request), expect: 200 }
 }

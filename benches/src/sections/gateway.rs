@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use serde_json::{Map, Value, json};
 
-use super::{Bench, clients};
+use super::{Bench, Options};
 use crate::{
+    comparison::{Comparison, System},
     floor::Runtime,
     http,
     load::{Target, closed_loop},
-    report::{Budget, Rounds, Row, Section},
+    report::{Budget, Section},
     whisp::{Backend, Setup, Whisp},
 };
 
@@ -24,16 +25,10 @@ const PAYLOAD: &[u8] = br#"{"name":"bench"}"#;
 /// The highest allowed ratio of a gateway call's p50 to the web action's.
 const BUDGET: f64 = 1.2;
 
-pub(super) async fn measure(bench: &Bench) -> anyhow::Result<Section> {
+pub(super) async fn measure(bench: &Bench, options: &Options) -> anyhow::Result<Section> {
     let rounds = bench.rounds(7, 2);
-    let mut section = Section {
-        name: "gateway",
-        title: format!("gateway calls with a key and a rate limit beside a web action, medians of {rounds} rounds"),
-        rows: Vec::new(),
-        facts: Vec::new(),
-        budgets: Vec::new(),
-        warnings: Vec::new(),
-    };
+    let title = format!("gateway calls with a key and a rate limit beside a web action, medians of {rounds} rounds");
+    let mut section = Section::new("gateway", title);
     let Some(node) = bench.start("gateway", Setup::new(Backend::Process)).await? else { return Ok(section) };
     // Every case runs this action, and so in the same containers.
     let action = json!({
@@ -52,26 +47,17 @@ pub(super) async fn measure(bench: &Bench) -> anyhow::Result<Section> {
             closed_loop(target, count, SETTLE, bench.time(WARM_UP)).await?;
         }
     }
-    let mut cells = CLIENTS.map(|count| cases.each_ref().map(|(name, _)| Rounds::new(*name, clients(count))));
-    for _ in 0..rounds {
-        for (count, cells) in CLIENTS.into_iter().zip(&mut cells) {
-            for ((name, target), cell) in cases.iter().zip(cells) {
-                let sample = closed_loop(target, count, SETTLE, bench.time(MEASURE)).await?;
-                // An empty round has a p50 of 0, which would meet any budget.
-                ensure!(!sample.latency.is_empty(), "{name}: no call succeeded: {:?}", sample.first_failure);
-                cell.add(sample);
-            }
-        }
-    }
+    let floor = cases[0].0;
+    let systems = cases.map(|(name, target)| {
+        let system = System::new(name, target).on([&node]);
+        if name == floor { system } else { system.against(floor) }
+    });
+    let comparison =
+        Comparison { clients: &CLIENTS, rounds, duration: bench.time(MEASURE), profiler: options.profiler.as_ref() };
+    comparison.run(&systems, &mut section).await?;
     node.stop()?;
 
-    for [web, routed @ ..] in &cells {
-        let floor: Row = web.row(None);
-        section.rows.push(floor.clone());
-        section.rows.extend(routed.iter().map(|cell| cell.row(Some(&floor))));
-    }
-    section.warnings.extend(cells.iter().flatten().filter_map(Rounds::warning));
-    for row in &section.rows[..cases.len()] {
+    for row in &section.rows[..systems.len()] {
         if let Some(over) = &row.over_floor {
             let what = format!("{}, {}, p50 against a web action", row.system, row.load);
             section.budgets.push(Budget::at_most(what, over.p50_ratio, BUDGET, "x"));

@@ -14,7 +14,7 @@ use super::Bench;
 use crate::{
     floor::Runtime,
     load::{Target, closed_loop},
-    process::{self, Memory},
+    process::{self, MIB, Memory},
     report::{Budget, Fact, Section},
     whisp::{Backend, Setup, Whisp},
 };
@@ -24,7 +24,6 @@ const REST: Duration = Duration::from_secs(2);
 const WRITERS: u32 = 64;
 /// Storing takes no longer than this; what is stored by then is reported.
 const STORE_LIMIT: Duration = Duration::from_secs(60);
-const MIB: f64 = 1024.0 * 1024.0;
 
 pub(super) async fn measure(bench: &Bench) -> anyhow::Result<Section> {
     let mut section = Section {

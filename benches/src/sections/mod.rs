@@ -1,18 +1,27 @@
-//! One file per question. Each starts the nodes it needs, takes turns between the compared systems in rounds, floor
-//! first, and stops them.
+//! One file per benchmark. Each starts the nodes and peers that it needs, measures them in turn, and stops them.
 
 mod accept;
+mod actions;
 mod alarms;
-mod cluster;
+mod baseline;
+pub(crate) mod cluster;
 mod cold;
 mod docker;
 mod entities;
+mod executed;
 mod gateway;
 mod history;
+mod idle;
+mod image;
 mod kafka;
 mod memory;
 mod model;
+mod payload;
+pub(crate) mod scaling;
+mod soak;
+mod streaming;
 mod tls;
+mod waiting;
 mod warm;
 
 use std::{path::PathBuf, time::Duration};
@@ -21,14 +30,15 @@ use clap::ValueEnum;
 
 use crate::{
     floor::{Interpreter, Runtime},
-    report::Section,
-    whisp::{Setup, Whisp},
+    profile::Profiler,
+    report::{Section, clients},
+    whisp::{Backend, Setup, Whisp},
 };
 
 /// What can be asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Question {
-    /// Blocking invocations of a warm no-op at 1, 8 and 32 clients, against a direct call of a bare function
+    /// Blocking invocations of a warm no-op at 1, 8 and 32 clients, against a bare function, nginx and workerd
     Warm,
     /// First invocations, cold and prewarmed, against the start of a bare interpreter
     Cold,
@@ -38,7 +48,7 @@ pub enum Question {
     Accept,
     /// PUTs of actions per second, against a synced append
     Entities,
-    /// The same on three nodes, against three members of etcd
+    /// Entity writes on three nodes against etcd over HTTP and gRPC; forwarding; 202s at a fixed rate
     Cluster,
     /// Memory of the node, empty and with many actions stored, and what it does when nobody calls
     Memory,
@@ -54,17 +64,59 @@ pub enum Question {
     Tls,
     /// Gateway calls with a key and a rate limit, with one route and with 10,000, against a plain web action
     Gateway,
+    /// Warm invocations with a 900 KB argument, against a bare function
+    Payload,
+    /// A 100 ms function with 64 clients on a node with default settings, against the ideal rate
+    Waiting,
+    /// Node.js on three nodes: blocking calls against one node, executed 202s against etcd's puts
+    Scaling,
+    /// CPU time of three idle nodes, against etcd
+    Idle,
+    /// CPU time per call with 1,000 active actions, against 10
+    Actions,
+    /// The first streamed chunk against a warm call; the node's growth while 1 GB streams to a slow reader
+    Streaming,
+    /// Cold starts of a cached OCI image without Docker, against Docker's
+    Image,
+    /// Warm calls and 202s against those of another build; needs --baseline
+    Baseline,
+    /// Whether memory stays flat under 30 minutes of load; runs only if named
+    Soak,
 }
 
 impl Question {
-    pub const ALL: [Question; 13] = [
+    /// What runs if none is named.
+    pub const DEFAULT: [Question; 12] = [
         Question::Warm,
+        Question::Payload,
+        Question::Waiting,
         Question::Cold,
         Question::Docker,
+        Question::Image,
+        Question::Streaming,
+        Question::Actions,
+        Question::Cluster,
+        Question::Scaling,
+        Question::Idle,
+        Question::Memory,
+    ];
+
+    /// What `--all` runs: everything except the soak and the comparison with another build.
+    pub const ALL: [Question; 20] = [
+        Question::Warm,
+        Question::Payload,
+        Question::Waiting,
+        Question::Cold,
+        Question::Docker,
+        Question::Image,
+        Question::Streaming,
+        Question::Actions,
+        Question::Cluster,
+        Question::Scaling,
+        Question::Idle,
+        Question::Memory,
         Question::Accept,
         Question::Entities,
-        Question::Cluster,
-        Question::Memory,
         Question::History,
         Question::Model,
         Question::Alarms,
@@ -73,25 +125,53 @@ impl Question {
         Question::Gateway,
     ];
 
+    /// Measures with the default [`Options`].
+    ///
     /// # Errors
     /// If the section could not be measured.
     pub async fn answer(self, bench: &Bench) -> anyhow::Result<Section> {
+        self.measure(bench, &Options::default()).await
+    }
+
+    /// # Errors
+    /// If the section could not be measured.
+    pub async fn measure(self, bench: &Bench, options: &Options) -> anyhow::Result<Section> {
         match self {
-            Question::Warm => warm::measure(bench).await,
+            Question::Warm => warm::measure(bench, options).await,
             Question::Cold => cold::measure(bench).await,
-            Question::Docker => docker::measure(bench).await,
+            Question::Docker => docker::measure(bench, options).await,
             Question::Accept => accept::measure(bench).await,
             Question::Entities => entities::measure(bench).await,
-            Question::Cluster => cluster::measure(bench).await,
+            Question::Cluster => cluster::measure(bench, options).await,
             Question::Memory => memory::measure(bench).await,
             Question::History => history::measure(bench).await,
             Question::Model => model::measure(bench).await,
             Question::Alarms => alarms::measure(bench).await,
             Question::Kafka => kafka::measure(bench).await,
-            Question::Tls => tls::measure(bench).await,
-            Question::Gateway => gateway::measure(bench).await,
+            Question::Tls => tls::measure(bench, options).await,
+            Question::Gateway => gateway::measure(bench, options).await,
+            Question::Payload => payload::measure(bench, options).await,
+            Question::Waiting => waiting::measure(bench, options).await,
+            Question::Scaling => scaling::measure(bench, options).await,
+            Question::Idle => idle::measure(bench).await,
+            Question::Actions => actions::measure(bench, options).await,
+            Question::Streaming => streaming::measure(bench, options).await,
+            Question::Image => image::measure(bench).await,
+            Question::Baseline => baseline::measure(bench, options).await,
+            Question::Soak => soak::measure(bench, options).await,
         }
     }
+}
+
+/// What only some sections need to know.
+#[derive(Debug, Default)]
+pub struct Options {
+    /// The build that the `baseline` section compares with.
+    pub baseline: Option<PathBuf>,
+    /// Overrides the duration of the `soak` section.
+    pub soak: Option<Duration>,
+    /// Profiles the nodes of every comparison after its measured rounds.
+    pub profiler: Option<Profiler>,
 }
 
 /// What every section needs to know.
@@ -117,6 +197,14 @@ impl Bench {
         }
     }
 
+    /// Three nodes, or none if only floors are measured.
+    async fn start_cluster(&self, name: &str, backend: Backend) -> anyhow::Result<Vec<Whisp>> {
+        match &self.whisp {
+            Some(binary) => crate::cluster::start(binary, &self.folder, name, backend).await,
+            None => Ok(Vec::new()),
+        }
+    }
+
     fn interpreters(&self) -> anyhow::Result<[Interpreter; 2]> {
         let [nodejs, python] = Runtime::ALL.map(|runtime| Interpreter::find(runtime, &self.folder));
         Ok([nodejs?, python?])
@@ -130,8 +218,4 @@ impl Bench {
     fn rounds(&self, full: u32, quick: u32) -> u32 {
         if self.quick { quick } else { full }
     }
-}
-
-fn clients(count: u32) -> String {
-    if count == 1 { "1 client".to_owned() } else { format!("{count} clients") }
 }

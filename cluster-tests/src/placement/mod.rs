@@ -22,5 +22,6 @@ mod schedulers;
 mod work;
 
 pub use cluster::{Run, simulate};
+pub use host::CORES;
 pub use report::Report;
 pub use schedulers::Scheduler;

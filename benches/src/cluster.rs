@@ -1,0 +1,41 @@
+//! Three nodes that form a cluster on loopback.
+
+use std::{
+    path::Path,
+    time::{Duration, Instant},
+};
+
+use anyhow::ensure;
+use futures_util::future::try_join_all;
+use serde_json::Value;
+
+use crate::whisp::{Backend, Setup, Whisp};
+
+const SIZE: usize = 3;
+const FORMATION_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Starts the nodes `name-1` to `name-3`, and waits until each votes in every group.
+///
+/// # Errors
+/// If one does not start, or they do not form a cluster within a minute.
+pub async fn start(binary: &Path, folder: &Path, name: &str, backend: Backend) -> anyhow::Result<Vec<Whisp>> {
+    let addresses = [(); SIZE].map(|()| whisp_testkit::free_address().to_string());
+    let (all, size) = (addresses.join(","), SIZE.to_string());
+    let nodes = (1..).zip(&addresses).map(|(number, address)| {
+        let arguments =
+            ["--cluster-addr", address, "--join", &all, "--bootstrap-expect", &size, "--token", "of the benchmarks"];
+        let setup = Setup { arguments: arguments.map(str::to_owned).to_vec(), ..Setup::new(backend) };
+        async move { Whisp::start(binary, folder, &format!("{name}-{number}"), setup).await }
+    });
+    let nodes = try_join_all(nodes).await?;
+    let deadline = Instant::now() + FORMATION_TIMEOUT;
+    loop {
+        let status = nodes[0].status()?;
+        let is_complete = |group: &Value| group["voters"].as_array().is_some_and(|voters| voters.len() == SIZE);
+        if status["groups"].as_array().is_some_and(|groups| groups.len() > 1 && groups.iter().all(is_complete)) {
+            return Ok(nodes);
+        }
+        ensure!(Instant::now() < deadline, "the nodes formed no cluster within {FORMATION_TIMEOUT:?}: {status}");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}

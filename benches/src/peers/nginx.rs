@@ -1,0 +1,42 @@
+//! nginx as a reverse proxy, with what makes it fast: a worker per core, no access log and no reconnections.
+
+use std::{fs, path::Path};
+
+use anyhow::bail;
+
+use super::{Server, version};
+use crate::{http::Address, process::clean_command};
+
+/// Starts nginx in front of `upstream`, and returns it with its version. With `pem`, a file that holds a certificate
+/// and its key, it terminates TLS 1.3.
+///
+/// # Errors
+/// If it is installed but does not start.
+pub async fn start(folder: &Path, upstream: &Address, pem: Option<&Path>) -> anyhow::Result<Option<(Server, String)>> {
+    let Some(version) = version("nginx", "-v", folder) else { return Ok(None) };
+    let Address::Tcp(upstream) = upstream else { bail!("nginx needs a plain TCP upstream") };
+    let address = whisp_testkit::free_address();
+    let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
+    let temporary = temporary.map(|name| format!("{name}_temp_path nginx.tmp;")).concat();
+    let listen = match pem {
+        Some(pem) => format!(
+            "listen {address} ssl reuseport; ssl_protocols TLSv1.3; ssl_certificate {pem:?}; ssl_certificate_key {pem:?};"
+        ),
+        None => format!("listen {address} reuseport;"),
+    };
+    let config = format!(
+        "daemon off; pid nginx.pid; worker_processes auto; events {{}}
+        http {{
+            access_log off; keepalive_requests 100000000; {temporary}
+            upstream origin {{ server {upstream}; keepalive 64; keepalive_requests 100000000; }}
+            server {{
+                {listen}
+                location / {{ proxy_pass http://origin; proxy_http_version 1.1; proxy_set_header Connection \"\"; }}
+            }}
+        }}"
+    );
+    fs::write(folder.join("nginx.conf"), config)?;
+    let mut command = clean_command("nginx", folder);
+    command.arg("-p").arg(folder).args(["-e", "stderr", "-c", "nginx.conf"]);
+    Ok(Some((Server::start(command, address, &folder.join("nginx.log")).await?, version)))
+}
