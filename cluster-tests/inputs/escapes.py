@@ -29,6 +29,8 @@ def others():
     mine, pid = set(), os.getpid()
     while pid > 0:
         mine.add(pid)
+        if not os.path.exists("/proc/%d" % pid):
+            break
         with open("/proc/%d/stat" % pid) as file:
             pid = int(file.read().rsplit(")", 1)[1].split()[1])
     return [int(name) for name in os.listdir("/proc") if name.isdigit() and int(name) not in mine]

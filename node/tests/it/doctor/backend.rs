@@ -43,12 +43,12 @@ fn start_name_server() {
     });
 }
 
-/// What a back end changes in the test's namespaces.
+/// What a back end changes in the test's namespaces. While it runs, a process may exit before its name is read.
 fn host_state() -> String {
     shell(
         "iptables -S; iptables -t nat -S; iptables -t mangle -S; nft list tables | grep whisp || true
          ip -br address; ip route; ip rule; grep -r . /proc/sys/net/ipv4/conf/*/forwarding
-         find /tmp; sort /proc/[0-9]*/comm",
+         find /tmp; names=$(grep -hs . /proc/[0-9]*/comm || true); echo \"$names\" | sort",
     )
 }
 
