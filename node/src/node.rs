@@ -190,6 +190,7 @@ impl Node {
             api = %self.api_addr,
             tls = self.tls_addr.map(tracing::field::display),
             back_end = self.backend.name(),
+            memory_mb = self.config.containers.memory.as_mib(),
             kinds = self.admin.status.kinds.join(" "),
             data_dir = %self.config.data_dir.display(),
             version = env!("CARGO_PKG_VERSION"),

@@ -9,12 +9,15 @@ use serde::{Deserialize, Serialize};
 use crate::{
     activation::Activation,
     api_usage::ApiCalls,
+    cancel::Cancel,
     document::Table,
     entity::Collection,
     feed::{FeedOp, FeedReply},
+    idempotency::{KeyRefusal, Keyed},
     ids::{ActivationId, NodeId, Revision, SessionId},
     level::FeatureLevel,
     names::{EntityName, FullyQualifiedName},
+    retry::{DeadLetterSize, RetryOp, RetryReply},
     usage::AddUsage,
     work::{AcceptStep, Advance, Fire},
 };
@@ -135,10 +138,12 @@ pub enum MetaOp {
         /// For entities: their place in the list of their collection.
         list: Option<ListEntry>,
     },
-    /// Of a key that is not there: nothing happens.
+    /// Does nothing if the key is absent. Deleting an action also deletes its [history](crate::entity::history).
     Delete(MetaKey),
     /// Deletes the actions of a package with their code.
     DeletePackageContents(FullyQualifiedName),
+    /// Puts the value of `from`, if there is one, at `to` without listing it. The value does not pass through the log.
+    Copy { from: MetaKey, to: MetaKey },
 }
 
 /// Place in a collection's list: newest `updated_ms` first.
@@ -236,6 +241,19 @@ pub enum ShardOp {
     AddApiCalls(Arc<ApiCalls>),
     /// Answered with [`ShardReply::Feed`]. A commit may also be refused like [`ShardOp::Accept`].
     Feed(Arc<FeedOp>),
+    Retry(Arc<RetryOp>),
+    /// Answered like the op inside, or with [`ShardReply::KeyRefused`].
+    Keyed(Arc<Keyed>),
+    /// Settles an acceptance whose outcome is unknown. [`ShardReply::Finished`]: it will never commit.
+    /// [`ShardReply::Duplicate`]: it may have committed, and then stands.
+    Withdraw {
+        session: SessionId,
+        id: ActivationId,
+    },
+    /// Deletes a batch of expired idempotency keys. Answered with [`ShardReply::KeysExpired`].
+    ExpireKeys,
+    /// Answered with [`ShardReply::Finished`], or [`ShardReply::Dropped`] if there is no such unfinished work.
+    Cancel(Cancel),
 }
 
 /// Logs above this many bytes go into the shard as parts, so that no entry exceeds [`MAX_ENTRY`].
@@ -252,7 +270,7 @@ pub const LONGEST_RESULT: usize = MAX_ENTRY - INLINE_LOGS - (64 << 10);
 pub struct Accept {
     /// The session that places the work; the attempt starts at 0.
     pub owner: SessionId,
-    /// What to run: the bytes of an [`AcceptedWork`], opaque to `apply`.
+    /// What to run: the bytes of an [`AcceptedWork`]. `apply` reads only their [terms](crate::retry::RetryTerms).
     #[serde(with = "crate::codec::bytes")]
     pub work: Vec<u8>,
     /// The record if the node is lost while it runs: `apply` fills in the response, `end` and `duration`.
@@ -310,6 +328,14 @@ pub enum ShardReply {
     LevelTooLow,
     Advanced,
     Feed(FeedReply),
+    Retry(RetryReply),
+    /// The op has retryable work, and the namespace's dead letters are at their limit: nothing was done.
+    DeadLettersFull(DeadLetterSize),
+    KeyRefused(KeyRefusal),
+    KeysExpired {
+        /// The batch was full.
+        more: bool,
+    },
 }
 
 /// What an accepted activation runs. Queued work names the key by its uuid, never by the key.

@@ -29,6 +29,10 @@ impl Table {
     pub const ADMIN_TOKENS: Self = Self(11);
     /// The number of APIs of each namespace.
     pub const API_COUNTS: Self = Self(12);
+    /// This table and the next two: see [`crate::entity::history`].
+    pub const ACTION_HISTORIES: Self = Self(13);
+    pub const ARCHIVED_ACTIONS: Self = Self(14);
+    pub const ARCHIVED_CODE: Self = Self(15);
 
     pub(crate) const fn required_level(self) -> FeatureLevel {
         FeatureLevel::PROGRAMMING_MODEL

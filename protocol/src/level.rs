@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     command::{Condition, MetaCommand, MetaKey, MetaOp, ShardOp},
     entity::{Collection, Entity, Exec},
+    retry::RetryTerms,
 };
 
 /// A set of formats. Also the version of a data directory and of a backup.
@@ -43,12 +44,16 @@ pub enum Feature {
     Rules,
     Sequences,
     Compositions,
+    Versions,
     WebActions,
     Throttling,
+    Retries,
     Feeds,
     Apis,
     Certificates,
     AdminTokens,
+    IdempotencyKeys,
+    Cancellation,
     Usage,
 }
 
@@ -59,12 +64,16 @@ impl Feature {
             | Self::Rules
             | Self::Sequences
             | Self::Compositions
+            | Self::Versions
             | Self::WebActions
             | Self::Throttling
+            | Self::Retries
             | Self::Feeds
             | Self::Apis
             | Self::Certificates
             | Self::AdminTokens
+            | Self::IdempotencyKeys
+            | Self::Cancellation
             | Self::Usage => FeatureLevel::PROGRAMMING_MODEL,
         }
     }
@@ -76,12 +85,16 @@ impl Feature {
             Self::Rules => "Rules",
             Self::Sequences => "Sequences",
             Self::Compositions => "Compositions",
+            Self::Versions => "Action versions",
             Self::WebActions => "Web actions",
             Self::Throttling => "Enforced rate limits",
+            Self::Retries => "Retries",
             Self::Feeds => "Feeds",
             Self::Apis => "Gateway APIs",
             Self::Certificates => "Managed certificates",
             Self::AdminTokens => "Admin tokens",
+            Self::IdempotencyKeys => "Idempotency keys",
+            Self::Cancellation => "Lists and cancellations of active activations",
             Self::Usage => "Usage totals",
         }
     }
@@ -142,6 +155,7 @@ impl MetaOp {
             Self::Put { key, list: Some(list), .. } => key.required_level().max(list.collection.required_level()),
             Self::Put { key, list: None, .. } | Self::Delete(key) => key.required_level(),
             Self::DeletePackageContents(_) => FeatureLevel::ACTIONS,
+            Self::Copy { .. } => Feature::Versions.required_level(),
         }
     }
 }
@@ -171,8 +185,9 @@ impl MetaKey {
 }
 
 impl ShardOp {
-    pub const fn required_level(&self) -> FeatureLevel {
+    pub fn required_level(&self) -> FeatureLevel {
         match self {
+            Self::Accept(accept) if RetryTerms::of(&accept.work).is_some() => Feature::Retries.required_level(),
             Self::Accept(_)
             | Self::Start { .. }
             | Self::Finish(_)
@@ -185,7 +200,10 @@ impl ShardOp {
             Self::RaiseLevel(level) => *level,
             Self::AddApiCalls(_) => Feature::Apis.required_level(),
             Self::Feed(_) => Feature::Feeds.required_level(),
+            Self::Retry(_) => Feature::Retries.required_level(),
             Self::AddUsage(_) => Feature::Usage.required_level(),
+            Self::Keyed(_) | Self::Withdraw { .. } | Self::ExpireKeys => Feature::IdempotencyKeys.required_level(),
+            Self::Cancel(_) => Feature::Cancellation.required_level(),
             Self::Fire(_) | Self::AcceptStep(_) | Self::Advance(_) => FeatureLevel::PROGRAMMING_MODEL,
         }
     }

@@ -56,6 +56,9 @@ pub trait PeerCall: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// | 110 to 119 | feeds, in their own crate |
     /// | 140 to 149 | the gateway, in its own crate |
     /// | 150 to 159 | the cluster overview, in the node |
+    /// | 160 to 169 | listing and cancelling active activations, in the node |
+    /// | 200 to 209 | heartbeat batches, in the cluster crate |
+    /// | 170 to 179 | streamed responses, in the node |
     const ID: u16;
     const LANE: Lane;
     type Answer: Serialize + DeserializeOwned + Send + 'static;

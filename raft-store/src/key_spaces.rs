@@ -19,9 +19,11 @@ use protocol::{
     document::Table,
     entity::Collection,
     feed::{DeliveryId, FeedId, FeedState},
+    idempotency::{Binding, KeyDigest},
     ids::NodeId,
     level::FeatureLevel,
     names::{EntityName, EntityPath, FullyQualifiedName},
+    retry::{DeadLetter, DeadLetterSize, RetryPolicy},
     usage::{BatchId, Totals, UsageKey},
     work::FireInput,
 };
@@ -474,6 +476,37 @@ key_space!(
     FeedRemovals = 0x2f: EntityName => Revision,
     |key, out| out.rest(key.as_str()), |from| EntityName::new(from.rest()?).ok());
 
+/// Where an unfinished attempt stands among those of its work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RetryState {
+    pub policy: RetryPolicy,
+    pub first: ActivationId,
+    /// Counts from 1. Unrelated to [`UnfinishedValue::attempt`], which counts the owners of one id.
+    pub number: u32,
+    pub redrive_of: Option<ActivationId>,
+    /// Set during the backoff.
+    pub due_ms: Option<u64>,
+}
+
+key_space!(
+    /// Unfinished work that has a retry policy.
+    Retries = 0x30: ActivationId => RetryState, |key, out| { out.id(key); }, |from| from.id());
+key_space!(
+    /// Attempts in backoff, by when they are due.
+    Backoffs = 0x31: (u64, ActivationId) => (),
+    |key, out| { out.u64(key.0).id(&key.1); }, |from| Some((from.u64()?, from.id()?)));
+key_space!(
+    /// Exhausted work, by the id of its first attempt.
+    DeadLetters = 0x32: (EntityName, ActivationId) => DeadLetter,
+    |key, out| { out.text(key.0.as_str()).id(&key.1); }, |from| Some((from.name()?, from.id()?)));
+key_space!(
+    /// The size of each namespace's dead letters.
+    DeadLetterSizes = 0x33: EntityName => DeadLetterSize,
+    |key, out| out.rest(key.as_str()), |from| EntityName::new(from.rest()?).ok());
+key_space!(
+    /// The unfinished attempt of retried work, by the id of its first.
+    CurrentAttempts = 0x36: ActivationId => ActivationId, |key, out| { out.id(key); }, |from| from.id());
+
 key_space!(
     /// Usage totals. They lie outside the day ranges of records, which they outlive.
     Usage = 0x34: UsageKey => Totals,
@@ -482,6 +515,23 @@ key_space!(
 key_space!(
     /// The last batch of usage that each node added.
     UsageBatches = 0x35: NodeId => BatchId, |key, out| { out.u64(key.0); }, |from| from.u64().map(NodeId));
+
+key_space!(
+    /// Idempotency keys.
+    IdempotencyKeys = 0x3a: (EntityName, KeyDigest) => Binding,
+    |key, out| { out.text(key.0.as_str()).u128(key.1.0); }, |from| Some((from.name()?, KeyDigest(from.u128()?))));
+key_space!(
+    /// The same keys by their time of expiry.
+    KeyExpiries = 0x3b: (EntityName, u64, KeyDigest) => ActivationId,
+    |key, out| { out.text(key.0.as_str()).u64(key.1).u128(key.2.0); },
+    |from| Some((from.name()?, from.u64()?, KeyDigest(from.u128()?))));
+key_space!(
+    /// The number of keys per namespace.
+    KeyCounts = 0x3c: EntityName => u32,
+    |key, out| out.rest(key.as_str()), |from| EntityName::new(from.rest()?).ok());
+key_space!(
+    /// The activations that have a key. The value is the record, without logs, of one that ended unstored.
+    KeyedResults = 0x3d: ActivationId => Option<Activation>, |key, out| { out.id(key); }, |from| from.id());
 
 // ---- prefixes --------------------------------------------------------------------------------------------------------
 

@@ -71,7 +71,7 @@ pub use log_store::{EntryTooLarge, LogStore, READ_BYTES, check_size};
 pub use options::{Faults, InstallStage, Options};
 pub use query::{ActivationQuery, MetaReader, NewestSession, ShardReader, Stored, Unfinished};
 pub use restore::Restoring;
-pub use snapshot::{CHUNK_BYTES, SnapshotData, SnapshotReceiver, entities_in};
+pub use snapshot::{CHUNK_BYTES, SnapshotData, SnapshotReceiver, documents_in, entities_in};
 pub use space::Space;
 pub use state_machine::{SnapshotBuilder, StateMachine};
 pub use store::{Observer, StillOpen, Store};

@@ -1,9 +1,12 @@
 //! The dashboard: its listener, the JSON that its pages read, and the pages in Chromium.
 
 mod actions;
+mod active;
 mod admin;
 mod browser;
+mod dead_letters;
 mod events;
+mod images;
 mod listener;
 mod records;
 

@@ -29,6 +29,11 @@ fn the_conductor_example_prints_what_its_readme_shows() {
 }
 
 #[test]
+fn the_canary_example_prints_what_its_readme_shows() {
+    check("canary");
+}
+
+#[test]
 fn the_web_form_example_prints_what_its_readme_shows() {
     check("web-form");
 }
@@ -36,6 +41,26 @@ fn the_web_form_example_prints_what_its_readme_shows() {
 #[test]
 fn the_api_example_prints_what_its_readme_shows() {
     check("api");
+}
+
+#[test]
+fn the_streaming_example_prints_what_its_readme_shows() {
+    check("streaming");
+}
+
+#[test]
+fn the_exports_example_prints_what_its_readme_shows() {
+    check("exports");
+}
+
+#[test]
+fn the_min_warm_example_prints_what_its_readme_shows() {
+    check("min-warm");
+}
+
+#[test]
+fn the_retries_example_prints_what_its_readme_shows() {
+    check("retries");
 }
 
 fn check(example: &str) {

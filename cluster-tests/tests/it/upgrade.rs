@@ -93,11 +93,13 @@ fn put_annotated(api: &Api, name: &str, key: &str, value: Value) {
 }
 
 /// One entity for each feature of level 2, in an order in which they can be created.
-fn new_entities() -> [(&'static str, Value); 4] {
+fn new_entities() -> [(&'static str, Value); 5] {
+    let retry = json!([{ "key": "retry", "value": { "max": 1 } }]);
     let conductor = json!([{ "key": "conductor", "value": true }]);
     [
         ("/actions/twice", json!({ "exec": { "kind": "sequence", "components": ["/tester/page", "/tester/page"] } })),
         ("/actions/conductor", json!({ "exec": { "kind": "nodejs:20", "code": "echo" }, "annotations": conductor })),
+        ("/actions/retried", json!({ "exec": { "kind": "nodejs:20", "code": "echo" }, "annotations": retry })),
         ("/triggers/event", json!({})),
         ("/rules/on-event", json!({ "trigger": "/tester/event", "action": "/tester/twice" })),
     ]
@@ -105,12 +107,22 @@ fn new_entities() -> [(&'static str, Value); 4] {
 
 #[track_caller]
 fn assert_new_features_refused(node: &TestNode) {
+    assert_eq!(node.api().get("/dead-letters").expect(200), json!([]));
     for (path, body) in new_entities() {
         let refusal = node.api().put(path, &body).expect(400);
         assert!(refusal["error"].to_string().contains("run `whisp cluster finalize`"), "{path}: {refusal}");
         node.api().get(path).expect(404);
     }
     for reply in [crate::gateway::add(&node.api(), "/site", "GET /page", "page", "json"), node.api().get("/apiusage")] {
+        assert!(reply.status == 400 && reply.text.contains("run `whisp cluster finalize`"), "{}", reply.text);
+    }
+    let api = node.api();
+    let canary = api.put("/actions/page?overwrite=true&canary=10", &json!({}));
+    for reply in [canary, api.get("/versions/page"), api.get("/actions/page?version=0.0.1")] {
+        assert!(reply.status == 400 && reply.text.contains("Action versions need feature level 2"), "{}", reply.text);
+    }
+    let keyed = node.api().with_header("Idempotency-Key", "k").post("/actions/page", &json!({}));
+    for reply in [keyed, node.api().get("/active-activations")] {
         assert!(reply.status == 400 && reply.text.contains("run `whisp cluster finalize`"), "{}", reply.text);
     }
     let refusal = Api::new(node.address(), "").get(WEB_PATH).expect(400);

@@ -4,6 +4,7 @@ use actix_web::{HttpResponse, http::StatusCode};
 use protocol::{
     ActivationId, ErrorCode, TransactionId,
     error::{ErrorBody, Malformed},
+    idempotency::KeyRefusal,
     json::{ObjectError, ObjectWriter},
     level::NotFinalized,
     messages,
@@ -200,7 +201,11 @@ impl From<InvokeError> for ApiError {
     fn from(error: InvokeError) -> Self {
         let code = match &error {
             InvokeError::BacklogFull { .. } => ErrorCode::TooManyRequests,
+            InvokeError::DeadLettersFull { .. } => ErrorCode::TooManyRequests,
             InvokeError::TooLarge => ErrorCode::TooLarge,
+            InvokeError::Key(KeyRefusal::Repeated(_)) => ErrorCode::Conflict,
+            InvokeError::Key(KeyRefusal::Mismatch(_)) => ErrorCode::Unprocessable,
+            InvokeError::Key(KeyRefusal::TooManyKeys { .. }) => ErrorCode::TooManyRequests,
             InvokeError::Overloaded
             | InvokeError::SentBack
             | InvokeError::NoSpace
@@ -210,7 +215,7 @@ impl From<InvokeError> for ApiError {
             | InvokeError::Stopping => ErrorCode::Unavailable,
         };
         let activation = match &error {
-            InvokeError::StillRunning(id) => Some(*id),
+            InvokeError::StillRunning(id) | InvokeError::Key(KeyRefusal::Mismatch(id)) => Some(*id),
             _ => None,
         };
         let text = match &error {

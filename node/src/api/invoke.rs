@@ -8,7 +8,7 @@ use protocol::{
 };
 use serde::Serialize;
 
-use super::{body::Body, error::ApiError, extract::Call, respond};
+use super::{body::Body, error::ApiError, extract::Call, idempotency::KeyedRequest, respond};
 use crate::{
     entities::resolved::ResolvedAction,
     invoke::{Invocation, Invoked},
@@ -18,7 +18,7 @@ use crate::{
 const MAX_WAIT_MS: u64 = 60_000;
 
 /// `?blocking=&result=&timeout=`: 200 the record, or only its `result` · 202 accepted, or the wait timed out · 502
-/// action failure · 500 platform failure. These carry the activation id. 400 · 403 · 404 · 409 · 413 · 429 · 503: the
+/// action failure · 500 platform failure. These carry the activation id. 400 · 403 · 404 · 409 · 413 · 422 · 429 · 503: the
 /// request failed.
 pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
     if call.state.serving.is_draining() {
@@ -27,7 +27,8 @@ pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> R
     // Throttling precedes authorization and existence.
     let permit = call.state.invoker.throttle().admit_invocation(&call.caller).await?;
     let entities = &call.state.entities;
-    let resolved = entities.resolve(&call.caller.namespace, &name).await;
+    let pin = super::versions::pinned_version(call)?;
+    let resolved = entities.resolve_version(&call.caller.namespace, &name, pin).await.map(ResolvedAction::routed);
     call.may_read(&name, &resolved).await?;
     // Size and body errors take precedence over a missing action.
     let limits = entities.limits(&call.caller.namespace).await?;
@@ -38,6 +39,17 @@ pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> R
         "" => "{}",
         text => text,
     };
+    let keyed = KeyedRequest::of(call, "actions", &name, payload)?;
+    // The paths of keyed requests are boxed to keep them out of every request's future.
+    if let Some(keyed) = &keyed
+        && let Some(earlier) = Box::pin(keyed.earlier()).await?
+    {
+        drop(body);
+        if let Some(permit) = permit {
+            permit.release();
+        }
+        return Ok(earlier.mark(Box::pin(wanted.await_result(call, earlier.id)).await));
+    }
     let action = match resolved {
         Ok(action) => action,
         Err(error) => {
@@ -59,10 +71,13 @@ pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> R
         received_ms: call.received_ms,
         extra_logging: call.extra_logging,
     };
-    Ok(match call.state.invoker.invoke_admitted(invocation, permit).await? {
-        Invoked::Accepted(id) => accepted(&id),
-        Invoked::Done(record) => done(&record, wanted.result_only),
-    })
+    let Some(keyed) = keyed else {
+        return Ok(wanted.render(call.state.invoker.invoke_admitted(invocation, permit).await?));
+    };
+    let bound = keyed.accepted(Box::pin(call.state.invoker.accept_keyed(invocation, keyed.claim())).await)?;
+    // From now on the work counts as part of its shard's backlog.
+    drop(permit);
+    Ok(bound.mark(Box::pin(wanted.await_result(call, bound.id)).await))
 }
 
 /// Rejects an action of a deprecated kind, and a sequence whose components the caller may not invoke.
@@ -81,6 +96,19 @@ struct Wanted {
 }
 
 impl Wanted {
+    fn render(&self, invoked: Invoked) -> HttpResponse {
+        match invoked {
+            Invoked::Accepted(id) => accepted(&id),
+            Invoked::Done(record) => done(&record, self.result_only),
+        }
+    }
+
+    /// The response about the accepted activation `id`, for whose result a blocking call waits.
+    async fn await_result(&self, call: &Call, id: ActivationId) -> HttpResponse {
+        let Some(wait) = self.wait else { return accepted(&id) };
+        self.render(call.state.invoker.await_result(&call.caller.namespace, id, wait).await)
+    }
+
     fn of(call: &Call) -> Result<Self, ApiError> {
         let blocking = call.query.boolean("blocking", false)?;
         let result_only = call.query.boolean("result", false)?;

@@ -10,10 +10,12 @@ mod actions;
 mod activation_search;
 mod activation_stats;
 mod activations;
+mod active;
 mod body;
 mod collections;
 mod connection;
 mod dashboard;
+mod dead_letters;
 mod encoding;
 mod error;
 mod exposition;
@@ -24,6 +26,7 @@ pub mod framing;
 mod gateway;
 mod health;
 mod hooks;
+mod idempotency;
 mod info;
 mod invoke;
 mod large;
@@ -44,6 +47,7 @@ mod tls;
 mod traces;
 mod triggers;
 mod usage;
+mod versions;
 mod web;
 
 use std::{
@@ -65,8 +69,10 @@ use whisp_cluster::raft::{Freshness, Groups, PROPOSE_TIMEOUT};
 pub(crate) use self::tls::{Handshakes, TlsListener};
 pub(crate) use self::{
     activation_stats::ActivationStats,
+    active::CancellationMetrics,
     dashboard::{Dashboard, DashboardListener},
     exposition::{metrics_response, serve_metrics},
+    idempotency::Idempotency,
     listeners::Listeners,
     server::serve_with,
     services::Services,
@@ -131,7 +137,7 @@ async fn answer(
         span.end(response.status().as_u16());
     }
     if version < Version::HTTP_11 {
-        respond::without_chunks(&mut response);
+        respond::without_chunks(&mut response, open.as_ref());
     }
     if counting.serving.is_stopping() {
         // A client that is told to close cannot send a request just as the node closes the idle connection.
@@ -188,6 +194,9 @@ async fn answer_as(
     };
     let mut response = outcome.unwrap_or_else(|error| error.respond(&transaction));
     respond::finish(&mut response, &transaction, under_api.is_some());
+    if request.method() == Method::OPTIONS {
+        idempotency::allow_in_preflight(&request, &mut response);
+    }
     response
 }
 
@@ -298,6 +307,10 @@ async fn route(call: &Call, path: &[&str], body: &mut Body) -> Result<HttpRespon
         }
         // Boxed to keep these rare paths out of every request's future.
         (&Method::GET, ["activationsearch"]) => Box::pin(activation_search::get(call, namespace)).await,
+        (_, ["versions" | "canaries", ..]) => Box::pin(versions::route(call, namespace, path, body)).await,
+        (&Method::GET, ["active-activations"]) => Box::pin(active::list(call, namespace)).await,
+        (&Method::POST, ["activations", id, "cancel"]) => Box::pin(active::cancel(call, namespace, id)).await,
+        (_, ["dead-letters", rest @ ..]) => Box::pin(dead_letters::route(call, namespace, rest)).await,
         (&Method::GET, ["activationstats"]) => Box::pin(activation_stats::get(call, namespace)).await,
 
         (&Method::GET, ["apis"]) => gateway::reports::apis(call, namespace),

@@ -7,7 +7,9 @@ use actix_web::{HttpRequest, web::Data};
 pub(crate) struct Services {
     pub activation_stats: super::ActivationStats,
     pub admin: crate::admin::remote::Remote,
+    pub cancellations: super::CancellationMetrics,
     pub feeds: whisp_feeds::Feeds,
+    pub idempotency: super::Idempotency,
     pub gateway: whisp_gateway::Gateway,
     pub usage: crate::usage::Reports,
     /// `metrics.on_api`.

@@ -12,6 +12,7 @@ mod cluster;
 mod doctor;
 mod domains;
 mod help;
+mod images;
 mod lenient;
 mod limits;
 mod nodes;
@@ -89,6 +90,9 @@ enum Command {
     /// Install and list the interpreters and stock libraries that actions use
     #[command(subcommand)]
     Runtimes(runtimes::Command),
+    /// List, pull and remove the OCI images that a node has cached
+    #[command(subcommand)]
+    Image(images::Command),
     /// Check this machine and print each problem with its fix
     Doctor(Box<doctor::Arguments>),
     /// Print a completion script for bash, zsh or fish
@@ -179,6 +183,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         Command::AdminToken(command) => admin_token::run(command),
         Command::Tls(command) => tls::run(command),
         Command::Runtimes(command) => runtimes::run(command),
+        Command::Image(command) => images::run(command),
         Command::Doctor(arguments) => doctor::run(*arguments),
         Command::Completions(command) => command.run(grammar(name)),
         Command::Man(command) => command.run(grammar(name)),

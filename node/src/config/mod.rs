@@ -11,6 +11,7 @@ mod catalog;
 mod cluster;
 mod containers;
 pub(crate) mod dashboard;
+pub(crate) mod dead_letters;
 mod development;
 mod docker;
 mod egress;
@@ -18,14 +19,19 @@ mod feeds;
 mod file;
 mod gateway;
 mod http;
+pub(crate) mod idempotency;
+mod images;
 mod ip_network;
 mod limits;
+pub(crate) mod machine;
 mod parameter_storage;
 mod raft;
+pub(crate) mod resources;
 mod runtimes;
 pub(crate) mod telemetry;
 pub(crate) mod tls;
 pub(crate) mod usage;
+mod versions;
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -88,15 +94,21 @@ pub struct Settings {
     pub proxy: Proxy,
     pub timers: TimerSettings,
     pub process: ProcessOptions,
+    pub(crate) resources: resources::Resources,
     pub(crate) egress: egress::Egress,
+    /// `None` unless `images.enabled` is set.
+    pub(crate) images: Option<whisp_containers::backend::process::images::ImageSettings>,
     pub(crate) feeds: whisp_feeds::Limits,
     pub(crate) catalog: catalog::Catalog,
     pub(crate) gateway: gateway::Gateway,
+    pub(crate) versions: versions::Versions,
     /// `http.public_url`.
     pub(crate) public_url: Option<String>,
     pub(crate) tls: Option<tls::Tls>,
     pub(crate) dashboard: Option<dashboard::Dashboard>,
+    pub(crate) dead_letters: protocol::retry::DeadLetterSize,
     pub(crate) prices: usage::Prices,
+    pub(crate) idempotency: idempotency::KeyLimits,
     pub(crate) metrics: telemetry::Metrics,
     pub(crate) tracing: Option<telemetry::Tracing>,
 }
@@ -145,17 +157,23 @@ struct Raw {
     dashboard: dashboard::Raw,
     cluster: cluster::Raw,
     raft: raft::Raw,
+    threads: resources::RawThreads,
+    storage: resources::RawStorage,
     containers: containers::Raw,
     limits: limits::Raw,
     runtimes: runtimes::Raw,
     activations: activations::Raw,
+    idempotency: idempotency::Raw,
     parameter_storage: parameter_storage::Raw,
     auth: auth::Raw,
     development: development::Raw,
     egress: egress::Raw,
+    images: images::Raw,
     feeds: feeds::Raw,
     catalog: catalog::Catalog,
     gateway: gateway::Gateway,
+    versions: versions::Versions,
+    dead_letters: dead_letters::Raw,
     usage: usage::Raw,
     metrics: telemetry::RawMetrics,
     tracing: telemetry::RawTracing,
@@ -215,14 +233,19 @@ impl From<Config> for Settings {
             proxy: Proxy::default(),
             timers: TimerSettings::of(&config.raft),
             process,
+            resources: resources::Resources::of(&machine::Machine::detect()),
             egress: egress::Egress::default(),
+            images: None,
             feeds: whisp_feeds::Limits::default(),
             catalog: catalog::Catalog::default(),
             gateway: gateway::Gateway::default(),
+            versions: versions::Versions::default(),
             public_url: None,
             tls: None,
             dashboard: None,
+            dead_letters: dead_letters::DEFAULT_LIMIT,
             prices: usage::Prices::default(),
+            idempotency: idempotency::KeyLimits::default(),
             metrics: telemetry::Metrics::default(),
             tracing: None,
             config,
@@ -296,8 +319,14 @@ impl Raw {
         let (metrics, tracing) = (self.metrics.checked()?, self.tracing.checked()?);
         let tls = std::mem::take(&mut self.tls).checked(self.dev == Some(true))?;
         let dashboard = self.dashboard.checked(self.dev == Some(true), tls.as_ref())?;
+        let dead_letters = self.dead_letters.checked()?;
         let gateway = self.gateway.checked()?;
+        let images = self.images.checked()?;
+        let versions = self.versions.checked()?;
+        let resources = resources::Resources::checked(&self.threads, &self.storage)?;
+        let idempotency = self.idempotency;
         let config = self.checked()?;
+        let idempotency = idempotency.checked(config.activations.retention)?;
         process.runtimes = runtimes.checked(&config.data_dir)?;
         Ok(Settings {
             tls,
@@ -306,12 +335,17 @@ impl Raw {
             proxy,
             timers,
             process,
+            resources,
             egress,
+            images,
             feeds,
             catalog,
             gateway,
+            versions,
             public_url,
+            dead_letters,
             prices,
+            idempotency,
             metrics,
             tracing,
         })

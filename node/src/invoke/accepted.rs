@@ -12,6 +12,7 @@
 //! | `dispatch` | the state machine from a queued id to a granted start |
 //! | `execution` | runs started work and writes its record |
 //! | `advance` | finishes a step of a flow and accepts the next |
+//! | `retries`, `redrive` | store and load work that has a retry policy, and accept a dead letter again |
 //!
 //! The owner queues only ids and reads the payload back from the shard when it schedules the activation.
 
@@ -23,7 +24,9 @@ mod feed_admission;
 mod feed_commit;
 mod fire;
 mod ownership;
+mod redrive;
 mod reservation;
+mod retries;
 mod rules;
 mod sealed_arguments;
 
@@ -33,6 +36,7 @@ use whisp_cluster::sessions::lifecycle::Waiting;
 pub(crate) use self::{
     feed_admission::FeedHost,
     fire::{FireError, Firing},
+    redrive::RedriveError,
     rules::{RuleOutcome, has_active_rule, parameters_json},
 };
 use super::{Invoker, in_flight::ClaimGuard};

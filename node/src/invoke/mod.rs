@@ -3,16 +3,22 @@
 //! nodes that run the action's kind. `flow` breaks sequences and compositions into steps, which take the same two paths.
 
 pub mod accepted;
+mod active;
 pub mod blocking;
-mod container_wait;
+mod cancel;
+
 mod detach;
 mod flow;
+mod idempotency;
 mod in_flight;
 mod kinds;
+mod min_warm;
 pub mod placement;
 mod queues;
 pub mod remote;
 pub mod run;
+mod schedule;
+pub(crate) mod stream;
 #[cfg(test)]
 mod tests;
 mod traces;
@@ -22,6 +28,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+pub(crate) use cancel::Cancellation;
 use detach::DetachOnDrop;
 use in_flight::InFlight;
 use parking_lot::Mutex;
@@ -40,7 +47,7 @@ use whisp_containers::{AcquireError, Lease, Need, PoolKey, Pools, backend::Creat
 use whisp_transport::liveness::Members;
 
 use crate::{
-    activations::{metrics::ActivationMetrics, record, record::Times, store::Records},
+    activations::{dead_letters::DeadLetters, metrics::ActivationMetrics, record, record::Times, store::Records},
     auth::Authenticator,
     config,
     config::StoreLevel,
@@ -84,11 +91,13 @@ struct Job {
     work: AcceptedWork,
     /// The position of the sequence or composition that it is a step of.
     flow: Option<Arc<Flow>>,
+    /// Set if the caller accepts a streamed body.
+    stream: Option<stream::Sink>,
 }
 
 impl Job {
     fn plain(work: AcceptedWork) -> Self {
-        Self { work, flow: None }
+        Self { work, flow: None, stream: None }
     }
 }
 
@@ -131,6 +140,15 @@ pub enum InvokeError {
     /// Nothing ran.
     #[error("{}", messages::NODE_STOPS)]
     Stopping,
+    /// Nothing ran.
+    #[error(
+        "The namespace has too many dead letters (count: {} of {}, bytes: {} of {}). Redrive or purge them.",
+        size.count, limit.count, size.bytes, limit.bytes
+    )]
+    DeadLettersFull { size: protocol::retry::DeadLetterSize, limit: protocol::retry::DeadLetterSize },
+    /// Nothing ran, because of the request's idempotency key.
+    #[error(transparent)]
+    Key(protocol::idempotency::KeyRefusal),
 }
 
 /// Settings of invocation.
@@ -178,11 +196,13 @@ struct Inner {
     parts: Parts,
     throttle: Throttle,
     meter: Meter,
+    dead_letters: DeadLetters,
     tracer: OnceLock<Tracer>,
     /// Every invocation under way; a drain waits for it.
     tasks: TaskTracker,
     accepted: queues::Queues<accepted::OwnedActivation>,
     in_flight: InFlight,
+    active: active::ActiveTable,
     /// Cancelled, and later replaced, when this process's session ends and other nodes take over its accepted work.
     session_end: Mutex<CancellationToken>,
     arguments: Arc<Semaphore>,
@@ -196,11 +216,13 @@ impl Invoker {
         Self(Arc::new(Inner {
             throttle: Throttle::start(parts.groups.clone(), parts.entities.clone(), members, &parts.background),
             meter: Meter::start(&parts.groups, &parts.background),
+            dead_letters: DeadLetters::new(parts.groups.clone()),
             tracer: OnceLock::new(),
             accepted: queues::Queues::new(parts.groups.shards().count()),
             parts,
             tasks: TaskTracker::new(),
             in_flight: InFlight::default(),
+            active: active::ActiveTable::default(),
             session_end: Mutex::new(CancellationToken::new()),
             arguments: Arc::new(Semaphore::new(ARGUMENT_BYTES)),
             stopping: CancellationToken::new(),
@@ -213,16 +235,38 @@ impl Invoker {
     /// # Errors
     /// [`InvokeError`]. A failed *activation* is no error: it is [`Invoked::Done`].
     pub async fn invoke(&self, invocation: Invocation) -> Result<Invoked, InvokeError> {
+        self.invoke_to(invocation, None).await
+    }
+
+    /// A blocking call of a primitive action may open a `stream`.
+    async fn invoke_to(&self, invocation: Invocation, stream: Option<stream::Sink>) -> Result<Invoked, InvokeError> {
         // Register the task before checking for shutdown, so that drain cannot miss it.
         let _under_way = self.0.tasks.token();
         if self.0.tasks.is_closed() {
             return Err(InvokeError::Stopping);
         }
-        let id = ActivationId::new(clock::unix_ms());
-        let Invocation { identity, action, arguments, init_env, blocking, transaction_id, received_ms, extra_logging } =
+        let deadline = invocation.blocking.map(|wait| Instant::now() + wait);
+        let (work, action) = self.new_work(invocation);
+        let tasks = &self.0.tasks;
+        match (action.action_type, deadline) {
+            (ActionType::Primitive, Some(deadline)) => {
+                self.run_for_caller(Box::new(Job { stream, ..Job::plain(work) }), action, deadline).await
+            }
+            (ActionType::Primitive, None) => {
+                let permit = self.reserve_arguments(&work)?;
+                DetachOnDrop::new(self.clone().accept(Job::plain(work), action, permit), tasks).await
+            }
+            (_, Some(deadline)) => DetachOnDrop::new(self.clone().run_flow(work, action, deadline), tasks).await,
+            (_, None) => DetachOnDrop::new(self.clone().accept_flow(work, action, None), tasks).await,
+        }
+    }
+
+    /// Gives `invocation` its activation id.
+    fn new_work(&self, invocation: Invocation) -> (AcceptedWork, Arc<ResolvedAction>) {
+        let Invocation { identity, action, arguments, init_env, transaction_id, received_ms, extra_logging, .. } =
             invocation;
         let work = AcceptedWork {
-            activation_id: id,
+            activation_id: ActivationId::new(clock::unix_ms()),
             action: action.action.fqn(),
             binding: action.binding.clone(),
             revision: action.revision,
@@ -236,19 +280,7 @@ impl Invoker {
             received_ms,
             extra_logging,
         };
-        let deadline = blocking.map(|wait| Instant::now() + wait);
-        let tasks = &self.0.tasks;
-        match (action.action_type, deadline) {
-            (ActionType::Primitive, Some(deadline)) => {
-                self.run_for_caller(Box::new(Job::plain(work)), action, deadline).await
-            }
-            (ActionType::Primitive, None) => {
-                let permit = self.reserve_arguments(&work)?;
-                DetachOnDrop::new(self.clone().accept(Job::plain(work), action, permit), tasks).await
-            }
-            (_, Some(deadline)) => DetachOnDrop::new(self.clone().run_flow(work, action, deadline), tasks).await,
-            (_, None) => DetachOnDrop::new(self.clone().accept_flow(work, action), tasks).await,
-        }
+        (work, action)
     }
 
     /// Like [`Self::invoke`], and holds the throttle's `permit` until the outcome, even if this future is dropped.
@@ -257,10 +289,19 @@ impl Invoker {
         invocation: Invocation,
         permit: Option<Permit>,
     ) -> Result<Invoked, InvokeError> {
-        let Some(permit) = permit else { return self.invoke(invocation).await };
+        self.invoke_admitted_to(invocation, permit, None).await
+    }
+
+    async fn invoke_admitted_to(
+        &self,
+        invocation: Invocation,
+        permit: Option<Permit>,
+        stream: Option<stream::Sink>,
+    ) -> Result<Invoked, InvokeError> {
+        let Some(permit) = permit else { return self.invoke_to(invocation, stream).await };
         let invoker = self.clone();
         let invoke = async move {
-            let outcome = invoker.invoke(invocation).await;
+            let outcome = invoker.invoke_to(invocation, stream).await;
             if matches!(outcome, Ok(Invoked::Done(_))) {
                 permit.release();
             }
@@ -437,7 +478,7 @@ fn pool_key(work: &AcceptedWork, action: &ResolvedAction) -> PoolKey {
     PoolKey {
         namespace: work.namespace.clone(),
         action: action.action.fqn(),
-        revision: action.revision,
+        revision: action.revision.unpinned(),
         environment: action.environment,
     }
 }

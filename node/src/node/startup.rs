@@ -9,7 +9,7 @@ use whisp_cluster::{blobs::SharedBlobs, raft::Groups, sessions::lifecycle};
 use whisp_containers::{PoolConfig, Pools, kinds::Kinds, manifest::Manifest, metrics::PoolMetrics, prewarm::StemCell};
 
 use super::{
-    Node, NodeError, Shared, backends, bind, catalog, dashboard, egress, feeds, gateway,
+    Node, NodeError, Shared, backends, bind, catalog, dashboard, feeds, gateway,
     joining::{self, Joined},
     listen, open, telemetry, threads, tls,
 };
@@ -60,8 +60,8 @@ impl Node {
         let metrics_socket = telemetry::MetricsSocket::bind(&settings)?;
         let tls = tls::bind(&settings)?;
         let dashboard = dashboard::bind(&settings)?;
-        let raft = threads::start("raft", threads::raft_thread_count())?;
-        let work = threads::start("work", 2)?;
+        let raft = threads::start("raft", settings.resources.raft_threads)?;
+        let work = threads::start("work", settings.resources.work_threads)?;
 
         // Cluster membership.
         let Joined {
@@ -78,20 +78,29 @@ impl Node {
             draining,
             own_code,
             lost,
-        } = joining::join(&config, settings.timers.configured(&config.raft), api_addr, &raft, &work).await?;
+        } = joining::join(
+            &config,
+            settings.resources,
+            settings.timers.configured(&config.raft),
+            api_addr,
+            &raft,
+            &work,
+        )
+        .await?;
 
         // Container backend and pools.
         let mut registry = metrics::registry(&config.node_name, started_ms);
         metrics::register_store(&mut registry, store);
-        let backend = backends::start(&settings, &manifest, api_addr, &work, &mut registry).await?;
-        let egress = egress::start(&settings, api_addr, &work)?;
+        let (backend, egress) = backends::start(&settings, &manifest, api_addr, &work, &mut registry).await?;
         let tls = match tls {
             Some(bound) => Some(bound.start(&groups, &key, &work, &mut registry).await?),
             None => None,
         };
         let public_url = tls::public_url(&settings, api_addr, tls.as_ref());
         let (catalog, backend) = catalog::wrap(backend, &egress, &settings, &public_url);
-        let kinds = Kinds::new(&manifest, &backend.kinds()).with_executables_only(backend.executables_only());
+        let kinds = Kinds::new(&manifest, &backend.kinds())
+            .with_executables_only(backend.executables_only())
+            .with_image_pulls(backend.images().is_some());
         backends::warn_of_missing(&manifest, &kinds);
         let usable_kinds = kinds.usable(backend.kinds());
         let blobs = SharedBlobs::of(&groups, data_dir, work.handle())?;
@@ -102,11 +111,7 @@ impl Node {
         let backup = backup::Source { groups: groups.clone(), blobs: blobs.clone(), key: key.clone() };
         let entities = Entities::new(groups.clone(), entity_caches, kinds, limits, blobs, keyring);
         let api_host = backend.gateway().map_or(api_addr, |gateway| SocketAddr::new(gateway, api_addr.port()));
-        let mut env = vec![("__OW_API_HOST".to_owned(), format!("http://{api_host}"))];
-        if config.limits.concurrency.max > 1 {
-            // OpenWhisk's images refuse a second activation without it.
-            env.push(("__OW_ALLOW_CONCURRENT".to_owned(), "true".to_owned()));
-        }
+        let env = vec![("__OW_API_HOST".to_owned(), format!("http://{api_host}"))];
         let pool_config = PoolConfig {
             node: groups.node(),
             limits: (&config.containers).into(),
@@ -115,7 +120,8 @@ impl Node {
             env,
         };
         let pool_metrics = PoolMetrics::register(&mut registry);
-        let pools = Pools::start(pool_config, Arc::clone(&backend), work.handle().clone(), pool_metrics)
+        let arbiters = settings.resources.actor_threads;
+        let pools = Pools::start_with(pool_config, Arc::clone(&backend), work.handle().clone(), pool_metrics, arbiters)
             .map_err(NodeError::io("cannot start the actors' thread"))?;
 
         // Invocation.
@@ -133,17 +139,21 @@ impl Node {
             metrics: ActivationMetrics::register(&mut registry),
             background: work.handle().clone(),
         });
+        invoker.dead_letters().configure(settings.dead_letters, &mut registry);
         telemetry::start_tracing(&settings, &invoker, &mut registry).await?;
         // Kinds must be known before any work is placed.
         entities.allow_kinds_of(members.clone());
+        entities.keep_versions(settings.versions.keep);
         work.spawn(invoker.publish_kinds(Arc::clone(&backend)));
         work.spawn(invoker.clone().log_kind_warnings());
+        work.spawn(invoker.keep_warm(&mut registry));
         if lost > 0 {
             tracing::info!(lost, "activations interrupted by the restart were recorded as lost");
         }
         work.spawn(invoker.clone().take_over(inbox));
         if !address.is_empty() {
             invoker.run_for_others();
+            invoker.serve_cancellations();
             work.spawn(invoker.clone().tell_load());
         }
         let session_renewal = groups.stopped().child_token();
@@ -177,6 +187,8 @@ impl Node {
         }
         metrics::register_work(&mut registry, pools.clone(), invoker.clone());
         let http_metrics = HttpMetrics::register(&mut registry);
+        let idempotency = api::Idempotency::new(settings.idempotency, &mut registry);
+        let cancellations = api::CancellationMetrics::register(&mut registry);
         let registry = Arc::new(registry);
         let status = StatusSource {
             config: Arc::clone(&config),
@@ -239,6 +251,8 @@ impl Node {
         let services = Services {
             activation_stats: ActivationStats::new(&settings),
             admin: remote_admin,
+            cancellations,
+            idempotency,
             feeds: feeds.clone(),
             gateway: gateway.clone(),
             usage,

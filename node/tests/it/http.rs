@@ -41,8 +41,27 @@ pub const ROUTES: &[(&str, &str, bool)] = &[
     ("GET", "activations/0123456789abcdef0123456789abcdef/", true),
     ("GET", "activations/0123456789abcdef0123456789abcdef/logs", true),
     ("GET", "activations/0123456789abcdef0123456789abcdef/result", true),
+    ("POST", "activations/0123456789abcdef0123456789abcdef/cancel", true),
+    ("GET", "active-activations", true),
     ("GET", "activationsearch", true),
     ("GET", "activationstats", true),
+    ("GET", "versions/a", true),
+    ("POST", "versions/a", true),
+    ("DELETE", "versions/a", true),
+    ("GET", "versions/p/a", true),
+    ("POST", "versions/p/a", true),
+    ("DELETE", "versions/p/a", true),
+    ("GET", "canaries/a", true),
+    ("PUT", "canaries/a", true),
+    ("POST", "canaries/a", true),
+    ("GET", "canaries/p/a", true),
+    ("PUT", "canaries/p/a", true),
+    ("POST", "canaries/p/a", true),
+    ("GET", "dead-letters", true),
+    ("DELETE", "dead-letters", true),
+    ("GET", "dead-letters/0123456789abcdef0123456789abcdef", true),
+    ("DELETE", "dead-letters/0123456789abcdef0123456789abcdef", true),
+    ("POST", "dead-letters/0123456789abcdef0123456789abcdef/redrive", true),
     ("GET", "apis", true),
     ("GET", "apiusage", true),
     ("GET", "apilogs", true),
@@ -71,13 +90,14 @@ fn every_route_wants_its_owner() {
         let answer = stranger.send(method, &path, &[("Content-Type", "application/json")], Some(b"{}"));
         if *forbidden {
             let named = path.trim_start_matches("/api/v1/namespaces/it-owner").trim_end_matches('/');
-            let named = named.trim_end_matches("/logs").trim_end_matches("/result");
+            let named = named.trim_end_matches("/logs").trim_end_matches("/result").trim_end_matches("/cancel");
             // A list names the namespace, a package's actions the package, if they are only to be read.
             let resource = match (*method, named) {
                 (_, "/actions" | "/triggers" | "/rules" | "/activations" | "/limits" | "/apikeys/k") => {
                     "it-owner".to_owned()
                 }
                 ("GET" | "POST", "/actions/p" | "/actions/p/a") => "it-owner/p".to_owned(),
+                (_, named) if named.starts_with("/dead-letters") => "it-owner".to_owned(),
                 (_, named) => {
                     format!("it-owner{}", named.splitn(3, '/').nth(2).map_or(String::new(), |n| format!("/{n}")))
                 }

@@ -28,6 +28,7 @@ mod store_levels;
 mod throttling;
 mod triggers;
 mod usage;
+mod versions;
 mod web;
 
 use std::{
@@ -101,6 +102,8 @@ impl TestNode {
             node_name: Some(name.into()),
             api_addr: Some(([127, 0, 0, 1], 0).into()),
             backend: Some(BackendChoice::Simulated),
+            // The default depends on the machine.
+            memory: Some("2GB".parse().expect("a size")),
             ..Overrides::default()
         };
         let mut settings = Settings::load(None, overrides).expect("a valid configuration");

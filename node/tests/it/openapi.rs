@@ -32,7 +32,11 @@ fn template(path: &str) -> String {
         ["actions", "p", ""] => "actions/{packageName}/".to_owned(),
         ["actions", "p", _] => "actions/{packageName}/{actionName}".to_owned(),
         ["actions", "a"] => "actions/{actionName}".to_owned(),
+        [collection @ ("versions" | "canaries"), "a"] => format!("{collection}/{{actionName}}"),
+        [collection @ ("versions" | "canaries"), "p", "a"] => format!("{collection}/{{packageName}}/{{actionName}}"),
         ["triggers", "t"] => "triggers/{triggerName}".to_owned(),
+        ["dead-letters", _] => "dead-letters/{activationId}".to_owned(),
+        ["dead-letters", _, "redrive"] => "dead-letters/{activationId}/redrive".to_owned(),
         ["apikeys", "k"] => "apikeys/{keyId}".to_owned(),
         ["rules", "r"] => "rules/{ruleName}".to_owned(),
         ["packages", "p"] => "packages/{packageName}".to_owned(),
@@ -85,7 +89,9 @@ fn it_has_every_route_and_no_other() {
     let slash_allowed = |path: &str| {
         let last = path.rsplit('/').next().unwrap_or_default();
         let collections = ["actions", "packages", "triggers", "rules", "feeds", "activations", "namespaces"];
-        collections.contains(&last) || ["limits", "usage", "v1", "api-docs", "{activationId}"].contains(&last)
+        collections.contains(&last)
+            || ["limits", "usage", "v1", "api-docs"].contains(&last)
+            || path.ends_with("/activations/{activationId}")
     };
     // The gateway's management calls have the URLs of web actions, which stand for them here.
     let paths: BTreeSet<&String> =
@@ -255,6 +261,24 @@ fn triggers_rules_sequences_and_invokers_answer_as_documented() {
     }
     assert_ne!(call("get", "activationsearch?limit=1", None, 200).json()["next"], Value::Null);
     assert_ne!(call("get", "activationstats", None, 200).json()["total"]["activations"], 0);
+    assert_eq!(call("get", "activationstats?name=a", None, 200).json()["versions"][0]["version"], "0.0.1");
+    call("put", "actions/a?overwrite=true&canary=10", Some(json!({})), 200);
+    call("put", "canaries/a", Some(json!({"weight": 50, "stable": "0.0.1"})), 200);
+    call("get", "canaries/a", None, 200);
+    call("get", "versions/a", None, 200);
+    call("post", "canaries/a", Some(json!({"decision": "promote"})), 200);
+    call("post", "versions/a", Some(json!({"version": "0.0.1", "force": true})), 200);
+    call("delete", "versions/a", None, 200);
+    let retry = json!([{"key": "retry", "value": {"max": 0}}]);
+    user.action("fails", &json!({"exec": {"kind": "nodejs:20", "code": "echo"}, "annotations": retry}));
+    let failed = user.send("POST", "actions/fails", &[("Content-Type", "application/json")], Some(br#"{"error":1}"#));
+    let id = failed.json()["activationId"].as_str().unwrap().to_owned();
+    user.record(&id);
+    for path in ["dead-letters".to_owned(), "dead-letters?count=true".to_owned(), format!("dead-letters/{id}")] {
+        call("get", &path, None, 200);
+    }
+    call("post", &format!("dead-letters/{id}/redrive"), None, 202);
+    call("delete", "dead-letters", None, 200);
     for entity in ["rules/r", "triggers/t"] {
         call("get", entity, None, 200);
         call("delete", entity, None, 200);

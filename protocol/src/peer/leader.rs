@@ -6,10 +6,13 @@ use super::{Lane, PeerCall};
 use crate::{
     activation::Activation,
     api_usage::{ApiResponsesQuery, ApiUsage, ApiUsageQuery, LoggedResponse},
+    cancel::{Active, ActiveQuery},
     command::{MetaCommand, MetaReply, Origin, ShardOp, ShardReply},
     feed::{FeedId, FeedState},
+    idempotency::{Binding, KeyDigest, Outcome},
     ids::{ActivationId, NodeId, ShardId},
     names::EntityName,
+    retry::{DeadLetterPage, DeadLetterQuery},
     usage::{Totals, UsageKey, UsageQuery},
 };
 
@@ -90,6 +93,14 @@ pub enum Query {
     Feeds { namespace: EntityName, feeds: Vec<FeedId> },
     /// The stored [deferred events](crate::feed::Progress::deferred) of a feed. Answered with [`Found::Work`].
     DeferredEvents { feed: FeedId },
+    /// Answered with [`Found::DeadLetters`].
+    DeadLetters(DeadLetterQuery),
+    /// Answered with [`Found::Binding`], which may have expired.
+    IdempotencyKey { namespace: EntityName, digest: KeyDigest },
+    /// Answered with [`Found::Outcome`].
+    Outcome { namespace: EntityName, id: ActivationId },
+    /// Answered with [`Found::Active`].
+    Active(ActiveQuery),
 }
 
 /// Which records of a namespace; `None` is no bound. Times in milliseconds since the epoch, inclusive.
@@ -116,6 +127,10 @@ pub enum Found {
         states: Vec<Option<FeedState>>,
         backlog: u32,
     },
+    DeadLetters(DeadLetterPage),
+    Binding(Option<Binding>),
+    Outcome(Outcome),
+    Active(Vec<Active>),
 }
 
 impl PeerCall for QueryShard {

@@ -8,10 +8,13 @@ use std::{
 };
 
 use protocol::api_usage::{ApiResponsesQuery, ApiUsage, ApiUsageQuery, LoggedResponse};
+use protocol::retry::{DeadLetterPage, DeadLetterQuery, DeadLetterSize};
 use protocol::usage::{Totals, UsageKey, UsageQuery};
 use protocol::{
     Activation, ActivationId, EntityName, NodeId, SessionId, ShardId,
+    cancel::{Active, ActiveQuery},
     feed::{FeedId, FeedState},
+    idempotency::{Binding, KeyDigest, Outcome},
     level::FeatureLevel,
 };
 use rocksdb::DBRawIterator;
@@ -19,13 +22,14 @@ use rocksdb::DBRawIterator;
 use crate::{
     apply::{
         self, ReadState,
-        activations::{HOUR_MS, hour_of, level},
+        activations::{HOUR_MS, hour_of, level, retries},
         scan_prefix,
     },
     error::StoreError,
     key_spaces::{
         Backlog, ByName, ByStart, CountByHour, CountByName, DAYS, DaySpace, DeferredEvents, FeedStates, Fences,
-        FireInputs, KeySpace, LogParts, RecordValue, Records, UnfinishedSpace, UnfinishedValue, Work, day_prefix,
+        FireInputs, IdempotencyKeys, KeyCounts, KeySpace, LogParts, RecordValue, Records, UnfinishedSpace,
+        UnfinishedValue, Work, day_prefix,
     },
     keys::{KeyReader, KeyWriter},
     store::{Group, Inner},
@@ -172,17 +176,18 @@ impl ShardReader {
         })
     }
 
-    /// Visits accepted work that has not started: its id, who is to place it, and its attempt. Reads no payloads.
+    /// Visits the id, owner and attempt of accepted work that has not started and is not in backoff. Reads no payloads.
     pub fn visit_waiting(
         &self,
         visit: &mut dyn FnMut(ActivationId, Option<SessionId>, u32) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
-        scan_prefix(&self.frozen(), &[UnfinishedSpace::NUMBER], &mut |key, value| {
-            let unfinished = apply::value::<UnfinishedSpace>(value)?;
-            if unfinished.started.is_some() {
+        let view = self.frozen();
+        scan_prefix(&view, &[UnfinishedSpace::NUMBER], &mut |key, value| {
+            let (id, unfinished) = (apply::key::<UnfinishedSpace>(key)?, apply::value::<UnfinishedSpace>(value)?);
+            if unfinished.started.is_some() || unfinished.owner.is_none() && retries::due_ms(&view, &id)?.is_some() {
                 return Ok(ControlFlow::Continue(()));
             }
-            Ok(visit(apply::key::<UnfinishedSpace>(key)?, unfinished.owner, unfinished.attempt))
+            Ok(visit(id, unfinished.owner, unfinished.attempt))
         })
     }
 
@@ -212,6 +217,31 @@ impl ShardReader {
         Ok(apply::get::<DeferredEvents>(&self.frozen(), &feed)?.map(|stored| stored.work))
     }
 
+    /// The binding of an idempotency key, which may have expired.
+    pub fn idempotency_key(&self, namespace: &EntityName, digest: KeyDigest) -> Result<Option<Binding>, StoreError> {
+        apply::get::<IdempotencyKeys>(&self.frozen(), &(namespace.clone(), digest))
+    }
+
+    /// Whether any namespace has an idempotency key.
+    pub fn has_idempotency_keys(&self) -> Result<bool, StoreError> {
+        let mut found = false;
+        scan_prefix(&self.frozen(), &[KeyCounts::NUMBER], &mut |_, _| {
+            found = true;
+            Ok(ControlFlow::Break(()))
+        })?;
+        Ok(found)
+    }
+
+    /// How the activation `id` ended, if it has.
+    pub fn outcome(&self, namespace: &EntityName, id: ActivationId) -> Result<Outcome, StoreError> {
+        super::outcome::of(&self.frozen(), namespace, id)
+    }
+
+    /// The unfinished work that `query` selects, the oldest first.
+    pub fn active(&self, query: &ActiveQuery) -> Result<Vec<Active>, StoreError> {
+        super::active::list(&self.frozen(), query)
+    }
+
     /// The shard's feature level.
     pub fn level(&self) -> Result<FeatureLevel, StoreError> {
         level(&self.frozen())
@@ -220,6 +250,21 @@ impl ShardReader {
     /// How many unfinished activations a namespace has.
     pub fn backlog(&self, namespace: &EntityName) -> Result<u32, StoreError> {
         Ok(apply::get::<Backlog>(&self.frozen(), namespace)?.unwrap_or(0))
+    }
+
+    /// When the shard's earliest backoff ends, in milliseconds since the epoch.
+    pub fn next_retry_ms(&self) -> Result<Option<u64>, StoreError> {
+        super::retries::next_due_ms(&self.frozen())
+    }
+
+    /// One page of a namespace's dead letters.
+    pub fn dead_letters(&self, query: &DeadLetterQuery) -> Result<DeadLetterPage, StoreError> {
+        super::retries::page(&self.frozen(), query)
+    }
+
+    /// The namespaces that have dead letters, with their size.
+    pub fn dead_letter_sizes(&self) -> Result<Vec<(EntityName, DeadLetterSize)>, StoreError> {
+        super::retries::sizes(&self.frozen())
     }
 
     /// One page of usage totals.

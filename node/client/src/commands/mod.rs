@@ -6,6 +6,7 @@
 mod action;
 pub mod activation;
 pub mod api;
+mod dlq;
 mod entity;
 mod listing;
 pub mod logs;
@@ -37,6 +38,9 @@ pub enum Command {
     /// Connect triggers to actions
     #[command(subcommand)]
     Rule(Box<rule::Command>),
+    /// Inspect, redrive and purge work that has used up its retries
+    #[command(subcommand)]
+    Dlq(Box<dlq::Command>),
     /// Route HTTP paths to web actions
     #[command(subcommand)]
     Api(Box<api::Command>),
@@ -64,6 +68,7 @@ impl Command {
             Self::Package(command) => package::run(*command),
             Self::Trigger(command) => trigger::run(*command),
             Self::Rule(command) => rule::run(*command),
+            Self::Dlq(command) => dlq::run(*command),
             Self::Api(command) => api::run(*command),
             Self::Namespace(command) => namespace::run(*command),
             Self::Property(command) => property::run(*command),

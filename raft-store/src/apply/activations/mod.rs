@@ -2,12 +2,16 @@
 
 mod accepted;
 mod api_usage;
+mod cancel;
+pub(crate) mod dead_letters;
 mod feeds;
 mod fires;
+mod idempotency;
 mod records;
 
 pub use records::{HOUR_MS, hour_of};
 mod retention;
+pub(crate) mod retries;
 mod steps;
 #[cfg(test)]
 mod tests;
@@ -39,12 +43,14 @@ const MANY: usize = 4;
 /// What a command changed, for the node's own bookkeeping.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ShardChange {
-    /// Its owner is fenced, or gave it back; nobody owns it now.
+    /// It needs an owner: the last one is fenced or released it, or its backoff has ended.
     TakenBack(ActivationId),
     /// It ended, with a record or without.
     Finished(ActivationId),
     /// A snapshot was installed: everything may have changed.
     Reset,
+    /// This new attempt is in backoff.
+    RetryScheduled(ActivationId),
 }
 
 /// What ops share that are applied to one state, one after the other.
@@ -141,7 +147,7 @@ pub fn apply(state: &mut impl State, now_ms: u64, op: &ShardOp, batch: &mut Batc
     match op {
         ShardOp::Accept(accept) => accepted::accept(state, now_ms, accept, batch),
         ShardOp::Start { id, session, attempt } => accepted::start(state, id, *session, *attempt),
-        ShardOp::Finish(finish) => records::finish(state, finish, batch),
+        ShardOp::Finish(finish) => retries::finish(state, now_ms, finish, batch),
         ShardOp::Fence { session, node_name } => accepted::fence(state, now_ms, *session, node_name, batch),
         ShardOp::Assign { id, session, attempt } => accepted::assign(state, id, *session, *attempt),
         ShardOp::Release { id, session, attempt } => accepted::release(state, id, *session, *attempt, batch),
@@ -156,8 +162,13 @@ pub fn apply(state: &mut impl State, now_ms: u64, op: &ShardOp, batch: &mut Batc
         ShardOp::AcceptStep(accept) => steps::accept(state, now_ms, accept, batch),
         ShardOp::Feed(op) => feeds::apply(state, now_ms, op, batch),
         ShardOp::AddUsage(add) => usage::add(state, add),
-        ShardOp::Advance(advance) => steps::advance(state, advance, batch),
+        ShardOp::Advance(advance) => steps::advance(state, now_ms, advance, batch),
+        ShardOp::Retry(op) => retries::apply(state, now_ms, op, batch),
         ShardOp::AddApiCalls(calls) => api_usage::add(state, calls),
+        ShardOp::Keyed(keyed) => idempotency::accept(state, now_ms, keyed, batch),
+        ShardOp::Withdraw { id, .. } => idempotency::withdraw(state, id, batch),
+        ShardOp::ExpireKeys => idempotency::expire(state, now_ms),
+        ShardOp::Cancel(op) => cancel::cancel(state, now_ms, op, batch),
     }
 }
 
@@ -179,7 +190,10 @@ fn session_of(op: &ShardOp) -> Option<SessionId> {
         },
         ShardOp::AddUsage(add) => Some(add.session),
         ShardOp::Advance(advance) => Some(advance.session),
-        ShardOp::AddApiCalls(_) => None,
+        ShardOp::Keyed(keyed) => session_of(&keyed.op),
+        ShardOp::Withdraw { session, .. } => Some(*session),
+        ShardOp::ExpireKeys | ShardOp::Cancel(_) => None,
+        ShardOp::AddApiCalls(_) | ShardOp::Retry(_) => None,
         ShardOp::Start { session, .. }
         | ShardOp::Assign { session, .. }
         | ShardOp::Release { session, .. }

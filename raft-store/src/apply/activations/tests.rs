@@ -1,8 +1,11 @@
 //! What a shard promises, on a state in memory.
 
 mod api_usage;
+mod cancel;
 mod feeds;
 mod flows;
+mod idempotency;
+mod retries;
 mod usage;
 
 use proptest::prelude::*;

@@ -5,6 +5,7 @@ import { ActionsSection } from '../pages/actions';
 import { ActivationsSection } from '../pages/activations';
 import { ClusterSection } from '../pages/admin';
 import { ApisSection } from '../pages/apis';
+import { DeadLettersSection } from '../pages/dead-letters';
 import { OverviewSection } from '../pages/overview';
 import { PackagesSection } from '../pages/packages';
 import { RulesSection, TriggersSection } from '../pages/triggers';
@@ -23,6 +24,7 @@ export const SECTIONS: Section[] = [
   { paths: [''], label: 'Overview', icon: 'overview', needs: 'key', component: OverviewSection },
   { paths: ['actions', 'new-action'], label: 'Actions', icon: 'action', needs: 'key', component: ActionsSection },
   { paths: ['activations'], label: 'Activations', icon: 'activation', needs: 'key', component: ActivationsSection },
+  { paths: ['dead-letters'], label: 'Dead letters', icon: 'alert', needs: 'key', component: DeadLettersSection },
   { paths: ['packages'], label: 'Packages', icon: 'package', needs: 'key', component: PackagesSection },
   { paths: ['triggers'], label: 'Triggers', icon: 'trigger', needs: 'key', component: TriggersSection },
   { paths: ['rules'], label: 'Rules', icon: 'rule', needs: 'key', component: RulesSection },
