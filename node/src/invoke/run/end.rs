@@ -58,6 +58,7 @@ pub(in crate::invoke) async fn end_step(
 }
 
 /// What an activation holds after its logs are collected. Either way, holding it slows its container down.
+#[expect(clippy::large_enum_variant, reason = "the large variant is the usual one, and a box would cost every call")]
 enum Held<F> {
     Container(Used, F),
     /// The container was freed before the logs arrived.
