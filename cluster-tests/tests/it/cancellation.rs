@@ -162,6 +162,7 @@ fn cancelled_flows_start_no_further_step_and_cancelled_work_is_not_retried() {
     let item = wait_for(&api, "failing", "backoff");
     assert!(id_of(&item) == first && item["due"].as_u64() > item["created"].as_u64(), "{item}");
     cancel(&api, &first, id_of(&item["current"]));
+    assert_eq!(request_cancel(&api, &first).expect(200)["activationId"], item["current"]["activationId"]);
 
     api.put_action("hanging", "nodejs:20", &json!({ "run": { "then": "hang" } }).to_string(), retry());
     let hanging = api.fire("hanging", &json!({}));

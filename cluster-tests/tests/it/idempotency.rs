@@ -128,6 +128,20 @@ fn a_refused_request_leaves_its_key_free_and_keys_are_bounded() {
 }
 
 #[test]
+fn a_key_outlasts_the_binding_that_it_was_used_through() {
+    let node = start_node("");
+    let (api, code) = (node.api(), json!({ "exec": { "kind": "nodejs:20", "code": "echo" } }));
+    api.put("/packages/shop", &json!({})).expect(200);
+    api.put("/actions/shop/charge", &code).expect(200);
+    api.put("/packages/bound", &json!({ "binding": { "namespace": "tester", "name": "shop" } })).expect(200);
+    let call = |key| post(&api, "/actions/bound/charge", key, &json!({}));
+    let first = call("k").expect(202);
+    api.delete("/packages/bound").expect(200);
+    assert_eq!(call("k").expect(202), first);
+    call("other").expect(404);
+}
+
+#[test]
 fn an_expired_key_starts_a_new_activation() {
     let node = start_node("[idempotency]\nttl = \"1s\"\n");
     let (api, steps) = (node.api(), Steps::new());

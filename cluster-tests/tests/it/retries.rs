@@ -109,6 +109,22 @@ fn a_redriven_step_continues_its_sequences_but_not_a_composition() {
 }
 
 #[test]
+fn the_attempts_of_a_rule_fail_once_its_binding_is_deleted() {
+    let (node, folder) = (start(""), tempfile::tempdir().unwrap());
+    let (api, gate) = (node.api(), folder.path().join("gate"));
+    api.put("/packages/shop", &json!({})).expect(200);
+    put_failing(&api, "shop/charge", json!({ "max": 1, "backoff": "1ms" }));
+    api.put("/packages/bound", &json!({ "binding": { "namespace": "tester", "name": "shop" } })).expect(200);
+    api.put("/triggers/sale", &json!({})).expect(200);
+    api.put("/rules/on-sale", &json!({ "trigger": "/tester/sale", "action": "/tester/bound/charge" })).expect(200);
+    let fire = api.fire_trigger("sale", &json!({ "simulate": { "until": gate } }));
+    let first = rule_activations(&api.record(&fire, TIMEOUT)).into_values().next().unwrap();
+    api.delete("/packages/bound").expect(200);
+    std::fs::write(&gate, "").unwrap();
+    assert_ne!(dead_letter(&api, &first)["error"], "declined", "the second attempt ran");
+}
+
+#[test]
 fn late_blocking_calls_are_retried_and_cancelled_work_is_not() {
     let (node, folder) = (start(""), tempfile::tempdir().unwrap());
     let (api, gate) = (node.api(), folder.path().join("gate"));

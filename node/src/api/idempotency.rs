@@ -105,6 +105,11 @@ impl<'a> KeyedRequest<'a> {
         Ok(Some(Self { call, service, claim }))
     }
 
+    /// Whether `call` has the header, valid or not.
+    pub fn has_key(call: &Call) -> bool {
+        call.headers().contains_key(KEY)
+    }
+
     pub fn claim(&self) -> KeyClaim {
         self.claim.clone()
     }

@@ -29,7 +29,10 @@ pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> R
     let entities = &call.state.entities;
     let pin = super::versions::pinned_version(call)?;
     let resolved = entities.resolve_version(&call.caller.namespace, &name, pin).await.map(ResolvedAction::routed);
-    call.may_read(&name, &resolved).await?;
+    // A repeat is answered even if its package is gone, so a request with a key is checked after the key.
+    if !KeyedRequest::has_key(call) {
+        call.may_read(&name, &resolved).await?;
+    }
     // Size and body errors take precedence over a missing action.
     let limits = entities.limits(&call.caller.namespace).await?;
     body.check_declared(limits.sizes.payload)?;
@@ -49,6 +52,9 @@ pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> R
             permit.release();
         }
         return Ok(earlier.mark(Box::pin(wanted.await_result(call, earlier.id)).await));
+    }
+    if keyed.is_some() {
+        call.may_read(&name, &resolved).await?;
     }
     let action = match resolved {
         Ok(action) => action,

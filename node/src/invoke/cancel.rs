@@ -16,6 +16,7 @@ use protocol::{
     command::ShardOp,
     idempotency::Outcome,
     peer::{Lane, PeerCall},
+    retry::annotation::NEXT_ATTEMPT,
 };
 use serde::{Deserialize, Serialize};
 use whisp_cluster::raft::ProposeError;
@@ -86,9 +87,11 @@ impl Invoker {
     pub(crate) async fn cancel(&self, namespace: &EntityName, id: ActivationId) -> Result<Cancellation, ProposeError> {
         let Survey { mut active, is_complete } = self.survey(query_for(namespace, id)).await?;
         let Some(mut target) = active.pop() else {
-            return Ok(match self.activations().outcome(namespace, id).await? {
-                Outcome::Ended(record) if record.response.is_cancelled() => Cancellation::Confirmed(id),
+            let (last, outcome) = self.last_attempt(namespace, id).await?;
+            return Ok(match outcome {
+                Outcome::Ended(record) if record.response.is_cancelled() => Cancellation::Confirmed(last),
                 Outcome::Ended(_) => Cancellation::TooLate,
+                _ if last != id => Cancellation::TooLate,
                 Outcome::Pending if !is_complete => Cancellation::Unreachable,
                 // Without a record, the namespace of `id` is unknown.
                 Outcome::Pending | Outcome::Unrecorded => Cancellation::NotFound,
@@ -115,6 +118,23 @@ impl Invoker {
         }
         let wait = if store { CONFIRM_TIMEOUT.saturating_sub(began.elapsed()) } else { Duration::ZERO };
         self.confirm(namespace, &target, wait).await
+    }
+
+    /// Follows the retries of `id` to the last attempt, and returns that with its outcome.
+    async fn last_attempt(
+        &self,
+        namespace: &EntityName,
+        mut id: ActivationId,
+    ) -> Result<(ActivationId, Outcome), ProposeError> {
+        loop {
+            let outcome = self.activations().outcome(namespace, id).await?;
+            let next: Option<ActivationId> = match &outcome {
+                Outcome::Ended(record) => record.annotations.get(NEXT_ATTEMPT).and_then(|next| next.read().ok()),
+                Outcome::Pending | Outcome::Unrecorded => None,
+            };
+            let Some(next) = next else { return Ok((id, outcome)) };
+            id = next;
+        }
     }
 
     /// Finds out how `target`, which is no longer active, has ended. The record of a blocking call may take a moment.

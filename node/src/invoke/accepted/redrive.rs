@@ -46,7 +46,7 @@ impl Invoker {
             return Err(InvokeError::NoSpace.into());
         }
         let (namespace, parts) = (&caller.namespace, &self.0.parts);
-        let (_, payload) = self.dead_letters().get(namespace, id).await?.ok_or(RedriveError::Missing)?;
+        let (letter, payload) = self.dead_letters().get(namespace, id).await?.ok_or(RedriveError::Missing)?;
         let _permit = self.reserve_bytes(payload.work.len())?;
         let (Some(terms), Ok(stored)) = (RetryTerms::of(&payload.work), StoredWork::decode(&payload.work)) else {
             return Err(ProposeError::Fatal(format!("the payload of dead letter {id} is unreadable")).into());
@@ -57,7 +57,7 @@ impl Invoker {
         let new_id = ActivationId::new(clock::unix_ms());
         let step = match stored {
             StoredWork::Step { work, sealed_arguments, flow } => {
-                let flow = flow::reopen(Arc::unwrap_or_clone(flow), id, new_id.unix_ms());
+                let flow = flow::reopen(Arc::unwrap_or_clone(flow), &letter, new_id.unix_ms());
                 Some(redriven_step(work, sealed_arguments, flow, &terms))
             }
             StoredWork::Action(_) | StoredWork::Rule { .. } => None,
@@ -80,7 +80,7 @@ impl Invoker {
     }
 
     /// Checks that the namespace may still invoke the action of `work`, whose package may no longer be shared.
-    async fn check_access(&self, work: &AcceptedWork) -> Result<(), RedriveError> {
+    pub(super) async fn check_access(&self, work: &AcceptedWork) -> Result<(), RedriveError> {
         let path = match &work.binding {
             Some(binding) => EntityPath::package(binding.path.namespace.clone(), binding.name.clone()),
             None => work.action.path.clone(),

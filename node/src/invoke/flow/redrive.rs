@@ -1,18 +1,20 @@
 //! Reopens the flows around a step that became a dead letter, so that its redrive continues them.
 
 use protocol::{
-    ActivationId, RawJson,
+    ActivationId, ActivationStatus, RawJson,
     flow::{Awaiting, Flow, Frame, Progress},
-    retry::annotation,
+    retry::{DeadLetter, annotation},
 };
 
 /// The flows of `ended` that failed with its step, under new ids. `None` if the step's failure went to a conductor.
 ///
 /// A composition that was told of the failure has already continued, so it and the flows around it are left out.
-/// `letter` is the id of the dead letter.
-pub(in crate::invoke) fn reopen(ended: Flow, letter: ActivationId, now_ms: u64) -> Option<Flow> {
-    let has_failed =
-        |frame: &Frame| !matches!(frame.progress, Progress::Composition { awaiting: Awaiting::Component { .. }, .. });
+/// An internal error, such as the loss of a node, ends every flow without asking a conductor.
+pub(in crate::invoke) fn reopen(ended: Flow, letter: &DeadLetter, now_ms: u64) -> Option<Flow> {
+    let has_failed = |frame: &Frame| {
+        letter.status == ActivationStatus::WhiskError
+            || !matches!(frame.progress, Progress::Composition { awaiting: Awaiting::Component { .. }, .. })
+    };
     let mut frames: Vec<Frame> = ended.outer.into_iter().chain([ended.top]).rev().take_while(has_failed).collect();
     frames.reverse();
 
@@ -27,6 +29,6 @@ pub(in crate::invoke) fn reopen(ended: Flow, letter: ActivationId, now_ms: u64) 
     let outermost = &mut frames.first_mut()?.record.annotations;
     outermost.set("topmost", true);
     outermost.remove("causedBy");
-    outermost.set(annotation::REDRIVE_OF, RawJson::string(&letter.to_string()));
+    outermost.set(annotation::REDRIVE_OF, RawJson::string(&letter.id.to_string()));
     Some(Flow { top: frames.pop()?, outer: frames, steps: ended.steps, blocking: false })
 }
