@@ -162,3 +162,17 @@ async fn the_cache_evicts_unused_images_and_keeps_those_in_use() {
     assert_eq!(fixture.images().report().used_bytes >> 20, 7);
     fixture.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_moved_tag_replaces_its_unused_image_in_a_full_cache() {
+    let Some(registry) = Registry::start() else { return };
+    let fixture = Fixture::with(&registry, |options| options.settings.cache = ByteSize::mib(5)).await;
+    for name in ["old", "new"] {
+        let image = filler(name, 3 << 20);
+        registry.push("app:latest", &image);
+        let refusal = fixture.refusal("app").await;
+        assert!(refusal.starts_with("Failed to start container image"), "{refusal}");
+        assert_eq!(fixture.images().report().images[0].digest, image.manifest().digest);
+    }
+    fixture.stop().await;
+}

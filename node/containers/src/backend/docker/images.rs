@@ -134,8 +134,12 @@ fn tag(name: &str) -> Option<&str> {
     name[last..].split_once(':').map(|(_, tag)| tag)
 }
 
-/// Splits `name` into repository and tag, which defaults to `latest`.
+/// Splits `name` into repository and digest or tag, which defaults to `latest`.
 fn parts(name: &str) -> (&str, &str) {
+    // A node with `[images]` stores digests.
+    if let Some(pinned) = name.split_once('@') {
+        return pinned;
+    }
     match tag(name) {
         Some(tag) => (&name[..name.len() - tag.len() - 1], tag),
         None => (name, "latest"),
@@ -280,5 +284,10 @@ mod tests {
         assert_eq!(parts("localhost:5000/a/b"), ("localhost:5000/a/b", "latest"));
         assert_eq!(parts("localhost:5000/a/b:1"), ("localhost:5000/a/b", "1"));
         assert_eq!(parts("b:1"), ("b", "1"));
+    }
+
+    #[test]
+    fn a_digest_is_pulled_in_place_of_a_tag() {
+        assert_eq!(parts("r.example:5000/app@sha256:0f"), ("r.example:5000/app", "sha256:0f"));
     }
 }

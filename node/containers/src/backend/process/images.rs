@@ -133,10 +133,13 @@ impl Images {
     async fn obtain(&self, image: &Image) -> Result<Cached, PullError> {
         let reference = image.name.parse::<Reference>().map_err(|error| PullError::Image(error.to_string()))?;
         let is_mutable = image.always_pulled && reference.digest().is_none();
-        match self.store.get(&reference) {
-            Some(cached) if !is_mutable => Ok(cached),
-            Some(cached) if !image.must_be_pulled() => Ok(self.store.pull(&reference).await.unwrap_or(cached)),
-            _ => self.store.pull(&reference).await,
+        if !is_mutable && let Some(cached) = self.store.get(&reference) {
+            return Ok(cached);
+        }
+        // Holding the cached copy during the pull would keep it from being evicted for its replacement.
+        match self.store.pull(&reference).await {
+            Err(error) if !image.must_be_pulled() => self.store.get(&reference).ok_or(error),
+            pulled => pulled,
         }
     }
 
