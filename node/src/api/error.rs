@@ -15,7 +15,7 @@ use super::{extract::new_transaction_id, respond};
 use crate::{
     auth::AuthError,
     entities::{EntityError, arguments::ArgumentsError},
-    invoke::{InvokeError, accepted::FireError},
+    invoke::{InvocationError, accepted::FireError},
     throttle::Throttled,
 };
 
@@ -197,30 +197,36 @@ impl From<FireError> for ApiError {
     }
 }
 
-impl From<InvokeError> for ApiError {
-    fn from(error: InvokeError) -> Self {
+impl From<crate::invoke::InvokeError> for ApiError {
+    fn from(error: crate::invoke::InvokeError) -> Self {
+        InvocationError::from(error).into()
+    }
+}
+
+impl From<InvocationError> for ApiError {
+    fn from(error: InvocationError) -> Self {
         let code = match &error {
-            InvokeError::BacklogFull { .. } => ErrorCode::TooManyRequests,
-            InvokeError::DeadLettersFull { .. } => ErrorCode::TooManyRequests,
-            InvokeError::TooLarge => ErrorCode::TooLarge,
-            InvokeError::Key(KeyRefusal::Repeated(_)) => ErrorCode::Conflict,
-            InvokeError::Key(KeyRefusal::Mismatch(_)) => ErrorCode::Unprocessable,
-            InvokeError::Key(KeyRefusal::TooManyKeys { .. }) => ErrorCode::TooManyRequests,
-            InvokeError::Overloaded
-            | InvokeError::SentBack
-            | InvokeError::NoSpace
-            | InvokeError::RecordsWait
-            | InvokeError::NotRecorded(_)
-            | InvokeError::StillRunning(_)
-            | InvokeError::Stopping => ErrorCode::Unavailable,
+            InvocationError::BacklogFull { .. } => ErrorCode::TooManyRequests,
+            InvocationError::DeadLettersFull { .. } => ErrorCode::TooManyRequests,
+            InvocationError::TooLarge => ErrorCode::TooLarge,
+            InvocationError::Key(KeyRefusal::Repeated(_)) => ErrorCode::Conflict,
+            InvocationError::Key(KeyRefusal::Mismatch(_)) => ErrorCode::Unprocessable,
+            InvocationError::Key(KeyRefusal::TooManyKeys { .. }) => ErrorCode::TooManyRequests,
+            InvocationError::Overloaded
+            | InvocationError::SentBack
+            | InvocationError::NoSpace
+            | InvocationError::RecordsWait
+            | InvocationError::NotRecorded(_)
+            | InvocationError::StillRunning(_)
+            | InvocationError::Stopping => ErrorCode::Unavailable,
         };
         let activation = match &error {
-            InvokeError::StillRunning(id) | InvokeError::Key(KeyRefusal::Mismatch(id)) => Some(*id),
+            InvocationError::StillRunning(id) | InvocationError::Key(KeyRefusal::Mismatch(id)) => Some(*id),
             _ => None,
         };
         let text = match &error {
             // The reason is logged, not sent to the client.
-            InvokeError::NotRecorded(reason) => {
+            InvocationError::NotRecorded(reason) => {
                 tracing::warn!(reason, "failed to record activation");
                 messages::NOT_RECORDED.to_owned()
             }
@@ -261,7 +267,7 @@ mod tests {
     #[test]
     fn an_activation_that_goes_on_is_named() {
         let id = ActivationId::from_bytes([1; 16]);
-        let response = ApiError::from(InvokeError::StillRunning(id)).respond(&TransactionId("t".into()));
+        let response = ApiError::from(InvocationError::StillRunning(id)).respond(&TransactionId("t".into()));
         assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
         assert_eq!(response.headers().get("x-openwhisk-activation-id").unwrap(), &id.to_string());
     }

@@ -24,7 +24,7 @@ use whisp_base::{clock, metrics::list};
 use super::{Services, error::ApiError, extract::Call, respond};
 use crate::{
     config::idempotency::KeyLimits,
-    invoke::{InvokeError, accepted::FireError},
+    invoke::{InvocationError, accepted::FireError},
 };
 
 const KEY: HeaderName = HeaderName::from_static("idempotency-key");
@@ -135,8 +135,8 @@ impl<'a> KeyedRequest<'a> {
                 self.service.counter("started").inc();
                 Ok(Bound { id, is_replay: false })
             }
-            Err(FireError::Refused(InvokeError::Key(refusal))) => self.refused(refusal),
-            Err(error @ (FireError::Unconfirmed | FireError::Refused(InvokeError::NotRecorded(_)))) => {
+            Err(FireError::Refused(InvocationError::Key(refusal))) => self.refused(refusal),
+            Err(error @ (FireError::Unconfirmed | FireError::Refused(InvocationError::NotRecorded(_)))) => {
                 tracing::warn!(%error, "failed to confirm a request with an idempotency key");
                 Err(ApiError::unavailable(UNCONFIRMED))
             }
@@ -147,8 +147,8 @@ impl<'a> KeyedRequest<'a> {
     fn refused(&self, refusal: KeyRefusal) -> Result<Bound, ApiError> {
         let (label, outcome) = match refusal {
             KeyRefusal::Repeated(id) => ("replayed", Ok(Bound { id, is_replay: true })),
-            KeyRefusal::Mismatch(_) => ("mismatch", Err(InvokeError::Key(refusal).into())),
-            KeyRefusal::TooManyKeys { .. } => ("too_many_keys", Err(InvokeError::Key(refusal).into())),
+            KeyRefusal::Mismatch(_) => ("mismatch", Err(InvocationError::Key(refusal).into())),
+            KeyRefusal::TooManyKeys { .. } => ("too_many_keys", Err(InvocationError::Key(refusal).into())),
         };
         self.service.counter(label).inc();
         outcome

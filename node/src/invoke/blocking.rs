@@ -15,7 +15,7 @@ use whisp_cluster::raft::{PROPOSE_TIMEOUT, ProposeError};
 use whisp_containers::{AcquireError, Lease};
 
 use super::{
-    InvokeError, Invoked, Invoker, Job, Parts,
+    InvocationError, Invoked, Invoker, Job, Parts,
     detach::DetachOnDrop,
     never_ran, no_container, pool_key,
     remote::is_over,
@@ -25,7 +25,7 @@ use super::{
 };
 use crate::{activations::record, entities::resolved::ResolvedAction, telemetry::in_this_transaction};
 
-type Outcome = Result<Invoked, InvokeError>;
+type Outcome = Result<Invoked, InvocationError>;
 
 /// Whether a blocking call has become accepted work by outlasting its deadline.
 enum Acceptance {
@@ -88,7 +88,7 @@ impl Invoker {
                 return Box::pin(invoker.accept(*job, action, permit)).await;
             }
             if !invoker.is_replaced(&job.work).await {
-                return Err(InvokeError::Stopping);
+                return Err(InvocationError::Stopping);
             }
             // Only this node still has that revision.
             Box::pin(invoker.run_blocking(job, action, permit, deadline, true)).await
@@ -119,7 +119,7 @@ impl Invoker {
     ) -> Outcome {
         let work = &job.work;
         if self.may_lose_record(work) {
-            return Err(InvokeError::RecordsWait);
+            return Err(InvocationError::RecordsWait);
         }
         if let Some(record) = self.beyond_limits(work, &action) {
             return Ok(self.end_without_run(work, record));
@@ -188,7 +188,7 @@ impl Invoker {
         }
         let can_propose = !self.space().is_short();
         let accepting = Box::pin(async {
-            let still_running = Err(InvokeError::StillRunning(job.work.activation_id));
+            let still_running = Err(InvocationError::StillRunning(job.work.activation_id));
             let outcome = if can_propose { self.accept_started(job, action).await } else { still_running };
             // The send fails only if the caller has gone.
             let _ = early.send(outcome.clone());
@@ -221,11 +221,11 @@ impl Invoker {
             Ok(ShardReply::Accepted | ShardReply::Duplicate) => Ok(Invoked::Accepted(id)),
             Ok(reply) => {
                 tracing::warn!(activation_id = %id, ?reply, "failed to persist running activation");
-                Err(InvokeError::StillRunning(id))
+                Err(InvocationError::StillRunning(id))
             }
             Err(error) => {
                 tracing::warn!(activation_id = %id, %error, "failed to persist running activation");
-                Err(InvokeError::StillRunning(id))
+                Err(InvocationError::StillRunning(id))
             }
         }
     }

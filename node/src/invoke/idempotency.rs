@@ -9,23 +9,23 @@ use protocol::{
     idempotency::{KeyClaim, Keyed, Outcome},
 };
 
-use super::{FULL_PAUSE, Invocation, InvokeError, Invoked, Invoker, Job, detach::DetachOnDrop};
+use super::{FULL_PAUSE, Invocation, InvocationError, Invoked, Invoker, Job, detach::DetachOnDrop};
 use crate::{activations::query::Activations, entities::resolved::ActionType};
 
 impl Invoker {
     /// Accepts `invocation` and binds `key` to it. The work continues if this future is dropped.
     ///
     /// # Errors
-    /// [`InvokeError`], which is [`InvokeError::Key`] if another request has the key.
+    /// [`InvocationError`], which is [`InvocationError::Key`] if another request has the key.
     pub(crate) async fn accept_keyed(
         &self,
         invocation: Invocation,
         key: KeyClaim,
-    ) -> Result<ActivationId, InvokeError> {
+    ) -> Result<ActivationId, InvocationError> {
         // Register the task before checking for shutdown, so that drain cannot miss it.
         let (tasks, _under_way) = (&self.0.tasks, self.0.tasks.token());
         if tasks.is_closed() {
-            return Err(InvokeError::Stopping);
+            return Err(InvocationError::Stopping);
         }
         let (work, action) = self.new_work(invocation);
         let id = work.activation_id;

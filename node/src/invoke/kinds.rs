@@ -12,7 +12,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use whisp_containers::{backend::Backend, kinds::BUILTIN};
 use whisp_transport::liveness::Member;
 
-use super::{FULL_PAUSE, InvokeError, Invoked, Invoker, Job, Parts, failure, never_ran, remote::is_over};
+use super::{FULL_PAUSE, InvocationError, Invoked, Invoker, Job, Parts, failure, never_ran, remote::is_over};
 use crate::entities::resolved::ResolvedAction;
 
 /// How often the back end is asked for its kinds, which change when an interpreter is removed.
@@ -106,7 +106,7 @@ impl Invoker {
         mut action: Arc<ResolvedAction>,
         permit: Option<OwnedSemaphorePermit>,
         deadline: Instant,
-    ) -> Result<Invoked, InvokeError> {
+    ) -> Result<Invoked, InvocationError> {
         let (work, mut attempts) = (&job.work, Attempts::new());
         loop {
             if let Some(outcome) = self.run_elsewhere(&job, &action, deadline, None).await {
@@ -128,7 +128,9 @@ impl Invoker {
             match self.support(&action, &attempts).await {
                 Support::None => return fail(unsupported(&action)),
                 _ if is_over(deadline) => break,
-                Support::Live if attempts.since.elapsed() >= REFUSAL_TIMEOUT => return Err(InvokeError::Overloaded),
+                Support::Live if attempts.since.elapsed() >= REFUSAL_TIMEOUT => {
+                    return Err(InvocationError::Overloaded);
+                }
                 Support::Live | Support::Unknown => attempts.pause().await,
             }
         }

@@ -8,6 +8,7 @@ pub mod blocking;
 mod cancel;
 
 mod detach;
+mod error;
 mod flow;
 mod idempotency;
 mod in_flight;
@@ -15,6 +16,7 @@ mod kinds;
 mod min_warm;
 pub mod placement;
 mod queues;
+mod released;
 pub mod remote;
 pub mod run;
 mod schedule;
@@ -30,6 +32,7 @@ use std::{
 
 pub(crate) use cancel::Cancellation;
 use detach::DetachOnDrop;
+pub(crate) use error::InvocationError;
 use in_flight::InFlight;
 use parking_lot::Mutex;
 use protocol::{
@@ -37,6 +40,7 @@ use protocol::{
     flow::Flow, identity::Identity, messages,
 };
 use raft_store::Space;
+pub use released::InvokeError;
 use remote::Remote;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -108,47 +112,6 @@ pub enum Invoked {
     Done(Arc<Activation>),
     /// It is durable and ends in a record.
     Accepted(ActivationId),
-}
-
-/// Why an invocation has neither a result nor was accepted.
-#[derive(Debug, Clone, thiserror::Error)]
-pub enum InvokeError {
-    /// Nothing ran.
-    #[error("System is overloaded, try again later.")]
-    Overloaded,
-    /// Nothing ran: the forwarding node must schedule it again. Never sent to clients.
-    #[error("Another node has capacity for the activation.")]
-    SentBack,
-    /// Nothing ran.
-    #[error("Too many accepted activations wait in the namespace (count: {count}, allowed: {allowed}).")]
-    BacklogFull { count: u32, allowed: u32 },
-    /// Nothing ran: arguments and stored parameters together are more than an entry of the log.
-    #[error("{}", messages::default_text(protocol::ErrorCode::TooLarge))]
-    TooLarge,
-    /// Nothing ran.
-    #[error("{}", messages::DISK_FULL)]
-    NoSpace,
-    /// Nothing ran: the outbox might have no space for its record.
-    #[error("{}", messages::RECORDS_WAIT)]
-    RecordsWait,
-    /// Nothing ran.
-    #[error("The activation could not be recorded: {0}")]
-    NotRecorded(String),
-    /// It runs, and may end without a record.
-    #[error("The activation {0} is still running, not yet recorded.")]
-    StillRunning(ActivationId),
-    /// Nothing ran.
-    #[error("{}", messages::NODE_STOPS)]
-    Stopping,
-    /// Nothing ran.
-    #[error(
-        "The namespace has too many dead letters (count: {} of {}, bytes: {} of {}). Redrive or purge them.",
-        size.count, limit.count, size.bytes, limit.bytes
-    )]
-    DeadLettersFull { size: protocol::retry::DeadLetterSize, limit: protocol::retry::DeadLetterSize },
-    /// Nothing ran, because of the request's idempotency key.
-    #[error(transparent)]
-    Key(protocol::idempotency::KeyRefusal),
 }
 
 /// Settings of invocation.
@@ -229,21 +192,17 @@ impl Invoker {
         }))
     }
 
-    /// Runs or accepts an invocation. The work goes on if the caller stops waiting: dropping this future drops only
-    /// the answer.
-    ///
-    /// # Errors
-    /// [`InvokeError`]. A failed *activation* is no error: it is [`Invoked::Done`].
-    pub async fn invoke(&self, invocation: Invocation) -> Result<Invoked, InvokeError> {
-        self.invoke_to(invocation, None).await
-    }
-
-    /// A blocking call of a primitive action may open a `stream`.
-    async fn invoke_to(&self, invocation: Invocation, stream: Option<stream::Sink>) -> Result<Invoked, InvokeError> {
+    /// Runs or accepts an invocation. The work continues if this future is dropped. A blocking call of a primitive
+    /// action may open a `stream`.
+    async fn invoke_to(
+        &self,
+        invocation: Invocation,
+        stream: Option<stream::Sink>,
+    ) -> Result<Invoked, InvocationError> {
         // Register the task before checking for shutdown, so that drain cannot miss it.
         let _under_way = self.0.tasks.token();
         if self.0.tasks.is_closed() {
-            return Err(InvokeError::Stopping);
+            return Err(InvocationError::Stopping);
         }
         let deadline = invocation.blocking.map(|wait| Instant::now() + wait);
         let (work, action) = self.new_work(invocation);
@@ -288,7 +247,7 @@ impl Invoker {
         &self,
         invocation: Invocation,
         permit: Option<Permit>,
-    ) -> Result<Invoked, InvokeError> {
+    ) -> Result<Invoked, InvocationError> {
         self.invoke_admitted_to(invocation, permit, None).await
     }
 
@@ -297,7 +256,7 @@ impl Invoker {
         invocation: Invocation,
         permit: Option<Permit>,
         stream: Option<stream::Sink>,
-    ) -> Result<Invoked, InvokeError> {
+    ) -> Result<Invoked, InvocationError> {
         let Some(permit) = permit else { return self.invoke_to(invocation, stream).await };
         let invoker = self.clone();
         let invoke = async move {
@@ -319,19 +278,19 @@ impl Invoker {
     }
 
     /// Reserves memory for the arguments of `work`.
-    fn reserve_arguments(&self, work: &AcceptedWork) -> Result<Option<OwnedSemaphorePermit>, InvokeError> {
+    fn reserve_arguments(&self, work: &AcceptedWork) -> Result<Option<OwnedSemaphorePermit>, InvocationError> {
         let environment: usize = work.init_env.iter().map(|(name, text)| name.len() + text.len()).sum();
         self.reserve_bytes(work.arguments.len() + environment)
     }
 
     /// Reserves `bytes` of the budget for arguments. Small arguments need no permit.
-    fn reserve_bytes(&self, bytes: usize) -> Result<Option<OwnedSemaphorePermit>, InvokeError> {
+    fn reserve_bytes(&self, bytes: usize) -> Result<Option<OwnedSemaphorePermit>, InvocationError> {
         if bytes <= UNCOUNTED {
             return Ok(None);
         }
         // Merged arguments are at most a few megabytes.
         let permit = Arc::clone(&self.0.arguments).try_acquire_many_owned(bytes.min(ARGUMENT_BYTES) as u32);
-        permit.map(Some).map_err(|_| InvokeError::Overloaded)
+        permit.map(Some).map_err(|_| InvocationError::Overloaded)
     }
 
     /// Stops scheduling work on this node. Unstarted accepted work stays in its shard for another node or the next
@@ -504,13 +463,4 @@ fn never_ran(work: &AcceptedWork, action: &ResolvedAction, response: Response) -
 /// A response that is only an error text.
 pub(crate) fn failure(status: ActivationStatus, text: &str) -> Response {
     Response { status, result: Some(RawJson::from(serde_json::json!({ "error": text }))), size: None }
-}
-
-impl From<AcquireError> for InvokeError {
-    fn from(error: AcquireError) -> Self {
-        match error {
-            AcquireError::ShuttingDown => Self::Stopping,
-            _ => Self::Overloaded,
-        }
-    }
 }

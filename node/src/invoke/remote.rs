@@ -23,7 +23,7 @@ use whisp_cluster::sessions::lifecycle::Waiting;
 use whisp_transport::liveness::{Member, Members};
 
 use super::{
-    FULL_PAUSE, InvokeError, Invoked, Invoker, Job, Parts, failure, never_ran,
+    FULL_PAUSE, InvocationError, Invoked, Invoker, Job, Parts, failure, never_ran,
     placement::{self, Known, Wish},
     pool_key,
     stream::Sink,
@@ -112,14 +112,14 @@ impl Invoker {
         action: &ResolvedAction,
         deadline: Instant,
         first: Option<NodeId>,
-    ) -> Option<Result<Invoked, InvokeError>> {
+    ) -> Option<Result<Invoked, InvocationError>> {
         match self.send(job, action, deadline, None, first).await? {
             Sent::Answered(RunOutcome::Done(record)) => {
                 learn_pace(action, &record);
                 Some(Ok(Invoked::Done(Arc::new(*record))))
             }
             Sent::Answered(RunOutcome::Accepted(id)) => Some(Ok(Invoked::Accepted(id))),
-            Sent::Answered(RunOutcome::StillRunning(id)) => Some(Err(InvokeError::StillRunning(id))),
+            Sent::Answered(RunOutcome::StillRunning(id)) => Some(Err(InvocationError::StillRunning(id))),
             Sent::Answered(RunOutcome::Bounced | RunOutcome::Elsewhere | RunOutcome::Started) => None,
             Sent::LostWith(node) => Some(Ok(self.lost_with(node, &job.work, action))),
         }
@@ -305,8 +305,8 @@ impl Invoker {
         match self.run_blocking(Box::new(job), action, None, deadline, false).await {
             Ok(Invoked::Done(record)) => RunOutcome::Done(Box::new(Arc::unwrap_or_clone(record))),
             Ok(Invoked::Accepted(id)) => RunOutcome::Accepted(id),
-            Err(InvokeError::StillRunning(_)) => RunOutcome::StillRunning(id),
-            Err(InvokeError::SentBack) => RunOutcome::Elsewhere,
+            Err(InvocationError::StillRunning(_)) => RunOutcome::StillRunning(id),
+            Err(InvocationError::SentBack) => RunOutcome::Elsewhere,
             Err(_) => RunOutcome::Bounced,
         }
     }

@@ -19,7 +19,7 @@ use whisp_containers::{
 };
 
 use super::{
-    InvokeError, Invoked, Invoker, Job,
+    InvocationError, Invoked, Invoker, Job,
     active::ActiveGuard,
     need, never_ran,
     placement::{self, Wish},
@@ -51,7 +51,7 @@ pub(super) enum Scheduled {
     /// A container of this node, or the reason why there is none.
     Here(Result<Lease, AcquireError>),
     /// The activation has left this node, with this outcome for its source.
-    Left(Result<Invoked, InvokeError>),
+    Left(Result<Invoked, InvocationError>),
 }
 
 impl Invoker {
@@ -158,14 +158,14 @@ impl Invoker {
         action: &ResolvedAction,
         source: Source,
         first: Option<NodeId>,
-    ) -> Option<Result<Invoked, InvokeError>> {
+    ) -> Option<Result<Invoked, InvocationError>> {
         match source {
             Source::Caller { deadline } => self.run_elsewhere(job, action, deadline, first).await,
             Source::Shard(waiting) => {
                 let offered = self.start_elsewhere(waiting, job, action, first).await;
                 (offered == Offered::Started).then_some(Ok(Invoked::Accepted(waiting.id)))
             }
-            Source::Peer { .. } => Some(Err(InvokeError::SentBack)),
+            Source::Peer { .. } => Some(Err(InvocationError::SentBack)),
         }
     }
 

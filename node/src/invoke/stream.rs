@@ -25,7 +25,7 @@ pub(crate) use self::{
     channel::{Opened, Reader},
     summary::StreamMetrics,
 };
-use super::{Invocation, InvokeError, Invoked, Invoker};
+use super::{Invocation, InvocationError, Invoked, Invoker};
 use crate::throttle::Permit;
 
 /// What a caller that accepts a stream gets.
@@ -41,7 +41,7 @@ impl Invoker {
         &self,
         invocation: Invocation,
         permit: Option<Permit>,
-    ) -> Result<Answered, InvokeError> {
+    ) -> Result<Answered, InvocationError> {
         let (sink, opening) = channel::sink();
         let invoke = std::pin::pin!(self.invoke_admitted_to(invocation, permit, Some(sink)));
         match opening.race(invoke).await {

@@ -45,7 +45,7 @@ use crate::{
 };
 
 /// Patience with what has to happen.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Memory of one container.
 const ONE: ByteSize = ByteSize::mib(256);
 
@@ -143,7 +143,7 @@ impl Rig {
     }
 
     async fn until(&self, what: &str, holds: impl AsyncFn(&Self) -> bool) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         while !holds(self).await {
             assert!(Instant::now() < deadline, "in vain: {what}");
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -151,7 +151,7 @@ impl Rig {
     }
 
     async fn stop(self) {
-        self.parts().pools.shutdown(PATIENCE).await;
+        self.parts().pools.shutdown(WAIT_TIMEOUT).await;
         self.parts().groups.shutdown().await;
     }
 }
@@ -214,7 +214,8 @@ async fn what_was_not_recorded_in_time_is_withdrawn() {
     for round in 1..=2 {
         // The second time a container is warm, and accepting would have started it at once.
         rig.stalled.store(true, Ordering::SeqCst);
-        let refused = tokio::time::timeout(PATIENCE, rig.accept(&action)).await.expect("it does not wait for the disk");
+        let refused =
+            tokio::time::timeout(WAIT_TIMEOUT, rig.accept(&action)).await.expect("it does not wait for the disk");
         assert!(matches!(refused, Err(InvokeError::NotRecorded(_))), "{refused:?}");
         rig.stalled.store(false, Ordering::SeqCst);
 
@@ -234,7 +235,7 @@ async fn what_was_not_recorded_in_time_is_withdrawn() {
 async fn a_caller_who_goes_away_does_not_take_the_work_along() {
     let rig = Rig::start(1).await;
     let action = rig.gated_action().await;
-    let call = rig.invoker.invoke(rig.invocation(&action, Some(PATIENCE)));
+    let call = rig.invoker.invoke(rig.invocation(&action, Some(WAIT_TIMEOUT)));
     assert!(tokio::time::timeout(Duration::from_millis(50), call).await.is_err(), "the call was dropped in the middle");
     rig.open_gate();
     rig.until("the record of the dropped call", async |rig| rig.records().await.len() == 1).await;
@@ -260,7 +261,7 @@ async fn accepted_work_runs_only_if_its_start_is_granted() {
     let rig = Rig::start(1).await;
     let slow = rig.gated_action().await;
     let blocking = tokio::spawn({
-        let (invoker, call) = (rig.invoker.clone(), rig.invocation(&slow, Some(PATIENCE)));
+        let (invoker, call) = (rig.invoker.clone(), rig.invocation(&slow, Some(WAIT_TIMEOUT)));
         async move { invoker.invoke(call).await }
     });
     rig.until("the container to be busy", async |rig| rig.backend.runs() == 1).await;
@@ -294,7 +295,7 @@ async fn a_stopping_node_starts_no_containers_for_what_stays_in_its_shard() {
     }
     rig.invoker.stop_placing();
     rig.open_gate();
-    tokio::time::timeout(PATIENCE, rig.invoker.drained()).await.expect("what runs ends");
+    tokio::time::timeout(WAIT_TIMEOUT, rig.invoker.drained()).await.expect("what runs ends");
     assert_eq!((rig.backend.created(), rig.backend.runs()), (1, 1));
     assert_eq!((rig.records().await.len(), rig.backlog()), (1, waiting), "the rest is for the next process");
     let refused = rig.accept(&slow).await;
@@ -310,13 +311,13 @@ async fn a_node_that_stops_accepts_for_others_and_begins_nothing_as_long_as_it_r
     rig.until("it to run", async |rig| rig.backend.runs() == 1).await;
     rig.invoker.stop_placing();
     rig.accept(&quick).await.expect("others run it");
-    let nobody = rig.invoker.invoke(rig.invocation(&quick, Some(PATIENCE))).await;
+    let nobody = rig.invoker.invoke(rig.invocation(&quick, Some(WAIT_TIMEOUT))).await;
     assert!(matches!(nobody, Err(InvokeError::Stopping)), "there are no others: {nobody:?}");
     assert_eq!(rig.invoker.0.in_flight.release().len(), 1, "what was accepted is given back");
     rig.open_gate();
 
-    tokio::time::timeout(PATIENCE, rig.invoker.containers_idle()).await.expect("what runs ends");
-    tokio::time::timeout(PATIENCE, rig.invoker.drained()).await.expect("nothing is under way");
+    tokio::time::timeout(WAIT_TIMEOUT, rig.invoker.containers_idle()).await.expect("what runs ends");
+    tokio::time::timeout(WAIT_TIMEOUT, rig.invoker.drained()).await.expect("nothing is under way");
     assert_eq!((rig.backend.runs(), rig.records().await.len(), rig.backlog()), (1, 1, 1));
     let refused = rig.accept(&quick).await;
     assert!(matches!(refused, Err(InvokeError::Stopping)), "{refused:?}");
@@ -328,7 +329,7 @@ async fn a_drain_waits_for_the_records_of_calls_that_were_answered() {
     let rig = Rig::start(1).await;
     let action = rig.action("quick", 0).await;
     rig.stalled.store(true, Ordering::SeqCst);
-    let answer = rig.invoker.invoke(rig.invocation(&action, Some(PATIENCE))).await.expect("it needs no disk");
+    let answer = rig.invoker.invoke(rig.invocation(&action, Some(WAIT_TIMEOUT))).await.expect("it needs no disk");
     assert!(matches!(answer, Invoked::Done(_)), "{answer:?}");
     rig.until("nothing to be under way", async |rig| rig.invoker.running() == 0).await;
     let drained = tokio::time::timeout(Duration::from_millis(300), rig.invoker.drained()).await;
@@ -343,7 +344,7 @@ async fn a_drain_waits_for_the_records_of_calls_that_were_answered() {
 async fn records_that_wait_are_bounded_by_their_bytes() {
     let rig = Rig::start(1).await;
     let action = rig.action("quick", 0).await;
-    let small = match rig.invoker.invoke(rig.invocation(&action, Some(PATIENCE))).await.expect("it runs") {
+    let small = match rig.invoker.invoke(rig.invocation(&action, Some(WAIT_TIMEOUT))).await.expect("it runs") {
         Invoked::Done(record) => Arc::unwrap_or_clone(record),
         Invoked::Accepted(id) => panic!("{id} was waited for"),
     };
@@ -352,10 +353,10 @@ async fn records_that_wait_are_bounded_by_their_bytes() {
     let first = records.place(&large, false).await;
     let second = records.place(&large, false);
     assert!(tokio::time::timeout(Duration::from_millis(50), second).await.is_err(), "80 MiB do not wait");
-    let beside = tokio::time::timeout(PATIENCE, records.place(&small, false)).await;
+    let beside = tokio::time::timeout(WAIT_TIMEOUT, records.place(&small, false)).await;
     assert!(beside.is_ok(), "but small ones do beside it");
     drop((first, beside));
-    drop(tokio::time::timeout(PATIENCE, records.place(&large, false)).await.expect("the first one is written"));
+    drop(tokio::time::timeout(WAIT_TIMEOUT, records.place(&large, false)).await.expect("the first one is written"));
     rig.stop().await;
 }
 
@@ -363,7 +364,7 @@ async fn records_that_wait_are_bounded_by_their_bytes() {
 async fn a_call_whose_record_would_find_no_room_is_refused_before_it_runs() {
     let rig = Rig::with(Options { outbox: 16 << 10, ..Options::default() }, 1).await;
     let action = rig.action("quick", 0).await;
-    let call = || rig.invoker.invoke(rig.invocation(&action, Some(PATIENCE)));
+    let call = || rig.invoker.invoke(rig.invocation(&action, Some(WAIT_TIMEOUT)));
     // The cluster takes this node for gone: its shard takes no records until there is another session.
     let groups = &rig.parts().groups;
     let (shard, session) = (groups.shard_of(&guest()), groups.session().expect("it has one"));
@@ -406,7 +407,10 @@ async fn a_call_whose_record_would_find_no_room_is_refused_before_it_runs() {
 async fn what_runs_as_soon_as_it_is_accepted_is_started_by_the_same_command() {
     let rig = Rig::start(1).await;
     let action = rig.action("any", 0).await;
-    rig.invoker.invoke(rig.invocation(&action, Some(PATIENCE))).await.expect("it runs, and leaves a warm container");
+    rig.invoker
+        .invoke(rig.invocation(&action, Some(WAIT_TIMEOUT)))
+        .await
+        .expect("it runs, and leaves a warm container");
     rig.until("the container to be free", async |rig| rig.invoker.running() == 0).await;
     let mut held = rig.invocation(&action, None);
     held.arguments = RawJson::from(json!({ "simulate": { "after_ms": 500 } }));
@@ -439,7 +443,7 @@ async fn what_a_stopping_node_cuts_off_is_not_the_actions_fault() {
 async fn what_fits_into_no_container_ends_in_a_record_that_says_so() {
     let rig = Rig::start(0).await;
     let action = rig.action("any", 0).await;
-    let Ok(Invoked::Done(told)) = rig.invoker.invoke(rig.invocation(&action, Some(PATIENCE))).await else {
+    let Ok(Invoked::Done(told)) = rig.invoker.invoke(rig.invocation(&action, Some(WAIT_TIMEOUT))).await else {
         panic!("trying again would not help")
     };
     assert_eq!(told.response.status, ActivationStatus::WhiskError);
@@ -453,7 +457,7 @@ async fn what_no_container_takes_is_tried_on_a_few() {
     let rig = Rig::start(2).await;
     let busy = json!({ "run": { "then": { "answer": { "status": 503, "body": {} } } } });
     let action = rig.script("busy", busy).await;
-    let Ok(Invoked::Done(told)) = rig.invoker.invoke(rig.invocation(&action, Some(PATIENCE))).await else {
+    let Ok(Invoked::Done(told)) = rig.invoker.invoke(rig.invocation(&action, Some(WAIT_TIMEOUT))).await else {
         panic!("it ends in a record")
     };
     assert_eq!(told.response.status, ActivationStatus::WhiskError);
@@ -543,7 +547,7 @@ async fn a_panic_ends_its_activation_in_a_record_and_nothing_else() {
     rig.backend.panic_once();
     let mut waited_for = Vec::new();
     for _ in 0..2 {
-        match rig.invoker.invoke(rig.invocation(&action, Some(PATIENCE))).await {
+        match rig.invoker.invoke(rig.invocation(&action, Some(WAIT_TIMEOUT))).await {
             Ok(Invoked::Done(record)) => waited_for.push(record.response.status),
             other => panic!("{other:?}"),
         }
@@ -563,7 +567,7 @@ async fn arguments_in_memory_are_bounded_by_their_bytes() {
         rig.invoker.invoke(call)
     };
     let others = Arc::clone(&rig.invoker.0.arguments).try_acquire_many_owned((ARGUMENT_BYTES - (64 << 10)) as u32);
-    for blocking in [None, Some(PATIENCE)] {
+    for blocking in [None, Some(WAIT_TIMEOUT)] {
         let refused = with(100 << 10, blocking).await;
         assert!(matches!(refused, Err(InvokeError::Overloaded)), "{refused:?}");
         with(UNCOUNTED / 2, blocking).await.expect("little is not counted");

@@ -111,3 +111,20 @@ released! {
     node::runtime::zygote { ForkError Order PYTHON_OPTIONS Zygote }
     node::telemetry { FILTER_VARIABLE FilterError Transaction in_this_transaction in_transaction init }
 }
+
+/// Programs may match these exhaustively, so a new variant would break them. Only wire enums grow.
+#[expect(dead_code, reason = "compiling is the check")]
+fn released_enums_have_no_new_variants(error: node::invoke::InvokeError, change: raft_store::ShardChange) {
+    use node::invoke::InvokeError::*;
+    use raft_store::ShardChange::*;
+    let (Overloaded
+    | SentBack
+    | BacklogFull { .. }
+    | TooLarge
+    | NoSpace
+    | RecordsWait
+    | NotRecorded(_)
+    | StillRunning(_)
+    | Stopping) = error;
+    let (TakenBack(_) | Finished(_) | Reset) = change;
+}

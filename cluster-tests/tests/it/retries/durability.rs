@@ -47,6 +47,30 @@ fn a_step_that_is_lost_with_its_node_is_retried_on_another() {
 }
 
 #[test]
+fn a_redrive_continues_a_composition_that_was_lost_with_its_node() {
+    let (mut node, folder, starts) = (start(""), tempfile::tempdir().unwrap(), Starts::default());
+    let (api, gate) = (node.api(), folder.path().join("gate"));
+    put(&api, "held", json!({ "max": 0 }), json!({}));
+    let annotations = json!([{ "key": "conductor", "value": true }]);
+    let conductor = json!({ "exec": { "kind": "nodejs:20", "code": "echo" }, "annotations": annotations });
+    api.put("/actions/conductor", &conductor).expect(200);
+    let params = json!({ "simulate": { "until": gate, "noted_in": starts.path() } });
+    api.fire("conductor", &json!({ "action": "held", "params": params }));
+    let held =
+        wait::eventually(TIMEOUT, "the component to start", || starts.times().into_keys().min().ok_or("none has"));
+    node.kill();
+    fs::write(&gate, "").unwrap();
+    node.launch();
+    node.wait_ready();
+
+    let api = node.api();
+    dead_letter(&api, &held);
+    let resumed = api.record(&redrive(&api, &held), TIMEOUT);
+    assert_eq!([&resumed["name"], &resumed["response"]["status"]], ["conductor", "success"], "{resumed}");
+    assert_eq!(logs(&resumed).len(), 3, "the conductor ran again after its component");
+}
+
+#[test]
 fn a_restored_backup_has_its_dead_letters_and_backoffs_and_retries_running_work() {
     let (mut old, folder, starts) = (start(""), tempfile::tempdir().unwrap(), Starts::default());
     let (api, gate, file) = (old.api(), folder.path().join("gate"), folder.path().join("backup"));

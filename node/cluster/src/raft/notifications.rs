@@ -21,14 +21,12 @@ pub(crate) struct Notifications {
     cluster: watch::Sender<u64>,
     /// Counts work that lost its owner.
     unowned: watch::Sender<u64>,
-    /// Signals attempts that entered their backoff.
-    backoffs: watch::Sender<()>,
 }
 
 impl Notifications {
     pub fn new(caches: Arc<dyn Observer>) -> Self {
-        let (cluster, unowned, backoffs) = Default::default();
-        Self { caches, observers: Mutex::default(), cluster, unowned, backoffs }
+        let (cluster, unowned) = Default::default();
+        Self { caches, observers: Mutex::default(), cluster, unowned }
     }
 
     pub fn observe(&self, observer: MetaObserver) {
@@ -52,11 +50,6 @@ impl Notifications {
     /// Changes when accepted work may have no owner.
     pub fn of_unowned(&self) -> watch::Receiver<u64> {
         self.unowned.subscribe()
-    }
-
-    /// Changes when a retry is scheduled.
-    pub fn of_backoffs(&self) -> watch::Receiver<()> {
-        self.backoffs.subscribe()
     }
 
     /// The setting `name`, once it is applied here.
@@ -93,9 +86,6 @@ impl Observer for Notifications {
         self.caches.shard_applied(shard, changes);
         if changes.iter().any(|change| matches!(change, ShardChange::TakenBack(_) | ShardChange::Reset)) {
             self.unowned.send_modify(|count| *count += 1);
-        }
-        if changes.iter().any(|change| matches!(change, ShardChange::RetryScheduled(_))) {
-            self.backoffs.send_replace(());
         }
     }
 }

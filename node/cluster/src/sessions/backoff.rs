@@ -32,7 +32,8 @@ enum WakeError {
 /// Wakes the due attempts of `shard` whenever this node leads it. `wakeups` signals leader changes, and often enough
 /// otherwise to notice a jump of the wall clock. Never returns.
 pub(super) async fn run(groups: &Groups, shard: ShardId, mut wakeups: watch::Receiver<()>) {
-    let mut scheduled = groups.notifications().of_backoffs();
+    // A scheduled retry has no owner.
+    let mut scheduled = groups.notifications().of_unowned();
     loop {
         wakeups.mark_unchanged();
         scheduled.mark_unchanged();

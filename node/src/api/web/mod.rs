@@ -57,7 +57,7 @@ use super::{
 use crate::{
     entities::arguments::{Arguments, ArgumentsError},
     invoke::{
-        Invocation, InvokeError, Invoked,
+        Invocation, InvocationError, Invoked,
         stream::{Answered, Opened},
     },
     throttle::Permit,
@@ -259,7 +259,7 @@ impl WebCall<'_> {
             _ => invoker.invoke_admitted(invocation, permit).await.map(Answered::Whole),
         };
         answered.map_err(|error| match error {
-            InvokeError::Overloaded => ApiError::default_of(ErrorCode::Unavailable),
+            InvocationError::Overloaded => ApiError::default_of(ErrorCode::Unavailable),
             error => error.into(),
         })
     }

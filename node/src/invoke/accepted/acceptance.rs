@@ -26,8 +26,8 @@ use super::{
 use crate::{
     entities::resolved::{ActionType, ResolvedAction},
     invoke::{
-        FULL_PAUSE, InvokeError, Invoked, Invoker, Job, failure, flow, idempotency::with_key, in_flight::ClaimGuard,
-        never_ran, pool_key,
+        FULL_PAUSE, InvocationError, Invoked, Invoker, Job, failure, flow, idempotency::with_key,
+        in_flight::ClaimGuard, never_ran, pool_key,
     },
     telemetry::in_this_transaction,
 };
@@ -59,7 +59,7 @@ impl Invoker {
         job: Job,
         action: Arc<ResolvedAction>,
         permit: Option<OwnedSemaphorePermit>,
-    ) -> impl Future<Output = Result<Invoked, InvokeError>> {
+    ) -> impl Future<Output = Result<Invoked, InvocationError>> {
         self.accept_with(job, action, permit, None)
     }
 
@@ -70,9 +70,9 @@ impl Invoker {
         action: Arc<ResolvedAction>,
         _permit: Option<OwnedSemaphorePermit>,
         key: Option<KeyClaim>,
-    ) -> Result<Invoked, InvokeError> {
+    ) -> Result<Invoked, InvocationError> {
         if self.space().is_short() {
-            return Err(InvokeError::NoSpace);
+            return Err(InvocationError::NoSpace);
         }
         let id = job.work.activation_id;
         // A flow that has already run a step must not be refused.
@@ -156,16 +156,16 @@ impl Invoker {
     }
 
     /// The caller's error for an op that did not accept its work.
-    pub(super) fn refusal(&self, outcome: Result<Proposed, ProposeError>) -> InvokeError {
+    pub(super) fn refusal(&self, outcome: Result<Proposed, ProposeError>) -> InvocationError {
         match outcome.map(|proposed| proposed.reply) {
             Ok(ShardReply::BacklogFull { count }) => {
-                InvokeError::BacklogFull { count, allowed: self.0.parts.config.backlog_limit }
+                InvocationError::BacklogFull { count, allowed: self.0.parts.config.backlog_limit }
             }
-            Ok(ShardReply::KeyRefused(refusal)) => InvokeError::Key(refusal),
+            Ok(ShardReply::KeyRefused(refusal)) => InvocationError::Key(refusal),
             Ok(ShardReply::DeadLettersFull(size)) => self.dead_letters_full(size),
-            Ok(reply) => InvokeError::NotRecorded(format!("{reply:?}")),
-            Err(ProposeError::TooLarge { .. }) => InvokeError::TooLarge,
-            Err(error) => InvokeError::NotRecorded(error.to_string()),
+            Ok(reply) => InvocationError::NotRecorded(format!("{reply:?}")),
+            Err(ProposeError::TooLarge { .. }) => InvocationError::TooLarge,
+            Err(error) => InvocationError::NotRecorded(error.to_string()),
         }
     }
 

@@ -21,7 +21,7 @@ use super::{
 use crate::{
     entities::resolved::ResolvedAction,
     invoke::{
-        InvokeError, Invoked, Invoker, failure,
+        InvocationError, Invoked, Invoker, failure,
         flow::{self, Transition},
         idempotency::with_key,
     },
@@ -34,7 +34,7 @@ impl Invoker {
         work: AcceptedWork,
         action: Arc<ResolvedAction>,
         key: Option<KeyClaim>,
-    ) -> Result<Invoked, InvokeError> {
+    ) -> Result<Invoked, InvocationError> {
         let id = work.activation_id;
         let (finished, next) = flow::begin(&self.0.parts.entities, &work, &action, false).await.split();
         if let Some(step) = next {
@@ -44,7 +44,7 @@ impl Invoker {
         }
         // The flow failed before its first step. A 202 still promises a record.
         if self.space().is_short() {
-            return Err(InvokeError::NoSpace);
+            return Err(InvocationError::NoSpace);
         }
         let op = |session| advance_op(session, id, self.flow_records(&work, &finished, false, session), None);
         match self.propose_in_session(&work, |session| with_key(op(session), id, key.as_ref())).await {

@@ -21,7 +21,7 @@ use super::{
     fire::{invocation, trigger_record},
 };
 use crate::{
-    invoke::{InvokeError, Invoker, failure},
+    invoke::{InvocationError, Invoker, failure},
     throttle::Permit,
 };
 
@@ -61,10 +61,10 @@ impl Admitted for FeedBatch {
         // Register the task before checking for shutdown, so that drain cannot miss it.
         let _under_way = inner.tasks.token();
         if inner.tasks.is_closed() {
-            return Err(unavailable(InvokeError::Stopping));
+            return Err(unavailable(InvocationError::Stopping));
         }
         let committing = inner.tasks.spawn_on(self.accept(change), &inner.parts.background);
-        committing.await.map_err(|_| unavailable(InvokeError::Stopping))?
+        committing.await.map_err(|_| unavailable(InvocationError::Stopping))?
     }
 }
 

@@ -24,7 +24,7 @@ use super::{
 use crate::{
     entities::resolved::ResolvedAction,
     invoke::{
-        InvokeError, Invoker, Job, by_same_caller, detach::DetachOnDrop, idempotency::with_key,
+        InvocationError, Invoker, Job, by_same_caller, detach::DetachOnDrop, idempotency::with_key,
         traces::child_transaction,
     },
     telemetry::in_this_transaction,
@@ -79,7 +79,7 @@ impl Draft {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FireError {
     #[error(transparent)]
-    Refused(#[from] InvokeError),
+    Refused(#[from] InvocationError),
     /// If it commits after all, all its rules run.
     #[error("{}", messages::NOT_CONFIRMED)]
     Unconfirmed,
@@ -101,10 +101,10 @@ impl Invoker {
         // Register the task before checking for shutdown, so that drain cannot miss it.
         let _under_way = self.0.tasks.token();
         if self.0.tasks.is_closed() {
-            return Err(InvokeError::Stopping.into());
+            return Err(InvocationError::Stopping.into());
         }
         if self.space().is_short() {
-            return Err(InvokeError::NoSpace.into());
+            return Err(InvocationError::NoSpace.into());
         }
         DetachOnDrop::new(self.clone().accept_fire(firing, input, key), &self.0.tasks).await
     }

@@ -17,7 +17,7 @@ use whisp_cluster::raft::ProposeError;
 use super::sealed_arguments::as_arguments;
 use crate::{
     entities::EntityError,
-    invoke::{InvokeError, Invoker, flow},
+    invoke::{InvocationError, Invoker, flow},
 };
 
 /// Why a dead letter was not redriven. It is still there, except after a timeout, which leaves the outcome open.
@@ -30,7 +30,7 @@ pub(crate) enum RedriveError {
     #[error(transparent)]
     Action(EntityError),
     #[error(transparent)]
-    Refused(#[from] InvokeError),
+    Refused(#[from] InvocationError),
     #[error(transparent)]
     Shard(#[from] ProposeError),
 }
@@ -43,7 +43,7 @@ impl Invoker {
     /// [`RedriveError`].
     pub(crate) async fn redrive(&self, caller: &Identity, id: ActivationId) -> Result<ActivationId, RedriveError> {
         if self.space().is_short() {
-            return Err(InvokeError::NoSpace.into());
+            return Err(InvocationError::NoSpace.into());
         }
         let (namespace, parts) = (&caller.namespace, &self.0.parts);
         let (letter, payload) = self.dead_letters().get(namespace, id).await?.ok_or(RedriveError::Missing)?;
@@ -74,8 +74,8 @@ impl Invoker {
                 Ok(outermost)
             }
             ShardReply::Retry(RetryReply::NoDeadLetter) => Err(RedriveError::Missing),
-            ShardReply::BacklogFull { count } => Err(InvokeError::BacklogFull { count, allowed }.into()),
-            reply => Err(InvokeError::NotRecorded(format!("{reply:?}")).into()),
+            ShardReply::BacklogFull { count } => Err(InvocationError::BacklogFull { count, allowed }.into()),
+            reply => Err(InvocationError::NotRecorded(format!("{reply:?}")).into()),
         }
     }
 

@@ -20,7 +20,7 @@ use protocol::{
 use crate::{
     activations::dead_letters::DeadLetters,
     entities::resolved::{ActionType, ResolvedAction},
-    invoke::{InvokeError, Invoker, Job},
+    invoke::{InvocationError, Invoker, Job},
     retry_policy,
 };
 
@@ -66,9 +66,9 @@ impl Invoker {
     }
 
     /// Counts and describes the refusal of work in a namespace whose dead letters have `size`.
-    pub(super) fn dead_letters_full(&self, size: DeadLetterSize) -> InvokeError {
+    pub(super) fn dead_letters_full(&self, size: DeadLetterSize) -> InvocationError {
         self.dead_letters().refusals.inc();
-        InvokeError::DeadLettersFull { size, limit: self.dead_letters().limit() }
+        InvocationError::DeadLettersFull { size, limit: self.dead_letters().limit() }
     }
 }
 

@@ -8,7 +8,7 @@ use protocol::command::AcceptedWork;
 use super::{Next, NextStep, abort_unstarted, begin, frame, resume};
 use crate::{
     entities::resolved::ResolvedAction,
-    invoke::{InvokeError, Invoked, Invoker, by_same_caller},
+    invoke::{InvocationError, Invoked, Invoker, by_same_caller},
 };
 
 impl Invoker {
@@ -18,7 +18,7 @@ impl Invoker {
         work: AcceptedWork,
         action: Arc<ResolvedAction>,
         deadline: Instant,
-    ) -> Result<Invoked, InvokeError> {
+    ) -> Result<Invoked, InvocationError> {
         let (entities, id) = (&self.0.parts.entities, work.activation_id);
         // Steps register themselves. This entry keeps the flow listed between them.
         let _active = self.0.active.register(&work, None, &action);
@@ -37,7 +37,7 @@ impl Invoker {
             transition = match self.run_step(step, deadline).await {
                 Ok(Invoked::Done(record)) => resume(entities, &work, Arc::unwrap_or_clone(flow), &record).await,
                 Ok(Invoked::Accepted(_)) => return Ok(Invoked::Accepted(id)),
-                Err(InvokeError::StillRunning(_)) => return Err(InvokeError::StillRunning(id)),
+                Err(InvocationError::StillRunning(_)) => return Err(InvocationError::StillRunning(id)),
                 // Nothing has run, so the caller can safely retry.
                 Err(error) if flow.steps == 1 => return Err(error),
                 Err(error) => {
@@ -48,7 +48,7 @@ impl Invoker {
         }
     }
 
-    async fn run_step(&self, step: NextStep, deadline: Instant) -> Result<Invoked, InvokeError> {
+    async fn run_step(&self, step: NextStep, deadline: Instant) -> Result<Invoked, InvocationError> {
         let is_first = step.flow.steps == 1;
         let bytes = step.work.arguments.len() + frame::state_bytes(&step.flow);
         let (job, action) = step.into_job();
@@ -63,7 +63,9 @@ impl Invoker {
         };
         match outcome {
             // Earlier steps have had their effects, so queue this one rather than fail the flow.
-            Err(InvokeError::Overloaded | InvokeError::Stopping) => self.clone().accept(*job, action, None).await,
+            Err(InvocationError::Overloaded | InvocationError::Stopping) => {
+                self.clone().accept(*job, action, None).await
+            }
             outcome => outcome,
         }
     }

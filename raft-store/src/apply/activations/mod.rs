@@ -43,14 +43,12 @@ const MANY: usize = 4;
 /// What a command changed, for the node's own bookkeeping.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ShardChange {
-    /// It needs an owner: the last one is fenced or released it, or its backoff has ended.
+    /// It has no owner: the last one is fenced or released it, or it is a retry whose backoff began or ended.
     TakenBack(ActivationId),
     /// It ended, with a record or without.
     Finished(ActivationId),
     /// A snapshot was installed: everything may have changed.
     Reset,
-    /// This new attempt is in backoff.
-    RetryScheduled(ActivationId),
 }
 
 /// What ops share that are applied to one state, one after the other.

@@ -137,10 +137,8 @@ pub fn schedule(
     }
     if let Some(due_ms) = retry.due_ms {
         apply::put::<Backoffs>(state, &(due_ms, id), &());
-        batch.changes.push(ShardChange::RetryScheduled(id));
-    } else {
-        batch.changes.push(ShardChange::TakenBack(id));
     }
+    batch.changes.push(ShardChange::TakenBack(id));
     Ok(())
 }
 
