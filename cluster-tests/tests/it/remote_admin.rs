@@ -56,7 +56,8 @@ fn audit(node: &TestNode) -> Vec<String> {
 
 #[test]
 fn every_command_works_remotely_and_changes_are_audited() {
-    let (node, folder) = (start(LISTENER), tempfile::tempdir().unwrap());
+    // Prewarming would change the free memory in `node list` between two calls.
+    let (node, folder) = (start(&format!("containers.prewarm = []\n{LISTENER}")), tempfile::tempdir().unwrap());
     let token = node.command(&["admin-token", "create", "ops"]);
     let operator = Operator::of(&node, &token);
     for command in [

@@ -146,8 +146,13 @@ fn the_operators_certificates_are_chosen_by_name_and_reloaded() {
 
 #[test]
 fn slow_and_confused_clients_are_bounded() {
-    let mut node = start(&format!("http = {{ head_timeout = \"2s\", body_timeout = \"2s\" }}\n{LISTENER}"));
+    // The short body timeout would also limit this upload.
+    let mut node = start(LISTENER);
     node.api().put_action("large", "nodejs:20", &"x".repeat(12 << 20), ActionOptions::default());
+    node.stop();
+    // The head timeout includes the handshake, which the clients that are meant to succeed must finish too.
+    node.configure(&format!("http = {{ head_timeout = \"6s\", body_timeout = \"2s\" }}\n{LISTENER}"));
+    node.start_again();
     let (address, ca) = (https::address(&node), https::cluster_ca(&node));
     let send = |bytes: &[u8]| {
         let mut stream = TcpStream::connect(address).unwrap();

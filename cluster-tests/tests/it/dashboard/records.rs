@@ -31,6 +31,8 @@ fn statistics_agree_with_the_usage_report_and_searches_with_the_list() {
     let slow = api.invoke_to_record("Resize", &json!({ "simulate": { "after_ms": 300 } }));
     let failed = api.invoke_to_record("Resize", &json!({ "error": "no" }));
     let sequence = api.invoke_to_record("both", &json!({}));
+    // A step's container is idle again, and so warm for the next call, once the step's own record is stored.
+    wait_for_records(&api, 5);
     let crashed = api.invoke_to_record("store", &json!({ "simulate": { "then": "exit" } }));
     wait_for_records(&api, 6);
 

@@ -59,7 +59,8 @@ impl Alarm {
 
     /// Ends it, and returns the numbers of its fires and of its ticks.
     fn finish(&self, node: &TestNode) -> (u64, u64) {
-        let (feed, stop_ms) = (self.feed.through(node), clock::unix_ms() + 3000);
+        // UPDATE must commit before this date, or later ticks still fire. Its two reads and its write may take 2 s each.
+        let (feed, stop_ms) = (self.feed.through(node), clock::unix_ms() + 8000);
         feed.succeeds("UPDATE", &json!({ "stopDate": stop_ms }));
         feed.wait_for_state("disabled");
         assert_eq!(feed.failures(), [""; 0]);

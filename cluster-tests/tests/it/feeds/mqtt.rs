@@ -37,6 +37,8 @@ fn messages_on_matching_topics_fire_until_the_feed_is_deleted() {
         json!({ "topic": "alerts/a/b", "value": true, "qos": 0, "duplicate": false })
     );
 
+    let client_id = client_id(&feed);
+
     // Neither a bad value, nor one above the limit of a payload or of a packet, stops the feed.
     let payloads = [b"{".to_vec(), b"\xff".to_vec(), vec![b'1'; 1_000_000], vec![b'1'; 9_000_000]];
     let causes = ["is not JSON", "is not UTF-8", "has 1000000 bytes", "has 9000000 bytes"];
@@ -44,6 +46,8 @@ fn messages_on_matching_topics_fire_until_the_feed_is_deleted() {
         broker.publish("alerts/bad", &[], payload);
         let failure = feed.wait_for_failures(count).remove(count - 1);
         assert!(failure.contains("'alerts/bad'") && failure.contains(cause), "{failure}");
+        // The oversized packet ends the connection, and the broker then repeats every unacknowledged message.
+        wait_for_acknowledgement(&broker, &client_id);
     }
     broker.publish_lines("alerts/numbers", &[], &lines(0..50));
     assert_eq!(numbers(&feed.wait_for_fires(52)), Vec::from_iter(0..50));
@@ -60,7 +64,6 @@ fn messages_on_matching_topics_fire_until_the_feed_is_deleted() {
     assert!(wildcard["error"].as_str().unwrap().contains("must not contain"), "{wildcard}");
 
     // A session that survived would deliver its queued message before the retained one.
-    let client_id = client_id(&feed);
     let clean_connections = || broker.log().matches(&format!("as {client_id} (p2, c1")).count();
     feed.delete();
     wait::until(TIMEOUT, "the session to be cleared", || clean_connections() > 0);
@@ -78,6 +81,17 @@ fn url(broker: &Mosquitto) -> String {
 
 fn client_id(feed: &TestFeed) -> String {
     feed.read()["config"]["clientId"].as_str().expect("a client id").to_owned()
+}
+
+/// Waits until the broker has the client's acknowledgement of the last message that it sent, which must have QoS 1.
+fn wait_for_acknowledgement(broker: &Mosquitto, client_id: &str) {
+    wait::until(TIMEOUT, "the last message to be acknowledged", || {
+        let log = broker.log();
+        // The line continues with `d0, q1, r0, m7, 'topic'`, where 7 is the packet id.
+        let (_, rest) = log.rsplit_once(&format!("Sending PUBLISH to {client_id} (")).expect("a message was sent");
+        let id = rest.split(", ").nth(3).and_then(|field| field.strip_prefix('m'));
+        id.is_some_and(|id| rest.contains(&format!("Received PUBACK from {client_id} (Mid: {id},")))
+    });
 }
 
 fn publish(node: &TestNode, parameters: &Value) -> Reply {

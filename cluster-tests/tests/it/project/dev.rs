@@ -61,7 +61,7 @@ fn every_kind_of_save_is_deployed_and_mistakes_can_be_fixed() {
     dev.process.wait_for("Waiting for a fix");
     developer.save("actions/greet.js", &code);
     dev.deployed();
-    fs::write(developer.path("actions/greet.js"), "function main() { return require('openwhisk'); }").unwrap();
+    developer.overwrite("actions/greet.js", "function main() { return require('openwhisk'); }");
     dev.deployed();
     dev.api().post("/actions/hello/greet?blocking=true", &json!({})).expect(502);
     assert!(dev.process.wait_for("whisp dev --install-libraries").contains("Cannot find module 'openwhisk'"));

@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    io::Write,
     net::SocketAddr,
     os::unix::process::CommandExt,
     path::{Path, PathBuf},
@@ -82,6 +83,13 @@ impl Developer {
         let (path, new) = (self.path(file), self.client.write("hello/.saving", text));
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::rename(new, path).unwrap();
+    }
+
+    /// Edits in place with a single write, padded to the old length. After truncating the file, a delayed write would
+    /// let `whisp dev` deploy it empty first.
+    pub fn overwrite(&self, file: &str, text: &str) {
+        let padded = format!("{text:width$}", width = self.read(file).len());
+        fs::File::options().write(true).open(self.path(file)).unwrap().write_all(padded.as_bytes()).unwrap();
     }
 
     pub fn read(&self, file: &str) -> String {
