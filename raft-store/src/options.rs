@@ -71,6 +71,14 @@ pub enum InstallStage {
 /// Threads for flushes and compactions, unless [`crate::Store::open_with_jobs`] sets their number.
 pub(crate) const DEFAULT_BACKGROUND_JOBS: u16 = 2;
 
+/// Size limit of the state's first level below L0. Records are appended at many points of the key space, so every L0
+/// compaction rewrites this whole level. Four flushed memtables compress to about 12 MiB, and RocksDB's default of
+/// 256 MiB would about double the write amplification.
+const STATE_BASE_LEVEL_BYTES: u64 = 32 << 20;
+/// File size in that level. Small files let older records move down without being rewritten. The size doubles with
+/// each level, which keeps the number of files low.
+const STATE_BASE_FILE_BYTES: u64 = 8 << 20;
+
 /// Options of the database as a whole.
 pub(crate) fn database(options: &Options, background_jobs: u16) -> DbOptions {
     let mut db = DbOptions::default();
@@ -143,9 +151,13 @@ pub(crate) fn families(options: &Options) -> Vec<ColumnFamilyDescriptor> {
         family.set_level_compaction_dynamic_level_bytes(true);
         family
     };
+    let mut state = family(options.write_buffer, true, DBCompressionType::Lz4);
+    state.set_max_bytes_for_level_base(STATE_BASE_LEVEL_BYTES);
+    state.set_target_file_size_base(STATE_BASE_FILE_BYTES);
+    state.set_target_file_size_multiplier(2);
     vec![
         ColumnFamilyDescriptor::new(CF_DEFAULT, family(1 << 20, false, DBCompressionType::None)),
         ColumnFamilyDescriptor::new(CF_LOG, family(options.write_buffer, false, DBCompressionType::None)),
-        ColumnFamilyDescriptor::new(CF_STATE, family(options.write_buffer, true, DBCompressionType::Lz4)),
+        ColumnFamilyDescriptor::new(CF_STATE, state),
     ]
 }
