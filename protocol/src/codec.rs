@@ -4,8 +4,13 @@
 //! The format is positional, so a struct that changes gets a new version of its own type, and enums only grow at the
 //! end. Frozen byte fixtures hold us to it.
 
+use std::{fmt, sync::Arc};
+
 use bincode::Options;
-use serde::{Serialize, de::DeserializeOwned};
+use serde::{
+    Deserializer, Serialize,
+    de::{self, DeserializeOwned},
+};
 
 /// Version of the encoding itself; the first byte of every stored value and frame.
 pub const VERSION: u8 = 1;
@@ -58,6 +63,25 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
 pub fn encoded_len<T: Serialize + ?Sized>(value: &T) -> u64 {
     // As in `encode`: sizes of our own types in memory cannot fail.
     1 + bincode::serialized_size(value).expect("sizing our own types")
+}
+
+/// Reads a string with one allocation and one copy. serde's own implementation for `Arc<str>` takes two of each.
+pub(crate) fn shared_str<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Arc<str>, D::Error> {
+    struct SharedStr;
+
+    impl de::Visitor<'_> for SharedStr {
+        type Value = Arc<str>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("a string")
+        }
+
+        fn visit_str<E: de::Error>(self, text: &str) -> Result<Arc<str>, E> {
+            Ok(text.into())
+        }
+    }
+
+    deserializer.deserialize_str(SharedStr)
 }
 
 /// For byte fields: `#[serde(with = "codec::bytes")]` copies them in one piece. The encoding is the same as without.

@@ -146,8 +146,7 @@ impl<'de> Deserialize<'de> for RawJson {
             let raw = Box::<RawValue>::deserialize(deserializer)?;
             Ok(Self(raw.get().into()))
         } else {
-            let text = String::deserialize(deserializer)?;
-            Ok(Self(text.into()))
+            crate::codec::shared_str(deserializer).map(Self)
         }
     }
 }

@@ -7,7 +7,7 @@ use std::{fmt, sync::Arc};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::{error::Malformed, json::Members, messages};
+use crate::{codec, error::Malformed, json::Members, messages};
 
 /// Longest name, in characters.
 pub const MAX_NAME: usize = 256;
@@ -30,6 +30,10 @@ impl EntityName {
     /// # Errors
     /// [`NameError`] says which rule `text` breaks.
     pub fn new(text: &str) -> Result<Self, NameError> {
+        Self::validate(text).map(|()| Self(text.into()))
+    }
+
+    fn validate(text: &str) -> Result<(), NameError> {
         let length = text.chars().count();
         if length > MAX_NAME {
             return Err(NameError::TooLong(length));
@@ -37,7 +41,7 @@ impl EntityName {
         let word = |c: char| c.is_ascii_alphanumeric() || c == '_';
         let inner = |c: char| word(c) || matches!(c, '@' | ' ' | '.' | '&' | '-');
         let legal = text.starts_with(word) && text.chars().all(inner) && !text.ends_with(' ');
-        if legal { Ok(Self(text.into())) } else { Err(NameError::Illegal) }
+        if legal { Ok(()) } else { Err(NameError::Illegal) }
     }
 
     pub fn as_str(&self) -> &str {
@@ -70,7 +74,9 @@ impl Serialize for EntityName {
 
 impl<'de> Deserialize<'de> for EntityName {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Self::new(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom)
+        let text = codec::shared_str(deserializer)?;
+        Self::validate(&text).map_err(serde::de::Error::custom)?;
+        Ok(Self(text))
     }
 }
 
