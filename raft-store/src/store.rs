@@ -15,7 +15,7 @@ use std::{
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use protocol::{ShardId, codec};
-use rocksdb::{ColumnFamily, DB, ErrorKind, Range, WriteBatch};
+use rocksdb::{ColumnFamily, DB, ErrorKind, Range, ReadOptions, ReadTier, WriteBatch};
 use tokio::sync::Notify;
 
 use crate::{
@@ -25,8 +25,8 @@ use crate::{
     error::{OpenError, StoreError},
     flusher::{FlushStats, Flusher},
     key_spaces::{
-        Applied, CF_DEFAULT, CF_LOG, CF_STATE, FIRST_GENERATION, LOG_ENTRIES, generation_prefix, log_key, log_prefix,
-        prefix_of,
+        Applied, CF_DEFAULT, CF_LOG, CF_STATE, FIRST_GENERATION, KeySpace, LOG_ENTRIES, generation_prefix, log_key,
+        log_prefix, prefix_of,
     },
     keys::KeyReader,
     log_bound::SnapshotsInUse,
@@ -46,6 +46,9 @@ use crate::{
 /// Patience with the lock of the data directory. A process that ends, or one that it has just forked and that has not become
 /// its program yet, holds it for some moments more.
 const LOCK_PATIENCE: Duration = Duration::from_secs(1);
+
+/// Largest value that a non-blocking read decodes, in bytes.
+const MAX_CACHED_READ: usize = 64 << 10;
 
 /// Learns what was applied: after the batch is written and before its replies are sent, so caches are right before a write
 /// is answered. Called on a thread that may block, one call at a time per group.
@@ -262,6 +265,28 @@ impl Inner {
         let generation = group.generation.read();
         let reads = Frozen { snapshot: self.db.snapshot(), family: self.state() };
         View { reads, prefix: generation_prefix(id, *generation) }
+    }
+
+    /// Reads `key` from the memtables and the block cache, so an async task may call it.
+    ///
+    /// # Errors
+    /// [`StoreError::NotAtHand`] if the read would block, or the value exceeds [`MAX_CACHED_READ`].
+    pub fn get_cached<S: KeySpace>(
+        &self,
+        id: GroupId,
+        group: &Group,
+        key: &S::Key,
+    ) -> Result<Option<S::Value>, StoreError> {
+        let mut options = ReadOptions::default();
+        options.set_read_tier(ReadTier::BlockCache);
+        let generation = group.generation.try_read().ok_or(StoreError::NotAtHand)?;
+        let view = View { reads: self.live(), prefix: generation_prefix(id, *generation) };
+        match self.db.get_pinned_cf_opt(self.state(), view.full_key(&S::key(key)), &options) {
+            Ok(None) => Ok(None),
+            Ok(Some(bytes)) if bytes.len() <= MAX_CACHED_READ => apply::value::<S>(&bytes).map(Some),
+            // The caller falls back to a blocking read, which reports any real failure.
+            Ok(Some(_)) | Err(_) => Err(StoreError::NotAtHand),
+        }
     }
 
     pub fn log(&self) -> &ColumnFamily {

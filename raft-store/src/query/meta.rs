@@ -8,7 +8,6 @@ use std::{
 use protocol::{
     EntityName, FullyQualifiedName, Revision, SessionId, command::MetaKey, document::Table, entity::Collection,
 };
-use rocksdb::{ReadOptions, ReadTier};
 
 use crate::{
     apply::{self, ReadState, scan_prefix},
@@ -21,9 +20,6 @@ use crate::{
     types::GroupId,
     view::{Frozen, View},
 };
-
-/// Longer values are not at hand, wherever they lie.
-const LONG: usize = 64 << 10;
 
 /// A value of `meta` as stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,24 +65,13 @@ impl MetaReader {
         stored(&view, key)
     }
 
-    /// The same where nobody may be held up.
+    /// Like [`Self::get`], without blocking.
     ///
     /// # Errors
-    /// [`StoreError::NotAtHand`] if that cannot be.
+    /// [`StoreError::NotAtHand`] if the value is not in memory or is large.
     pub fn get_at_hand(&self, key: &MetaKey) -> Result<Option<Stored>, StoreError> {
-        let mut options = ReadOptions::default();
-        options.set_read_tier(ReadTier::BlockCache);
-        let generation = self.group.generation.try_read().ok_or(StoreError::NotAtHand)?;
-        let view = View { reads: self.inner.live(), prefix: generation_prefix(GroupId::Meta, *generation) };
-        let key = view.full_key(&Values::key(key));
-        let found = self.inner.db.get_pinned_cf_opt(self.inner.state(), key, &options);
-        // Who reads it from the disk hears of any other failure.
-        let Some(bytes) = found.map_err(|_| StoreError::NotAtHand)? else { return Ok(None) };
-        if bytes.len() > LONG {
-            return Err(StoreError::NotAtHand);
-        }
-        let stored = apply::value::<Values>(&bytes)?;
-        Ok(Some(Stored { revision: stored.revision, value: stored.value }))
+        let stored = self.inner.get_cached::<Values>(GroupId::Meta, &self.group, key)?;
+        Ok(stored.map(|stored| Stored { revision: stored.revision, value: stored.value }))
     }
 
     /// Visits the names of a collection, of one package or of the whole namespace with those in packages, the newest

@@ -202,6 +202,15 @@ impl ShardReader {
         apply::get::<UnfinishedSpace>(&view, id)?.map(|unfinished| with_work(&view, *id, unfinished)).transpose()
     }
 
+    /// The payload of the unfinished activation `id`, if it can be read without blocking. After `None`, only
+    /// [`Self::unfinished_one`] can tell whether there is one.
+    pub fn cached_work(&self, id: &ActivationId) -> Option<Vec<u8>> {
+        let shard = GroupId::Shard(self.shard);
+        // A dead letter keeps its payload. Payloads are immutable, so the two reads need no snapshot.
+        self.inner.get_cached::<UnfinishedSpace>(shard, &self.group, id).ok()??;
+        Some(self.inner.get_cached::<Work>(shard, &self.group, id).ok()??.work)
+    }
+
     /// The encoded [`FireInput`](protocol::work::FireInput) of the fire `id`, while it has unfinished activations.
     pub fn fire_input(&self, id: &ActivationId) -> Result<Option<Vec<u8>>, StoreError> {
         self.frozen().get(&FireInputs::key(id))

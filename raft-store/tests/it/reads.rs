@@ -161,6 +161,23 @@ async fn unfinished_work_is_shown_with_its_payload_and_who_has_it() -> anyhow::R
 }
 
 #[tokio::test]
+async fn only_unfinished_work_is_read_from_memory() -> anyhow::Result<()> {
+    let dir = tempfile::tempdir()?;
+    let store = Store::open(dir.path(), Options::default())?;
+    let mut machine = store.state_machine(SHARD, Arc::new(()));
+    let (waiting, finished, unknown) = (id(0, 1), id(0, 2), id(0, 3));
+    let accepts = [waiting, finished].map(|id| accept("ns", id, session(1, 1)));
+    apply(&mut machine, 1, vec![shard(accepts.to_vec())]).await;
+    apply(&mut machine, 2, vec![shard(vec![finish_with(record("ns", finished, NOW), 0)])]).await;
+    let reader = store.shard(ShardId(0));
+    assert_eq!(reader.cached_work(&waiting), Some(vec![7; 100]));
+    assert_eq!(reader.cached_work(&finished), None);
+    assert_eq!(reader.cached_work(&unknown), None);
+    assert_eq!(store.shard(ShardId(1)).cached_work(&waiting), None);
+    Ok(())
+}
+
+#[tokio::test]
 async fn meta_shows_values_lists_counts_and_sessions() -> anyhow::Result<()> {
     let dir = tempfile::tempdir()?;
     let store = Store::open(dir.path(), Options::default())?;

@@ -179,6 +179,12 @@ impl Groups {
     /// # Errors
     /// [`ProposeError`] if neither this node nor the leader can say so in time.
     pub async fn accepted_work(&self, shard: ShardId, id: ActivationId) -> Result<Option<Vec<u8>>, ProposeError> {
+        // Recent work is still in a memtable, and reading it costs less than a handoff to the blocking pool.
+        if self.hosted(GroupId::Shard(shard)).is_some()
+            && let Some(work) = self.0.store.shard(shard).cached_work(&id)
+        {
+            return Ok(Some(work));
+        }
         self.payload(shard, Query::Work { id }).await
     }
 
