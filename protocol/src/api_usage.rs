@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de};
 
 use crate::{ids::ActivationId, names::EntityName};
 
@@ -43,11 +43,22 @@ impl Series {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CallTotals {
     /// Calls by HTTP status.
+    #[serde(deserialize_with = "ascending_statuses")]
     pub statuses: BTreeMap<u16, u64>,
     pub latency_sum_us: u64,
     pub latency_max_us: u64,
     /// Calls per bucket of [`LATENCY_BOUNDS_MS`], not cumulative.
     pub latency_buckets: [u64; LATENCY_BOUNDS_MS.len() + 1],
+}
+
+/// Rejects unsorted and repeated statuses, which a map would accept, so that a value has only one encoding. The codec
+/// writes a map as a list of pairs.
+fn ascending_statuses<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<u16, u64>, D::Error> {
+    let pairs = Vec::<(u16, u64)>::deserialize(deserializer)?;
+    if !pairs.is_sorted_by(|earlier, later| earlier.0 < later.0) {
+        return Err(de::Error::custom("statuses are not in ascending order"));
+    }
+    Ok(pairs.into_iter().collect())
 }
 
 impl CallTotals {
@@ -227,6 +238,22 @@ mod tests {
         totals.add(&totals.clone());
         assert_eq!((totals.calls(), totals.statuses.len()), (200, MAX_STATUSES + 1));
         assert_eq!((totals.statuses[&200], totals.statuses[&OTHER_STATUS]), (2, 136));
+    }
+
+    #[test]
+    fn totals_have_only_one_encoding() {
+        let mut totals = CallTotals::default();
+        totals.count(502, 1);
+        totals.count(200, 1);
+        let with_statuses = |statuses: [u16; 2]| {
+            let pairs = statuses.map(|status| (status, 1_u64)).to_vec();
+            codec::encode(&(pairs, totals.latency_sum_us, totals.latency_max_us, totals.latency_buckets))
+        };
+        assert_eq!(codec::encode(&totals), with_statuses([200, 502]));
+        assert_eq!(codec::decode::<CallTotals>(&with_statuses([200, 502])).unwrap(), totals);
+        for statuses in [[502, 200], [200, 200]] {
+            assert!(codec::decode::<CallTotals>(&with_statuses(statuses)).is_err(), "{statuses:?}");
+        }
     }
 
     #[test]
