@@ -1,7 +1,7 @@
 //! Invocations on a node without its HTTP side: containers are simulated, and the disk does what a test says.
 
 use std::{
-    path::Path,
+    path::{Path, PathBuf},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -92,11 +92,16 @@ impl Rig {
 
     /// An action whose runs last until [`Self::open_gate`].
     async fn gated_action(&self) -> Arc<ResolvedAction> {
-        self.script("gated", json!({ "run": { "until": self.dir.path().join("gate") } })).await
+        self.script("gated", json!({ "run": { "until": self.gate() } })).await
+    }
+
+    /// The file that [`Self::open_gate`] creates.
+    fn gate(&self) -> PathBuf {
+        self.dir.path().join("gate")
     }
 
     fn open_gate(&self) {
-        std::fs::write(self.dir.path().join("gate"), "").expect("a file");
+        std::fs::write(self.gate(), "").expect("a file");
     }
 
     async fn script(&self, name: &str, script: serde_json::Value) -> Arc<ResolvedAction> {
@@ -294,6 +299,7 @@ async fn a_stopping_node_starts_no_containers_for_what_stays_in_its_shard() {
         }
     }
     rig.invoker.stop_placing();
+    rig.until("the container requests to be cancelled", async |rig| rig.parts().pools.in_use() == 1).await;
     rig.open_gate();
     tokio::time::timeout(WAIT_TIMEOUT, rig.invoker.drained()).await.expect("what runs ends");
     assert_eq!((rig.backend.created(), rig.backend.runs()), (1, 1));
@@ -413,7 +419,7 @@ async fn what_runs_as_soon_as_it_is_accepted_is_started_by_the_same_command() {
         .expect("it runs, and leaves a warm container");
     rig.until("the container to be free", async |rig| rig.invoker.running() == 0).await;
     let mut held = rig.invocation(&action, None);
-    held.arguments = RawJson::from(json!({ "simulate": { "after_ms": 500 } }));
+    held.arguments = RawJson::from(json!({ "simulate": { "until": rig.gate() } }));
     rig.invoker.invoke(held).await.expect("it is accepted");
     rig.until("it to run", async |rig| rig.backend.runs() == 2).await;
     let groups = &rig.parts().groups;
@@ -421,6 +427,7 @@ async fn what_runs_as_soon_as_it_is_accepted_is_started_by_the_same_command() {
     let fence = ShardOp::Fence { session, node_name: "one".into() };
     let fenced = groups.propose_shard(groups.shard_of(&guest()), fence).await.expect("it is fenced");
     assert_eq!(fenced, ShardReply::Fenced { taken_back: 0, lost: 1 }, "another session would run it again");
+    rig.open_gate();
     rig.until("nothing to be under way", async |rig| rig.invoker.running() == 0).await;
     rig.stop().await;
 }
@@ -430,10 +437,11 @@ async fn what_a_stopping_node_cuts_off_is_not_the_actions_fault() {
     let rig = Rig::start(1).await;
     let action = rig.action("any", 0).await;
     let mut cut_off = rig.invocation(&action, None);
-    cut_off.arguments = RawJson::from(json!({ "simulate": { "after_ms": 300, "then": "exit" } }));
+    cut_off.arguments = RawJson::from(json!({ "simulate": { "until": rig.gate(), "then": "exit" } }));
     rig.invoker.invoke(cut_off).await.expect("it is accepted");
     rig.until("it to run", async |rig| rig.backend.runs() == 1).await;
     rig.parts().pools.shutdown(Duration::ZERO).await;
+    rig.open_gate();
     rig.until("its record", async |rig| rig.records().await.len() == 1).await;
     assert_eq!(rig.records().await[0].response.status, ActivationStatus::WhiskError);
     rig.stop().await;

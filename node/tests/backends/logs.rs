@@ -16,7 +16,7 @@ use crate::{
 
 const LONG: Duration = Duration::from_secs(60);
 /// Long enough for an action to write its output on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(5);
 const WARNING: &str = "stderr: The action did not initialize or run as expected. Log data might be missing.";
 
 /// Writes `out` and `err` without adding a newline, then returns or hangs.

@@ -330,9 +330,10 @@ fn limits_of_what_runs() {
     let failed = |answer: Answer, text: &str| {
         assert_eq!((answer.status, &answer.json()["response"]["result"]["error"]), (502, &json!(text)));
     };
-    run("in-time", json!({"after_ms": 100}), json!({"timeout": 2000})).ok();
-    let late = run("late", json!({"after_ms": 3000}), json!({"timeout": 400}));
-    failed(late, "The action exceeded its time limits of 400 milliseconds.");
+    run("in-time", json!({"after_ms": 100}), json!({"timeout": 30_000})).ok();
+    // The timeout also applies to `/init`, which must finish even on a busy machine.
+    let late = run("late", json!({"then": "hang"}), json!({"timeout": 4000}));
+    failed(late, "The action exceeded its time limits of 4000 milliseconds.");
     let hungry = run("hungry", json!({"then": "out_of_memory"}), json!({"memory": 128}));
     failed(hungry, "The action exhausted its memory and was aborted.");
 

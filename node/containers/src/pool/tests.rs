@@ -338,27 +338,33 @@ async fn a_back_end_that_panics_costs_no_memory_and_no_caller_hangs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn idle_containers_are_paused_resumed_and_removed_in_time() {
+async fn a_paused_container_is_removed_after_the_idle_timeout() {
     let (fake, a) = (Fake::default(), need("a", 256));
-    let short =
-        Limits { pause_grace: Some(Duration::from_millis(20)), idle_timeout: Duration::from_secs(3), ..limits(1024) };
-    let pools = start(&fake, short);
+    let (pause_grace, idle_timeout) = (Some(Duration::from_millis(20)), Duration::from_millis(500));
+    let pools = start(&fake, Limits { pause_grace, idle_timeout, ..limits(1024) });
+    give_back(acquire(&pools, &a).await);
+    until(&pools, "removal", |report| report.actions.is_empty() && report.memory_used == 0).await;
+    assert_eq!(fake.counts.created.load(SeqCst), 1);
+    shut_down(&pools, &fake).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_containers_are_paused_and_resumed() {
+    let (fake, a) = (Fake::default(), need("a", 256));
+    let pools = start(&fake, Limits { pause_grace: Some(Duration::from_millis(20)), ..limits(1024) });
     give_back(acquire(&pools, &a).await);
     until(&pools, "the pause", |report| report.actions.first().is_some_and(|action| action.paused == 1)).await;
     assert!(pools.take_warm(&a.key).is_none());
     let lease = acquire(&pools, &a).await;
     assert_eq!((lease.start, lease.initialized), (StartKind::Warm, true));
-    assert_eq!(fake.counts.resumed.load(SeqCst), 1);
-    give_back(lease);
-    until(&pools, "removal", |report| report.actions.is_empty() && report.memory_used == 0).await;
-    assert_eq!(fake.counts.created.load(SeqCst), 1);
+    assert_eq!((fake.counts.resumed.load(SeqCst), fake.counts.created.load(SeqCst)), (1, 1));
 
     // What cannot be resumed is destroyed, and the caller gets another.
-    give_back(acquire(&pools, &a).await);
+    give_back(lease);
     until(&pools, "the pause", |report| report.actions.first().is_some_and(|action| action.paused == 1)).await;
     fake.switches.fail_resume.store(true, SeqCst);
     let lease = acquire(&pools, &a).await;
-    assert_eq!((lease.start, fake.counts.created.load(SeqCst)), (StartKind::Cold, 3));
+    assert_eq!((lease.start, fake.counts.created.load(SeqCst)), (StartKind::Cold, 2));
 
     // What cannot be paused is destroyed.
     fake.switches.fail_pause.store(true, SeqCst);

@@ -7,6 +7,7 @@ use std::{
 };
 
 use node::{
+    clock,
     containers::backend::{Backend, CreateError, docker::DockerBackend, has_ended},
     runtime::InitVerdict,
 };
@@ -140,12 +141,23 @@ async fn a_container_that_nobody_waits_for_any_more_is_removed() {
     let Some(engine) = Engine::find() else { return };
     let image = Image::nodejs(engine);
     let fixture = Fixture::start(engine, &[("nodejs:20", &image)]).await;
-    let creation = fixture.create("nodejs:20", None);
+    let (began_ms, creation) = (clock::unix_ms(), fixture.create("nodejs:20", None));
     // It is on its way when the one who asked leaves.
     assert!(tokio::time::timeout(Duration::from_millis(1), creation).await.is_err());
-    eventually("the container", || !fixture.containers().is_empty()).await;
-    eventually("its end", || fixture.containers().is_empty()).await;
+    // Polling the list could miss the container's short life.
+    eventually("its removal", || has_removed_a_container(engine, &fixture.label, began_ms)).await;
+    eventually("no container", || fixture.containers().is_empty()).await;
     fixture.stop().await;
+}
+
+/// Whether the engine's event history shows the removal of a container with `label` since `since_ms`.
+fn has_removed_a_container(engine: Engine, label: &str, since_ms: u64) -> bool {
+    let [since, until] = [since_ms, clock::unix_ms()].map(|ms| format!("{}.{:03}", ms / 1000, ms % 1000));
+    let filters = json!({"type": ["container"], "event": ["destroy"], "label": [label]});
+    let path = format!("/events?since={since}&until={until}&filters={}", filters.to_string().replace('"', "%22"));
+    let (status, events) = engine.ask("GET", &path, "", &[]).expect("the engine answers");
+    assert_eq!(status, 200, "{}", String::from_utf8_lossy(&events));
+    !events.is_empty()
 }
 
 /// The address of a container that ended belongs to the next one, perhaps of another user.
@@ -220,17 +232,17 @@ async fn containers_reach_the_gateway_and_not_each_other() {
     let address = settings.as_object().expect("networks").values().next().expect("one")["IPAddress"].clone();
     let mut running = Running::connect(fixture.create("nodejs:20", None).await.expect("a container")).await;
     let code = "const http = require('http')
-        const main = ({ url }) => new Promise((resolve) => {
-            http.get(url, { timeout: 2000 }, async (answer) => resolve({ answer: String((await answer.toArray())[0]) }))
+        const main = ({ url, timeout }) => new Promise((resolve) => {
+            http.get(url, { timeout }, async (answer) => resolve({ answer: String((await answer.toArray())[0]) }))
                 .on('timeout', () => resolve({ failed: 'timeout' })).on('error', (error) => resolve({ failed: error.code }))
         })";
     assert_eq!(running.init(&(code.to_owned(), false), LONG).await, InitVerdict::Initialized);
-    let answer = running.run(json!({ "url": format!("http://{gateway}:{port}/") })).await.result();
+    let answer = running.run(json!({ "url": format!("http://{gateway}:{port}/"), "timeout": 30_000 })).await.result();
     assert_eq!(answer, json!({"answer": "api"}));
     api.join().expect("it was called");
     // The node reaches it there, as it has just done; a neighbour does not.
     let url = format!("http://{}:8080/run", address.as_str().expect("an address"));
-    assert_eq!(running.run(json!({ "url": url })).await.result(), json!({"failed": "timeout"}));
+    assert_eq!(running.run(json!({ "url": url, "timeout": 2000 })).await.result(), json!({"failed": "timeout"}));
     running.destroy().await;
     neighbour.destroy().await;
     fixture.stop().await;

@@ -45,8 +45,6 @@ fn every_node_sees_a_change_at_once_or_marks_its_response_stale() {
         assert!(answer.header(STALE).is_some() || answer.json()["error"] == MISSING, "{answer:?}");
     }
 
-    site.export("echo", json!({}));
-    site.get("default/echo.json").ok();
     let cut = |cut: bool| {
         for other in &nodes[..2] {
             other.groups.peers().cut(nodes[2].groups.node(), cut);
@@ -60,6 +58,10 @@ fn every_node_sees_a_change_at_once_or_marks_its_response_stale() {
             thread::sleep(Duration::from_millis(20));
         }
     };
+    site.export("echo", json!({}));
+    // A stale node may not have this change yet, and could not get it after the cut.
+    until_stale(false);
+    site.get("default/echo.json").ok();
     cut(true);
     until_stale(true);
     for method in ["GET", "HEAD", "PUT", "DELETE"] {
