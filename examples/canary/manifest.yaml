@@ -6,3 +6,5 @@ project:
         price:
           function: price.js
           runtime: nodejs:default
+          annotations:
+            keep-versions: 5

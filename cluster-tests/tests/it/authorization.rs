@@ -39,7 +39,11 @@ type Row = (&'static str, &'static str, Value, Statuses);
 /// Rows run in order, and later ones use and delete what earlier ones created.
 #[rustfmt::skip]
 fn api_table() -> Vec<Row> {
-    let (none, action) = (|| Value::Null, || json!({ "exec": { "kind": "nodejs:20", "code": "echo" } }));
+    let none = || Value::Null;
+    let action = || json!({
+        "exec": { "kind": "nodejs:20", "code": "echo" },
+        "annotations": [{ "key": "keep-versions", "value": 5 }],
+    });
     vec![
         ("GET", "/", none(), PUBLIC),
         ("GET HEAD OPTIONS", "/ping", none(), PUBLIC),

@@ -107,6 +107,27 @@ fn all_work_goes_to_the_node_that_runs_its_kind() {
     assert_eq!(api.record(&api.fire("increment", &one), TIMEOUT)["response"]["status"], "whisk internal error");
 }
 
+#[test]
+fn a_missing_kind_is_reported_while_the_stable_version_of_a_canary_has_it() {
+    let config = format!("{NO_PREWARM}{}", mapping(&interpreter("python")));
+    let mut node = TestNode::start(whisp(), Options { config, ..Options::default() });
+    let action = |kind: &str| {
+        let annotations = json!([{ "key": "keep-versions", "value": 5 }]);
+        json!({ "exec": { "kind": kind, "code": "def main(args): return args" }, "annotations": annotations })
+    };
+    for (name, candidate) in [("a", "python:default"), ("b", RARE)] {
+        node.api().put(&format!("/actions/{name}"), &action(RARE)).expect(200);
+        node.api().put(&format!("/actions/{name}?overwrite=true&canary=50"), &action(candidate)).expect(200);
+    }
+
+    restart_with(&mut node, NO_PREWARM);
+    let both = "python:3.99, the kind of the action tester/a (in the stable version of its canary) and 1 more:";
+    wait::until(TIMEOUT, "the warning about both actions", || warnings(&node).contains(both));
+    // The stable version stays in the history, but is out of service.
+    node.api().post("/canaries/a", &json!({ "decision": "promote" })).expect(200);
+    wait::until(TIMEOUT, "the warning about one action", || warnings(&node).contains("of the action tester/b:"));
+}
+
 mod slow {
     use super::*;
 

@@ -34,7 +34,9 @@ fn run(api: &Api, query: &str) -> [Value; 2] {
 fn every_node_runs_the_chosen_version_and_new_voters_get_its_code() {
     let mut cluster = Cluster::start(program(env!("CARGO_BIN_EXE_whisp-node")), 1);
     let api = cluster.nodes[0].api();
-    api.put("/actions/a", &returning("blob", 100 << 10)).expect(200);
+    let mut first = returning("blob", 100 << 10);
+    first["annotations"].as_array_mut().expect("a list").push(json!({ "key": "keep-versions", "value": 5 }));
+    api.put("/actions/a", &first).expect(200);
     api.put("/actions/a?overwrite=true", &returning("stable", 0)).expect(200);
     api.put("/actions/a?overwrite=true&canary=0", &returning("candidate", 0)).expect(200);
     crate::gateway::add(&api, "/shop", "GET /a", "a", "json").expect(200);
@@ -60,7 +62,12 @@ fn every_node_runs_the_chosen_version_and_new_voters_get_its_code() {
     let token = "0123456789abcdef0123456789abcdef";
     TestFeed::create(&cluster.nodes[0], "hook", "webhook/receive", &json!({ "token": token }));
     api.put("/actions/fed", &returning("stable", 0)).expect(200);
-    api.put("/actions/fed?overwrite=true&canary=0", &returning("candidate", 0)).expect(200);
+    // A candidate that cannot be invoked must not affect the stable version's share.
+    api.put("/packages/gone", &json!({})).expect(200);
+    api.put("/actions/gone/step", &returning("step", 0)).expect(200);
+    let sequence = json!({ "exec": { "kind": "sequence", "components": ["/_/gone/step"] } });
+    api.put("/actions/fed?overwrite=true&canary=0", &sequence).expect(200);
+    api.delete("/packages/gone?force=true").expect(200);
     api.put_rule("to-fed", "hook", "fed");
     api.post(&format!("//api/v1/hooks/tester/hook/{token}"), &json!({})).expect(202);
     let version = wait::eventually(TIMEOUT, "the rule's activation", || {
@@ -71,7 +78,7 @@ fn every_node_runs_the_chosen_version_and_new_voters_get_its_code() {
 
     // A drained node forwards its invocations.
     let drained = &cluster.nodes[2];
-    drained.command(&["node", "drain"]);
+    cluster.drain(2);
     let ran_on_peers = || cluster.nodes[..2].iter().map(|node| node.metric("node_container_starts_total")).sum::<f64>();
     for (query, label) in [("", "stable"), ("&version=0.0.1", "blob"), ("&version=0.0.3", "candidate")] {
         wait::until(TIMEOUT, "both invocations to be forwarded", || {

@@ -89,7 +89,7 @@ pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, 
 }
 
 /// `PUT …/actions/[{package}/]{name}?overwrite=&canary=`: 200 the stored action · 400 · 403 · 404 no such package · 409 already
-/// exists, wrong entity type, a running canary or concurrent update · 413.
+/// exists, wrong entity type, no code during a canary, or concurrent update · 413.
 pub async fn put(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
     let entities = &call.state.entities;
     entities.check_home(&call.caller.namespace, &name).await?;

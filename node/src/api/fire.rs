@@ -55,7 +55,7 @@ pub async fn fire(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Res
             RuleStatus::Inactive => Ok(None),
         };
         let outcome = match &permit {
-            Ok(_) => invoker.resolve_rule(&call.caller.namespace, link).await.for_input(&input),
+            Ok(_) => invoker.resolve_rule(&call.caller.namespace, link).await.routed().for_input(&input),
             Err(throttled) => RuleOutcome::Rejected(throttled.to_string()),
         };
         permits.extend(permit.ok().flatten().filter(|_| matches!(outcome, RuleOutcome::Invoke(_))));

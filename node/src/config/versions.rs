@@ -3,19 +3,14 @@
 use serde::Deserialize;
 
 use super::ConfigError;
-use crate::entities::versions::{DEFAULT_KEPT, MAX_KEPT};
+use crate::entities::versions::MAX_KEPT;
 
-#[derive(Debug, Clone, Copy, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Versions {
-    /// Earlier versions to keep of an action without the annotation `keep-versions`. 0 keeps none.
+    /// Earlier versions to keep of an action without the annotation `keep-versions`. 0, the default, keeps none:
+    /// earlier versions retain secrets and slow down updates.
     pub keep: u8,
-}
-
-impl Default for Versions {
-    fn default() -> Self {
-        Self { keep: DEFAULT_KEPT }
-    }
 }
 
 impl Versions {

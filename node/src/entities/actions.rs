@@ -119,8 +119,8 @@ impl Entities {
             Some(replaced) => replaced,
             None => self.replaced(&name).await?,
         };
-        let has_canary = replaced.history.as_ref().is_some_and(HistoryEdit::has_canary);
-        if !put.suits(replaced.known.is_some()) || has_canary || canary.is_some() {
+        let has_canary = |replaced: &Replaced| replaced.history.as_ref().is_some_and(HistoryEdit::has_canary);
+        if !put.suits(replaced.known.is_some()) || has_canary(&replaced) || canary.is_some() {
             // Catch up with the leader before rejecting the request.
             self.up_to_date().await?;
             replaced = self.replaced(&name).await?;
@@ -130,6 +130,12 @@ impl Entities {
         }
         if replaced.known.is_none() && canary.is_some() {
             return Err(EntityError::bad_request("A canary needs an existing action as its stable version."));
+        }
+        if has_canary(&replaced) && canary.is_none() && put.content.exec.is_none() {
+            return Err(EntityError::conflict(
+                "The action has a canary, and an update without code would send all invocations to its candidate's \
+                 code. Include the code, give a canary weight, or first run `whisp action canary promote` or `abort`.",
+            ));
         }
         if let Some(components) = put.components() {
             self.check_sequence(&name, components).await?;

@@ -93,6 +93,7 @@ impl EntityCaches {
                         if let Ok(name) = FullyQualifiedName::parse(name) {
                             self.invalidate(&name);
                         }
+                        self.entity_changes.fetch_add(1, Ordering::SeqCst);
                     }
                     MetaKey::Document(..) => {}
                 },
@@ -144,7 +145,7 @@ impl Entities {
     ) -> Self {
         let meta = groups.store().meta();
         let (members, stored_kinds) = Default::default();
-        let kept_versions = AtomicU8::new(versions::DEFAULT_KEPT);
+        let kept_versions = AtomicU8::new(0);
         Self(Arc::new(Inner {
             groups,
             meta,

@@ -2,26 +2,25 @@
 
 use std::{
     borrow::Cow,
-    collections::BTreeMap,
+    collections::{BTreeMap, HashMap},
     ops::ControlFlow,
     sync::{Arc, atomic::Ordering},
 };
 
-use protocol::{
-    FullyQualifiedName,
-    entity::{Entity, Exec},
-};
+use protocol::entity::{Action, Entity, Exec};
+use raft_store::MetaReader;
 use whisp_cluster::entities::decode;
 use whisp_containers::kinds::{BUILTIN, Kinds};
 use whisp_transport::liveness::Members;
 
-use super::{Entities, EntityError};
+use super::{Entities, EntityError, versions::visit_stable_versions};
 
-/// The stored actions of one kind.
+/// The stored actions that have a version of one kind in service.
 #[derive(Debug)]
 pub(crate) struct KindUsage {
     pub actions: u64,
-    pub example: FullyQualifiedName,
+    /// Names one of them.
+    pub example: String,
 }
 
 /// Usage by kind. Sequences, blackbox and built-in actions have no entry.
@@ -50,19 +49,37 @@ impl Entities {
             if let Some((_, kinds)) = cached.as_ref().filter(|(scanned_at, _)| *scanned_at == changes) {
                 return Ok(Arc::clone(kinds));
             }
-            let mut kinds = StoredKinds::new();
-            entities.0.meta.visit_entities(&mut |name, stored| {
-                // A corrupt entity is reported when it is used.
-                if let Ok(Entity::Action(action)) = decode(&name, &stored.value)
-                    && let Exec::Managed { kind, .. } = action.exec
-                    && kind != BUILTIN
-                {
-                    kinds.entry(kind).or_insert(KindUsage { actions: 0, example: name }).actions += 1;
-                }
-                ControlFlow::Continue(())
-            })?;
+            let kinds = scan(&entities.0.meta)?;
             Ok(Arc::clone(&cached.insert((changes, Arc::new(kinds))).1))
         })
         .await
+    }
+}
+
+/// Counts the kinds of current versions and of the stable versions of canaries, each once per action.
+fn scan(meta: &MetaReader) -> Result<StoredKinds, EntityError> {
+    let mut stable_kinds = HashMap::new();
+    visit_stable_versions(meta, |name, stable| stable_kinds.extend(managed_kind(stable).map(|kind| (name, kind))))?;
+
+    let mut kinds = StoredKinds::new();
+    meta.visit_entities(&mut |name, stored| {
+        // A corrupt entity is reported when it is used.
+        let Ok(Entity::Action(action)) = decode(&name, &stored.value) else { return ControlFlow::Continue(()) };
+        let current = managed_kind(action);
+        let stable = stable_kinds.remove(&name).filter(|kind| Some(kind) != current.as_ref());
+        for (kind, role) in [(current, ""), (stable, " (in the stable version of its canary)")] {
+            let Some(kind) = kind else { continue };
+            kinds.entry(kind).or_insert_with(|| KindUsage { actions: 0, example: format!("{name}{role}") }).actions +=
+                1;
+        }
+        ControlFlow::Continue(())
+    })?;
+    Ok(kinds)
+}
+
+fn managed_kind(action: Action) -> Option<String> {
+    match action.exec {
+        Exec::Managed { kind, .. } => (kind != BUILTIN).then_some(kind),
+        Exec::Blackbox { .. } | Exec::Sequence { .. } => None,
     }
 }

@@ -26,6 +26,7 @@ use protocol::{
 
 pub(crate) use self::{canary::Weight, lookup::CANARY_ANNOTATION, rollback::Rollback};
 pub(super) use self::{
+    canary::visit_stable_versions,
     index::HistoryEdit,
     lookup::{PinnedCache, Role, read_live},
 };
@@ -33,7 +34,9 @@ use super::{Entities, EntityError, resolve::stored_action, transactions::unchang
 
 /// The annotation that sets how many earlier versions of an action are kept.
 const KEEP_ANNOTATION: &str = "keep-versions";
-pub(crate) const DEFAULT_KEPT: u8 = 5;
+/// Completes an error about a missing version of an action that keeps none.
+const HISTORY_OFF: &str = "Its history is off. To keep versions from now on, set its annotation 'keep-versions', for \
+                           example with `whisp action update NAME -a keep-versions 5`.";
 pub(crate) const MAX_KEPT: u8 = 50;
 
 /// How a request names a version: `0.0.3`, or `r1234` for a revision.
@@ -87,6 +90,8 @@ struct Versions {
     id: VersionId,
     current: Action,
     edit: HistoryEdit,
+    /// How many earlier versions the action keeps.
+    keep: u8,
 }
 
 impl Versions {
@@ -94,19 +99,20 @@ impl Versions {
     fn earlier(&self, selector: Selector) -> Result<VersionId, EntityError> {
         selector.find(self.edit.history.versions.iter().copied()).map_err(|error| match selector.find([self.id]) {
             Ok(_) => EntityError::bad_request(format!("Version {selector} is the current one; choose an earlier one.")),
-            Err(_) => error,
+            Err(_) => with_history_hint(error, self.keep),
         })
     }
 
     /// The version that was in service before the current one. During a canary that is the stable version.
     fn previous(&self) -> Result<VersionId, EntityError> {
         let previous = self.edit.history.versions.first().copied();
-        previous.ok_or_else(|| EntityError::conflict("The action has no earlier version."))
+        previous
+            .ok_or_else(|| with_history_hint(EntityError::conflict("The action has no earlier version."), self.keep))
     }
 
     /// The transaction that stores the edited history, if the action is unchanged.
-    fn into_txn(self, entities: &Entities) -> MetaTxn {
-        let mut txn = self.edit.into_txn(entities.kept_versions(&self.current));
+    fn into_txn(self) -> MetaTxn {
+        let mut txn = self.edit.into_txn(self.keep);
         txn.conditions.push(unchanged(&self.current.fqn(), Some(self.id.revision)));
         txn
     }
@@ -134,7 +140,8 @@ impl Entities {
         self.reading(move |entities| {
             index::consistently(&entities.0.meta, &name, |edit| {
                 let (revision, current, _) = stored_action(&entities.0.meta, &name)?;
-                read(entities, Versions { id: VersionId { revision, version: current.version }, current, edit })
+                let (id, keep) = (VersionId { revision, version: current.version }, entities.kept_versions(&current));
+                read(entities, Versions { id, current, edit, keep })
             })
         })
         .await
@@ -153,6 +160,14 @@ impl Entities {
             Ok(_) => Ok(outcome),
             Err(_) => Err(EntityError::conflict(messages::CONCURRENT_MODIFICATION)),
         }
+    }
+}
+
+/// Adds to an `error` about a missing version how to turn history on, if `keep` is 0.
+fn with_history_hint(error: EntityError, keep: u8) -> EntityError {
+    match error {
+        EntityError::Refused(code, text) if keep == 0 => EntityError::refused(code, format!("{text} {HISTORY_OFF}")),
+        error => error,
     }
 }
 

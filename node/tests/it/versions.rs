@@ -26,6 +26,14 @@ fn annotated(mut definition: Value, annotations: &Value) -> Value {
     definition
 }
 
+/// `definition` with history turned on, for five versions.
+fn with_history(mut definition: Value) -> Value {
+    let mut annotations = definition["annotations"].as_array().cloned().unwrap_or_default();
+    annotations.push(json!({"key": "keep-versions", "value": 5}));
+    definition["annotations"] = annotations.into();
+    definition
+}
+
 /// One member of each version in the history of `name`.
 #[track_caller]
 fn history(user: &Client, name: &str, member: &str) -> Value {
@@ -38,9 +46,33 @@ fn run(user: &Client, name: &str, query: &str) -> Value {
 }
 
 #[test]
+fn history_is_off_until_the_action_turns_it_on() {
+    let user = user("it-versions-off");
+    user.action("a", &returning("one"));
+    user.action("a", &returning("two"));
+    assert_eq!((history(&user, "a", "version"), history(&user, "a", "keepVersions")), (json!(["0.0.2"]), json!([0])));
+    for (answer, status) in [
+        (user.post("versions/a", &json!({})), 409),
+        (user.post("versions/a", &json!({"version": "0.0.1"})), 404),
+        (user.get("actions/a?version=0.0.1"), 404),
+        (user.post("actions/a?version=0.0.1", &json!({})), 404),
+    ] {
+        assert!(answer.status == status && answer.body.contains("-a keep-versions 5"), "{answer:?}");
+    }
+
+    // The update that turns it on keeps the version that it replaces, and restoring that version leaves it on.
+    user.action("a", &with_history(returning("three")));
+    user.post("versions/a", &json!({})).ok();
+    assert_eq!(run(&user, "a", ""), "two");
+    user.action("a", &returning("five"));
+    assert_eq!(history(&user, "a", "version"), json!(["0.0.5", "0.0.4", "0.0.3", "0.0.2"]));
+    assert_eq!(history(&user, "a", "keepVersions"), json!([5, null, null, null]));
+}
+
+#[test]
 fn earlier_versions_are_listed_read_invoked_and_restored() {
     let user = user("it-versions");
-    let mut first = returning("one");
+    let mut first = with_history(returning("one"));
     first["parameters"] = json!([{"key": "p", "value": 1}]);
     first["limits"] = json!({"memory": 128});
     let first = user.action("a", &first);
@@ -101,7 +133,7 @@ fn history_is_bounded_and_deleted_with_its_action() {
     let user = user("it-versions-retention");
     user.put("packages/p", &json!({})).ok();
     for n in 1..=8 {
-        user.action("p/a", &returning(&n.to_string()));
+        user.action("p/a", &with_history(returning(&n.to_string())));
         // Caches the version, which must still expire.
         assert_eq!(run(&user, "p/a", &format!("&version=0.0.{n}")), n.to_string());
     }
@@ -137,7 +169,7 @@ fn history_is_bounded_and_deleted_with_its_action() {
 fn other_namespaces_reach_only_the_versions_in_service() {
     let (owner, other) = (user("it-versions-owner"), user("it-versions-other"));
     owner.put("packages/p", &json!({"publish": true})).ok();
-    owner.action("p/a", &returning("old"));
+    owner.action("p/a", &with_history(returning("old")));
     owner.action("p/a", &returning("new"));
     let binding = json!({"binding": {"namespace": "it-versions-owner", "name": "p"}});
     for user in [&owner, &other] {
@@ -170,7 +202,7 @@ fn a_rollback_repeats_the_checks_of_an_update() {
     let user = user("it-versions-checks");
     let web =
         || Client::new(super::node().addr, None).get("/api/v1/web/it-versions-checks/default/w.json?version=0.0.1");
-    user.action("w", &annotated(returning("open"), &json!({"web-export": true})));
+    user.action("w", &with_history(annotated(returning("open"), &json!({"web-export": true}))));
     user.action("w", &annotated(returning("secured"), &json!({"require-whisk-auth": "secret"})));
     user.post("versions/w", &json!({})).refused(
         409,
@@ -184,7 +216,7 @@ fn a_rollback_repeats_the_checks_of_an_update() {
 
     user.action("b", &returning("b"));
     sequence(&user, "a", &["b"]);
-    user.action("a", &returning("a"));
+    user.action("a", &with_history(returning("a")));
     sequence(&user, "b", &["a"]);
     user.post("versions/a", &json!({})).refused(400, protocol::messages::SEQUENCE_CYCLIC);
 }
@@ -208,7 +240,7 @@ fn queued_work_keeps_its_version() {
         user.action(name, &returning("old"));
     }
     let mut queued = vec![(accept("pinned?version=0.0.1"), "old")];
-    user.action("pinned", &returning("new"));
+    user.action("pinned", &with_history(returning("new")));
     user.put("actions/split?overwrite=true&canary=0", &returning("new")).ok();
     queued.push((accept("split"), "old"));
     user.put("canaries/split", &json!({"weight": 100})).ok();

@@ -1,15 +1,17 @@
 //! Starts, changes and ends a canary: a split of invocations between the current version and a stable earlier one.
 
-use std::str::FromStr;
+use std::{ops::ControlFlow, str::FromStr};
 
 use protocol::{
-    ErrorCode, FullyQualifiedName, Revision,
+    ErrorCode, FullyQualifiedName, Revision, codec,
     command::MetaTxn,
+    document::Table,
     entity::{
         Action, SemVer,
-        history::{Canary, VersionId},
+        history::{Canary, History, VersionId},
     },
 };
+use raft_store::MetaReader;
 use serde::Serialize;
 use whisp_base::clock;
 
@@ -62,6 +64,12 @@ impl Entities {
         stable: Option<Selector>,
     ) -> Result<CanaryStatus, EntityError> {
         self.write_versions(name, move |entities, mut versions| {
+            if versions.edit.history.versions.is_empty() {
+                return Err(EntityError::conflict(
+                    "The action has no earlier version. Start the canary with an update, which needs no history: \
+                     `whisp action update NAME FILE --canary 10`.",
+                ));
+            }
             let stable = stable.map_or_else(|| versions.previous(), |selector| versions.earlier(selector))?;
             let canary = match versions.edit.history.canary {
                 Some(canary) if canary.stable == stable => Canary { weight, ..canary },
@@ -73,17 +81,17 @@ impl Entities {
                 }
             };
             versions.edit.history.canary = Some(canary);
-            Ok((CanaryStatus::of(&versions)?, versions.into_txn(entities)))
+            Ok((CanaryStatus::of(&versions)?, versions.into_txn()))
         })
         .await
     }
 
     /// Sends all invocations to the candidate. Returns the canary as it was.
     pub(crate) async fn promote_canary(&self, name: FullyQualifiedName) -> Result<CanaryStatus, EntityError> {
-        self.write_versions(name, |entities, mut versions| {
+        self.write_versions(name, |_, mut versions| {
             let status = CanaryStatus::of(&versions)?;
-            versions.edit.history.canary = None;
-            Ok((status, versions.into_txn(entities)))
+            versions.edit.end_canary();
+            Ok((status, versions.into_txn()))
         })
         .await
     }
@@ -98,7 +106,8 @@ impl Entities {
     }
 
     /// The history's part of the transaction that replaces `current` by `new`. With a `weight`, `new` becomes the
-    /// candidate of a canary, so it never receives more than that.
+    /// candidate of a canary, so it never receives more than that. Without one, it receives all invocations, as in
+    /// OpenWhisk, and any canary ends.
     pub(in crate::entities) fn plan_update(
         &self,
         mut edit: HistoryEdit,
@@ -107,24 +116,36 @@ impl Entities {
         weight: Option<Weight>,
     ) -> Result<MetaTxn, EntityError> {
         let replaced = VersionId { revision: *revision, version: current.version };
-        match (weight, edit.history.canary) {
-            (None, None) => {}
-            (None, Some(_)) => {
-                return Err(EntityError::conflict(
-                    "The action has a canary. Promote or abort it, or update with a canary weight to replace its candidate.",
-                ));
-            }
-            (Some(Weight(weight)), canary) => {
+        edit.archive(replaced);
+        match weight {
+            None => edit.end_canary(),
+            Some(Weight(weight)) => {
                 // A current candidate agrees with its stable version, so it can stand in for it.
                 check_pair(new, current)?;
-                let stable = canary.map_or(replaced, |canary| canary.stable);
+                let stable = edit.history.canary.map_or(replaced, |canary| canary.stable);
                 check_distinct(new.version, stable.version)?;
                 edit.history.canary = Some(Canary { stable, weight, started_ms: new.updated_ms });
             }
         }
-        edit.archive(replaced);
         Ok(edit.into_txn(self.kept_versions(new)))
     }
+}
+
+/// Visits the stable version of every canary, by scanning all histories. Skips what is corrupt, which is reported when
+/// it is used, and what a concurrent write has deleted.
+pub(in crate::entities) fn visit_stable_versions(
+    meta: &MetaReader,
+    mut visit: impl FnMut(FullyQualifiedName, Action),
+) -> Result<(), EntityError> {
+    Ok(meta.visit_documents(Table::ACTION_HISTORIES, "", &mut |key, stored| {
+        if let Ok(History { canary: Some(canary), .. }) = codec::decode(&stored.value)
+            && let Ok(name) = FullyQualifiedName::parse(&key)
+            && let Ok((stable, _)) = archived(meta, &name, canary.stable)
+        {
+            visit(name, stable);
+        }
+        ControlFlow::Continue(())
+    })?)
 }
 
 fn running(versions: &Versions) -> Result<Canary, EntityError> {

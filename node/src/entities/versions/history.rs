@@ -28,6 +28,9 @@ pub(crate) struct VersionSummary {
     code_sha256: Option<String>,
     /// The IDs of the keys that its parameters are encrypted with.
     encryption_keys: BTreeSet<String>,
+    /// How many earlier versions the action keeps. Only the current version has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    keep_versions: Option<u8>,
 }
 
 impl VersionSummary {
@@ -44,6 +47,7 @@ impl VersionSummary {
             code_size: code.map(|code| code.size),
             code_sha256: code.map(|code| hex::encode(code.sha256)),
             encryption_keys: action.parameters.0.iter().filter_map(|parameter| parameter.encryption.clone()).collect(),
+            keep_versions: None,
         }
     }
 }
@@ -55,7 +59,7 @@ impl Entities {
             let (name, history) = (versions.current.fqn(), &versions.edit.history);
             let weight = history.canary.map_or(100, |canary| canary.weight);
             let current = VersionSummary::new(versions.id, &versions.current, weight);
-            let mut summaries = vec![VersionSummary { current: true, ..current }];
+            let mut summaries = vec![VersionSummary { current: true, keep_versions: Some(versions.keep), ..current }];
             for &id in &history.versions {
                 let stable = history.canary.is_some_and(|canary| canary.stable == id);
                 let (action, _) = archived(&entities.0.meta, &name, id)?;
@@ -73,7 +77,7 @@ impl Entities {
         name: FullyQualifiedName,
         selector: Option<Selector>,
     ) -> Result<usize, EntityError> {
-        self.write_versions(name, move |entities, mut versions| {
+        self.write_versions(name, move |_, mut versions| {
             let deleted = match selector {
                 Some(selector) => vec![versions.earlier(selector)?],
                 None => versions.edit.history.versions.clone(),
@@ -85,7 +89,7 @@ impl Entities {
                 )));
             }
             deleted.iter().for_each(|id| versions.edit.delete(*id));
-            Ok((deleted.len(), versions.into_txn(entities)))
+            Ok((deleted.len(), versions.into_txn()))
         })
         .await
     }

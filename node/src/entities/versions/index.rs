@@ -50,6 +50,19 @@ impl HistoryEdit {
         self.replaced = Some(current);
     }
 
+    /// Ends any canary. Its stable version becomes the default of a rollback.
+    pub(super) fn end_canary(&mut self) {
+        self.sort_stable_first();
+        self.history.canary = None;
+    }
+
+    /// The stable version is in service, so it is the last to expire and the default of a rollback.
+    fn sort_stable_first(&mut self) {
+        if let Some(canary) = self.history.canary {
+            self.history.versions.sort_by_key(|id| *id != canary.stable);
+        }
+    }
+
     pub(super) fn delete(&mut self, version: VersionId) {
         self.history.versions.retain(|id| *id != version);
         self.deleted.push(version);
@@ -57,12 +70,9 @@ impl HistoryEdit {
 
     /// The transaction that stores this history with at most `keep` versions, or with the stable version of its
     /// canary alone. Its ops must precede those that replace the action, because they copy the stored one.
-    pub(super) fn into_txn(self, keep: u8) -> MetaTxn {
+    pub(super) fn into_txn(mut self, keep: u8) -> MetaTxn {
+        self.sort_stable_first();
         let Self { mut history, name, read_at, replaced, mut deleted } = self;
-        if let Some(canary) = history.canary {
-            // The stable version is in service, so it is the last to expire and the default of a rollback.
-            history.versions.sort_by_key(|id| *id != canary.stable);
-        }
         let kept = usize::from(keep).max(usize::from(history.canary.is_some())).min(history.versions.len());
         deleted.extend(history.versions.drain(kept..).filter(|id| Some(*id) != replaced));
 

@@ -21,6 +21,7 @@ use protocol::{
 use super::{
     Selector,
     index::{archived, consistently},
+    with_history_hint,
 };
 use crate::entities::{
     Entities, EntityError, Source,
@@ -157,7 +158,7 @@ impl Entities {
                 // A binding shares the current version of another namespace's action, and no other.
                 return Err(EntityError::forbidden(&location.home));
             }
-            let action = Arc::new(read_pinned(&entities.0.meta, &location, selector)?);
+            let action = Arc::new(read_pinned(entities, &location, selector)?);
             let made_of = location.made_of.into_iter().map(|name| (name, None)).collect();
             cache.insert(ticket, key, Arc::clone(&action), made_of, action.weight());
             Ok(action)
@@ -182,11 +183,13 @@ pub(in crate::entities) fn read_live(source: &impl Source, location: &Location) 
     })
 }
 
-fn read_pinned(source: &impl Source, location: &Location, selector: Selector) -> Result<ResolvedAction, EntityError> {
+fn read_pinned(entities: &Entities, location: &Location, selector: Selector) -> Result<ResolvedAction, EntityError> {
+    let source = &entities.0.meta;
     consistently(source, &location.home, |edit| {
         let (revision, action, code) = stored_action(source, &location.home)?;
         let current = VersionId { revision, version: action.version };
-        let id = selector.find(edit.history.versions.into_iter().chain([current]))?;
+        let found = selector.find(edit.history.versions.into_iter().chain([current]));
+        let id = found.map_err(|error| with_history_hint(error, entities.kept_versions(&action)))?;
         let (action, code) = if id == current { (action, code) } else { archived(source, &location.home, id)? };
         Ok(location.resolved(action, id.revision.pinned(), code, Role::Pinned))
     })

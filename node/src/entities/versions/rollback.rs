@@ -8,7 +8,7 @@ use protocol::{
 use serde::Serialize;
 use whisp_base::clock;
 
-use super::{Selector, Versions, checks::Access, index::archived};
+use super::{KEEP_ANNOTATION, Selector, Versions, checks::Access, index::archived};
 use crate::entities::{
     Entities, EntityError,
     actions::{PlannedCode, plan_write},
@@ -50,7 +50,7 @@ impl Entities {
         target: VersionId,
         force: bool,
     ) -> Result<(RolledBack, MetaTxn), EntityError> {
-        let Versions { id, current, mut edit } = versions;
+        let Versions { id, current, mut edit, keep } = versions;
         let (earlier, code) = archived(&self.0.meta, &current.fqn(), target)?;
         // A stable version is in service already, so nothing may prevent the return to it.
         if edit.history.canary.take().is_none_or(|canary| canary.stable != target) {
@@ -64,14 +64,19 @@ impl Entities {
                 )));
             }
         }
-        let action = Action { version: current.version.next_patch(), updated_ms: clock::unix_ms(), ..earlier };
+        let mut action = Action { version: current.version.next_patch(), updated_ms: clock::unix_ms(), ..earlier };
+        // Retention belongs to the action. Restoring a version from before the annotation must not turn history off.
+        match current.annotations.get(KEEP_ANNOTATION) {
+            Some(count) => action.annotations.set(KEEP_ANNOTATION, count.clone()),
+            None => action.annotations.remove(KEEP_ANNOTATION),
+        }
         let outcome = RolledBack { version: action.version, restored: target.version };
         let mut planned = plan_write(self.with_current_key(action), code, Some(id.revision))?;
         if matches!(planned.code, PlannedCode::New(..)) {
             return Err(EntityError::conflict("The version is too large to restore with encrypted parameters."));
         }
         edit.archive(id);
-        planned.prepend(edit.into_txn(self.kept_versions(&current)));
+        planned.prepend(edit.into_txn(keep));
         Ok((outcome, planned.txn))
     }
 

@@ -20,6 +20,7 @@ use super::{
     Firing, RuleOutcome,
     feed_commit::{FeedBatch, FeedRecord},
     has_active_rule, parameters_json,
+    rules::ResolvedRule,
 };
 use crate::{
     entities::{EntityError, arguments::rule_payload},
@@ -81,7 +82,7 @@ impl Invoker {
         let entities = &self.0.parts.entities;
         let trigger = entities.trigger(name).await.map_err(refusal)?;
         let max_payload = entities.limits(&owner.namespace).await.map_err(refusal)?.sizes.payload.bytes();
-        let template = self.template(owner, &trigger).await?;
+        let (template, resolved) = self.template(owner, &trigger).await?;
         let invocations = template.rules.iter().filter(|(_, rule)| matches!(rule, RuleOutcome::Invoke(_))).count();
         let (allowed, is_active) = (self.0.parts.config.backlog_limit, has_active_rule(&trigger));
         let room = allowed.saturating_sub(backlog) as usize;
@@ -117,23 +118,26 @@ impl Invoker {
                         Err(_) => break,
                     }
                     counts.fired += 1;
-                    records.push(FeedRecord::Fire(Box::new(with_payload(&template, payload))));
+                    records.push(FeedRecord::Fire(Box::new(with_payload(&template, &resolved, payload))));
                 }
             }
         }
         Ok(FeedBatch { invoker: self.clone(), template, records, counts, _permits: permits })
     }
 
-    /// A fire of `trigger` with an empty payload.
-    async fn template(&self, owner: &Identity, trigger: &Trigger) -> Result<Firing, Refusal> {
+    /// A fire of `trigger` with an empty payload and the worst case of each rule, and those rules in the same order.
+    async fn template(&self, owner: &Identity, trigger: &Trigger) -> Result<(Firing, Vec<ResolvedRule>), Refusal> {
+        let mut resolved = Vec::new();
         let mut rules: Vec<(RuleLink, RuleOutcome)> = Vec::new();
         for link in trigger.links() {
-            match self.resolve_rule(&owner.namespace, link).await {
+            let rule = self.resolve_rule(&owner.namespace, link).await;
+            match rule.worst_case().clone() {
                 RuleOutcome::Failed(text) => return Err(Refusal::Unavailable(text)),
                 outcome => rules.push((link.clone(), outcome)),
             }
+            resolved.push(rule);
         }
-        Ok(Firing {
+        let template = Firing {
             identity: Arc::new(owner.clone()),
             trigger: trigger.fqn(),
             version: trigger.version,
@@ -144,7 +148,8 @@ impl Invoker {
             transaction_id: new_transaction_id(),
             received_ms: clock::unix_ms(),
             extra_logging: false,
-        })
+        };
+        Ok((template, resolved))
     }
 
     /// At least one, even if it might not fit.
@@ -157,8 +162,11 @@ impl Invoker {
     }
 }
 
-fn with_payload(template: &Firing, payload: &RawJson) -> Firing {
+fn with_payload(template: &Firing, resolved: &[ResolvedRule], payload: &RawJson) -> Firing {
     let mut firing = Firing { payload: payload.clone(), transaction_id: new_transaction_id(), ..template.clone() };
+    for ((_, outcome), rule) in firing.rules.iter_mut().zip(resolved) {
+        *outcome = rule.routed();
+    }
     if firing.rules.iter().any(|(_, rule)| rule.depends_on_input())
         && let Ok(input) = rule_payload(&firing.parameters, &firing.headers, payload)
     {

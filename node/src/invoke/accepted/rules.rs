@@ -16,6 +16,40 @@ use crate::{
     invoke::Invoker,
 };
 
+/// A rule after its checks, before a fire chooses the version of its action.
+pub(crate) enum ResolvedRule {
+    Single(RuleOutcome),
+    /// Each version has its own outcome, because their kinds and components can differ.
+    Canary {
+        action: Arc<ResolvedAction>,
+        candidate: RuleOutcome,
+        stable: RuleOutcome,
+    },
+}
+
+impl ResolvedRule {
+    /// Chooses the action's version for one fire.
+    pub fn routed(&self) -> RuleOutcome {
+        match self {
+            Self::Single(outcome) => outcome.clone(),
+            Self::Canary { action, candidate, .. } if Arc::ptr_eq(&Arc::clone(action).routed(), action) => {
+                candidate.clone()
+            }
+            Self::Canary { stable, .. } => stable.clone(),
+        }
+    }
+
+    /// The outcome that a batch of fires must allow for: a failure of either version, or else an invocation.
+    pub fn worst_case(&self) -> &RuleOutcome {
+        match self {
+            Self::Single(outcome) => outcome,
+            Self::Canary { candidate: RuleOutcome::Rejected(_), stable, .. }
+            | Self::Canary { stable: stable @ RuleOutcome::Failed(_), .. } => stable,
+            Self::Canary { candidate, .. } => candidate,
+        }
+    }
+}
+
 /// What a fire does for one rule.
 #[derive(Clone)]
 pub(crate) enum RuleOutcome {
@@ -29,44 +63,57 @@ pub(crate) enum RuleOutcome {
 impl RuleOutcome {
     /// Whether [`Self::for_input`] can change the outcome, and so must be called for each fire.
     pub fn depends_on_input(&self) -> bool {
-        matches!(self, Self::Invoke(action) if action.is_final || action.stable_version().is_some())
+        matches!(self, Self::Invoke(action) if action.is_final)
     }
 
-    /// Chooses the action's version for one fire. Rejects the rule if `input`, a JSON object, overrides a final
-    /// parameter of that version.
+    /// Rejects the rule if `input`, a JSON object, overrides a final parameter.
     pub fn for_input(self, input: &RawJson) -> Self {
         let Self::Invoke(action) = self else { return self };
-        let action = action.routed();
+
         if action.is_final && action.arguments(input.as_str()).is_err() {
             return Self::Rejected(messages::FINAL_PARAMETERS.to_owned());
         }
         Self::Invoke(action)
     }
+
+    fn of_error(link: &RuleLink, error: EntityError) -> Self {
+        if let EntityError::Refused(_, text) = error {
+            return Self::Rejected(text);
+        }
+        tracing::error!(rule = %link.rule, %error, "failed to resolve the action of a rule");
+        Self::Failed(error.text().to_owned())
+    }
 }
 
 impl Invoker {
     /// Checks a rule like an invocation by `caller`, except for throttles and the payload.
-    pub(crate) async fn resolve_rule(&self, caller: &EntityName, link: &RuleLink) -> RuleOutcome {
+    pub(crate) async fn resolve_rule(&self, caller: &EntityName, link: &RuleLink) -> ResolvedRule {
         if link.status == RuleStatus::Inactive {
-            return RuleOutcome::Rejected(messages::rule_inactive(&link.rule, &link.action));
+            return ResolvedRule::Single(RuleOutcome::Rejected(messages::rule_inactive(&link.rule, &link.action)));
         }
-        let entities = &self.0.parts.entities;
-        let resolve = async {
-            let action = entities.resolve(caller, &link.action).await?;
-            let kind = action.action.exec.kind();
-            if entities.kinds().is_deprecated(kind) {
-                return Err(EntityError::bad_request(messages::runtime_deprecated(kind)));
-            }
-            entities.check_invocation(caller, &action).await?;
-            Ok(action)
+        let action = match self.0.parts.entities.resolve(caller, &link.action).await {
+            Ok(action) => action,
+            Err(error) => return ResolvedRule::Single(RuleOutcome::of_error(link, error)),
         };
-        match resolve.await {
-            Ok(action) => RuleOutcome::Invoke(action),
-            Err(EntityError::Refused(_, text)) => RuleOutcome::Rejected(text),
-            Err(error) => {
-                tracing::error!(rule = %link.rule, %error, "failed to resolve the action of a rule");
-                RuleOutcome::Failed(error.text().to_owned())
-            }
+        let current = self.check_rule_version(caller, link, &action).await;
+        let Some(stable) = action.stable_version() else { return ResolvedRule::Single(current) };
+        let stable = self.check_rule_version(caller, link, stable).await;
+        ResolvedRule::Canary { action, candidate: current, stable }
+    }
+
+    async fn check_rule_version(
+        &self,
+        caller: &EntityName,
+        link: &RuleLink,
+        action: &Arc<ResolvedAction>,
+    ) -> RuleOutcome {
+        let (entities, kind) = (&self.0.parts.entities, action.action.exec.kind());
+        if entities.kinds().is_deprecated(kind) {
+            return RuleOutcome::Rejected(messages::runtime_deprecated(kind));
+        }
+        match entities.check_invocation(caller, action).await {
+            Ok(()) => RuleOutcome::Invoke(Arc::clone(action)),
+            Err(error) => RuleOutcome::of_error(link, error),
         }
     }
 }

@@ -2,11 +2,11 @@
 
 use serde_json::{Value, json};
 
-use super::{annotated, history, returning, run};
+use super::{annotated, history, returning, run, with_history};
 use crate::{
     client::Client,
     levels::until,
-    sequences::{annotation, both_ways, components, sequence},
+    sequences::{annotation, both_ways, components, definition, sequence},
     user,
 };
 
@@ -20,8 +20,9 @@ fn a_canary_is_set_replaced_promoted_and_aborted() {
     let user = user("it-canary");
     let update = |query: &str, definition: &Value| user.put(&format!("actions/a?overwrite=true{query}"), definition);
     update("&canary=10", &returning("one")).refused(400, "A canary needs an existing action as its stable version.");
-    user.action("a", &annotated(returning("one"), &json!({"web-export": true})));
-    user.put("canaries/a", &json!({"weight": 10})).refused(409, "The action has no earlier version.");
+    user.action("a", &with_history(annotated(returning("one"), &json!({"web-export": true}))));
+    let answer = user.put("canaries/a", &json!({"weight": 10}));
+    assert!(answer.status == 409 && answer.body.contains("Start the canary with an update"), "{answer:?}");
     user.post("canaries/a", &json!({"decision": "abort"})).refused(404, "The action has no canary.");
     for weight in [json!(101), json!(-1), json!(0.5), json!("ten"), json!("")] {
         let query = format!("&canary={}", weight.to_string().trim_matches('"'));
@@ -38,9 +39,8 @@ fn a_canary_is_set_replaced_promoted_and_aborted() {
 
     update("&canary=0", &returning("two")).ok();
     assert_eq!((run(&user, "a", ""), run(&user, "a", "&version=0.0.2")), (json!("one"), json!("two")));
-    for answer in [update("", &returning("three")), user.delete("versions/a")] {
-        assert!(answer.status == 409 && answer.body.contains("Promote or abort"), "{answer:?}");
-    }
+    let answer = user.delete("versions/a");
+    assert!(answer.status == 409 && answer.body.contains("Promote or abort"), "{answer:?}");
     update("&canary=30", &returning("three")).ok();
     let canary = user.get("canaries/a").ok();
     assert_eq!(json!([canary["candidate"], canary["stable"], canary["weight"]]), json!(["0.0.3", "0.0.1", 30]));
@@ -59,6 +59,69 @@ fn a_canary_is_set_replaced_promoted_and_aborted() {
 
     update("", &secured).ok();
     assert_eq!(user.put("canaries/a", &json!({"weight": 10})).status, 400, "the stable version has no authentication");
+}
+
+#[test]
+fn a_canary_without_history_keeps_its_stable_version_until_it_ends() {
+    let user = user("it-canary-no-history");
+    user.action("a", &returning("stable"));
+    for (decision, label, left) in [("abort", "stable", "0.0.3"), ("promote", "candidate", "0.0.4")] {
+        user.put("actions/a?overwrite=true&canary=0", &returning("candidate")).ok();
+        assert_eq!((run(&user, "a", ""), history(&user, "a", "stable")), (json!("stable"), json!([false, true])));
+        decide(&user, decision);
+        assert_eq!((run(&user, "a", ""), history(&user, "a", "version")), (json!(label), json!([left])));
+    }
+}
+
+#[test]
+fn an_ordinary_update_with_code_ends_the_canary() {
+    let user = user("it-canary-update");
+    for (name, keep, left) in [("a", 0, json!(["0.0.3"])), ("b", 5, json!(["0.0.3", "0.0.1", "0.0.2"]))] {
+        let path = format!("actions/{name}?overwrite=true");
+        user.action(name, &annotated(returning("stable"), &json!({"keep-versions": keep})));
+        user.put(&format!("{path}&canary=0"), &returning("candidate")).ok();
+        let answer = user.put(&path, &json!({"limits": {"memory": 128}}));
+        assert!(answer.status == 409 && answer.body.contains("an update without code"), "{answer:?}");
+        assert_eq!(run(&user, name, ""), "stable");
+
+        user.put(&path, &returning("fix")).ok();
+        user.get(&format!("canaries/{name}")).refused(404, "The action has no canary.");
+        assert_eq!((run(&user, name, ""), history(&user, name, "version")), (json!("fix"), left));
+    }
+    assert_eq!(user.post("versions/b", &json!({})).ok()["restored"], "0.0.1", "not the unfinished candidate");
+}
+
+#[test]
+fn a_rule_checks_the_version_that_its_fire_chose() {
+    let user = user("it-canary-rules");
+    user.put("packages/gone", &json!({})).ok();
+    user.action("gone/step", &returning("step"));
+    user.put("triggers/t", &json!({})).ok();
+    let (valid, broken) = (returning("valid"), definition(&["gone/step"]));
+    for (name, stable, candidate) in [("bad-stable", &broken, &valid), ("bad-candidate", &valid, &broken)] {
+        user.action(name, stable);
+        user.put(&format!("actions/{name}?overwrite=true&canary=0"), candidate).ok();
+        user.put(&format!("rules/to-{name}"), &json!({"trigger": "/_/t", "action": format!("/_/{name}")})).ok();
+    }
+    user.delete("packages/gone?force=true").ok();
+
+    for (weight, rejected) in [(0, "bad-stable"), (100, "bad-candidate")] {
+        for name in ["bad-stable", "bad-candidate"] {
+            user.put(&format!("canaries/{name}"), &json!({"weight": weight})).ok();
+        }
+        let fire = user.record(user.post("triggers/t", &json!({})).json()["activationId"].as_str().unwrap());
+        let lines = fire["logs"].as_array().unwrap();
+        assert_eq!(lines.len(), 2);
+        for line in lines {
+            let line: Value = serde_json::from_str(line.as_str().unwrap()).unwrap();
+            if line["action"].as_str().unwrap().ends_with(rejected) {
+                assert_eq!(line["error"], super::MISSING, "{line}");
+            } else {
+                let record = user.record(line["activationId"].as_str().unwrap_or_else(|| panic!("{line}")));
+                assert_eq!(record["response"]["result"]["code"], "valid");
+            }
+        }
+    }
 }
 
 #[test]

@@ -90,7 +90,9 @@ fn show(target: &Target) -> Result<(), Error> {
         return output::json(&canary);
     }
     print_split(target, &canary.into())?;
-    history::print(&versions)
+    history::print(&versions)?;
+    history::warn_if_off(target, &versions);
+    Ok(())
 }
 
 fn print_split(target: &Target, canary: &Value) -> Result<(), Error> {

@@ -50,7 +50,12 @@ impl History {
             return delete(&target, self.delete);
         }
         let versions = with_stats(&target, time::ago(self.since))?;
-        if target.json { output::json(&versions) } else { print(&versions) }
+        if target.json {
+            return output::json(&versions);
+        }
+        print(&versions)?;
+        warn_if_off(&target, &versions);
+        Ok(())
     }
 }
 
@@ -114,6 +119,20 @@ pub(super) fn print(versions: &[Value]) -> Result<(), Error> {
     };
     let header = ["VERSION", "REVISION", "UPDATED", "KIND", "CODE", "TRAFFIC", "RUNS", "ERRORS", "P50 MS", "P99 MS"];
     print_table(&header, versions.iter().map(row))
+}
+
+/// Says how to turn history on, if the action with these `versions` keeps none.
+pub(super) fn warn_if_off(target: &Target, versions: &[Value]) {
+    let Some(current) = versions.first().filter(|current| current["keepVersions"] == 0) else { return };
+    let command = format!("whisp action update {} -a keep-versions 5", target.name.relative());
+    match versions.iter().find(|version| version["stable"] == true) {
+        None => output::warning(format_args!("history is off, so updates keep no versions; `{command}` turns it on")),
+        Some(stable) => output::warning(format_args!(
+            "history is off, so a promotion deletes version {}; `{command} --canary {}` turns it on",
+            cell(&stable["version"]),
+            cell(&current["weight"])
+        )),
+    }
 }
 
 pub(super) fn print_rollback(target: &Target, outcome: &Value) -> Result<(), Error> {

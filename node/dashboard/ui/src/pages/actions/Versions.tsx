@@ -34,10 +34,12 @@ interface Version {
   /** The stable version of a canary. */
   stable: boolean;
   codeSha256: string | null;
+  /** How many earlier versions the action keeps. Only the current version has it. */
+  keepVersions?: number;
 }
 
 type VersionStats = ActivationStats & { versions?: (Figures & { version: string })[] };
-type Dialog = 'split' | 'promote' | 'abort' | Version;
+type Dialog = 'keep' | 'split' | 'promote' | 'abort' | Version;
 
 /** Version numbers can repeat, so requests name the revision. */
 const selector = (version: Version) => `r${version.revision}`;
@@ -56,6 +58,7 @@ function History({ name, versions }: { name: string; versions: Version[] }) {
   const counted: VersionStats | undefined = stats.data;
   const figures = (row: Version) => counted?.versions?.find(({ version }) => version === row.version);
   if (!current) return null;
+  const isOff = current.keepVersions === 0;
 
   const columns: Column<Version>[] = [
     {
@@ -112,6 +115,11 @@ function History({ name, versions }: { name: string; versions: Version[] }) {
           A canary sends {current.weight}% of invocations to {current.version} and the rest to {stable.version}.
         </Notice>
       )}
+      {isOff && (
+        <Notice action={<Button onPress={() => setDialog('keep')}>Turn on history</Button>}>
+          History is off, so updates keep no earlier version to roll back to.
+        </Notice>
+      )}
       {stats.error && <Notice tone="warning">Errors and latency could not be loaded. {stats.error.message}</Notice>}
       {counted?.truncated && <Notice>Only the newest {formatCount(counted.records)} activations are counted.</Notice>}
       <div className="row">
@@ -128,10 +136,12 @@ function History({ name, versions }: { name: string; versions: Version[] }) {
       >
         <Table label="Versions" columns={columns} rows={versions} rowKey={selector} />
       </Card>
+      {dialog === 'keep' && <KeepDialog name={name} canary={stable && current.weight} onClose={close} />}
       {dialog === 'split' && <SplitDialog name={name} current={current} earlier={earlier} onClose={close} />}
       {dialog === 'promote' && (
         <FormDialog title="Promote the canary?" submitLabel="Promote" onSubmit={() => decide(dialog)} onClose={close}>
           <p>Version {current.version} will receive all invocations.</p>
+          {isOff && <p>History is off, so the stable version will be deleted.</p>}
         </FormDialog>
       )}
       {dialog === 'abort' && (
@@ -146,6 +156,29 @@ function History({ name, versions }: { name: string; versions: Version[] }) {
 
 function errorRate(figures?: Figures): number | undefined {
   return figures && figures.failures / figures.activations;
+}
+
+/** `canary` is the weight of a running canary, which the update must keep. */
+function KeepDialog({ name, canary, onClose }: { name: string; canary: number | undefined; onClose: () => void }) {
+  const [count, setCount] = useState('5');
+  async function save() {
+    const body = { annotations: [{ key: 'keep-versions', value: Number(count) }] };
+    await request('PUT', apiPath('actions', name), { query: { overwrite: true, canary }, body });
+    toast('History is on');
+  }
+  return (
+    <FormDialog title="Turn on history" submitLabel="Turn on" onSubmit={save} onClose={onClose}>
+      <TextField
+        label="Versions to keep"
+        description="Sets the annotation keep-versions. Earlier versions retain their parameters, including secrets."
+        inputMode="numeric"
+        autoFocus
+        value={count}
+        onChange={setCount}
+        validate={(text) => (/^([1-9]|[1-4]\d|50)$/.test(text.trim()) ? undefined : 'Enter a number from 1 to 50.')}
+      />
+    </FormDialog>
+  );
 }
 
 function RollbackDialog({ name, target, onClose }: { name: string; target: Version; onClose: () => void }) {
