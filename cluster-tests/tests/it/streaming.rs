@@ -5,6 +5,7 @@ mod routes;
 mod wire;
 
 use std::{
+    fs,
     io::{Read, read_to_string},
     time::Duration,
 };
@@ -22,9 +23,18 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const NODEJS: &str = "nodejs:default";
 const PYTHON: &str = "python:default";
 const BLOCK: usize = 64 << 10;
-/// Far more than the socket buffers and queues between an action and its client hold, in blocks.
-const MAX_BUFFERED: usize = 512;
+/// Far more than the queues between an action and its client hold, in blocks. It excludes TCP buffers.
+const MAX_QUEUED: usize = 128;
 const CONFIG: &str = "[containers]\nprewarm = []\n";
+
+/// [`MAX_QUEUED`] plus the size to which the kernel may grow the buffers of a TCP connection, in blocks.
+fn max_buffered() -> usize {
+    let maximum = |name: &str| -> usize {
+        let sizes = fs::read_to_string(format!("/proc/sys/net/ipv4/{name}")).unwrap();
+        sizes.split_whitespace().last().unwrap().parse().unwrap()
+    };
+    MAX_QUEUED + (maximum("tcp_rmem") + maximum("tcp_wmem")) / BLOCK
+}
 
 fn start() -> TestNode {
     let options = Options { config: format!("{CONFIG}{}", https::LISTENER), ..Options::default() };
@@ -114,7 +124,7 @@ impl<'a> Viewer<'a> {
         });
         drop(response);
         let record = self.record(&id, "success", "disconnected");
-        assert!((READ..READ + MAX_BUFFERED).contains(&produced(&record)), "{record}");
+        assert!((READ..READ + max_buffered()).contains(&produced(&record)), "{record}");
         assert_eq!(stream(&record).get("killed"), None);
     }
 
@@ -196,19 +206,27 @@ fn python_streams_at_its_readers_pace_and_fails_visibly() {
 
 #[test]
 fn an_action_that_hangs_is_stopped_by_its_timeout_or_after_a_disconnect() {
-    let node = &start();
+    let (node, languages) = (&start(), [("nodejs", NODEJS), ("python", PYTHON)]);
     std::thread::scope(|scope| {
-        for (name, kind) in [("nodejs", NODEJS), ("python", PYTHON)] {
+        for (name, kind) in languages {
             scope.spawn(move || {
                 let viewer = Viewer::new(node, &format!("{name}-limited"), kind, 8000);
                 let record = viewer.assert_breaks("hang", "action developer error", "timed_out", "time limits");
                 assert_eq!(annotation(&record, "timeout"), Some(&json!(true)));
             });
-            scope.spawn(move || {
-                let record = Viewer::new(node, name, kind, 300_000).leave("hang");
-                assert_eq!((&stream(&record)["killed"], logs(&record).len()), (&json!(true), 0), "{record}");
-                wait::until(TIMEOUT, "the container to be freed", || node.busy(name) == 0);
-            });
+        }
+
+        let viewers = languages.map(|(name, kind)| (name, Viewer::new(node, name, kind, 300_000)));
+        let (responses, ids): (Vec<_>, Vec<_>) = viewers.iter().map(|(_, viewer)| viewer.get("mode=events")).unzip();
+        // A generator that is still at its first `yield` would be closed there, instead of being killed.
+        gate::wait_for(node, viewers.len());
+        for mut response in responses {
+            assert_reads(&mut response, "data: é\n\n");
+        }
+        for ((name, viewer), id) in viewers.iter().zip(ids) {
+            let record = viewer.record(&id, "success", "disconnected");
+            assert_eq!((&stream(&record)["killed"], logs(&record).len()), (&json!(true), 0), "{record}");
+            wait::until(TIMEOUT, "the container to be freed", || node.busy(name) == 0);
         }
     });
 }

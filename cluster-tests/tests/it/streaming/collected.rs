@@ -25,7 +25,7 @@ fn other_callers_get_the_whole_body_up_to_the_result_limit() {
         let endless = api.invoke(name, &json!({ "mode": "blocks", "count": "1000000" })).activation_id();
         let record = viewer.record(&endless, "application error", "failed");
         assert!(record["response"]["result"]["error"].to_string().contains("limit of 1048576 bytes"), "{record}");
-        assert!(produced(&record) < MAX_BUFFERED, "{record}");
+        assert!(produced(&record) < MAX_QUEUED, "{record}");
 
         let failed = api.invoke(name, &json!({ "mode": "fail" })).expect(502);
         assert!(failed["response"]["result"]["error"].to_string().contains("it failed"), "{failed}");

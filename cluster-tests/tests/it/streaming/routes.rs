@@ -93,10 +93,10 @@ mod slow {
         let (mut response, id) = viewer.get("mode=blocks&count=1000000");
         // Longer than a node keeps a stream that nobody pulls.
         std::thread::sleep(Duration::from_secs(15));
-        response.read_exact(&mut vec![0; MAX_BUFFERED * BLOCK]).unwrap();
+        response.read_exact(&mut vec![0; max_buffered() * BLOCK]).unwrap();
 
         entry.kill();
         let record = others[0].api().record(&id, TIMEOUT);
-        assert!(stream(&record)["ended"] == "disconnected" && produced(&record) >= MAX_BUFFERED, "{record}");
+        assert!(stream(&record)["ended"] == "disconnected" && produced(&record) >= max_buffered(), "{record}");
     }
 }

@@ -79,7 +79,7 @@ fn a_response_without_the_body_cancels_the_stream() {
         assert!(sent.rest.contains(body) && sent.rest.is_empty() == body.is_empty(), "{query}: {}", sent.rest);
         // A 406 does not name its activation.
         if let Some(id) = sent.header("x-openwhisk-activation-id") {
-            assert!(produced(&viewer.record(id, "success", "disconnected")) < MAX_BUFFERED);
+            assert!(produced(&viewer.record(id, "success", "disconnected")) < max_buffered());
         }
     }
     wait::until(TIMEOUT, "all streams to end", || node.metric("whisp_streams_total") == 7.0);
