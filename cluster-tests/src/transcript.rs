@@ -138,7 +138,10 @@ impl Reader {
     fn save(&self, file: &str, text: &str) {
         let path = self.working_directory().join(file);
         fs::create_dir_all(path.parent().expect("a file has a parent")).expect("a directory can be created");
-        fs::write(path, format!("{text}\n")).expect("a file can be written");
+        // `whisp dev` would deploy a file that stays truncated for longer than its debounce interval.
+        let staged = self.directory.path().join("staged");
+        fs::write(&staged, format!("{text}\n")).expect("a file can be written");
+        fs::rename(staged, path).expect("a file can be replaced");
     }
 
     fn expect_from_server(&mut self, shown: &str) {
