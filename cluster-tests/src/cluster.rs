@@ -193,6 +193,21 @@ impl Cluster {
         statuses.iter().position(|status| status["node"] == leader)
     }
 
+    /// Drains `nodes[index]`, and waits until other nodes lead all groups. The command alone returns before the elections.
+    ///
+    /// # Panics
+    /// If that takes more than a minute.
+    pub fn drain(&self, index: usize) {
+        self.nodes[index].command(&["node", "drain"]);
+        let drained = self.nodes[index].status()["node"].take();
+        wait::eventually(Duration::from_secs(60), "leadership to leave the drained node", || {
+            let statuses: Vec<Value> = self.nodes.iter().map(TestNode::status).collect();
+            let mut groups = statuses.iter().filter_map(|status| status["groups"].as_array()).flatten();
+            let unsettled = groups.find(|group| group["leader"].is_null() || group["leader"] == drained);
+            unsettled.map_or(Ok(()), |group| Err(group.to_string()))
+        });
+    }
+
     /// The group that holds the activations of a namespace.
     ///
     /// # Panics

@@ -208,7 +208,7 @@ fn forwarded_calls_and_accepted_flows_are_cancelled_through_another_node() {
     }
 
     // A drained node forwards its calls, so each of the three nodes cancels a call that it may know nothing about.
-    cluster.nodes[0].command(&["node", "drain", "n1"]);
+    cluster.drain(0);
     for (n, name) in ["held", "chain", "chain"].into_iter().enumerate() {
         cancel_blocking(&apis[0], &apis[n], name, "running", || {
             steps.wait_for_starts("held", n + 1);
