@@ -365,24 +365,25 @@ function serializeError(error, above = []) {
 
 // ---- logs -------------------------------------------------------------------------------------------------------
 
-const streamOf = (fd) => (fd === 1 ? process.stdout : process.stderr);
-
 // Ends the activation's output, before its answer: whoever reads the answer finds all lines in the pipes.
 function writeSentinels() {
     // Concurrent activations tag their output instead.
     if (listens) return undefined;
-    const waits = [];
-    for (const fd of [1, 2]) {
-        if (streamOf(fd).writableLength === 0) {
-            try {
-                if (writeSync(fd, SENTINEL) === SENTINEL.length) continue;
-            } catch (error) {
-                if (error.code !== 'EAGAIN') continue; // closed by the action: nothing can be said there
-            }
+    const stdout = writeSentinel(1, process.stdout);
+    const stderr = writeSentinel(2, process.stderr);
+    return stdout === undefined && stderr === undefined ? undefined : Promise.all([stdout, stderr]);
+}
+
+// Returns a promise if the sentinel had to queue behind other output.
+function writeSentinel(fd, output) {
+    if (output.writableLength === 0) {
+        try {
+            if (writeSync(fd, SENTINEL) === SENTINEL.length) return undefined;
+        } catch (error) {
+            if (error.code !== 'EAGAIN') return undefined; // closed by the action: nothing can be said there
         }
-        waits.push(new Promise((resolve) => streamOf(fd).write(SENTINEL, resolve)));
     }
-    return waits.length ? Promise.all(waits) : undefined;
+    return new Promise((resolve) => output.write(SENTINEL, resolve));
 }
 
 // ---- the connection ---------------------------------------------------------------------------------------------
@@ -390,17 +391,9 @@ function writeSentinels() {
 // HTTP/1.1 by hand, for one peer that sends a Content-Length and waits for each answer: `http.createServer` takes half
 // as long again for a warm call.
 
-function parseHead(head) {
-    const [requestLine, ...fields] = head.split('\r\n');
-    // A cancellation that crossed the end of its stream leaves an empty line.
-    const [method, target] = requestLine.trimStart().split(' ');
-    let length = 0;
-    for (const field of fields) {
-        const colon = field.indexOf(':');
-        if (field.slice(0, colon).toLowerCase() === 'content-length') length = Number(field.slice(colon + 1));
-    }
-    return { route: method === 'POST' ? routes[target] : undefined, length };
-}
+// Captures the target of a POST and the Content-Length. A cancellation that crossed the end of its stream leaves an
+// empty line before the request.
+const HEAD = /^\s*(?:POST (\S+))?(?:.*?\r\ncontent-length: *(\d+))?/is;
 
 const routes = { __proto__: null, '/init': init, '/run': run };
 
@@ -408,43 +401,53 @@ const routes = { __proto__: null, '/init': init, '/run': run };
 function attach(socket, send) {
     const connection = { socket, send, stream: undefined };
     socket.on('close', () => connection.stream?.cancel());
-    // What has arrived of the current request.
-    let pieces = [];
+    // The start of a head that arrives in parts.
+    let partialHead = '';
+    // The latest request. Once `length` bytes of its body have arrived, what follows is the next head.
+    let route;
+    let length = 0;
     let arrived = 0;
-    let request;
+    let body;
 
-    return function receive(piece) {
+    // Takes the first `size` bytes of `buffer`, which the caller may then reuse.
+    return function receive(buffer, size) {
         if (connection.stream !== undefined) return connection.stream.cancel();
-        pieces.push(piece);
-        arrived += piece.length;
-        if (request === undefined) {
-            // A head that comes in parts is rare and small.
-            if (pieces.length > 1) pieces = [Buffer.concat(pieces)];
-            const end = pieces[0].indexOf('\r\n\r\n');
-            if (end < 0) return;
-            request = parseHead(pieces[0].latin1Slice(0, end));
-            pieces[0] = pieces[0].subarray(end + 4);
-            arrived -= end + 4;
+        let start = 0;
+        if (arrived >= length) {
+            const text = partialHead + buffer.latin1Slice(0, size);
+            const end = text.indexOf('\r\n\r\n');
+            if (end < 0) {
+                partialHead = text;
+                return;
+            }
+            start = end + 4 - partialHead.length;
+            partialHead = '';
+            const head = HEAD.exec(text.slice(0, end));
+            route = routes[head[1]];
+            length = +(head[2] ?? 0);
+            if (size - start >= length) {
+                // Most requests arrive in one read and are decoded in place.
+                arrived = length;
+                return serve(route, buffer.utf8Slice(start, size), connection);
+            }
+            arrived = 0;
+            // A body that is too long is read to its end, but not kept.
+            body = length > LONGEST_BODY ? undefined : Buffer.allocUnsafe(length);
         }
-        if (arrived < request.length) {
-            // Too long to be accepted: it is read to its end all the same, but not kept.
-            if (arrived > LONGEST_BODY) pieces = [];
-            return;
-        }
-        const { route } = request;
-        const body = arrived > LONGEST_BODY ? undefined : pieces.length === 1 ? pieces[0] : Buffer.concat(pieces);
-        pieces = [];
-        arrived = 0;
-        request = undefined;
-        serve(route, body, connection);
+        if (body !== undefined) buffer.copy(body, arrived, start, size);
+        arrived += size - start;
+        if (arrived < length) return;
+        const text = body?.utf8Slice(0, length);
+        body = undefined;
+        serve(route, text, connection);
     };
 }
 
 function serve(route, body, connection) {
     let work;
     try {
-        if (!route || !body) throw new SyntaxError('no such request');
-        const message = body.length === 0 ? {} : parse(body.utf8Slice(0, body.length));
+        if (!route || body === undefined) throw new SyntaxError('no such request');
+        const message = body.length === 0 ? {} : parse(body);
         if (typeof message !== 'object' || message === null) throw new SyntaxError('neither object nor array');
         work = route(message, connection);
     } catch {
@@ -461,15 +464,29 @@ function answer(result, connection) {
         connection.stream = undefined;
         return;
     }
-    const length = byteLength(body);
-    const head = `HTTP/1.1 ${failed ? result.code : 200} X\r\nContent-Type: application/json\r\nContent-Length: ${length}`;
-    connection.send(`${head}\r\n\r\n${body}`, length);
+    const code = failed ? result.code : 200;
+    if (body.length <= SHORT_ANSWER) {
+        const length = byteLength(body);
+        const head = responseHead(code, length);
+        return connection.send(head + body, head.length + length);
+    }
+    // Joining a long body to its head would copy it and measure it again.
+    const bytes = Buffer.from(body);
+    const { socket } = connection;
+    socket.cork();
+    socket.write(responseHead(code, bytes.length));
+    socket.write(bytes);
+    socket.uncork();
+}
+
+function responseHead(code, length) {
+    return `HTTP/1.1 ${code} X\r\nContent-Type: application/json\r\nContent-Length: ${length}\r\n\r\n`;
 }
 
 // As under OpenWhisk, the script is the runtime's and has no arguments.
 process.argv.length = 2;
 // Node.js queues what a pipe does not take at once, and a timeout, a busy loop or `process.exit` would lose the queue.
-for (const fd of [1, 2]) streamOf(fd)._handle?.setBlocking?.(true);
+for (const output of [process.stdout, process.stderr]) output._handle?.setBlocking?.(true);
 defineProperty(process, 'env', {
     get() {
         showEnvironment();
@@ -490,23 +507,21 @@ function converse() {
     // A short answer goes out in one call, past the stream; what the socket does not take at once is the stream's.
     const send = (text, length) => {
         let rest = text;
-        if (length <= SHORT_ANSWER) {
-            try {
-                const sent = writeSync(SOCKET, text);
-                if (sent === byteLength(text)) return;
-                rest = Buffer.from(text).subarray(sent);
-            } catch (error) {
-                if (error.code !== 'EAGAIN') process.exit(1);
-            }
+        try {
+            const sent = writeSync(SOCKET, text);
+            if (sent === length) return;
+            rest = Buffer.from(text).subarray(sent);
+        } catch (error) {
+            if (error.code !== 'EAGAIN') process.exit(1);
         }
         socket.write(rest);
     };
-    // Requests arrive in one buffer, without a stream's bookkeeping; what is kept of it is copied.
+    // Requests arrive in one reused buffer, without a stream's bookkeeping.
     const arrivals = Buffer.allocUnsafeSlow(64 << 10);
     const onread = {
         buffer: arrivals,
         callback(length) {
-            receive(Buffer.from(arrivals.subarray(0, length)));
+            receive(arrivals, length);
             return true;
         },
     };
@@ -532,9 +547,10 @@ function listen() {
             socket.resume();
             return;
         }
-        socket.on('data', attach(socket, (text) => {
+        const receive = attach(socket, (text) => {
             if (!socket.destroyed) socket.write(text);
-        }));
+        });
+        socket.on('data', (piece) => receive(piece, piece.length));
     });
     server.on('error', () => process.exit(1));
     server.listen({ fd: SOCKET });

@@ -281,6 +281,21 @@ async fn state_is_kept_between_runs_and_overlapping_output_is_not_lost() {
     fixture.stop().await;
 }
 
+/// The launcher reads at most 64 KiB at a time into one buffer, and decodes a request in place if it fits.
+#[tokio::test]
+async fn arguments_of_any_length_arrive_intact_on_one_connection() {
+    let fixture = Fixture::start().await;
+    let subject = subject(&fixture);
+    let mut running = Running::with(&subject, Program::Echo).await.expect("a program");
+    for repeats in [0, 100_000, 1, 9_000, 9_400, 9_401, 9_402, 2] {
+        // Seven bytes, so that reads end inside characters.
+        let arguments = json!({ "text": "é😀x".repeat(repeats) });
+        assert!(running.run(arguments.clone()).await.result() == arguments, "{repeats} repeats");
+    }
+    running.destroy().await;
+    fixture.stop().await;
+}
+
 #[tokio::test]
 async fn malformed_requests_are_bad_requests() {
     let fixture = Fixture::start().await;
