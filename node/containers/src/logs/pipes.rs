@@ -2,6 +2,7 @@
 
 use std::{
     io,
+    mem::MaybeUninit,
     os::fd::{AsFd, BorrowedFd, OwnedFd},
     sync::atomic::{AtomicBool, Ordering},
 };
@@ -16,6 +17,8 @@ use super::Stream;
 
 /// Bytes taken from one pipe at a time, so that a flood in one cannot starve the other.
 const READ_BUDGET: usize = 256 << 10;
+/// Maximum size of one read.
+const READ_SIZE: usize = 16 << 10;
 
 #[derive(Debug)]
 pub(crate) struct Pipes {
@@ -86,19 +89,20 @@ impl Pipe {
     }
 
     fn read_available(&self, sink: &mut impl FnMut(Stream, &[u8])) {
-        let mut buffer = [0; 16 << 10];
+        // Uninitialized, because every activation reads both pipes and most find only a sentinel.
+        let mut buffer = [MaybeUninit::<u8>::uninit(); READ_SIZE];
         let mut taken = 0;
         while !self.has_ended() && taken < READ_BUDGET {
             match rustix::io::read(&self.fd, &mut buffer) {
                 Err(rustix::io::Errno::INTR) => {}
                 Err(rustix::io::Errno::AGAIN) => return,
                 // No other error is expected on this pipe; treat it as EOF.
-                Ok(0) | Err(_) => self.ended.store(true, Ordering::Relaxed),
-                Ok(read) => {
-                    sink(self.stream, &buffer[..read]);
-                    taken += read;
+                Ok(([], _)) | Err(_) => self.ended.store(true, Ordering::Relaxed),
+                Ok((bytes, _)) => {
+                    sink(self.stream, bytes);
+                    taken += bytes.len();
                     // A short read means that the pipe is empty.
-                    if read < buffer.len() {
+                    if bytes.len() < READ_SIZE {
                         return;
                     }
                 }

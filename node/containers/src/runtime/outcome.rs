@@ -115,7 +115,8 @@ pub fn classify_run(outcome: &CallOutcome, timeout: Duration, loss: Loss) -> Run
 
 /// Maps an HTTP status and body to a response.
 fn result_of(status: u16, body: &[u8]) -> Response {
-    let text = String::from_utf8_lossy(body);
+    // `from_utf8_lossy` validates byte by byte, which is slow for a large result.
+    let text = str::from_utf8(body).map_or_else(|_| String::from_utf8_lossy(body), Cow::Borrowed);
     let size = Some(characters(&text));
     match (status, scan(&text)) {
         (200, Some(Shape::Object { error: None } | Shape::Array)) => Response {

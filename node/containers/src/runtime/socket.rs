@@ -106,12 +106,8 @@ pub(super) async fn read_some(from: &Registered, to: &mut Vec<u8>, max_bytes: us
     tokio::task::coop::consume_budget().await;
     loop {
         let mut ready = from.readable().await?;
-        let length = to.len();
         let max_bytes = max_bytes.min(READ_SIZE);
-        to.resize(length + max_bytes, 0);
-        let read = rustix::net::recv(from, &mut to[length..], RecvFlags::DONTWAIT).map(|(_, read)| read);
-        to.truncate(length + read.unwrap_or(0));
-        match read {
+        match append(from, to, max_bytes) {
             Ok(0) => return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the container closed the connection")),
             Ok(read) => {
                 // A short read drained the socket. Clearing readiness saves the next call a syscall.
@@ -125,6 +121,16 @@ pub(super) async fn read_some(from: &Registered, to: &mut Vec<u8>, max_bytes: us
             Err(error) => return Err(error.into()),
         }
     }
+}
+
+/// Receives up to `max_bytes` at the end of `to`, without zeroing that space first. Returns how many.
+fn append(from: &Registered, to: &mut Vec<u8>, max_bytes: usize) -> rustix::io::Result<usize> {
+    to.reserve(max_bytes);
+    let ((received, _), _) = rustix::net::recv(from, &mut to.spare_capacity_mut()[..max_bytes], RecvFlags::DONTWAIT)?;
+    let count = received.len();
+    // SAFETY: `recv` has initialized the first `count` bytes of the spare capacity.
+    unsafe { to.set_len(to.len() + count) };
+    Ok(count)
 }
 
 /// Maximum size of one read.

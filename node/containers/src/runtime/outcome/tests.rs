@@ -49,6 +49,13 @@ fn init(outcome: &CallOutcome) -> (ActivationStatus, String, Option<u64>) {
 use ActivationStatus::{ApplicationError, DeveloperError, Success};
 
 #[test]
+fn invalid_utf8_in_a_result_is_replaced() {
+    let body = AnswerBody::Whole(b"{\"a\":\"\xff\"}".into());
+    let outcome = after(10, Observed::Answer(Answer { status: 200, body }));
+    assert_eq!(run(&outcome), (Success, "{\"a\":\"\u{fffd}\"}".to_owned(), Some(9)));
+}
+
+#[test]
 fn every_status_and_body_of_run() {
     let invalid = |body: &str| {
         let text = if body.is_empty() { ".".to_owned() } else { format!(": {body}") };
