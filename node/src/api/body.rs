@@ -339,9 +339,13 @@ impl Body {
 
 fn content_type(headers: &HeaderMap) -> ContentType {
     let Some(value) = headers.get(CONTENT_TYPE) else { return ContentType::Absent };
-    let found = String::from_utf8_lossy(value.as_bytes()).into_owned();
+    let found = String::from_utf8_lossy(value.as_bytes());
     let media_type = found.split(';').next().unwrap_or_default().trim();
-    if media_type.eq_ignore_ascii_case("application/json") { ContentType::Json } else { ContentType::Other(found) }
+    if media_type.eq_ignore_ascii_case("application/json") {
+        ContentType::Json
+    } else {
+        ContentType::Other(found.into())
+    }
 }
 
 fn unsupported(found: &str) -> ApiError {

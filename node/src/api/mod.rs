@@ -62,7 +62,7 @@ use actix_web::{
     web::{Data, Payload},
 };
 use prometheus_client::registry::Registry;
-use protocol::{FullyQualifiedName, TransactionId, messages};
+use protocol::{EntityName, FullyQualifiedName, TransactionId, messages};
 use whisp_base::clock;
 use whisp_cluster::raft::{Freshness, Groups, PROPOSE_TIMEOUT};
 
@@ -115,6 +115,9 @@ pub struct AppState {
 }
 
 /// Handles a request. Every error becomes a response.
+///
+/// actix-web allocates and copies this future for every request, and it is as large as its largest inline branch. So
+/// every route except the invocation of an action is boxed.
 async fn answer(
     request: HttpRequest,
     payload: Payload,
@@ -167,19 +170,19 @@ async fn answer_as(
     let outcome = if is_uri_too_long(&request) {
         Err(ApiError::uri_too_long())
     } else if let Some((route, admin)) = remote_admin::route(&request) {
-        // Boxed, like the next, to keep these rare paths out of every request's future.
         return Box::pin(remote_admin::answer(&request, route, admin, None, body, &transaction)).await;
     } else if let Some(token) = tls::challenge_token(&request) {
         Box::pin(tls::answer_challenge(token, &state)).await
     } else if let Some(claim) = gateway::claims(&request)
-        && let Some(response) = gateway::answer(&request, claim, body, &state, &transaction, received_ms).await
+        && let Some(response) =
+            Box::pin(gateway::answer(&request, claim, body, &state, &transaction, received_ms)).await
     {
         return response;
     } else if let Some(path) = request.uri().path().strip_prefix(hooks::PATH) {
         return Box::pin(hooks::answer(&request, path, body, &state, &transaction, received_ms)).await;
     } else if let Some(path) = under_api.and_then(|path| path.strip_prefix(WEB)) {
         // Web actions have their own rules for authentication, OPTIONS and CORS.
-        return web::answer(&request, path, body, &state, &transaction, received_ms).await;
+        return Box::pin(web::answer(&request, path, body, &state, &transaction, received_ms)).await;
     } else if let Some(outcome) = under_api.is_none().then(|| health::route(&request, &state)).flatten() {
         outcome
     } else if request.method() == Method::OPTIONS {
@@ -253,7 +256,7 @@ fn outside(request: &HttpRequest, state: &AppState) -> Result<HttpResponse, ApiE
     }
 }
 
-/// The route table. An empty last segment is a trailing slash.
+/// Finds the namespace, then invokes an action or continues in [`resource`]. An empty last segment is a trailing slash.
 async fn route(call: &Call, path: &[&str], body: &mut Body) -> Result<HttpResponse, ApiError> {
     // Names are never empty, so only the last segment may be.
     if path.split_last().is_some_and(|(_, before)| before.contains(&"")) {
@@ -264,6 +267,21 @@ async fn route(call: &Call, path: &[&str], body: &mut Body) -> Result<HttpRespon
         ["namespaces", namespace, ref rest @ ..] if !rest.is_empty() => (call.namespace(namespace)?, rest),
         _ => return Err(ApiError::no_route()),
     };
+    let (package, name) = match (call.method(), path) {
+        (&Method::POST, &["actions", name]) if !name.is_empty() => (None, name),
+        (&Method::POST, &["actions", package, name]) if !name.is_empty() => (Some(package), name),
+        _ => return Box::pin(resource(call, namespace, path, body)).await,
+    };
+    invoke::invoke(call, call.entity(namespace, package, name)?, body).await
+}
+
+/// The route table below a namespace, except for invocations.
+async fn resource(
+    call: &Call,
+    namespace: EntityName,
+    path: &[&str],
+    body: &mut Body,
+) -> Result<HttpResponse, ApiError> {
     match (call.method(), path) {
         (&Method::GET, ["actions"] | ["actions", ""]) => actions::list(call, namespace).await,
         (_, ["actions", name]) if !name.is_empty() => {
@@ -305,13 +323,12 @@ async fn route(call: &Call, path: &[&str], body: &mut Body) -> Result<HttpRespon
         (&Method::GET, ["activations", id, "result"]) => {
             activations::get(call, namespace, id, activations::Part::Result).await
         }
-        // Boxed to keep these rare paths out of every request's future.
-        (&Method::GET, ["activationsearch"]) => Box::pin(activation_search::get(call, namespace)).await,
-        (_, ["versions" | "canaries", ..]) => Box::pin(versions::route(call, namespace, path, body)).await,
-        (&Method::GET, ["active-activations"]) => Box::pin(active::list(call, namespace)).await,
-        (&Method::POST, ["activations", id, "cancel"]) => Box::pin(active::cancel(call, namespace, id)).await,
-        (_, ["dead-letters", rest @ ..]) => Box::pin(dead_letters::route(call, namespace, rest)).await,
-        (&Method::GET, ["activationstats"]) => Box::pin(activation_stats::get(call, namespace)).await,
+        (&Method::GET, ["activationsearch"]) => activation_search::get(call, namespace).await,
+        (_, ["versions" | "canaries", ..]) => versions::route(call, namespace, path, body).await,
+        (&Method::GET, ["active-activations"]) => active::list(call, namespace).await,
+        (&Method::POST, ["activations", id, "cancel"]) => active::cancel(call, namespace, id).await,
+        (_, ["dead-letters", rest @ ..]) => dead_letters::route(call, namespace, rest).await,
+        (&Method::GET, ["activationstats"]) => activation_stats::get(call, namespace).await,
 
         (&Method::GET, ["apis"]) => gateway::reports::apis(call, namespace),
         (&Method::GET, ["apiusage"]) => gateway::reports::usage(call, namespace).await,
@@ -329,7 +346,6 @@ async fn action(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Resul
     match *call.method() {
         Method::GET => actions::get(call, name).await,
         Method::PUT => actions::put(call, name, body).await,
-        Method::POST => invoke::invoke(call, name, body).await,
         Method::DELETE => actions::delete(call, name).await,
         _ => Err(ApiError::no_route()),
     }
@@ -352,5 +368,20 @@ async fn rule(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<
         Method::POST => rules::set_status(call, name, body).await,
         Method::DELETE => rules::delete(call, name).await,
         _ => Err(ApiError::no_route()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn future_size<A, B, C, D, F: Future>(_handler: impl Fn(A, B, C, D) -> F) -> usize {
+        size_of::<F>()
+    }
+
+    #[test]
+    fn the_future_of_a_request_stays_small() {
+        let size = future_size(answer);
+        assert!(size <= 8 << 10, "{size} bytes: box the route that grew");
     }
 }
