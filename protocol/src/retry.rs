@@ -21,6 +21,8 @@ pub mod annotation {
     pub const REDRIVE_OF: &str = "redriveOf";
     /// Marks the unstored record of work whose caller got an error instead of 202. It is never retried.
     pub const WITHDRAWN: &str = "withdrawn";
+    /// Marks a blocking sequence or composition that continues although its caller got an error instead of 202.
+    pub const UNCONFIRMED: &str = "unconfirmed";
 }
 
 /// How often and when failed work runs again.
@@ -76,7 +78,7 @@ impl DeadLetterSize {
 pub enum WhenFull {
     /// Refuses the op, unless it only continues an accepted flow.
     Refuse,
-    /// Accepts the work without its policy. For steps of a blocking call, which no earlier op could refuse.
+    /// Accepts the work without its policy. For the steps of an [unconfirmed](annotation::UNCONFIRMED) flow.
     RunOnce,
 }
 
@@ -168,14 +170,14 @@ pub struct Redrive {
     pub id: ActivationId,
     /// The id of the new first attempt.
     pub new_id: ActivationId,
-    /// Set for a step, because the flows around it have ended and need new ids.
-    pub step: Option<RedrivenStep>,
+    /// Set for a step, because the flows around it have ended and need new ids, and for work that needs another API key.
+    pub replacement: Option<RedrivenWork>,
     pub backlog_limit: u32,
 }
 
-/// Replaces the stored payload of a step.
+/// Replaces the stored payload of a dead letter.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct RedrivenStep {
+pub struct RedrivenWork {
     #[serde(with = "codec::bytes")]
     pub work: Vec<u8>,
     /// As in [`Step`](crate::work::Step). Empty if the action runs on its own.

@@ -1,5 +1,7 @@
 //! Retries and dead letters on real nodes. `chaos.rs` runs them under random faults.
 
+mod access;
+mod blocking_flows;
 mod dead_letters;
 mod durability;
 mod fixture;

@@ -210,6 +210,41 @@ fn the_key_of_a_fire_reaches_its_actions_but_not_the_disk() {
     check_disk(&node);
 }
 
+/// A web call is stored like this invocation, but only after it has waited for a minute.
+#[test]
+fn the_headers_of_a_dead_letter_reach_its_redrive_but_not_the_disk() {
+    const MARKER: &str = "pY4sN8dW1gKq6VxC";
+    let soon = Duration::from_secs(60);
+    let mut node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), cluster_tests::feeds::dev_options());
+    let api = node.api();
+    let annotations = Some(json!([{ "key": "retry", "value": { "max": 0 } }]));
+    let parameters = Some(json!([{ "key": "error", "value": "declined" }]));
+    api.put_action("page", "nodejs:20", "echo", ActionOptions { annotations, parameters, ..ActionOptions::default() });
+    let dead_letter = |arguments: &Value| {
+        let id = api.fire("page", arguments);
+        api.record(&id, soon);
+        api.get(&format!("/dead-letters/{id}")).expect(200)
+    };
+    let arguments = json!({ "__ow_headers": { "authorization": TOKEN, "cookie": PASSWORD }, "n": 1 });
+    let sealed = dead_letter(&arguments);
+    let plain = json!({ "__ow_headers_seen": MARKER });
+    assert_eq!(dead_letter(&plain)["payload"], plain);
+
+    // A kill leaves both in the uncompressed write-ahead log.
+    node.kill();
+    assert_ne!(files_with(&node.data_dir(), MARKER), Vec::<String>::new(), "the search misses stored payloads");
+    for text in [TOKEN, PASSWORD] {
+        assert_eq!(files_with(&node.data_dir(), text), Vec::<String>::new(), "{text} is on the disk");
+    }
+    assert_eq!(sealed["payloadOmitted"], "encrypted");
+
+    node.start_again();
+    let api = node.api();
+    api.put_action("page", "nodejs:20", "echo", ActionOptions { parameters: Some(json!([])), ..Default::default() });
+    let path = format!("/dead-letters/{}/redrive", sealed["activationId"].as_str().unwrap());
+    assert_eq!(api.record(&api.post(&path, &json!({})).activation_id(), soon)["response"]["result"], arguments);
+}
+
 /// What was accepted before is over without a record.
 #[test]
 fn what_waits_for_a_blocked_user_does_not_run() {

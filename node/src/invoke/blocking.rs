@@ -17,6 +17,7 @@ use whisp_containers::{AcquireError, Lease};
 use super::{
     InvocationError, Invoked, Invoker, Job, Parts,
     detach::DetachOnDrop,
+    flow::mark_unconfirmed,
     never_ran, no_container, pool_key,
     remote::is_over,
     run,
@@ -154,7 +155,10 @@ impl Invoker {
         // Respond first; logs, record and container are handled in the background.
         let invoker = self.clone();
         match (acceptance, job.flow.clone()) {
-            (Acceptance::Detached(outcome), Some(flow)) => {
+            (Acceptance::Detached(outcome), Some(mut flow)) => {
+                if outcome.is_err() {
+                    mark_unconfirmed(&mut flow);
+                }
                 self.0.tasks.spawn(in_this_transaction(async move {
                     let record = run::end_step(&invoker, used, record, &action, Lease::give_back).await;
                     Box::pin(invoker.finish_detached_step(&job.work, flow, record, store)).await;

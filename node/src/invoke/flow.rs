@@ -19,6 +19,7 @@ use protocol::{
     command::AcceptedWork,
     flow::{Awaiting, Flow, Frame, Progress},
     messages,
+    retry::annotation::UNCONFIRMED,
 };
 use whisp_base::clock;
 
@@ -129,6 +130,12 @@ pub(super) fn abort_unstarted(mut flow: Flow) -> Transition {
     flow.top.record.logs.pop();
     let response = frame::internal_error(&flow.top);
     abort(flow, &response)
+}
+
+/// Notes that the blocking `flow` continues although its caller got an error instead of 202.
+pub(super) fn mark_unconfirmed(flow: &mut Arc<Flow>) {
+    let Flow { outer, top, .. } = Arc::make_mut(flow);
+    outer.first_mut().unwrap_or(top).record.annotations.set(UNCONFIRMED, true);
 }
 
 /// The records that the frames of `flow` get if its current step is lost. `apply` fills in the responses.

@@ -47,8 +47,8 @@ fn stored_types_have_their_frozen_bytes() {
         "0101010101010101010101010101010101020202020202020202020202020202020300000002000000640000000000000003000000000000006e2f61010303030303030303030303030303030300000500000000000000010000000100000000000000650600000000000000"
     );
     let namespace = EntityName::new("n").unwrap();
-    let step = Some(RedrivenStep { work: vec![9], enclosing: vec![] });
-    let redrive = Redrive { namespace: namespace.clone(), id: id(1), new_id: id(2), step, backlog_limit: 7 };
+    let replacement = Some(RedrivenWork { work: vec![9], enclosing: vec![] });
+    let redrive = Redrive { namespace: namespace.clone(), id: id(1), new_id: id(2), replacement, backlog_limit: 7 };
     let ops = [RetryOp::Wake { now_ms: 5 }, RetryOp::Redrive(redrive), RetryOp::Purge { namespace, ids: vec![id(1)] }];
     assert_eq!(
         ops.map(|op| hex::encode(codec::encode(&op))),

@@ -2,14 +2,10 @@
 
 use protocol::{
     ActivationId, RawJson,
-    json::{Members, ObjectWriter},
     retry::{DeadLetter, StoredPayload},
     work::StoredWork,
 };
 use serde::Serialize;
-
-/// The HTTP headers of a web action's caller, which may hold credentials.
-const HEADERS: &str = "__ow_headers";
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -68,28 +64,10 @@ impl<'a> DeadLetterDocument<'a> {
 
 fn visible_payload(stored: &StoredPayload) -> Result<RawJson, Omitted> {
     match StoredWork::decode(&stored.work).map_err(|_| Omitted::Unreadable)? {
-        StoredWork::Action(work) => without_headers(&work.arguments),
+        // Sealed arguments are a JSON string.
+        StoredWork::Action(work) if work.arguments.starts_with('"') => Err(Omitted::Encrypted),
+        StoredWork::Action(work) => RawJson::parse(&work.arguments).map_err(|_| Omitted::Unreadable),
         StoredWork::Rule { .. } => stored.event.clone().ok_or(Omitted::Unreadable),
         StoredWork::Step { .. } => Err(Omitted::Encrypted),
-    }
-}
-
-/// Plain `arguments` are an object, and sealed ones a string.
-fn without_headers(arguments: &str) -> Result<RawJson, Omitted> {
-    let members = Members::parse(arguments).map_err(|_| Omitted::Encrypted)?;
-    let mut visible = ObjectWriter::new(String::with_capacity(arguments.len()));
-    members.iter().filter(|(key, _)| *key != HEADERS).for_each(|(key, value)| visible.raw(key, value.get()));
-    Ok(visible.into_json())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn headers_and_sealed_arguments_are_not_shown() {
-        let shown = without_headers(r#"{"a":[1.0],"__ow_headers":{"authorization":"Basic x"},"\u005f_ow_headers":1}"#);
-        assert_eq!(shown.unwrap().as_str(), r#"{"a":[1.0]}"#);
-        assert_eq!(without_headers(r#""c2VhbGVk""#).unwrap_err(), Omitted::Encrypted);
     }
 }

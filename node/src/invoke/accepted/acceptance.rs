@@ -75,7 +75,7 @@ impl Invoker {
             return Err(InvocationError::NoSpace);
         }
         let id = job.work.activation_id;
-        // A flow that has already run a step must not be refused.
+        // The backlog limit does not apply to a flow that has already run a step.
         let is_under_way = job.flow.as_ref().is_some_and(|flow| flow.steps > 1);
         let limit = if is_under_way { u32::MAX } else { self.0.parts.config.backlog_limit };
         let candidate = self.candidate(job, action);

@@ -8,7 +8,7 @@ use protocol::{
     command::{AcceptedWork, ShardOp, ShardReply},
     flow::Flow,
     identity::Identity,
-    retry::{Redrive, RedrivenStep, RetryOp, RetryReply, RetryTerms},
+    retry::{Redrive, RedrivenWork, RetryOp, RetryReply, RetryTerms},
     work::StoredWork,
 };
 use whisp_base::clock;
@@ -48,23 +48,31 @@ impl Invoker {
         let (namespace, parts) = (&caller.namespace, &self.0.parts);
         let (letter, payload) = self.dead_letters().get(namespace, id).await?.ok_or(RedriveError::Missing)?;
         let _permit = self.reserve_bytes(payload.work.len())?;
-        let (Some(terms), Ok(stored)) = (RetryTerms::of(&payload.work), StoredWork::decode(&payload.work)) else {
+        let (Some(terms), Ok(mut stored)) = (RetryTerms::of(&payload.work), StoredWork::decode(&payload.work)) else {
             return Err(ProposeError::Fatal(format!("the payload of dead letter {id} is unreadable")).into());
         };
-        let (StoredWork::Action(work) | StoredWork::Rule { work, .. } | StoredWork::Step { work, .. }) = &stored;
+        let (StoredWork::Action(work) | StoredWork::Rule { work, .. } | StoredWork::Step { work, .. }) = &mut stored;
         self.check_access(work).await?;
+        // A dead letter outlives its caller's key. The subject stays, so the work of a blocked user still does not run.
+        let needs_key = parts.keys.credentials_of(&work.key_uuid).is_none() && !parts.keys.is_blocked(&work.subject);
+        if needs_key {
+            work.key_uuid.clone_from(&caller.uuid);
+        }
 
         let new_id = ActivationId::new(clock::unix_ms());
-        let step = match stored {
+        let replacement = match stored {
             StoredWork::Step { work, sealed_arguments, flow } => {
                 let flow = flow::reopen(Arc::unwrap_or_clone(flow), &letter, new_id.unix_ms());
                 Some(redriven_step(work, sealed_arguments, flow, &terms))
             }
-            StoredWork::Action(_) | StoredWork::Rule { .. } => None,
+            StoredWork::Action(_) | StoredWork::Rule { .. } => {
+                needs_key.then(|| RedrivenWork { work: terms.attach(&stored.encode()), enclosing: Vec::new() })
+            }
         };
-        let outermost = step.as_ref().and_then(|step| step.enclosing.last()).map_or(new_id, |flow| flow.activation_id);
+        let outermost =
+            replacement.as_ref().and_then(|work| work.enclosing.last()).map_or(new_id, |flow| flow.activation_id);
         let allowed = parts.config.backlog_limit;
-        let redrive = Redrive { namespace: namespace.clone(), id, new_id, step, backlog_limit: allowed };
+        let redrive = Redrive { namespace: namespace.clone(), id, new_id, replacement, backlog_limit: allowed };
         let op = ShardOp::Retry(Arc::new(RetryOp::Redrive(redrive)));
         match parts.groups.propose_shard(parts.groups.shard_of(namespace), op).await? {
             ShardReply::Accepted | ShardReply::Duplicate => {
@@ -100,13 +108,13 @@ fn redriven_step(
     sealed_arguments: Vec<u8>,
     flow: Option<Flow>,
     terms: &RetryTerms,
-) -> RedrivenStep {
+) -> RedrivenWork {
     let Some(flow) = flow else {
         let alone = StoredWork::Action(AcceptedWork { arguments: as_arguments(&sealed_arguments), ..work });
-        return RedrivenStep { work: terms.attach(&alone.encode()), enclosing: Vec::new() };
+        return RedrivenWork { work: terms.attach(&alone.encode()), enclosing: Vec::new() };
     };
     let enclosing = flow::records_if_lost(&flow);
     let work = AcceptedWork { cause: Some(flow.top.record.activation_id), ..work };
     let step = StoredWork::Step { work, sealed_arguments, flow: Arc::new(flow) };
-    RedrivenStep { work: terms.attach(&step.encode()), enclosing }
+    RedrivenWork { work: terms.attach(&step.encode()), enclosing }
 }

@@ -13,7 +13,7 @@ use protocol::{
     json::{Members, ObjectWriter},
     level::Feature,
     messages,
-    retry::{DeadLetterSize, RetryTerms, WhenFull},
+    retry::{DeadLetterSize, RetryTerms, WhenFull, annotation::UNCONFIRMED},
     work::StoredWork,
 };
 
@@ -56,12 +56,16 @@ impl Invoker {
         let mut frames = flow.into_iter().flat_map(|flow| flow.outer.iter().chain([&flow.top]).rev());
         let policy = retry_policy::of(&action.action.annotations)
             .or_else(|| frames.find_map(|frame| retry_policy::of(&frame.record.annotations)));
-        // Later steps are unknown now and cannot be refused then, so a full list refuses every new flow.
-        let starts_flow = flow.map_or(action.action_type != ActionType::Primitive, |flow| flow.steps == 1);
+        // Later steps are unknown now and cannot be refused then, so a full list refuses every new flow. A blocking
+        // flow may become accepted work at any step.
+        let starts_flow =
+            flow.map_or(action.action_type != ActionType::Primitive, |flow| flow.steps == 1 || flow.blocking);
         if policy.is_none() && !starts_flow || self.0.parts.groups.require(Feature::Retries).is_err() {
             return None;
         }
-        let when_full = if flow.is_some_and(|flow| flow.blocking) { WhenFull::RunOnce } else { WhenFull::Refuse };
+        // Otherwise blocking calls, which a full list cannot stop, could grow it without bound.
+        let is_unconfirmed = flow.is_some_and(|flow| flow.outermost().annotations.get(UNCONFIRMED).is_some());
+        let when_full = if is_unconfirmed { WhenFull::RunOnce } else { WhenFull::Refuse };
         Some(RetryTerms { policy, limit: self.dead_letters().limit(), when_full })
     }
 

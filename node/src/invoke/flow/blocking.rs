@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Instant};
 
 use protocol::command::AcceptedWork;
 
-use super::{Next, NextStep, abort_unstarted, begin, frame, resume};
+use super::{Next, NextStep, abort_unstarted, begin, frame, mark_unconfirmed, resume};
 use crate::{
     entities::resolved::ResolvedAction,
     invoke::{InvocationError, Invoked, Invoker, by_same_caller},
@@ -52,7 +52,7 @@ impl Invoker {
         let is_first = step.flow.steps == 1;
         let bytes = step.work.arguments.len() + frame::state_bytes(&step.flow);
         let (job, action) = step.into_job();
-        let job = Box::new(job);
+        let mut job = Box::new(job);
         if is_first {
             return self.run_for_caller(job, action, deadline).await;
         }
@@ -61,12 +61,18 @@ impl Invoker {
             Ok(permit) => self.run_blocking(job.clone(), Arc::clone(&action), permit, deadline, true).await,
             Err(error) => Err(error),
         };
-        match outcome {
+        let outcome = match outcome {
             // Earlier steps have had their effects, so queue this one rather than fail the flow.
             Err(InvocationError::Overloaded | InvocationError::Stopping) => {
-                self.clone().accept(*job, action, None).await
+                self.clone().accept((*job).clone(), Arc::clone(&action), None).await
             }
             outcome => outcome,
-        }
+        };
+        let Err(InvocationError::DeadLettersFull { .. }) = outcome else { return outcome };
+        // The flow continues for the same reason, but a 202 would promise retries.
+        let id = job.work.activation_id;
+        job.flow.iter_mut().for_each(mark_unconfirmed);
+        self.clone().accept(*job, action, None).await?;
+        Err(InvocationError::StillRunning(id))
     }
 }

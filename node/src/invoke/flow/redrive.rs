@@ -29,6 +29,7 @@ pub(in crate::invoke) fn reopen(ended: Flow, letter: &DeadLetter, now_ms: u64) -
     let outermost = &mut frames.first_mut()?.record.annotations;
     outermost.set("topmost", true);
     outermost.remove("causedBy");
+    outermost.remove(annotation::UNCONFIRMED);
     outermost.set(annotation::REDRIVE_OF, RawJson::string(&letter.id.to_string()));
     Some(Flow { top: frames.pop()?, outer: frames, steps: ended.steps, blocking: false })
 }

@@ -86,7 +86,7 @@ pub fn redrive(
     redrive: &Redrive,
     batch: &mut Batch,
 ) -> Result<ShardReply, StoreError> {
-    let Redrive { namespace, id, new_id, step, backlog_limit } = redrive;
+    let Redrive { namespace, id, new_id, replacement, backlog_limit } = redrive;
     if accepted::is_known(state, new_id)? {
         return Ok(ShardReply::Duplicate);
     }
@@ -100,9 +100,12 @@ pub fn redrive(
         return Ok(refusal);
     }
     unlist(state, namespace, &letter)?;
-    if let Some(step) = step {
-        apply::put::<Work>(state, stored, &WorkValue { work: step.work.clone() });
-        apply::put::<Parents>(state, stored, &Parent::Flows(step.enclosing.clone()));
+    if let Some(replacement) = replacement {
+        apply::put::<Work>(state, stored, &WorkValue { work: replacement.work.clone() });
+        // The activation of a rule keeps its fire as its parent.
+        if !replacement.enclosing.is_empty() {
+            apply::put::<Parents>(state, stored, &Parent::Flows(replacement.enclosing.clone()));
+        }
     }
     let retry = RetryState { policy: letter.policy, first: *new_id, number: 1, redrive_of: Some(*id), due_ms: None };
     retries::schedule(state, stored, *new_id, &retry, batch)?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use protocol::{
     level::FeatureLevel,
     retry::{
-        DeadLetter, DeadLetterQuery, DeadLetterSize, PageStart, Redrive, RedrivenStep, RetryOp, RetryPolicy,
+        DeadLetter, DeadLetterQuery, DeadLetterSize, PageStart, Redrive, RedrivenWork, RetryOp, RetryPolicy,
         RetryReply, RetryTerms, WhenFull, annotation,
     },
     work::{AcceptStep, Advance, Fire, NewWork, Step},
@@ -57,8 +57,14 @@ fn retry_op(op: RetryOp) -> ShardOp {
     ShardOp::Retry(Arc::new(op))
 }
 
-fn redrive(from: u64, to: u64, backlog_limit: u32, step: Option<RedrivenStep>) -> ShardOp {
-    retry_op(RetryOp::Redrive(Redrive { namespace: namespace(), id: id(from), new_id: id(to), step, backlog_limit }))
+fn redrive(from: u64, to: u64, backlog_limit: u32, replacement: Option<RedrivenWork>) -> ShardOp {
+    retry_op(RetryOp::Redrive(Redrive {
+        namespace: namespace(),
+        id: id(from),
+        new_id: id(to),
+        replacement,
+        backlog_limit,
+    }))
 }
 
 fn purge(ids: Vec<ActivationId>) -> ShardOp {
@@ -246,8 +252,8 @@ fn a_flow_waits_for_the_retries_of_its_step_and_fails_with_the_last() {
     assert_eq!(shard.link(second, annotation::DEAD_LETTER), Some(id(1)));
 
     // The redriven step is lost twice, which fails its new flow.
-    let step = RedrivenStep { work: vec![7], enclosing: vec![record(id(FLOW + 1))] };
-    shard.run(&redrive(1, 2, 9, Some(step)));
+    let replacement = RedrivenWork { work: vec![7], enclosing: vec![record(id(FLOW + 1))] };
+    shard.run(&redrive(1, 2, 9, Some(replacement)));
     for incarnation in 1..=2 {
         assert_eq!(shard.record(id(FLOW + 1)), None);
         let (attempt, session) = (retries::current_attempt(&shard.state, &id(2)).unwrap(), session(3, incarnation));
