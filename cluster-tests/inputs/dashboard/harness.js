@@ -137,6 +137,8 @@ async function browse(test) {
     context.setDefaultTimeout(TIMEOUT_MS);
     const problems = await collectProblems(context);
     if (dist) await serveDist(context);
+    // Shown only if the test fails. The page itself cannot tell why a request failed.
+    context.on('requestfailed', (request) => console.error(`${request.url()}: ${request.failure()?.errorText}`));
     const page = await context.newPage();
     try {
       await test(toolsFor(page));
