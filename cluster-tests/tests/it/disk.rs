@@ -21,6 +21,8 @@ use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use serde_json::{Value, json};
 use whisp_testkit::skip;
 
+use crate::flows::fixture::{LARGE, Steps, small_node};
+
 const FULL: &str =
     "The disk of this node is full: writes and non-blocking invocations are refused until space is freed.";
 /// What a small node writes is there long before.
@@ -70,6 +72,42 @@ fn a_member_with_a_full_disk_lags_behind_and_lives() {
         assert_eq!(cluster.nodes[full].different_copies(), [Value::Null; 0]);
         assert_eq!(cluster.nodes[full].pid(), pid, "it ended");
         assert_eq!(write(&api), 200);
+    });
+}
+
+#[test]
+fn a_member_with_a_full_disk_passes_its_queued_work_to_peers() {
+    if !is_root() {
+        return skip("only root may have disks of its own");
+    }
+    machine::own(|| {
+        let network = Network::new(3);
+        let like = Options { config: format!("min_free_disk = \"64MB\"\n{}", small_node().config), ..small_node() };
+        let program = program(env!("CARGO_BIN_EXE_whisp-node"));
+        let mut cluster = Cluster::start_on_disks(&network, program, 3, like, 1024);
+        let (steps, api) = (Steps::new(), cluster.nodes[0].api());
+        steps.put_held(&api, "blocker", LARGE);
+        steps.put(&api, "queued", LARGE);
+        for node in &cluster.nodes {
+            node.api().fire("blocker", &json!({}));
+        }
+        steps.wait_for_starts("blocker", 3);
+        let mut ids: Vec<String> = (0..40).map(|_| api.fire("queued", &json!({}))).collect();
+
+        cluster.with_disks().next().expect("a node").1.fill();
+        wait::until(SOON, "the node to notice", || cluster.nodes[0].metric("node_disk_short") == 1.0);
+        // The full node rejects this log entry, so it can no longer know the latest version of any action.
+        wait::until(SOON, "another node to lead", || cluster.leader_of("meta").is_some_and(|leader| leader != 0));
+        steps.put(&cluster.nodes[1].api(), "unrelated", LARGE);
+        assert_eq!(steps.starts("queued"), [""; 0], "the work must wait for memory");
+        steps.release("blocker");
+
+        steps.wait_for_starts("queued", ids.len());
+        let mut started = steps.starts("queued");
+        started.sort();
+        ids.sort();
+        assert_eq!(started, ids);
+        assert_eq!(cluster.nodes[0].metric("node_disk_short"), 1.0);
     });
 }
 

@@ -46,8 +46,7 @@ fn capacity(asking: &[usize], shard: usize, most: usize) -> usize {
 struct Queue<W> {
     /// The queue's shard, as an index into [`State::asking`].
     shard: usize,
-    /// Work items and their enqueue times.
-    waiting: VecDeque<(W, Instant)>,
+    waiting: Backlog<W>,
     /// Tasks that ask for a container.
     asking: usize,
     /// Containers serving this queue.
@@ -56,12 +55,33 @@ struct Queue<W> {
     watched: bool,
 }
 
+/// Work items and their enqueue times. Recovered work goes first: it has already waited for its owner's session to end.
+struct Backlog<W> {
+    recovered: VecDeque<(W, Instant)>,
+    new: VecDeque<(W, Instant)>,
+}
+
+impl<W> Backlog<W> {
+    fn is_empty(&self) -> bool {
+        self.recovered.is_empty() && self.new.is_empty()
+    }
+
+    /// The earliest enqueue time.
+    fn since(&self) -> Option<Instant> {
+        self.recovered.front().into_iter().chain(self.new.front()).map(|(_, since)| *since).min()
+    }
+
+    fn pop(&mut self) -> Option<W> {
+        self.recovered.pop_front().or_else(|| self.new.pop_front()).map(|(work, _)| work)
+    }
+}
+
 impl<W> State<W> {
     fn queue(&mut self, key: &QueueKey) -> (&mut Queue<W>, &mut [usize]) {
         let shards = self.asking.len() as u16;
         let new = || Queue {
             shard: shard_of(&key.0, shards).0.into(),
-            waiting: VecDeque::new(),
+            waiting: Backlog { recovered: VecDeque::new(), new: VecDeque::new() },
             asking: 0,
             serving: 0,
             watched: false,
@@ -103,10 +123,19 @@ impl<W> Queues<W> {
     }
 
     pub fn push(&self, key: &QueueKey, waiting: W, now: Instant) -> Pushed {
+        self.insert(key, |backlog| backlog.new.push_back((waiting, now)))
+    }
+
+    /// Enqueues `waiting` behind other recovered work, and ahead of all else.
+    pub fn push_recovered(&self, key: &QueueKey, waiting: W, now: Instant) -> Pushed {
+        self.insert(key, |backlog| backlog.recovered.push_back((waiting, now)))
+    }
+
+    fn insert(&self, key: &QueueKey, insert: impl FnOnce(&mut Backlog<W>)) -> Pushed {
         let mut state = self.0.lock();
         state.len += 1;
         let (queue, asking) = state.queue(key);
-        queue.waiting.push_back((waiting, now));
+        insert(&mut queue.waiting);
         // Otherwise the watcher requests a container once the limit allows.
         let ask = queue.is_unattended() && capacity(asking, queue.shard, ASKING_FIRST) > 0;
         queue.asking += usize::from(ask);
@@ -119,12 +148,12 @@ impl<W> Queues<W> {
     pub fn look(&self, key: &QueueKey, now: Instant) -> Look {
         let State { queues, asking, .. } = &mut *self.0.lock();
         let Some(queue) = queues.get_mut(key) else { return Look::Leave };
-        let Some((_, since)) = queue.waiting.front() else {
+        let Some(since) = queue.waiting.since() else {
             queue.watched = false;
             forget_if_unused(queues, key);
             return Look::Leave;
         };
-        let stale_at = *since + STALE;
+        let stale_at = since + STALE;
         if now < stale_at {
             return Look::Ask(0, stale_at);
         }
@@ -139,7 +168,7 @@ impl<W> Queues<W> {
     /// Dequeues the next work item.
     pub fn next(&self, key: &QueueKey) -> Option<W> {
         let mut state = self.0.lock();
-        let (waiting, _) = state.queues.get_mut(key)?.waiting.pop_front()?;
+        let waiting = state.queues.get_mut(key)?.waiting.pop()?;
         state.len -= 1;
         Some(waiting)
     }
@@ -148,8 +177,7 @@ impl<W> Queues<W> {
     pub fn take_all(&self) -> Vec<W> {
         let state = &mut *self.0.lock();
         state.len = 0;
-        let waiting = state.queues.values_mut().flat_map(|queue| std::mem::take(&mut queue.waiting));
-        waiting.map(|(waiting, _)| waiting).collect()
+        state.queues.values_mut().flat_map(|queue| std::iter::from_fn(|| queue.waiting.pop())).collect()
     }
 
     /// A container begins to run accepted work of this action.
@@ -219,6 +247,16 @@ mod tests {
     fn is_empty(queues: &Queues<Waiting>) -> bool {
         let state = queues.0.lock();
         state.queues.is_empty() && state.asking == [0] && state.len == 0
+    }
+
+    #[test]
+    fn recovered_work_overtakes_new_work_and_keeps_its_own_order() {
+        let (queues, key, start) = (Queues::new(1), key(0), Instant::now());
+        queues.push(&key, "new", start);
+        queues.push_recovered(&key, "first", start + STALE);
+        queues.push_recovered(&key, "second", start + STALE);
+        assert_eq!(queues.look(&key, start + STALE), Look::Ask(1, start + STALE * 2), "the new work is stale");
+        assert_eq!(std::iter::from_fn(|| queues.next(&key)).collect::<Vec<_>>(), ["first", "second", "new"]);
     }
 
     #[test]

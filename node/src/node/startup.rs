@@ -155,6 +155,7 @@ impl Node {
             invoker.run_for_others();
             invoker.serve_cancellations();
             work.spawn(invoker.clone().tell_load());
+            work.spawn(invoker.clone().release_on_low_disk_space());
         }
         let session_renewal = groups.stopped().child_token();
         raft.spawn(renew_session(groups.clone(), invoker.clone(), config.node_name.clone(), session_renewal.clone()));

@@ -39,7 +39,7 @@ impl Invoker {
             }
             if let Some(stored) = self.read(waiting).await {
                 let (StoredWork::Action(work) | StoredWork::Rule { work, .. } | StoredWork::Step { work, .. }) = stored;
-                self.enqueue((work.namespace, work.action), OwnedActivation { waiting, claim });
+                self.enqueue_recovered((work.namespace, work.action), OwnedActivation { waiting, claim });
             }
         }
     }
@@ -47,6 +47,19 @@ impl Invoker {
     /// Releases this node's unstarted activations to their shards for other nodes to run. Never returns, as more may
     /// arrive.
     pub async fn release_waiting(&self) -> Infallible {
+        self.release_waiting_while(|| true).await
+    }
+
+    /// Does the same whenever this node is short of disk space and a peer takes work. Forwarding would not do, because a
+    /// node that has stopped replicating cannot look up the action. Released work stays in the local queue, and its
+    /// start is denied if its turn comes.
+    pub(crate) async fn release_on_low_disk_space(self) {
+        let has_taker = || self.members().live().iter().any(|member| member.load.takes_work());
+        let release = self.release_waiting_while(|| self.space().was_short() && has_taker());
+        self.0.stopping.run_until_cancelled(release).await;
+    }
+
+    async fn release_waiting_while(&self, should_release: impl Fn() -> bool) -> Infallible {
         let groups = &self.0.parts.groups;
         let release = |Waiting { id, shard, attempt }| async move {
             let Some(session) = groups.session() else { return };
@@ -60,10 +73,14 @@ impl Invoker {
         };
         // Release concurrently, so that a leaderless shard does not block the others.
         let mut releasing = FuturesUnordered::new();
-        let mut look = tokio::time::interval(FULL_PAUSE);
+        let mut poll = tokio::time::interval(FULL_PAUSE);
         loop {
             tokio::select! {
-                _ = look.tick() => releasing.extend(self.0.in_flight.release().into_iter().map(release)),
+                _ = poll.tick() => {
+                    if should_release() {
+                        releasing.extend(self.0.in_flight.release().into_iter().map(release));
+                    }
+                }
                 Some(()) = releasing.next() => {}
             }
         }

@@ -104,7 +104,17 @@ impl Drop for Asking {
 
 impl Invoker {
     pub(super) fn enqueue(&self, key: QueueKey, owned: OwnedActivation) {
-        let Pushed { ask, watch } = self.0.accepted.push(&key, owned, Instant::now());
+        let pushed = self.0.accepted.push(&key, owned, Instant::now());
+        self.serve_queue(key, pushed);
+    }
+
+    /// Queues work that this node has taken over, ahead of the work that it accepted itself.
+    pub(super) fn enqueue_recovered(&self, key: QueueKey, owned: OwnedActivation) {
+        let pushed = self.0.accepted.push_recovered(&key, owned, Instant::now());
+        self.serve_queue(key, pushed);
+    }
+
+    fn serve_queue(&self, key: QueueKey, Pushed { ask, watch }: Pushed) {
         if ask {
             self.ask(key.clone());
         }
