@@ -160,8 +160,9 @@ impl Invoker {
             let node =
                 first.take().or_else(|| self.better_place(&self.own_load(work, action), action, &wish, &unable))?;
             let wait = deadline.saturating_duration_since(Instant::now());
-            let (applied, wait_ms, must_stay) =
-                (groups.store().meta().applied(), wait.as_millis() as u64, wish.is_last());
+            // A revision is readable shortly before its index counts as applied.
+            let applied = groups.store().meta().applied().max(action.revision.unpinned().0);
+            let (wait_ms, must_stay) = (wait.as_millis() as u64, wish.is_last());
             // Accepted work runs the latest revision, which may not be the one that it was accepted for.
             let sent = AcceptedWork { revision: action.revision, ..work.clone() };
             let run = RunHere { work: sent, applied, wait_ms, must_stay, accepted };
