@@ -27,11 +27,12 @@ use super::{
 use crate::client::{Api, Reply, rule_activations};
 
 const ACTION: &str = "work";
-/// One in so many requests that do not wait is the first of a crowd, of which many wait for containers when a node is lost.
-const CROWDS: u32 = 20;
-const CROWD: usize = 40;
-/// A third of the cluster runs a crowd in half of this, in tenths of a second.
-const RESTS: u32 = 60;
+/// One in this many non-blocking requests starts a burst, so that work is often queued when a node is lost.
+const BURST_ODDS: u32 = 20;
+const BURST_SIZE: usize = 40;
+/// Time from one burst to the next, for all clients together. Two nodes need half of it to run a burst. Overlapping
+/// bursts would exceed their capacity, and the run would measure queueing instead of recovery.
+const BURST_INTERVAL: Duration = Duration::from_millis(2500);
 /// Between two calls of a client.
 const PAUSE: Duration = Duration::from_millis(10);
 /// Between two fires or sequences. Each runs several actions, so their client causes as much load as any other.
@@ -49,6 +50,8 @@ pub(super) struct Invocations {
     /// The newest version of the action whose write was answered.
     acknowledged: AtomicU64,
     pub accepted: Accepted,
+    /// The earliest start of the next burst.
+    next_burst: Mutex<Instant>,
     seen: Mutex<Seen>,
 }
 
@@ -130,6 +133,7 @@ impl Invocations {
             starts: Starts::default(),
             acknowledged: AtomicU64::new(0),
             accepted: Accepted::default(),
+            next_burst: Mutex::new(Instant::now()),
             seen: Mutex::default(),
         };
         assert!(invocations.put(api), "the action can be stored before anything fails");
@@ -217,16 +221,31 @@ impl Invocations {
     pub fn fire(&self, clients: &Clients, mut rng: StdRng) {
         while clients.go_on() {
             let by = clients.any_place(&mut rng);
-            if rng.random_ratio(1, CROWDS) {
+            if rng.random_ratio(1, BURST_ODDS) {
+                if !self.await_burst(clients) {
+                    return;
+                }
                 let slow = json!({ "simulate": { "after_ms": 500, "noted_in": self.starts.path() } });
-                (0..CROWD).take_while(|_| clients.go_on()).for_each(|_| self.fire_one(clients, by, &slow));
-                // A fast machine would fill all containers for ever, and nobody could say what a fault costs.
-                (0..RESTS).take_while(|_| clients.go_on()).for_each(|_| sleep(10 * PAUSE));
+                (0..BURST_SIZE).take_while(|_| clients.go_on()).for_each(|_| self.fire_one(clients, by, &slow));
             } else {
                 self.fire_one(clients, by, &self.arguments(&mut rng));
             }
             sleep(PAUSE);
         }
+    }
+
+    /// Reserves the next free time for a burst and waits for it. False if the run ends first.
+    fn await_burst(&self, clients: &Clients) -> bool {
+        let start = {
+            let mut next = self.next_burst.lock().unwrap_or_else(PoisonError::into_inner);
+            let start = Instant::now().max(*next);
+            *next = start + BURST_INTERVAL;
+            start
+        };
+        while clients.go_on() && Instant::now() < start {
+            sleep(PAUSE);
+        }
+        clients.go_on()
     }
 
     fn fire_one(&self, clients: &Clients, by: usize, arguments: &Value) {
