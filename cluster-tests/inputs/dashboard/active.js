@@ -20,5 +20,5 @@ require('./harness').run(async (tools) => {
   await submit();
   await page.getByText('Nothing is queued or running').waitFor();
   await open(`/activations/${input.id}`);
-  await page.getByText('Cancelled', { exact: true }).waitFor();
+  await page.locator('header').getByText('Cancelled', { exact: true }).waitFor();
 });
