@@ -19,8 +19,8 @@ const { byteLength } = Buffer;
 const { defineProperty } = Object;
 const report = console.error;
 
-const SENTINEL = 'XXX_THE_END_OF_A_WHISK_ACTIVATION_XXX\n';
 const LONGEST_BODY = 48 << 20;
+const MAX_REUSED_BODY = 2 << 20;
 const SHORT_ANSWER = 32 << 10;
 const SOCKET = 3;
 // An ordinary, an empty and a split zip.
@@ -95,7 +95,7 @@ async function init(message) {
         status = 'stopped';
         explainMissingLibrary(error);
         report('Error during initialization:', error);
-        await writeSentinels();
+        await flushOutput();
         const text = error && error.stack ? String(error.stack) : error;
         return new Refusal(502, `Initialization has failed due to: ${text}`);
     }
@@ -282,7 +282,7 @@ async function run(message, connection) {
         report(error);
         // Other activations may be on their way to this container.
         if (!allowConcurrent) status = 'stopped';
-        await writeSentinels();
+        await flushOutput();
         return new Refusal(502, `An error has occurred: ${error}`);
     }
     let result;
@@ -309,7 +309,7 @@ async function run(message, connection) {
         }
     }
     if (!allowConcurrent && status === 'running') status = 'ready';
-    await writeSentinels();
+    await flushOutput();
     return answer;
 }
 
@@ -365,25 +365,15 @@ function serializeError(error, above = []) {
 
 // ---- logs -------------------------------------------------------------------------------------------------------
 
-// Ends the activation's output, before its answer: whoever reads the answer finds all lines in the pipes.
-function writeSentinels() {
+// Called before each response, so that the node finds all of the activation's output in the pipes and needs no sentinel.
+// Returns a promise if output is still queued.
+function flushOutput() {
     // Concurrent activations tag their output instead.
     if (listens) return undefined;
-    const stdout = writeSentinel(1, process.stdout);
-    const stderr = writeSentinel(2, process.stderr);
-    return stdout === undefined && stderr === undefined ? undefined : Promise.all([stdout, stderr]);
-}
-
-// Returns a promise if the sentinel had to queue behind other output.
-function writeSentinel(fd, output) {
-    if (output.writableLength === 0) {
-        try {
-            if (writeSync(fd, SENTINEL) === SENTINEL.length) return undefined;
-        } catch (error) {
-            if (error.code !== 'EAGAIN') return undefined; // closed by the action: nothing can be said there
-        }
-    }
-    return new Promise((resolve) => output.write(SENTINEL, resolve));
+    const { stdout, stderr } = process;
+    if (stdout.writableLength === 0 && stderr.writableLength === 0) return undefined;
+    const queued = [stdout, stderr].filter((output) => output.writableLength > 0);
+    return Promise.all(queued.map((output) => new Promise((resolve) => output.write('', resolve))));
 }
 
 // ---- the connection ---------------------------------------------------------------------------------------------
@@ -396,6 +386,15 @@ function writeSentinel(fd, output) {
 const HEAD = /^\s*(?:POST (\S+))?(?:.*?\r\ncontent-length: *(\d+))?/is;
 
 const routes = { __proto__: null, '/init': init, '/run': run };
+
+// The buffer of an earlier `/run` body. A new one would take a page fault for every 4 KiB.
+let spareBody;
+
+function allocateBody(length) {
+    const spare = spareBody;
+    spareBody = undefined;
+    return spare !== undefined && spare.length >= length ? spare : Buffer.allocUnsafe(length);
+}
 
 // Takes what arrives on `socket` and answers through `send`; returns who takes it.
 function attach(socket, send) {
@@ -432,12 +431,13 @@ function attach(socket, send) {
             }
             arrived = 0;
             // A body that is too long is read to its end, but not kept.
-            body = length > LONGEST_BODY ? undefined : Buffer.allocUnsafe(length);
+            body = length > LONGEST_BODY ? undefined : allocateBody(length);
         }
         if (body !== undefined) buffer.copy(body, arrived, start, size);
         arrived += size - start;
         if (arrived < length) return;
         const text = body?.utf8Slice(0, length);
+        if (route === routes['/run'] && length <= MAX_REUSED_BODY) spareBody = body;
         body = undefined;
         serve(route, text, connection);
     };

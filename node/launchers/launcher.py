@@ -32,7 +32,6 @@ import whisp_stream as streams
 sys.path[:] = [path for path in sys.path if path != HERE]
 del sys.modules["whisp_layout"], sys.modules["whisp_process"], sys.modules["whisp_stream"], sys.path_importer_cache[HERE]
 
-SENTINEL = b"XXX_THE_END_OF_A_WHISK_ACTIVATION_XXX\n"
 NO_BINARY = "The action failed to generate or locate a binary. See logs for details."
 CANNOT_START = "Cannot start action. Check logs for details."
 NO_DICTIONARY = "The action did not return a dictionary or array."
@@ -178,7 +177,7 @@ class Launcher:
         except BaseException as error:
             text += self.log_error(error)
         self.ending = True
-        self.end_logs()
+        self.flush()
         raise Refusal(502, text)
 
     def write(self, code, root, main):
@@ -249,7 +248,7 @@ class Launcher:
             self.exited()
         if chunks is not None:
             return self.stream(answer, chunks)
-        self.end_logs()
+        self.flush()
         if not (result is None or isinstance(result, (dict, list, tuple))):
             raise Refusal(502, NO_DICTIONARY)
         if "NaN" in text or "Infinity" in text:
@@ -272,7 +271,7 @@ class Launcher:
             if not isinstance(error, SystemExit):
                 self.log_error(error)
             self.ending = True
-        self.end_logs()
+        self.flush()
         if not self.ending:
             streams.end(self.connection, json.dumps(outcome).encode())
 
@@ -291,7 +290,7 @@ class Launcher:
 
     def exited(self):
         self.ending = True
-        self.end_logs()
+        self.flush()
         raise Refusal(400, EXITED)
 
     # ---- logs --------------------------------------------------------------------------------------------------
@@ -311,17 +310,12 @@ class Launcher:
         return "\n" + remedy
 
     def flush(self):
+        """Called before each response, so that the node finds all output in the pipes and needs no sentinel."""
         for stream in (self.stdout, self.stderr, sys.stdout, sys.stderr):
             try:
                 stream.flush()
             except (ValueError, OSError, AttributeError):
                 pass  # closed or replaced by the action
-
-    def end_logs(self):
-        """Ends the activation's output, before its answer: whoever reads the answer finds all lines in the pipes."""
-        self.flush()
-        self.write_log(1, SENTINEL)
-        self.write_log(2, SENTINEL)
 
     def write_log(self, fd, rest):
         while rest:

@@ -175,6 +175,17 @@ impl LogBuffer {
         self.sentinels == [true; 2]
     }
 
+    /// Ends the unterminated line of each stream, as its sentinel would.
+    pub(crate) fn end_lines(&mut self, now: SystemTime) {
+        let mut stamp = Stamp { now, text: None };
+        for stream in [Stream::Stdout, Stream::Stderr] {
+            let rest = std::mem::take(&mut self.partial[stream as usize]);
+            if !rest.is_empty() {
+                self.message(stream, &rest, true, &mut stamp);
+            }
+        }
+    }
+
     /// Returns the activation's lines, limited as in `request`, and resets the buffer.
     ///
     /// `missing`: the sentinels were expected but did not arrive.

@@ -15,8 +15,9 @@ use tokio::io::{Interest, unix::AsyncFd};
 
 use super::Stream;
 
-/// Bytes taken from one pipe at a time, so that a flood in one cannot starve the other.
-const READ_BUDGET: usize = 256 << 10;
+/// Bytes taken from one pipe at a time, so that a flood in one cannot starve the other. Linux lets an unprivileged
+/// process enlarge a pipe to this size, so one pass empties it.
+const READ_BUDGET: usize = 1 << 20;
 /// Maximum size of one read.
 const READ_SIZE: usize = 16 << 10;
 

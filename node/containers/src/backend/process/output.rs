@@ -17,6 +17,11 @@ use crate::{
 /// Delay before draining the pipes. A shorter activation whose output fits in a pipe (64 KiB) needs no concurrent
 /// reader.
 const DRAIN_DELAY: Duration = Duration::from_millis(1);
+/// The delay after an activation with little output. On a busy node even a no-op outlasts [`DRAIN_DELAY`], and would pay
+/// for a wake-up and for registering both pipes.
+const QUIET_DRAIN_DELAY: Duration = Duration::from_millis(10);
+/// The most output that counts as little: half a pipe.
+const QUIET_BYTES: usize = 32 << 10;
 
 /// The pipes of stdout and stderr, and the lines that came out.
 #[derive(Debug)]
@@ -25,13 +30,17 @@ pub(super) struct Output {
     logs: LogBuffer,
     /// Takes the place of `logs` if the launcher runs activations concurrently.
     concurrent: Option<Arc<ConcurrentLogs>>,
+    /// Bytes read into `logs` since the last collection.
+    bytes_read: usize,
+    drain_delay: Duration,
 }
 
 impl Output {
     /// Makes both pipes. `capacity`: driver bytes kept, the largest log limit of any action.
     pub fn new(capacity: ByteSize) -> io::Result<(Self, Writers)> {
         let (pipes, writers) = Pipes::new()?;
-        Ok((Self { pipes: Arc::new(pipes), logs: LogBuffer::new(capacity), concurrent: None }, writers))
+        let (pipes, logs) = (Arc::new(pipes), LogBuffer::new(capacity));
+        Ok((Self { pipes, logs, concurrent: None, bytes_read: 0, drain_delay: DRAIN_DELAY }, writers))
     }
 
     /// Like [`Self::new`], for a launcher that tags its output with activation IDs.
@@ -47,7 +56,7 @@ impl Output {
 
     /// Reads output into the buffer forever. Cancel safe: bytes are read and buffered in one step.
     pub async fn drain(&mut self) -> Infallible {
-        tokio::time::sleep(DRAIN_DELAY).await;
+        tokio::time::sleep(self.drain_delay).await;
         loop {
             if self.pipes.readable().await.is_err() {
                 // No reactor or no descriptors: what the pipes hold is still there for the collection.
@@ -72,8 +81,8 @@ impl Output {
 
     /// Collects the activation's logs, waiting for the sentinels if `request` asks for that.
     pub async fn collect(&mut self, request: LogRequest) -> CollectedLogs {
-        if let Some(concurrent) = &self.concurrent {
-            return concurrent.collect_unclaimed(request);
+        if self.concurrent.is_some() {
+            return self.collect_flushed(request);
         }
         self.read_available();
         let mut missing = false;
@@ -88,7 +97,23 @@ impl Output {
             }
             missing = !self.logs.is_complete();
         }
-        self.logs.collect(request, missing, clock::now())
+        self.take_logs(request, missing)
+    }
+
+    /// Collects the logs of a launcher that flushes its output before it responds, and so needs no sentinels.
+    pub fn collect_flushed(&mut self, request: LogRequest) -> CollectedLogs {
+        if let Some(concurrent) = &self.concurrent {
+            return concurrent.collect_unclaimed(request);
+        }
+        self.read_available();
+        self.logs.end_lines(clock::now());
+        self.take_logs(request, false)
+    }
+
+    fn take_logs(&mut self, request: LogRequest, missing_sentinels: bool) -> CollectedLogs {
+        let is_quiet = std::mem::take(&mut self.bytes_read) <= QUIET_BYTES;
+        self.drain_delay = if is_quiet { QUIET_DRAIN_DELAY } else { DRAIN_DELAY };
+        self.logs.collect(request, missing_sentinels, clock::now())
     }
 
     /// Appends a platform message after the output written so far.
@@ -113,7 +138,10 @@ impl Output {
     fn read_available(&mut self) {
         match &self.concurrent {
             Some(concurrent) => concurrent.read_available(),
-            None => self.pipes.read_available(|stream, bytes| self.logs.push(stream, bytes, clock::now())),
+            None => self.pipes.read_available(|stream, bytes| {
+                self.bytes_read += bytes.len();
+                self.logs.push(stream, bytes, clock::now());
+            }),
         }
     }
 }
@@ -149,6 +177,38 @@ mod tests {
         assert_eq!(logs.lines.len(), 2);
         assert!(logs.lines[0].ends_with("stdout: hello") && logs.lines[1].ends_with("stderr: oops"), "{logs:?}");
         assert!(!logs.unreliable);
+    }
+
+    #[test]
+    fn flushed_output_is_complete_without_sentinels() {
+        let (mut output, mut stdout, mut stderr) = output();
+        // Sentinels that the action itself writes must not move what follows them to the next activation.
+        write!(stdout, "one\n{SENTINEL}\nno newline").unwrap();
+        write!(stderr, "{SENTINEL}\nneither").unwrap();
+        let logs = output.collect_flushed(request());
+        let lines: Vec<_> = logs.lines.iter().map(|line| &line[31..]).collect();
+        assert_eq!((lines, logs.unreliable), (vec!["stdout: one", "stdout: no newline", "stderr: neither"], false));
+        assert_eq!(output.collect_flushed(request()), CollectedLogs::default());
+    }
+
+    #[test]
+    fn an_enlarged_pipe_is_collected_whole() {
+        let (mut output, mut stdout, _stderr) = output();
+        rustix::pipe::fcntl_setpipe_size(&stdout, 1 << 20).unwrap();
+        stdout.write_all(format!("{:0>1023}\n", 0).repeat(1024).as_bytes()).unwrap();
+        assert_eq!(output.collect_flushed(request()).lines.len(), 1024);
+    }
+
+    #[test]
+    fn the_drain_delay_follows_the_previous_activations_output() {
+        let (mut output, mut stdout, _stderr) = output();
+        assert_eq!(output.drain_delay, DRAIN_DELAY);
+        for (bytes, delay) in [(QUIET_BYTES, QUIET_DRAIN_DELAY), (QUIET_BYTES + 1, DRAIN_DELAY), (0, QUIET_DRAIN_DELAY)]
+        {
+            stdout.write_all(&vec![b'x'; bytes]).unwrap();
+            output.collect_flushed(request());
+            assert_eq!(output.drain_delay, delay, "after {bytes} bytes");
+        }
     }
 
     #[tokio::test]
