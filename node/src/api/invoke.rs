@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use actix_web::{HttpResponse, http::StatusCode};
+use actix_web::{HttpResponse, http::StatusCode, web::Bytes};
 use protocol::{
-    Activation, ActivationId, ActivationStatus, FullyQualifiedName, activation::ActivationDocument, messages,
+    Activation, ActivationId, ActivationStatus, FullyQualifiedName, RawJson, activation::ActivationDocument, messages,
 };
 use serde::Serialize;
 
@@ -142,16 +142,25 @@ pub fn accepted(id: &ActivationId) -> HttpResponse {
     response
 }
 
+/// Lets a response share its bytes with the record.
+struct SharedResult(RawJson);
+
+impl AsRef<[u8]> for SharedResult {
+    fn as_ref(&self) -> &[u8] {
+        self.0.as_str().as_bytes()
+    }
+}
+
 fn done(record: &Activation, result_only: bool) -> HttpResponse {
     let status = match record.response.status {
         ActivationStatus::Success => StatusCode::OK,
         ActivationStatus::ApplicationError | ActivationStatus::DeveloperError => StatusCode::BAD_GATEWAY,
         ActivationStatus::WhiskError => StatusCode::INTERNAL_SERVER_ERROR,
     };
-    let result = record.response.result.as_ref().map_or("{}", |result| result.as_str());
+    let result = record.response.result.clone().unwrap_or_else(RawJson::empty_object);
     // Arrays are answered bare, whatever was asked for.
-    let mut response = if result_only || result.trim_start().starts_with('[') {
-        respond::json_text(status, result.to_owned())
+    let mut response = if result_only || result.as_str().trim_start().starts_with('[') {
+        respond::json_text(status, Bytes::from_owner(SharedResult(result)))
     } else {
         respond::json(status, &ActivationDocument(record))
     };
@@ -163,7 +172,7 @@ fn done(record: &Activation, result_only: bool) -> HttpResponse {
 mod tests {
     use actix_web::body::to_bytes;
     use protocol::{
-        EntityName, RawJson,
+        EntityName,
         activation::Response,
         entity::{Parameters, SemVer},
     };

@@ -37,6 +37,8 @@ use crate::{
 /// Maximum containers tried per activation. Dead warm containers do not count, because one event, such as a Docker
 /// engine restart, may have killed them all.
 const ATTEMPTS: usize = 5;
+/// Where the arguments belong in the body of [`Run`].
+const ARGUMENTS_OFFSET: usize = r#"{"value":"#.len();
 
 /// The outcome of an activation.
 pub(super) struct Ran {
@@ -163,8 +165,9 @@ async fn attempt(
     let run_began_ms = clock::unix_ms();
     tracing::debug!(activation_id = %work.activation_id, action = %work.action, container = lease.container.name(),
         start = ?lease.start, wait_ms = times.wait_ms, "activation started");
-    let mut body = Run {
-        value: &arguments,
+    // The arguments may be large, so they are sent in place instead of being copied into the body.
+    let mut envelope = Run {
+        value: "",
         namespace: work.namespace.as_str(),
         action_name: &action.full_name,
         action_version: &action.version,
@@ -174,10 +177,12 @@ async fn attempt(
         api_key: api_key.as_deref(),
     }
     .body();
-    invoker.add_traceparent(&mut body, work);
+    invoker.add_traceparent(&mut envelope, work);
+    let (before, after) = envelope.as_bytes().split_at(ARGUMENTS_OFFSET);
+    let body = [before, arguments.as_bytes(), after];
     let sizes = invoker.0.parts.entities.limits_in_effect(&work.namespace).sizes;
     let answer_limits = AnswerLimits { limit: sizes.payload, truncation: sizes.truncation };
-    let mut called = call(lease, Endpoint::Run, body.as_bytes(), timeout, answer_limits).await;
+    let mut called = call(lease, Endpoint::Run, &body, timeout, answer_limits).await;
     if lease.connection.as_ref().is_some_and(ProxyConnection::has_stream) {
         let relay = Relay {
             activation_id: work.activation_id,

@@ -9,6 +9,7 @@ pub mod stream;
 
 use std::{
     io::{self, IoSlice},
+    iter::once,
     os::fd::{AsFd, BorrowedFd},
     time::Duration,
 };
@@ -151,6 +152,17 @@ impl ProxyConnection {
         timeout: Duration,
         limits: AnswerLimits,
     ) -> CallOutcome {
+        self.call_vectored(endpoint, &[body], timeout, limits).await
+    }
+
+    /// Like [`Self::call`], for a body in several parts, which are sent without being joined.
+    pub async fn call_vectored(
+        &mut self,
+        endpoint: Endpoint,
+        body: &[&[u8]],
+        timeout: Duration,
+        limits: AnswerLimits,
+    ) -> CallOutcome {
         let began = Instant::now();
         let last = self.last_run.take();
         let was_usable = self.is_usable();
@@ -183,7 +195,7 @@ impl ProxyConnection {
     async fn exchange(
         &mut self,
         endpoint: Endpoint,
-        body: &[u8],
+        body: &[&[u8]],
         limits: AnswerLimits,
         last: Option<Duration>,
         progress: &mut Progress,
@@ -199,9 +211,10 @@ impl ProxyConnection {
         let head = format!(
             "{}\r\nHost: action\r\nContent-Type: application/json\r\nAccept: application/json\r\nContent-Length: {}\r\n\r\n",
             endpoint.request_line(),
-            body.len()
+            body.iter().map(|part| part.len()).sum::<usize>()
         );
-        let mut request = Request { head: head.as_bytes(), body };
+        let mut parts: Vec<_> = once(head.as_bytes()).chain(body.iter().copied()).map(IoSlice::new).collect();
+        let mut request = Request(&mut parts);
         let mut answered_early = false;
         let for_both;
         let registered = if request.send(socket.as_fd(), progress)? {
@@ -238,27 +251,21 @@ struct Progress {
 }
 
 /// What is left to send.
-struct Request<'a> {
-    head: &'a [u8],
-    body: &'a [u8],
-}
+struct Request<'a, 'b>(&'a mut [IoSlice<'b>]);
 
-impl Request<'_> {
+impl Request<'_, '_> {
     fn is_empty(&self) -> bool {
-        self.head.is_empty() && self.body.is_empty()
+        self.0.is_empty()
     }
 
     /// Sends what the socket takes now; true once all is sent.
     fn send(&mut self, socket: BorrowedFd<'_>, progress: &mut Progress) -> io::Result<bool> {
         while !self.is_empty() {
-            let parts = [IoSlice::new(self.head), IoSlice::new(self.body)];
             let no_control = &mut SendAncillaryBuffer::default();
-            match rustix::net::sendmsg(socket, &parts, no_control, SendFlags::NOSIGNAL | SendFlags::DONTWAIT) {
+            match rustix::net::sendmsg(socket, self.0, no_control, SendFlags::NOSIGNAL | SendFlags::DONTWAIT) {
                 Ok(sent) => {
                     progress.sent += sent;
-                    let of_head = sent.min(self.head.len());
-                    self.head = &self.head[of_head..];
-                    self.body = &self.body[sent - of_head..];
+                    IoSlice::advance_slices(&mut self.0, sent);
                 }
                 Err(rustix::io::Errno::INTR) => {}
                 Err(rustix::io::Errno::AGAIN) => return Ok(false),

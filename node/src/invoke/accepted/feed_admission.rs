@@ -163,10 +163,16 @@ impl Invoker {
 }
 
 fn with_payload(template: &Firing, resolved: &[ResolvedRule], payload: &RawJson) -> Firing {
-    let mut firing = Firing { payload: payload.clone(), transaction_id: new_transaction_id(), ..template.clone() };
-    for ((_, outcome), rule) in firing.rules.iter_mut().zip(resolved) {
-        *outcome = rule.routed();
-    }
+    let mut firing = Firing {
+        identity: Arc::clone(&template.identity),
+        trigger: template.trigger.clone(),
+        parameters: template.parameters.clone(),
+        headers: template.headers.clone(),
+        payload: payload.clone(),
+        rules: template.rules.iter().zip(resolved).map(|((link, _), rule)| (link.clone(), rule.routed())).collect(),
+        transaction_id: new_transaction_id(),
+        ..*template
+    };
     if firing.rules.iter().any(|(_, rule)| rule.depends_on_input())
         && let Ok(input) = rule_payload(&firing.parameters, &firing.headers, payload)
     {

@@ -9,12 +9,12 @@ use whisp_containers::{
     runtime::proxy_client::{AnswerLimits, CallOutcome, Endpoint, Observed, ProxyConnection},
 };
 
-/// Posts `body` while draining the container's output. Retries until `timeout` if the container is not listening yet.
+/// Posts the parts of `body` while draining the container's output. Retries until `timeout` if the container is not listening yet.
 /// Reconnects once if needed, because some proxies close idle connections.
 pub(super) async fn call(
     lease: &mut Lease,
     endpoint: Endpoint,
-    body: &[u8],
+    body: &[&[u8]],
     timeout: Duration,
     limits: AnswerLimits,
 ) -> CallOutcome {
@@ -32,7 +32,7 @@ pub(super) async fn call(
 async fn call_once(
     lease: &mut Lease,
     endpoint: Endpoint,
-    body: &[u8],
+    body: &[&[u8]],
     timeout: Duration,
     limits: AnswerLimits,
 ) -> CallOutcome {
@@ -57,7 +57,7 @@ async fn call_once(
     };
     let called = tokio::select! {
         biased;
-        called = connection.call(endpoint, body, timeout.saturating_sub(waited), limits) => called,
+        called = connection.call_vectored(endpoint, body, timeout.saturating_sub(waited), limits) => called,
         never = container.drain_logs() => match never {},
     };
     CallOutcome { elapsed: called.elapsed + waited, ..called }

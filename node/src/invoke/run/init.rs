@@ -56,7 +56,7 @@ pub(super) async fn initialize(
     times.start_ms = clock::unix_ms();
     let system = invoker.0.parts.entities.system_limits();
     let system = AnswerLimits { limit: system.payload, truncation: system.truncation };
-    let called = call(lease, Endpoint::Init, body.as_bytes(), timeout, system).await;
+    let called = call(lease, Endpoint::Init, &[body.as_bytes()], timeout, system).await;
     let init_ms = called.elapsed.as_millis() as u64;
     times.init_ms = Some(init_ms);
     times.end_ms = times.start_ms + init_ms;

@@ -7,13 +7,14 @@
 
 use std::{
     fs::File,
-    io::{self, Read},
+    io,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     time::{Duration, UNIX_EPOCH},
 };
 
 use bollard::models::ContainerInspectResponse;
+use rustix::buffer::spare_capacity;
 
 use super::logs::Entry;
 use crate::logs::{Stream, rfc3339_nanos};
@@ -39,6 +40,8 @@ pub(super) fn path_of(container: &ContainerInspectResponse) -> Option<PathBuf> {
 pub(super) struct LogFile {
     path: PathBuf,
     file: File,
+    /// That of `file`. The log was rotated if `path` has another.
+    inode: u64,
     /// Read buffer. Bytes from `taken` onward are unparsed.
     read: Vec<u8>,
     taken: usize,
@@ -48,7 +51,8 @@ impl LogFile {
     /// # Errors
     /// If the file cannot be opened, for example from another mount namespace or without permission.
     pub fn open(path: PathBuf) -> io::Result<Self> {
-        Ok(Self { file: File::open(&path)?, path, read: Vec::new(), taken: 0 })
+        let file = File::open(&path)?;
+        Ok(Self { inode: file.metadata()?.ino(), file, path, read: Vec::new(), taken: 0 })
     }
 
     /// The next entry, or `None` if there is none yet. Recent writes are served from the page cache.
@@ -82,7 +86,7 @@ impl LogFile {
             return Ok(true);
         }
         match self.path.metadata() {
-            Ok(newest) if newest.ino() != self.file.metadata()?.ino() => {}
+            Ok(newest) if newest.ino() != self.inode => {}
             Ok(_) => return Ok(false),
             // The log is being rotated, or was removed with its container.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
@@ -93,15 +97,14 @@ impl LogFile {
             return Ok(true);
         }
         self.file = File::open(&self.path)?;
+        self.inode = self.file.metadata()?.ino();
         self.read_chunk()
     }
 
     fn read_chunk(&mut self) -> io::Result<bool> {
-        let before = self.read.len();
-        self.read.resize(before + CHUNK, 0);
-        let read = self.file.read(&mut self.read[before..]);
-        self.read.truncate(before + *read.as_ref().unwrap_or(&0));
-        Ok(read? > 0)
+        // The space is not zeroed, because most reads find nothing or only sentinels.
+        self.read.reserve(CHUNK);
+        Ok(rustix::io::read(&self.file, spare_capacity(&mut self.read))? > 0)
     }
 }
 

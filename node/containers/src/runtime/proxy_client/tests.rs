@@ -259,6 +259,22 @@ async fn a_request_larger_than_any_buffer_arrives_whole() {
 }
 
 #[tokio::test]
+async fn the_parts_of_a_body_arrive_in_order_whatever_their_sizes() {
+    let large: Vec<u8> = (0..1_000_000u32).map(|n| (n % 251) as u8).collect();
+    let bodies: [&[&[u8]]; 3] = [&[], &[b"", b"a", b"", b"bc", b""], &[b"{", &large, b",", &large[1..], b"}"]];
+    for parts in bodies {
+        let (mut proxy, mut theirs) = pair();
+        let peer = std::thread::spawn(move || {
+            let (_, received) = read_request(&mut theirs);
+            theirs.write_all(&sized(200, "{}")).unwrap();
+            (received, theirs)
+        });
+        assert_eq!(whole(proxy.call_vectored(Endpoint::Run, parts, LONG, small()).await), (200, "{}".into()));
+        assert!(peer.join().unwrap().0 == parts.concat());
+    }
+}
+
+#[tokio::test]
 async fn an_early_refusal_of_a_large_request_is_its_answer() {
     let (mut proxy, mut theirs) = pair();
     let body = vec![b'x'; 20_000_000];
