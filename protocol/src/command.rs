@@ -80,6 +80,9 @@ pub enum MetaCommand {
     /// Changes nothing: every replica sums up what it holds once this entry is applied
     /// ([`crate::peer::checksum`]).
     Checksum,
+    /// Opens the successor of `expired`, unless one is open already. Unlike a delayed duplicate of `OpenSession`, one of
+    /// this command cannot close a session that is in use.
+    ReopenSession { expired: SessionId, node_name: String },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Default)]

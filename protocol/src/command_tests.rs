@@ -179,6 +179,14 @@ fn commands_and_replies_have_their_frozen_bytes() {
 }
 
 #[test]
+fn reopening_a_session_has_its_frozen_bytes_and_needs_level_2() {
+    let expired = SessionId { node: NodeId(2), incarnation: 3 };
+    let reopen = MetaCommand::ReopenSession { expired, node_name: "n".to_owned() };
+    assert_eq!(hex::encode(codec::encode(&reopen)), "01040000000200000000000000030000000000000001000000000000006e");
+    assert_eq!(reopen.required_level(), crate::level::FeatureLevel::PROGRAMMING_MODEL);
+}
+
+#[test]
 fn byte_fields_are_encoded_as_sequences_of_bytes() {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Fast(#[serde(with = "codec::bytes")] Vec<u8>);

@@ -136,6 +136,7 @@ impl MetaCommand {
                 conditions.chain(txn.ops.iter().map(MetaOp::required_level)).max().unwrap_or(FeatureLevel::ACTIONS)
             }
             Self::OpenSession { .. } | Self::ExpireSession { .. } | Self::Checksum => FeatureLevel::ACTIONS,
+            Self::ReopenSession { .. } => FeatureLevel::PROGRAMMING_MODEL,
         }
     }
 }

@@ -42,8 +42,9 @@ impl Groups {
         if bytes > MAX_COMMAND {
             return Err(ProposeError::TooLarge { bytes });
         }
-        // `OpenSession` has no valid session to use as its origin.
-        let session = self.session().filter(|_| !matches!(command, MetaCommand::OpenSession { .. }));
+        // A command that opens a session has no valid session to use as its origin.
+        let opens_session = matches!(command, MetaCommand::OpenSession { .. } | MetaCommand::ReopenSession { .. });
+        let session = self.session().filter(|_| !opens_session);
         let origin =
             session.map(|session| Origin { session, sequence: self.0.sequence.fetch_add(1, Ordering::Relaxed) });
         match self.ask(&ProposeMeta { origin, command }, PROPOSE_TIMEOUT).await? {

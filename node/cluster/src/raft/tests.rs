@@ -85,6 +85,26 @@ async fn a_cluster_of_one_keeps_its_settings_and_fences_its_earlier_process() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn two_requests_to_replace_an_expired_session_open_one_successor() {
+    let dir = tempfile::tempdir().expect("a folder");
+    // Neither request is applied before both are proposed.
+    let options = Options::default();
+    let stalled = Arc::clone(&options.faults.stalled);
+    let groups = start_with(dir.path(), options, Arc::new(NobodyListens)).await;
+    let expired = lifecycle::open(&groups, "one").await.expect("a session");
+    lifecycle::close(&groups).await;
+
+    stalled.store(true, Ordering::Relaxed);
+    let mut both = Box::pin(async { tokio::join!(lifecycle::next(&groups, "one"), lifecycle::next(&groups, "one")) });
+    assert!(futures_util::poll!(&mut both).is_pending());
+    stalled.store(false, Ordering::Relaxed);
+    let (first, second) = both.await;
+    let incarnations = [first, second].map(|session| session.expect("a session").incarnation);
+    assert_eq!(incarnations, [expired.incarnation + 1; 2]);
+    groups.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn shards_that_are_to_leave_are_served_until_they_have_left() {
     let dir = tempfile::tempdir().expect("a folder");
     let first = start(dir.path()).await;

@@ -44,10 +44,13 @@ pub struct Waiting {
 /// # Errors
 /// [`SessionError`] for permanent failures only.
 pub async fn open(groups: &Groups, node_name: &str) -> Result<SessionId, SessionError> {
+    open_with(groups, MetaCommand::OpenSession { node: groups.node(), node_name: node_name.to_owned() }).await
+}
+
+async fn open_with(groups: &Groups, command: MetaCommand) -> Result<SessionId, SessionError> {
     let mut asked = 0;
     let reply = loop {
-        let command = MetaCommand::OpenSession { node: groups.node(), node_name: node_name.to_owned() };
-        match groups.propose_meta(command).await {
+        match groups.propose_meta(command.clone()).await {
             Err(error) if error.may_pass() => {
                 asked += 1;
                 if asked % WARN_EVERY == 0 {
@@ -83,11 +86,15 @@ pub async fn open(groups: &Groups, node_name: &str) -> Result<SessionId, Session
 /// # Errors
 /// As [`open`].
 pub async fn next(groups: &Groups, node_name: &str) -> Result<SessionId, SessionError> {
-    match newest(groups).filter(|newest| newest.open && groups.session().is_none_or(|mine| newest.session > mine)) {
-        Some(NewestSession { session, .. }) => {
-            groups.opened(session);
-            Ok(session)
-        }
+    let mine = groups.session();
+    if let Some(newest) = newest(groups).filter(|newest| newest.open && mine.is_none_or(|mine| newest.session > mine)) {
+        groups.opened(newest.session);
+        return Ok(newest.session);
+    }
+    // The network that cost this node its session is likely to delay a request until after its retry has succeeded.
+    let reopen = mine.map(|expired| MetaCommand::ReopenSession { expired, node_name: node_name.to_owned() });
+    match reopen.filter(|reopen| reopen.required_level() <= groups.feature_level()) {
+        Some(reopen) => open_with(groups, reopen).await,
         None => open(groups, node_name).await,
     }
 }

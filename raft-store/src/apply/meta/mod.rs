@@ -44,8 +44,9 @@ pub fn apply(
 ) -> Result<MetaReply, StoreError> {
     match (command, origin) {
         // Opening is what makes origins possible, so it has none that counts.
-        (MetaCommand::OpenSession { node, node_name }, _) => sessions::open(state, *node, node_name, changes),
-        (_, None) => act(state, index, command, changes),
+        (MetaCommand::OpenSession { .. } | MetaCommand::ReopenSession { .. }, _) | (_, None) => {
+            act(state, index, command, changes)
+        }
         (_, Some(origin)) => {
             let highest = match dedup::look(state, origin)? {
                 dedup::Known::Reply(reply) => return Ok(reply),
@@ -70,6 +71,7 @@ fn act(
     match command {
         MetaCommand::Write(txn) => entities::write(state, Revision(index), txn, changes),
         MetaCommand::OpenSession { node, node_name } => sessions::open(state, *node, node_name, changes),
+        MetaCommand::ReopenSession { expired, node_name } => sessions::reopen(state, *expired, node_name, changes),
         MetaCommand::ExpireSession { session } => sessions::expire(state, *session, changes),
         // Done beside the state (`checksum.rs`), which stays as it is.
         MetaCommand::Checksum => Ok(MetaReply::ChecksumBegun),

@@ -35,6 +35,21 @@ pub fn open(
     Ok(MetaReply::SessionOpened { session, closed })
 }
 
+/// Like [`open`], but keeps and returns an open session that is newer than `expired`.
+pub fn reopen(
+    state: &mut impl State,
+    expired: SessionId,
+    node_name: &str,
+    changes: &mut Vec<MetaChange>,
+) -> Result<MetaReply, StoreError> {
+    match apply::get::<Sessions>(state, &expired.node)? {
+        Some(SessionRecord { incarnation, open: true, .. }) if incarnation > expired.incarnation => {
+            Ok(MetaReply::SessionOpened { session: SessionId { incarnation, ..expired }, closed: None })
+        }
+        _ => open(state, expired.node, node_name, changes),
+    }
+}
+
 /// Closes `session` if it is open.
 pub fn expire(
     state: &mut impl State,

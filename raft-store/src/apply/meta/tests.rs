@@ -264,6 +264,30 @@ fn a_repeated_proposal_gets_the_first_reply_and_does_nothing() {
 }
 
 #[test]
+fn a_duplicate_reopening_never_closes_a_session() {
+    let session = |incarnation| SessionId { node: NodeId(1), incarnation };
+    let opened = |incarnation| MetaReply::SessionOpened { session: session(incarnation), closed: None };
+    let reopen = MetaCommand::ReopenSession { expired: session(1), node_name: "n1".to_owned() };
+    let mut meta = Meta::default();
+    meta.open(1);
+    meta.run(None, &MetaCommand::ExpireSession { session: session(1) });
+    assert_eq!(meta.run(None, &reopen), opened(2));
+    assert_eq!(meta.changes, [MetaChange::SessionOpened(session(2))]);
+
+    let before = meta.state.clone();
+    assert_eq!(meta.run(None, &reopen), opened(2));
+    assert!(meta.changes.is_empty() && meta.state == before);
+
+    // The successor can expire before the node learns of it.
+    meta.run(None, &MetaCommand::ExpireSession { session: session(2) });
+    assert_eq!(meta.run(None, &reopen), opened(3));
+    // A later process keeps its session too.
+    meta.open(1);
+    assert_eq!(meta.run(None, &reopen), opened(4));
+    assert!(meta.changes.is_empty());
+}
+
+#[test]
 fn replies_are_bounded_and_go_with_the_session() {
     let mut meta = Meta::default();
     meta.open(1);
