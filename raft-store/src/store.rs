@@ -230,6 +230,14 @@ impl Store {
         self.inner.flusher.sync_blocking()
     }
 
+    /// Like [`Self::sync`], without blocking the thread.
+    ///
+    /// # Errors
+    /// [`StoreError::Failed`] if the disk failed.
+    pub async fn sync_async(&self) -> Result<(), StoreError> {
+        self.inner.flusher.sync().await
+    }
+
     /// CRC-32 of all data of a group's state machine, and the index up to which it is applied: equal on all replicas at
     /// the same index. Reads everything.
     ///

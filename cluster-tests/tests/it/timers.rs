@@ -86,6 +86,11 @@ fn a_node_without_settings_follows_its_cluster_through_a_change_of_timers() {
     cluster.nodes[0].start_again();
     wait_for_timers(&cluster.nodes[1], "custom", false);
     wait_for_warning(&cluster.nodes[1], &["node n1 runs other Raft timers (profile default)"], || {});
+    // The node logs this once the confirmation is on its disk, even if no later write follows.
+    wait::eventually(TIMEOUT, "the confirmation in the log", || {
+        let log = cluster.nodes[1].log();
+        if log.contains("the cluster's Raft timers differ from this node's") { Ok(()) } else { Err(log) }
+    });
     cluster.nodes[1].kill();
     cluster.nodes[1].start_again();
     wait_for_timers(&cluster.nodes[1], "default", true);

@@ -85,7 +85,7 @@ pub const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
 const FAILURE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Raft timers of the groups.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GroupTimers {
     pub meta: Timers,
     pub shards: Timers,

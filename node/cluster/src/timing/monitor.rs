@@ -11,11 +11,11 @@ use protocol::{
     NodeId,
     peer::timers::{ClusterTimers, GetTiming, Timing},
 };
-use raft_store::GroupId;
+use raft_store::{GroupId, StoreError};
 
-use super::startup::{MIXED_TIMERS, write_record};
+use super::startup::{MIXED_TIMERS, confirmed, write_record};
 use crate::{
-    raft::{Groups, leader::Leader},
+    raft::{GroupTimers, Groups, leader::Leader},
     read_lease::timers::{TimersError, agree},
 };
 
@@ -65,11 +65,16 @@ impl Groups {
         let mut notifications = self.notifications().of_cluster();
         // When warnings were last logged, and how many.
         let mut logged: Option<(Instant, usize)> = None;
+        let mut persisted = None;
         loop {
             notifications.mark_unchanged();
             let answers = self.probe().await;
             self.timers().latency.record(&answers, self.store().fsync_latency(), Instant::now());
             let is_settled = !self.timers_may_differ() || self.confirm(&answers).await;
+            match self.persist_confirmed(persisted).await {
+                Ok(timers) => persisted = timers,
+                Err(error) => tracing::warn!(target: LOG_TARGET, %error, "failed to persist the cluster's Raft timers"),
+            }
 
             let warnings = self.timer_report().warnings;
             let already = logged.filter(|(at, _)| at.elapsed() < WARN_INTERVAL).map_or(0, |(_, count)| count);
@@ -87,6 +92,20 @@ impl Groups {
                 tokio::time::sleep(PROBE_INTERVAL).await;
             }
         }
+    }
+
+    /// Makes the confirmed timers durable unless they equal `persisted`, and returns them. A starting node chooses its
+    /// timers before it replays the log, and applied state otherwise reaches the disk only with the next append.
+    async fn persist_confirmed(&self, persisted: Option<GroupTimers>) -> Result<Option<GroupTimers>, StoreError> {
+        let Some(timers) = confirmed(self.store())?.filter(|timers| Some(*timers) != persisted) else {
+            return Ok(persisted);
+        };
+        self.store().sync_async().await?;
+        if timers != self.timers().groups {
+            let (meta, shard) = (timers.meta, timers.shards);
+            tracing::info!(target: LOG_TARGET, %meta, %shard, "the cluster's Raft timers differ from this node's");
+        }
+        Ok(Some(timers))
     }
 
     /// Probes the voters of the local groups. The leader of `meta` probes all members.

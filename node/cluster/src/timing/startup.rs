@@ -155,7 +155,7 @@ fn is_finalized(store: &Store) -> Result<bool, StoreError> {
 }
 
 /// The timers that all voters last ran, as applied on this node.
-fn confirmed(store: &Store) -> Result<Option<GroupTimers>, StoreError> {
+pub(super) fn confirmed(store: &Store) -> Result<Option<GroupTimers>, StoreError> {
     Ok(group::setting::<ClusterTimers>(store, ClusterTimers::SETTING)?.map(|setting| setting.value.into()))
 }
 
