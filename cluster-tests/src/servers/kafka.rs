@@ -15,6 +15,7 @@ use rdkafka::{
     client::DefaultClientContext,
     config::RDKafkaLogLevel,
     consumer::{BaseConsumer, Consumer},
+    error::{KafkaError, RDKafkaErrorCode},
 };
 
 use super::{ServerProcess, Signal, TestCa, free_address, installed, program, run};
@@ -190,15 +191,21 @@ impl Kafka {
         metadata.topics().iter().map(|topic| topic.name().to_owned()).collect()
     }
 
-    /// The offset that `group` has committed, if any.
+    /// The offset that `group` has committed, if any. Waits for the group coordinator: a broker creates its offsets
+    /// topic on first use and loads it after each start, and refuses group requests until then.
     ///
     /// # Panics
-    /// If the broker does not answer.
+    /// If the broker does not answer, or refuses for another reason.
     pub fn committed(&self, group: &str, topic: &str, partition: i32) -> Option<i64> {
         let consumer: BaseConsumer = self.client_config().set("group.id", group).create().expect("a consumer");
         let mut partitions = TopicPartitionList::new();
         partitions.add_partition(topic, partition);
-        let offsets = consumer.committed_offsets(partitions, TIMEOUT).expect("the group's offsets");
+        let offsets = wait::eventually(TIMEOUT, "the group coordinator", || {
+            match consumer.committed_offsets(partitions.clone(), TIMEOUT) {
+                Err(error) if is_coordinator_starting(&error) => Err(error),
+                result => Ok(result.expect("the group's offsets")),
+            }
+        });
         offsets.elements()[0].offset().to_raw().filter(|&offset| offset >= 0)
     }
 
@@ -263,6 +270,11 @@ impl Kafka {
             wait::eventually(TIMEOUT, &format!("a leader of {topic}/{partition}"), watermarks);
         }
     }
+}
+
+fn is_coordinator_starting(error: &KafkaError) -> bool {
+    use RDKafkaErrorCode::{CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator};
+    matches!(error.rdkafka_error_code(), Some(CoordinatorLoadInProgress | CoordinatorNotAvailable | NotCoordinator))
 }
 
 fn options() -> AdminOptions {
