@@ -1,4 +1,4 @@
-# An image of Whisp with Node.js and Python, from the tarball of `./dev dist`; see docs/containers.md.
+# An image of Whisp with Node.js and Python, from the tarball of `./dev dist`; see docs/operate/run-in-docker.md.
 #
 #   docker build -t whisp -f deploy/Dockerfile target/packages
 

@@ -1,4 +1,5 @@
-# On cgroup v2, a node warns unless its control group is delegated (docs/hosts.md), and tests expect no warnings.
+# On cgroup v2, a node warns unless its control group is delegated (docs/operate/hosts.md).
+# Tests expect no warnings.
 
 # As root under systemd, executes COMMAND, which must call this function again, in a delegated scope. There it moves the
 # shell into the child group in which all nodes of the tests can share that scope. Does nothing on other hosts.

@@ -23,7 +23,7 @@ adapt_to_debian() {
   rm "$doc/LICENSE"
   install -m 644 deploy/debian/copyright "$doc"
   ln -s ../../whisp/examples "$doc/examples"
-  printf 'whisp (%s) unstable; urgency=medium\n\n  * See docs/changelog.md in this directory.\n\n -- %s  %s\n' \
+  printf 'whisp (%s) unstable; urgency=medium\n\n  * See docs/reference/changelog.md here.\n\n -- %s  %s\n' \
     "$deb_version" "$maintainer" "$(date -uR -d "@$SOURCE_DATE_EPOCH")" | gzip -9n >"$doc/changelog.gz"
 }
 

@@ -10,8 +10,8 @@
 //! - [`report`]: tables with ratios and targets, and the same as JSON
 //! - [`plot`], [`capacity`]: the picture and the capacity model, both made from a [`saved`] report
 //!
-//! `docs/performance.md` describes the method. The program uses one thread, which leaves the other cores to the
-//! measured systems.
+//! `docs/internals/benchmarks.md` describes the method. The program uses one thread, which leaves the other cores to
+//! the measured systems.
 
 pub mod capacity;
 pub mod chunked;

@@ -1,4 +1,4 @@
-# Three Whisp nodes on one machine; see docs/containers.md. In this directory:
+# Three Whisp nodes on one machine; see docs/operate/run-in-docker.md. In this directory:
 #
 #   (umask 077 && echo "WHISP_TOKEN=$(openssl rand -hex 32)" >.env)
 #   docker compose up --wait

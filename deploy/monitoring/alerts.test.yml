@@ -214,7 +214,7 @@ tests:
               summary: Raft leaders of whisp keep changing
               description: >-
                 Look for slow disks, saturated CPUs or packet loss. If they are normal for these machines, choose longer
-                Raft timers (docs/timers.md).
+                Raft timers (docs/operate/timers.md).
 
   - name: a replica stays behind
     interval: 1m

@@ -1,4 +1,4 @@
-# Prometheus alert rules for Whisp. See docs/observability.md.
+# Prometheus alert rules for Whisp. See docs/operate/monitoring.md.
 # Each cluster needs a scrape job of its own, with "whisp" in its name.
 groups:
   - name: whisp-nodes
@@ -116,7 +116,7 @@ groups:
           summary: Raft leaders of {{ $labels.job }} keep changing
           description: >-
             Look for slow disks, saturated CPUs or packet loss. If they are normal for these machines, choose longer
-            Raft timers (docs/timers.md).
+            Raft timers (docs/operate/timers.md).
 
       - alert: WhispReplicaLagging
         expr: max by (job) (whisp_raft_lag_entries) > 1000

@@ -1,4 +1,4 @@
-# A Prometheus configuration for one Whisp cluster. See docs/observability.md.
+# A Prometheus configuration for one Whisp cluster. See docs/operate/monitoring.md.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

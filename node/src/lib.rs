@@ -1,6 +1,6 @@
 //! The Whisp node: HTTP API, invocation, administration and CLI, on top of the cluster and container crates.
 //!
-//! Start reading at `docs/architecture.md`.
+//! Start reading at `docs/internals/architecture.md`.
 
 // A gateway call nests more futures than the default allows when their layout is computed.
 #![recursion_limit = "256"]

@@ -1,4 +1,4 @@
-//! Rate limits summed over three nodes, within the overshoot that `docs/throttling.md` states.
+//! Rate limits summed over three nodes, within the overshoot that `docs/operate/throttling.md` states.
 
 use std::{fs, thread, time::Duration};
 

@@ -15,7 +15,7 @@ fn the_quick_start_prints_what_the_readme_shows() {
 
 #[test]
 fn the_tutorial_prints_what_it_shows() {
-    follow(include_str!("../../../docs/tutorial.md"), 15);
+    follow(include_str!("../../../docs/start/tutorial.md"), 15);
 }
 
 /// `at_least` keeps a change to the page's format from turning its commands into text that nothing runs.

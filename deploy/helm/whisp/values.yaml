@@ -1,4 +1,4 @@
-# See docs/kubernetes.md.
+# See docs/operate/kubernetes.md.
 
 image:
   # Required: where you pushed the image built from deploy/Dockerfile.
@@ -16,7 +16,7 @@ token:
   # Set this if the chart is rendered without access to the cluster, as by `helm template` and Argo CD.
   existingSecret: ""
 
-# The nodes' configuration file, as YAML; docs/configuration.md lists the keys. It is stored in a Secret.
+# The nodes' configuration file, as YAML; docs/reference/configuration.md lists the keys. It is stored in a Secret.
 # The data directory, node name, listen addresses and seed nodes are set by the chart.
 config:
   log_format: json

@@ -65,7 +65,7 @@ fn install(project: &Path) -> Result<(), Error> {
 }
 
 fn run(command: &mut Command, directory: &Path) -> Result<(), Error> {
-    const ALTERNATIVE: &str = "or set WHISP_DASHBOARD_DIST to a prebuilt dashboard (see docs/dashboard.md)";
+    const ALTERNATIVE: &str = "or set WHISP_DASHBOARD_DIST to a prebuilt dashboard (see docs/start/dashboard.md)";
     let program = command.get_program().display().to_string();
     let output = command.current_dir(directory).output().map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => format!(

@@ -42,7 +42,7 @@ const CONTAINER_REMEDY: &str = "let the container create user namespaces and mou
     seccomp=unconfined --security-opt apparmor=unconfined --security-opt systempaths=unconfined; LXC: nesting), run it \
     with --privileged";
 const APPARMOR_REMEDY: &str = "AppArmor restricts user namespaces on this host, so install the profile \
-    deploy/apparmor/whisp (see docs/hosts.md), run as root";
+    deploy/apparmor/whisp (see docs/operate/hosts.md), run as root";
 
 #[derive(Debug)]
 pub(crate) struct Privileges {

@@ -1,7 +1,7 @@
 //! Rate and concurrency limits across the cluster.
 //!
 //! Each node counts the requests that it receives, and adds a recent *sample* of the other nodes' counts. Samples are
-//! taken on demand, so an idle cluster sends nothing. `docs/throttling.md` states the resulting overshoot.
+//! taken on demand, so an idle cluster sends nothing. `docs/operate/throttling.md` states the resulting overshoot.
 //!
 //! - `tally`: the arithmetic of one counter, without I/O or a clock.
 //! - `counters`: the counters of this node, and the queue of those that need a sample.

@@ -17,7 +17,7 @@ use tempfile::TempDir;
 
 use super::TIMEOUT;
 
-const MANUAL: &str = include_str!("../../../../docs/load-balancers.md");
+const MANUAL: &str = include_str!("../../../../docs/operate/load-balancers.md");
 
 /// How HAProxy finds out that a node stops.
 #[derive(Debug, Clone, Copy)]

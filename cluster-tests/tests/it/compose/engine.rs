@@ -47,7 +47,7 @@ pub fn with_image(test: impl FnOnce(&Engine) + Send + 'static) {
     machine::own(move || {
         let engine = Engine::start(&dockerd);
         output(engine.command("docker").arg("import").arg(root).arg("debian-root"));
-        let build = documented("containers.md", "Build the image");
+        let build = documented("operate/run-in-docker.md", "Build the image");
         let build = build.lines().find(|line| line.starts_with("docker build")).unwrap();
         // The stock libraries come from npm and PyPI, which this namespace cannot reach.
         let build = build.replace("target/packages", "--build-arg BASE=debian-root --build-arg STOCK_LIBRARIES=false");

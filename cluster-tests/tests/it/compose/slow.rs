@@ -1,4 +1,4 @@
-//! The commands of docs/containers.md, on an image built from a local base image.
+//! The commands of docs/operate/run-in-docker.md, on an image built from a local base image.
 
 use std::{fs, net::SocketAddr};
 
@@ -28,7 +28,7 @@ fn the_compose_cluster_runs_actions_in_sandboxes_and_keeps_its_data() {
 
         let error = failure(&mut compose("up --wait"));
         assert!(error.contains("WHISP_TOKEN") && error.contains("put a random secret"), "{error}");
-        let printed = output(&mut shell(&documented("containers.md", "A cluster with Compose")));
+        let printed = output(&mut shell(&documented("operate/run-in-docker.md", "A cluster with Compose")));
         let key = printed.lines().last().unwrap();
         let [first, second, third] = [3233, 3234, 3235].map(|port| Api::new(loopback(port), key));
         Engine::create_actions(&first);
@@ -58,7 +58,7 @@ fn the_compose_cluster_runs_actions_in_sandboxes_and_keeps_its_data() {
         engine.assert_actions_run(&Api::new(loopback(3233), key), "node2");
         output(&mut compose("down --volumes --timeout 0"));
 
-        let printed = output(&mut shell(&documented("containers.md", "One node")));
+        let printed = output(&mut shell(&documented("operate/run-in-docker.md", "One node")));
         assert!(printed.contains("Hello, world!"), "{printed}");
     });
 }

@@ -120,7 +120,7 @@ functions:
 
     /// The workaround for a bug in `serverless-openwhisk`: the only JavaScript block of the manual's page.
     fn keep_feeds_plugin() -> &'static str {
-        let (_, rest) = include_str!("../../../../docs/feeds/alarms.md").split_once("```js\n").unwrap();
+        let (_, rest) = include_str!("../../../../docs/events/alarms.md").split_once("```js\n").unwrap();
         rest.split_once("```").unwrap().0
     }
 

@@ -34,7 +34,7 @@ fn the_chart_installs_and_upgrades_and_keeps_its_token() {
         assert!(error.contains(expected), "{settings}: {error}");
     }
 
-    let commands = documented("kubernetes.md", "Install");
+    let commands = documented("operate/kubernetes.md", "Install");
     output(&mut kubernetes.shell(commands.lines().find(|line| line.starts_with("helm")).unwrap()));
     let pod = || kubernetes.stateful_set()["spec"]["template"].take();
     let image = concat!("registry.example.com/whisp:", env!("CARGO_PKG_VERSION"));

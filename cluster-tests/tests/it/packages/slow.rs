@@ -1,4 +1,4 @@
-//! The commands of docs/install.md, run as a user with sudo would.
+//! The commands of docs/start/install.md, run as a user with sudo would.
 
 use std::process::Command;
 
@@ -19,13 +19,13 @@ fn the_package_runs_an_example_and_keeps_its_data() {
     let Some(debian) = Debian::boot(&root, packages.path()) else { return };
     debian.run_as_user("sha256sum --check SHA256SUMS");
 
-    let commands = documented("install.md", "Debian package");
+    let commands = documented("start/install.md", "Debian package");
     assert_eq!(commands.lines().count(), 3);
     let printed = debian.run_as_user(&commands);
     assert!(printed.contains("run:  sudo whisp setup --example") && printed.contains("Hello, world!"), "{printed}");
     assert_is_private_and_sandboxed(&debian);
     assert_has_its_files(&debian, "/usr");
-    let printed = debian.run_as_user(&documented("install.md", "Next steps"));
+    let printed = debian.run_as_user(&documented("start/install.md", "Next steps"));
     assert!(printed.contains("Hello, you!"), "{printed}");
 
     // Reinstalling runs the same maintainer scripts as an upgrade.
@@ -58,7 +58,7 @@ fn the_tarball_runs_an_example() {
     let Some(root) = debian_root() else { return };
     let packages = dist();
     let Some(debian) = Debian::boot(&root, packages.path()) else { return };
-    let printed = debian.run_as_user(&documented("install.md", "Tarball"));
+    let printed = debian.run_as_user(&documented("start/install.md", "Tarball"));
     assert!(printed.contains("Hello, world!"), "{printed}");
     assert_is_private_and_sandboxed(&debian);
     assert_has_its_files(&debian, "/usr/local");
@@ -104,7 +104,8 @@ fn assert_has_its_files(debian: &Debian, prefix: &str) {
         grep -q '#compdef whisp' zsh/*/_whisp
         grep -q 'complete -c whisp' fish/vendor_completions.d/whisp.fish
         zgrep -q '^==== librocksdb-sys' doc/whisp/third-party-licenses.txt.gz
-        test -s whisp/examples/sequence/manifest.yaml -a -s whisp/whisp.example.toml -a -s doc/whisp/docs/install.md
+        test -s whisp/examples/sequence/manifest.yaml -a -s whisp/whisp.example.toml
+        test -s doc/whisp/docs/start/install.md
         curl --fail --silent --show-error 127.0.0.1:3280/dashboard/ | grep -qi '<html'"
     ));
 }
@@ -116,7 +117,7 @@ fn joins_another_cluster(debian: &Debian) {
         "systemd-run whisp start --data-dir /srv/other --node-name other --backend simulated --token {token} \
          --api-addr 127.0.0.1:4233 --cluster-addr 127.0.0.1:8233"
     ));
-    let variables = documented("install.md", "Adding a machine to a cluster");
+    let variables = documented("start/install.md", "Adding a machine to a cluster");
     debian.run_as_user(&variables.replace("10.0.0.1:7233", "127.0.0.1:8233").replace("=...", &format!("={token}")));
     debian.wait_for("whisp node list | grep other");
     assert_eq!(debian.run("stat --format %a /etc/default/whisp; ls -d /var/lib/whisp.old/store | wc -l"), "600\n1");

@@ -1,4 +1,4 @@
-//! Definitions of all node metrics. A test keeps `docs/metrics.md` in sync with this list.
+//! Definitions of all node metrics. A test keeps `docs/reference/metrics.md` in sync with this list.
 
 use std::fmt;
 
@@ -36,7 +36,7 @@ macro_rules! metrics {
             help: $help,
         };)*
 
-        /// All metrics, in the order of `docs/metrics.md`.
+        /// All metrics, in the order of `docs/reference/metrics.md`.
         pub const ALL: &[Metric] = &[$($id),*];
     };
 }
@@ -240,7 +240,7 @@ impl Metric {
 mod tests {
     use super::*;
 
-    const DOCUMENT: &str = include_str!("../../../../docs/metrics.md");
+    const DOCUMENT: &str = include_str!("../../../../docs/reference/metrics.md");
 
     #[test]
     fn names_follow_their_kind() {
@@ -264,6 +264,6 @@ mod tests {
         let table: String = ALL.iter().map(row).collect();
         let rows: String =
             DOCUMENT.lines().filter(|line| line.starts_with("| `")).map(|line| format!("{line}\n")).collect();
-        assert_eq!(rows, table, "docs/metrics.md should have\n{table}");
+        assert_eq!(rows, table, "docs/reference/metrics.md should have\n{table}");
     }
 }

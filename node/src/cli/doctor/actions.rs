@@ -111,7 +111,7 @@ impl Action {
     pub fn fix(&self, backend: &dyn Backend) -> &'static str {
         match (backend.name(), self.image) {
             ("docker", _) => "check that the engine can pull and start this kind's image",
-            (_, None) => "repair this kind's interpreter, or map the kind to another (docs/runtimes.md)",
+            (_, None) => "repair this kind's interpreter, or map the kind to another (docs/functions/runtimes.md)",
             (_, Some(_)) => "let all users execute the whisp program, and keep the data directory off noexec mounts",
         }
     }

@@ -54,7 +54,7 @@ impl Trial<'_> {
             Err(error) => {
                 let fix = match error {
                     NodeError::Docker(_) => "check the engine and [containers.docker], or use --backend process",
-                    _ => "see docs/hosts.md, or use --backend docker",
+                    _ => "see docs/operate/hosts.md, or use --backend docker",
                 };
                 return report.error(CHECK, error.to_string(), fix);
             }
@@ -156,7 +156,7 @@ fn judge_api(api: SocketAddr, error: Option<String>, report: &mut Report) {
             API_CHECK,
             format!("an action cannot reach the API at {api}: {error}"),
             format!(
-                "allow TCP port {} from the containers' interfaces in the host's firewall (docs/networking.md)",
+                "allow TCP port {} from the containers' interfaces in the host's firewall (docs/operate/networking.md)",
                 api.port()
             ),
         ),

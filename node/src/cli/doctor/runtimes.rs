@@ -79,7 +79,8 @@ pub(super) async fn check_images(settings: &Settings, backend: &dyn Backend, rep
         Err(error) => report.warning(
             CHECK,
             error.to_string(),
-            "check containers.docker.runtimes_registry, the credentials and egress.allowed_networks (docs/oci-images.md)",
+            "check containers.docker.runtimes_registry, the credentials and egress.allowed_networks \
+             (docs/functions/oci-images.md)",
         ),
     }
 }

@@ -1,6 +1,6 @@
 /**
- * Reads the policies of an operation from its Swagger document, by the rules of docs/api-policies.md. The node has
- * validated these members. Clients write `null` for absent ones.
+ * Reads the policies of an operation from its Swagger document, by the rules of docs/events/api-policies.md.
+ * The node has validated these members. Clients write `null` for absent ones.
  */
 import { formatCount, plural, shellWord } from '../../format';
 import { operationUrl, splitOperation, type Api } from './api';
