@@ -82,8 +82,8 @@ impl Entities {
         .await
     }
 
-    /// The current revision of an accepted activation's action; `None` if it was deleted. A changed or deleted
-    /// `binding` matters only when encryption is on, because the arguments already contain its unencrypted parameters.
+    /// The current revision of an accepted activation's action, with the parameters of its `binding`. `None` if the
+    /// action was deleted, or if the binding no longer leads to it.
     ///
     /// # Errors
     /// Something else has its name by now (409), or the store cannot be read.
@@ -92,29 +92,24 @@ impl Entities {
         provider: &FullyQualifiedName,
         binding: Option<&FullyQualifiedName>,
     ) -> Result<Option<Arc<ResolvedAction>>, EntityError> {
-        self.action_at(provider, binding, None).await
+        self.action_at(&binding.unwrap_or(provider).path.namespace, provider, binding, None).await
     }
 
-    /// [`Self::action`], or the version `pin` of it.
+    /// [`Self::action`], or the version `pin` of it, if `caller` may still invoke it.
+    ///
+    /// Parameters are read when work starts, so this must never resolve with the provider's rights: the caller would
+    /// get values that its binding overrode, or that were set after its access ended.
     pub(super) async fn action_at(
         &self,
+        caller: &EntityName,
         provider: &FullyQualifiedName,
         binding: Option<&FullyQualifiedName>,
         pin: Option<Selector>,
     ) -> Result<Option<Arc<ResolvedAction>>, EntityError> {
-        if let Some(binding) = binding {
-            let package = EntityPath::package(binding.path.namespace.clone(), binding.name.clone());
-            let name = FullyQualifiedName::new(package, provider.name.clone());
-            match self.resolve_version(&name.path.namespace, &name, pin).await {
-                Ok(action) if action.action.fqn() == *provider => return Ok(Some(action)),
-                Ok(_) | Err(EntityError::Refused(..)) if self.0.keyring.locks() => return Ok(None),
-                Ok(_) | Err(EntityError::Refused(..)) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        match self.resolve_version(&provider.path.namespace, provider, pin).await {
-            Ok(action) => Ok(Some(action)),
+        match self.resolve_version(caller, &invoked_name(provider, binding), pin).await {
+            Ok(action) => Ok((action.action.fqn() == *provider).then_some(action)),
             Err(EntityError::Refused(ErrorCode::NotFound | ErrorCode::Forbidden, _)) => Ok(None),
+            Err(EntityError::Refused(..)) if binding.is_some() => Ok(None),
             Err(error) => Err(error),
         }
     }
@@ -130,6 +125,13 @@ impl Entities {
             (Some(code), None) => Ok(Some(self.0.blobs.read(code).await?)),
         }
     }
+}
+
+/// The name that resolves to the action `provider` with the parameters of `binding`, if there is one.
+pub(crate) fn invoked_name(provider: &FullyQualifiedName, binding: Option<&FullyQualifiedName>) -> FullyQualifiedName {
+    let Some(binding) = binding else { return provider.clone() };
+    let package = EntityPath::package(binding.path.namespace.clone(), binding.name.clone());
+    FullyQualifiedName::new(package, provider.name.clone())
 }
 
 /// Resolves `name` from the store. Also returns the documents that the result depends on.

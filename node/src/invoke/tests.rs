@@ -515,7 +515,7 @@ async fn what_an_ended_session_had_accepted_is_left_to_who_gets_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn accepted_work_keeps_its_action_wherever_its_binding_leads_by_now() {
+async fn accepted_work_has_no_action_once_its_binding_leads_elsewhere() {
     let rig = Rig::start(1).await;
     let entities = &rig.parts().entities;
     let name = |text: &str| FullyQualifiedName::parse(text).expect("a name");
@@ -536,9 +536,11 @@ async fn accepted_work_keeps_its_action_wherever_its_binding_leads_by_now() {
     };
     assert_eq!(present().await, Some(("guest/one/a".to_owned(), true)));
     put("guest/bound", r#"{"binding":{"namespace":"guest","name":"two"}}"#).await;
-    assert_eq!(present().await, Some(("guest/one/a".to_owned(), false)));
+    assert_eq!(present().await, None);
     entities.delete_package(name("guest/bound"), false).await.expect("it is deleted");
-    assert_eq!(present().await, Some(("guest/one/a".to_owned(), false)));
+    assert_eq!(present().await, None);
+    put("guest/bound", r#"{"binding":{"namespace":"guest","name":"one"}}"#).await;
+    assert_eq!(present().await, Some(("guest/one/a".to_owned(), true)));
     entities.delete_action(name("guest/one/a")).await.expect("it is deleted");
     assert_eq!(present().await, None);
     rig.stop().await;

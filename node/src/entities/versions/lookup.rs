@@ -116,10 +116,10 @@ impl Entities {
         }
     }
 
-    /// The version that `work` runs now; `None` if it or the action was deleted.
+    /// The version that `work` runs now; `None` if it or the action was deleted, or the caller has lost access.
     pub(crate) async fn action_for(&self, work: &AcceptedWork) -> Result<Option<Arc<ResolvedAction>>, EntityError> {
         let pin = work.revision.is_pinned().then(|| Selector::Revision(work.revision.unpinned()));
-        let action = self.action_at(&work.action, work.binding.as_ref(), pin).await?;
+        let action = self.action_at(&work.namespace, &work.action, work.binding.as_ref(), pin).await?;
         Ok(action.map(|action| action.or_stable(|action| action.revision == work.revision)))
     }
 

@@ -28,7 +28,7 @@ use whisp_cluster::{
 use whisp_containers::AcquireError;
 
 use super::{
-    OwnedActivation, RedriveError, Session,
+    OwnedActivation, Session,
     reservation::{ReservedContainer, give_back, lend_while},
     retries,
 };
@@ -145,23 +145,8 @@ impl Invoker {
                 State::Rejected(record) => record.activation_id = waiting.id,
                 _ => {}
             }
-            if Box::pin(self.has_lost_access(&job.work)).await {
-                state = rejected(&job.work, ActivationStatus::ApplicationError, messages::ACTION_REMOVED);
-            }
         }
         Some((job, state))
-    }
-
-    /// Whether the binding of `work` is gone or its package is no longer shared. An attempt runs the current code and
-    /// parameters, so the check at acceptance does not cover it.
-    async fn has_lost_access(&self, work: &AcceptedWork) -> bool {
-        let is_own = work.binding.is_none() && work.action.path.namespace == work.namespace;
-        // `latest_action` catches up with updates. Its errors recur in the next state.
-        if is_own || self.latest_action(work).await.is_err() {
-            return false;
-        }
-        let access = self.check_access(work).await;
-        matches!(access, Err(RedriveError::ActionGone(_) | RedriveError::Action(EntityError::Refused(..))))
     }
 
     async fn unseal_job(&self, waiting: Waiting, stored: StoredWork) -> Option<(Job, State)> {

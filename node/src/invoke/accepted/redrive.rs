@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use protocol::{
-    ActivationId, EntityPath, ErrorCode, FullyQualifiedName,
+    ActivationId, ErrorCode, FullyQualifiedName,
     command::{AcceptedWork, ShardOp, ShardReply},
     flow::Flow,
     identity::Identity,
@@ -16,7 +16,7 @@ use whisp_cluster::raft::ProposeError;
 
 use super::sealed_arguments::as_arguments;
 use crate::{
-    entities::EntityError,
+    entities::{EntityError, resolve::invoked_name},
     invoke::{InvocationError, Invoker, flow},
 };
 
@@ -88,12 +88,8 @@ impl Invoker {
     }
 
     /// Checks that the namespace may still invoke the action of `work`, whose package may no longer be shared.
-    pub(super) async fn check_access(&self, work: &AcceptedWork) -> Result<(), RedriveError> {
-        let path = match &work.binding {
-            Some(binding) => EntityPath::package(binding.path.namespace.clone(), binding.name.clone()),
-            None => work.action.path.clone(),
-        };
-        let name = FullyQualifiedName::new(path, work.action.name.clone());
+    async fn check_access(&self, work: &AcceptedWork) -> Result<(), RedriveError> {
+        let name = invoked_name(&work.action, work.binding.as_ref());
         match self.0.parts.entities.resolve(&work.namespace, &name).await {
             Ok(action) if action.action.fqn() == work.action => Ok(()),
             Ok(_) | Err(EntityError::Refused(ErrorCode::NotFound, _)) => Err(RedriveError::ActionGone(name)),

@@ -12,7 +12,6 @@ use protocol::{
     flow::Flow,
     json::{Members, ObjectWriter},
     level::Feature,
-    messages,
     retry::{DeadLetterSize, RetryTerms, WhenFull, annotation::UNCONFIRMED},
     work::StoredWork,
 };
@@ -96,10 +95,6 @@ pub(super) fn become_attempt(job: &mut Job, id: ActivationId) {
 
 /// Merges the parameters of `action` into the arguments of retryable `work`. `Err` is the error of the attempt.
 pub(super) fn add_parameters(work: &mut AcceptedWork, action: &ResolvedAction) -> Result<(), String> {
-    if work.binding != action.binding {
-        // The binding was deleted or redirected, and its parameters with it.
-        return Err(messages::ACTION_REMOVED.to_owned());
-    }
     if !action.takes_payload_as_is() {
         // The caller was checked against final parameters at acceptance.
         let merged = action.step_arguments(&RawJson::checked(&work.arguments)).map_err(|error| error.to_string())?;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use protocol::{
-    Activation, ActivationStatus, EntityPath, FullyQualifiedName, RawJson,
+    Activation, ActivationStatus, RawJson,
     activation::Response,
     command::AcceptedWork,
     entity::{ActionLimits, Exec, Parameter, Parameters},
@@ -14,7 +14,10 @@ use whisp_base::clock;
 
 use crate::{
     activations::record::caused_by,
-    entities::resolved::{ResolvedAction, limits_annotation},
+    entities::{
+        resolve::invoked_name,
+        resolved::{ResolvedAction, limits_annotation},
+    },
     invoke::failure,
     retry_policy,
 };
@@ -39,7 +42,11 @@ pub(super) fn open(work: &AcceptedWork, action: &ResolvedAction) -> Frame {
         Exec::Sequence { components } => Progress::Sequence { remaining: components.iter().rev().cloned().collect() },
         Exec::Managed { .. } | Exec::Blackbox { .. } => {
             annotations.push(Parameter::new("conductor", true));
-            Progress::Composition { conductor: invoked_as(action), conductor_runs: 0, awaiting: Awaiting::Conductor }
+            Progress::Composition {
+                conductor: invoked_name(&stored.fqn(), action.binding.as_ref()),
+                conductor_runs: 0,
+                awaiting: Awaiting::Conductor,
+            }
         }
     };
     let record = Activation {
@@ -107,11 +114,4 @@ pub(super) fn too_long(frame: &Frame) -> &'static str {
 pub(super) fn internal_error(frame: &Frame) -> Response {
     let text = if is_sequence(frame) { messages::SEQUENCE_FAILED } else { messages::COMPOSITION_FAILED };
     failure(ActivationStatus::WhiskError, text)
-}
-
-/// The name that resolves to `action` with the parameters of its binding, if any.
-fn invoked_as(action: &ResolvedAction) -> FullyQualifiedName {
-    let Some(binding) = &action.binding else { return action.action.fqn() };
-    let package = EntityPath::package(binding.path.namespace.clone(), binding.name.clone());
-    FullyQualifiedName::new(package, action.action.name.clone())
 }
