@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use benches::load::histogram;
 use hdrhistogram::Histogram;
-use node::cluster::peers::{Introduction, Peers, Runtimes};
 use protocol::{
     NodeId,
     peer::{
@@ -23,6 +22,11 @@ use tokio::{
     runtime::{Builder, Handle},
     task::JoinSet,
 };
+use whisp_transport::peers::{Introduction, Peers, Runtimes};
+
+/// The node's allocator.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const MEASURE: Duration = Duration::from_secs(1);
 /// Bytes of a small call's body.

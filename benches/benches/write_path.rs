@@ -11,13 +11,6 @@ use std::{
 
 use anyhow::{Context, ensure};
 use benches::{load::histogram, machine::Appends};
-use node::{
-    clock,
-    cluster::{
-        raft::{GroupTimers, Groups},
-        session,
-    },
-};
 use protocol::{
     Activation, ActivationId, ActivationStatus, EntityName, RawJson, SessionId, ShardId,
     activation::Response,
@@ -25,6 +18,15 @@ use protocol::{
     entity::{Parameters, SemVer},
 };
 use raft_store::{MetaChange, Observer, Options, ShardChange, Store, Timers};
+use whisp_base::clock;
+use whisp_cluster::{
+    raft::{GroupTimers, Groups},
+    sessions::lifecycle,
+};
+
+/// The node's allocator.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const WRITERS: [usize; 4] = [1, 16, 128, 512];
 const MEASURE: Duration = Duration::from_secs(2);
@@ -48,7 +50,7 @@ fn main() -> anyhow::Result<()> {
         let store = Store::open(&folder.path().join("store"), Options::default())?;
         let timers = GroupTimers { meta: Timers::META, shards: Timers::SHARD };
         let groups = Groups::alone(store, 8, timers, Arc::new(NobodyListens)).await?;
-        let session = session::open(&groups, "bench").await?;
+        let session = lifecycle::open(&groups, "bench").await?;
         let namespace = EntityName::new("guest").context("guest is a name")?;
         for writers in WRITERS {
             measure(&groups, session, &namespace, writers).await?;

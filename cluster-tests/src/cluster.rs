@@ -7,8 +7,7 @@ use std::{
     time::Duration,
 };
 
-use node::cluster::raft::shard_of;
-use protocol::EntityName;
+use protocol::{EntityName, ShardId};
 use serde_json::Value;
 
 use crate::{
@@ -214,7 +213,7 @@ impl Cluster {
     /// If there can be no such namespace.
     pub fn shard_of(&self, namespace: &str) -> String {
         let namespace = EntityName::new(namespace).expect("a name");
-        format!("shard {}", shard_of(&namespace, SHARDS as u16))
+        format!("shard {}", ShardId::of(&namespace, SHARDS as u16))
     }
 
     /// Waits until the nodes that run share all there is: an odd number of them votes in `meta`, five at most, three (or all, if

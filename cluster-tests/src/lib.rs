@@ -12,7 +12,6 @@
 //! | [`background`] | a command that keeps running while the test reads its output |
 //! | [`transcript`] | the commands of a Markdown page, and the output that it shows |
 //! | [`https`] | the TLS listener, and clients for it |
-//! | [`placement`] | a cluster in simulation, to see how well activations are placed |
 //! | [`machine`] | network and file system of the test's own, where it may listen and mount as it likes |
 //! | [`collector`] | what running actions report to, and wait at |
 //! | [`feeds`] | feeds as `wsk` manages them, and their fires |
@@ -39,7 +38,6 @@ pub mod machine;
 pub mod network;
 pub mod node;
 pub mod packages;
-pub mod placement;
 pub mod proc;
 pub mod servers;
 pub mod slow_disks;

@@ -28,9 +28,17 @@ const API_PORT: u16 = 3233;
 /// How long a node may take to stop while nothing runs on it.
 const STOP: Duration = Duration::from_secs(60);
 
-/// The program under test: `WHISP_BIN`, else what Cargo built beside the test.
-pub fn program(built: &str) -> PathBuf {
-    std::env::var_os("WHISP_BIN").map_or_else(|| built.into(), PathBuf::from)
+/// The program under test: `WHISP_BIN`, else the `whisp` in the build directory of this executable.
+///
+/// # Panics
+/// If that has not been built.
+pub fn program() -> PathBuf {
+    if let Some(program) = std::env::var_os("WHISP_BIN") {
+        return program.into();
+    }
+    let executable = std::env::current_exe().expect("the path of this executable");
+    let mut candidates = executable.ancestors().skip(1).take(2).map(|directory| directory.join("whisp"));
+    candidates.find(|path| path.is_file()).expect("whisp is not built: use ./dev test, or pass --workspace to cargo")
 }
 
 /// How a node is started.

@@ -3,6 +3,9 @@
 use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use crate::EntityName;
 
 /// A node of the cluster, given at bootstrap or join. Also its Raft id, in every group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Default)]
@@ -30,6 +33,16 @@ impl fmt::Display for SessionId {
 /// An activations group, counted from 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ShardId(pub u16);
+
+impl ShardId {
+    /// The shard of all activations of `namespace`, among `shards`. Stored data depends on this function.
+    #[doc(hidden)]
+    pub fn of(namespace: &EntityName, shards: u16) -> Self {
+        let digest = Sha256::digest(namespace.as_str());
+        let hash = digest.iter().take(8).fold(0_u64, |hash, byte| hash << 8 | u64::from(*byte));
+        Self((hash % u64::from(shards)) as u16)
+    }
+}
 
 impl fmt::Display for ShardId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

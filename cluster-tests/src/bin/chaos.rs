@@ -113,10 +113,7 @@ fn main() -> ExitCode {
         eprintln!("chaos: network namespaces require root");
         return ExitCode::FAILURE;
     }
-    let program = arguments.whisp.clone().unwrap_or_else(|| {
-        let here = std::env::current_exe().unwrap_or_default();
-        here.with_file_name("whisp-node")
-    });
+    let program = arguments.whisp.clone().unwrap_or_else(cluster_tests::node::program);
     let (sender, outcome) = std::sync::mpsc::channel();
     machine::own(move || {
         let _ = sender.send(run(&arguments, &program));

@@ -13,9 +13,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use node::clock;
 use rand::{Rng, rngs::StdRng};
 use serde_json::{Value, json};
+use whisp_base::clock;
 
 use super::{
     Clients, During, Starts,

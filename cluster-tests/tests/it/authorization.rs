@@ -6,12 +6,10 @@ use cluster_tests::{
     client::Api,
     feeds::{TestFeed, dev_options},
     https,
-    node::TestNode,
+    node::{TestNode, program},
 };
 use reqwest::{Method, blocking::Client};
 use serde_json::{Value, json};
-
-use crate::tls::whisp;
 
 /// The statuses for an anonymous caller, the owner, another namespace's user and the holder of an admin token.
 type Statuses = [u16; 4];
@@ -281,7 +279,7 @@ fn prepare(node: &TestNode, other: &str) -> Vec<(&'static str, String)> {
 fn every_route_admits_only_its_callers() {
     let mut options = dev_options();
     options.config.push_str(https::LISTENER);
-    let node = TestNode::start(whisp(), options);
+    let node = TestNode::start(program(), options);
     let callers = Callers {
         client: https::client(&https::cluster_ca(&node)),
         origin: format!("https://{}", https::address(&node)),

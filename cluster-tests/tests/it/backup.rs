@@ -35,7 +35,7 @@ fn put(api: &Api, name: &str, version: usize) {
 /// Runs `whisp ARGUMENTS`, which must fail, and returns what it says.
 #[track_caller]
 fn refused(arguments: &[&str], data_dir: &Path) -> String {
-    let output = Command::new(program(env!("CARGO_BIN_EXE_whisp-node")))
+    let output = Command::new(program())
         .args(arguments)
         .arg("--data-dir")
         .arg(data_dir)
@@ -62,7 +62,7 @@ fn fill_with_work(nodes: &[TestNode], gate: &Path) -> Vec<String> {
 
 #[test]
 fn a_new_cluster_goes_on_where_a_backup_was_taken() {
-    let program = program(env!("CARGO_BIN_EXE_whisp-node"));
+    let program = program();
     let folder = tempfile::tempdir().expect("a folder");
     let (file, gate) = (folder.path().join("backup"), folder.path().join("gate"));
     let name = file.to_str().expect("UTF-8");
@@ -173,7 +173,7 @@ fn a_new_cluster_goes_on_where_a_backup_was_taken() {
 
 #[test]
 fn a_backup_holds_triggers_rules_sequences_and_their_queued_work() {
-    let program = program(env!("CARGO_BIN_EXE_whisp-node"));
+    let program = program();
     let mut old = TestNode::start(program.clone(), fixture::small_node());
     let (backlog, _) = Backlog::create(std::slice::from_ref(&old));
     let api = old.api();
@@ -212,7 +212,7 @@ fn a_backup_holds_triggers_rules_sequences_and_their_queued_work() {
 #[test]
 fn all_but_a_shard_that_is_lost_can_be_saved() {
     // Of two nodes the first alone votes in `meta`, and each shard needs both.
-    let program = program(env!("CARGO_BIN_EXE_whisp-node"));
+    let program = program();
     let mut old = Cluster::start(program.clone(), 1);
     old.join();
     old.settle();

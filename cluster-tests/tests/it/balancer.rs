@@ -5,7 +5,6 @@ mod haproxy;
 use std::{
     io::{ErrorKind, Read, Write},
     net::TcpStream,
-    path::PathBuf,
     sync::atomic::{AtomicBool, Ordering},
     thread,
     time::Duration,
@@ -30,10 +29,6 @@ const CLIENTS: usize = 3;
 /// Each client's pause between requests.
 const PAUSE: Duration = Duration::from_millis(25);
 
-fn whisp() -> PathBuf {
-    program(env!("CARGO_BIN_EXE_whisp-node"))
-}
-
 /// A node stops like a single one until gossip has shown it a live peer.
 fn wait_for_gossip(node: &TestNode) {
     wait::until(TIMEOUT, "all peers to be live", || node.api().get("//invokers/ready").status == 200);
@@ -52,11 +47,11 @@ fn under_load(config: &str, check: Check, operate: impl FnOnce(&mut Cluster, &Ha
         }
     }
 
-    let Some(program) = haproxy::program() else { return };
-    let mut cluster = Cluster::start_like(whisp(), 3, with_config(config));
+    let Some(executable) = haproxy::program() else { return };
+    let mut cluster = Cluster::start_like(program(), 3, with_config(config));
     create_echo(&cluster.nodes[0]);
     cluster.nodes.iter().for_each(wait_for_gossip);
-    let haproxy = Haproxy::start(program, &cluster.nodes, check);
+    let haproxy = Haproxy::start(executable, &cluster.nodes, check);
     let (api, stopped) = (Api::new(haproxy.address, cluster.nodes[0].key()), AtomicBool::new(false));
     assert_eq!(api.get("//metrics").status, 403);
     let failures: Vec<String> = thread::scope(|scope| {
@@ -102,7 +97,7 @@ fn stopping_a_node_behind_haproxy_loses_no_request() {
 
 #[test]
 fn a_configured_delay_serves_requests_until_a_second_signal() {
-    let mut node = TestNode::start(whisp(), with_config("[http]\nshutdown_delay = \"1h\""));
+    let mut node = TestNode::start(program(), with_config("[http]\nshutdown_delay = \"1h\""));
     create_echo(&node);
     let api = node.api();
     assert_eq!(api.invoke("echo", &json!({})).headers.get("connection"), None);
@@ -120,7 +115,7 @@ fn a_configured_delay_serves_requests_until_a_second_signal() {
 
 #[test]
 fn a_node_that_no_balancer_polls_stops_without_a_delay() {
-    let mut node = TestNode::start(whisp(), with_config(""));
+    let mut node = TestNode::start(program(), with_config(""));
     node.stop();
     assert!(!node.log().contains(DELAYED), "{}", node.log());
 }
@@ -128,7 +123,7 @@ fn a_node_that_no_balancer_polls_stops_without_a_delay() {
 /// A balancer without HTTP checks can retry a refused connection, but not a 503.
 #[test]
 fn a_node_with_peers_refuses_connections_instead_of_invocations() {
-    let mut cluster = Cluster::start(whisp(), 2);
+    let mut cluster = Cluster::start(program(), 2);
     let node = &mut cluster.nodes[1];
     create_echo(node);
     wait_for_gossip(node);
@@ -161,7 +156,7 @@ fn a_node_with_peers_refuses_connections_instead_of_invocations() {
 #[test]
 fn the_log_names_the_client_behind_a_trusted_proxy() {
     let config = "[http]\ntrusted_proxies = [\"127.0.0.1\"]\n[auth]\nfailed_logins_per_minute = 1";
-    let node = TestNode::start_without_user(whisp(), with_config(config));
+    let node = TestNode::start_without_user(program(), with_config(config));
     // One minute sees at least two of these.
     for _ in 0..3 {
         let request = ureq::get(format!("http://{}/api/v1/namespaces", node.address()));

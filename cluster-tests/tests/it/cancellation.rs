@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use crate::flows::fixture::{self, LARGE, SMALL, Steps, TIMEOUT, assert_records};
 
 fn start_node(options: Options) -> TestNode {
-    TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), options)
+    TestNode::start(program(), options)
 }
 
 /// Waits until the action `name` has exactly one active activation, in `state`, and returns its item.
@@ -197,7 +197,7 @@ fn a_cancelled_process_is_stopped_once_its_container_has_no_other_activation() {
 
 #[test]
 fn forwarded_calls_and_accepted_flows_are_cancelled_through_another_node() {
-    let mut cluster = Cluster::start_like(program(env!("CARGO_BIN_EXE_whisp-node")), 3, fixture::small_node());
+    let mut cluster = Cluster::start_like(program(), 3, fixture::small_node());
     let apis: Vec<Api> = cluster.nodes.iter().map(TestNode::api).collect();
     let steps = Steps::new();
     steps.put_held(&apis[0], "held", LARGE);

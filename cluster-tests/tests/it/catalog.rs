@@ -4,7 +4,7 @@ mod install;
 mod network;
 pub(crate) mod stand_in;
 
-use std::{path::PathBuf, time::Duration};
+use std::time::Duration;
 
 use cluster_tests::{
     client::{self, ActionOptions, Api, Reply},
@@ -17,10 +17,6 @@ use serde_json::{Value, json};
 const SYSTEM: &str = "//api/v1/namespaces/whisk.system";
 const TIMEOUT: Duration = Duration::from_secs(60);
 const KIND: &str = "whisp:builtin";
-
-fn whisp() -> PathBuf {
-    program(env!("CARGO_BIN_EXE_whisp-node"))
-}
 
 /// The body of the reply is the result.
 #[track_caller]
@@ -39,7 +35,7 @@ fn error(api: &Api, action: &str, arguments: &Value) -> String {
 #[test]
 fn utils_and_samples_return_what_they_document() {
     let config = format!("http.public_url = 'https://whisp.example.com'\n{}", dev_options().config);
-    let node = TestNode::start(whisp(), Options { config, ..dev_options() });
+    let node = TestNode::start(program(), Options { config, ..dev_options() });
     let api = node.api();
     let mut compared = 0;
     for package in ["utils", "samples"] {
@@ -103,7 +99,7 @@ fn utils_and_samples_return_what_they_document() {
 
 #[test]
 fn builtin_actions_work_in_bindings_sequences_and_rules_but_cannot_be_copied() {
-    let node = TestNode::start(whisp(), dev_options());
+    let node = TestNode::start(program(), dev_options());
     let api = node.api();
     let parameters = json!([{ "key": "separator", "value": "," }, { "key": "num", "value": 2 }]);
     let binding = json!({ "binding": { "namespace": "whisk.system", "name": "utils" }, "parameters": parameters });
@@ -148,7 +144,7 @@ fn builtin_actions_work_in_bindings_sequences_and_rules_but_cannot_be_copied() {
 
 #[test]
 fn feed_actions_run_on_a_full_node_and_outside_the_limits_of_the_namespace() {
-    let node = TestNode::start(whisp(), Options { memory: "256MB", ..dev_options() });
+    let node = TestNode::start(program(), Options { memory: "256MB", ..dev_options() });
     let api = node.api();
     node.command(&["limits", "set", "tester", "--minActionMemory", "256", "--maxActionTimeout", "1000"]);
     assert_eq!(invoke(&api, "utils/namespace", &json!({})).expect(200), json!({ "namespace": "tester" }));
@@ -180,7 +176,7 @@ fn feed_actions_run_on_a_full_node_and_outside_the_limits_of_the_namespace() {
 
 #[test]
 fn a_feed_action_acts_as_its_invoker_whatever_the_parameters_say() {
-    let node = TestNode::start(whisp(), dev_options());
+    let node = TestNode::start(program(), dev_options());
     let feed = TestFeed::create(&node, "yearly", "alarms/alarm", &json!({ "cron": "0 0 1 1 *" }));
     let key = node.create_user("other");
     let other = Api::new(node.address(), &key);

@@ -32,7 +32,7 @@ fn on_hosts(test: impl FnOnce() + Send + 'static) {
 }
 
 fn plan(seconds: u64, faults: &'static [Fault], like: Options) -> Plan {
-    let program = program(env!("CARGO_BIN_EXE_whisp-node"));
+    let program = program();
     // Debug builds: a lease or a record may be late for want of a processor.
     Plan {
         program,
@@ -58,7 +58,7 @@ fn random_faults(seconds: u64) {
 fn restart_and_kill(rate: usize, requests: usize, kills: usize, losses: usize) {
     on_hosts(move || {
         let network = Network::new(3);
-        let program = program(env!("CARGO_BIN_EXE_whisp-node"));
+        let program = program();
         let mut cluster = Cluster::start_on(&network, program, 3, with_config(USUAL));
         let rolling = rolling::restart_all_with(&mut cluster, rate, requests, 0.2, Mix::WithFlows);
         println!("{rolling}");
@@ -84,56 +84,10 @@ fn a_rolling_restart_and_a_few_kills_fail_no_request_on_other_nodes() {
 }
 
 #[test]
-fn a_new_node_that_is_stuck_in_the_middle_of_a_snapshot_joins_all_the_same() {
-    on_hosts(|| {
-        let network = Network::new(4);
-        let program = program(env!("CARGO_BIN_EXE_whisp-node"));
-        let mut cluster = Cluster::start_on(&network, program, 3, with_config(UNHURRIED));
-        let api = cluster.nodes[0].api();
-        // More than is kept of the log of `meta`, and more than fits through before the cut.
-        let parameter = json!({ "key": "text", "value": "x".repeat(900 << 10) });
-        let large = json!({ "exec": { "kind": "nodejs:20", "code": "x" }, "parameters": [parameter] });
-        for number in 0..90 {
-            api.put(&format!("/actions/large-{number}"), &large).expect(200);
-        }
-        // Latency keeps the transfer from finishing before the node is paused.
-        (1..4).for_each(|other| network.set(4, other, Link { delay: Duration::from_millis(80), ..Link::default() }));
-        cluster.launch_on(network.host(4));
-        wait::until(Duration::from_secs(60), "a snapshot to be on its way", || {
-            cluster.nodes[3].log().contains("receiving a snapshot group=meta")
-        });
-        // The others miss nothing while it stands still with its connections open, nor while nothing reaches it.
-        let small = json!({ "exec": { "kind": "nodejs:20", "code": "x" } });
-        let use_others = || {
-            for number in 0..15 {
-                let (name, node) = (format!("small-{number}"), &cluster.nodes[number % 3]);
-                api.put(&format!("/actions/{name}?overwrite=true"), &small).expect(200);
-                node.api().invoke(&name, &json!({})).expect(200);
-                let id = node.api().fire(&name, &json!({}));
-                assert_eq!(api.record(&id, Duration::from_secs(30))["response"]["success"], true);
-                sleep(Duration::from_millis(200));
-            }
-        };
-        cluster.nodes[3].signal(Signal::STOP);
-        use_others();
-        (1..4).for_each(|other| network.set(other, 4, Link { is_cut: true, ..Link::default() }));
-        cluster.nodes[3].signal(Signal::CONT);
-        use_others();
-        // Who joins does not even refuse yet.
-        let joining = Api::with_timeout(cluster.nodes[3].address(), "", Duration::from_secs(1));
-        let is_ready = joining.request("GET", "//ready", None).is_ok_and(|reply| reply.status == 200);
-        assert!(!is_ready, "the cut came too late");
-        network.heal();
-        cluster.nodes[3].wait_ready();
-        assert_eq!(cluster.nodes[3].different_copies(), Vec::<serde_json::Value>::new());
-    });
-}
-
-#[test]
 fn a_removed_node_stays_until_another_has_its_only_copy_of_a_shard() {
     on_hosts(|| {
         let network = Network::new(2);
-        let program = program(env!("CARGO_BIN_EXE_whisp-node"));
+        let program = program();
         let mut cluster = Cluster::start_on(&network, program, 1, with_config(UNHURRIED));
         let api = cluster.nodes[0].api();
         api.put("/actions/echo", &json!({ "exec": { "kind": "nodejs:20", "code": "x" } })).expect(200);
@@ -193,5 +147,52 @@ mod slow {
     #[test]
     fn an_old_version_that_runs_after_its_lease_is_found() {
         is_found_out(Mistake::ReadsAfterLease, &[Fault::Cut], "was acknowledged");
+    }
+
+    #[test]
+    fn a_new_node_that_is_stuck_in_the_middle_of_a_snapshot_joins_all_the_same() {
+        on_hosts(|| {
+            let network = Network::new(4);
+            let program = program();
+            let mut cluster = Cluster::start_on(&network, program, 3, with_config(UNHURRIED));
+            let api = cluster.nodes[0].api();
+            // More than is kept of the log of `meta`, and more than fits through before the cut.
+            let parameter = json!({ "key": "text", "value": "x".repeat(900 << 10) });
+            let large = json!({ "exec": { "kind": "nodejs:20", "code": "x" }, "parameters": [parameter] });
+            for number in 0..90 {
+                api.put(&format!("/actions/large-{number}"), &large).expect(200);
+            }
+            // Latency keeps the transfer from finishing before the node is paused.
+            (1..4)
+                .for_each(|other| network.set(4, other, Link { delay: Duration::from_millis(80), ..Link::default() }));
+            cluster.launch_on(network.host(4));
+            wait::until(Duration::from_secs(60), "a snapshot to be on its way", || {
+                cluster.nodes[3].log().contains("receiving a snapshot group=meta")
+            });
+            // The others miss nothing while it stands still with its connections open, nor while nothing reaches it.
+            let small = json!({ "exec": { "kind": "nodejs:20", "code": "x" } });
+            let use_others = || {
+                for number in 0..15 {
+                    let (name, node) = (format!("small-{number}"), &cluster.nodes[number % 3]);
+                    api.put(&format!("/actions/{name}?overwrite=true"), &small).expect(200);
+                    node.api().invoke(&name, &json!({})).expect(200);
+                    let id = node.api().fire(&name, &json!({}));
+                    assert_eq!(api.record(&id, Duration::from_secs(30))["response"]["success"], true);
+                    sleep(Duration::from_millis(200));
+                }
+            };
+            cluster.nodes[3].signal(Signal::STOP);
+            use_others();
+            (1..4).for_each(|other| network.set(other, 4, Link { is_cut: true, ..Link::default() }));
+            cluster.nodes[3].signal(Signal::CONT);
+            use_others();
+            // Who joins does not even refuse yet.
+            let joining = Api::with_timeout(cluster.nodes[3].address(), "", Duration::from_secs(1));
+            let is_ready = joining.request("GET", "//ready", None).is_ok_and(|reply| reply.status == 200);
+            assert!(!is_ready, "the cut came too late");
+            network.heal();
+            cluster.nodes[3].wait_ready();
+            assert_eq!(cluster.nodes[3].different_copies(), Vec::<serde_json::Value>::new());
+        });
     }
 }

@@ -10,17 +10,11 @@ mod packages;
 mod shell;
 mod sources;
 
-use std::path::PathBuf;
-
 use cluster_tests::{
     client_command::ClientCommand,
     feeds::dev_options,
-    node::{self, Options, TestNode},
+    node::{Options, TestNode, program},
 };
-
-fn program() -> PathBuf {
-    node::program(env!("CARGO_BIN_EXE_whisp-node"))
-}
 
 /// A node whose simulated actions return their arguments, and a user who has the file `echo.js`.
 fn start() -> (TestNode, ClientCommand) {

@@ -59,14 +59,14 @@ impl User {
     }
 
     fn with_options(options: Options) -> Self {
-        let node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), options);
+        let node = TestNode::start(program(), options);
         Self { node, home: tempfile::tempdir().expect("the temporary directory is writable") }
     }
 
     /// A user of the first of three nodes with TLS listeners, and the other two nodes.
     pub(crate) fn on_cluster(backend: &'static str) -> (Self, Cluster) {
         let options = Options { backend, config: format!("{RELAXED}{}", https::LISTENER), ..Options::default() };
-        let mut cluster = Cluster::start_like(program(env!("CARGO_BIN_EXE_whisp-node")), 3, options);
+        let mut cluster = Cluster::start_like(program(), 3, options);
         let home = tempfile::tempdir().expect("the temporary directory is writable");
         (Self { node: cluster.nodes.remove(0), home }, cluster)
     }

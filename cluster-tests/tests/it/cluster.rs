@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 const RECOVERY: Duration = Duration::from_secs(60);
 
 fn start(size: usize) -> Cluster {
-    Cluster::start(program(env!("CARGO_BIN_EXE_whisp-node")), size)
+    Cluster::start(program(), size)
 }
 
 fn put(api: &Api, name: &str, version: u64) {
@@ -49,9 +49,24 @@ fn others_lead(node: &TestNode) -> bool {
     groups.iter().all(|group| !group["leader"].is_null() && group["leader"] != status["node"])
 }
 
+/// These cases share a cluster. The first counts all activations.
 #[test]
-fn what_one_node_stores_all_use_at_once() {
-    let cluster = start(3);
+fn a_healthy_cluster_shares_work_and_entities_and_drains_a_node() {
+    let mut cluster = start(3);
+    all_nodes_run_what_one_has_accepted(&cluster);
+    what_one_node_stores_all_use_at_once(&cluster);
+    a_drained_node_passes_on_what_it_is_asked_and_what_it_leads(&mut cluster);
+}
+
+/// These cases share a cluster. The first counts all activations.
+#[test]
+fn restarts_of_all_nodes_keep_records_and_referenced_code() {
+    let mut cluster = start(3);
+    a_whole_cluster_stops_and_comes_back_with_what_ended_last(&mut cluster);
+    old_code_goes_when_no_action_names_it_and_not_before(&mut cluster);
+}
+
+fn what_one_node_stores_all_use_at_once(cluster: &Cluster) {
     for version in 0..15 {
         let writer = &cluster.nodes[version % 3];
         put(&writer.api(), "shared", version as u64);
@@ -75,9 +90,7 @@ fn what_one_node_stores_all_use_at_once() {
     }
 }
 
-#[test]
-fn all_nodes_run_what_one_has_accepted() {
-    let cluster = start(3);
+fn all_nodes_run_what_one_has_accepted(cluster: &Cluster) {
     let api = cluster.nodes[0].api();
     put(&api, "work", 0);
     let slow = json!({ "simulate": { "after_ms": 200 } });
@@ -149,7 +162,7 @@ fn who_has_another_token_is_told_so() {
     let member = list(&cluster.nodes[0])[0]["address"].as_str().expect("an address").to_owned();
     let folder = tempfile::tempdir().expect("a folder");
     let address = cluster_tests::node::free_address().to_string();
-    let output = std::process::Command::new(program(env!("CARGO_BIN_EXE_whisp-node")))
+    let output = std::process::Command::new(program())
         .args(["start", "--backend", "simulated", "--api-addr", "127.0.0.1:0", "--cluster-addr", &address])
         .args(["--join", &member, "--token", "some other token", "--data-dir"])
         .arg(folder.path().join("data"))
@@ -201,9 +214,7 @@ fn a_node_that_is_cut_off_goes_on_invoking_and_refuses_the_rest() {
     accepted.iter().for_each(|id| drop(api.record(id, RECOVERY)));
 }
 
-#[test]
-fn a_whole_cluster_stops_and_comes_back_with_what_ended_last() {
-    let mut cluster = start(3);
+fn a_whole_cluster_stops_and_comes_back_with_what_ended_last(cluster: &mut Cluster) {
     put(&cluster.nodes[0].api(), "work", 0);
     // When it ends, the other nodes are gone, and with them the majority that could take its record.
     let folder = tempfile::tempdir().expect("a folder");
@@ -293,25 +304,29 @@ fn any_node_says_whether_all_copies_are_equal_and_who_is_missing() {
     }
 }
 
-#[test]
-fn old_code_goes_when_no_action_names_it_and_not_before() {
-    let mut cluster = start(3);
+/// Code that is stored as a file.
+fn large_code(name: &str) -> String {
+    format!("function main(p) {{ return p }} // {name} {}", "x".repeat(200 << 10))
+}
+
+fn old_code_goes_when_no_action_names_it_and_not_before(cluster: &mut Cluster) {
     let api = cluster.nodes[0].api();
-    let code = |name: &str| format!("function main(p) {{ return p }} // {name} {}", "x".repeat(200 << 10));
     for name in ["named", "deleted"] {
-        api.put_action(name, "nodejs:20", &code(name), ActionOptions::default());
+        api.put_action(name, "nodejs:20", &large_code(name), ActionOptions::default());
     }
     api.delete("/actions/deleted").expect(200);
-    restart_a_day_later(&mut cluster, 1);
+    restart_a_day_later(cluster, 1);
     for node in &cluster.nodes {
-        assert_eq!(node.api().get("/actions/named?code=true").expect(200)["exec"]["code"], code("named"));
+        assert_eq!(node.api().get("/actions/named?code=true").expect(200)["exec"]["code"], large_code("named"));
     }
-    drop(cluster);
+}
 
-    // The check detects the injected fault. This needs a single node: in a cluster, repair may fetch the code back from
-    // a peer that has not collected yet.
+/// The check above detects the injected fault. This needs a single node: in a cluster, repair may fetch the code back
+/// from a peer that has not collected yet.
+#[test]
+fn collecting_referenced_code_is_found() {
     let mut cluster = start(1);
-    cluster.nodes[0].api().put_action("named", "nodejs:20", &code("named"), ActionOptions::default());
+    cluster.nodes[0].api().put_action("named", "nodejs:20", &large_code("named"), ActionOptions::default());
     cluster.nodes[0].set_environment(vec![(VARIABLE, format!("{:?}", Mistake::CollectsNamedCode))]);
     restart_a_day_later(&mut cluster, 0);
     assert_ne!(cluster.nodes[0].api().get("/actions/named?code=true").status, 200);
@@ -324,7 +339,7 @@ fn restart_a_day_later(cluster: &mut Cluster, left: usize) {
         listed.map(|file| file.expect("it can be listed").path()).collect::<Vec<_>>()
     };
     cluster.nodes.iter_mut().for_each(TestNode::kill);
-    let yesterday = node::clock::now() - Duration::from_secs(25 * 3600);
+    let yesterday = whisp_base::clock::now() - Duration::from_secs(25 * 3600);
     for file in cluster.nodes.iter().flat_map(files) {
         let file = std::fs::File::options().write(true).open(file).expect("it can be opened");
         let times = FileTimes::new().set_modified(yesterday).set_accessed(yesterday);
@@ -338,7 +353,7 @@ fn restart_a_day_later(cluster: &mut Cluster, left: usize) {
 #[test]
 fn what_waits_on_a_node_that_is_drained_or_stops_is_run_by_others_while_it_still_runs_something() {
     let like = Options { memory: "512MB", ..with_config(&format!("{RELAXED}[containers]\nprewarm = []\n")) };
-    let mut cluster = Cluster::start_like(program(env!("CARGO_BIN_EXE_whisp-node")), 3, like);
+    let mut cluster = Cluster::start_like(program(), 3, like);
     let (first, other, shard) = (&cluster.nodes[0], &cluster.nodes[1], cluster.shard_of("tester"));
     let api = other.api();
     put(&api, "work", 1);
@@ -387,7 +402,7 @@ fn what_waits_on_a_node_that_is_drained_or_stops_is_run_by_others_while_it_still
 #[test]
 fn what_waits_for_memory_goes_to_the_node_that_has_some_first() {
     let like = Options { memory: "256MB", ..with_config(&format!("{RELAXED}[containers]\nprewarm = []\n")) };
-    let mut cluster = Cluster::start_like(program(env!("CARGO_BIN_EXE_whisp-node")), 2, like);
+    let mut cluster = Cluster::start_like(program(), 2, like);
     let api = cluster.nodes[0].api();
     put(&api, "work", 1);
     (0..2).for_each(|_| drop(api.fire("work", &json!({ "simulate": { "then": "hang" } }))));
@@ -456,9 +471,7 @@ fn a_node_that_stops_serves_on_while_it_runs_something_and_no_longer() {
     assert_eq!(cluster.nodes[0].api().record(&long, RECOVERY)["response"]["success"], true);
 }
 
-#[test]
-fn a_drained_node_passes_on_what_it_is_asked_and_what_it_leads() {
-    let mut cluster = start(3);
+fn a_drained_node_passes_on_what_it_is_asked_and_what_it_leads(cluster: &mut Cluster) {
     let leader = cluster.leader_of("meta").expect("it has settled");
     let (drained, name) = (&cluster.nodes[leader], format!("n{}", leader + 1));
     put(&drained.api(), "work", 1);
@@ -468,6 +481,8 @@ fn a_drained_node_passes_on_what_it_is_asked_and_what_it_leads() {
     let runs = || drained.metric("node_container_starts_total");
     drained.api().invoke("work", &json!({})).expect(200);
     drained.command(&["node", "drain", &name]);
+    // While a shard changes its leader, an offer to a peer can time out, and the work then falls back to this node.
+    wait::until(RECOVERY, "others to lead all groups", || others_lead(drained));
     let before = runs();
     for _ in 0..20 {
         // Its container is warm, and waits.
@@ -476,7 +491,6 @@ fn a_drained_node_passes_on_what_it_is_asked_and_what_it_leads() {
         assert_eq!(drained.api().record(&id, RECOVERY)["response"]["success"], true);
     }
     assert_eq!(runs(), before);
-    wait::until(RECOVERY, "others to lead all groups", || others_lead(drained));
     drained.command(&["node", "undrain", &name]);
     drained.api().invoke("work", &json!({})).expect(200);
     assert!(runs() > before);

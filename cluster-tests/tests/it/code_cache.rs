@@ -15,7 +15,7 @@ const NOBODY: u32 = 65534;
 const CACHED: &str = "added code to the cache";
 
 fn start(options: Options) -> TestNode {
-    TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), options)
+    TestNode::start(program(), options)
 }
 
 fn configured(config: &str) -> Options {

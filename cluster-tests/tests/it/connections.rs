@@ -24,7 +24,7 @@ const SLOW_PYTHON: &str =
     "import time\ndef main(args):\n  time.sleep(args['ms'] / 1000)\n  print('done')\n  return args";
 
 fn node() -> TestNode {
-    let node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), Options::default());
+    let node = TestNode::start(program(), Options::default());
     node.api().put_action("slow-node", "nodejs:default", SLOW_NODE, ActionOptions::default());
     node.api().put_action("slow-python", "python:default", SLOW_PYTHON, ActionOptions::default());
     node

@@ -87,7 +87,7 @@ fn rounds(listener: TcpListener, unsafe_no_sandbox: bool, moments: &[Moment], ba
         config: "containers.prewarm = []\n".to_owned(),
         ..Options::default()
     };
-    let mut node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), options);
+    let mut node = TestNode::start(program(), options);
     let tags: Vec<String> =
         (0..moments.len()).flat_map(|round| [format!("held{round}"), format!("soon{round}")]).collect();
     let collector = Collector::on(listener, &tags.iter().map(String::as_str).collect::<Vec<_>>());
@@ -283,10 +283,8 @@ fn acknowledged_writes_are_there_after_a_kill() {
     const KILLS: usize = 6;
     let seed = whisp_testkit::seed();
     let mut random = StdRng::seed_from_u64(seed);
-    let mut node = TestNode::start(
-        program(env!("CARGO_BIN_EXE_whisp-node")),
-        Options { config: "containers.prewarm = []\n".to_owned(), ..Options::default() },
-    );
+    let mut node =
+        TestNode::start(program(), Options { config: "containers.prewarm = []\n".to_owned(), ..Options::default() });
     node.api().put_action("noop", "python:default", "def main(args):\n  return args", ActionOptions::default());
     let mut all: Vec<Acknowledged> = (0..4).map(|_| Acknowledged::default()).collect();
     for kill in 0..KILLS {

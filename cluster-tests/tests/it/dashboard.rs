@@ -19,7 +19,7 @@ use cluster_tests::{
 
 /// Starts a node with the dashboard on a free port, and the user `tester`.
 fn start(options: Options) -> TestNode {
-    TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), with_dashboard(options))
+    TestNode::start(program(), with_dashboard(options))
 }
 
 fn with_dashboard(mut options: Options) -> Options {

@@ -38,43 +38,6 @@ fn a_full_disk_that_nobody_watches_ends_the_node_and_loses_nothing_that_was_ackn
     on_a_small_disk("min_free_disk = \"0MB\"\ncontainers.prewarm = []\n", "2GB", fill_up);
 }
 
-/// What others write would fill the last of it.
-#[test]
-fn a_member_with_a_full_disk_lags_behind_and_lives() {
-    if !is_root() {
-        return skip("only root may have disks of its own");
-    }
-    machine::own(|| {
-        let network = Network::new(3);
-        let like = with_config(&format!("min_free_disk = \"64MB\"\n{RELAXED}"));
-        let program = program(env!("CARGO_BIN_EXE_whisp-node"));
-        let mut cluster = Cluster::start_on_disks(&network, program, 3, like, 1024);
-        let body = json!({
-            "exec": { "kind": "nodejs:20", "code": "function main(p) { return p }" },
-            "parameters": [{ "key": "text", "value": "x".repeat(900 << 10) }],
-        });
-        let write = |api: &Api| api.put("/actions/work?overwrite=true", &body).status;
-        // It leads, and has to leave that to others.
-        let full = cluster.leader_of("meta").expect("it has settled");
-        assert_eq!(write(&cluster.nodes[full].api()), 200);
-        let (node, disk) = cluster.with_disks().nth(full).expect("it is there");
-        let pid = node.pid();
-        disk.fill();
-        wait::until(SOON, "others to lead", || cluster.leader_of("meta").is_some_and(|leader| leader != full));
-        let other = cluster.nodes[(full + 1) % 3].api();
-        for _ in 0..150 {
-            assert_eq!(write(&other), 200);
-        }
-        let api = cluster.nodes[full].api();
-        assert!(is_refused(&api.put("/actions/late", &body)));
-        assert_eq!(api.post("/actions/work?blocking=true", &json!({})).status, 200);
-        cluster.with_disks().nth(full).expect("it is there").1.clear();
-        assert_eq!(cluster.nodes[full].different_copies(), [Value::Null; 0]);
-        assert_eq!(cluster.nodes[full].pid(), pid, "it ended");
-        assert_eq!(write(&api), 200);
-    });
-}
-
 #[test]
 fn a_member_with_a_full_disk_passes_its_queued_work_to_peers() {
     if !is_root() {
@@ -83,7 +46,7 @@ fn a_member_with_a_full_disk_passes_its_queued_work_to_peers() {
     machine::own(|| {
         let network = Network::new(3);
         let like = Options { config: format!("min_free_disk = \"64MB\"\n{}", small_node().config), ..small_node() };
-        let program = program(env!("CARGO_BIN_EXE_whisp-node"));
+        let program = program();
         let mut cluster = Cluster::start_on_disks(&network, program, 3, like, 1024);
         let (steps, api) = (Steps::new(), cluster.nodes[0].api());
         steps.put_held(&api, "blocker", LARGE);
@@ -118,7 +81,7 @@ fn on_a_small_disk(config: &'static str, memory: &'static str, test: fn(&mut Tes
     }
     machine::own(move || {
         let options = Options { config: config.to_owned(), memory, ..Options::default() };
-        let mut node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), options);
+        let mut node = TestNode::start(program(), options);
         node.stop();
         let data = node.data_dir();
         let kept = data.with_file_name("kept");
@@ -354,4 +317,45 @@ fn fill(path: &Path) {
 
 fn text(path: &Path) -> String {
     path.to_str().expect("temporary folders have plain names").to_owned()
+}
+
+mod slow {
+    use super::*;
+
+    /// What others write would fill the last of it.
+    #[test]
+    fn a_member_with_a_full_disk_lags_behind_and_lives() {
+        if !is_root() {
+            return skip("only root may have disks of its own");
+        }
+        machine::own(|| {
+            let network = Network::new(3);
+            let like = with_config(&format!("min_free_disk = \"64MB\"\n{RELAXED}"));
+            let program = program();
+            let mut cluster = Cluster::start_on_disks(&network, program, 3, like, 1024);
+            let body = json!({
+                "exec": { "kind": "nodejs:20", "code": "function main(p) { return p }" },
+                "parameters": [{ "key": "text", "value": "x".repeat(900 << 10) }],
+            });
+            let write = |api: &Api| api.put("/actions/work?overwrite=true", &body).status;
+            // It leads, and has to leave that to others.
+            let full = cluster.leader_of("meta").expect("it has settled");
+            assert_eq!(write(&cluster.nodes[full].api()), 200);
+            let (node, disk) = cluster.with_disks().nth(full).expect("it is there");
+            let pid = node.pid();
+            disk.fill();
+            wait::until(SOON, "others to lead", || cluster.leader_of("meta").is_some_and(|leader| leader != full));
+            let other = cluster.nodes[(full + 1) % 3].api();
+            for _ in 0..150 {
+                assert_eq!(write(&other), 200);
+            }
+            let api = cluster.nodes[full].api();
+            assert!(is_refused(&api.put("/actions/late", &body)));
+            assert_eq!(api.post("/actions/work?blocking=true", &json!({})).status, 200);
+            cluster.with_disks().nth(full).expect("it is there").1.clear();
+            assert_eq!(cluster.nodes[full].different_copies(), [Value::Null; 0]);
+            assert_eq!(cluster.nodes[full].pid(), pid, "it ended");
+            assert_eq!(write(&api), 200);
+        });
+    }
 }

@@ -29,7 +29,7 @@ fn node_with_cells(nodejs: &Image, backend: &'static str, more: &str, cells: usi
     let prewarm = format!("prewarm = [{{ kind = \"nodejs:20\", count = {cells} }}]");
     let (config, folder) = config_of(&manifest, &format!("{prewarm}\n[containers.docker]\n{more}"));
     let options = Options { backend, config, ..Options::default() };
-    (TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), options), folder)
+    (TestNode::start(program(), options), folder)
 }
 
 /// `image` as a runtimes manifest names it.
@@ -389,8 +389,7 @@ fn stem_cells_follow_cold_starts(backend: &'static str, kind: &str, image: Value
     let runtime = json!({"kind": kind, "default": true, "image": image, "stemCells": [cells]});
     let times = "prewarm_interval = \"1s\"\npause_grace = \"0s\"\nidle_timeout = \"2s\"";
     let (config, _folder) = config_of(&json!({"runtimes": {"family": [runtime]}}), times);
-    let mut node =
-        TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), Options { backend, config, ..Options::default() });
+    let mut node = TestNode::start(program(), Options { backend, config, ..Options::default() });
     let api = node.api();
     let cells = || node.status()["containers"]["prewarmed"][0].clone();
     let wait_for = |what: &str, holds: &dyn Fn(&Value) -> bool| {
@@ -470,7 +469,7 @@ fn auto_takes_docker_where_it_answers_and_both_back_ends_work_side_by_side() {
     let (docker, _folder) = node(&image, "auto", "");
     let config = "[containers]\nprewarm = []\n[containers.docker]\nsocket = \"/nowhere/docker.sock\"".to_owned();
     let options = Options { backend: "auto", config, ..Options::default() };
-    let process = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), options);
+    let process = TestNode::start(program(), options);
     assert_eq!(docker.status()["backend"]["name"], "docker");
     assert_eq!(process.status()["backend"]["name"], "process");
     assert!(docker.log().contains("connected to the Docker engine"), "{}", docker.log());

@@ -175,7 +175,7 @@ impl Host {
         let config =
             format!("[images]\nenabled = {}\nkinds = []\ninsecure_registries = ['{registry}']", !unsafe_no_sandbox);
         let options = Options { unsafe_no_sandbox, config, user: self.user, ..Options::default() };
-        let node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), options);
+        let node = TestNode::start(program(), options);
         let warnings = node.status()["backend"]["warnings"].clone();
         if unsafe_no_sandbox {
             assert!(warnings.to_string().contains("sandbox"), "the missing sandbox is not reported: {warnings}");

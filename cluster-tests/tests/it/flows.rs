@@ -19,11 +19,11 @@ use serde_json::{Value, json};
 const CHAIN: &[&str] = &["first", "held", "last"];
 
 fn start_node(options: Options) -> TestNode {
-    TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), Options { name: "n1".to_owned(), ..options })
+    TestNode::start(program(), Options { name: "n1".to_owned(), ..options })
 }
 
 fn start_cluster(options: Options) -> Cluster {
-    Cluster::start_like(program(env!("CARGO_BIN_EXE_whisp-node")), 3, options)
+    Cluster::start_like(program(), 3, options)
 }
 
 /// Ends a test faster than dropping `cluster`, which drains one node after the other.

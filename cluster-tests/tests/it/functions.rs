@@ -86,7 +86,7 @@ impl Case {
 }
 
 fn check_all(cases: &[Case]) {
-    let node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), Options::default());
+    let node = TestNode::start(program(), Options::default());
     let api = node.api();
     let failure = |case: &Case| case.check(&api).err().map(|reason| format!("{}: {reason:.2000}", case.name));
     let failures: Vec<_> = cases.iter().filter_map(failure).collect();

@@ -22,7 +22,7 @@ const APIMGMT: &str = "//api/v1/web/whisk.system/apimgmt";
 
 /// A node whose user `tester` has the web action `echo`.
 fn start(config: &str) -> TestNode {
-    let node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), with_config(config));
+    let node = TestNode::start(program(), with_config(config));
     put_web_action(&node.api(), "echo", json!({}));
     node
 }

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use crate::flows::fixture::{self, LARGE, SMALL, Steps, TIMEOUT, assert_records};
 
 fn start_node(config: &str) -> TestNode {
-    TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), with_config(&format!("{RELAXED}{config}")))
+    TestNode::start(program(), with_config(&format!("{RELAXED}{config}")))
 }
 
 fn post(api: &Api, path: &str, key: &str, payload: &Value) -> Reply {
@@ -154,7 +154,7 @@ fn an_expired_key_starts_a_new_activation() {
 
 #[test]
 fn a_key_holds_across_concurrent_requests_and_the_loss_of_a_node() {
-    let mut cluster = Cluster::start_like(program(env!("CARGO_BIN_EXE_whisp-node")), 3, fixture::small_node());
+    let mut cluster = Cluster::start_like(program(), 3, fixture::small_node());
     let apis: Vec<Api> = cluster.nodes.iter().map(TestNode::api).collect();
     let steps = Steps::new();
     steps.put(&apis[0], "raced", SMALL);

@@ -28,7 +28,7 @@ const HELLO: &str = "def main(args):\n    print('a log line')\n    return {'root
 
 fn start(config: String) -> TestNode {
     let environment = vec![("WHISP_DASHBOARD_ADDR", "127.0.0.1:0".to_owned())];
-    TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), Options { config, environment, ..Options::default() })
+    TestNode::start(program(), Options { config, environment, ..Options::default() })
 }
 
 fn put_blackbox(node: &TestNode, name: &str, image: &str) -> Value {

@@ -25,10 +25,6 @@ const RARE: &str = "python:3.99";
 const NO_NODE: &str = "No live node runs the kind 'python:3.99'";
 const NO_PREWARM: &str = "[containers]\nprewarm = []\n";
 
-fn whisp() -> PathBuf {
-    program(env!("CARGO_BIN_EXE_whisp-node"))
-}
-
 /// The default interpreter of `family`.
 fn interpreter(family: &str) -> PathBuf {
     text(&default_runtime("/nonexistent".as_ref(), family)["program"]).into()
@@ -62,7 +58,7 @@ fn restart_with(node: &mut TestNode, config: &str) {
 fn mixed_cluster() -> Cluster {
     let config = format!("{RELAXED}{NO_PREWARM}");
     let like = Options { memory: "256MB", config: config.clone(), ..Options::default() };
-    let mut cluster = Cluster::start_like(whisp(), 3, like);
+    let mut cluster = Cluster::start_like(program(), 3, like);
     restart_with(&mut cluster.nodes[2], &(config + &mapping(&interpreter("python"))));
     cluster.settle();
     for node in &cluster.nodes {
@@ -110,7 +106,7 @@ fn all_work_goes_to_the_node_that_runs_its_kind() {
 #[test]
 fn a_missing_kind_is_reported_while_the_stable_version_of_a_canary_has_it() {
     let config = format!("{NO_PREWARM}{}", mapping(&interpreter("python")));
-    let mut node = TestNode::start(whisp(), Options { config, ..Options::default() });
+    let mut node = TestNode::start(program(), Options { config, ..Options::default() });
     let action = |kind: &str| {
         let annotations = json!([{ "key": "keep-versions", "value": 5 }]);
         json!({ "exec": { "kind": kind, "code": "def main(args): return args" }, "annotations": annotations })
@@ -140,7 +136,7 @@ mod slow {
         assert!(
             Command::new("cp").arg("--preserve=mode").args([&python, &copy]).status().expect("cp starts").success()
         );
-        let mut node = TestNode::start(whisp(), Options { config: mapping(&copy), ..Options::default() });
+        let mut node = TestNode::start(program(), Options { config: mapping(&copy), ..Options::default() });
         let (api, one) = (node.api(), json!({ "n": 1 }));
         put_increment(&api, ActionOptions::default());
         assert_eq!(result(api.invoke("increment", &one).expect(200)), json!({ "n": 2 }));
@@ -219,7 +215,7 @@ mod slow {
         let upgraded = &mut cluster.nodes[0];
         upgraded.api().put_action("echo", "nodejs:default", "const main = (args) => args", ActionOptions::default());
         upgraded.stop();
-        upgraded.set_program(whisp());
+        upgraded.set_program(program());
         upgraded.set_environment(vec![("PATH", "/nonexistent".to_owned())]);
         upgraded.start_again();
         assert!(!upgraded.status()["backend"]["kinds"].to_string().contains("nodejs"));

@@ -47,7 +47,7 @@ fn with_nodes(like: Options, test: impl FnOnce(&Network, &mut Cluster) + Send + 
     }
     machine::own(move || {
         let network = Network::new(4);
-        let mut cluster = Cluster::start_on(&network, program(env!("CARGO_BIN_EXE_whisp-node")), 3, like);
+        let mut cluster = Cluster::start_on(&network, program(), 3, like);
         write(&cluster.nodes[0].api());
         test(&network, &mut cluster);
     });
@@ -99,14 +99,6 @@ fn leadership_is_handed_over_after_all_leases() {
     });
 }
 
-#[test]
-fn leadership_that_is_handed_over_during_leases_is_found() {
-    let like = long_leases(Some(Mistake::HandsOverDuringLeases));
-    with_nodes(like, |network, cluster| {
-        assert!(hand_over(network, cluster), "no old version ran");
-    });
-}
-
 /// One of the two that the leader hears starts again, and hears only the other, which wants to lead.
 fn restart_voter(network: &Network, cluster: &mut Cluster) -> bool {
     let leader = cluster.leader_of("meta").expect("somebody leads");
@@ -126,21 +118,6 @@ fn restart_voter(network: &Network, cluster: &mut Cluster) -> bool {
     cluster.nodes[voter].launch();
     let written = write(&cluster.nodes[eager].api());
     runs_another(&api, &written)
-}
-
-#[test]
-fn a_voter_that_has_just_started_elects_nobody_during_leases() {
-    with_nodes(long_leases(None), |network, cluster| {
-        assert!(!restart_voter(network, cluster), "an old version ran under a lease");
-    });
-}
-
-#[test]
-fn a_voter_that_votes_as_soon_as_it_starts_is_found() {
-    let like = long_leases(Some(Mistake::VotesAfterStart));
-    with_nodes(like, |network, cluster| {
-        assert!(restart_voter(network, cluster), "no old version ran");
-    });
 }
 
 /// Nor does the next leader hear of what it thought meanwhile.
@@ -211,6 +188,29 @@ mod slow {
     fn followers_that_hide_their_shorter_timers_are_found() {
         with_nodes(long_leases(None), |network, cluster| {
             assert!(shorten_timers(network, cluster, Some(Mistake::HasOtherTimers), SILENCE), "no old version ran");
+        });
+    }
+
+    #[test]
+    fn leadership_that_is_handed_over_during_leases_is_found() {
+        let like = long_leases(Some(Mistake::HandsOverDuringLeases));
+        with_nodes(like, |network, cluster| {
+            assert!(hand_over(network, cluster), "no old version ran");
+        });
+    }
+
+    #[test]
+    fn a_voter_that_has_just_started_elects_nobody_during_leases() {
+        with_nodes(long_leases(None), |network, cluster| {
+            assert!(!restart_voter(network, cluster), "an old version ran under a lease");
+        });
+    }
+
+    #[test]
+    fn a_voter_that_votes_as_soon_as_it_starts_is_found() {
+        let like = long_leases(Some(Mistake::VotesAfterStart));
+        with_nodes(like, |network, cluster| {
+            assert!(restart_voter(network, cluster), "no old version ran");
         });
     }
 }

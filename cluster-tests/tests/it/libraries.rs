@@ -38,14 +38,10 @@ fn python_result() -> Value {
     json!({ "text": "hi", "year": 2001, "url": "http://h/?a=b+c" })
 }
 
-fn whisp() -> PathBuf {
-    program(env!("CARGO_BIN_EXE_whisp-node"))
-}
-
 /// `whisp runtimes ARGUMENTS --json` under umask 077. Downloads are cached with those of the other tests.
 fn runtimes(data_dir: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new("/bin/sh");
-    command.args(["-c", "umask 077 && exec \"$0\" \"$@\""]).arg(whisp());
+    command.args(["-c", "umask 077 && exec \"$0\" \"$@\""]).arg(program());
     command.arg("runtimes").args(arguments).arg("--json").arg("--data-dir").arg(data_dir);
     command.env("npm_config_cache", cache::root().join("npm")).env("npm_config_prefer_offline", "true");
     command.env("PIP_CACHE_DIR", cache::root().join("pip")).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -89,7 +85,7 @@ fn assert_world_readable(path: &Path) {
 
 /// Installs the libraries of `family` twice at once while a node runs, and checks that `code` works only afterwards.
 fn install_while_running(family: &str, code: &str, expected: &Value) -> TestNode {
-    let node = TestNode::start(whisp(), Options::default());
+    let node = TestNode::start(program(), Options::default());
     let (data_dir, kind) = (node.data_dir(), format!("{family}:default"));
     let missing = run(&node, &kind, code, 502);
     assert!(missing.to_string().contains("whisp runtimes install"), "{missing}");
@@ -114,11 +110,11 @@ fn node_libraries_are_installed_while_the_node_runs() {
 
 #[test]
 fn a_shared_directory_is_compiled_and_read_only() {
-    let config = match packages::stock_libraries(&whisp(), &["python:default"], "") {
+    let config = match packages::stock_libraries(&program(), &["python:default"], "") {
         Ok(config) => config,
         Err(why) => return skip(&why),
     };
-    let node = TestNode::start(whisp(), Options { config, ..Options::default() });
+    let node = TestNode::start(program(), Options { config, ..Options::default() });
     assert_eq!(run(&node, "python:default", USES_PYTHON_LIBRARIES, 200), python_result());
     let inspect = "
 import errno, os, requests
@@ -163,11 +159,11 @@ fn missing_tools_name_the_remedy_and_the_data_directory_can_still_be_restored_in
     assert!(String::from_utf8_lossy(&unknown.stderr).contains("`go:1.20` is not a Node.js or Python kind"));
 
     let simulated = Options { backend: "simulated", ..Options::default() };
-    let (old, backup) = (TestNode::start(whisp(), simulated.clone()), root.join("backup"));
+    let (old, backup) = (TestNode::start(program(), simulated.clone()), root.join("backup"));
     let backup = backup.to_str().expect("UTF-8");
     old.api().put_action("kept", "nodejs:20", "", ActionOptions::default());
     old.command(&["cluster", "backup", backup]);
-    let mut restored = TestNode::new(whisp(), simulated);
+    let mut restored = TestNode::new(program(), simulated);
     fs::rename(data_dir.join("runtimes"), restored.data_dir().join("runtimes")).expect("the same file system");
     restored.command(&["cluster", "restore", backup]);
     restored.start_again();
@@ -203,9 +199,9 @@ def main(args):
     fn node_with(kind: &str) -> Result<TestNode, String> {
         let root = std::env::var_os("WHISP_TEST_INTERPRETERS").map(PathBuf::from).filter(|root| root.is_dir());
         let root = root.ok_or("the pinned interpreters are not installed; run `./dev test --full`")?;
-        let config = packages::stock_libraries(&whisp(), &[kind], &format!("search_path = [{root:?}]"))?;
+        let config = packages::stock_libraries(&program(), &[kind], &format!("search_path = [{root:?}]"))?;
         let environment = vec![("PATH", "/usr/sbin:/usr/bin:/sbin:/bin".to_owned())];
-        Ok(TestNode::start(whisp(), Options { config, environment, ..Options::default() }))
+        Ok(TestNode::start(program(), Options { config, environment, ..Options::default() }))
     }
 
     fn assert_complete_set(kind: &str) {

@@ -38,7 +38,7 @@ const AT_REST: u64 = 50 << 20;
 
 #[test]
 fn a_node_at_rest_takes_little_memory() {
-    let mut node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), Options::default());
+    let mut node = TestNode::start(program(), Options::default());
     let anonymous = proc::anonymous(node.pid());
     assert!((1..AT_REST).contains(&anonymous), "{} MB", anonymous >> 20);
     // Also where the system gives huge pages to who does not ask for them.
@@ -78,7 +78,7 @@ fn load(Load { functions, invocations, clients, memory, min_evictions }: Load) {
         config: "containers = { prewarm = [], idle_timeout = \"2s\", pause_grace = \"1s\" }\n".to_owned(),
         ..Options::default()
     };
-    let node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), options);
+    let node = TestNode::start(program(), options);
     let api = node.api();
     for index in 0..functions {
         let (kind, code) = if index % 2 == 0 {

@@ -4,6 +4,7 @@
 mod authorization;
 mod backup;
 mod balancer;
+mod bindings;
 mod cancellation;
 mod catalog;
 mod chaos;
@@ -38,7 +39,6 @@ mod npm_client;
 mod overlap;
 mod overload;
 mod packages;
-mod placement;
 mod power;
 mod project;
 mod prometheus;

@@ -25,7 +25,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(20);
 
 fn start(size: usize) -> Cluster {
-    Cluster::start(program(env!("CARGO_BIN_EXE_whisp-node")), size)
+    Cluster::start(program(), size)
 }
 
 /// Stores an action that answers with `version`. False: that was refused, or nobody knows.
@@ -102,7 +102,7 @@ fn two_clusters_that_meet_stay_two_and_say_so() {
     let mut one = start(1);
     assert!(write(&one.nodes[0].api(), "work", 1));
     let key = one.nodes[0].key().to_owned();
-    let mut other = Cluster::begin_with(program(env!("CARGO_BIN_EXE_whisp-node")), &key, |_| {});
+    let mut other = Cluster::begin_with(program(), &key, |_| {});
     let id = |cluster: &Cluster| cluster.nodes[0].status()["cluster_id"].clone();
     let address = |cluster: &Cluster| list(&cluster.nodes[0])[0]["address"].as_str().expect("an address").to_owned();
     let (ids, both) = ([id(&one), id(&other)], [address(&one), address(&other)].join(","));
@@ -143,60 +143,6 @@ fn members_that_come_back_at_other_addresses_are_found() {
     assert_eq!(cluster.nodes[1].api().invoke("work", &json!({})).expect(200)["response"]["result"]["version"], 2);
 }
 
-#[test]
-fn who_joined_with_a_wrong_address_gets_in_with_the_right_one() {
-    let mut cluster = start(1);
-    cluster.join();
-    // Not the leader, which would hear of the address by the way.
-    let member = list(&cluster.nodes[0])[1]["address"].as_str().expect("an address").to_owned();
-    let (right, wrong) = (free_address().to_string(), free_address().to_string());
-    let arguments = ["--cluster-addr", &right, "--advertise-addr", &wrong, "--join", &member, "--token", TOKEN];
-    let options = Options { arguments: arguments.map(str::to_owned).to_vec(), ..with_config(RELAXED) };
-    let mut new = TestNode::new(program(env!("CARGO_BIN_EXE_whisp-node")), options);
-    new.launch();
-    wait::until(TIMEOUT, "it to say what it waits for", || new.log().contains(&format!("cluster state to {wrong}")));
-    new.kill();
-    new.set_argument("--advertise-addr", &right);
-    new.start_again();
-    assert_eq!(list(&new).len(), 3);
-}
-
-#[test]
-fn a_node_is_removed_while_another_is_drained() {
-    let mut cluster = start(3);
-    cluster.nodes.sort_by_cached_key(number);
-    cluster.nodes[0].command(&["node", "drain"]);
-    wait::until(TIMEOUT, "another to lead", || cluster.leader_of("meta").is_some_and(|leader| leader != 0));
-    cluster.nodes[1].command(&["node", "remove", "3"]);
-    ends_as_removed(&mut cluster.nodes.remove(2));
-    cluster.settle();
-    assert_eq!(cluster.leader_of("meta"), Some(1));
-}
-
-#[test]
-fn who_was_removed_while_it_was_down_is_told_so_at_its_start() {
-    let mut cluster = start(3);
-    cluster.nodes[2].stop();
-    cluster.nodes[0].command(&["node", "remove", "n3"]);
-    // No group waits for it any more.
-    cluster.settle();
-    cluster.nodes[2].launch();
-    ends_as_removed(&mut cluster.nodes[2]);
-}
-
-#[test]
-fn timers_can_be_changed_while_all_nodes_are_down() {
-    let mut cluster = start(3);
-    cluster.nodes.iter_mut().for_each(TestNode::kill);
-    for node in &mut cluster.nodes {
-        node.configure(&format!("{USUAL}profile = 'default'"));
-        node.launch();
-    }
-    cluster.nodes.iter_mut().for_each(TestNode::wait_ready);
-    assert!(write(&cluster.nodes[1].api(), "work", 1));
-    crate::timers::wait_for_timers(&cluster.nodes[1], "default", true);
-}
-
 /// With two nodes the founder alone votes in `meta`, and each shard needs both.
 #[test]
 fn of_two_nodes_the_founder_can_be_removed() {
@@ -220,19 +166,6 @@ fn of_two_nodes_the_founder_can_be_removed() {
     for id in [before, after] {
         assert_eq!(api.record(&id, TIMEOUT)["response"]["success"], true);
     }
-}
-
-#[test]
-fn who_is_removed_under_load_ends_soon_and_uses_nothing_out_of_date() {
-    let mut cluster = start(4);
-    for leads in [false, true] {
-        let leader = wait::eventually(TIMEOUT, "a leader", || cluster.leader_of("meta").ok_or("there is none"));
-        let leaving = if leads { leader } else { (leader + 1) % cluster.nodes.len() };
-        let leaving = cluster.nodes.remove(leaving);
-        remove_under_load(leaving, &cluster.nodes[0], if leads { "leader" } else { "follower" });
-        cluster.settle();
-    }
-    assert_eq!(cluster.nodes[0].different_copies(), [Value::Null; 0]);
 }
 
 /// Calls the action `name` through `leaving` from before it is removed until it ends, while it changes all the time.
@@ -276,7 +209,7 @@ fn remove_under_load(mut leaving: TestNode, stays: &TestNode, name: &str) {
 #[test]
 fn who_is_gone_for_good_is_replaced_and_its_machine_joins_as_a_new_node() {
     let like = with_config(&format!("{RELAXED}[cluster]\nevict_after = \"4s\"\n"));
-    let mut cluster = Cluster::start_like(program(env!("CARGO_BIN_EXE_whisp-node")), 4, like);
+    let mut cluster = Cluster::start_like(program(), 4, like);
     assert!(write(&cluster.nodes[0].api(), "work", 7));
     let accepted: Vec<String> = (0..40).map(|at| cluster.nodes[at % 4].api().fire("work", &json!({}))).collect();
     let lost = cluster.leader_of("meta").expect("it has settled");
@@ -384,30 +317,103 @@ fn a_node_starts_while_a_shard_has_no_majority_and_serves_what_it_can() {
     }
 }
 
-#[test]
-fn who_is_gone_is_replaced_however_often_leaders_change() {
-    let like = with_config(&format!("{RELAXED}[cluster]\nevict_after = \"10s\"\n"));
-    let mut cluster = Cluster::start_like(program(env!("CARGO_BIN_EXE_whisp-node")), 4, like);
-    let mut lost = cluster.nodes.remove(cluster.leader_of("meta").expect("it has settled"));
-    let lost_number = lost.status()["node"].clone();
-    lost.kill();
-    let leader = || wait::eventually(TIMEOUT, "a leader", || cluster.leader_of("meta").ok_or("there is none"));
-    wait::until(TIMEOUT, "another to vote instead", || {
-        let leads = leader();
-        // Long enough to miss the lost node, and too short to replace it.
-        thread::sleep(Duration::from_secs(4));
-        cluster.nodes[leads].command(&["node", "drain"]);
-        wait::until(TIMEOUT, "another to lead", || leader() != leads);
-        cluster.nodes[leads].command(&["node", "undrain"]);
-        cluster.nodes[leads].status()["groups"][0]["voters"]
-            .as_array()
-            .is_some_and(|voters| !voters.contains(&lost_number))
-    });
-    cluster.settle();
-}
+mod slow {
+    use super::*;
 
-/// `./dev chaos` checks that the refusals take at most two seconds.
-#[test]
-fn without_a_majority_every_write_is_refused() {
-    println!("refused after: {}", quorum::lose_majority(&mut start(3)));
+    #[test]
+    fn who_is_removed_under_load_ends_soon_and_uses_nothing_out_of_date() {
+        let mut cluster = start(4);
+        for leads in [false, true] {
+            let leader = wait::eventually(TIMEOUT, "a leader", || cluster.leader_of("meta").ok_or("there is none"));
+            let leaving = if leads { leader } else { (leader + 1) % cluster.nodes.len() };
+            let leaving = cluster.nodes.remove(leaving);
+            remove_under_load(leaving, &cluster.nodes[0], if leads { "leader" } else { "follower" });
+            cluster.settle();
+        }
+        assert_eq!(cluster.nodes[0].different_copies(), [Value::Null; 0]);
+    }
+
+    #[test]
+    fn who_is_gone_is_replaced_however_often_leaders_change() {
+        let like = with_config(&format!("{RELAXED}[cluster]\nevict_after = \"10s\"\n"));
+        let mut cluster = Cluster::start_like(program(), 4, like);
+        let mut lost = cluster.nodes.remove(cluster.leader_of("meta").expect("it has settled"));
+        let lost_number = lost.status()["node"].clone();
+        lost.kill();
+        let leader = || wait::eventually(TIMEOUT, "a leader", || cluster.leader_of("meta").ok_or("there is none"));
+        wait::until(TIMEOUT, "another to vote instead", || {
+            let leads = leader();
+            // Long enough to miss the lost node, and too short to replace it.
+            thread::sleep(Duration::from_secs(4));
+            cluster.nodes[leads].command(&["node", "drain"]);
+            wait::until(TIMEOUT, "another to lead", || leader() != leads);
+            cluster.nodes[leads].command(&["node", "undrain"]);
+            cluster.nodes[leads].status()["groups"][0]["voters"]
+                .as_array()
+                .is_some_and(|voters| !voters.contains(&lost_number))
+        });
+        cluster.settle();
+    }
+
+    #[test]
+    fn who_joined_with_a_wrong_address_gets_in_with_the_right_one() {
+        let mut cluster = start(1);
+        cluster.join();
+        // Not the leader, which would hear of the address by the way.
+        let member = list(&cluster.nodes[0])[1]["address"].as_str().expect("an address").to_owned();
+        let (right, wrong) = (free_address().to_string(), free_address().to_string());
+        let arguments = ["--cluster-addr", &right, "--advertise-addr", &wrong, "--join", &member, "--token", TOKEN];
+        let options = Options { arguments: arguments.map(str::to_owned).to_vec(), ..with_config(RELAXED) };
+        let mut new = TestNode::new(program(), options);
+        new.launch();
+        wait::until(TIMEOUT, "it to say what it waits for", || {
+            new.log().contains(&format!("cluster state to {wrong}"))
+        });
+        new.kill();
+        new.set_argument("--advertise-addr", &right);
+        new.start_again();
+        assert_eq!(list(&new).len(), 3);
+    }
+
+    /// `./dev chaos` checks that the refusals take at most two seconds.
+    #[test]
+    fn without_a_majority_every_write_is_refused() {
+        println!("refused after: {}", quorum::lose_majority(&mut start(3)));
+    }
+
+    #[test]
+    fn timers_can_be_changed_while_all_nodes_are_down() {
+        let mut cluster = start(3);
+        cluster.nodes.iter_mut().for_each(TestNode::kill);
+        for node in &mut cluster.nodes {
+            node.configure(&format!("{USUAL}profile = 'default'"));
+            node.launch();
+        }
+        cluster.nodes.iter_mut().for_each(TestNode::wait_ready);
+        assert!(write(&cluster.nodes[1].api(), "work", 1));
+        crate::timers::wait_for_timers(&cluster.nodes[1], "default", true);
+    }
+
+    #[test]
+    fn a_node_is_removed_while_another_is_drained() {
+        let mut cluster = start(3);
+        cluster.nodes.sort_by_cached_key(number);
+        cluster.nodes[0].command(&["node", "drain"]);
+        wait::until(TIMEOUT, "another to lead", || cluster.leader_of("meta").is_some_and(|leader| leader != 0));
+        cluster.nodes[1].command(&["node", "remove", "3"]);
+        ends_as_removed(&mut cluster.nodes.remove(2));
+        cluster.settle();
+        assert_eq!(cluster.leader_of("meta"), Some(1));
+    }
+
+    #[test]
+    fn who_was_removed_while_it_was_down_is_told_so_at_its_start() {
+        let mut cluster = start(3);
+        cluster.nodes[2].stop();
+        cluster.nodes[0].command(&["node", "remove", "n3"]);
+        // No group waits for it any more.
+        cluster.settle();
+        cluster.nodes[2].launch();
+        ends_as_removed(&mut cluster.nodes[2]);
+    }
 }

@@ -54,7 +54,7 @@ fn expect_warm(node: &TestNode, revisions: usize, version: u64) {
 #[test]
 fn containers_are_warm_before_the_first_call_and_after_an_update_or_a_restart() {
     let options = Options { memory: "2GB", config: NO_PREWARM.to_owned(), ..Options::default() };
-    let mut node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), options);
+    let mut node = TestNode::start(program(), options);
     let code = |version| {
         format!(
             "const greeting = process.env.GREETING; function main() {{ return {{ greeting, version: {version} }} }}"
@@ -79,7 +79,7 @@ fn containers_are_warm_before_the_first_call_and_after_an_update_or_a_restart() 
 #[test]
 fn invalid_minimums_are_refused_and_valid_ones_starve_no_other_namespace() {
     let options = Options { memory: "1GB", ..with_config(NO_PREWARM) };
-    let node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), options);
+    let node = TestNode::start(program(), options);
     let api = node.api();
     let refusal = |body: &Value| api.put("/actions/invalid", body).expect(400)["error"].clone();
     for value in [json!(101), json!(-1), json!(1.5), json!("2"), json!(true), Value::Null] {
@@ -113,7 +113,7 @@ fn invalid_minimums_are_refused_and_valid_ones_starve_no_other_namespace() {
 #[test]
 fn the_nodes_share_a_minimum_and_take_over_from_a_drained_one() {
     let like = Options { memory: "2GB", ..with_config(&format!("{RELAXED}{NO_PREWARM}")) };
-    let cluster = Cluster::start_like(program(env!("CARGO_BIN_EXE_whisp-node")), 3, like);
+    let cluster = Cluster::start_like(program(), 3, like);
     put(&cluster.nodes[0].api(), "shared", "echo", 4);
     let warm = || cluster.nodes.iter().map(|node| gauge(node, "warm")).collect::<Vec<_>>();
     wait::eventually(TIMEOUT, "four containers on three nodes", || {

@@ -36,7 +36,7 @@ fn every_alert_passes_its_unit_test() {
 fn alerts_and_panels_read_what_a_node_exports() {
     let Some(directory) = servers::installed("prometheus") else { return };
     let arguments = vec!["--tls-addr".to_owned(), "127.0.0.1:0".to_owned()];
-    let mut node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), Options { arguments, ..with_config("") });
+    let mut node = TestNode::start(program(), Options { arguments, ..with_config("") });
     // Some series exist only after the first activation and gateway call.
     let annotations = Some(json!([{ "key": "web-export", "value": true }]));
     node.api().put_action("echo", "nodejs:20", "echo", ActionOptions { annotations, ..ActionOptions::default() });

@@ -17,7 +17,7 @@ fn every_method_of_the_npm_client_works_outside_and_inside_an_action() {
         Ok(folder) => folder,
         Err(why) => return skip(&why),
     };
-    let node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), Options::default());
+    let node = TestNode::start(program(), Options::default());
     let folder = tempfile::tempdir().expect("a folder in the temporary one");
     let archive = |name: &str, script: &str, needs: &[&str]| {
         let mut zip = Zip::default()

@@ -12,7 +12,7 @@ use cluster_tests::{
 use serde_json::{Value, json};
 
 fn start() -> TestNode {
-    TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), Options::default())
+    TestNode::start(program(), Options::default())
 }
 
 /// Each container tells its own token. `meet` answers when as many as it says are there; `exit` ends the process then.

@@ -4,10 +4,10 @@ use cluster_tests::{chaos::overload, node::program};
 
 #[test]
 fn a_node_with_processes_holds_under_ten_times_its_load() {
-    overload::run(program(env!("CARGO_BIN_EXE_whisp-node")), "process").assert_correct();
+    overload::run(program(), "process").assert_correct();
 }
 
 #[test]
 fn a_node_with_simulated_containers_holds_under_ten_times_its_load() {
-    overload::run(program(env!("CARGO_BIN_EXE_whisp-node")), "simulated").assert_correct();
+    overload::run(program(), "simulated").assert_correct();
 }

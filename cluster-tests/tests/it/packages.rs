@@ -19,7 +19,7 @@ pub fn repository(path: &str) -> PathBuf {
 /// A directory with the output of `./dev dist` for the program under test.
 pub fn dist() -> TempDir {
     let out = tempfile::tempdir().unwrap();
-    let binary = program(env!("CARGO_BIN_EXE_whisp-node"));
+    let binary = program();
     output(Command::new(repository("dev")).args(["dist", "--binary"]).arg(binary).arg("--out").arg(out.path()));
     out
 }

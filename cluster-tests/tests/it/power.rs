@@ -54,7 +54,7 @@ fn nodes_that_do_not_sync_are_found() {
 fn cut_power_of_all(environment: Vec<(&'static str, String)>) {
     let disk = Disk::new(1024);
     let like = Options { environment, disk: Some(disk.path()), ..with_config(RELAXED) };
-    let mut cluster = Cluster::start_like(program(env!("CARGO_BIN_EXE_whisp-node")), 3, like);
+    let mut cluster = Cluster::start_like(program(), 3, like);
     let body = json!({ "exec": { "kind": "nodejs:20", "code": "x" } });
     cluster.nodes[0].api().put("/actions/work", &body).expect(200);
     let (stored, accepted) = (Mutex::new(Vec::new()), Mutex::new(Vec::new()));

@@ -5,19 +5,13 @@ mod dev;
 mod export;
 mod init;
 
-use std::path::PathBuf;
-
 use cluster_tests::{
     client::Api,
     client_command::ClientCommand,
     feeds::dev_options,
-    node::{self, Options, TestNode},
+    node::{Options, TestNode, program},
 };
 use serde_json::{Map, Value, json};
-
-fn program() -> PathBuf {
-    node::program(env!("CARGO_BIN_EXE_whisp-node"))
-}
 
 fn start(options: Options) -> (TestNode, ClientCommand) {
     let node = TestNode::start(program(), options);

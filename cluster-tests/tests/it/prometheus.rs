@@ -14,7 +14,7 @@ use serde_json::json;
 fn promtool_accepts_the_classic_format_and_metrics_can_leave_the_api() {
     let Some(promtool) = servers::installed("promtool") else { return };
     let options = Options { name: r#"a "quoted" \name"#.to_owned(), ..with_config("") };
-    let mut node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), options);
+    let mut node = TestNode::start(program(), options);
     let api = node.api();
     api.put_action("echo", "nodejs:20", "echo", ActionOptions::default());
     api.invoke_to_record("echo", &json!({}));

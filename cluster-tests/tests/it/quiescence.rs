@@ -36,7 +36,7 @@ fn idle_shards_keep_their_leaders_with_one_message_per_peer() {
     // Twenty heartbeat intervals, which is longer than any election timeout.
     const WINDOW: f64 = (20 * 2 * SHARDS) as f64;
     let like = with_config(&RELAXED.replace("shards = 4", &format!("shards = {SHARDS}")));
-    let mut cluster = Cluster::begin_like(program(env!("CARGO_BIN_EXE_whisp-node")), like, "", |_| {});
+    let mut cluster = Cluster::begin_like(program(), like, "", |_| {});
     cluster.join();
     cluster.join();
     let nodes = &cluster.nodes;
@@ -88,8 +88,7 @@ fn a_quiescent_leader_that_is_partitioned_or_killed_is_replaced_without_a_reques
     }
     machine::own(|| {
         let network = Network::new(3);
-        let mut cluster =
-            Cluster::start_on(&network, program(env!("CARGO_BIN_EXE_whisp-node")), 3, with_config(RELAXED));
+        let mut cluster = Cluster::start_on(&network, program(), 3, with_config(RELAXED));
         cluster.nodes[0].api().put_action("hello", "nodejs:default", "main = () => ({})", ActionOptions::default());
         let shard = cluster.shard_of("tester");
         for is_partition in [true, false] {

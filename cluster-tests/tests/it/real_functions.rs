@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 use whisp_testkit::skip;
 
 fn start() -> TestNode {
-    TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), Options::default())
+    TestNode::start(program(), Options::default())
 }
 
 #[test]

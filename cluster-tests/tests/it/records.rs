@@ -11,7 +11,7 @@ use cluster_tests::{
 use serde_json::{Value, json};
 
 fn start() -> TestNode {
-    TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), Options::default())
+    TestNode::start(program(), Options::default())
 }
 
 const SUCCESS: &str = "success";

@@ -10,12 +10,12 @@ use cluster_tests::{
     feeds::TestFeed,
     https::{self, LISTENER},
     machine,
-    node::{Options, TestNode},
+    node::{Options, TestNode, program},
     wait,
 };
 use serde_json::{Value, json};
 
-use crate::tls::{TIMEOUT, start, whisp};
+use crate::tls::{TIMEOUT, start};
 
 /// An operator on another machine, whose environment names a node.
 struct Operator(Vec<(&'static str, String)>);
@@ -30,7 +30,7 @@ impl Operator {
     }
 
     fn output(&self, arguments: &[&str]) -> Output {
-        Command::new(whisp()).args(arguments).env_clear().envs(self.0.clone()).output().expect("whisp runs")
+        Command::new(program()).args(arguments).env_clear().envs(self.0.clone()).output().expect("whisp runs")
     }
 
     #[track_caller]
@@ -220,7 +220,7 @@ fn assert_actions_are_refused(options: Options) -> String {
         const [host, headers] = [process.env.__OW_API_HOST, { authorization: `Bearer ${token}` }]
         return { host, status: (await fetch(`${host}/_admin/v1/nodes`, { headers })).status }
     }";
-    let node = TestNode::start(whisp(), options);
+    let node = TestNode::start(program(), options);
     let token = node.command(&["admin-token", "create", "ops"]);
     node.api().put_action("caller", "nodejs:default", CALLER, ActionOptions::default());
     let result = node.api().invoke("caller", &json!({ "token": token })).json()["response"]["result"].take();
@@ -248,7 +248,7 @@ fn an_action_cannot_use_a_token_without_tls_through_the_gateway_or_pasta() {
 
 #[test]
 fn feeds_and_queued_activations_continue_after_a_key_is_rotated() {
-    let node = TestNode::start(whisp(), Options { memory: "768MB", ..cluster_tests::feeds::dev_options() });
+    let node = TestNode::start(program(), Options { memory: "768MB", ..cluster_tests::feeds::dev_options() });
     let (folder, old) = (tempfile::tempdir().unwrap(), node.api());
     let feed = TestFeed::create(&node, "tick", "alarms/alarm", &json!({ "cron": "* * * * * *" }));
     // The first activation takes most of the node's memory, so the second stays queued.

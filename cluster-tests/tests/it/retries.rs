@@ -162,7 +162,7 @@ mod slow {
     /// After a minute a stream becomes accepted work.
     #[test]
     fn a_long_stream_that_fails_is_not_retried() {
-        let node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), Options::default());
+        let node = TestNode::start(program(), Options::default());
         let api = node.api();
         let code = "async function* body() {
             yield 'begun'

@@ -74,7 +74,7 @@ fn files_with(folder: &Path, secret: &str) -> Vec<String> {
 fn secrets_are_not_on_the_disk_and_outlive_their_keys_change() {
     let first = config("aes-128", &[("aes-128", KEY_128)]);
     let options = Options { config: first, ..Options::default() };
-    let mut node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), options);
+    let mut node = TestNode::start(program(), options);
     store(&node.api(), "old");
     assert_eq!(key_ids(&node.api(), "old"), ["aes-128", "aes-128"]);
     check_runs(&node.api(), "old");
@@ -136,7 +136,7 @@ fn secrets_are_not_on_the_disk_and_outlive_their_keys_change() {
 #[test]
 fn an_action_gets_its_callers_key_only_if_it_says_so() {
     let config = "containers.prewarm = []\n".to_owned();
-    let node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), Options { config, ..Options::default() });
+    let node = TestNode::start(program(), Options { config, ..Options::default() });
     let api = node.api();
     let code = "const atInit = process.env.__OW_API_KEY ?? null
         function main() { return { atInit, atRun: process.env.__OW_API_KEY ?? null } }";
@@ -167,7 +167,7 @@ fn the_key_of_a_fire_reaches_its_actions_but_not_the_disk() {
     const MARKER: &str = "pY4sN8dW1gKq6VxC";
     let soon = Duration::from_secs(60);
     let options = Options { memory: "256MB", config: "containers.prewarm = []\n".to_owned(), ..Options::default() };
-    let mut node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), options);
+    let mut node = TestNode::start(program(), options);
     let api = node.api();
     let code = "const main = ({ __ow_headers: { authorization } }) =>
         ({ digest: require('crypto').createHash('sha256').update(authorization).digest('hex') })";
@@ -215,7 +215,7 @@ fn the_key_of_a_fire_reaches_its_actions_but_not_the_disk() {
 fn the_headers_of_a_dead_letter_reach_its_redrive_but_not_the_disk() {
     const MARKER: &str = "pY4sN8dW1gKq6VxC";
     let soon = Duration::from_secs(60);
-    let mut node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), cluster_tests::feeds::dev_options());
+    let mut node = TestNode::start(program(), cluster_tests::feeds::dev_options());
     let api = node.api();
     let annotations = Some(json!([{ "key": "retry", "value": { "max": 0 } }]));
     let parameters = Some(json!([{ "key": "error", "value": "declined" }]));
@@ -251,7 +251,7 @@ fn what_waits_for_a_blocked_user_does_not_run() {
     let soon = Duration::from_secs(30);
     let config = "containers.prewarm = []\n".to_owned();
     let options = Options { backend: "simulated", memory: "256MB", config, ..Options::default() };
-    let node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), options);
+    let node = TestNode::start(program(), options);
     let (api, folder) = (node.api(), tempfile::tempdir().expect("a folder"));
     let notes = folder.path().join("notes");
     let begun = || fs::read_to_string(&notes).unwrap_or_default();
@@ -275,7 +275,7 @@ fn what_waits_for_a_blocked_user_does_not_run() {
 #[test]
 fn init_parameters_are_environment_and_nothing_else() {
     let config = "containers.prewarm = []\n".to_owned();
-    let node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), Options { config, ..Options::default() });
+    let node = TestNode::start(program(), Options { config, ..Options::default() });
     let api = node.api();
     let code = "const atInit = process.env.MODE
         function main(args) { return { atInit, now: process.env.MODE, deep: process.env.DEEP, args } }";

@@ -11,7 +11,7 @@ use cluster_tests::{
 #[test]
 fn threads_and_background_jobs_can_be_set() {
     let config = "threads = { work = 11, raft = 9, actors = 10 }\nstorage = { background_jobs = 12 }\n";
-    let node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), with_config(config));
+    let node = TestNode::start(program(), with_config(config));
     // A thread sets its name once it runs. A runtime's blocking threads have its name too.
     wait::eventually(Duration::from_secs(60), "the configured threads", || {
         let tasks = fs::read_dir(format!("/proc/{}/task", node.pid())).expect("the node runs").flatten();

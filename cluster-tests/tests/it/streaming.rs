@@ -38,7 +38,7 @@ fn max_buffered() -> usize {
 
 fn start() -> TestNode {
     let options = Options { config: format!("{CONFIG}{}", https::LISTENER), ..Options::default() };
-    TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), options)
+    TestNode::start(program(), options)
 }
 
 fn put(api: &Api, name: &str, kind: &str, timeout_ms: u64) {

@@ -8,16 +8,16 @@ use cluster_tests::{
     node::{TestNode, program},
     wait,
 };
-use node::clock;
 use rustix::process::Signal;
 use serde_json::json;
+use whisp_base::clock;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The documented delay after which every node counts a request. The tests sleep for it because it is the claim.
 const VISIBLE_AFTER: Duration = Duration::from_millis(250);
 
 fn start() -> Cluster {
-    let cluster = Cluster::start(program(env!("CARGO_BIN_EXE_whisp-node")), 3);
+    let cluster = Cluster::start(program(), 3);
     for node in &cluster.nodes {
         wait::until(TIMEOUT, "gossip to list all nodes", || node.api().get("//invokers/ready").status == 200);
     }

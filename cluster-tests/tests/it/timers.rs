@@ -15,10 +15,6 @@ use whisp_testkit::skip;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn whisp() -> std::path::PathBuf {
-    program(env!("CARGO_BIN_EXE_whisp-node"))
-}
-
 /// Waits until `node` reports these timers, and returns its report.
 #[track_caller]
 pub fn wait_for_timers(node: &TestNode, profile: &str, confirmed: bool) -> Value {
@@ -47,7 +43,7 @@ pub fn restart_with(node: &mut TestNode, config: &str) {
 }
 
 fn plan(config: &str, latency: Latency) -> Plan {
-    Plan { program: whisp(), nodes: 3, like: with_config(config), latency, from_start: false, requests: 3, kills: 1 }
+    Plan { program: program(), nodes: 3, like: with_config(config), latency, from_start: false, requests: 3, kills: 1 }
 }
 
 fn on_slow_hardware(plan: Plan, check: impl FnOnce(Report) + Send + 'static) {
@@ -68,7 +64,7 @@ fn slow_disks_and_links_cause_no_election_and_fail_no_request_even_when_the_lead
 
 #[test]
 fn a_node_without_settings_follows_its_cluster_through_a_change_of_timers() {
-    let mut cluster = Cluster::start_like(whisp(), 1, with_config(USUAL));
+    let mut cluster = Cluster::start_like(program(), 1, with_config(USUAL));
     let timers = wait_for_timers(&cluster.nodes[0], "default", true);
     assert_eq!(timers["meta"], json!({ "heartbeat_ms": 200.0, "election_min_ms": 800.0, "election_max_ms": 900.0 }));
     let status = cluster.nodes[0].command(&["status"]);
@@ -129,7 +125,7 @@ mod slow {
     #[test]
     fn a_slow_disk_is_named_with_the_remedy() {
         let disks = SlowDisks::build();
-        let cluster = Cluster::start_like(whisp(), 3, disks.preload(with_config(FAST)));
+        let cluster = Cluster::start_like(program(), 3, disks.preload(with_config(FAST)));
         disks.set(&cluster.nodes[2], Duration::from_millis(120));
         let action = json!({ "exec": { "kind": "nodejs:20", "code": "x" } });
         let write = || drop(cluster.nodes[0].api().put("/actions/work?overwrite=true", &action));
@@ -140,7 +136,7 @@ mod slow {
 
     #[test]
     fn a_change_is_confirmed_by_the_last_voter_and_survives_a_backup() {
-        let mut cluster = Cluster::start_like(whisp(), 3, with_config(USUAL));
+        let mut cluster = Cluster::start_like(program(), 3, with_config(USUAL));
         for number in 0..2 {
             restart_with(&mut cluster.nodes[number], FAST);
             wait_for_warning(&cluster.nodes[number], &["runs other Raft timers (profile default)"], || {});
@@ -153,7 +149,7 @@ mod slow {
         let folder = tempfile::tempdir().expect("a folder");
         let backup = folder.path().join("backup").display().to_string();
         cluster.nodes[0].command(&["cluster", "backup", &backup]);
-        let mut restored = TestNode::new(whisp(), with_config(USUAL));
+        let mut restored = TestNode::new(program(), with_config(USUAL));
         restored.command(&["cluster", "restore", &backup]);
         restored.start_again();
         wait_for_timers(&restored, "fast", true);

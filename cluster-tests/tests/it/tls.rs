@@ -7,7 +7,6 @@ use std::{
     fs,
     io::{Read, Write},
     net::TcpStream,
-    path::PathBuf,
     time::Duration,
 };
 
@@ -25,12 +24,8 @@ use serde_json::{Value, json};
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 const PING: &[u8] = b"GET /ping HTTP/1.1\r\nHost: localhost\r\n\r\n";
 
-pub(crate) fn whisp() -> PathBuf {
-    program(env!("CARGO_BIN_EXE_whisp-node"))
-}
-
 pub(crate) fn start(config: &str) -> TestNode {
-    TestNode::start(whisp(), with_config(config))
+    TestNode::start(program(), with_config(config))
 }
 
 /// The problems in `whisp status`, one per line.
@@ -115,7 +110,7 @@ fn the_operators_certificates_are_chosen_by_name_and_reloaded() {
     fs::write(&chain, &first.certificate).unwrap();
     fs::write(&key, &second.key).unwrap();
 
-    let mut node = TestNode::new(whisp(), with_config(&config));
+    let mut node = TestNode::new(program(), with_config(&config));
     node.launch();
     assert_eq!(node.ended(TIMEOUT).code(), Some(1));
     assert!(node.log().contains("chain.pem: the private key does not belong"), "{}", node.log());

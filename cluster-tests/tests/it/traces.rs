@@ -19,10 +19,6 @@ const REPORT: &str = "function main(args) {
     return { traceparent, transaction, header: args.__ow_headers?.traceparent }
 }";
 
-fn whisp() -> std::path::PathBuf {
-    program(env!("CARGO_BIN_EXE_whisp-node"))
-}
-
 fn tracing(collector: &Rotel) -> String {
     format!("[tracing]\notlp_endpoint = \"{}\"\n", collector.endpoint())
 }
@@ -54,7 +50,7 @@ fn result(record: &Value) -> &Value {
 fn actions_see_their_span_and_the_last_spans_are_sent_at_shutdown() {
     let Some(mut collector) = Rotel::start() else { return };
     let options = Options { name: "n1".to_owned(), config: tracing(&collector), ..Options::default() };
-    let mut node = TestNode::start(whisp(), options);
+    let mut node = TestNode::start(program(), options);
     let api = node.api();
     let annotations = Some(json!([{ "key": "web-export", "value": true }]));
     api.put_action("report", "nodejs:default", REPORT, ActionOptions { annotations, ..ActionOptions::default() });
@@ -119,7 +115,7 @@ fn forward_from(node: &TestNode) {
 #[test]
 fn a_trace_follows_work_to_a_peer_through_sequences_and_rules() {
     let Some(collector) = Rotel::start() else { return };
-    let cluster = Cluster::start_like(whisp(), 2, with_config(&format!("{RELAXED}{}", tracing(&collector))));
+    let cluster = Cluster::start_like(program(), 2, with_config(&format!("{RELAXED}{}", tracing(&collector))));
     let api = cluster.nodes[0].api();
     for name in ["a", "b"] {
         api.put_action(name, "nodejs:20", "echo", ActionOptions::default());
@@ -161,7 +157,7 @@ mod slow {
             Cluster::start_like(previous, 2, Options { config: RELAXED.to_owned(), ..Options::default() });
         let node = &mut cluster.nodes[0];
         node.stop();
-        node.set_program(whisp());
+        node.set_program(program());
         node.configure(&format!("{RELAXED}{}", tracing(&collector)));
         node.start_again();
         node.api().put_action("report", "nodejs:default", REPORT, ActionOptions::default());

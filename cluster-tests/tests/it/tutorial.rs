@@ -39,5 +39,5 @@ pub(crate) fn reader() -> Option<Reader> {
             return None;
         }
     }
-    Some(Reader::new(&program(env!("CARGO_BIN_EXE_whisp-node"))))
+    Some(Reader::new(&program()))
 }

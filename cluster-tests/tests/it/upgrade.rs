@@ -8,7 +8,7 @@ mod tls;
 use std::{
     fs::{self, File},
     io::{BufRead, BufReader, Read, Write},
-    os::fd::FromRawFd,
+    os::{fd::FromRawFd, unix::net::UnixStream},
     path::{Path, PathBuf},
     process::{Command, Output, Stdio},
     ptr,
@@ -34,7 +34,7 @@ const NEWEST: u32 = FeatureLevel::NEWEST.0;
 const WEB_PATH: &str = "//api/v1/web/tester/default/page.json";
 
 fn current() -> PathBuf {
-    program(env!("CARGO_BIN_EXE_whisp-node"))
+    program()
 }
 
 fn text(path: &Path) -> &str {
@@ -260,7 +260,7 @@ fn a_backup_that_overlaps_with_finalize_is_aborted() {
     let node = Fixture::committed().start_on_data_dir();
     // More than the node and the socket buffer, so that the backup waits for its reader.
     node.api().put_action("huge", "nodejs:20", &"x".repeat(10 << 20), ActionOptions::default());
-    let mut socket = BufReader::new(node::admin::connect(&node.data_dir()).expect("the admin socket"));
+    let mut socket = BufReader::new(UnixStream::connect(node.data_dir().join("admin.sock")).expect("the admin socket"));
     let body = r#"{"without_shards":[]}"#;
     let head = "POST /backup HTTP/1.1\r\nHost: whisp\r\nConnection: close\r\nContent-Type: application/json";
     write!(socket.get_mut(), "{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).expect("the request is sent");

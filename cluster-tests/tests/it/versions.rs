@@ -32,7 +32,7 @@ fn run(api: &Api, query: &str) -> [Value; 2] {
 
 #[test]
 fn every_node_runs_the_chosen_version_and_new_voters_get_its_code() {
-    let mut cluster = Cluster::start(program(env!("CARGO_BIN_EXE_whisp-node")), 1);
+    let mut cluster = Cluster::start(program(), 1);
     let api = cluster.nodes[0].api();
     let mut first = returning("blob", 100 << 10);
     first["annotations"].as_array_mut().expect("a list").push(json!({ "key": "keep-versions", "value": 5 }));
@@ -98,7 +98,7 @@ fn every_node_runs_the_chosen_version_and_new_voters_get_its_code() {
 
 #[test]
 fn a_backup_holds_history_and_a_rollback_uses_the_current_key() {
-    let program = program(env!("CARGO_BIN_EXE_whisp-node"));
+    let program = program();
     let config = |current: &str, ids: &[&str]| {
         let keys: Vec<_> = ids.iter().map(|id| format!("\"aes-128/{id}\" = \"{}A==\"", id.repeat(21))).collect();
         let storage = format!("[parameter_storage]\ncurrent = \"aes-128/{current}\"\nkeys = {{ {} }}", keys.join(", "));

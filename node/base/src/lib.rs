@@ -3,4 +3,6 @@
 pub mod clock;
 pub mod http1;
 pub mod metrics;
+#[doc(hidden)]
+pub mod task;
 pub mod units;

@@ -12,7 +12,7 @@ use protocol::{
 };
 use raft_store::{MetaChange, StoreError};
 use tokio::{runtime::Handle, sync::Notify, task::JoinError};
-use whisp_base::clock;
+use whisp_base::{clock, task::boxed};
 use whisp_cluster::{
     documents::DocumentError,
     raft::{Groups, PROPOSE_TIMEOUT, ProposeError},
@@ -45,6 +45,7 @@ enum InstallError {
 
 /// Brings the stored catalog up to this binary's. Returns when that is done, or else leaves it to a task on `runtime`:
 /// if the cluster is not finalized, or the write does not commit soon.
+#[boxed]
 pub async fn install(groups: &Groups, deleted: Deleted, runtime: &Handle) {
     let is_finalized = groups.require(Feature::Feeds).is_ok();
     let (groups, stopped) = (groups.clone(), groups.stopped());

@@ -19,6 +19,7 @@ use protocol::{
 };
 use raft_store::{GroupId, Store, StoreError};
 use tokio::runtime::Handle;
+use whisp_base::task::{self, boxed};
 use whisp_transport::peers::PeerError;
 
 use crate::{
@@ -72,6 +73,7 @@ impl Groups {
     ///
     /// # Errors
     /// [`PeerError::Unserved`] if it runs a binary of level 1 or is still starting.
+    #[boxed]
     pub async fn capabilities(&self, node: NodeId, timeout: Duration) -> Result<Capabilities, PeerError> {
         if node == self.node() {
             return Ok(self.own_capabilities());
@@ -94,6 +96,7 @@ impl Groups {
     ///
     /// # Errors
     /// [`FinalizeError::NotReady`] names every node that is in the way.
+    #[boxed]
     pub async fn check_finalize(&self) -> Result<FeatureLevel, FinalizeError> {
         self.up_to_date(PROPOSE_TIMEOUT).await.map_err(FinalizeError::NoLeader)?;
         let level = self.feature_level();
@@ -107,6 +110,7 @@ impl Groups {
     ///
     /// # Errors
     /// [`FinalizeError`]. Another call continues where this one stopped.
+    #[boxed]
     pub async fn finalize(&self) -> Result<(), FinalizeError> {
         self.up_to_date(PROPOSE_TIMEOUT).await.map_err(FinalizeError::NoLeader)?;
         let deadline = Instant::now() + COMMIT_TIMEOUT;
@@ -204,6 +208,6 @@ pub(crate) async fn raise_data_version(store: &Store, level: FeatureLevel) -> Re
         return Ok(());
     }
     let store = store.clone();
-    let raised = tokio::task::spawn_blocking(move || store.raise_data_version(level)).await;
+    let raised = task::blocking(move || store.raise_data_version(level)).await;
     raised.map_err(|error| StoreError::Failed(error.to_string()))?
 }

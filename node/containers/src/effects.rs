@@ -7,6 +7,7 @@ use std::{
 
 use tokio::task::{JoinError, JoinHandle};
 use tracing::{debug, error, info, warn};
+use whisp_base::task;
 
 use crate::{
     AcquireError, Lease, Need, Pools,
@@ -92,7 +93,7 @@ impl Pools {
                     );
                 }
                 let pools = self.clone();
-                self.inner.runtime.spawn(async move {
+                task::spawn_on(&self.inner.runtime, async move {
                     tokio::time::sleep(after).await;
                     pools.decide(|state| state.retry_cell(cell));
                 });
@@ -189,7 +190,7 @@ impl Pools {
             self.inner.metrics.evictions.inc();
         }
         let memory_guard = MemoryGuard { pools: self.clone(), bytes: held.bytes };
-        self.inner.runtime.spawn(async move {
+        task::spawn_on(&self.inner.runtime, async move {
             let name = held.container.container.name().to_owned();
             held.container.destroy().await;
             info!(target: LOG_TARGET, container = name, evicted, "container destroyed");
@@ -206,7 +207,7 @@ impl Pools {
             env: self.inner.config.env.clone(),
         };
         let (pools, bytes) = (self.clone(), config.memory.bytes());
-        self.inner.runtime.spawn(async move {
+        task::spawn_on(&self.inner.runtime, async move {
             if pools.leases() > 0 {
                 // Leave the CPU to the activation that may just have taken the previous cell.
                 tokio::time::sleep(REFILL_DELAY).await;

@@ -1,5 +1,8 @@
 //! The interface through which an action's actor learns whether a peer should take a call.
 
+#[doc(hidden)]
+pub mod rules;
+
 use protocol::{NodeId, peer::gossip::NodeLoad};
 
 use crate::Lease;

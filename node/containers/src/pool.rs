@@ -18,6 +18,7 @@ use tokio::{
     runtime::Handle,
     sync::{Notify, Semaphore, oneshot},
 };
+use whisp_base::task::{self, boxed};
 
 use crate::{
     Lease, Need, PoolKey,
@@ -177,7 +178,7 @@ impl Pools {
         let pools = Self { inner: Arc::new(inner) };
         pools.decide(State::open);
         if pools.inner.state.lock().cells_are_reactive() {
-            pools.inner.runtime.spawn(pools.clone().follow_cold_starts());
+            task::spawn_on(&pools.inner.runtime, pools.clone().follow_cold_starts());
         }
         Ok(pools)
     }
@@ -215,6 +216,7 @@ impl Pools {
     }
 
     /// Rejects new work and waits up to `within` for leases and waiters to finish. Returns how many remain.
+    #[boxed]
     pub async fn drain(&self, within: Duration) -> usize {
         self.inner.state.lock().drain();
         self.inner.unpooled.close();
@@ -223,6 +225,7 @@ impl Pools {
 
     /// Destroys all containers, those still leased as soon as they come back, waits at most for `within` until they
     /// are gone, then ends the actors and the back end. Returns the bytes of memory limits that were left.
+    #[boxed]
     pub async fn shutdown(&self, within: Duration) -> u64 {
         self.decide(State::close);
         self.inner.unpooled.close();

@@ -16,7 +16,7 @@ use protocol::{
 };
 use serde_json::{Value, json};
 use subtle::ConstantTimeEq;
-use whisp_base::clock;
+use whisp_base::{clock, task::boxed};
 use whisp_cluster::{documents::Versioned, raft::PROPOSE_TIMEOUT};
 
 use self::failure::Failure;
@@ -52,6 +52,7 @@ impl Feeds {
     ///
     /// # Errors
     /// The result of an application error, which is an object with the member `error`.
+    #[boxed]
     pub async fn lifecycle(
         &self,
         action: &str,

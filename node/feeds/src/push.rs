@@ -8,6 +8,7 @@ use protocol::{
     messages,
 };
 use sha2::{Digest, Sha256};
+use whisp_base::task::boxed;
 
 use crate::{
     Feeds,
@@ -86,6 +87,7 @@ impl Feeds {
     ///
     /// # Errors
     /// [`PushError::Unavailable`].
+    #[boxed]
     pub async fn feed(&self, trigger: &FullyQualifiedName) -> Result<Option<ActiveFeed>, PushError> {
         let key = trigger.to_string();
         let read = move |context: &Context| {
@@ -103,6 +105,7 @@ impl Feeds {
     ///
     /// # Errors
     /// [`PushError`].
+    #[boxed]
     pub async fn push(
         &self,
         feed: &ActiveFeed,

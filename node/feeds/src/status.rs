@@ -5,6 +5,7 @@ use std::{collections::HashMap, ops::ControlFlow, sync::Arc, time::Duration};
 use futures_util::future::{join, join_all};
 use protocol::{EntityName, NodeId, feed::FeedState};
 use serde_json::{Value, json};
+use whisp_base::task::boxed;
 
 use crate::{
     Feeds,
@@ -21,6 +22,7 @@ impl Feeds {
     ///
     /// # Errors
     /// [`Unavailable`].
+    #[boxed]
     pub async fn list(&self, namespace: &EntityName, skip: usize, limit: usize) -> Result<Vec<Value>, Unavailable> {
         let prefix = format!("{namespace}/");
         let read = move |context: &Context| {

@@ -7,7 +7,7 @@ use protocol::{
     level::Feature,
 };
 use serde::{Deserialize, Serialize};
-use whisp_base::clock;
+use whisp_base::{clock, task::boxed};
 use whisp_cluster::raft::{Groups, PROPOSE_TIMEOUT};
 
 use crate::{GatewayError, error::blocking};
@@ -53,6 +53,7 @@ pub fn parse(text: &str) -> Result<String, GatewayError> {
 ///
 /// # Errors
 /// [`GatewayError`] if there is no leader or the store cannot be read.
+#[boxed]
 pub async fn list(groups: &Groups) -> Result<Vec<(String, Grant)>, GatewayError> {
     groups.up_to_date(PROPOSE_TIMEOUT).await?;
     let groups = groups.clone();
@@ -63,6 +64,7 @@ pub async fn list(groups: &Groups) -> Result<Vec<(String, Grant)>, GatewayError>
 ///
 /// # Errors
 /// [`GatewayError`], also if another namespace has the domain.
+#[boxed]
 pub async fn grant(
     groups: &Groups,
     domain: &str,
@@ -88,6 +90,7 @@ pub async fn grant(
 ///
 /// # Errors
 /// [`GatewayError`], also if it is not granted.
+#[boxed]
 pub async fn revoke(groups: &Groups, domain: &str) -> Result<(), GatewayError> {
     groups.require(Feature::Apis)?;
     let written =

@@ -11,7 +11,7 @@ use protocol::{
 };
 use serde_json::Value;
 use tokio::sync::OwnedMutexGuard;
-use whisp_base::clock;
+use whisp_base::{clock, task::boxed};
 use whisp_cluster::{
     documents::Versioned,
     raft::{Groups, PROPOSE_TIMEOUT},
@@ -82,6 +82,7 @@ impl Gateway {
     ///
     /// # Errors
     /// [`GatewayError`]; the API stays as it was, unless the outcome of a proposal is unknown.
+    #[boxed]
     pub async fn create(&self, turn: Turn, Creation(form): Creation) -> Result<Exported, GatewayError> {
         let caller = &turn.caller;
         self.0.groups.require(Feature::Apis)?;
@@ -139,6 +140,7 @@ impl Gateway {
     ///
     /// # Errors
     /// As [`Self::create`].
+    #[boxed]
     pub async fn delete(&self, turn: Turn, removal: Removal) -> Result<(), GatewayError> {
         self.change(&turn.caller, move |gateway, apis| {
             let (key, stored) =
@@ -159,6 +161,7 @@ impl Gateway {
     ///
     /// # Errors
     /// [`GatewayError`] if the store cannot be read.
+    #[boxed]
     pub async fn export(
         &self,
         namespace: &EntityName,
@@ -214,6 +217,7 @@ impl Gateway {
 ///
 /// # Errors
 /// [`GatewayError`]; some APIs may be deleted already.
+#[boxed]
 pub async fn release_namespace(groups: &Groups, namespace: &EntityName) -> Result<MetaTxn, GatewayError> {
     if groups.require(Feature::Apis).is_err() {
         return Ok(MetaTxn::default());

@@ -20,6 +20,7 @@ use std::{borrow::Cow, collections::HashMap, sync::Arc};
 
 use protocol::EntityName;
 use tokio::runtime::Handle;
+use whisp_base::task::boxed;
 use whisp_cluster::raft::Groups;
 use whisp_egress::Egress;
 use whisp_transport::liveness::Members;
@@ -150,6 +151,7 @@ impl Policies {
     ///
     /// # Errors
     /// [`PolicyError`] with the issuer and the cause.
+    #[boxed]
     pub async fn verify(&self, policy: &ApiPolicy) -> Result<(), PolicyError> {
         for token in &policy.tokens {
             if let Err(cause) = self.0.issuers.keys(&token.issuer, None).await {

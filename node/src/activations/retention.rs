@@ -8,7 +8,7 @@ use protocol::{
     peer::leader::WallClock,
 };
 use tokio::runtime::Handle;
-use whisp_base::clock;
+use whisp_base::{clock, task};
 use whisp_cluster::raft::Groups;
 
 /// Interval between expiry rounds. An idle round costs one small log entry per shard.
@@ -93,7 +93,7 @@ async fn expire_keys(groups: &Groups) {
     for shard in groups.shards().filter(|shard| groups.leads(*shard)) {
         // A shard without keys may be below the feature level of the op.
         let reader = groups.store().shard(shard);
-        let mut more = matches!(tokio::task::spawn_blocking(move || reader.has_idempotency_keys()).await, Ok(Ok(true)));
+        let mut more = matches!(task::blocking(move || reader.has_idempotency_keys()).await, Ok(Ok(true)));
         while more {
             let outcome = groups.propose_shard(shard, ShardOp::ExpireKeys).await;
             if let Err(error) = &outcome {

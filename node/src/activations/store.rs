@@ -25,6 +25,7 @@ use protocol::{
 use raft_store::{Space, StoreError};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
+use whisp_base::task;
 use whisp_cluster::raft::{Groups, ProposeError};
 
 /// Maximum bytes of uncommitted records. Beyond it containers get no new work, so a slow disk causes backpressure
@@ -210,7 +211,7 @@ impl Records {
             Err(error) => return lost(&id, &error),
             Ok(reply) => return note(&id, &reply),
         }
-        tokio::spawn(async move {
+        task::spawn(async move {
             // Move the record to the outbox, so that containers need not wait for a leader.
             let (place, until) = match self.keep(shard, &finish, promised, until).await {
                 Ok(()) => return,
@@ -348,7 +349,7 @@ impl Records {
         // Register the guard first: the record may be sent immediately.
         self.until.lock().insert(id, until);
         let (store, finish) = (self.groups.store().clone(), Arc::clone(finish));
-        let kept = tokio::task::spawn_blocking(move || store.keep_for_later(shard, &finish, accepted)).await;
+        let kept = task::blocking(move || store.keep_for_later(shard, &finish, accepted)).await;
         if matches!(kept, Ok(Ok(true))) {
             let kept = &self.kept[usize::from(shard.0)];
             kept.some.store(true, Ordering::Relaxed);
@@ -387,7 +388,7 @@ impl Records {
     /// Sends the oldest outbox records of `shard` and returns their count.
     async fn send_some(&self, shard: ShardId) -> Result<usize, SendError> {
         let store = self.groups.store().clone();
-        let kept = tokio::task::spawn_blocking(move || {
+        let kept = task::blocking(move || {
             // Records of accepted activations go first.
             let mut kept = store.kept_for_later(shard, true, SEND_BATCH)?;
             kept.extend(store.kept_for_later(shard, false, SEND_BATCH)?);

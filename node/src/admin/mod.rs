@@ -51,6 +51,7 @@ use futures_util::stream;
 use prometheus_client::registry::Registry;
 use protocol::ShardId;
 use serde::{Deserialize, Serialize};
+use whisp_base::task;
 use whisp_cluster::raft::consistency::Compared;
 
 pub use self::{
@@ -315,7 +316,7 @@ async fn status(
 ) -> Result<Json<FullStatus>, NodesError> {
     let source = Arc::clone(&admin.status);
     // Reads the store.
-    let status = tokio::task::spawn_blocking(move || source.collect()).await;
+    let status = task::blocking(move || source.collect()).await;
     let mut status = status.map_err(|error| raft_store::StoreError::Failed(error.to_string()))??;
     status.backend.warnings.extend(admin.nodes.invoker.kind_warnings().await);
     let timers = Some(admin.status.groups.timer_report());

@@ -19,6 +19,7 @@ use protocol::{
 };
 use raft_store::{MetaReader, StoreError};
 use serde::{Deserialize, Serialize};
+use whisp_base::task;
 use whisp_cluster::{
     entities::{EntityError, decode},
     raft::Groups,
@@ -107,7 +108,7 @@ async fn plan(groups: &Groups) -> Result<Plan, UpgradeError> {
     let mut public_actions = PublicActions::default();
     if level < Feature::WebActions.required_level() {
         let meta = groups.store().meta();
-        let listed = tokio::task::spawn_blocking(move || exported_actions(&meta)).await;
+        let listed = task::blocking(move || exported_actions(&meta)).await;
         public_actions = listed.map_err(|error| EntityError::from(StoreError::Failed(error.to_string())))??;
     }
     Ok(Plan { level, target_level: FeatureLevel::NEWEST, public_actions })

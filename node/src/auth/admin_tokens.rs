@@ -10,7 +10,7 @@ use raft_store::StoreError;
 use rand::{Rng, distr::Alphanumeric};
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
-use whisp_base::clock;
+use whisp_base::{clock, task};
 use whisp_cluster::{
     documents::DocumentError,
     raft::{Groups, PROPOSE_TIMEOUT, ProposeError},
@@ -151,7 +151,7 @@ impl AdminTokens {
     ) -> Result<T, AdminTokenError> {
         Box::pin(self.groups.up_to_date(PROPOSE_TIMEOUT)).await?;
         let groups = self.groups.clone();
-        let outcome = tokio::task::spawn_blocking(move || read(&groups)).await;
+        let outcome = task::blocking(move || read(&groups)).await;
         Ok(outcome.unwrap_or_else(|error| Err(StoreError::Failed(format!("read task failed: {error}")).into()))?)
     }
 }

@@ -18,7 +18,7 @@ use raft_store::{
     backup::{About, Part, Writer},
 };
 use tokio::sync::mpsc;
-use whisp_base::clock;
+use whisp_base::{clock, task};
 use whisp_cluster::{
     blobs::{ShareError, SharedBlobs},
     entities::blob_of,
@@ -85,7 +85,7 @@ impl Source {
         let (out, taken) = mpsc::channel(BUFFERED_PARTS);
         let (writer, first) = Writer::begin_at(level, &About { taken_ms, data_key: self.key.bytes() });
         let mut task = BackupTask { source: self.clone(), level, writer, out, began: Instant::now(), bytes: 0.0 };
-        tokio::spawn(async move {
+        task::spawn(async move {
             let last = match task.all(first, &meta, &without).await {
                 Ok(()) => Part::End,
                 Err(error) => {

@@ -48,6 +48,7 @@ use protocol::{
     limits::SystemLimits,
 };
 use raft_store::{MetaChange, MetaReader, Stored};
+use whisp_base::task;
 use whisp_cluster::{
     blobs::SharedBlobs,
     entities::decode,
@@ -219,7 +220,7 @@ impl Entities {
         read: impl FnOnce(&Self) -> Result<T, EntityError> + Send + 'static,
     ) -> Result<T, EntityError> {
         let entities = self.clone();
-        match tokio::task::spawn_blocking(move || read(&entities)).await {
+        match task::blocking(move || read(&entities)).await {
             Ok(outcome) => outcome,
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             Err(_) => Err(EntityError::Unavailable("the node is stopping".into())),

@@ -31,6 +31,7 @@ mod rules;
 mod sealed_arguments;
 
 use tokio_util::sync::CancellationToken;
+use whisp_base::task;
 use whisp_cluster::sessions::lifecycle::Waiting;
 
 pub(crate) use self::{
@@ -56,6 +57,6 @@ struct Session {
 
 impl Invoker {
     fn background(&self, work: impl Future<Output = ()> + Send + 'static) {
-        self.0.tasks.spawn_on(work, &self.0.parts.background);
+        task::spawn_on(&self.0.parts.background, self.0.tasks.track_future(work));
     }
 }

@@ -19,6 +19,7 @@ use protocol::{
     retry::annotation::NEXT_ATTEMPT,
 };
 use serde::{Deserialize, Serialize};
+use whisp_base::task;
 use whisp_cluster::raft::ProposeError;
 
 use super::Invoker;
@@ -186,7 +187,7 @@ impl Invoker {
         let groups = &self.0.parts.groups;
         let mut nodes: BTreeSet<NodeId> = self.members().live().iter().map(|member| member.node).collect();
         let meta = groups.store().meta();
-        if let Ok(Ok(sessions)) = tokio::task::spawn_blocking(move || meta.sessions()).await {
+        if let Ok(Ok(sessions)) = task::blocking(move || meta.sessions()).await {
             nodes.extend(sessions.iter().filter(|newest| newest.open).map(|newest| newest.session.node));
         }
         nodes.remove(&groups.node());

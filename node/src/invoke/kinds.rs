@@ -9,6 +9,7 @@ use std::{
 
 use protocol::{ActivationStatus, NodeId, activation::Response, entity::Exec, messages};
 use tokio::sync::OwnedSemaphorePermit;
+use whisp_base::task;
 use whisp_containers::{backend::Backend, kinds::BUILTIN};
 use whisp_transport::liveness::Member;
 
@@ -93,7 +94,7 @@ impl Invoker {
     async fn has_unknown_peer(&self) -> bool {
         let groups = &self.0.parts.groups;
         let meta = groups.store().meta();
-        let Ok(Ok(sessions)) = tokio::task::spawn_blocking(move || meta.sessions()).await else { return true };
+        let Ok(Ok(sessions)) = task::blocking(move || meta.sessions()).await else { return true };
         let (live, kinds) = (self.members().live(), self.members().peer_kinds());
         let in_session = sessions.iter().filter(|newest| newest.open).map(|newest| newest.session.node);
         in_session.chain(live.iter().map(|peer| peer.node)).any(|node| node != groups.node() && !kinds.knows(node))
@@ -146,7 +147,7 @@ impl Invoker {
             loop {
                 tokio::time::sleep(REFRESH_INTERVAL).await;
                 let backend = Arc::clone(&backend);
-                let Ok(kinds) = tokio::task::spawn_blocking(move || backend.kinds()).await else { continue };
+                let Ok(kinds) = task::blocking(move || backend.kinds()).await else { continue };
                 for kind in before.iter().filter(|kind| !kinds.contains(kind)) {
                     tracing::warn!(kind, "the interpreter of a kind was removed; `whisp status` shows the remedy");
                 }

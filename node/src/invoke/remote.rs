@@ -20,14 +20,11 @@ use protocol::{
 use rand::seq::IndexedRandom;
 use tokio::sync::Notify;
 use whisp_cluster::sessions::lifecycle::Waiting;
+use whisp_containers::placement::rules::{self, Known, Wish};
 use whisp_transport::liveness::{Member, Members};
 
 use super::{
-    FULL_PAUSE, InvocationError, Invoked, Invoker, Job, Parts, failure, never_ran,
-    placement::{self, Known, Wish},
-    pool_key,
-    stream::Sink,
-    transaction,
+    FULL_PAUSE, InvocationError, Invoked, Invoker, Job, Parts, failure, never_ran, pool_key, stream::Sink, transaction,
 };
 use crate::{entities::resolved::ResolvedAction, telemetry::in_transaction};
 
@@ -101,7 +98,7 @@ impl Invoker {
         }
         let live = remote.members.live();
         let others = self.candidates(live.iter(), action).into_iter().map(known);
-        placement::has_vacancy(&self.own_load(work, action), others, &self.wish(work, action, false))
+        rules::has_vacancy(&self.own_load(work, action), others, &self.wish(work, action, false))
     }
 
     /// Runs `job` on the peer `first`, or on another that is better than this node. `None`: it is to run here, and
@@ -219,7 +216,7 @@ impl Invoker {
     ) -> Option<NodeId> {
         let live = self.0.parts.remote.members.live();
         let others = self.candidates(live.iter().filter(|other| !unable.contains(&other.node)), action);
-        let best = |own| placement::better_place(own, others.iter().copied().map(known), wish);
+        let best = |own| rules::better_place(own, others.iter().copied().map(known), wish);
         if self.runs_here(action) {
             return best(own);
         }
@@ -349,7 +346,7 @@ impl Invoker {
     /// Whether `action` is known to cost less than forwarding it.
     fn is_brief(&self, action: &ResolvedAction) -> bool {
         let Parts { pools, remote, .. } = &self.0.parts;
-        action.pace.is_below(placement::brief_limit(pools.leases(), remote.cores))
+        action.pace.is_below(rules::brief_limit(pools.leases(), remote.cores))
     }
 
     /// Periodically publishes this node's load and wakes a waiter to check the peers' load. Never returns.

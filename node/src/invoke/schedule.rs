@@ -15,16 +15,13 @@ use protocol::{NodeId, activation::Response, command::AcceptedWork};
 use whisp_cluster::sessions::lifecycle::Waiting;
 use whisp_containers::{
     AcquireError, Lease,
-    placement::{LocalState, Placed, Placement},
+    placement::{
+        LocalState, Placed, Placement,
+        rules::{self, Wish},
+    },
 };
 
-use super::{
-    InvocationError, Invoked, Invoker, Job,
-    active::ActiveGuard,
-    need, never_ran,
-    placement::{self, Wish},
-    remote::Offered,
-};
+use super::{InvocationError, Invoked, Invoker, Job, active::ActiveGuard, need, never_ran, remote::Offered};
 use crate::entities::resolved::ResolvedAction;
 
 /// How long a waiter keeps its queue position while trying another node. Long enough for a rejection, and it bounds how
@@ -190,7 +187,7 @@ struct PeerChoice {
 
 impl Placement for PeerChoice {
     fn better_peer(&self, local: LocalState) -> Option<NodeId> {
-        let wish = placement::for_miss(self.wish, &local)?;
+        let wish = rules::for_miss(self.wish, &local)?;
         self.invoker.better_place(&self.invoker.node_load(local.load), &self.action, &wish, &[])
     }
 }

@@ -17,6 +17,7 @@ use raft_store::{
     mistakes::{Mistake, makes},
 };
 use tokio::runtime::{Handle, Runtime};
+use whisp_base::task;
 use whisp_cluster::{
     blobs,
     blobs::SharedBlobs,
@@ -139,8 +140,8 @@ pub(super) async fn join(
         let (own_code, others) = (Arc::clone(&own_code), members.clone());
         async move {
             // Renew the lease from the start: a session without renewals expires.
-            tokio::spawn(whisp_cluster::read_lease::keep_lease(groups.clone()));
-            tokio::spawn(groups.clone().monitor_timers());
+            task::spawn(whisp_cluster::read_lease::keep_lease(groups.clone()));
+            task::spawn(groups.clone().monitor_timers());
             let lost = open_session(&groups, &records, &config, &others).await?;
             groups.check_timers().await?;
             bootstrap::entered(groups.store(), &entered.member)?;
@@ -154,13 +155,13 @@ pub(super) async fn join(
                     }
                 }
             });
-            tokio::spawn(recovery::run(groups.clone(), inbox, works.clone()));
-            tokio::spawn(shard_placement::host(groups.clone()));
+            task::spawn(recovery::run(groups.clone(), inbox, works.clone()));
+            task::spawn(shard_placement::host(groups.clone()));
             let prepare = {
                 let groups = groups.clone();
                 move |node| blobs::prepare(groups.clone(), Arc::clone(&own_code), node)
             };
-            tokio::spawn(reconciler::run(groups, config.cluster.evict_after, works, prepare));
+            task::spawn(reconciler::run(groups, config.cluster.evict_after, works, prepare));
             Ok::<_, NodeError>(lost)
         }
     };
@@ -237,7 +238,7 @@ async fn enter(
     // A new node has just contacted every join address, so only a restarted one needs this check.
     if entered.known.is_empty() && !entered.member.founding {
         let join = config.cluster.join.clone();
-        raft.spawn(bootstrap::name_strangers(peers.clone(), store.clone(), address.clone(), join));
+        task::spawn_on(raft.handle(), bootstrap::name_strangers(peers.clone(), store.clone(), address.clone(), join));
     }
     Ok(Admitted { store, peers, address, token, entered, timers })
 }

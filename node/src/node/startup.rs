@@ -4,7 +4,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use rustix::net;
 use tokio_util::sync::CancellationToken;
-use whisp_base::clock;
+use whisp_base::{clock, task};
 use whisp_cluster::{blobs::SharedBlobs, raft::Groups, sessions::lifecycle};
 use whisp_containers::{PoolConfig, Pools, kinds::Kinds, manifest::Manifest, metrics::PoolMetrics, prewarm::StemCell};
 
@@ -125,7 +125,7 @@ impl Node {
             .map_err(NodeError::io("cannot start the actors' thread"))?;
 
         // Invocation.
-        work.spawn(records.clone().send_kept());
+        task::spawn_on(work.handle(), records.clone().send_kept());
         metrics::list::RECORDS_DROPPED.register(&mut registry, records.dropped().clone());
         let keys = Arc::new(Authenticator::new(directory, key.clone(), config.auth.failed_logins_per_minute));
         let invoker = Invoker::new(Parts {
@@ -144,23 +144,26 @@ impl Node {
         // Kinds must be known before any work is placed.
         entities.allow_kinds_of(members.clone());
         entities.keep_versions(settings.versions.keep);
-        work.spawn(invoker.publish_kinds(Arc::clone(&backend)));
-        work.spawn(invoker.clone().log_kind_warnings());
-        work.spawn(invoker.keep_warm(&mut registry));
+        task::spawn_on(work.handle(), invoker.publish_kinds(Arc::clone(&backend)));
+        task::spawn_on(work.handle(), invoker.clone().log_kind_warnings());
+        task::spawn_on(work.handle(), invoker.keep_warm(&mut registry));
         if lost > 0 {
             tracing::info!(lost, "activations interrupted by the restart were recorded as lost");
         }
-        work.spawn(invoker.clone().take_over(inbox));
+        task::spawn_on(work.handle(), invoker.clone().take_over(inbox));
         if !address.is_empty() {
             invoker.run_for_others();
             invoker.serve_cancellations();
-            work.spawn(invoker.clone().tell_load());
-            work.spawn(invoker.clone().release_on_low_disk_space());
+            task::spawn_on(work.handle(), invoker.clone().tell_load());
+            task::spawn_on(work.handle(), invoker.clone().release_on_low_disk_space());
         }
         let session_renewal = groups.stopped().child_token();
-        raft.spawn(renew_session(groups.clone(), invoker.clone(), config.node_name.clone(), session_renewal.clone()));
-        work.spawn(retention::run(groups.clone(), config.activations.retention));
-        work.spawn(collect::run(entities.clone()));
+        task::spawn_on(
+            raft.handle(),
+            renew_session(groups.clone(), invoker.clone(), config.node_name.clone(), session_renewal.clone()),
+        );
+        task::spawn_on(work.handle(), retention::run(groups.clone(), config.activations.retention));
+        task::spawn_on(work.handle(), collect::run(entities.clone()));
 
         // Event sources and the gateway.
         let shared = Shared {

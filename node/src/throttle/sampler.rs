@@ -12,6 +12,7 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval, sleep, sleep_until},
 };
 use tokio_util::task::AbortOnDropHandle;
+use whisp_base::task;
 use whisp_cluster::raft::Groups;
 use whisp_transport::{liveness::Members, peers::Peers};
 
@@ -79,7 +80,7 @@ impl Sampler {
                 Err(error) => {
                     tracing::warn!(%node, %error, "throttling ignores a node's requests until it answers again");
                     let probe = probe(self.groups.peers().clone(), self.members.clone(), *node);
-                    self.probes.insert(*node, AbortOnDropHandle::new(tokio::spawn(probe)));
+                    self.probes.insert(*node, AbortOnDropHandle::new(task::spawn(probe)));
                 }
             }
         }
@@ -129,7 +130,7 @@ async fn backlogs(groups: &Groups, counters: &[Counter]) -> Vec<u32> {
     if sources.iter().all(Option::is_none) {
         return vec![0; counters.len()];
     }
-    let read = tokio::task::spawn_blocking(move || {
+    let read = task::blocking(move || {
         let backlogs = sources.into_iter().map(|source| {
             let Some((shard, namespace)) = source else { return 0 };
             shard.backlog(&namespace).unwrap_or_else(|error| {

@@ -173,15 +173,6 @@ async fn the_contract_holds_for_a_nodejs_image() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_contract_holds_for_a_python_image() {
-    let Some(engine) = Engine::find() else { return };
-    let image = Image::python(engine);
-    let fixture = Fixture::start(engine, &[("python:3.11", &image)]).await;
-    run_all(&subject(&fixture, "python:3.11", &python::code)).await;
-    fixture.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn the_contract_holds_for_a_compiled_image() {
     let Some(engine) = Engine::find() else { return };
     let image = Image::compiled(engine, &contract_server());
@@ -210,4 +201,17 @@ fn lines(logs: &[String]) -> Vec<&str> {
 
 fn error(text: &str) -> Value {
     json!({ "error": text })
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_contract_holds_for_a_python_image() {
+        let Some(engine) = Engine::find() else { return };
+        let image = Image::python(engine);
+        let fixture = Fixture::start(engine, &[("python:3.11", &image)]).await;
+        run_all(&subject(&fixture, "python:3.11", &python::code)).await;
+        fixture.stop().await;
+    }
 }

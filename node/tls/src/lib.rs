@@ -26,6 +26,7 @@ use std::sync::Arc;
 use prometheus_client::registry::Registry;
 use rustls::{ServerConfig, crypto::ring::Ticketer};
 use tokio::runtime::Handle;
+use whisp_base::task::boxed;
 use whisp_cluster::{data_key::DataKey, raft::Groups};
 
 pub use self::{
@@ -50,6 +51,7 @@ impl Certificates {
     ///
     /// # Errors
     /// One of the operator's certificates is unusable. Other failures are retried and appear in [`Self::status`].
+    #[boxed]
     pub async fn start(config: TlsConfig, groups: Groups, key: DataKey, runtime: &Handle) -> Result<Self, TlsError> {
         // instant-acme uses the process's default provider.
         whisp_egress::install_crypto_provider();
@@ -95,6 +97,7 @@ impl Certificates {
     ///
     /// # Errors
     /// ACME is off or does not manage `domain`, an order is in progress, or the cluster is unavailable.
+    #[boxed]
     pub async fn renew(&self, domain: &str) -> Result<(), TlsError> {
         Box::pin(acme::request_renewal(&self.cluster, domain)).await
     }

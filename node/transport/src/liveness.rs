@@ -28,7 +28,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use whisp_base::clock;
+use whisp_base::{clock, task::boxed};
 
 pub use self::kinds::PeerKinds;
 use self::{
@@ -130,6 +130,7 @@ impl Members {
     ///
     /// # Errors
     /// If `listen` is in use or not local, or `cluster_addr` does not resolve.
+    #[boxed]
     pub async fn start(me: Myself, seeds: Vec<String>, token: &str, on: &Handle) -> io::Result<Self> {
         let found = addresses::resolve(&me.cluster_addr).await?;
         // A name may have addresses of both families, and the others most likely listen as this node does.
@@ -208,6 +209,7 @@ impl Members {
     }
 
     /// Stops gossip. Other nodes mark this node dead after 2 s.
+    #[boxed]
     pub async fn stop(&self) {
         self.0.stopping.cancel();
         self.0.running.close();

@@ -3,12 +3,12 @@
 use cluster_tests::{
     client::{ActionOptions, Api},
     cluster::RELAXED,
-    node::{Options, TestNode},
+    node::{Options, TestNode, program},
     wait,
 };
 use serde_json::json;
 
-use super::{SYSTEM, TIMEOUT, invoke, whisp};
+use super::{SYSTEM, TIMEOUT, invoke};
 use crate::upgrade::fixture::Fixture;
 
 const PACKAGES: &str = "alarms cloudant github messaging mqtt postgres samples slack utils weather webhook websocket";
@@ -34,7 +34,7 @@ fn installations(node: &TestNode) -> usize {
 #[test]
 fn what_the_operator_stored_changed_or_deleted_stays_so() {
     let config = format!("{RELAXED}[catalog]\ninstall = false");
-    let mut node = TestNode::start(whisp(), Options { backend: "simulated", config, ..Options::default() });
+    let mut node = TestNode::start(program(), Options { backend: "simulated", config, ..Options::default() });
     let key = node.create_user("whisk.system");
     let operator = |node: &TestNode| Api::new(node.address(), &key);
     assert_eq!(packages(&node.api()), "");

@@ -9,7 +9,7 @@ use cluster_tests::{
     cluster::RELAXED,
     feeds::dev_options,
     machine,
-    node::{Options, TestNode},
+    node::{Options, TestNode, program},
     proc, wait,
 };
 use rustix::process::{Pid, Signal, kill_process};
@@ -18,7 +18,6 @@ use serde_json::{Value, json};
 use super::{
     SYSTEM, TIMEOUT, error, invoke,
     stand_in::{self, loopback, response},
-    whisp,
 };
 
 #[track_caller]
@@ -28,7 +27,7 @@ fn assert_contains(text: &str, part: &str) {
 
 #[test]
 fn slack_gets_messages_and_its_credentials_stay_out_of_errors() {
-    let node = TestNode::start(whisp(), dev_options());
+    let node = TestNode::start(program(), dev_options());
     let api = node.api();
     let slack = stand_in::http(loopback(), |request| {
         match (request.line.as_str(), request.headers.get("authorization").map(String::as_str)) {
@@ -68,7 +67,7 @@ fn slack_gets_messages_and_its_credentials_stay_out_of_errors() {
 
 #[test]
 fn weather_websocket_and_curl_call_their_servers() {
-    let node = TestNode::start(whisp(), dev_options());
+    let node = TestNode::start(program(), dev_options());
     let api = node.api();
     let site = stand_in::http(loopback(), |request| match request.line.split('?').next().unwrap_or_default() {
         "GET /meteo/v1/forecast" => response(200, r#"{"current": {"temperature_2m": 2.4}}"#),
@@ -125,7 +124,7 @@ fn weather_websocket_and_curl_call_their_servers() {
 
 #[test]
 fn a_killed_worker_fails_only_its_own_activation() {
-    let mut node = TestNode::start(whisp(), dev_options());
+    let mut node = TestNode::start(program(), dev_options());
     let api = node.api();
     let kill_worker = || {
         let is_worker = |process: &proc::Process| process.command_line().contains("catalog-action");
@@ -165,7 +164,7 @@ fn assert_unreachable(host: Ipv4Addr) {
             None => response(200, "ok"),
         });
         let options = Options { backend: "simulated", config: RELAXED.to_owned(), ..Options::default() };
-        let node = TestNode::start(whisp(), options);
+        let node = TestNode::start(program(), options);
         let api = node.api();
         let curl = |target: String| invoke(&api, "samples/curl", &json!({ "payload": target })).expect(200).to_string();
         assert_eq!(curl(outside.address.to_string()), r#"{"msg":"ok"}"#);
@@ -193,7 +192,7 @@ mod slow {
     #[test]
     fn calls_wait_for_a_worker_until_an_idle_one_ends() {
         let config = format!("egress.max_workers = 1\n{}", dev_options().config);
-        let node = TestNode::start(whisp(), Options { config, ..dev_options() });
+        let node = TestNode::start(program(), Options { config, ..dev_options() });
         for action in ["utils/namespace", "utils/date", "utils/namespace"] {
             invoke(&node.api(), action, &json!({})).expect(200);
         }

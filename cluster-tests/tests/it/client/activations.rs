@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// A node with the action `tools/echo`, which its `simulate` argument controls.
 fn start() -> (TestNode, ClientCommand) {
     let options = Options { backend: "simulated", ..Options::default() };
-    let node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), options);
+    let node = TestNode::start(program(), options);
     node.api().put("/packages/tools", &json!({})).expect(200);
     node.api().put_action("tools/echo", "nodejs:20", "echo", ActionOptions::default());
     let mut whisp = ClientCommand::new(&node);

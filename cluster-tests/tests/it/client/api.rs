@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 /// A node with the web action `shop/books`, which needs a secret and echoes its arguments, and the action `private`.
 fn start() -> (TestNode, ClientCommand) {
     let options = Options { backend: "simulated", ..Options::default() };
-    let node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), options);
+    let node = TestNode::start(program(), options);
     let (api, exec) = (node.api(), json!({ "kind": "nodejs:20", "code": "echo" }));
     let annotations = json!([{ "key": "web-export", "value": true }, { "key": "require-whisk-auth", "value": 12345 }]);
     api.put("/packages/shop", &json!({})).expect(200);

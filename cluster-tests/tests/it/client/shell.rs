@@ -17,7 +17,7 @@ use cluster_tests::{
 use serde_json::Value;
 
 fn built() -> PathBuf {
-    program(env!("CARGO_BIN_EXE_whisp-node"))
+    program()
 }
 
 fn simulated() -> Options {

@@ -23,7 +23,7 @@ impl Composer {
     /// Generated conductors require the `openwhisk` package, which is a stock library.
     fn start() -> Result<Self, String> {
         let commands = packages::composer()?.join("node_modules/.bin");
-        let config = packages::stock_libraries(&program(env!("CARGO_BIN_EXE_whisp-node")), &["nodejs"], "")?;
+        let config = packages::stock_libraries(&program(), &["nodejs"], "")?;
         Ok(Self { user: User::with_options(Options { config, ..Options::default() }), commands })
     }
 

@@ -9,9 +9,11 @@ const PRICES: &str = "[usage]\nprice_per_gb_second = 0.5\ncurrency = \"USD\"\n";
 
 #[test]
 fn an_action_is_created_edited_invoked_traced_and_deleted() {
-    let mut node = start(Options { config: PRICES.to_owned(), ..Options::default() });
-    browser::run(&node, "actions.js", json!({ "apiUrl": format!("http://{}", node.address()) }));
-    node.stop();
+    browser::test(|browser| {
+        let mut node = start(Options { config: PRICES.to_owned(), ..Options::default() });
+        browser.run(&node, "actions.js", json!({ "apiUrl": format!("http://{}", node.address()) }));
+        node.stop();
+    });
 }
 
 mod slow {
@@ -19,44 +21,60 @@ mod slow {
 
     #[test]
     fn credentials_are_checked_kept_per_tab_and_dropped() {
-        let mut node = start(Options::default());
-        let token = node.command(&["admin-token", "create", "browser"]);
-        browser::run(&node, "session.js", json!({ "token": token.trim(), "otherKey": node.create_user("neighbor") }));
-        node.stop();
+        browser::test(|browser| {
+            let mut node = start(Options::default());
+            let token = node.command(&["admin-token", "create", "browser"]);
+            browser.run(
+                &node,
+                "session.js",
+                json!({ "token": token.trim(), "otherKey": node.create_user("neighbor") }),
+            );
+            node.stop();
+        });
     }
 
     #[test]
     fn sequences_archives_and_bindings_are_handled() {
-        let mut node = start(Options::default());
-        browser::run(&node, "kinds.js", json!({}));
-        node.stop();
+        browser::test(|browser| {
+            let mut node = start(Options::default());
+            browser.run(&node, "kinds.js", json!({}));
+            node.stop();
+        });
     }
 
     #[test]
     fn versions_are_compared_split_and_rolled_back() {
-        let mut node = start(Options::default());
-        browser::run(&node, "versions.js", json!({}));
-        node.stop();
+        browser::test(|browser| {
+            let mut node = start(Options::default());
+            browser.run(&node, "versions.js", json!({}));
+            node.stop();
+        });
     }
 
     #[test]
     fn the_keyboard_alone_is_enough() {
-        let mut node = start(Options::default());
-        browser::run(&node, "keyboard.js", json!({}));
-        node.stop();
+        browser::test(|browser| {
+            let mut node = start(Options::default());
+            browser.run(&node, "keyboard.js", json!({}));
+            node.stop();
+        });
     }
 
     #[test]
     fn pages_are_accessible_in_both_themes_and_fit_a_phone() {
-        let mut node = start(Options { config: PRICES.to_owned(), ..Options::default() });
-        browser::run(&node, "appearance.js", json!({}));
-        node.stop();
+        browser::test(|browser| {
+            let mut node = start(Options { config: PRICES.to_owned(), ..Options::default() });
+            browser.run(&node, "appearance.js", json!({}));
+            node.stop();
+        });
     }
 
     #[test]
     fn ten_thousand_actions_and_long_logs_keep_the_page_small() {
-        let mut node = start(Options::default());
-        browser::run(&node, "large.js", json!({}));
-        node.stop();
+        browser::test(|browser| {
+            let mut node = start(Options::default());
+            browser.run(&node, "large.js", json!({}));
+            node.stop();
+        });
     }
 }

@@ -7,7 +7,9 @@ use super::{browser, start};
 
 #[test]
 fn dead_letters_are_shown_redriven_and_purged() {
-    let mut node = start(with_config("[dead_letters]\nmax_count = 2\n"));
-    browser::run(&node, "dead-letters.js", json!({}));
-    node.stop();
+    browser::test(|browser| {
+        let mut node = start(with_config("[dead_letters]\nmax_count = 2\n"));
+        browser.run(&node, "dead-letters.js", json!({}));
+        node.stop();
+    });
 }

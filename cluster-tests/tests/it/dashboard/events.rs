@@ -11,9 +11,11 @@ use super::{browser, start};
 
 #[test]
 fn triggers_and_rules_are_created_fired_and_deleted() {
-    let mut node = start(with_config(""));
-    browser::run(&node, "triggers.js", json!({ "apiUrl": format!("http://{}", node.address()) }));
-    node.stop();
+    browser::test(|browser| {
+        let mut node = start(with_config(""));
+        browser.run(&node, "triggers.js", json!({ "apiUrl": format!("http://{}", node.address()) }));
+        node.stop();
+    });
 }
 
 mod slow {
@@ -21,24 +23,28 @@ mod slow {
 
     #[test]
     fn an_api_gets_keys_and_shows_its_usage_and_responses() {
-        let mut node = start(with_config(""));
-        browser::run(&node, "apis.js", json!({}));
-        node.stop();
+        browser::test(|browser| {
+            let mut node = start(with_config(""));
+            browser.run(&node, "apis.js", json!({}));
+            node.stop();
+        });
     }
 
     #[test]
     fn feeds_show_their_lag_and_errors_and_are_released() {
-        let (Some(postgres), Some(mut mosquitto)) = (Postgres::start(), Mosquitto::start()) else { return };
-        // Feeds reach loopback only on a development node, whose dashboard signs in as `guest`.
-        let mut node = start(dev_options());
-        node.use_key(&node.command(&["user", "get", "guest"]));
-        let broker = json!({ "url": format!("mqtt://{}", mosquitto.address()), "topic": "sensors/#" });
-        let feed = TestFeed::create(&node, "sensors", "mqtt/feed", &broker);
-        feed.wait_for_state("active");
-        mosquitto.stop();
+        browser::test(|browser| {
+            let (Some(postgres), Some(mut mosquitto)) = (Postgres::start(), Mosquitto::start()) else { return };
+            // Feeds reach loopback only on a development node, whose dashboard signs in as `guest`.
+            let mut node = start(dev_options());
+            node.use_key(&node.command(&["user", "get", "guest"]));
+            let broker = json!({ "url": format!("mqtt://{}", mosquitto.address()), "topic": "sensors/#" });
+            let feed = TestFeed::create(&node, "sensors", "mqtt/feed", &broker);
+            feed.wait_for_state("active");
+            mosquitto.stop();
 
-        browser::run(&node, "feeds.js", postgres.feed_parameters());
-        assert_eq!(postgres.admin_sql("SELECT count(*) FROM pg_replication_slots"), "0");
-        node.stop();
+            browser.run(&node, "feeds.js", postgres.feed_parameters());
+            assert_eq!(postgres.admin_sql("SELECT count(*) FROM pg_replication_slots"), "0");
+            node.stop();
+        });
     }
 }

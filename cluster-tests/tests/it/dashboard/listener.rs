@@ -10,15 +10,12 @@ use cluster_tests::{
     cluster::with_config,
     feeds::TestFeed,
     https::{self, LISTENER},
-    node::TestNode,
+    node::{TestNode, program},
 };
 use serde_json::{Value, json};
 
 use super::{address, client, start, url};
-use crate::{
-    gateway::add,
-    tls::{TIMEOUT, whisp},
-};
+use crate::{gateway::add, tls::TIMEOUT};
 
 const OVERVIEW: &str = "//_admin/v1/overview";
 const DEV_TOKEN: &str = "whisp-admin.dev";
@@ -159,7 +156,7 @@ fn the_dev_token_opens_only_the_admin_pages_routes_and_only_locally() {
 
 #[test]
 fn it_is_off_by_default_and_serves_https_on_a_port_of_its_own() {
-    let mut node = TestNode::start(whisp(), with_config(""));
+    let mut node = TestNode::start(program(), with_config(""));
     assert_eq!(node.status().get("dashboard_url"), None);
     node.stop();
     let shared = node.address().to_string();

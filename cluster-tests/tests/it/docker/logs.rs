@@ -45,7 +45,7 @@ fn logs_reach_their_own_record_while_the_container_runs_the_next_activation() {
     let (config, _folder) = config_of(&manifest, "prewarm = []");
     // There is memory for one container, so every activation needs the previous one's.
     let options = Options { backend: "docker", memory: "256MB", config, ..Options::default() };
-    let node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), options);
+    let node = TestNode::start(program(), options);
     let api = node.api();
     api.put("/actions/log", &json!({"exec": {"kind": "nodejs:20", "code": CODE}, "limits": {"logs": 1}})).expect(200);
     let invoke = |arguments: Value| api.invoke("log", &arguments).activation_id();

@@ -8,7 +8,7 @@ use cluster_tests::{
 use serde_json::{Value, json};
 
 fn start() -> TestNode {
-    TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), dev_options())
+    TestNode::start(program(), dev_options())
 }
 
 fn now_ms() -> i64 {

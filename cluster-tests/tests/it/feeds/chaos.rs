@@ -9,13 +9,13 @@ use cluster_tests::{
     node::{Options, TestNode, program},
     wait,
 };
-use node::clock;
 use serde_json::{Value, json};
+use whisp_base::clock;
 
 const ALARM: &str = "tick";
 
 fn start(options: Options) -> Cluster {
-    Cluster::start_like(program(env!("CARGO_BIN_EXE_whisp-node")), 3, options)
+    Cluster::start_like(program(), 3, options)
 }
 
 /// Waits until the status of `trigger`'s feed satisfies `wanted`. Unlike READ, the list needs no working shard.

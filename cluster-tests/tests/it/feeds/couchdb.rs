@@ -17,7 +17,7 @@ use self::actions::Actions;
 const FEED: &str = "cloudant/changes";
 
 fn start_node() -> TestNode {
-    TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), dev_options())
+    TestNode::start(program(), dev_options())
 }
 
 /// The server's parameters, overridden by `extra`.

@@ -85,7 +85,7 @@ fn messages_fire_once_in_the_shapes_of_openwhisk() {
 }
 
 fn start_node() -> TestNode {
-    TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), dev_options())
+    TestNode::start(program(), dev_options())
 }
 
 fn invoke(node: &TestNode, action: &str, parameters: &Value) -> Reply {

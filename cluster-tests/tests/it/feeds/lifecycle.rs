@@ -22,7 +22,7 @@ const ALARM: &str = "alarms/alarm";
 /// A development node with further lines of configuration.
 fn start(config: &str) -> TestNode {
     let options = Options { config: dev_options().config + config, ..dev_options() };
-    TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), options)
+    TestNode::start(program(), options)
 }
 
 fn every_second() -> Value {
@@ -164,9 +164,9 @@ fn a_feed_stops_with_its_rules_its_limit_and_its_user() {
 
     node.command(&["user", "block", "other"]);
     wait_for_metric(&node, r#"whisp_feeds{source="alarms",state="suspended"}"#, 1);
-    let suspended_ms = node::clock::unix_ms();
+    let suspended_ms = whisp_base::clock::unix_ms();
     clock.wait_for_fires(clock.payloads().len() + 2);
-    let unblocked_ms = node::clock::unix_ms();
+    let unblocked_ms = whisp_base::clock::unix_ms();
     node.command(&["user", "unblock", "other"]);
     theirs.wait_for_fires(theirs.payloads().len() + 1);
     let starts: Vec<u64> = theirs.records().iter().map(|record| record["start"].as_u64().unwrap()).collect();
@@ -192,7 +192,7 @@ mod slow {
 
     #[test]
     fn feeds_restored_without_their_shard_report_a_gap_and_repeat_nothing() {
-        let program = program(env!("CARGO_BIN_EXE_whisp-node"));
+        let program = program();
         let mut old = Cluster::start_like(program.clone(), 1, dev_options());
         let alarm = TestFeed::create(&old.nodes[0], "tick", ALARM, &every_second());
         let hook = TestFeed::create(&old.nodes[0], "hook", "webhook/receive", &json!({}));
@@ -203,14 +203,17 @@ mod slow {
         old.nodes[0].command(&["cluster", "backup", file, "--without-shards", "0,1,2,3"]);
         old.nodes[0].stop();
 
-        let restored_ms = node::clock::unix_ms();
+        let restored_ms = whisp_base::clock::unix_ms();
         let new = Cluster::begin_like(program.clone(), dev_options(), old.nodes[0].key(), |data_dir| {
             let status = Command::new(&program).args(["cluster", "restore", file, "--data-dir"]).arg(data_dir).status();
             assert!(status.unwrap().success());
         });
         let (alarm, hook) = (alarm.through(&new.nodes[0]), hook.through(&new.nodes[0]));
         let fires = alarm.wait_for_fires(1).len() as u64;
-        assert!(fires <= node::clock::unix_ms() / 1000 - restored_ms / 1000, "{fires} fires include earlier ticks");
+        assert!(
+            fires <= whisp_base::clock::unix_ms() / 1000 - restored_ms / 1000,
+            "{fires} fires include earlier ticks"
+        );
         assert_eq!(alarm.read()["status"]["gaps"], 1);
         assert!(alarm.failures()[0].contains("not in the restored backup"));
 
@@ -229,7 +232,7 @@ mod slow {
         node.command(&["limits", "set", "tester", "--firesPerMinute", "0"]);
         feed.succeeds("CREATE", &json!({ "cron": "* * * * * *", "maxTriggers": 6 }));
         let created_ms = feed.wait_for_state("paused")["dateChanged"].as_u64().unwrap();
-        wait::until(TIMEOUT, "six ticks to be due", || node::clock::unix_ms() > created_ms + 6000);
+        wait::until(TIMEOUT, "six ticks to be due", || whisp_base::clock::unix_ms() > created_ms + 6000);
         node.command(&["limits", "set", "tester", "--firesPerMinute", "1000"]);
         feed.wait_for_state("disabled");
         assert_eq!((feed.payloads().len(), feed.failures().len()), (6, 0));

@@ -72,7 +72,7 @@ fn messages_on_matching_topics_fire_until_the_feed_is_deleted() {
 }
 
 fn start_node() -> TestNode {
-    TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), dev_options())
+    TestNode::start(program(), dev_options())
 }
 
 fn url(broker: &Mosquitto) -> String {

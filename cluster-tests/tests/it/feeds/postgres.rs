@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 const FEED: &str = "postgres/changes";
 
 fn start_node() -> TestNode {
-    TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), dev_options())
+    TestNode::start(program(), dev_options())
 }
 
 /// The server's feed parameters, overridden by `extra`.

@@ -15,7 +15,7 @@ pub(super) const JSON: (&str, &str) = ("Content-Type", "application/json");
 const FORM: (&str, &str) = ("Content-Type", "application/x-www-form-urlencoded");
 
 pub(super) fn start() -> TestNode {
-    TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), dev_options())
+    TestNode::start(program(), dev_options())
 }
 
 /// Follows no redirect.
@@ -151,7 +151,7 @@ mod slow {
 
     #[test]
     fn every_node_serves_the_url_and_recognizes_duplicates() {
-        let cluster = Cluster::start_like(program(env!("CARGO_BIN_EXE_whisp-node")), 3, dev_options());
+        let cluster = Cluster::start_like(program(), 3, dev_options());
         check_slack([0, 1, 2].map(|index| &cluster.nodes[index]));
     }
 }

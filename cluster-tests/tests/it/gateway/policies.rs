@@ -69,7 +69,7 @@ fn api_key() -> Value {
 
 #[test]
 fn keys_are_issued_checked_shared_and_revoked() {
-    let mut node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), with_config(""));
+    let mut node = TestNode::start(program(), with_config(""));
     let owner = node.api();
     put_echo(&owner);
     import(&owner, "/shop", api_key(), json!({ "/items": {}, "/open": { "security": [] } })).expect(200);
@@ -212,7 +212,7 @@ fn assert_shares_control_other_namespaces(node: &TestNode) {
 
 #[test]
 fn keys_and_rate_limits_hold_across_nodes() {
-    let cluster = Cluster::start(program(env!("CARGO_BIN_EXE_whisp-node")), 3);
+    let cluster = Cluster::start(program(), 3);
     let (nodes, owner) = (&cluster.nodes, cluster.nodes[0].api());
     for node in nodes {
         wait::until(TIMEOUT, "gossip to list all nodes", || node.api().get("//invokers/ready").status == 200);

@@ -45,7 +45,7 @@ fn node(config: &str) -> TestNode {
         config: config.to_owned(),
         ..Options::default()
     };
-    TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), options)
+    TestNode::start(program(), options)
 }
 
 /// What the actions of a namespace do, by name.

@@ -7,7 +7,7 @@ use serde_json::json;
 
 #[test]
 fn it_writes_a_project_and_never_overwrites() {
-    let user = ClientCommand::unconfigured(program(env!("CARGO_BIN_EXE_whisp-node")));
+    let user = ClientCommand::unconfigured(program());
     let printed = user.ok(&["init", "new/it's mine", "--template", "Python"]);
     assert!(printed.ends_with("cd 'new/it'\\''s mine' && whisp dev\n"), "{printed}");
     assert!(user.home().join("new/it's mine/actions/greet.py").is_file());

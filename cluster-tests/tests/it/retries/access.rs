@@ -40,7 +40,7 @@ fn unsharing_a_package_stops_the_remaining_attempts() {
 #[test]
 fn a_redrive_uses_the_callers_key_only_if_the_original_is_gone() {
     let options = Options { config: "containers.prewarm = []\n".to_owned(), ..Options::default() };
-    let node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), options);
+    let node = TestNode::start(program(), options);
     let api = node.api();
     let put_code = |api: &Api, code: &str| {
         let annotations =

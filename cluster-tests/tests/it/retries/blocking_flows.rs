@@ -14,8 +14,7 @@ use super::fixture::{TIMEOUT, dead_letter, options, put, result};
 #[test]
 fn a_blocking_sequence_gets_202_only_if_its_steps_will_be_retried() {
     let options = Options { memory: "512MB", ..options("[dead_letters]\nmax_count = 1\n[containers]\nprewarm = []\n") };
-    let (node, folder) =
-        (TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), options), tempfile::tempdir().unwrap());
+    let (node, folder) = (TestNode::start(program(), options), tempfile::tempdir().unwrap());
     let (api, file) = (node.api(), |name: &str| folder.path().join(name));
     let open = |gate: &str| fs::write(file(gate), "").unwrap();
     put(&api, "first", json!(null), json!({}));

@@ -22,7 +22,7 @@ fn hold(api: &Api, name: &str, gate: &Path, starts: &Starts) -> String {
 
 #[test]
 fn a_step_that_is_lost_with_its_node_is_retried_on_another() {
-    let mut cluster = Cluster::start(program(env!("CARGO_BIN_EXE_whisp-node")), 3);
+    let mut cluster = Cluster::start(program(), 3);
     let (folder, starts, api) = (tempfile::tempdir().unwrap(), Starts::default(), cluster.nodes[0].api());
     let gate = folder.path().join("gate");
     // A loaded machine may lose further attempts.

@@ -19,7 +19,7 @@ pub fn options(config: &str) -> Options {
 }
 
 pub fn start(config: &str) -> TestNode {
-    TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), options(config))
+    TestNode::start(program(), options(config))
 }
 
 /// Stores an action with the annotation `retry`, unless that is null, and with the object `parameters`.

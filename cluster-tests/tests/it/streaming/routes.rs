@@ -20,7 +20,7 @@ const RARE: &str = "python:3.99";
 fn forwarding_cluster() -> Cluster {
     let config = format!("{RELAXED}{CONFIG}{}", https::LISTENER);
     let like = Options { config: config.clone(), ..Options::default() };
-    let mut cluster = Cluster::start_like(program(env!("CARGO_BIN_EXE_whisp-node")), 3, like);
+    let mut cluster = Cluster::start_like(program(), 3, like);
     let python = PathBuf::from(text(&default_runtime("/nonexistent".as_ref(), "python")["program"]));
     let runner = &mut cluster.nodes[2];
     runner.stop();

@@ -142,7 +142,7 @@ impl Drop for Vm {
 /// Writes `files.tar`.
 fn write_files(folder: &Path) {
     let binary = folder.join("whisp");
-    let original = program(env!("CARGO_BIN_EXE_whisp-node"));
+    let original = program();
     assert!(Command::new("strip").arg("-o").args([&binary, &original]).status().unwrap().success());
     let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/systemd");
     let mut archive = tar::Builder::new(File::create(folder.join("files.tar")).unwrap());

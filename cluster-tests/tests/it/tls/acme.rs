@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cluster_tests::{
     https::{self, LISTENER},
-    node::{TestNode, free_address},
+    node::{TestNode, free_address, program},
     servers::pebble::Pebble,
     wait,
 };
@@ -65,13 +65,12 @@ mod slow {
     use cluster_tests::cluster::{Cluster, RELAXED, with_config};
 
     use super::*;
-    use crate::tls::whisp;
 
     #[test]
     fn a_cluster_orders_once_and_any_node_answers_the_challenge() {
         let Some(mut pebble) = Pebble::new() else { return };
         let config = format!("{RELAXED}{LISTENER}{}", pebble.config(&[]));
-        let mut cluster = Cluster::start_like(whisp(), 3, with_config(&config));
+        let mut cluster = Cluster::start_like(program(), 3, with_config(&config));
         // The node that gets the challenges has no TLS settings, so it cannot be the one that orders.
         cluster.nodes[2].stop();
         cluster.nodes[2].configure(RELAXED);

@@ -6,13 +6,13 @@ use cluster_tests::{
     archive::{input, input_text},
     cluster::{Cluster, RELAXED},
     https::{self, LISTENER},
-    node::Options,
+    node::{Options, program},
     packages,
     servers::Signal,
 };
 use whisp_testkit::skip;
 
-use super::{TIMEOUT, ping, read_all, whisp};
+use super::{TIMEOUT, ping, read_all};
 use crate::clients::stdout;
 
 #[test]
@@ -22,7 +22,7 @@ fn curl_and_the_npm_and_go_clients_use_https_on_three_nodes() {
         (Err(why), _) | (_, Err(why)) => return skip(&why),
     };
     let mut cluster =
-        Cluster::start_like(whisp(), 3, Options { config: format!("{RELAXED}{LISTENER}"), ..Options::default() });
+        Cluster::start_like(program(), 3, Options { config: format!("{RELAXED}{LISTENER}"), ..Options::default() });
     let nodes = &cluster.nodes;
     let (ca, home) = (https::ca_file(&nodes[0]), tempfile::tempdir().unwrap());
     let addresses: Vec<_> = nodes.iter().map(https::address).collect();

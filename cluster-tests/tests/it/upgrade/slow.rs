@@ -248,6 +248,6 @@ fn a_node_catches_up_by_snapshot_across_finalize() {
 
     // The shard's level came with the snapshot.
     lagging.stop();
-    let shard = node::cluster::raft::shard_of(&protocol::EntityName::new("tester").expect("a name"), 4);
+    let shard = protocol::ShardId::of(&protocol::EntityName::new("tester").expect("a name"), 4);
     assert_eq!(with_store(lagging, |store| store.shard(shard).level()).expect("a read"), FeatureLevel::NEWEST);
 }

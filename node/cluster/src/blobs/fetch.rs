@@ -19,6 +19,7 @@ use protocol::{
 };
 use rand::seq::SliceRandom;
 use tokio::sync::oneshot;
+use whisp_base::task;
 
 use super::{Cluster, MemoryBudget, ShareError, blocking};
 use crate::blobs::{
@@ -116,7 +117,7 @@ impl Cluster {
         if let Some(sender) = begun {
             let guard = FlightGuard { cluster: Arc::clone(self), sha256 };
             // Spawned, because the first reader may be cancelled.
-            self.on.spawn(async move {
+            task::spawn_on(&self.on, async move {
                 let code = guard.cluster.fetch_and_keep(sha256, size).await;
                 drop(guard);
                 // All readers may be gone.

@@ -33,6 +33,7 @@ use tokio::{
     runtime::Handle,
     sync::{OwnedSemaphorePermit, Semaphore},
 };
+use whisp_base::task::{self, boxed};
 use whisp_transport::peers::Peers;
 
 pub use self::{
@@ -218,6 +219,7 @@ impl SharedBlobs {
     ///
     /// # Errors
     /// If the only voter has a disk error, or no majority stores the blob within a minute.
+    #[boxed]
     pub async fn store(&self, sha256: [u8; 32], code: Bytes) -> Result<Option<Vec<NodeId>>, ShareError> {
         match &self.cluster {
             None => store_in(&self.local, sha256, code).await.map(|()| None),
@@ -227,6 +229,7 @@ impl SharedBlobs {
 
     /// Waits until the locally known voters differ from `asked`, after a write was rejected for a membership change
     /// that may not have been replicated here yet. Returns false on timeout.
+    #[boxed]
     pub async fn voters_other_than(&self, asked: &[NodeId]) -> bool {
         match &self.cluster {
             None => false,
@@ -238,6 +241,7 @@ impl SharedBlobs {
     ///
     /// # Errors
     /// If no reachable node has the blob.
+    #[boxed]
     pub async fn read(&self, code: &CodeRef) -> Result<Bytes, ShareError> {
         let sha256 = code.sha256;
         match &self.cluster {
@@ -253,6 +257,7 @@ impl SharedBlobs {
     ///
     /// # Errors
     /// As for [`Self::read`].
+    #[boxed]
     pub async fn read_once(&self, code: &CodeRef) -> Result<Bytes, ShareError> {
         match &self.cluster {
             Some(cluster) if !cluster.is_voter() => cluster.read_once(code.sha256, code.size).await,
@@ -267,6 +272,7 @@ impl SharedBlobs {
     ///
     /// # Errors
     /// If other blobs are still missing. All available blobs have been fetched by then.
+    #[boxed]
     pub async fn complete(&self) -> Result<u64, Incomplete> {
         match &self.cluster {
             None => Ok(0),
@@ -316,7 +322,7 @@ impl Cluster {
 
 /// Runs `work` on the blocking thread pool.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ShareError> {
-    match tokio::task::spawn_blocking(work).await {
+    match task::blocking(work).await {
         Ok(done) => Ok(done),
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
         Err(_) => Err(ShareError::Stopping),

@@ -8,7 +8,7 @@ use std::{
 use futures_util::{StreamExt, stream};
 use protocol::{NodeId, peer::blobs::CompleteBlobs};
 use tokio::time::{Instant, MissedTickBehavior, interval};
-use whisp_base::clock;
+use whisp_base::{clock, task::boxed};
 
 use super::{Cluster, Groups, NotGiven, ShareError, SharedBlobs, blocking, store_in};
 use crate::{
@@ -93,6 +93,7 @@ pub(super) async fn run(cluster: Weak<Cluster>) {
 
 /// Makes `node` fetch all referenced blobs, before it is promoted or other voters leave. Runs on the leader of `meta`,
 /// which has applied every acknowledged write; `own` is its blob store. Returns false if `node` is not done yet.
+#[boxed]
 pub async fn prepare(groups: Groups, own: Arc<OnceLock<SharedBlobs>>, node: NodeId) -> bool {
     let complete = CompleteBlobs { applied: groups.store().meta().applied() };
     let answer = match own.get() {

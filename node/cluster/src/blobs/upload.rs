@@ -14,6 +14,7 @@ use tokio::{
     },
     time::{Instant, sleep, sleep_until, timeout_at},
 };
+use whisp_base::task;
 
 use super::{Cluster, ShareError, store_in};
 
@@ -59,7 +60,7 @@ impl Cluster {
         let (sender, mut outcomes) = mpsc::channel(voters.len().max(1));
         for voter in voters.iter().copied() {
             let (cluster, upload, sender) = (Arc::clone(self), Arc::clone(&upload), sender.clone());
-            self.on.spawn(async move {
+            task::spawn_on(&self.on, async move {
                 let late = async {
                     sender.closed().await;
                     sleep_until(deadline.min(Instant::now() + began.elapsed() + STRAGGLER_GRACE)).await;

@@ -22,6 +22,7 @@ use protocol::{
     },
 };
 use raft_store::{Identity, Member, Store, Timers};
+use whisp_base::task::boxed;
 use whisp_transport::peers::{Introduction, PeerError, Peers};
 
 use crate::{
@@ -142,10 +143,11 @@ pub async fn enter(
 ///
 /// # Errors
 /// As [`enter`].
-pub async fn enter_with(
-    candidate: Candidate<'_>,
+#[boxed]
+pub async fn enter_with<'a>(
+    candidate: Candidate<'a>,
     timers: Configured,
-    store: &Store,
+    store: &'a Store,
     identity: Identity,
     peers: &Peers,
 ) -> Result<Entered, EnterError> {
@@ -227,6 +229,7 @@ pub fn welcome(peers: &Peers) {
 }
 
 /// Warns about `join` addresses that belong to another cluster. Clusters never merge.
+#[boxed]
 pub async fn name_strangers(peers: Peers, store: Store, address: String, join: Vec<String>) {
     let table = group::setting::<NodeTable>(&store, NodeTable::SETTING).ok().flatten();
     // A live handle would keep the store open.

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use openraft::{BasicNode, ChangeMembers, Instant as _, async_runtime::WatchReceiver};
 use protocol::{
     NodeId, SessionId,
@@ -19,6 +19,7 @@ use raft_store::{
     GroupId, Raft, StoreError,
     mistakes::{Mistake, makes},
 };
+use whisp_base::task::boxed;
 
 use super::shard_placement;
 use crate::raft::{Groups, leader::is_alone};
@@ -148,19 +149,22 @@ pub async fn run<P>(
 ) where
     P: Future<Output = bool> + Send,
 {
-    let stopped = groups.stopped();
-    let mut reconciler = Reconciler {
-        groups,
-        evict_after,
-        may_lead: Box::new(may_lead),
-        since: BTreeMap::new(),
-        ended: BTreeMap::new(),
-    };
+    let (since, ended) = (BTreeMap::new(), BTreeMap::new());
+    let reconciler = Reconciler { groups, evict_after, may_lead: Box::new(may_lead), since, ended };
+    reconcile(reconciler, &|node| Box::pin(prepare(node))).await;
+}
+
+/// The argument `prepare` of [`run`], without its type.
+type Prepare<'a> = dyn Fn(NodeId) -> BoxFuture<'a, bool> + Sync + 'a;
+
+#[boxed]
+async fn reconcile<'a>(mut reconciler: Reconciler, prepare: &'a Prepare<'a>) {
+    let stopped = reconciler.groups.stopped();
     let forever = async {
         let mut notifications = reconciler.groups.notifications().of_cluster();
         loop {
             notifications.mark_unchanged();
-            let busy = reconciler.round(&prepare).await;
+            let busy = reconciler.round(prepare).await;
             let alone = reconciler.groups.are_alone();
             let pause = async {
                 match (busy, alone) {
@@ -204,7 +208,7 @@ impl Reconciler {
     }
 
     /// One step in each group. True: there is more to do.
-    async fn round<P: Future<Output = bool> + Send>(&mut self, prepare: &(impl Fn(NodeId) -> P + Sync)) -> bool {
+    async fn round(&mut self, prepare: &Prepare<'_>) -> bool {
         let here = self.groups.node().0;
         let mut busy = false;
         self.follow_sessions();
@@ -236,12 +240,12 @@ impl Reconciler {
         busy
     }
 
-    async fn step<P: Future<Output = bool> + Send>(
+    async fn step(
         &self,
         group: GroupId,
         raft: &Raft,
         progress: &Progress,
-        prepare: &(impl Fn(NodeId) -> P + Sync),
+        prepare: &Prepare<'_>,
     ) -> Result<bool, String> {
         let text = |error: &dyn std::fmt::Display| error.to_string();
         let table = self.groups.setting::<NodeTable>(NodeTable::SETTING).map_err(|error| text(&error))?;
@@ -381,6 +385,7 @@ impl Reconciler {
 ///
 /// # Errors
 /// On a disk error.
+#[boxed]
 pub async fn drain(groups: &Groups, draining: &AtomicBool, on: bool) -> Result<(), StoreError> {
     draining.store(on, Ordering::SeqCst);
     groups.store().set_drained(on).await

@@ -13,6 +13,7 @@ use protocol::{
     cluster::{NodeEntry, NodeTable},
     peer::join::Greet,
 };
+use whisp_base::task::boxed;
 use whisp_transport::{liveness::Members, peers::PeerError};
 
 use super::shard_placement;
@@ -87,6 +88,7 @@ impl Groups {
     ///
     /// # Errors
     /// [`TableError`].
+    #[boxed]
     pub async fn register(&self, name: &str) -> Result<(), TableError> {
         let (me, address) = (self.node(), self.address());
         while let Err(error) = self.up_to_date(PROPOSE_TIMEOUT).await {
@@ -114,6 +116,7 @@ impl Groups {
     ///
     /// # Errors
     /// [`TableError`].
+    #[boxed]
     pub async fn remove_node(&self, node: NodeId) -> Result<(), TableError> {
         self.change_table(|table| {
             if table.members().all(|entry| entry.node == node) {
@@ -128,6 +131,7 @@ impl Groups {
 
     /// Keeps announcing this node's address, which may have changed across a restart. Peers may have moved too, so
     /// their addresses are also taken from `join` and from gossip (`members`).
+    #[boxed]
     pub async fn announce(&self, join: &[String], members: &Members) -> Infallible {
         let greet = Greet { address: self.address().to_owned() };
         loop {
@@ -146,6 +150,7 @@ impl Groups {
     }
 
     /// Learns the addresses of all peers whenever the table changes, until this node is removed.
+    #[boxed]
     pub async fn follow_table(&self) {
         let mut notifications = self.notifications().of_cluster();
         let (mut learned, mut forgotten) = (None, HashSet::new());
@@ -191,6 +196,7 @@ impl Groups {
     }
 
     /// Waits until this node was removed and no other needs it any more.
+    #[boxed]
     pub async fn forgotten(&self) {
         while !self.is_forgotten().await {
             tokio::time::sleep(POLL_INTERVAL).await;

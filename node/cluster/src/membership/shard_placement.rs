@@ -13,6 +13,7 @@ use protocol::{
     },
 };
 use raft_store::{GroupId, Raft};
+use whisp_base::task::{self, boxed};
 
 use crate::raft::{Groups, group, leader::LeaderCall};
 
@@ -143,6 +144,7 @@ pub(crate) async fn released(groups: &Groups, mut nodes: Vec<NodeId>) -> Vec<Nod
 }
 
 /// Opens the shards that this node is to hold, and closes those that it does not hold any more, until the groups stop.
+#[boxed]
 pub async fn host(groups: Groups) {
     groups.answer::<MembersOf>();
     let stopped = groups.stopped();
@@ -203,7 +205,7 @@ async fn leave(groups: &Groups, shard: ShardId, raft: &Raft) -> Result<bool, Str
     groups.close(group);
     raft.shutdown().await.map_err(|error| error.to_string())?;
     let store = groups.store().clone();
-    let forgotten = tokio::task::spawn_blocking(move || store.forget(group, since)).await;
+    let forgotten = task::blocking(move || store.forget(group, since)).await;
     forgotten.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
     Ok(true)
 }

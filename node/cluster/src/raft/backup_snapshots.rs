@@ -9,6 +9,7 @@ use protocol::peer::{
 };
 use raft_store::{GroupId, Raft, SnapshotData};
 use tokio::{runtime::Handle, time::Instant};
+use whisp_base::task::{self, boxed};
 
 use super::{
     Groups, PROPOSE_TIMEOUT, ProposeError,
@@ -45,6 +46,7 @@ impl GroupCopy {
     ///
     /// # Errors
     /// [`CopyError`]: another copy has to be read from its beginning.
+    #[boxed]
     pub async fn next_chunk(&self) -> Result<Option<Vec<u8>>, CopyError> {
         let CopyPlace { node, copy, .. } = self.place;
         let chunk = if node == self.groups.node() {
@@ -64,6 +66,7 @@ impl Groups {
     ///
     /// # Errors
     /// [`ProposeError`] if the group has no leader.
+    #[boxed]
     pub async fn copy(&self, group: GroupId) -> Result<GroupCopy, ProposeError> {
         let shard = match group {
             GroupId::Meta => None,
@@ -101,7 +104,7 @@ impl BackupSnapshots {
 
     async fn read(&self, copy: u64) -> Result<Option<CopyChunk>, String> {
         let kept = self.0.lock().get(&copy).cloned().ok_or("snapshot expired after being idle")?;
-        let read = tokio::task::spawn_blocking(move || {
+        let read = task::blocking(move || {
             let mut kept = kept.lock();
             let chunk = kept.data.next_chunk();
             kept.read = Instant::now();
@@ -144,7 +147,9 @@ impl LeaderCall for OpenCopy {
         let Some(snapshot) = snapshot else { return Err(NotDone::Unknown) };
         let copy = groups.backup_snapshots().keep(snapshot.snapshot);
         let (backup_snapshots, stopped) = (groups.backup_snapshots().clone(), groups.stopped());
-        tokio::spawn(async move { stopped.run_until_cancelled(backup_snapshots.forget_idle(copy)).await });
+        task::spawn(async move {
+            stopped.run_until_cancelled(backup_snapshots.forget_idle(copy)).await;
+        });
         let index = snapshot.meta.last_log_id.map_or(0, |id| id.index);
         Ok(CopyPlace { node: groups.node(), copy, index })
     }

@@ -16,6 +16,7 @@ use protocol::{
 };
 use raft_store::{GroupId, Raft};
 use serde::{Deserialize, Serialize};
+use whisp_base::task::boxed;
 use whisp_transport::peers::PeerError;
 
 use super::{
@@ -146,6 +147,7 @@ impl Groups {
     ///
     /// # Errors
     /// [`CompareError`].
+    #[boxed]
     pub async fn compare_replicas(&self, within: Duration) -> Result<Vec<Compared>, CompareError> {
         let table = self.node_table()?.value;
         self.expect_known(&table).await?;

@@ -16,6 +16,7 @@ use protocol::{
 };
 use raft_store::{GroupId, Observer, Raft, Store, StoreError};
 use serde::{Serialize, de::DeserializeOwned};
+use whisp_base::task;
 use whisp_transport::peers::Peers;
 
 use super::{
@@ -72,7 +73,7 @@ impl Host {
             }
         }
         self.hosted.write().insert(group, raft.clone());
-        tokio::spawn(raft_store::keep_log_short(self.store.clone(), group, raft.clone()));
+        task::spawn(raft_store::keep_log_short(self.store.clone(), group, raft.clone()));
         // Query the Raft state directly: metrics may lag behind it.
         let (node, left) = (self.node.0, self.store.left(group)?);
         let alone = raft.with_raft_state(move |state| {
@@ -92,18 +93,18 @@ impl Host {
             if let (true, GroupId::Shard(shard)) = (self.founding, group) {
                 self.raise_founded_shard(shard, &raft).await?;
             }
-            tokio::spawn(elections::campaign_promptly(raft.clone(), timers));
+            task::spawn(elections::campaign_promptly(raft.clone(), timers));
         } else {
             // An earlier replica of this group may have promised a leader not to campaign.
             let silence = match has_followed || left.is_some() {
                 true => self.timers.silence().max(timers.election_max),
                 false => Duration::ZERO,
             };
-            tokio::spawn(elections::enable(raft.clone(), timers, silence, left));
+            task::spawn(elections::enable(raft.clone(), timers, silence, left));
         }
         // Read leases depend on the heartbeats of `meta`, so it always runs on openraft's own timer.
         if group != GroupId::Meta {
-            tokio::spawn(Arc::clone(&self.quiescence).run(group, raft.clone(), timers));
+            task::spawn(Arc::clone(&self.quiescence).run(group, raft.clone(), timers));
         }
         Ok(raft)
     }

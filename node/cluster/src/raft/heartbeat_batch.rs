@@ -20,6 +20,7 @@ use tokio::{
     sync::oneshot,
     time::{Instant, timeout_at},
 };
+use whisp_base::task;
 use whisp_transport::peers::{PeerError, Peers};
 
 /// How long the first heartbeat of a batch waits for the others, which are triggered at the same instant.
@@ -73,7 +74,7 @@ impl HeartbeatBatches {
         };
         if is_first {
             // A task of its own, because openraft may cancel this heartbeat without the others.
-            tokio::spawn(Arc::clone(self).flush(to, within));
+            task::spawn(Arc::clone(self).flush(to, within));
         }
         answer.await.unwrap_or(Err(PeerError::Timeout(within)))
     }

@@ -14,6 +14,7 @@ use openraft::{
 use parking_lot::Mutex;
 use raft_store::{GroupId, Raft, TypeConfig};
 use tokio::sync::Semaphore;
+use whisp_base::task;
 
 /// How long a heartbeat waits for openraft's own answer. A fast disk thus adds no work.
 const ANSWER_WAIT: Duration = Duration::from_millis(5);
@@ -53,7 +54,7 @@ impl Heartbeats {
             && let Ok(permit) = self.permits_of(group).try_acquire_owned()
             && has_promised().await?
         {
-            tokio::spawn(async move {
+            task::spawn(async move {
                 // The answer was given already, and a failure of the group is reported elsewhere.
                 let _ = append.await;
                 drop(permit);

@@ -59,8 +59,8 @@ use protocol::{
 use raft_store::{GroupId, Observer, Raft, Store, Timers};
 use rand::seq::IteratorRandom;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 use tokio_util::sync::CancellationToken;
+use whisp_base::task::boxed;
 use whisp_transport::peers::Peers;
 
 use self::{
@@ -205,9 +205,7 @@ struct Inner {
 
 /// The shard of all activations of `namespace`. Stable for the life of the cluster: taken from SHA-256.
 pub fn shard_of(namespace: &EntityName, shards: u16) -> ShardId {
-    let digest = Sha256::digest(namespace.as_str());
-    let hash = digest.iter().take(8).fold(0_u64, |hash, byte| hash << 8 | u64::from(*byte));
-    ShardId((hash % u64::from(shards)) as u16)
+    ShardId::of(namespace, shards)
 }
 
 impl Groups {
@@ -227,6 +225,7 @@ impl Groups {
     ///
     /// # Errors
     /// [`StartError`].
+    #[boxed]
     pub async fn start_with(setup: Setup, timers: Arc<NodeTimers>) -> Result<Self, StartError> {
         let Setup { node, store, peers, address, observer, founding, .. } = setup;
         let address: Arc<str> = address.into();
@@ -315,6 +314,7 @@ impl Groups {
     ///
     /// # Errors
     /// [`StartError`].
+    #[boxed]
     pub async fn alone(
         store: Store,
         shards: u16,
@@ -508,6 +508,7 @@ impl Groups {
 
     /// Waits until a group fails on a disk error or an entry that cannot be applied, and returns the group and cause. A
     /// failed group does not recover without a restart. Polls once a second.
+    #[boxed]
     pub async fn failed(&self) -> String {
         loop {
             for (group, raft) in self.hosted_groups() {
@@ -530,6 +531,7 @@ impl Groups {
     }
 
     /// Ends all groups. What was acknowledged is on disk already.
+    #[boxed]
     pub async fn shutdown(&self) {
         self.0.stopping.cancel();
         self.0.peers.stop().await;

@@ -23,7 +23,7 @@ use tokio::{
     task::JoinHandle,
     time::{Instant, sleep_until, timeout, timeout_at},
 };
-use whisp_base::clock;
+use whisp_base::{clock, task};
 
 use super::{
     Groups, MAX_COMMAND, PROPOSE_TIMEOUT, ProposeError,
@@ -108,7 +108,9 @@ impl Proposer {
         let (sender, receiver) = mpsc::channel(QUEUE_BYTES / OP_BYTES + CALLBACK_SLOTS);
         let urgent = Arc::new(Notify::new());
         let (run, stopped) = (run(groups.clone(), shard, receiver, Arc::clone(&urgent)), groups.stopped());
-        tokio::spawn(async move { stopped.run_until_cancelled(run).await });
+        task::spawn(async move {
+            stopped.run_until_cancelled(run).await;
+        });
         Self {
             queue: sender,
             capacity: Arc::new(Semaphore::new(QUEUE_BYTES)),
@@ -231,7 +233,7 @@ async fn run(groups: Groups, shard: ShardId, mut queue: mpsc::Receiver<Proposal>
         };
         let has_many = responders.len() >= MANY_OPS && bytes < FULL_ENTRY;
         let (groups, late) = (groups.clone(), Arc::clone(&late));
-        let written = tokio::spawn(async move {
+        let written = task::spawn(async move {
             let mut finishing = pin!(finish(&groups, shard, begun, responders.len()));
             let in_time = timeout(groups.timers().latency.extend(COMMIT_TIMEOUT), &mut finishing).await;
             let is_late = in_time.is_err();

@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 
 use protocol::peer::leader::{Found, NotDone, Query, QueryShard, Which};
 use raft_store::{ActivationQuery, GroupId, Raft, ShardReader, StoreError};
+use whisp_base::task;
 
 use super::{
     Groups,
@@ -20,7 +21,7 @@ impl LeaderCall for QueryShard {
     async fn lead(&self, groups: &Groups, raft: Raft) -> Result<Found, NotDone> {
         linearizable(groups.reads(), self.group(), &raft).await?;
         let (reader, query) = (groups.store().shard(self.shard), self.query.clone());
-        match tokio::task::spawn_blocking(move || read(&reader, query)).await {
+        match task::blocking(move || read(&reader, query)).await {
             Ok(read) => read.map_err(|error| NotDone::Failed(error.to_string())),
             Err(error) => Err(NotDone::Failed(error.to_string())),
         }

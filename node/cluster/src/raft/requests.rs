@@ -13,7 +13,10 @@ use protocol::{
 };
 use raft_store::{GroupId, StoreError};
 use serde::{Serialize, de::DeserializeOwned};
-use whisp_base::clock;
+use whisp_base::{
+    clock,
+    task::{self, boxed},
+};
 
 use super::{Freshness, Groups, MAX_COMMAND, PROPOSE_TIMEOUT, ProposeError, Setting};
 use crate::raft::{
@@ -36,6 +39,7 @@ impl Groups {
     ///
     /// # Errors
     /// [`ProposeError`]; after [`ProposeError::Timeout`] the outcome is unknown.
+    #[boxed]
     pub async fn propose_meta(&self, command: MetaCommand) -> Result<MetaReply, ProposeError> {
         self.check_level(command.required_level())?;
         let bytes = codec::encoded_len(&command) as usize;
@@ -92,6 +96,7 @@ impl Groups {
         self.catch_up(self.timers().latency.extend(within)).await
     }
 
+    #[boxed]
     async fn catch_up(&self, within: Duration) -> Result<(), ProposeError> {
         let Some(meta) = self.hosted(GroupId::Meta) else { return Err(ProposeError::Stopped) };
         if is_alone(&meta) {
@@ -108,6 +113,7 @@ impl Groups {
     ///
     /// # Errors
     /// [`ProposeError::NotLeader`] if that takes longer than `within`.
+    #[boxed]
     pub async fn applied(&self, index: u64, within: Duration) -> Result<(), ProposeError> {
         if self.0.store.meta().applied() >= index {
             return Ok(());
@@ -124,6 +130,7 @@ impl Groups {
     /// # Errors
     /// [`ProposeError`]; after [`ProposeError::Timeout`] the outcome is unknown, after [`ProposeError::Busy`] nothing was
     /// proposed. The op may be proposed again.
+    #[boxed]
     pub async fn propose_shard(&self, shard: ShardId, op: ShardOp) -> Result<ShardReply, ProposeError> {
         let (proposer, required) = (self.proposer(shard)?, op.required_level());
         if required == FeatureLevel::ACTIONS {
@@ -144,6 +151,7 @@ impl Groups {
     ///
     /// # Errors
     /// [`ProposeError`] for permanent failures only.
+    #[boxed]
     pub async fn insist_shard(&self, shard: ShardId, op: ShardOp) -> Result<ShardReply, ProposeError> {
         let mut pause = FIRST_RETRY;
         loop {
@@ -171,6 +179,7 @@ impl Groups {
     ///
     /// # Errors
     /// [`ProposeError`] if no leader answers in time, or it cannot read its disk.
+    #[boxed]
     pub async fn query(&self, shard: ShardId, query: Query) -> Result<Found, ProposeError> {
         self.ask(&QueryShard { shard, query }, PROPOSE_TIMEOUT).await
     }
@@ -179,6 +188,7 @@ impl Groups {
     ///
     /// # Errors
     /// [`ProposeError`] if neither this node nor the leader can say so in time.
+    #[boxed]
     pub async fn accepted_work(&self, shard: ShardId, id: ActivationId) -> Result<Option<Vec<u8>>, ProposeError> {
         // Recent work is still in a memtable, and reading it costs less than a handoff to the blocking pool.
         if self.hosted(GroupId::Shard(shard)).is_some()
@@ -193,6 +203,7 @@ impl Groups {
     ///
     /// # Errors
     /// As [`Self::accepted_work`].
+    #[boxed]
     pub async fn fire_input(&self, shard: ShardId, id: ActivationId) -> Result<Option<Vec<u8>>, ProposeError> {
         self.payload(shard, Query::FireInput { id }).await
     }
@@ -205,7 +216,7 @@ impl Groups {
         };
         if let Some(raft) = self.hosted(GroupId::Shard(shard)) {
             let (reader, query) = (self.0.store.shard(shard), query.clone());
-            let read = tokio::task::spawn_blocking(move || query::read(&reader, query)).await;
+            let read = task::blocking(move || query::read(&reader, query)).await;
             let found = read.map_err(|_| ProposeError::Stopped)?;
             let here = bytes(found.map_err(|error| ProposeError::Fatal(error.to_string()))?)?;
             // A miss is not conclusive, as the local replica may lag.

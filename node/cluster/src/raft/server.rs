@@ -22,6 +22,7 @@ use raft_store::{
     mistakes::{Mistake, makes},
     wire::{Install, Wire},
 };
+use whisp_base::task;
 use whisp_transport::peers::Caller;
 
 use super::{
@@ -223,7 +224,7 @@ impl Incoming {
             _ => return Err("earlier snapshot parts are missing".to_owned()),
         };
         let SnapshotPart { chunk, install, .. } = part;
-        let written = tokio::task::spawn_blocking(move || {
+        let written = task::blocking(move || {
             let outcome = receiving.receiver.write(&chunk);
             outcome.map(|()| receiving).map_err(|error| error.to_string())
         });

@@ -20,7 +20,10 @@ use protocol::{
     },
 };
 use raft_store::{GroupId, LogId, MetaReader, Raft};
-use whisp_base::clock::boot_now;
+use whisp_base::{
+    clock::boot_now,
+    task::{self, boxed},
+};
 
 use super::{Ended, Holder, Leases, Lengths, Quorum, RENEW_EVERY, RaftClock};
 use crate::{
@@ -204,6 +207,7 @@ impl Reads {
 }
 
 /// Keeps this node's lease, and grants those of others while it leads, until the groups stop.
+#[boxed]
 pub async fn run(groups: Groups) {
     let (reads, stopped) = (Arc::clone(groups.reads()), groups.stopped());
     let Some(meta) = groups.hosted(GroupId::Meta) else { return };
@@ -280,7 +284,7 @@ fn expire_silent(groups: &Groups, reads: &Arc<Reads>, meta: &Raft) {
         return;
     }
     let (groups, reads, meta) = (groups.clone(), Arc::clone(reads), meta.clone());
-    tokio::spawn(async move {
+    task::spawn(async move {
         for session in silent {
             tracing::warn!(
                 target: LOG_TARGET,

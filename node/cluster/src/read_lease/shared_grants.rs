@@ -184,7 +184,6 @@ mod tests {
     }
 
     /// The test above finds it, in a process that makes the mistake.
-    #[cfg(feature = "mistakes")]
     #[test]
     fn an_index_that_is_asked_for_too_early_is_found() {
         let test = "read_lease::shared_grants::tests::writes_while_the_index_is_asked_for_wait_for_the_lease";

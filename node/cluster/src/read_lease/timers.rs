@@ -14,6 +14,7 @@ use raft_store::{
     mistakes::{Mistake, makes},
 };
 use tokio::runtime::Handle;
+use whisp_base::task::boxed;
 use whisp_transport::peers::Peers;
 
 use crate::raft::group;
@@ -50,6 +51,7 @@ impl TimersError {
 ///
 /// # Errors
 /// [`TimersError`].
+#[boxed]
 pub async fn agree(
     peers: &Peers,
     store: &Store,

@@ -10,7 +10,7 @@ use protocol::{
 };
 use raft_store::StoreError;
 use tokio::sync::watch;
-use whisp_base::clock;
+use whisp_base::{clock, task};
 
 use crate::raft::{Groups, ProposeError};
 
@@ -56,7 +56,7 @@ async fn wake_due(groups: &Groups, shard: ShardId) -> Result<Option<Duration>, W
         return Ok(None);
     }
     let reader = groups.store().shard(shard);
-    let read = tokio::task::spawn_blocking(move || reader.next_retry_ms()).await;
+    let read = task::blocking(move || reader.next_retry_ms()).await;
     let Some(due_ms) = read.map_err(|_| ProposeError::Stopped)?? else { return Ok(None) };
     let now_ms = clock::unix_ms();
     if due_ms <= now_ms {

@@ -9,6 +9,7 @@ use protocol::{
     command::{MetaCommand, MetaReply, ShardOp, ShardReply},
 };
 use raft_store::NewestSession;
+use whisp_base::task::boxed;
 
 use crate::raft::{Groups, PROPOSE_TIMEOUT, ProposeError};
 
@@ -43,6 +44,7 @@ pub struct Waiting {
 ///
 /// # Errors
 /// [`SessionError`] for permanent failures only.
+#[boxed]
 pub async fn open(groups: &Groups, node_name: &str) -> Result<SessionId, SessionError> {
     open_with(groups, MetaCommand::OpenSession { node: groups.node(), node_name: node_name.to_owned() }).await
 }
@@ -85,6 +87,7 @@ async fn open_with(groups: &Groups, command: MetaCommand) -> Result<SessionId, S
 ///
 /// # Errors
 /// As [`open`].
+#[boxed]
 pub async fn next(groups: &Groups, node_name: &str) -> Result<SessionId, SessionError> {
     let mine = groups.session();
     if let Some(newest) = newest(groups).filter(|newest| newest.open && mine.is_none_or(|mine| newest.session > mine)) {
@@ -111,6 +114,7 @@ fn newest(groups: &Groups) -> Option<NewestSession> {
 ///
 /// # Errors
 /// [`SessionError`] for permanent failures only.
+#[boxed]
 pub async fn fence_earlier(groups: &Groups, session: SessionId, node_name: &str) -> Result<u64, SessionError> {
     let before = SessionId { incarnation: session.incarnation - 1, ..session };
     if before.incarnation == 0 {
@@ -141,6 +145,7 @@ pub async fn shards_are_late(groups: &Groups) {
 }
 
 /// Closes this process's session, so that its accepted but unstarted work is reassigned immediately.
+#[boxed]
 pub async fn close(groups: &Groups) {
     let Some(session) = groups.session() else { return };
     if let Err(error) = groups.propose_meta(MetaCommand::ExpireSession { session }).await {
@@ -149,6 +154,7 @@ pub async fn close(groups: &Groups) {
 }
 
 /// Waits until this process's session has expired, or a duplicate `OpenSession` has replaced it.
+#[boxed]
 pub async fn expired(groups: &Groups) {
     let mut notifications = groups.notifications().of_cluster();
     loop {
@@ -183,6 +189,7 @@ pub(crate) async fn fence(
 }
 
 /// Requests permission to run attempt `attempt` of `id` here. An unknown outcome is retried, never guessed.
+#[boxed]
 pub async fn may_start(groups: &Groups, shard: ShardId, id: ActivationId, session: SessionId, attempt: u32) -> bool {
     matches!(groups.insist_shard(shard, ShardOp::Start { id, session, attempt }).await, Ok(ShardReply::Granted))
 }

@@ -24,6 +24,7 @@ use protocol::{
 };
 use raft_store::{GroupId, NewestSession, Raft, StoreError};
 use tokio::sync::{Notify, watch};
+use whisp_base::task::{self, boxed};
 
 use super::{
     backoff, lifecycle,
@@ -85,13 +86,17 @@ enum RecoveryError {
 /// Runs recovery for the shards that this node leads, until the groups stop. Work assigned to this process goes to
 /// `inbox`. `takes_work`: whether a node may be assigned work now.
 pub async fn run(groups: Groups, inbox: Inbox, takes_work: impl Fn(NodeId) -> bool + Send + Sync + 'static) {
+    recover(groups, inbox, Arc::new(takes_work)).await;
+}
+
+#[boxed]
+async fn recover(groups: Groups, inbox: Inbox, takes_work: TakesWork) {
     let here = (groups.clone(), inbox.clone());
     groups.peers().serve(&tokio::runtime::Handle::current(), move |_, assigned: Assigned| {
         let (groups, inbox) = here.clone();
         async move { take(&groups, &inbox, &assigned) }
     });
     let stopped = groups.stopped();
-    let takes_work: TakesWork = Arc::new(takes_work);
     let (look, wakeups) = watch::channel(());
     let shards = groups.shards().map(|shard| {
         let recovery = ShardRecovery {
@@ -219,7 +224,7 @@ impl ShardRecovery {
         let live: Vec<SessionId> = sessions.iter().filter(|session| session.open).map(|open| open.session).collect();
         // Cleared until this pass succeeds. Otherwise work whose notification failed would never be announced again.
         let all_owners = self.notified.take() != Some(term);
-        let waiting = tokio::task::spawn_blocking(move || {
+        let waiting = task::blocking(move || {
             let mut waiting = Vec::new();
             reader.visit_waiting(&mut |id, owner, attempt| {
                 if all_owners || owner.is_none() {

@@ -12,6 +12,7 @@ use protocol::{
     peer::timers::{ClusterTimers, GetTiming, Timing},
 };
 use raft_store::{GroupId, StoreError};
+use whisp_base::task::boxed;
 
 use super::startup::{MIXED_TIMERS, confirmed, write_record};
 use crate::{
@@ -32,6 +33,7 @@ impl Groups {
     ///
     /// # Errors
     /// [`TimersError`].
+    #[boxed]
     pub async fn check_timers(&self) -> Result<(), TimersError> {
         if self.timers_may_differ() {
             return Ok(());
@@ -40,6 +42,7 @@ impl Groups {
     }
 
     /// Measures latencies, logs warnings about them and confirms changed timers, until the groups stop.
+    #[boxed]
     pub async fn monitor_timers(self) {
         let work = async { tokio::join!(self.release_earlier_promise(), self.probe_forever()) };
         self.stopped().run_until_cancelled(work).await;

@@ -17,6 +17,7 @@ use raft_store::{
     mistakes::{Mistake, makes},
 };
 use tokio::runtime::Handle;
+use whisp_base::task::boxed;
 use whisp_transport::peers::{PeerError, Peers};
 
 use super::NodeTimers;
@@ -53,6 +54,7 @@ impl Configured {
 ///
 /// # Errors
 /// [`TimersError::Differ`] if the cluster is at level 1 and a running peer has other timers.
+#[boxed]
 pub async fn choose(
     configured: Configured,
     peers: &Peers,

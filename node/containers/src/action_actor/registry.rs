@@ -13,6 +13,7 @@ use std::{
 use actix::{Actor, Addr, Handler, Message};
 use actix_rt::{Arbiter, ArbiterHandle, System};
 use parking_lot::RwLock;
+use whisp_base::task;
 
 use super::{ActionActor, Perform, PoolEmptied};
 use crate::{
@@ -175,7 +176,7 @@ impl Actors {
     /// None: a refusal arrives through the reply channel.
     pub fn acquire(&self, pools: &Pools, message: Acquire) -> Result<(), AcquireError> {
         let (Acquire { need, mut reply, .. }, owned) = (message, pools.clone());
-        pools.inner.runtime.spawn(async move {
+        task::spawn_on(&pools.inner.runtime, async move {
             let result = tokio::select! {
                 result = owned.acquire(need, None) => result,
                 () = reply.closed() => return,

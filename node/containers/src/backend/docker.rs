@@ -45,6 +45,7 @@ use protocol::{ByteSize, messages};
 use sha2::{Digest, Sha256};
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
+use whisp_base::task::boxed;
 use whisp_sandbox::Ipv4Subnet;
 
 use self::{
@@ -157,6 +158,7 @@ impl DockerBackend {
     ///
     /// # Errors
     /// As [`DockerBackend::start`].
+    #[boxed]
     pub async fn start_with(config: DockerConfig, options: DockerOptions) -> Result<Self, StartError> {
         let owner = owner(&config.data_dir).map_err(|source| StartError::DataDir { path: config.data_dir, source })?;
         let extra = Extra::new(&config.extra_args)?;

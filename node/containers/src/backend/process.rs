@@ -36,6 +36,7 @@ use std::{
 
 use async_trait::async_trait;
 use protocol::ByteSize;
+use whisp_base::task::{self, boxed};
 use whisp_sandbox::{NetworkOptions, Payload, SandboxConfig, SandboxError, SandboxHost, SandboxSpec};
 
 use self::{
@@ -175,13 +176,13 @@ impl ProcessBackend {
     ///
     /// # Errors
     /// As [`ProcessBackend::start`].
+    #[boxed]
     pub async fn start_with(mut config: ProcessConfig, options: ProcessOptions) -> Result<Self, StartError> {
         let failed = |source| StartError::Files { path: config.state_dir.clone(), source };
         let sandboxed = !config.sandbox.unsafe_no_sandbox;
         let (path, pyenv, wanted) = (config.search_path.clone(), config.pyenv_root.clone(), options.runtimes);
         let discover = move || Runtimes::discover(&path, pyenv.as_deref(), &wanted, sandboxed);
-        let runtimes =
-            tokio::task::spawn_blocking(discover).await.map_err(io::Error::other).flatten().map_err(failed)?;
+        let runtimes = task::blocking(discover).await.map_err(io::Error::other).flatten().map_err(failed)?;
         let files = Files::write(&config.state_dir, &config.program)?;
         config.sandbox.read_only.extend(files.mounts().chain(runtimes.read_only()));
         let socket_dir = config.overlap.then(|| SocketDir::open(&config.state_dir)).transpose().map_err(failed)?;
@@ -218,6 +219,7 @@ impl ProcessBackend {
     ///
     /// # Errors
     /// If the options are invalid, or this host cannot run images. The back end is then unchanged.
+    #[boxed]
     pub async fn enable_images(&mut self, options: ImageOptions) -> io::Result<()> {
         let parts = images::Parts {
             host: Arc::clone(&self.host),

@@ -18,6 +18,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 use url::{Host, Url};
+use whisp_base::task::boxed;
 use whisp_egress::Egress;
 
 use self::jwks::SigningKey;
@@ -89,6 +90,7 @@ impl Issuers {
 
     /// The keys of `issuer`. If none has `key_id`, they are refreshed first, unless that happened just now.
     /// Cancel safe.
+    #[boxed]
     pub async fn keys(&self, issuer: &Issuer, key_id: Option<&str>) -> Result<Arc<[SigningKey]>, String> {
         let state = self.state(issuer);
         let has_key = |keys: &[SigningKey]| key_id.is_none() || keys.iter().any(|key| key.id.as_deref() == key_id);

@@ -17,7 +17,7 @@ use protocol::{
 };
 use subtle::ConstantTimeEq;
 use tokio::sync::{Mutex, MutexGuard};
-use whisp_base::clock;
+use whisp_base::{clock, task::boxed};
 use whisp_cluster::raft::{Groups, ProposeError};
 
 use self::{
@@ -153,6 +153,7 @@ impl Policies {
     ///
     /// # Errors
     /// [`KeyError`].
+    #[boxed]
     pub async fn issue_key(&self, target: &Target, caller: &EntityName, name: &str) -> Result<IssuedKey, KeyError> {
         if name.chars().count() > MAX_NAME_CHARS || name.contains(char::is_control) {
             return Err(KeyError::InvalidName);
@@ -196,6 +197,7 @@ impl Policies {
     ///
     /// # Errors
     /// [`KeyError`].
+    #[boxed]
     pub async fn revoke_key(&self, api: &ApiId, caller: &EntityName, id: KeyId) -> Result<KeyInfo, KeyError> {
         let key = self.list_keys(api, caller)?.into_iter().find(|key| key.id == id).ok_or(KeyError::UnknownKey)?;
         self.0.keys.write(Vec::new(), vec![Record::delete(&document_key(&api.id, id))]).await?;
@@ -210,6 +212,7 @@ impl Policies {
     ///
     /// # Errors
     /// [`KeyError`].
+    #[boxed]
     pub async fn share(&self, target: &Target, sharing: Sharing) -> Result<(), KeyError> {
         if matches!(&sharing, Sharing::Namespaces(namespaces) if namespaces.len() > MAX_NAMESPACES) {
             return Err(KeyError::TooManyNamespaces);

@@ -8,6 +8,7 @@ use protocol::{
 };
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
+use whisp_base::task;
 use whisp_cluster::raft::GroupReport;
 use whisp_containers::report::{ActionReport, PoolReport};
 use whisp_transport::peers::PeerError;
@@ -75,7 +76,7 @@ impl Reporter {
 
     pub(super) async fn local(&self) -> Result<NodeReport, String> {
         let source = Arc::clone(&self.status);
-        let status = tokio::task::spawn_blocking(move || source.collect()).await.map_err(|error| error.to_string())?;
+        let status = task::blocking(move || source.collect()).await.map_err(|error| error.to_string())?;
         let Status { uptime_ms, resident_bytes, disk, backend, mut containers, groups, .. } =
             status.map_err(|error| error.to_string())?;
         let count = |action: &ActionReport| action.busy + action.starting + action.idle + action.paused;

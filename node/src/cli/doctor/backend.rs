@@ -13,6 +13,7 @@ use tokio::{
     runtime::Runtime,
 };
 use tokio_util::sync::CancellationToken;
+use whisp_base::task;
 use whisp_containers::{backend::Backend, kinds::Kinds, manifest::Manifest};
 
 use super::{actions::Action, report::Report, running::NodeState, runtimes};
@@ -185,7 +186,7 @@ async fn serve(listener: Option<TcpListener>) {
     while let Some(listener) = &listener
         && let Ok((mut stream, _)) = listener.accept().await
     {
-        tokio::spawn(async move {
+        task::spawn(async move {
             // Closing with an unread request would reset the connection. The action reports any failure.
             if stream.read(&mut [0; 1024]).await.is_ok_and(|length| length > 0) {
                 let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n").await;

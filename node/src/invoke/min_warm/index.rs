@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use protocol::{ByteSize, FullyQualifiedName, command::MetaKey, entity::Entity};
 use raft_store::{MetaChange, MetaReader, StoreError};
 use tokio::sync::Notify;
+use whisp_base::task;
 use whisp_cluster::{entities::decode, raft::Groups};
 use whisp_containers::{kinds::BUILTIN, min_warm};
 
@@ -63,7 +64,7 @@ impl Index {
         let mut has_changed = needs_scan;
         if needs_scan {
             let meta = self.meta.clone();
-            let scanned = tokio::task::spawn_blocking(move || scan(&meta).map_err(|error| error.to_string())).await;
+            let scanned = task::blocking(move || scan(&meta).map_err(|error| error.to_string())).await;
             match scanned.unwrap_or_else(|aborted| Err(aborted.to_string())) {
                 Ok(requests) => self.requests = requests,
                 Err(error) => {

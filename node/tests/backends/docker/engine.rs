@@ -94,6 +94,14 @@ fn hide_logs(answer: &mut [u8]) {
     }
 }
 
+/// Skips the timeouts of `call`. The engine must hang, or a timeout could expire before an answer that is on its way.
+async fn on_paused_time<T>(call: impl Future<Output = T>) -> T {
+    tokio::time::pause();
+    let outcome = call.await;
+    tokio::time::resume();
+    outcome
+}
+
 #[tokio::test]
 async fn where_there_is_no_engine_the_back_end_does_not_start_and_says_why() {
     let folder = tempfile::tempdir().expect("a folder");
@@ -103,7 +111,7 @@ async fn where_there_is_no_engine_the_back_end_does_not_start_and_says_why() {
     assert!(error.starts_with("the Docker engine at ") && error.contains("none.sock does not answer: "), "{error}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn an_engine_that_vanishes_or_hangs_is_survived() {
     let Some(engine) = Engine::find() else { return };
     let image = Image::nodejs(engine);
@@ -124,7 +132,8 @@ async fn an_engine_that_vanishes_or_hangs_is_survived() {
         let before = warm.run(json!({})).await.result()["n"].as_u64().expect("a count");
         proxy.set(mode);
         assert_eq!(warm.run(json!({})).await.result(), json!({"n": before + 1}));
-        let created = tokio::time::timeout(2 * LONG, fixture.create("nodejs:20", None)).await;
+        let create = async { tokio::time::timeout(2 * LONG, fixture.create("nodejs:20", None)).await };
+        let created = if mode == HANG { on_paused_time(create).await } else { create.await };
         match created.expect("the back end gives up").err() {
             Some(CreateError::Platform(text)) => assert!(text.contains("does not answer: "), "{text}"),
             other => panic!("{other:?}"),
@@ -146,7 +155,7 @@ async fn an_engine_that_vanishes_or_hangs_is_survived() {
     fixture.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_creation_that_the_engine_carries_out_too_late_leaves_no_container() {
     let Some(engine) = Engine::find() else {
         return;
@@ -157,7 +166,7 @@ async fn a_creation_that_the_engine_carries_out_too_late_leaves_no_container() {
     let socket = proxy.path.display().to_string();
     let fixture = Fixture::with(engine, &[("nodejs:20", &image)], |config| config.socket = socket).await;
     proxy.set(HANG);
-    assert!(matches!(fixture.create("nodejs:20", None).await, Err(CreateError::Platform(_))));
+    assert!(matches!(on_paused_time(fixture.create("nodejs:20", None)).await, Err(CreateError::Platform(_))));
     // The request is still on its way. If that for the removal is faster, others follow.
     proxy.set(FORWARD);
     let began = Instant::now();

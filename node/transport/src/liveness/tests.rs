@@ -280,33 +280,37 @@ async fn gossip_that_ends_begins_again() {
     until("both live", || nodes(&first) == [2] && nodes(&second) == [1]).await;
 }
 
-/// Were each that starts told of the dead by those before it, digests would outgrow a datagram.
-#[tokio::test(start_paused = true)]
-async fn a_thousand_dead_in_an_hour_make_no_datagram_longer() {
-    let network = Network::default();
-    let begin = |node: u64, seeds: [u64; 2]| {
-        let members = Members::with_seeds(seeds.map(|seed| address(seed as u16).to_string()).into());
-        let at = address(node as u16);
-        let me = myself(node, at);
-        // A fifth of the work.
-        let identity = Identity { tick: Duration::from_secs(1), ..me.identity(at, 1) };
-        members.gossip(identity, me, network.bind(at), &Handle::current());
-        members
-    };
-    let steady = [begin(1, [2, 2]), begin(2, [1, 1])];
-    let mut living = VecDeque::new();
-    for node in 1000..2000 {
-        living.push_back(begin(node, [1, node - 1]));
-        sleep(Duration::from_millis(3600)).await;
-        if living.len() > 2 {
-            let oldest: Members = living.pop_front().unwrap();
-            oldest.stop().await;
+mod slow {
+    use super::*;
+
+    /// Were each that starts told of the dead by those before it, digests would outgrow a datagram.
+    #[tokio::test(start_paused = true)]
+    async fn a_thousand_dead_in_an_hour_make_no_datagram_longer() {
+        let network = Network::default();
+        let begin = |node: u64, seeds: [u64; 2]| {
+            let members = Members::with_seeds(seeds.map(|seed| address(seed as u16).to_string()).into());
+            let at = address(node as u16);
+            let me = myself(node, at);
+            // A fifth of the work.
+            let identity = Identity { tick: Duration::from_secs(1), ..me.identity(at, 1) };
+            members.gossip(identity, me, network.bind(at), &Handle::current());
+            members
+        };
+        let steady = [begin(1, [2, 2]), begin(2, [1, 1])];
+        let mut living = VecDeque::new();
+        for node in 1000..2000 {
+            living.push_back(begin(node, [1, node - 1]));
+            sleep(Duration::from_millis(3600)).await;
+            if living.len() > 2 {
+                let oldest: Members = living.pop_front().unwrap();
+                oldest.stop().await;
+            }
+            let largest = network.take_largest();
+            assert!(largest < 1000, "a datagram of {largest} bytes when node {node} started");
         }
-        let largest = network.take_largest();
-        assert!(largest < 1000, "a datagram of {largest} bytes when node {node} started");
+        steady[0].publish(load(7));
+        until("the steady ones exchange news", || running(&steady[1]).first() == Some(&7)).await;
+        let newcomer = begin(3, [1, 2]);
+        until("a newcomer sees the living", || nodes(&newcomer) == [1, 2, 1998, 1999]).await;
     }
-    steady[0].publish(load(7));
-    until("the steady ones exchange news", || running(&steady[1]).first() == Some(&7)).await;
-    let newcomer = begin(3, [1, 2]);
-    until("a newcomer sees the living", || nodes(&newcomer) == [1, 2, 1998, 1999]).await;
 }

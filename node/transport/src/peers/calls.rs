@@ -3,12 +3,9 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use protocol::{
-    codec,
-    peer::{
-        PeerCall,
-        frame::{Kind, MAX_MESSAGE},
-    },
+use protocol::peer::{
+    Lane,
+    frame::{Kind, MAX_MESSAGE},
 };
 use tokio::{
     sync::oneshot,
@@ -28,7 +25,17 @@ const _: () = assert!(KEEPALIVE_TIMEOUT.as_millis() >= 4 * KEEPALIVE_INTERVAL.as
 /// Delay before a timeout is confirmed. This process may have been paused, leaving received data unread.
 const RECHECK_DELAY: Duration = Duration::from_millis(100);
 
-type Reply = Result<Vec<u8>, PeerError>;
+pub(super) type Reply = Result<Vec<u8>, PeerError>;
+
+/// A call without its type, so that the code that sends calls is compiled once.
+pub(super) struct Request<'a> {
+    pub call: u16,
+    pub lane: Lane,
+    /// The length of what `encode` returns.
+    pub size: usize,
+    /// Called once the connection has capacity, so that waiting calls hold no second copy.
+    pub encode: &'a (dyn Fn() -> Vec<u8> + Sync),
+}
 
 /// An outbound connection and its pending calls.
 pub(super) struct Calls {
@@ -75,18 +82,12 @@ impl Calls {
         self.state.lock().waiting.len()
     }
 
-    /// Sends `call`, whose encoding has `size` bytes, and waits for the response until `deadline`. `within` is the
-    /// original timeout, used in errors.
+    /// Sends `request` and waits for the response until `deadline`. `within` is the original timeout, used in errors.
     ///
     /// # Errors
     /// [`PeerError`].
-    pub async fn ask<C: PeerCall>(
-        &self,
-        call: &C,
-        size: usize,
-        deadline: Instant,
-        within: Duration,
-    ) -> Result<C::Answer, PeerError> {
+    pub async fn ask(&self, request: &Request<'_>, deadline: Instant, within: Duration) -> Reply {
+        let Request { call, size, encode, .. } = *request;
         if size > MAX_MESSAGE {
             return Err(PeerError::Refused(format!("call of {size} bytes exceeds the {MAX_MESSAGE}-byte limit")));
         }
@@ -97,15 +98,14 @@ impl Calls {
         let (sender, answer) = oneshot::channel();
         let number = self.begin(sender)?;
         let mut waiting = CallGuard { calls: self, number, is_over: false };
-        let message =
-            Message { kind: Kind::Call, call: C::ID, number, body: codec::encode(call).into(), permit: Some(permit) };
+        let message = Message { kind: Kind::Call, call, number, body: encode().into(), permit: Some(permit) };
         self.connection.send(message).map_err(|_| not_sent())?;
 
         let Some(reply) = self.answer(answer, deadline).await else {
             return Err(if waiting.give_up() { busy() } else { PeerError::Timeout(within) });
         };
         waiting.is_over = true;
-        codec::decode(&reply?).map_err(|error| PeerError::Lost(format!("failed to decode response: {error}")))
+        reply
     }
 
     /// Registers a pending call and returns its sequence number.

@@ -43,13 +43,14 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use whisp_base::task::{self, boxed};
 
 use self::{
+    calls::{Reply, Request},
     connection::{Connection, Reader},
     directory::{Directory, Route},
     handshake::{Greeted, Key, WarningLimiter},
     server::Handler,
-    target::Target,
 };
 
 const LOG_TARGET: &str = "node::cluster::peers";
@@ -252,7 +253,7 @@ impl Peers {
         let (on, handler) = (on.clone(), Arc::new(handler));
         let handle: Handler = Arc::new(move |caller, body, responder| {
             let handler = Arc::clone(&handler);
-            on.spawn(async move {
+            task::spawn_on(&on, async move {
                 match codec::decode::<C>(&body) {
                     Ok(call) => {
                         drop(body);
@@ -280,15 +281,8 @@ impl Peers {
     /// # Errors
     /// [`PeerError`].
     pub async fn call<C: PeerCall>(&self, node: NodeId, call: &C, within: Duration) -> Result<C::Answer, PeerError> {
-        let deadline = Instant::now() + within;
         let route = self.0.directory.read().route(node)?;
-        match route {
-            Route::To(target) => self.ask(&target, call, deadline, within).await,
-            Route::Cut => {
-                sleep_until(deadline).await;
-                Err(PeerError::Timeout(within))
-            }
-        }
+        self.ask(route, call, within).await
     }
 
     /// Like [`Self::call`], for a peer whose node id is not known yet.
@@ -301,27 +295,33 @@ impl Peers {
         call: &C,
         within: Duration,
     ) -> Result<C::Answer, PeerError> {
-        let deadline = Instant::now() + within;
         let target = self.0.directory.write().target_by_address(address);
-        self.ask(&target, call, deadline, within).await
+        self.ask(Route::To(target), call, within).await
     }
 
-    async fn ask<C: PeerCall>(
-        &self,
-        target: &Arc<Target>,
-        call: &C,
-        deadline: Instant,
-        within: Duration,
-    ) -> Result<C::Answer, PeerError> {
+    async fn ask<C: PeerCall>(&self, route: Route, call: &C, within: Duration) -> Result<C::Answer, PeerError> {
+        let size = codec::encoded_len(call) as usize;
+        let request = Request { call: C::ID, lane: lane(C::LANE, size), size, encode: &|| codec::encode(call) };
+        codec::decode(&self.send(route, &request, within).await?).map_err(|error| {
+            self.0.counts[request.lane as usize].failures.fetch_add(1, Ordering::Relaxed);
+            PeerError::Lost(format!("failed to decode response: {error}"))
+        })
+    }
+
+    #[boxed]
+    async fn send<'a>(&self, route: Route, request: &'a Request<'a>, within: Duration) -> Reply {
+        let deadline = Instant::now() + within;
+        let Route::To(target) = route else {
+            sleep_until(deadline).await;
+            return Err(PeerError::Timeout(within));
+        };
         if self.0.runtimes.is_none() {
             return Err(PeerError::Unreachable("this node has no cluster address".to_owned()));
         }
-        let size = codec::encoded_len(call) as usize;
-        let lane = lane(C::LANE, size);
-        let counts = &self.0.counts[lane as usize];
+        let counts = &self.0.counts[request.lane as usize];
         counts.calls.fetch_add(1, Ordering::Relaxed);
-        let answer = match target.connection(lane, &self.0, deadline).await {
-            Ok(calls) => calls.ask(call, size, deadline, within).await,
+        let answer = match target.connection(request.lane, &self.0, deadline).await {
+            Ok(calls) => calls.ask(request, deadline, within).await,
             Err(error) => Err(error),
         };
         if answer.is_err() {
@@ -402,7 +402,8 @@ const STOPPING: &str = "the node is stopping";
 impl Inner {
     /// Runs `task` where the connections of `lane` are served.
     fn spawn(&self, lane: Lane, task: impl Future<Output = ()> + Send + 'static) -> Option<AbortHandle> {
-        Some(self.tasks.spawn_on(task, self.runtimes.as_ref()?.of(lane)).abort_handle())
+        let runtime = self.runtimes.as_ref()?.of(lane);
+        Some(task::spawn_on(runtime, self.tasks.track_future(task)).abort_handle())
     }
 
     fn receive(&self, who: &Introduction) -> Reception {

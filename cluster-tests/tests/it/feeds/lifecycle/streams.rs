@@ -131,7 +131,7 @@ fn a_connector_reaches_the_nodes_loopback_only_in_development_mode() {
         "username": "u", "password": "unused-password", "dbname": "d",
     });
 
-    let node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), with_config(RELAXED));
+    let node = TestNode::start(program(), with_config(RELAXED));
     let error = TestFeed::new(&node, "t", "cloudant/changes").fails("CREATE", &parameters);
     assert!(error.contains("error connecting to database d"), "{error}");
     assert_eq!(listener.accept().unwrap_err().kind(), ErrorKind::WouldBlock);

@@ -4,14 +4,14 @@ use cluster_tests::{
     node::Options,
     servers::{Signal, oidc::Issuer},
 };
-use node::clock;
+use whisp_base::clock;
 
 use super::*;
 
 /// A node with the API `/secure`. With `--dev`, workers reach the issuer on loopback.
 fn start(issuer: &Issuer) -> TestNode {
     let options = Options { arguments: vec!["--dev".to_owned()], unsafe_no_sandbox: true, ..with_config("") };
-    let node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), options);
+    let node = TestNode::start(program(), options);
     put_echo(&node.api());
     let operations = json!({
         "/items": {},

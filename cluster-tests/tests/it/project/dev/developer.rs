@@ -46,7 +46,7 @@ impl Developer {
     pub fn new(template: &str) -> Self {
         // Orphans of a killed node then come to this process, whatever the machine's init does.
         rustix::process::set_child_subreaper(rustix::process::Pid::from_raw(1)).unwrap();
-        let program = program(env!("CARGO_BIN_EXE_whisp-node"));
+        let program = program();
         let mut client = ClientCommand::unconfigured(program.clone());
         let temporary = client.home().join("tmp");
         fs::create_dir(&temporary).unwrap();

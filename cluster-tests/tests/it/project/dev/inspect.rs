@@ -78,7 +78,7 @@ fn an_ordinary_node_opens_no_inspector() {
     assert!(refusal.contains("development.inspect: is allowed only in development mode"), "{refusal}");
 
     // The action has everything that `whisp dev --inspect` gives an action, and the variable that its node sets.
-    let node = TestNode::start(program(env!("CARGO_BIN_EXE_whisp-node")), Options::default());
+    let node = TestNode::start(program(), Options::default());
     let parameters = ["__WHISP_MAY_INSPECT", "__WHISP_INSPECT", "__WHISP_INSPECT_SECRET"];
     let parameters = parameters.map(|key| json!({ "key": key, "value": "true", "init": true }));
     let code =

@@ -16,6 +16,7 @@ use std::{
 
 use protocol::ByteSize;
 use sha2::{Digest, Sha256};
+use whisp_base::task;
 use whisp_sandbox::{CODE_DIR, CodeMount, Mounted, Sandbox};
 
 pub(super) use self::jobs::{Jobs, Python};
@@ -153,7 +154,7 @@ impl CodeCache {
         namespace: &str,
     ) -> Result<Option<Arc<Layer>>, FillError> {
         let root = code.path().to_owned();
-        let project = tokio::task::spawn_blocking(move || project_with_requirements(&root)).await;
+        let project = task::blocking(move || project_with_requirements(&root)).await;
         let Some(project) = project.map_err(FillError::failed)? else { return Ok(None) };
         // Installation runs the archive's own build scripts, so its result is never shared between namespaces.
         let key = hex::encode(Sha256::digest(format!("{hash}\0{namespace}\0{}", python.program)));

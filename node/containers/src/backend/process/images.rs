@@ -22,6 +22,7 @@ use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc};
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use protocol::{ByteSize, messages};
+use whisp_base::task::boxed;
 use whisp_images::{PullError, Reference};
 use whisp_sandbox::SandboxHost;
 
@@ -154,7 +155,8 @@ impl Images {
     ///
     /// # Errors
     /// [`ImageError`].
-    pub async fn pull(&self, name: ImageName<'_>) -> Result<CachedImage, ImageError> {
+    #[boxed]
+    pub async fn pull<'a>(&'a self, name: ImageName<'a>) -> Result<CachedImage, ImageError> {
         let reference = self.resolve(name)?;
         let pulled = self.store.pull(&reference).await;
         if let ImageName::Kind(kind) = name {
@@ -168,7 +170,8 @@ impl Images {
     ///
     /// # Errors
     /// [`ImageError`].
-    pub async fn check(&self, name: ImageName<'_>) -> Result<Reference, ImageError> {
+    #[boxed]
+    pub async fn check<'a>(&'a self, name: ImageName<'a>) -> Result<Reference, ImageError> {
         let reference = self.resolve(name)?;
         match self.store.puller().current_digest(&reference).await {
             Ok(_) => Ok(reference),
@@ -180,7 +183,8 @@ impl Images {
     ///
     /// # Errors
     /// [`ImageError`].
-    pub async fn remove(&self, name: ImageName<'_>) -> Result<CachedImage, ImageError> {
+    #[boxed]
+    pub async fn remove<'a>(&'a self, name: ImageName<'a>) -> Result<CachedImage, ImageError> {
         let reference = self.resolve(name)?;
         self.store.remove(&reference).await.ok_or(ImageError::NotCached(reference))
     }

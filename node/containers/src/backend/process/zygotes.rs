@@ -4,6 +4,7 @@ use std::{collections::HashMap, io, os::fd::AsFd, path::PathBuf, sync::Arc};
 
 use parking_lot::Mutex;
 use tracing::{info, warn};
+use whisp_base::task;
 use whisp_sandbox::{Payload, Sandbox};
 
 use super::{Failure, platform};
@@ -32,7 +33,7 @@ impl Zygotes {
     /// Starts the zygote for `interpreter` in the background.
     pub fn warm(self: &Arc<Self>, interpreter: Interpreter) {
         let zygotes = self.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             if let Err(error) = zygotes.get(&interpreter).await {
                 warn!(target: LOG_TARGET, kind = interpreter.kind, %error, "failed to start Python zygote");
             }
@@ -47,7 +48,7 @@ impl Zygotes {
         }
         let (program, unpacker) = (self.program.clone(), self.unpacker.clone());
         let (python, kind) = (interpreter.program.clone(), interpreter.kind.clone());
-        let filled = tokio::task::spawn_blocking(move || {
+        let filled = task::blocking(move || {
             let mut zygote = slot.lock();
             if zygote.is_none() {
                 let started = Zygote::start(&python, &program, &unpacker)?;
@@ -63,7 +64,7 @@ impl Zygotes {
     /// Stops all zygotes.
     pub async fn stop(&self) {
         let slots = std::mem::take(&mut *self.slots.lock());
-        let ended = tokio::task::spawn_blocking(move || slots.values().for_each(|slot| *slot.lock() = None));
+        let ended = task::blocking(move || slots.values().for_each(|slot| *slot.lock() = None));
         if let Err(error) = ended.await {
             warn!(target: LOG_TARGET, %error, "failed to stop Python zygotes");
         }
@@ -73,7 +74,7 @@ impl Zygotes {
 /// Forks a process that becomes `sandbox`'s payload.
 pub(super) async fn fork(slot: Slot, sandbox: &mut Sandbox, payload: Payload) -> Result<(), Failure> {
     let join = sandbox.join().await.map_err(platform)?;
-    let forked = tokio::task::spawn_blocking(move || {
+    let forked = task::blocking(move || {
         let mut zygote = slot.lock();
         let step_fds = join.borrowed_fds();
         let Payload { env, stdin, stdout, stderr, connection, .. } = &payload;

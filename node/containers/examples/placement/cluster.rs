@@ -7,8 +7,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use node::invoke::placement::{self, Known, Wish};
 use protocol::{NodeId, peer::gossip::NodeLoad};
+use whisp_containers::placement::rules::{self, Known, Wish};
 
 use super::{
     host::{Arrived, CORES, Ended, Host},
@@ -218,7 +218,7 @@ impl Cluster {
         let Node { host, known, .. } = &self.nodes[here];
         let others = known.iter().enumerate().filter(|(node, _)| *node != here);
         let others = others.map(|(node, (load, heard))| Known { node: NodeId(node as u64), load, heard: *heard });
-        placement::better_place(host.load(), others, wish).map_or(here, |node| node.0 as usize)
+        rules::better_place(host.load(), others, wish).map_or(here, |node| node.0 as usize)
     }
 
     fn delivered(&mut self, id: usize) {

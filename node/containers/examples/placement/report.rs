@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use node::containers::StartKind;
+use whisp_containers::StartKind;
 
 /// What was called, and what ended, while it was measured.
 #[derive(Debug, Clone, Default)]

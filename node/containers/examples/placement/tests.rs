@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use cluster_tests::placement::{Report, Run, Scheduler, simulate};
+use super::{Run, Scheduler, report::Report, simulate};
 
 const NODES: [usize; 3] = [25, 50, 100];
 const LOADS: [f64; 3] = [0.5, 0.8, 0.9];

@@ -20,6 +20,7 @@ pub enum Scheduler {
     /// are.
     ///
     /// Source: apache/openwhisk `ShardingContainerPoolBalancer.scala`.
+    #[cfg_attr(not(test), expect(dead_code, reason = "only the tests compare with it"))]
     Home,
 }
 

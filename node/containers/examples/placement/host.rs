@@ -7,11 +7,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use node::containers::{
+use protocol::{ByteSize, peer::gossip::NodeLoad};
+use whisp_containers::{
     Need, StartKind,
     pool_state::{ActionId, ContainerId, Effect, Effects, Held, Limits, PoolState, Share, WaiterId},
 };
-use protocol::{ByteSize, peer::gossip::NodeLoad};
 
 use super::processor::Processor;
 

@@ -1,7 +1,7 @@
 //! What is asked of the simulated cluster: which actions there are, how long they run, and how often each is called.
 
-use node::containers::{Need, PoolKey};
 use protocol::{ByteSize, EntityName, FullyQualifiedName, Revision};
+use whisp_containers::{Need, PoolKey};
 
 use super::random::Random;
 

@@ -1,0 +1,56 @@
+//! Type erasure for futures and tasks off the warm path, which keeps compile times down.
+//!
+//! An `async fn` is compiled in every crate that awaits it, and Tokio's task harness up to four times for each type that
+//! is spawned. A boxed future is compiled once, in the crate that defines it and at that crate's optimization level.
+
+use std::{any::Any, pin::Pin};
+
+/// Makes an `async fn` return a boxed `Send` future. Put it on large functions that other crates call. A generic
+/// function is still compiled by its callers, and an argument that the body does not use is dropped at once.
+pub use async_recursion::async_recursion as boxed;
+use tokio::{
+    runtime::Handle,
+    task::{JoinError, JoinHandle},
+};
+
+type Erased = Box<dyn Any + Send>;
+
+/// Like [`tokio::spawn`].
+pub fn spawn(future: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+    spawn_on(&Handle::current(), future)
+}
+
+/// Like [`Handle::spawn`].
+pub fn spawn_on(runtime: &Handle, future: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+    spawn_boxed(runtime, Box::pin(future))
+}
+
+/// Runs `work` on the blocking pool. Once polled, it runs to its end even if this future is dropped.
+///
+/// # Errors
+/// If `work` panics or the runtime shuts down.
+pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
+    let output = spawn_blocking_boxed(Box::new(move || Box::new(work()))).await?;
+    Ok(*output.downcast().expect("the closure above boxed a `T`"))
+}
+
+fn spawn_boxed(runtime: &Handle, future: Pin<Box<dyn Future<Output = ()> + Send>>) -> JoinHandle<()> {
+    runtime.spawn(future)
+}
+
+fn spawn_blocking_boxed(work: Box<dyn FnOnce() -> Erased + Send>) -> JoinHandle<Erased> {
+    tokio::task::spawn_blocking(work)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn blocking_work_returns_its_value_or_its_panic() {
+        assert_eq!(blocking(|| "value".to_owned()).await.unwrap(), "value");
+        let erased = blocking(|| Box::new(7_u8) as Erased).await.unwrap();
+        assert_eq!(erased.downcast_ref(), Some(&7_u8), "a value that is itself erased");
+        assert!(blocking::<()>(|| panic!("on purpose")).await.unwrap_err().is_panic());
+    }
+}
