@@ -31,12 +31,14 @@ pub async fn remove_guest(users: &Users) -> Result<(), UserError> {
     if !users.has_key(&credentials.uuid)? {
         return Ok(());
     }
-    match users.whois(&credentials).await {
-        Err(UserError::NotRecognized) => Ok(()),
-        Err(error) => Err(error),
-        Ok(found) => {
-            tracing::warn!("removing the guest key left by an earlier start with --dev");
-            users.delete(&found.subject, Some(found.namespace.as_str())).await
-        }
+    let remove = async {
+        let found = users.whois(&credentials).await?;
+        tracing::warn!("removing the guest key left by an earlier start with --dev");
+        users.delete(&found.subject, Some(found.namespace.as_str())).await
+    };
+    match remove.await {
+        // Another node that starts at the same time may have removed it first.
+        Err(UserError::NotRecognized | UserError::NoSubject(_) | UserError::NothingToDelete { .. }) => Ok(()),
+        outcome => outcome,
     }
 }

@@ -341,6 +341,28 @@ async fn the_guest_key_comes_with_dev_and_goes_without() {
     assert!(fixture.login(&own).is_ok());
 }
 
+#[tokio::test]
+async fn nodes_that_start_together_create_and_remove_the_guest_without_errors() {
+    let fixture = Fixture::new().await;
+    // Each node makes one more read than the previous one first, so some node reads on either side of the first write.
+    let stagger = async |reads| {
+        for _ in 0..reads {
+            fixture.users.limits("guest").await.unwrap_err();
+        }
+    };
+    for _ in 0..10 {
+        let creates = (0..32).map(async |node| {
+            stagger(node).await;
+            create_guest(&fixture.users).await.unwrap();
+        });
+        futures_util::future::join_all(creates).await;
+        assert_eq!(fixture.login(&GUEST_KEY).unwrap().namespace.as_str(), "guest");
+        let removals = (0..3).map(async |_| remove_guest(&fixture.users).await.unwrap());
+        futures_util::future::join_all(removals).await;
+        assert_eq!(fixture.login(&GUEST_KEY), Err(AuthError::Invalid));
+    }
+}
+
 /// Stored keys are neither readable nor comparable without the data key.
 #[tokio::test]
 async fn the_store_never_holds_a_key() {

@@ -13,6 +13,7 @@ use protocol::{
 };
 use raft_store::{MetaReader, StoreError};
 use serde::{Deserialize, Serialize};
+use whisp_base::task;
 use whisp_cluster::raft::{Groups, PROPOSE_TIMEOUT, ProposeError};
 
 use super::{
@@ -101,16 +102,20 @@ impl Users {
                 Some(existing) => replaced = Some(std::mem::replace(existing, entry).uuid),
                 None => document.namespaces.push(entry),
             }
+            let pointer = AuthKeyEntry { subject: subject.to_owned(), namespace: namespace.clone() };
             // The same uuid with another key is a replacement too.
             if replaced.as_ref() != Some(&credentials.uuid) {
                 let auth_key = MetaKey::AuthKey(credentials.uuid.clone());
-                if self.stored(&auth_key).await?.is_some() {
+                // If the uuid points here, a concurrent write created it after the subject was read. The conditions
+                // then fail, and the next attempt sees both.
+                if let Some(stored) = self.stored(&auth_key).await?
+                    && read::<AuthKeyEntry>("credentials", &stored.value)? != pointer
+                {
                     return Err(UserError::UuidInUse);
                 }
                 txn.conditions.push(Condition::Absent(auth_key));
                 txn.ops.extend(replaced.map(|uuid| MetaOp::Delete(MetaKey::AuthKey(uuid))));
             }
-            let pointer = AuthKeyEntry { subject: subject.to_owned(), namespace: namespace.clone() };
             txn.ops.push(put(MetaKey::AuthKey(credentials.uuid.clone()), &pointer));
             txn.ops.push(put(MetaKey::Subject(subject.to_owned()), &document));
             Ok((txn, ()))
@@ -298,7 +303,7 @@ impl Users {
         Box::pin(self.groups.up_to_date(PROPOSE_TIMEOUT)).await?;
         let reader = self.groups.store().meta();
         // Fails only if `work` panics or the runtime shuts down.
-        tokio::task::spawn_blocking(move || work(reader))
+        task::blocking(move || work(reader))
             .await
             .unwrap_or_else(|error| Err(StoreError::Failed(format!("read task failed: {error}")).into()))
     }
