@@ -1,4 +1,4 @@
-# Lint and type checks for shell, Python, JavaScript and TypeScript. The configuration is in .ci/lint.
+# Lint and type checks for shell, workflows, Python, JavaScript and TypeScript. The configuration is in .ci/lint.
 
 python_pattern='\.pyi?$'
 javascript_pattern='\.([cm]?[jt]s|[jt]sx)$'
@@ -30,6 +30,12 @@ lint_shell() {
   use_tool shellcheck
   select_files '^dev$|^\.ci/run$|\.sh$'
   shellcheck --external-sources "${files[@]}"
+}
+
+lint_workflows() {
+  use_tool shellcheck # actionlint runs it on each step's script.
+  use_tool actionlint
+  actionlint .github/workflows/*.yml
 }
 
 lint_python() {

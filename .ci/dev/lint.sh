@@ -1,5 +1,6 @@
 # The static checks. All of them run even if one fails.
 
+source .ci/dev/lint-docs.sh
 source .ci/dev/lint-scripts.sh
 
 lint_phases() {
@@ -11,6 +12,8 @@ lint_phases() {
   phase tsc typecheck_javascript
   phase eslint-dashboard lint_dashboard
   phase tsc-dashboard typecheck_dashboard
+  phase actionlint lint_workflows
+  phase links check_links
   phase cargo-deny check_dependencies
   phase clippy lint_rust
 }
