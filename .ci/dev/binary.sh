@@ -1,18 +1,38 @@
-# The optimized whisp binary.
+# The whisp binary in the clone's target directory.
 
-# Leaves it at target/PROFILE/whisp, whatever CARGO_TARGET_DIR is.
+# Cargo unifies the features of dev-dependencies only if a test or an example is built. With this small example, the
+# dependencies are the ones that the tests use, and are compiled once.
+like_tests=(--workspace --locked --example contract-server)
+
+# Leaves an optimized build at target/PROFILE/whisp, whatever CARGO_TARGET_DIR is.
 build_binary() { # PROFILE
-  local binary=target/$1/whisp built=${CARGO_TARGET_DIR:-target}/$1/whisp
   require_toolchain
   use_rocksdb
   say "building the $1 binary"
   ( # The subshell releases the lock before any node starts.
     lock_shared_target
     cargo build --profile "$1" --locked -p whisp --bin whisp 9>&-
-    if [[ ! $built -ef $binary ]]; then
-      install -D "$built" "$binary.new"
-      mv "$binary.new" "$binary"
-    fi
+    copy_binary "$1"
   )
+}
+
+# Leaves a development build at target/debug/whisp. It differs from the tests' only as run-profile.toml says.
+build_development_binary() {
+  require_toolchain
+  use_rocksdb
+  say "building the development binary"
+  (
+    use_shared_target
+    cargo build "${like_tests[@]}" --bin whisp --config .ci/dev/run-profile.toml 9>&-
+    copy_binary debug
+  )
+}
+
+copy_binary() { # DIRECTORY_OF_PROFILE
+  local binary=target/$1/whisp built=${CARGO_TARGET_DIR:-target}/$1/whisp
+  if [[ ! $built -ef $binary ]]; then
+    install -D "$built" "$binary.new"
+    mv "$binary.new" "$binary"
+  fi
   say "built $root/$binary"
 }

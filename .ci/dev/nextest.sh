@@ -1,15 +1,27 @@
-# Runs tests with cargo-nextest and reports the ones that could not run.
+# Runs tests with cargo-nextest and reports the slowest ones, and the ones that could not run.
+
+slowest_count=20
 
 run_nextest() ( # PROFILE [NEXTEST_ARGUMENT...]
   status=0
+  junit=target/nextest/$1/junit.xml
+  rm -f "$junit"
   WHISP_SKIP_LOG=$(mktemp)
   trap 'rm -f "$WHISP_SKIP_LOG"' EXIT
   # These variables take precedence over .config/nextest.toml, including its per-test overrides.
   export WHISP_SKIP_LOG NEXTEST_RETRIES=0 NEXTEST_NO_TESTS=fail
   cargo nextest run --locked --profile "$@" || status=$?
+  report_slowest "$junit"
   report_skips "$WHISP_SKIP_LOG"
   exit "$status"
 )
+
+report_slowest() { # JUNIT_REPORT
+  [[ -s $1 ]] || return 0 # The build failed, or no test matched.
+  say "the slowest tests (all durations are in $1):"
+  sed -nE 's/^ *<testcase name="([^"]*)" classname="([^"]*)".* time="([0-9.]+)".*/\3 \2 \1/p' "$1" | LC_ALL=C sort -rn |
+    LC_ALL=C awk -v count="$slowest_count" 'NR <= count { printf "%8.1f s  %s %s\n", $1, $2, $3 }' >&2
+}
 
 # `whisp_testkit::skip` appends one line per test. Nextest counts those tests as passed.
 report_skips() { # LOG

@@ -1,5 +1,6 @@
 # Starts, calls and stops the local nodes of `./dev run` and `./dev cluster`.
 
+whisp=target/debug/whisp
 # The guest key that `whisp start --dev` creates.
 sample_key=23bc46b1-71f6-4ed5-8c54-816aa4f8c502:123zO3xZCLrMN6v2BKK1dXYFpXlPkccOFqm12CdAsMgRU4VrNZ9lyGVCGuMDGIwP
 sample_path=/api/v1/namespaces/_/actions/hello
@@ -18,7 +19,7 @@ start_node() { # ARGUMENT...
   trap stop_nodes EXIT INT TERM
   # In our process group the node would get Ctrl-C twice, and a second signal aborts its graceful shutdown.
   set -m
-  target/release/whisp start --dev "$@" &
+  "$whisp" start --dev "$@" &
   node_pids+=($!)
   set +m
 }
@@ -46,8 +47,8 @@ start_install() { # NICENESS ARGUMENT...
   # Its own process group lets stop_installs reach npm and pip too.
   set -m
   {
-    nice -n "$1" target/release/whisp runtimes install "${@:2}" </dev/null >/dev/null \
-      || say "warning: some stock libraries are missing; try again with: target/release/whisp runtimes install ${*:2}"
+    nice -n "$1" "$whisp" runtimes install "${@:2}" </dev/null >/dev/null \
+      || say "warning: some stock libraries are missing; try again with: $whisp runtimes install ${*:2}"
   } &
   install_pids+=($!)
   set +m

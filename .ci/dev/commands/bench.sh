@@ -45,7 +45,6 @@ simulate_placement() (
   use_rocksdb
   use_shared_target
   say "simulating placement on 10 and 100 nodes"
-  # Naming a test target enables the features of dev-dependencies, so the artifacts of ./dev test are reused.
-  cargo build --workspace --locked --bin placement --test it 9>&-
-  "$CARGO_TARGET_DIR/debug/placement" >"$cache/placement.json"
+  cargo build --workspace --locked --example placement 9>&-
+  "$CARGO_TARGET_DIR/debug/examples/placement" >"$cache/placement.json"
 )

@@ -13,8 +13,7 @@ main() {
   use_tool cargo-nextest
   use_shared_target
   say "building the chaos driver"
-  # Naming a test target enables the features of dev-dependencies, so the artifacts of ./dev test are reused.
-  cargo build --workspace --locked --bin chaos --test it 9>&-
+  cargo build "${like_tests[@]}" --bin chaos 9>&-
   phase "random faults" "$CARGO_TARGET_DIR/debug/chaos" --whisp "$root/target/release/whisp" "$@"
   if (($# == 0)); then phase scenarios run_nextest full --workspace --test it --no-fail-fast -E "$scenarios"; fi
   report_and_exit

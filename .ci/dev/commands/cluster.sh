@@ -15,7 +15,7 @@ main() {
   local size=${*:-3} seeds='' n
   [[ $size =~ ^[1-9]$ ]] || fail "a local cluster has 1 to 9 nodes, not '$size'"
 
-  build_binary release
+  build_development_binary
   for n in $(seq "$size"); do
     require_free_address "$(api_address "$n")" "stop that server first"
     seeds+=${seeds:+,}$(cluster_address "$n")
@@ -43,7 +43,7 @@ main() {
   install_libraries --data-dir whisp-cluster/n1
   cat >&2 <<HELP
 
-  target/release/whisp node list --data-dir whisp-cluster/n1
+  $whisp node list --data-dir whisp-cluster/n1
   kill -9 ${node_pids[-1]}      # crashes n$size; the other nodes keep running
 
   Dashboard: http://$(dashboard_address "$(api_address 1)")/dashboard/

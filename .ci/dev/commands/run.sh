@@ -22,7 +22,7 @@ main() {
     link=http://$dashboard/dashboard/
   fi
 
-  build_binary release
+  build_development_binary
   require_free_address "$address" \
     "stop that server (an earlier ./dev run?), or add --api-addr 127.0.0.1:3234 --data-dir whisp-data-2"
   WHISP_DASHBOARD_ADDR=$dashboard start_node "$@"
@@ -44,8 +44,8 @@ print_examples() { # ADDRESS DASHBOARD_LINK
     -H 'Content-Type: application/json' -d '{"name": "you"}' \\
     'http://$1$sample_path?blocking=true&result=true'
 
-  target/release/whisp property set --apihost http://$1 --auth $sample_key
-  target/release/whisp action invoke hello --result --param name you
+  $whisp property set --apihost http://$1 --auth $sample_key
+  $whisp action invoke hello --result --param name you
 
   Dashboard: $2
 

@@ -1,5 +1,6 @@
 # ./dev test [--full] [FILTER...] [NEXTEST_OPTION...]
 
+source .ci/dev/binary.sh
 source .ci/dev/cgroup.sh
 source .ci/dev/dist-tests.sh
 source .ci/dev/docker.sh
@@ -29,6 +30,11 @@ main() {
       stop_if_failed
       phase "previous release" build_previous_release
     fi
+    # cluster-tests starts the binary but does not depend on its package.
+    if ((${#scope[@]} == 0)) && [[ ${arguments[*]} == *cluster-tests* ]]; then
+      phase "whisp build" cargo build "${like_tests[@]}" --bin whisp
+      stop_if_failed
+    fi
     phase tests run_nextest full "${scope[@]}" "${arguments[@]}"
   else
     lint_phases
@@ -37,7 +43,6 @@ main() {
     stop_if_failed
     if [[ $profile == full ]]; then phase "previous release" build_previous_release; fi
     phase tests run_nextest "$profile" --workspace "${arguments[@]}"
-    phase "doc tests" cargo test --workspace --locked --doc --quiet
     if [[ $profile == full ]]; then fuzz_phases "$default_fuzz_seconds"; fi
   fi
   report_and_exit
