@@ -12,13 +12,20 @@ pub const GUEST_KEY: &str =
 /// [`UserError`] if the write fails.
 pub async fn create_guest(users: &Users) -> Result<(), UserError> {
     let credentials = Credentials::parse(GUEST_KEY).expect("GUEST_KEY is well-formed");
-    match users.get("guest", None).await {
-        Ok(found) if found.credentials == credentials => return Ok(()),
-        Ok(_) | Err(UserError::NoSubject(_) | UserError::NamespaceNotFound { .. }) => {}
-        Err(error) => return Err(error),
+    let exists = async || match users.get("guest", None).await {
+        Ok(found) => Ok(found.credentials == credentials),
+        Err(UserError::NoSubject(_) | UserError::NamespaceNotFound { .. }) => Ok(false),
+        Err(error) => Err(error),
+    };
+    if exists().await? {
+        return Ok(());
     }
-    let guest = NewUser { subject: "guest".to_owned(), namespace: None, credentials: Some(credentials), revoke: true };
-    users.create(&guest).await.map(drop)
+    let credentials = Some(credentials.clone());
+    match users.create(&NewUser { subject: "guest".to_owned(), namespace: None, credentials, revoke: true }).await {
+        // Other nodes that start at the same time write the same key.
+        Err(UserError::Contended) if exists().await? => Ok(()),
+        outcome => outcome.map(drop),
+    }
 }
 
 /// Takes [`GUEST_KEY`] away, should an earlier `--dev` have left it behind.
