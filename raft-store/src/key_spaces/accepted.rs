@@ -1,0 +1,74 @@
+//! The accepted work of a shard: payloads, owners, fences and parents.
+
+use protocol::{Activation, ActivationId, SessionId, ids::NodeId, names::EntityName, work::FireInput};
+use serde::{Deserialize, Serialize};
+
+use super::define::{KeySpace, key_space};
+use crate::keys::{KeyReader, KeyWriter};
+
+/// Accepted work without its payload, so that starting it rewrites little.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnfinishedValue {
+    pub namespace: EntityName,
+    pub owner: Option<SessionId>,
+    pub attempt: u32,
+    pub started: Option<SessionId>,
+}
+
+impl UnfinishedValue {
+    /// The session whose fencing affects the work: the one that started it, or else its owner.
+    pub fn holder(&self) -> Option<SessionId> {
+        self.started.or(self.owner)
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WorkValue {
+    #[serde(with = "protocol::codec::bytes")]
+    pub work: Vec<u8>,
+}
+
+key_space!(
+    /// Accepted work that has not ended.
+    UnfinishedSpace = 0x21: ActivationId => UnfinishedValue,
+    |key, out| { out.id(key); }, |from| from.id());
+key_space!(
+    /// The payload of unfinished work.
+    Work = 0x22: ActivationId => WorkValue, |key, out| { out.id(key); }, |from| from.id());
+key_space!(
+    /// The record that unfinished work gets if its node is lost.
+    IfLost = 0x23: ActivationId => Activation, |key, out| { out.id(key); }, |from| from.id());
+key_space!(
+    /// The number of unfinished activations per namespace.
+    Backlog = 0x24: EntityName => u32,
+    |key, out| out.rest(key.as_str()), |from| EntityName::new(from.rest()?).ok());
+key_space!(
+    /// The highest fenced incarnation of each node.
+    Fences = 0x25: NodeId => u64, |key, out| { out.u64(key.0); }, |from| from.u64().map(NodeId));
+key_space!(
+    /// Unfinished work by its holder.
+    Holders = 0x26: (SessionId, ActivationId) => (),
+    |key, out| { out.session(key.0).id(&key.1); }, |from| Some((from.session()?, from.id()?)));
+
+/// The parent of an unfinished activation.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum Parent {
+    /// A fire, whose input it shares.
+    Fire(ActivationId),
+    /// The sequences and compositions that enclose it, as the records they get if it is lost.
+    Flows(Vec<Activation>),
+}
+
+key_space!(
+    /// The parents of unfinished rule activations and steps.
+    Parents = 0x28: ActivationId => Parent, |key, out| { out.id(key); }, |from| from.id());
+key_space!(
+    /// The inputs of fires that have unfinished activations.
+    FireInputs = 0x29: ActivationId => FireInput, |key, out| { out.id(key); }, |from| from.id());
+key_space!(
+    /// The number of unfinished activations of each fire.
+    FireReferences = 0x2a: ActivationId => u64, |key, out| { out.id(key); }, |from| from.id());
+
+key_space!(
+    /// When the start of queued work was granted, in milliseconds since the epoch. From feature level 3.
+    StartTimes = 0x37: ActivationId => u64, |key, out| { out.id(key); }, |from| from.id());

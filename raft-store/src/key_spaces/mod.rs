@@ -1,0 +1,55 @@
+//! The number, key and value of every key space. **Numbers are never reused**; a retired one stays listed as retired.
+//!
+//! RocksDB has three column families:
+//! - `default`: metadata of the database itself (`data_version.rs`, `flusher.rs`).
+//! - `log`: votes and log entries of all groups, `[group u32][space u8]…`. Entries are written once, rarely read and
+//!   deleted in ranges. They are kept apart from the state, so that compacting the state never moves purged entries.
+//! - `state`: state machines, `[group u32][generation u32][space u8]…`. A generation is one complete state; installing
+//!   a snapshot writes a new one beside it. Generation 0 holds only the number of the current one.
+//!
+//! Groups do not get their own families: each family costs write buffers, and an unflushed one retains the shared WAL.
+//! All numbers in keys are big endian, a string that precedes other parts has a two-byte length prefix, and `~x` means
+//! `!x` (newest first).
+//!
+//! The spaces of a shard share one range of numbers. Add a new number here as well as in its file.
+//!
+//! | File | Spaces | Spaces inside [`DAYS`] (0x20) |
+//! | --- | --- | --- |
+//! | `state.rs` | 0x00–0x02, 0x27 | |
+//! | `records.rs` | | 1–7 |
+//! | `api_usage.rs` | | 0x30–0x34 |
+//! | `accepted.rs` | 0x21–0x26, 0x28–0x2a, 0x37 | |
+//! | `feeds.rs` | 0x2b–0x2f | |
+//! | `retries.rs` | 0x30–0x33, 0x36 | |
+//! | `usage.rs` | 0x34, 0x35 | |
+//! | `idempotency.rs` | 0x3a–0x3d | |
+//!
+//! `meta.rs` has the spaces of the `meta` group (0x10–0x16), and `log.rs` those of the `log` family.
+
+mod accepted;
+mod api_usage;
+mod define;
+mod feeds;
+mod idempotency;
+mod log;
+mod meta;
+mod records;
+mod retries;
+mod state;
+mod usage;
+
+pub use accepted::*;
+pub use api_usage::*;
+pub use define::{DAYS, DaySpace, KeySpace, day_prefix};
+pub use feeds::*;
+pub use idempotency::*;
+pub use log::*;
+pub use meta::*;
+pub use records::*;
+pub use retries::*;
+pub use state::*;
+pub use usage::*;
+
+pub const CF_DEFAULT: &str = "default";
+pub const CF_LOG: &str = "log";
+pub const CF_STATE: &str = "state";
