@@ -1,6 +1,6 @@
-//! The bodies that a container's action proxy is sent: `POST /init` and `POST /run`.
+//! The request bodies for a container's action proxy: `POST /init` and `POST /run`.
 //!
-//! They are put together from texts that are JSON already, so an argument's value is copied once and never parsed.
+//! They are assembled from JSON text, so an argument's value is copied once and never parsed.
 //!
 //! Source: apache/openwhisk `docs/actions-new.md`, `ContainerProxy.scala` (`initializeAndRun`),
 //! `WhiskAction.scala` (`containerInitializer`).
@@ -9,16 +9,16 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 
 use crate::json::{ObjectWriter, push_string};
 
-/// What `/init` is told.
+/// The request to `/init`.
 #[derive(Debug, Clone, Copy)]
 pub struct Init<'a> {
     /// The bare name of the action.
     pub name: &'a str,
     /// The entry point; `main` if none is given.
     pub main: Option<&'a str>,
-    /// Absent for an image that brings its own.
+    /// Absent for an image that contains its code.
     pub code: Option<InitCode<'a>>,
-    /// Init parameters and `__OW_…` names, in this order; every value is text.
+    /// Init parameters, then `__OW_…` variables. Every value is a string.
     pub env: &'a [(String, String)],
 }
 
@@ -73,12 +73,12 @@ impl Init<'_> {
     }
 }
 
-/// What `/run` is told. Every member but the value is a JSON string: some launchers crash on numbers.
+/// The request to `/run`. Every member but `value` is a JSON string, because some launchers crash on numbers.
 #[derive(Debug, Clone, Copy)]
 pub struct Run<'a> {
     /// JSON text of an object or array: the merged arguments without init parameters.
     pub value: &'a str,
-    /// The invoker's.
+    /// The caller's namespace.
     pub namespace: &'a str,
     /// `/ns[/package]/action` of the resolved action.
     pub action_name: &'a str,
@@ -87,7 +87,7 @@ pub struct Run<'a> {
     pub transaction_id: &'a str,
     /// Milliseconds since the epoch.
     pub deadline_ms: u64,
-    /// `uuid:key`; absent if the action does not get its key.
+    /// `uuid:key`; absent if the action is not given the API key.
     pub api_key: Option<&'a str>,
 }
 

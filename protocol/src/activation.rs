@@ -1,4 +1,4 @@
-//! The record that every activation ends in.
+//! Activation records.
 
 use std::sync::Arc;
 
@@ -36,12 +36,12 @@ impl ActivationStatus {
     }
 }
 
-/// What an activation answered.
+/// The response of an activation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Response {
     pub status: ActivationStatus,
     pub result: Option<RawJson>,
-    /// Characters of the container's answer, or its declared length when it was cut.
+    /// The length of the container's response in characters, or its declared length if it was truncated.
     pub size: Option<u64>,
 }
 
@@ -50,7 +50,7 @@ pub struct Response {
 /// Source: apache/openwhisk `WhiskActivation.scala`, `ActivationResult.scala`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Activation {
-    /// The invoker's namespace.
+    /// The caller's namespace.
     pub namespace: EntityName,
     pub name: EntityName,
     pub version: SemVer,
@@ -77,7 +77,7 @@ impl Response {
     }
 }
 
-/// The member `response` of a record, and the answer of `GET …/activations/{id}/result`. Never shows `statusCode`.
+/// The member `response` of a record, and the body of `GET …/activations/{id}/result`. Never shows `statusCode`.
 #[derive(Debug, Serialize)]
 pub struct ResponseDocument<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -144,7 +144,7 @@ impl Serialize for ActivationSummary<'_> {
     }
 }
 
-/// `start`, and `end`, `duration` and `cause` where they are.
+/// Writes `start`, and `end`, `duration` and `cause` if present.
 fn times<M: SerializeMap>(map: &mut M, record: &Activation) -> Result<(), M::Error> {
     map.serialize_entry("start", &record.start_ms)?;
     if let Some(end) = record.end_ms {

@@ -21,7 +21,7 @@ pub const OTHER_OPERATION: &str = "(other)";
 /// Responses kept per API and day: this many successes, and as many failures.
 pub const KEPT_RESPONSES: u64 = 100;
 
-/// What calls are counted by.
+/// The dimensions by which calls are counted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Series {
     /// The API's base path.
@@ -33,7 +33,7 @@ pub struct Series {
 }
 
 impl Series {
-    /// The series that counts this one's calls when there is no room for another.
+    /// The series that counts this one's calls once the limit on the number of series is reached.
     pub fn overflow(&self) -> Self {
         Self { api: Arc::clone(&self.api), operation: OTHER_OPERATION.into(), key: None }
     }
@@ -127,7 +127,7 @@ impl LoggedResponse {
 /// Identifies a batch, so that a retry is applied once. A writer has one batch in flight per shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CallBatchId {
-    /// The day on which the batch was made. The shard remembers the batch for as long as it keeps that day.
+    /// The day on which the batch was created. The shard remembers the batch for as long as it keeps that day.
     pub day: u32,
     /// Random per process. A session would not do: the last batch is written after the session has ended.
     pub writer: u64,
@@ -183,7 +183,7 @@ impl SeriesFilter {
     }
 }
 
-/// The parts of a [`Series`] that rows are told apart by.
+/// The parts of a [`Series`] by which rows are grouped.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupBy {
     pub api: bool,

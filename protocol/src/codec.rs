@@ -1,8 +1,8 @@
-//! The one place that turns values into bytes and back: a version byte, then bincode 1.3 (fixed-width little-endian
+//! The binary codec for all stored and wire values: a version byte, then bincode 1.3 (fixed-width little-endian
 //! integers, `u64` lengths, `u32` enum tags).
 //!
-//! The format is positional, so a struct that changes gets a new version of its own type, and enums only grow at the
-//! end. Frozen byte fixtures hold us to it.
+//! The format is positional, so changing a struct requires a new version of its type, and enums only grow at the end.
+//! Frozen byte fixtures enforce this.
 
 use std::{fmt, sync::Arc};
 
@@ -15,7 +15,7 @@ use serde::{
 /// Version of the encoding itself; the first byte of every stored value and frame.
 pub const VERSION: u8 = 1;
 
-/// Why bytes cannot be read.
+/// Why bytes cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
     #[error("no bytes to decode")]
@@ -31,9 +31,9 @@ pub fn encode<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
     encode_behind(0, value)
 }
 
-/// The versioned bytes of `value` behind `room` zero bytes, for what the caller writes there.
+/// The versioned bytes of `value`, after `room` zero bytes that the caller can use for a header.
 pub fn encode_behind<T: Serialize + ?Sized>(room: usize, value: &T) -> Vec<u8> {
-    // Sized first: growing while writing copies a long value as often as it doubles.
+    // Allocate the full size first: a growing buffer would copy a long value at each doubling.
     let mut bytes = Vec::with_capacity(room + encoded_len(value) as usize);
     bytes.resize(room, 0);
     bytes.push(VERSION);
@@ -42,10 +42,10 @@ pub fn encode_behind<T: Serialize + ?Sized>(room: usize, value: &T) -> Vec<u8> {
     bytes
 }
 
-/// Reads what [`encode`] wrote. Trailing bytes are an error, and no length is trusted beyond the input's own.
+/// Decodes the output of [`encode`]. Trailing bytes are an error, and lengths are bounded by the size of the input.
 ///
 /// # Errors
-/// [`DecodeError`] for unknown versions and anything but exactly one value.
+/// [`DecodeError`] for an unknown version, or unless the input is exactly one value.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     match bytes {
         [] => Err(DecodeError::Empty),
@@ -59,9 +59,19 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     }
 }
 
-/// Bytes of `value`'s encoding, without making it.
+/// Decodes the first fields of the output of [`encode`], and ignores the rest.
+pub(crate) fn decode_prefix<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    let (version, rest) = bytes.split_first().ok_or(DecodeError::Empty)?;
+    if *version != VERSION {
+        return Err(DecodeError::Version(*version));
+    }
+    let options = bincode::DefaultOptions::new().with_fixint_encoding().with_limit(rest.len() as u64);
+    options.allow_trailing_bytes().deserialize(rest).map_err(DecodeError::Malformed)
+}
+
+/// The length of `value`'s encoding, computed without encoding it.
 pub fn encoded_len<T: Serialize + ?Sized>(value: &T) -> u64 {
-    // As in `encode`: sizes of our own types in memory cannot fail.
+    // As in `encode`, this cannot fail for our own types.
     1 + bincode::serialized_size(value).expect("sizing our own types")
 }
 

@@ -25,14 +25,14 @@ use crate::{
 /// One log entry's payload.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Command {
-    /// The proposer's wall clock, milliseconds since the epoch. The only time that `apply` knows.
+    /// The proposer's wall clock, in milliseconds since the epoch. The only time source of `apply`.
     pub now_ms: u64,
     pub body: CommandBody,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum CommandBody {
-    /// `origin`: `None` for `OpenSession` and for what is idempotent by itself; then nothing is deduplicated.
+    /// `origin` is `None` for `OpenSession` and for idempotent commands, which are not deduplicated.
     Meta {
         origin: Option<Origin>,
         command: MetaCommand,
@@ -50,38 +50,37 @@ impl fmt::Display for Command {
     }
 }
 
-/// Identifies a proposal, so that a repeated one gets the first one's reply.
+/// Identifies a proposal, so that a repeated one gets the original reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Origin {
     pub session: SessionId,
     pub sequence: u64,
 }
 
-/// What `apply` answers.
+/// The result of `apply`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Reply {
-    /// Of entries without a command (blank, membership).
+    /// For entries without a command (blank or membership).
     None,
     Meta(MetaReply),
     /// One per op, in their order.
     Shard(Vec<ShardReply>),
 }
 
-// ---- meta ----------------------------------------------------------------------------------------------------------
+// ---- meta -----------------------------------------------------------------------------------------------------------
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum MetaCommand {
-    /// All conditions hold, then all ops are done, in one step; else nothing is.
+    /// Applies all ops atomically if all conditions hold, and none otherwise.
     Write(MetaTxn),
-    /// A process of `node` starts: opens its next incarnation and closes the older one.
+    /// Proposed when a process of `node` starts. Opens its next incarnation and closes the previous one.
     OpenSession { node: NodeId, node_name: String },
-    /// The only decision that a node is gone.
+    /// The only authoritative decision that a node is gone.
     ExpireSession { session: SessionId },
-    /// Changes nothing: every replica sums up what it holds once this entry is applied
-    /// ([`crate::peer::checksum`]).
+    /// Makes every replica compute a checksum of its state at this entry ([`crate::peer::checksum`]). Changes nothing.
     Checksum,
-    /// Opens the successor of `expired`, unless one is open already. Unlike a delayed duplicate of `OpenSession`, one of
-    /// this command cannot close a session that is in use.
+    /// Opens the successor of `expired`, unless one is open already. Unlike `OpenSession`, a delayed duplicate of this
+    /// command cannot close a session that is in use.
     ReopenSession { expired: SessionId, node_name: String },
 }
 
@@ -125,10 +124,10 @@ pub enum Condition {
     Exists(MetaKey),
     /// The value was last written by this log index.
     At(MetaKey, Revision),
-    /// No action lives in this package.
+    /// The package contains no action.
     PackageEmpty(FullyQualifiedName),
-    /// These are the voters of `meta`, in ascending order; while one set of voters replaces another, those of both. Code
-    /// that an action names as a file was stored on a majority of them.
+    /// These are the voters of `meta`, in ascending order; during joint consensus, those of both configurations. The
+    /// code blob that an action references was stored on a majority of them.
     Voters(Vec<NodeId>),
 }
 
@@ -138,7 +137,7 @@ pub enum MetaOp {
         key: MetaKey,
         #[serde(with = "crate::codec::bytes")]
         value: Vec<u8>,
-        /// For entities: their place in the list of their collection.
+        /// For entities: their position in the list of their collection.
         list: Option<ListEntry>,
     },
     /// Does nothing if the key is absent. Deleting an action also deletes its [history](crate::entity::history).
@@ -149,7 +148,7 @@ pub enum MetaOp {
     Copy { from: MetaKey, to: MetaKey },
 }
 
-/// Place in a collection's list: newest `updated_ms` first.
+/// A position in a collection's list, which is ordered by `updated_ms`, newest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListEntry {
     pub collection: Collection,
@@ -158,11 +157,11 @@ pub struct ListEntry {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MetaReply {
-    /// Done; `revision` is that of every value put.
+    /// The write succeeded. `revision` is the revision of every value that it put.
     Written {
         revision: Revision,
     },
-    /// The condition with this index (from 0) did not hold; nothing was done.
+    /// The condition with this index (from 0) did not hold; nothing was written.
     ConditionFailed {
         index: u32,
     },
@@ -170,26 +169,25 @@ pub enum MetaReply {
         session: SessionId,
         closed: Option<SessionId>,
     },
-    /// False: it was not open.
+    /// False if the session was not open.
     SessionExpired(bool),
-    /// The session of the proposal's [`Origin`] is not open (any more): nothing was done.
+    /// The session of the proposal's [`Origin`] is not open, so the command was not executed.
     SessionClosed,
-    /// The proposal's sequence is [`REPLY_WINDOW`] or more below the highest of its session, so whether it was done
-    /// before is not known any more: nothing was done now.
+    /// The proposal's sequence number is [`REPLY_WINDOW`] or more below the highest of its session. It was not executed
+    /// now, and whether it was executed earlier is no longer known.
     SequenceForgotten,
     ChecksumBegun,
 }
 
-/// The replies of a session that are kept for repeated proposals: a proposer has fewer sequences than this unanswered.
+/// Number of replies kept per session for deduplication. A proposer must have fewer sequence numbers outstanding.
 pub const REPLY_WINDOW: u64 = 4096;
 
-// ---- shards --------------------------------------------------------------------------------------------------------
+// ---- shards ---------------------------------------------------------------------------------------------------------
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum ShardOp {
     Accept(Arc<Accept>),
-    /// Compare-and-set: may the holder of a container run attempt `attempt` of `id`? Asking again gives the same
-    /// answer.
+    /// Compare-and-set: grants `session`, which holds a container, the right to run `attempt` of `id`. Idempotent.
     Start {
         id: ActivationId,
         session: SessionId,
@@ -197,13 +195,13 @@ pub enum ShardOp {
     },
     /// The first record of an activation wins.
     Finish(Arc<Finish>),
-    /// No command of this session or an older one of its node counts any more. What it owned and had not started has
-    /// no owner now; what it had started is finished as lost.
+    /// Rejects all further commands of this session and of older ones of its node. Their unstarted work loses its
+    /// owner, and their started work is recorded as lost.
     Fence {
         session: SessionId,
         node_name: String,
     },
-    /// Gives unowned work a new owner, if it still is at `attempt`.
+    /// Gives unowned work a new owner, if it is still at `attempt`.
     Assign {
         id: ActivationId,
         session: SessionId,
@@ -213,8 +211,8 @@ pub enum ShardOp {
     DropBefore {
         day: u32,
     },
-    /// Lines of a log that is too long for one entry, sent before [`ShardOp::Finish`]. Parts count from 0; a part that
-    /// is there is replaced. They lie in the day range of the id, so retention removes what no record names.
+    /// Lines of a log that is too long for one entry, sent before [`ShardOp::Finish`]. Parts count from 0, and an
+    /// existing part is replaced. They are stored in the day range of the id, so retention removes orphaned parts.
     LogPart {
         session: SessionId,
         namespace: EntityName,
@@ -222,9 +220,9 @@ pub enum ShardOp {
         part: u32,
         lines: Vec<String>,
     },
-    /// As [`MetaCommand::Checksum`], of this shard.
+    /// Like [`MetaCommand::Checksum`], for this shard.
     Checksum,
-    /// The owner gives back what it has not started, if it still is at `attempt`: others can be assigned it.
+    /// The owner releases unstarted work, if it is still at `attempt`, so that it can be assigned to another session.
     Release {
         id: ActivationId,
         session: SessionId,
@@ -262,10 +260,10 @@ pub enum ShardOp {
 /// Logs above this many bytes go into the shard as parts, so that no entry exceeds [`MAX_ENTRY`].
 pub const INLINE_LOGS: usize = 256 << 10;
 
-/// No entry of a log is larger, in bytes as encoded: 1 MiB of parameters, as much of annotations, and what is around them.
+/// Maximum encoded size of a log entry in bytes: 1 MiB of parameters, 1 MiB of annotations, and overhead.
 pub const MAX_ENTRY: usize = (2 << 20) + (64 << 10);
 
-/// Bytes that the entry of a record has for the result, as JSON, beside logs and all else.
+/// Maximum size of the JSON result in a record's entry, which leaves space for the logs and other fields.
 pub const LONGEST_RESULT: usize = MAX_ENTRY - INLINE_LOGS - (64 << 10);
 
 /// Makes an activation durable before it is answered with 202.
@@ -276,10 +274,10 @@ pub struct Accept {
     /// What to run: the bytes of an [`AcceptedWork`]. `apply` reads only their [terms](crate::retry::RetryTerms).
     #[serde(with = "crate::codec::bytes")]
     pub work: Vec<u8>,
-    /// The record if the node is lost while it runs: `apply` fills in the response, `end` and `duration`.
-    /// Its `activation_id` and `namespace` are those of the activation.
+    /// The record to store if the node is lost during the run; `apply` fills in the response, `end` and `duration`. Its
+    /// `activation_id` and `namespace` are those of the activation.
     pub if_lost: Activation,
-    /// True: it runs already, on `owner` (a blocking call past its deadline).
+    /// Whether the work is already running on `owner`, as a blocking call past its deadline is.
     pub started: bool,
     /// Refused if the namespace has this many unfinished activations.
     pub backlog_limit: u32,
@@ -292,47 +290,47 @@ pub struct Finish {
     pub record: Arc<Activation>,
     /// How many [`ShardOp::LogPart`]s hold the lines before those in `record.logs`. Readers see them joined.
     pub log_parts: u32,
-    /// False: the store level or the namespace excludes the record; only the unfinished work is removed.
+    /// False if the store level or the namespace excludes the record. Then only the unfinished work is removed.
     pub store: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ShardReply {
     Accepted,
-    /// The id is there already: accepted before, or finished.
+    /// The id was already accepted or finished.
     Duplicate,
     BacklogFull {
         count: u32,
     },
-    /// The id's time is more than an hour from the command's.
+    /// The id's timestamp is more than an hour from the command's.
     IdOutOfRange,
     Granted,
-    /// Started or finished by another, at another attempt, or unknown.
+    /// Another session has started the work, or it has finished, is at another attempt or is unknown.
     NotGranted,
     Finished,
-    /// There was a record already.
+    /// The activation had already ended.
     Dropped,
-    /// Counts of what was taken back and of what was finished as lost.
+    /// The numbers of activations that lost their owner and that were recorded as lost.
     Fenced {
         taken_back: u64,
         lost: u64,
     },
     Assigned,
     NotAssigned,
-    /// The session of the command is fenced: nothing was done.
+    /// The session of the command is fenced, so the op had no effect.
     SessionFenced,
     DroppedBefore,
     LogPartStored,
     ChecksumBegun,
-    /// It is not to be placed by who gave it back, whether it was before or not.
+    /// The session must no longer place the work, whether or not it was the owner.
     Released,
     LevelRaised,
-    /// The op needs a higher level than the shard has: nothing was done.
+    /// The op needs a higher level than the shard has, and had no effect.
     LevelTooLow,
     Advanced,
     Feed(FeedReply),
     Retry(RetryReply),
-    /// The op has retryable work, and the namespace's dead letters are at their limit: nothing was done.
+    /// The op has retryable work and the namespace's dead letters are at their limit, so it had no effect.
     DeadLettersFull(DeadLetterSize),
     KeyRefused(KeyRefusal),
     KeysExpired {
@@ -341,28 +339,28 @@ pub enum ShardReply {
     },
 }
 
-/// What an accepted activation runs. Queued work names the key by its uuid, never by the key.
+/// The payload of an accepted activation. It refers to the API key by its uuid, and never contains the secret.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct AcceptedWork {
     pub activation_id: ActivationId,
-    /// The action as resolved: the provider's name.
+    /// The resolved action, named by the provider's package rather than by a binding.
     pub action: FullyQualifiedName,
     /// `namespace/name` of the package binding it was called through.
     pub binding: Option<FullyQualifiedName>,
     pub revision: Revision,
     pub subject: String,
-    /// The invoker's namespace.
+    /// The caller's namespace.
     pub namespace: EntityName,
     pub key_uuid: String,
     pub transaction_id: String,
     /// Merged arguments: the JSON text of an object or array, init parameters removed.
     pub arguments: String,
-    /// Init parameters that the payload replaced, for the environment of `/init`: name and text.
+    /// Init parameters that the payload overrode, as names and values for the environment of `/init`.
     pub init_env: Vec<(String, String)>,
     pub cause: Option<ActivationId>,
     /// When the request arrived, milliseconds since the epoch; `waitTime` counts from here.
     pub received_ms: u64,
-    /// `X-OW-EXTRA-LOGGING: on`: the record is stored whatever the level.
+    /// Set by `X-OW-EXTRA-LOGGING: on`, which stores the record regardless of the store level.
     pub extra_logging: bool,
 }
 

@@ -1,5 +1,5 @@
-//! Bytes of commands and replies that must never change: they lie in the logs and states of running clusters. A failure here
-//! means that a format was changed; it wants a new variant at the end of its enum, not other bytes in the file.
+//! Frozen bytes of the commands and replies in the logs and states of running clusters. A failure here means that a
+//! format has changed. That requires a new variant at the end of its enum, not new bytes in the fixture.
 
 use std::fmt::Debug;
 
@@ -52,7 +52,7 @@ fn record() -> Activation {
     }
 }
 
-/// Collects what does not have its frozen bytes.
+/// Collects encodings to compare with the fixture.
 #[derive(Default)]
 struct Check {
     lines: Vec<String>,

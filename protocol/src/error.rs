@@ -1,10 +1,10 @@
-//! What went wrong, as callers are told.
+//! Errors as they are reported to callers.
 
 use serde::Serialize;
 
 use crate::ids::TransactionId;
 
-/// The kinds of refusal. Closed: each maps to one HTTP status, in `node/src/api/error.rs` only.
+/// The closed set of error kinds. Only `node/src/api/error.rs` maps them to HTTP statuses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ErrorCode {
     BadRequest,
@@ -17,19 +17,19 @@ pub enum ErrorCode {
     RequestTimeout,
     TooLarge,
     UriTooLong,
-    /// The request line and the headers together.
+    /// The request line and the headers together are too large.
     HeadTooLarge,
     UnsupportedMediaType,
-    /// Well-formed, but it cannot be followed: a binding that leads to itself.
+    /// The request is well-formed but cannot be processed, for example because of a circular binding.
     Unprocessable,
     TooManyRequests,
     Internal,
-    /// Try again later, or elsewhere.
+    /// The caller may retry later or on another node.
     Unavailable,
 }
 
 impl ErrorCode {
-    /// All of them, so that tests can be complete.
+    /// All codes, for exhaustive tests.
     pub const ALL: [Self; 15] = [
         Self::BadRequest,
         Self::Unauthenticated,
@@ -49,7 +49,7 @@ impl ErrorCode {
     ];
 }
 
-/// The JSON body of a refusal. Both members must be there: the `wsk` client prints "connection failed" otherwise.
+/// The JSON body of an error. Both members are required, or the `wsk` client prints "connection failed".
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ErrorBody<'a> {
     pub error: &'a str,
@@ -57,8 +57,7 @@ pub struct ErrorBody<'a> {
     pub code: &'a TransactionId,
 }
 
-/// A JSON document whose members are not what they must be. The text is what callers are told after
-/// `The request content was malformed:`.
+/// A JSON document with an invalid member. Callers see the message after `The request content was malformed:`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Malformed(pub String);

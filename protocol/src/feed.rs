@@ -77,7 +77,7 @@ pub enum Guard {
     Delivery(Option<DeliveryId>),
 }
 
-/// How far a feed has got.
+/// The progress of a feed.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Progress {
     /// In the source's own encoding.

@@ -29,7 +29,7 @@ pub struct KeyClaim {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Keyed {
     pub claim: KeyClaim,
-    /// The activation that the caller is told about: the action's, the outermost flow's or the trigger's.
+    /// The activation whose id the caller receives: the action's, the outermost flow's or the trigger's.
     pub id: ActivationId,
     pub op: ShardOp,
 }

@@ -1,4 +1,4 @@
-//! Who calls: subjects, their namespaces and keys, and the limits of a namespace.
+//! Callers: subjects, their namespaces and keys, and the limits of a namespace.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,15 +16,15 @@ pub struct Subject {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamespaceKey {
     pub namespace: EntityName,
-    /// User name of the Basic credentials; UUID text when we generate it.
+    /// The user name of the Basic credentials; a UUID if Whisp generated it.
     pub uuid: String,
     /// HMAC-SHA-256 of the key, to verify it.
     pub mac: [u8; 32],
-    /// The key under the cluster's data key, for those who must be shown it or act with it.
+    /// The key, encrypted with the cluster's data key, for features that must show it or act with it.
     pub sealed: Vec<u8>,
 }
 
-/// What a verified credential stands for.
+/// The identity of an authenticated caller.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     pub subject: String,
@@ -32,7 +32,7 @@ pub struct Identity {
     pub uuid: String,
 }
 
-/// Limits of a namespace that differ from the defaults; `None` = default.
+/// The limits of a namespace that differ from the defaults. `None` selects the default.
 ///
 /// Source: apache/openwhisk `Identity.scala` (`UserLimits`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 
 use crate::EntityName;
 
-/// A node of the cluster, given at bootstrap or join. Also its Raft id, in every group.
+/// A node of the cluster, assigned at bootstrap or join. Also its Raft id in every group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Default)]
 pub struct NodeId(pub u64);
 
@@ -17,7 +17,7 @@ impl fmt::Display for NodeId {
     }
 }
 
-/// One run of the process of a node. `incarnation` grows with every start.
+/// One run of the process of a node. `incarnation` increases with every start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SessionId {
     pub node: NodeId,
@@ -30,7 +30,7 @@ impl fmt::Display for SessionId {
     }
 }
 
-/// An activations group, counted from 0.
+/// A shard, which is a Raft group for activations, counted from 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ShardId(pub u16);
 
@@ -50,12 +50,12 @@ impl fmt::Display for ShardId {
     }
 }
 
-/// Index of the `meta` log entry that wrote a document last. Identifies its content.
+/// Index of the `meta` log entry that last wrote a document. Identifies its content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Default)]
 pub struct Revision(pub u64);
 
 impl Revision {
-    /// No log index reaches this bit. It is a flag because the stored form of accepted work cannot gain a field.
+    /// No log index reaches this bit. It is a flag because `AcceptedWork` cannot gain a field.
     const PINNED: u64 = 1 << 63;
 
     /// Marks the revision of work that must run exactly this version of its action, even after an update.
@@ -77,7 +77,7 @@ impl Revision {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ActivationId([u8; 16]);
 
-/// Why a text is no activation id.
+/// Why a string is not an activation id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ActivationIdError {
     #[error("Activation id length is {0} but must be 32.")]
@@ -102,7 +102,7 @@ impl ActivationId {
         &self.0
     }
 
-    /// Milliseconds since the epoch at which the id was made.
+    /// The id's timestamp, in milliseconds since the epoch.
     pub fn unix_ms(&self) -> u64 {
         self.0[..6].iter().fold(0, |ms, byte| ms << 8 | u64::from(*byte))
     }
@@ -157,8 +157,8 @@ impl<'de> Deserialize<'de> for ActivationId {
     }
 }
 
-/// What ties the log lines and the answer of one request together: the caller's `X-Request-ID`, or 32 random
-/// letters and digits.
+/// Correlates the log lines and the response of one request: the caller's `X-Request-ID`, or 32 random letters and
+/// digits.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TransactionId(pub std::sync::Arc<str>);
 

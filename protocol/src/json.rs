@@ -1,4 +1,4 @@
-//! A JSON text that is passed on as it came: values are merged by key and never parsed deeper.
+//! Raw JSON, which is passed on unchanged. Objects are merged by key, and their values are not parsed.
 
 mod members;
 
@@ -9,9 +9,9 @@ use serde_json::value::RawValue;
 
 pub use self::members::{MAX_DEPTH, Members, ObjectError};
 
-/// A valid, compact-or-not JSON text. Cheap to clone.
+/// A valid JSON text, not necessarily compact. Cheap to clone.
 ///
-/// In JSON it is embedded as it is; in the binary codec it is a string.
+/// It is embedded verbatim in JSON, and is a string in the binary codec.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct RawJson(Arc<str>);
 
@@ -67,7 +67,7 @@ impl RawJson {
     /// Reads the value as a `T`.
     ///
     /// # Errors
-    /// If the shape is another one.
+    /// If the value is not a valid `T`.
     pub fn read<T: DeserializeOwned>(&self) -> Result<T, serde_json::Error> {
         serde_json::from_str(&self.0)
     }
@@ -151,7 +151,7 @@ impl<'de> Deserialize<'de> for RawJson {
     }
 }
 
-/// Writes a JSON object member by member, values as they are.
+/// Writes a JSON object member by member, copying values verbatim.
 #[derive(Debug)]
 pub struct ObjectWriter {
     text: String,
@@ -183,7 +183,7 @@ impl ObjectWriter {
         &mut self.text
     }
 
-    /// Adds the members of the JSON object `object` as they are.
+    /// Adds the members of the JSON object `object` verbatim.
     pub fn members_of(&mut self, object: &str) {
         let inner = object.trim().trim_start_matches('{').trim_start();
         // Only the last brace is the object's own.
@@ -199,7 +199,7 @@ impl ObjectWriter {
         self.text
     }
 
-    /// The object as a value. Whoever added raw texts vouches that they were JSON.
+    /// The object as a value. The caller must have added only valid JSON.
     pub fn into_json(self) -> RawJson {
         RawJson(self.finish().into())
     }
@@ -262,7 +262,7 @@ pub fn compact(text: &str) -> Cow<'_, str> {
     };
     match text.char_indices().find(|(_, c)| !significant(*c)) {
         None => Cow::Borrowed(text),
-        // The whitespace found lies outside strings and changed nothing in the state, so the rest goes on from there.
+        // The whitespace is outside strings and left the scanner's state unchanged, so scanning resumes there.
         Some((at, _)) => {
             let mut kept = String::with_capacity(text.len());
             kept.push_str(&text[..at]);

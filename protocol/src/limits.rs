@@ -1,4 +1,4 @@
-//! What may be how large: the system's bounds, a namespace's share of them, and the limits in an action's body.
+//! Limits: the system's bounds, a namespace's limits within them, and the limits in an action's body.
 //!
 //! Source: apache/openwhisk `Limits.scala`, `ActionLimits.scala`, `Identity.scala` (`UserLimits`).
 
@@ -14,7 +14,7 @@ use crate::{
     size::{ByteSize, SizeText},
 };
 
-/// Bounds of one limit of actions, both inclusive, and what an action has that sets none.
+/// The inclusive bounds of one action limit, and its default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bounds {
     pub min: u32,
@@ -25,26 +25,26 @@ pub struct Bounds {
 /// The bounds that no namespace exceeds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SystemLimits {
-    /// Kinds that may be created in namespaces without a list of their own; empty: all.
+    /// The kinds allowed in namespaces without a list of their own; empty allows all.
     pub allowed_kinds: Vec<String>,
     pub timeout_ms: Bounds,
     pub memory_mb: Bounds,
     pub logs_mb: Bounds,
-    /// Activations at once in one container.
+    /// Concurrent activations in one container.
     pub concurrency: Bounds,
-    /// Of `exec`: the text of the code as sent (base64 counts), its `main` and image.
+    /// Maximum size of `exec`: the code as sent (in base64, if binary), its `main` and its image.
     pub exec: ByteSize,
-    /// Of the parameters and, apart from them, of the annotations of an entity.
+    /// Maximum size of an entity's parameters and, separately, of its annotations.
     pub parameters: ByteSize,
-    /// Of the body of an invocation, and of a result.
+    /// Maximum size of the body of an invocation, and of a result.
     pub payload: ByteSize,
-    /// How much of a result that is too large is kept.
+    /// How much of an oversized result is kept.
     pub truncation: ByteSize,
     pub invocations_per_minute: u32,
     pub fires_per_minute: u32,
     pub concurrent_invocations: u32,
     pub sequence_length: u32,
-    /// Length of a list when `limit` is not given, and at most.
+    /// The default and maximum lengths of a list.
     pub list_default: u32,
     pub list_max: u32,
 }
@@ -72,7 +72,7 @@ impl Default for SystemLimits {
 }
 
 impl SystemLimits {
-    /// Limits of an action that sets none.
+    /// The default limits of an action.
     pub fn standard(&self) -> ActionLimits {
         ActionLimits {
             timeout_ms: self.timeout_ms.standard,
@@ -84,9 +84,9 @@ impl SystemLimits {
     }
 }
 
-/// What holds for one namespace: its own limits clamped to the system's.
+/// The effective limits of a namespace: its own, clamped to the system's.
 ///
-/// As JSON it is the answer of `GET …/limits`.
+/// Its JSON is the response to `GET …/limits`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EffectiveLimits {
@@ -136,7 +136,7 @@ impl EffectiveLimits {
         let own = own.unwrap_or(&none);
         let at_least = |value: Option<u32>, bound: u32| value.unwrap_or(bound).max(bound);
         let at_most = |value: Option<u32>, bound: u32| value.unwrap_or(bound).min(bound);
-        // A text that cannot be read limits nothing beyond the system's own limit.
+        // A size that cannot be parsed leaves only the system's limit.
         let entered = |text: &Option<String>| text.as_ref().and_then(|text| text.parse::<SizeText>().ok());
         let size = |text: &Option<String>, bound: ByteSize| entered(text).map_or(bound, SizeText::size).min(bound);
         let shown = |text: &Option<String>| entered(text).map(|text| text.to_string());
@@ -169,10 +169,10 @@ impl EffectiveLimits {
         }
     }
 
-    /// Holds the members of a body against the bounds.
+    /// Checks the members of a body against the bounds.
     ///
     /// # Errors
-    /// The text for the first that is out of bounds; the API puts `requirement failed: ` before it.
+    /// The message for the first limit that is out of bounds; the API prefixes it with `requirement failed: `.
     pub fn check_body(&self, limits: &LimitsBody) -> Result<(), String> {
         let memory = (self.min_action_memory_mb, self.max_action_memory_mb);
         check(limits.memory_mb, memory, |mb| format!("memory size {mb} MB"), " MB")?;
@@ -184,12 +184,12 @@ impl EffectiveLimits {
         check(limits.concurrency, concurrency, |n| format!("concurrency {n}"), "")
     }
 
-    /// Holds stored limits against the bounds, which may have changed since.
+    /// Checks stored limits against the bounds, which may have changed since they were stored.
     ///
     /// # Errors
-    /// The text for the first that is out of bounds.
+    /// The message for the first limit that is out of bounds.
     pub fn check_stored(&self, limits: &ActionLimits) -> Result<(), String> {
-        // One after the other: upstream looks at them in another order than at those of a body.
+        // Checked one at a time, because OpenWhisk checks stored limits in a different order than those of a body.
         let none = LimitsBody::default();
         self.check_body(&LimitsBody { timeout_ms: Some(limits.timeout_ms.into()), ..none })?;
         self.check_body(&LimitsBody { memory_mb: Some(limits.memory_mb.into()), ..none })?;
@@ -243,7 +243,7 @@ impl LimitsBody {
         })
     }
 
-    /// `base` with these members in place of its own. The bounds were checked, so nothing is cut off.
+    /// `base`, overridden by these members. Their bounds were checked, so no value is truncated.
     pub fn over(&self, base: ActionLimits) -> ActionLimits {
         let or = |value: Option<i64>, stored: u32| value.map_or(stored, |n| u32::try_from(n).unwrap_or(u32::MAX));
         ActionLimits {
@@ -263,7 +263,7 @@ fn whole_number(raw: &RawValue, name: &str, short: &str) -> Result<i64, Malforme
         return Ok(n);
     }
     match number.as_f64() {
-        // Beyond 64 bits every number is out of bounds, whichever it is: the cast saturates.
+        // The cast saturates, which is harmless because any number beyond 64 bits is out of bounds.
         Some(n) if n.fract() == 0.0 => Ok(n as i64),
         _ => Err(Malformed(format!("requirement failed: {name} must be whole number"))),
     }
@@ -292,10 +292,10 @@ impl From<&ActionLimits> for LimitsDocument {
     }
 }
 
-/// Looks at the namespace's concurrency: an action may not ask for more containers than that.
+/// Checks that an action requests no more containers than its namespace's concurrency.
 ///
 /// # Errors
-/// The text to answer.
+/// The message for the caller.
 pub fn check_instances(limits: &ActionLimits, effective: &EffectiveLimits) -> Result<(), String> {
     match limits.instances {
         Some(n) if n > effective.concurrent_invocations => {

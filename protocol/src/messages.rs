@@ -1,4 +1,4 @@
-//! Every text that a user can see, worded as OpenWhisk words it: clients and test suites compare them.
+//! Every message that a user can see, worded as in OpenWhisk, because clients and test suites compare them.
 //!
 //! Source: apache/openwhisk `common/scala/.../core/http/ErrorResponse.scala` (object `Messages`),
 //! `ActivationResult.scala`.
@@ -7,9 +7,9 @@ use std::fmt::Display;
 
 use crate::{error::ErrorCode, size::ByteSize};
 
-// ---- when a handler has nothing better to say ------------------------------------------------------------------------
+// ---- default messages -----------------------------------------------------------------------------------------------
 
-/// The text of an error that brings none of its own.
+/// The message of an error that has none of its own.
 pub const fn default_text(code: ErrorCode) -> &'static str {
     match code {
         ErrorCode::BadRequest => "The request contains bad syntax or cannot be fulfilled.",
@@ -36,7 +36,7 @@ pub const fn default_text(code: ErrorCode) -> &'static str {
     }
 }
 
-// ---- routing and decoding --------------------------------------------------------------------------------------------
+// ---- routing and decoding -------------------------------------------------------------------------------------------
 
 pub const NO_CREDENTIALS: &str = "The resource requires authentication, which was not supplied with the request";
 pub const INVALID_CREDENTIALS: &str = "The supplied authentication is invalid";
@@ -46,7 +46,7 @@ pub const OBJECT_EXPECTED: &str = "JSON object expected";
 /// `GET …/limits/x`.
 pub const NO_INNER_LIMITS: &str = "Inner entity level routes for limits are not yet implemented.";
 
-/// A body that cannot be read, or whose members are not what they must be.
+/// A body that cannot be parsed, or that has an invalid member.
 pub fn malformed_content(reason: impl Display) -> String {
     format!("The request content was malformed:\n{reason}")
 }
@@ -55,10 +55,10 @@ pub fn malformed_query(name: &str, reason: impl Display) -> String {
     format!("The query parameter '{name}' was malformed:\n{reason}")
 }
 
-/// Ours: upstream has no bound on the memory of bodies.
+/// Not from OpenWhisk, which does not bound the memory used for bodies.
 pub const NO_ROOM_FOR_BODY: &str = "The server is handling too many large requests at once. Try again later.";
 
-/// Ours: upstream gives a request 65 s in all, and then the status alone.
+/// Not from OpenWhisk, which allows a request 65 s in total and then sends only a status.
 pub const BODY_TOO_SLOW: &str = "The body of the request took too long to arrive.";
 
 /// `found`: the request's media type as sent, with its charset.
@@ -70,9 +70,9 @@ pub fn not_a_boolean(value: &str) -> String {
     format!("'{value}' is not a valid Boolean value")
 }
 
-// ---- names -------------------------------------------------------------------------------------------------------
+// ---- names ----------------------------------------------------------------------------------------------------------
 
-/// The spelling is upstream's.
+/// The misspelling is OpenWhisk's.
 pub fn segment_too_long(length: usize, allowed: usize) -> String {
     format!("Name segement longer than allowed: {length} > {allowed}.")
 }
@@ -91,7 +91,7 @@ pub fn path_invalid(path: &str) -> String {
     format!("requirement failed: path contains invalid parts {path}")
 }
 
-// ---- entities in general -------------------------------------------------------------------------------------------
+// ---- entities in general --------------------------------------------------------------------------------------------
 
 pub const RESOURCE_DOES_NOT_EXIST: &str = default_text(ErrorCode::NotFound);
 pub const ALREADY_EXISTS: &str = "resource already exists";
@@ -101,16 +101,16 @@ pub const CORRUPTED: &str = "Resource is corrupted and cannot be read.";
 pub const VERSION_MALFORMED: &str = "semantic version malformed";
 pub const PARAMETERS_MALFORMED: &str = "parameters malformed!";
 
-/// Packages name themselves when they are missing.
+/// The message for a missing package includes its name.
 pub fn named_resource_does_not_exist(name: impl Display) -> String {
     format!("The requested resource '{name}' does not exist.")
 }
 
-/// Ours: upstream's database is another machine.
+/// Not from OpenWhisk, whose database is on another machine.
 pub const DISK_FULL: &str =
     "The disk of this node is full: writes and non-blocking invocations are refused until space is freed.";
 
-// Ours: upstream has no cluster of its own that could refuse.
+// Not from OpenWhisk, which has no Raft cluster of its own that could reject a write.
 pub const NO_LEADER: &str = "The cluster has no leader: too few nodes are reachable, or an election is in progress.";
 pub const NOT_CONFIRMED: &str = "The write was not confirmed in time. It may still take place.";
 pub const WRITES_QUEUE: &str = "The write queue is full because the disk cannot keep up. Try again later.";
@@ -130,7 +130,7 @@ pub fn larger_than_allowed(what: &str, size: u64, allowed: ByteSize) -> String {
     format!("{what} larger than allowed: {size} > {} bytes.", allowed.bytes())
 }
 
-// ---- lists -----------------------------------------------------------------------------------------------------------
+// ---- lists ----------------------------------------------------------------------------------------------------------
 
 pub fn limit_out_of_range(value: i64, max: u32, collection: &str) -> String {
     format!("The value '{value}' is not in the range of 0 to {max} for {collection}.")
@@ -144,7 +144,7 @@ pub fn not_an_integer(value: &str, collection: &str) -> String {
     format!("The value '{value}' is not an integer for {collection}.")
 }
 
-// ---- actions ---------------------------------------------------------------------------------------------------------
+// ---- actions --------------------------------------------------------------------------------------------------------
 
 pub const EXEC_UNDEFINED: &str = "exec undefined";
 pub const KIND_NOT_A_STRING: &str = "'kind' must be a string defined in 'exec'";
@@ -158,13 +158,13 @@ pub const NO_COMPOSITIONS: &str =
 pub const FINAL_PARAMETERS: &str = "Request defines parameters that are not allowed (e.g., reserved properties).";
 pub const TIMEOUT_PARAMETER: &str = "Timeout must be number of milliseconds up to 60000.";
 
-/// `kinds`: all that can be used.
+/// `kinds`: all available kinds.
 pub fn runtime_not_supported<K: Display>(kind: &str, kinds: impl IntoIterator<Item = K>) -> String {
     let kinds: Vec<String> = kinds.into_iter().map(|kind| format!("'{kind}'")).collect();
     format!("The specified runtime '{kind}' is not supported by this platform. Valid values are: {}.", kinds.join(", "))
 }
 
-/// `attached`: the manifest keeps this kind's code as an attachment.
+/// `attached`: the manifest stores this kind's code as an attachment.
 pub fn code_missing(kind: &str, attached: bool) -> String {
     let or = if attached { " or attachment object" } else { "" };
     format!("'code' must be a string{or} defined in 'exec' for '{kind}' actions")
@@ -188,7 +188,7 @@ pub fn runtime_deprecated(kind: &str) -> String {
     )
 }
 
-/// Ours: OpenWhisk's images bring compilers.
+/// Not from OpenWhisk, whose images include compilers.
 pub fn executable_needed(kind: &str) -> String {
     format!(
         "The source code of '{kind}' actions cannot be compiled on this platform. Send an executable, or an archive that \
@@ -204,7 +204,7 @@ pub fn instances_exceed_concurrency(allowed: u32) -> String {
     format!("Max action instance concurrency must not exceed your namespace concurrency of {allowed}.")
 }
 
-// ---- packages --------------------------------------------------------------------------------------------------------
+// ---- packages -------------------------------------------------------------------------------------------------------
 
 pub const PACKAGE_RESERVED: &str = "Package name 'default' is reserved.";
 pub const BINDING_TO_MISSING: &str = "Binding references a package that does not exist.";
@@ -222,7 +222,7 @@ pub fn package_not_empty(count: u64) -> String {
     format!("Package not empty (contains {count} {entities}). Set force param or delete package contents.")
 }
 
-// ---- sequences and compositions --------------------------------------------------------------------------------------
+// ---- sequences and compositions -------------------------------------------------------------------------------------
 
 pub const SEQUENCE_TOO_LONG: &str = "Too many actions in the sequence.";
 pub const SEQUENCE_EMPTY: &str = "No component specified for the sequence.";
@@ -247,7 +247,7 @@ pub fn component_not_accessible(name: impl Display) -> String {
     format!("Failed entitlement check for action with name '{name}' during composition.")
 }
 
-// ---- triggers and rules ----------------------------------------------------------------------------------------------
+// ---- triggers and rules ---------------------------------------------------------------------------------------------
 
 pub const FEED_NAME_INVALID: &str = "Feed name is not valid";
 pub const RULE_INCOMPLETE: &str = "rule requires a valid trigger and a valid action";
@@ -272,7 +272,7 @@ pub fn rule_inactive(rule: impl Display, action: impl Display) -> String {
     format!("Rule '{rule}' is inactive, action '{action}' was not activated.")
 }
 
-// ---- activations -------------------------------------------------------------------------------------------------------
+// ---- activations ----------------------------------------------------------------------------------------------------
 
 pub const DOCS_WITH_COUNT: &str = "The parameter 'docs' is not permitted with 'count'.";
 
@@ -280,19 +280,19 @@ pub fn activation_name_malformed(value: &str) -> String {
     format!("Parameter may be a 'simple' name or 'package-name/simple' name: {value}")
 }
 
-/// The text says seconds; the values are milliseconds.
+/// The message says seconds, but the values are milliseconds.
 pub fn epoch_malformed(value: &str) -> String {
     format!("Parameter is not a valid value for epoch seconds: {value}")
 }
 
-// ---- what happens in a container ------------------------------------------------------------------------------
+// ---- container failures ---------------------------------------------------------------------------------------------
 
-/// `/init` was not answered within the action's timeout.
+/// `/init` did not respond within the action's timeout.
 pub fn timed_out_initializing(timeout_ms: u128) -> String {
     format!("The action exceeded its time limits of {timeout_ms} milliseconds during initialization.")
 }
 
-/// `/run` was not answered within the action's timeout.
+/// `/run` did not respond within the action's timeout.
 pub fn timed_out(timeout_ms: u128) -> String {
     format!("The action exceeded its time limits of {timeout_ms} milliseconds.")
 }
@@ -306,7 +306,7 @@ pub fn invalid_init_response(body: &str) -> String {
     }
 }
 
-/// `/run` answered a `body` that is no result.
+/// `/run` returned a `body` that is not a valid result.
 pub fn invalid_run_response(body: &str) -> String {
     if body.is_empty() {
         "The action did not produce a valid JSON or JSON Array response.".to_owned()
@@ -315,7 +315,7 @@ pub fn invalid_run_response(body: &str) -> String {
     }
 }
 
-/// A body of `length` bytes where `limit` are allowed; `prefix` is what was read of it.
+/// A body of `length` bytes exceeded `limit`; `prefix` is the part that was read.
 pub fn truncated_response(length: u64, limit: u64, prefix: &str) -> String {
     format!(
         "The action produced a response that exceeded the allowed length: {length} > {limit} bytes. The truncated \
@@ -323,31 +323,31 @@ pub fn truncated_response(length: u64, limit: u64, prefix: &str) -> String {
     )
 }
 
-/// The container ended during `/init`.
+/// The container exited during `/init`.
 pub const ABNORMAL_INITIALIZATION: &str = "The action did not initialize and exited unexpectedly.";
 
-/// The container ended during `/run`; also what is told when the platform itself failed there.
+/// The container exited during `/run`. Also used if the platform itself failed at that stage.
 pub const ABNORMAL_RUN: &str = "The action did not produce a valid response and exited unexpectedly.";
 
-/// What ActionLoop's proxy, which outlives the action's process, tells of its end during `/run`.
+/// The error of ActionLoop's proxy, which outlives the action's process, if that process exits during `/run`.
 pub const COMMAND_EXITED: &str = "command exited";
 
-/// The same during `/init`; the first stands in the logs.
+/// The errors if that process exits during `/init`. The first appears in the logs.
 pub const COMMAND_EXITED_INITIALIZING: &str = "Command exited abruptly during initialization.";
 pub const CANNOT_START: &str = "Cannot start action. Check logs for details.";
 
-/// The container was killed for its memory.
+/// The container was killed for exceeding its memory limit.
 pub const MEMORY_EXHAUSTED: &str = "The action exhausted its memory and was aborted.";
 
-/// No container could be made: the platform's fault.
+/// The platform failed to create a container.
 pub const RESOURCE_PROVISION_ERROR: &str = "Failed to provision resources to run the action.";
 
-/// The image of the user's cannot be had.
+/// The user's image cannot be pulled.
 pub fn image_pull_error(image: impl Display) -> String {
     format!("Failed to pull container image '{image}'.")
 }
 
-/// The command of the user's image is not in it.
+/// The user's image does not contain its command.
 pub fn executable_not_found(image: impl Display) -> String {
     format!("executable file not found in image {image}")
 }
@@ -358,7 +358,7 @@ pub const ACTION_VERSION_MISMATCH: &str = "Action version is not compatible and 
 pub const ACTION_FETCH_ERROR: &str = "Action could not be fetched.";
 pub const NAMESPACE_BLACKLISTED: &str = "The action was not invoked due to a blacklisted namespace.";
 
-// ---- log lines of the platform --------------------------------------------------------------------------------
+// ---- log lines of the platform --------------------------------------------------------------------------------------
 
 /// The log limit was reached.
 pub fn logs_truncated(limit_bytes: u64) -> String {
@@ -368,6 +368,6 @@ pub fn logs_truncated(limit_bytes: u64) -> String {
 /// The end of the logs did not arrive.
 pub const LOG_FAILURE: &str = "There was an issue while collecting your logs. Data might be missing.";
 
-/// Every developer error's last line.
+/// The last log line of every developer error.
 pub const LOG_WARNING_DEVELOPER_ERROR: &str =
     "The action did not initialize or run as expected. Log data might be missing.";

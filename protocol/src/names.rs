@@ -9,15 +9,15 @@ use serde_json::value::RawValue;
 
 use crate::{codec, error::Malformed, json::Members, messages};
 
-/// Longest name, in characters.
+/// Maximum length of a name, in characters.
 pub const MAX_NAME: usize = 256;
 
-/// A namespace, package, action, trigger or rule name: 1 to 256 characters of `[\w@ .&-]`, the first a word character,
-/// the last no space.
+/// A namespace, package, action, trigger or rule name: 1 to 256 characters of `[\w@ .&-]`. It begins with a word
+/// character and does not end with a space.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EntityName(Arc<str>);
 
-/// Why a text is no name.
+/// Why a string is not a valid name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
     #[error("name longer than allowed: {0} > {MAX_NAME}")]
@@ -80,7 +80,7 @@ impl<'de> Deserialize<'de> for EntityName {
     }
 }
 
-/// Where an entity lives: `ns` or `ns/package`.
+/// The path of an entity: `ns` or `ns/package`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct EntityPath {
     pub namespace: EntityName,
@@ -124,7 +124,7 @@ impl FullyQualifiedName {
         Self { path, name }
     }
 
-    /// The package that holds it, if one does.
+    /// The package that contains the entity, if any.
     pub fn package(&self) -> Option<FullyQualifiedName> {
         let package = self.path.package.clone()?;
         Some(Self::new(EntityPath::namespace(self.path.namespace.clone()), package))
@@ -133,7 +133,7 @@ impl FullyQualifiedName {
     /// Reads `/ns/name` or `/ns/package/name`, the leading slash being optional and empty segments dropped.
     ///
     /// # Errors
-    /// For another number of segments, or illegal characters in one.
+    /// For any other number of segments, or illegal characters in one.
     ///
     /// Source: apache/openwhisk `FullyQualifiedEntityName.scala`, `EntityPath.scala`.
     pub fn parse(text: &str) -> Result<Self, Malformed> {
@@ -149,7 +149,7 @@ impl FullyQualifiedName {
         }
     }
 
-    /// Reads a reference in a body: a string as [`FullyQualifiedName::parse`] takes it, or `{"path":…,"name":…}`.
+    /// Reads a reference in a body: a string that [`FullyQualifiedName::parse`] accepts, or `{"path":…,"name":…}`.
     ///
     /// # Errors
     /// As `parse`, and for other shapes.
@@ -165,7 +165,7 @@ impl FullyQualifiedName {
         Self::parse(&format!("{path}/{name}"))
     }
 
-    /// With `namespace` where the placeholder `_` stands.
+    /// Replaces the placeholder namespace `_` with `namespace`.
     pub fn resolved_in(mut self, namespace: &EntityName) -> Self {
         if self.path.namespace.is_placeholder() {
             self.path.namespace = namespace.clone();
@@ -193,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn which_names_are_legal() {
+    fn names_are_validated_by_characters_and_length() {
         for name in ["a", "_", "_under", "name with spaces", "foo@bar", "a&b", "foo.bar", "foo-bar", "9", "a."] {
             assert!(EntityName::new(name).is_ok(), "{name:?}");
         }

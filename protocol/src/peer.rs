@@ -1,7 +1,7 @@
-//! What nodes say to each other: one type per kind of call, and its answer.
+//! Calls between nodes: one type per call, with its response.
 //!
-//! A call is its [`PeerCall::ID`] and its encoding, so a node that does not know an id says so and harms nobody; that is how
-//! versions live together. Ids are never reused; their encodings are frozen by fixtures as everything on a wire.
+//! A call consists of its [`PeerCall::ID`] and its encoding. A node safely rejects an unknown id, which lets versions
+//! coexist. Ids are never reused, and fixtures freeze the encodings like all wire formats.
 
 pub mod blobs;
 pub mod checksum;
@@ -21,14 +21,14 @@ pub mod timers;
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-/// Which of the three connections of a pair of nodes carries a call. Each has its own socket, so that none waits behind
-/// another's bytes.
+/// Which of the three connections between two nodes carries a call. Each lane has its own socket, which avoids
+/// head-of-line blocking between them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Lane {
-    /// Votes, heartbeats, leases, entries and proposals; those that are large go as [`Lane::Bulk`].
+    /// Votes, heartbeats, leases, entries and proposals. Large ones use [`Lane::Bulk`].
     Control,
-    /// Activations that run elsewhere.
+    /// Activations forwarded to another node.
     Invocations,
     /// Snapshots, code, large entries.
     Bulk,
@@ -38,7 +38,7 @@ impl Lane {
     pub const ALL: [Self; 3] = [Self::Control, Self::Invocations, Self::Bulk];
 }
 
-/// A question to another node.
+/// A request to another node.
 pub trait PeerCall: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// | ids | calls |
     /// | --- | --- |

@@ -23,6 +23,9 @@ pub mod annotation {
     pub const WITHDRAWN: &str = "withdrawn";
     /// Marks a blocking sequence or composition that continues although its caller got an error instead of 202.
     pub const UNCONFIRMED: &str = "unconfirmed";
+    /// Marks an [`UNCONFIRMED`] flow that found the backlog full. Its steps run once.
+    #[doc(hidden)]
+    pub const UNRETRIED: &str = "unretried";
 }
 
 /// How often and when failed work runs again.
@@ -32,6 +35,21 @@ pub struct RetryPolicy {
     pub max: u32,
     /// The delay before the second attempt. It doubles with each further one.
     pub backoff_ms: u64,
+}
+
+/// The bits of a UUIDv7 below its variant.
+const RANDOM: u128 = (1 << 62) - 1;
+/// The version, 12 more random bits and the variant.
+const KEPT: u128 = ((1 << 80) - 1) & !RANDOM;
+/// Odd, so that repeated addition never returns to an earlier id.
+const STEP: u128 = 0x1e37_79b9_7f4a_7c15;
+
+/// Whether `later` is one of the attempts that follow `earlier`. This follows from the ids, without a record.
+#[doc(hidden)]
+pub fn is_later_attempt(earlier: ActivationId, later: ActivationId) -> bool {
+    let [earlier, later] = [earlier, later].map(|id| u128::from_be_bytes(*id.as_bytes()));
+    let reaches = |steps: u32| ((earlier & RANDOM) + STEP * u128::from(steps)) & RANDOM == later & RANDOM;
+    earlier & KEPT == later & KEPT && (1..=RetryPolicy::MAX_RETRIES).any(reaches)
 }
 
 impl RetryPolicy {
@@ -44,13 +62,6 @@ impl RetryPolicy {
     ///
     /// The random bits of `failed` seed the new id and a jitter of up to 10%, so that all replicas agree on both.
     pub fn next_attempt(&self, failed: ActivationId, number: u32, now_ms: u64) -> ActivationId {
-        /// The bits of a UUIDv7 below its variant.
-        const RANDOM: u128 = (1 << 62) - 1;
-        /// The version, 12 more random bits and the variant.
-        const KEPT: u128 = ((1 << 80) - 1) & !RANDOM;
-        /// Odd, so that repeated addition never returns to an earlier id.
-        const STEP: u128 = 0x1e37_79b9_7f4a_7c15;
-
         let bits = u128::from_be_bytes(*failed.as_bytes());
         let random = ((bits & RANDOM) + STEP) & RANDOM;
         let factor = 2u64.saturating_pow(number.saturating_sub(1));
@@ -84,7 +95,7 @@ pub enum WhenFull {
 
 /// The terms on which a shard accepts retryable work.
 ///
-/// They travel as a header of the work's bytes, because [`Accept`](crate::command::Accept) cannot gain a field.
+/// They are a field of the work's envelope, or below feature level 3 a header of its bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetryTerms {
     /// `None` for the start of a flow, which is not retried itself but may reach a step that is.
@@ -107,7 +118,7 @@ impl RetryTerms {
         bytes
     }
 
-    /// The header of `bytes`, if they have one, and the work behind it.
+    /// The header of `bytes`, if they have one, and the work that follows it.
     pub fn detach(bytes: &[u8]) -> (Option<Self>, &[u8]) {
         if let [HEADER_TAG, length, rest @ ..] = bytes
             && let Some((header, work)) = rest.split_at_checked(usize::from(*length))
@@ -118,9 +129,9 @@ impl RetryTerms {
         (None, bytes)
     }
 
-    /// The header of `bytes`, if they have one.
+    /// The terms of stored work in the format of any feature level, if it has some.
     pub fn of(bytes: &[u8]) -> Option<Self> {
-        Self::detach(bytes).0
+        crate::envelope::terms(bytes)
     }
 }
 
@@ -170,7 +181,8 @@ pub struct Redrive {
     pub id: ActivationId,
     /// The id of the new first attempt.
     pub new_id: ActivationId,
-    /// Set for a step, because the flows around it have ended and need new ids, and for work that needs another API key.
+    /// Set for a step, because the flows around it have ended and need new ids, and for work that needs another API
+    /// key.
     pub replacement: Option<RedrivenWork>,
     pub backlog_limit: u32,
 }
@@ -215,7 +227,7 @@ pub enum PageStart {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLetterPage {
     pub letters: Vec<(DeadLetter, Option<StoredPayload>)>,
-    /// Of all the namespace's dead letters.
+    /// The size of all the namespace's dead letters.
     pub size: DeadLetterSize,
 }
 

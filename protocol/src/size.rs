@@ -1,4 +1,4 @@
-//! Sizes in bytes, and their texts such as `256 MB`.
+//! Sizes in bytes, and their text form, such as `256 MB`.
 
 use std::{fmt, str::FromStr};
 
@@ -27,7 +27,7 @@ impl ByteSize {
     }
 }
 
-/// A size as a person wrote it: shown in the unit it was given in.
+/// A size as it was entered, which is displayed in its original unit.
 ///
 /// Source: apache/openwhisk `Size.scala`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,7 +44,7 @@ enum Unit {
     Giga,
 }
 
-/// A text is no size.
+/// The string is not a valid size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("Size Unit not supported. Only \"B\", \"K[B]\", \"M[B]\" and \"G[B]\" are supported.")]
 pub struct SizeError;

@@ -9,7 +9,8 @@ use crate::{
     peer::{Lane, PeerCall},
 };
 
-/// The operator's switch, a `bool` setting of `meta`. While it is true, every rate limit is enforced. Absent means false.
+/// The operator's switch, a `bool` setting of `meta`. While it is true, every rate limit is enforced. Absent means
+/// false.
 pub const SETTING: &str = "throttling";
 
 /// The rate limits of a namespace that hold regardless of [`SETTING`]. The value of
@@ -98,8 +99,8 @@ impl PeerCall for GetUsage {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
     pub count: u32,
-    /// The namespace's unfinished accepted activations. 0 unless the counter is [`Counter::InFlight`] and the node leads
-    /// the namespace's shard.
+    /// The namespace's unfinished accepted activations. 0 unless the counter is [`Counter::InFlight`] and the node
+    /// leads the namespace's shard.
     pub backlog: u32,
 }
 

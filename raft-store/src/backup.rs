@@ -1,13 +1,13 @@
-//! A backup: all that a cluster holds, as one stream of bytes. Its parts are what nodes send each other as well: chunks of
-//! snapshots, and parts of code.
+//! The backup format: all data of a cluster as one byte stream. Its parts are the snapshot chunks and blob parts that
+//! nodes also send each other.
 //!
-//! | bytes | numbers are little-endian |
+//! | Bytes | Content (numbers are little endian) |
 //! | --- | --- |
 //! | 12 | `whisp-backup` |
-//! | 4 | the version: the cluster's feature level, which covers this layout too |
-//! | then, as often as there are parts: 4 | length of the part's encoding |
-//! | 4 | CRC-32 of the encodings of all parts up to this one: none can be missing, or in another place |
-//! | as long as it is | an [`About`], then [`Part`]s, the last of them [`Part::End`] |
+//! | 4 | The version: the cluster's feature level, which covers this layout too |
+//! | Then, for each part: 4 | The length of the part's encoding |
+//! | 4 | CRC-32 of the encodings of all parts up to this one, which detects missing or reordered parts |
+//! | That length | An [`About`], then [`Part`]s, the last of which is [`Part::End`] |
 
 use std::io::{self, ErrorKind, Read};
 
@@ -21,22 +21,23 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use crate::data_version;
 
 const MAGIC: &[u8; 12] = b"whisp-backup";
-/// Bytes before each part.
+/// Size of the header of each part, in bytes.
 const HEAD: usize = 8;
 
-/// What has to be known before all else.
+/// The metadata at the start of a backup.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct About {
-    /// When it was begun, milliseconds since the epoch.
+    /// When the backup began, in milliseconds since the epoch.
     pub taken_ms: u64,
-    /// What credentials are verified and sealed with.
+    /// The key that verifies and encrypts credentials.
     pub data_key: [u8; 32],
 }
 
-/// In this order: the chunks of `meta`, the code that its actions name, the chunks of all shards, the end.
+/// A part of a backup. The order is: the chunks of `meta`, the code of its actions, the chunks of all shards, the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Part {
-    /// Of the state of a group. `group`: its number, 0 for `meta`, else the shard's plus one. `index`: its last applied entry.
+    /// A chunk of a group's state. `group` is 0 for `meta`, or the shard's number plus one. `index` is the group's last
+    /// applied entry.
     State {
         group: u32,
         index: u64,
@@ -44,9 +45,9 @@ pub enum Part {
         chunk: Vec<u8>,
     },
     Code(StoreBlobPart),
-    /// All is there.
+    /// The backup is complete.
     End,
-    /// There is no more, and why.
+    /// The backup was aborted, for the given reason.
     BrokenOff(String),
 }
 
@@ -72,11 +73,11 @@ pub enum BackupError {
     Io(io::Error),
 }
 
-/// Makes the bytes of a backup.
+/// Encodes a backup.
 pub struct Writer(crc32fast::Hasher);
 
 impl Writer {
-    /// Begins the backup of a cluster at feature level 1. Returns the first bytes, too.
+    /// Begins the backup of a cluster at feature level 1. Returns the writer and the first bytes.
     pub fn begin(about: &About) -> (Self, Vec<u8>) {
         Self::begin_at(FeatureLevel::ACTIONS, about)
     }
@@ -88,7 +89,7 @@ impl Writer {
         (writer, [MAGIC.as_slice(), &level.0.to_le_bytes(), &about].concat())
     }
 
-    /// The bytes that come next.
+    /// Encodes the next part.
     pub fn part(&mut self, part: &Part) -> Vec<u8> {
         self.framed(part)
     }
@@ -97,7 +98,7 @@ impl Writer {
         let mut bytes = codec::encode_behind(HEAD, value);
         let (head, body) = bytes.split_at_mut(HEAD);
         self.0.update(body);
-        // A part is a piece of something, far below 4 GiB.
+        // A part is one bounded chunk, far below 4 GiB.
         head[..4].copy_from_slice(&(body.len() as u32).to_le_bytes());
         head[4..].copy_from_slice(&self.0.clone().finalize().to_le_bytes());
         bytes
@@ -114,7 +115,7 @@ pub struct Reader<R> {
 
 impl<R: Read> Reader<R> {
     /// # Errors
-    /// [`BackupError`], among others if it is none, or one of a newer version.
+    /// [`BackupError`], for example if the input is not a backup or has a newer version.
     pub fn open(from: R) -> Result<(About, Self), BackupError> {
         let mut reader = Self { from, sum: crc32fast::Hasher::new(), bytes: 0, level: FeatureLevel::ACTIONS };
         let (mut magic, mut version) = ([0; MAGIC.len()], [0; 4]);
@@ -135,10 +136,10 @@ impl<R: Read> Reader<R> {
         }
     }
 
-    /// The next part; `None` once all were read and nothing is missing.
+    /// The next part, or `None` at the end of a complete backup.
     ///
     /// # Errors
-    /// [`BackupError`]; what was read before is of no use alone.
+    /// [`BackupError`]. The caller must then discard the parts that it has read.
     pub fn next_part(&mut self) -> Result<Option<Part>, BackupError> {
         match self.framed()? {
             Part::End => match self.fill(&mut [0]) {
@@ -166,7 +167,7 @@ impl<R: Read> Reader<R> {
         self.fill(&mut length)?;
         self.fill(&mut sum)?;
         let length = u32::from_le_bytes(length) as usize;
-        // A longer one would not have come from a node.
+        // No node produces a part larger than a peer message.
         if length > MAX_MESSAGE {
             return Err(BackupError::Damaged(self.bytes));
         }
@@ -222,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_read_and_has_its_frozen_bytes() {
+    fn a_backup_round_trips_and_has_its_frozen_bytes() {
         assert_eq!(read(&whole()).unwrap(), parts());
         let hex = hex::encode(whole());
         let frozen = [
@@ -236,14 +237,14 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_that_is_cut_off_anywhere_is_refused() {
+    fn a_backup_truncated_at_any_byte_is_rejected() {
         let whole = whole();
         for length in 0..whole.len() {
             let error = read(&whole[..length]).unwrap_err();
             let expected = if length < MAGIC.len() { "not a Whisp backup" } else { "truncated" };
             assert!(error.to_string().contains(expected), "{length}: {error}");
         }
-        assert!(matches!(read(&[&whole[..], &[0]].concat()), Err(BackupError::Damaged(_))), "something follows");
+        assert!(matches!(read(&[&whole[..], &[0]].concat()), Err(BackupError::Damaged(_))), "trailing bytes");
     }
 
     #[test]
@@ -254,7 +255,7 @@ mod tests {
             damaged[at] ^= 0x10;
             assert!(read(&damaged).is_err(), "byte {at}");
         }
-        // Each part is whole, but one is missing, or they are in another order.
+        // Each part is intact, but one is missing or the order is wrong.
         let [first, second] = [0, 1].map(|part| written(&parts()[..part]).len()..written(&parts()[..=part]).len());
         let (begin, rest) = (&whole[..first.start], &whole[second.end..]);
         assert!(matches!(read(&[begin, &whole[second.clone()], rest].concat()), Err(BackupError::Damaged(_))));
@@ -265,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn other_versions_and_other_files_are_told_apart() {
+    fn unknown_versions_and_foreign_files_have_distinct_errors() {
         let level_of = |version| {
             let (_, bytes) = Writer::begin_at(FeatureLevel(version), &About { taken_ms: 6, data_key: [9; 32] });
             Reader::open(bytes.as_slice()).map(|(_, reader)| reader.level().0)
@@ -280,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_was_broken_off_says_why() {
+    fn an_aborted_backup_reports_its_cause() {
         let broken = written(&[parts(), vec![Part::BrokenOff("no leader".to_owned())]].concat());
         assert!(matches!(read(&broken), Err(BackupError::BrokenOff(cause)) if cause == "no leader"));
     }

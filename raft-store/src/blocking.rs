@@ -6,10 +6,10 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::error::StoreError;
 
-/// Runs `work`, which reads or writes RocksDB, where blocking does no harm.
+/// Runs `work`, which reads or writes RocksDB, without blocking other tasks.
 ///
-/// On a runtime with several threads that is this thread, after its other tasks moved to another: the work is mostly some
-/// microseconds in memory, and handing it to another thread and back costs ten times that.
+/// A multi-threaded runtime runs it on the current thread and moves that thread's other tasks away. The work usually
+/// takes microseconds in memory, and a handoff to another thread and back costs ten times that.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> io::Result<T> {
@@ -19,7 +19,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
     Ok(tokio::task::spawn_blocking(work).await.map_err(io::Error::other)??)
 }
 
-/// Runs `work`, which may wait for long, while other tasks of this thread go on on another, if there are any.
+/// Runs `work`, which may block for long. A multi-threaded runtime moves this thread's other tasks to another thread.
 pub(crate) fn leaving<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current() {
         Ok(here) if here.runtime_flavor() == RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),

@@ -1,8 +1,8 @@
-//! Are the replicas of a group equal? A command in its log has each of them sum up what it holds at that very index: exactly what
-//! a snapshot would carry, so nothing that is this node's alone.
+//! Replica checksums. A log entry makes each replica compute a checksum of its state at that index. The checksum covers
+//! exactly what a snapshot contains, and so no node-local data.
 //!
-//! `apply` only notes the moment, by a snapshot of RocksDB. A thread reads it afterwards, one group after the other, and ends
-//! when there is nothing left to sum up.
+//! `apply` only takes a RocksDB snapshot. A background thread then reads the snapshots one at a time, and exits when
+//! its queue is empty.
 
 use std::{
     collections::VecDeque,
@@ -32,29 +32,29 @@ use crate::{
     view::View,
 };
 
-/// Sums of a group that are remembered or under way: the last one, and those of others who ask at the same time.
+/// Finished or pending checksums kept per group: the latest one, and those of concurrent requests.
 const KEPT: usize = 4;
-/// The thread gives way to all others: nobody waits for a sum but a person.
+/// The thread runs at low priority, because only an operator waits for a checksum.
 const NICE: i32 = 10;
 
-/// What was summed up here, and is to be.
+/// The finished and pending checksums of this node.
 #[derive(Default)]
 pub(crate) struct Checksums {
     state: Mutex<State>,
-    /// The store closes, and must not wait for sums.
+    /// Set when the store closes, which must not wait for checksums.
     stopped: AtomicBool,
 }
 
 #[derive(Default)]
 struct State {
-    /// Oldest first. [`ChecksumAt::Pending`] as long as its moment waits or is read.
+    /// Oldest first. An entry is [`ChecksumAt::Pending`] while its snapshot is queued or being read.
     sums: Vec<(GroupId, u64, ChecksumAt)>,
     waiting: VecDeque<Moment>,
-    /// A thread takes what waits.
+    /// Whether a thread is draining `waiting`.
     has_thread: bool,
 }
 
-/// A group's state at one index, kept readable.
+/// A snapshot of a group's state at one index.
 struct Moment {
     group: GroupId,
     index: u64,
@@ -62,7 +62,7 @@ struct Moment {
     snapshot: OwnedSnapshot,
 }
 
-/// Has `group` summed up as it is now, at `index`, in the generation that `prefix` names. Returns at once.
+/// Queues a checksum of the current state of `group`, at `index`, in the generation of `prefix`. Does not block.
 pub(crate) fn begin(inner: &Arc<Inner>, group: GroupId, index: u64, prefix: [u8; 8]) {
     let sums = &inner.checksums;
     if sums.stopped.load(Ordering::Relaxed) {
@@ -85,9 +85,9 @@ pub(crate) fn begin(inner: &Arc<Inner>, group: GroupId, index: u64, prefix: [u8;
     }
 }
 
-/// Sums up what waits.
+/// Computes the queued checksums.
 fn work(inner: &Inner) {
-    // Without it, it only takes more from others.
+    // A failure is harmless: the thread then runs at normal priority.
     let _ = rustix::process::nice(NICE);
     loop {
         let moment = {
@@ -108,7 +108,8 @@ fn work(inner: &Inner) {
 }
 
 impl State {
-    /// Sums beyond [`KEPT`] are forgotten, and not begun if they wait: a node that catches up may meet many.
+    /// Queues `moment`. Beyond [`KEPT`], the oldest checksum is dropped, even if it is still queued, because a node
+    /// that is catching up may apply many requests.
     fn expect(&mut self, moment: Moment) {
         let group = moment.group;
         self.sums.push((group, moment.index, ChecksumAt::Pending));
@@ -129,11 +130,11 @@ impl State {
 }
 
 impl Checksums {
-    /// Gives up what is not summed up yet.
+    /// Cancels the pending checksums.
     pub fn stop(&self) {
         self.stopped.store(true, Ordering::Relaxed);
         let given_up = std::mem::take(&mut self.state.lock().waiting);
-        // Each holds the store.
+        // Each snapshot keeps the store open.
         drop(given_up);
     }
 }
@@ -146,7 +147,7 @@ impl Moment {
         if stopped.load(Ordering::Relaxed) {
             return Err(StoreError::Failed("the store was closed".to_owned()));
         }
-        // What goes before the data when a snapshot is installed: the replicas must agree on that as well.
+        // A snapshot also carries the applied log id and the membership, so replicas must agree on those too.
         let (applied, membership) = standing(&view)?;
         let membership = StoredMembershipRecord::from(&membership);
         let meta = SnapshotMetaRecord { last_log_id: applied.as_ref().map(Into::into), membership };
@@ -155,7 +156,7 @@ impl Moment {
     }
 }
 
-/// A sum that grows.
+/// An incremental checksum.
 #[derive(Default)]
 pub(crate) struct Sum {
     pub hasher: crc32fast::Hasher,
@@ -164,7 +165,7 @@ pub(crate) struct Sum {
 }
 
 impl Sum {
-    /// Adds all data of a state machine, as long as `goes_on`.
+    /// Adds all data of a state machine, and stops early if `goes_on` returns false.
     pub fn add_data(&mut self, view: &impl ReadState, goes_on: impl Fn() -> bool) -> Result<(), StoreError> {
         view.scan(&[FIRST_DATA_SPACE], &[u8::MAX], &mut |key, value| {
             self.add(key);
@@ -182,9 +183,9 @@ impl Sum {
 }
 
 impl Store {
-    /// What this node held of `group` at `index`, if a command there asked for it.
+    /// This node's checksum of `group` at `index`, if the entry at that index requested one.
     pub fn checksum_at(&self, group: GroupId, index: u64) -> ChecksumAt {
-        // First: the sum is expected before the entry counts as applied.
+        // Read this first: a checksum is registered as pending before its entry counts as applied.
         let applied = self.inner.group(group).applied.load(Ordering::Acquire);
         let state = self.inner.checksums.state.lock();
         match state.sums.iter().find(|(of, at, _)| (*of, *at) == (group, index)) {

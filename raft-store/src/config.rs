@@ -1,4 +1,4 @@
-//! How the groups are to be run.
+//! The Raft configuration of the groups.
 
 use std::{fmt, time::Duration};
 
@@ -7,9 +7,9 @@ use protocol::peer::lease::MetaTimers;
 
 use crate::types::GroupId;
 
-/// A group's log is cut in steps of so many bytes of entries; the newest whole one stays (see [`crate::keep_log_short`]).
+/// A log is purged in steps of this many bytes. The newest complete step is kept (see [`crate::keep_log_short`]).
 pub const LOG_STEP_BYTES: u64 = 32 << 20;
-/// It is noted so often how far the state machine is: entries.
+/// Number of entries between the snapshots that record the state machine's position.
 const NOTE_AFTER: u64 = 5_000;
 
 /// Raft timers of one kind of group.
@@ -30,7 +30,7 @@ impl Timers {
     pub const META: Self = Self::ms(40, 100, 200);
     /// Like [`Self::META`], for shards: 360 to 480 ms. Their heartbeats dominate the CPU use of an idle cluster.
     pub const SHARD: Self = Self::ms(80, 120, 240);
-    /// For tests that are not about failover: no election because a loaded machine was slow.
+    /// For tests that are not about failover, so that a loaded machine causes no election.
     pub const RELAXED: Self = Self::ms(250, 1000, 2000);
 
     pub const fn ms(heartbeat: u64, election_min: u64, election_max: u64) -> Self {
@@ -71,7 +71,7 @@ impl From<MetaTimers> for Timers {
     }
 }
 
-/// As in a configuration file.
+/// Formats the timers as in a configuration file.
 impl fmt::Display for Timers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [heartbeat, min, max] =
@@ -82,12 +82,12 @@ impl fmt::Display for Timers {
 
 /// The openraft configuration of `group`.
 ///
-/// `sole_voter`: the group has one voter and no learner. Then ticks are off, so that an idle group costs nothing, and the
-/// node elects itself by `raft.trigger().elect(false)` after each start. Before the membership grows they go on by
-/// `raft.runtime_config().tick(true)`.
+/// `sole_voter` means that the group has one voter and no learner. Ticks are then disabled, so that an idle group uses
+/// no CPU, and the node must call `raft.trigger().elect(false)` after each start. Before the membership grows, it must
+/// enable them with `raft.runtime_config().tick(true)`.
 ///
 /// # Errors
-/// If `timers` make no sense: heartbeat < election_min < election_max does not hold.
+/// If `timers` do not satisfy heartbeat < election_min < election_max.
 pub fn config(group: GroupId, timers: Timers, sole_voter: bool) -> Result<Config, ConfigError> {
     let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     Config {
@@ -97,14 +97,14 @@ pub fn config(group: GroupId, timers: Timers, sole_voter: bool) -> Result<Config
         election_timeout_max: ms(timers.election_max),
         enable_tick: !sole_voter,
         enable_pre_vote: Some(true),
-        // Only the node transfers leadership, after leases have ended; openraft never does by itself.
+        // Only the node transfers leadership, after leases have expired; openraft must never do so by itself.
         removed_leader_step_down: StepDownPolicy::Never,
-        // A restarted leader must be elected anew: the read leases it granted are unknown to its new process.
+        // A restarted leader must be elected again, because its new process does not know the read leases it granted.
         enable_leader_restore: Some(false),
         quorum_loss_probe_interval: Some(ms(timers.election_max).saturating_mul(2)),
-        // A snapshot here is a note of where the state machine stands (see `snapshot.rs`), so it costs nothing.
+        // Building a snapshot only records the state machine's position (see `snapshot.rs`), so it is cheap.
         snapshot_policy: SnapshotPolicy::LogsSinceLast(NOTE_AFTER),
-        // Openraft would cut the log by numbers of entries, also behind a follower that is about to need them.
+        // Openraft would purge the log by entry count, including entries that a follower is about to need.
         max_in_snapshot_log_to_keep: u64::MAX,
         install_snapshot_timeout: 60_000,
         ..Config::default()
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_timers_of_the_design_are_valid() {
+    fn the_predefined_timers_are_valid() {
         for group in [GroupId::Meta, GroupId::Shard(ShardId(0))] {
             for timers in [Timers::of(group), Timers::DEFAULT, Timers::RELAXED] {
                 for sole in [true, false] {

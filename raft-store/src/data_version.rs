@@ -84,7 +84,7 @@ pub fn read(db: &DB) -> Result<Option<u32>, StoreError> {
 
 fn write_first(db: &DB) -> Result<(), rocksdb::Error> {
     let mut options = WriteOptions::default();
-    // Data of an unknown version could not be read back.
+    // The write is synced, because data without a version could not be read back.
     options.set_sync(true);
     db.write_opt(batch(FIRST), &options)
 }
@@ -95,7 +95,7 @@ fn batch(version: u32) -> WriteBatch {
     batch
 }
 
-/// A crash while creating leaves a database without a version, but then without data too.
+/// A crash during creation can leave a database without a version, which then has no data either.
 fn is_empty(db: &DB) -> Result<bool, StoreError> {
     for name in [CF_LOG, CF_STATE] {
         let Some(family) = db.cf_handle(name) else { continue };

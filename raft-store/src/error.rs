@@ -1,13 +1,14 @@
-//! Why the store could not be opened, and why it could not be read or written.
+//! Errors of opening, reading and writing the store.
 
 use std::{io, path::PathBuf};
 
 use protocol::codec::DecodeError;
 
-/// Why a data directory cannot be opened. Nothing in it was changed, apart from a torn tail being dropped.
+/// Why a data directory cannot be opened. The directory is unchanged, except that a torn WAL tail may have been
+/// dropped.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// RocksDB is compiled for more than this machine has.
+    /// RocksDB was compiled for CPU features that this machine lacks.
     #[error("this program needs a processor with SSE4.2 and PCLMULQDQ")]
     Processor,
     #[error("data directory {dir}: {source}", dir = dir.display())]
@@ -22,7 +23,7 @@ pub enum OpenError {
     NewerVersion { dir: PathBuf, found: u32, known: u32 },
     #[error("data directory {dir} has a database without a data version: not a Whisp store", dir = dir.display())]
     NoVersion { dir: PathBuf },
-    /// Data that was durable is damaged. Starting would mean to forget acknowledged writes.
+    /// Durable data is corrupt. Starting would lose acknowledged writes.
     #[error(
         "{file} is damaged at byte {offset}: {cause}; it was durable, so starting would lose acknowledged writes: \
          restore the file or this node's data from another copy",
@@ -40,16 +41,16 @@ pub enum OpenError {
 pub enum StoreError {
     #[error("rocksdb: {0}")]
     RocksDb(#[from] rocksdb::Error),
-    /// Stored bytes are not what this build wrote: damage, or a newer version.
+    /// Stored bytes cannot be decoded: they are corrupt, or a newer version wrote them.
     #[error("{what} cannot be read: {cause}")]
     Unreadable { what: String, cause: String },
-    /// It lies on the disk, or is long, and was asked for where nobody may be held up.
+    /// A non-blocking read found the value uncached or too large.
     #[error("read would block: value is not cached or is too large")]
     NotAtHand,
-    /// Writing to disk failed once. What is durable is unknown since, so nothing is written any more.
+    /// A write to disk has failed. What is durable is now unknown, so all further writes are rejected.
     #[error("an earlier write to disk failed: {0}; the process must be restarted")]
     Failed(String),
-    /// A command that this group cannot have.
+    /// A command that is invalid for this group.
     #[error("log entry {index} of {group}: {cause}; stopping the group")]
     Command { group: String, index: u64, cause: String },
     /// A received snapshot is incomplete or damaged.

@@ -1,5 +1,5 @@
-//! One thread that makes writes durable, for all groups: it takes all who wait, syncs the write-ahead log once, and tells
-//! them. So the number of syncs does not grow with the number of writers or groups.
+//! Group commit. One thread collects the waiters of all groups, fsyncs the write-ahead log once and notifies them, so
+//! the number of fsyncs does not grow with the number of writers or groups.
 
 use std::{
     collections::VecDeque,
@@ -21,19 +21,19 @@ use tokio::sync::oneshot;
 
 use crate::{blocking::leaving, error::StoreError, options::Faults, types::TypeConfig};
 
-/// Key in the `default` family: all writes up to this RocksDB sequence number were durable when it was written. It lets
-/// `wal.rs` tell a torn tail from damage to what was durable.
+/// Key in the `default` family. Its value is a RocksDB sequence number up to which all writes were durable. It lets
+/// `wal/` distinguish a torn tail from corruption of durable data.
 pub(crate) const SYNCED_KEY: &[u8] = b"synced";
 
-/// A larger batch is not copied to be tried first, bytes.
+/// Size in bytes above which a batch is not copied for a first, non-blocking write attempt.
 const LARGE: usize = 64 << 10;
 
 /// Number of recent flushes whose median is the fsync latency.
 const LATENCY_SAMPLES: usize = 9;
 
-/// Who waits for a flush.
+/// A waiter for a flush.
 enum Waiter {
-    /// Appended entries; openraft's callback.
+    /// Appended entries, with openraft's callback.
     Entries {
         callback: IOFlushed<TypeConfig>,
         entries: u64,
@@ -42,12 +42,12 @@ enum Waiter {
     Thread(mpsc::SyncSender<Result<(), StoreError>>),
 }
 
-/// Numbers since the start.
+/// Counters since the store was opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FlushStats {
     /// Syncs of the write-ahead log.
     pub flushes: u64,
-    /// Log entries that they made durable.
+    /// Log entries that those syncs made durable.
     pub entries: u64,
 }
 
@@ -57,8 +57,8 @@ struct Shared {
     entries: AtomicU64,
     /// Durations of the last [`LATENCY_SAMPLES`] flushes.
     latencies: Mutex<VecDeque<Duration>>,
-    /// The first failure. Nothing is written after it: what of the page cache reached the disk is unknown, and a later
-    /// sync that succeeds would not mean that it did.
+    /// The first failure. Nothing is written after it: which cached pages reached the disk is unknown, and a later
+    /// successful fsync would not prove that they did.
     failed: OnceLock<String>,
 }
 
@@ -69,7 +69,7 @@ pub(crate) struct Flusher {
 }
 
 impl Flusher {
-    /// Starts the thread. It ends when this is dropped, after a last flush.
+    /// Starts the thread. Dropping the flusher stops it after a final flush.
     pub fn start(db: Arc<DB>, faults: Faults) -> io::Result<Self> {
         let (waiters, receiver) = mpsc::channel();
         let shared = Arc::new(Shared::default());
@@ -94,18 +94,18 @@ impl Flusher {
         receiver.await.unwrap_or_else(|_| Err(self.failure()))
     }
 
-    /// The same, for a thread that may block.
+    /// Like [`Self::sync`], but blocks the thread.
     pub fn sync_blocking(&self) -> Result<(), StoreError> {
         let (sender, receiver) = mpsc::sync_channel(1);
         self.push(Waiter::Thread(sender)).map_err(|_| self.failure())?;
         receiver.recv().unwrap_or_else(|_| Err(self.failure()))
     }
 
-    /// Writes to memory and to the log's buffer; durable after the next flush. RocksDB holds writers up while it has too much to
-    /// tidy: heartbeats go on meanwhile.
+    /// Writes to the memtable and the WAL buffer; the next flush makes the write durable. If RocksDB stalls the write
+    /// because compaction is behind, this thread's other tasks move away, so that heartbeats continue.
     ///
     /// # Errors
-    /// [`StoreError::Failed`] for ever after a failure.
+    /// [`StoreError::Failed`], permanently after the first failure.
     pub fn write(&self, db: &DB, batch: WriteBatch) -> Result<(), StoreError> {
         if self.shared.failed.get().is_some() {
             return Err(self.failure());
@@ -140,7 +140,7 @@ impl Flusher {
         latencies.get(latencies.len().saturating_sub(1) / 2).copied().unwrap_or_default()
     }
 
-    #[allow(clippy::result_large_err)] // The waiter comes back to be told.
+    #[allow(clippy::result_large_err)] // The waiter is returned so that the caller can notify it.
     fn push(&self, waiter: Waiter) -> Result<(), Waiter> {
         match &self.waiters {
             Some(waiters) => waiters.send(waiter).map_err(|mpsc::SendError(waiter)| waiter),
@@ -189,7 +189,7 @@ fn run(db: &DB, receiver: &mpsc::Receiver<Waiter>, shared: &Shared, faults: &Fau
             thread::sleep(Duration::from_millis(1));
         }
         let waiters: Vec<Waiter> = std::iter::once(first).chain(receiver.try_iter()).collect();
-        // Read before the flush: what is written meanwhile may not be covered.
+        // Read before the flush, which may not cover concurrent writes.
         let sequence = db.latest_sequence_number();
         let result = flush(db, shared, faults);
         shared.record_latency(began.elapsed());
@@ -199,8 +199,8 @@ fn run(db: &DB, receiver: &mpsc::Receiver<Waiter>, shared: &Shared, faults: &Fau
         }
         next = receiver.try_recv().ok();
         if next.is_none() {
-            // Nobody comes at once: the note goes to the operating system now, so that a kill does not take it. Else the
-            // next flush takes it along.
+            // No waiter is queued, so pass the sync marker to the operating system now, where it survives a kill.
+            // Otherwise the next flush writes it.
             hand_over(db, shared);
             next = receiver.recv().ok();
         }
@@ -212,7 +212,7 @@ fn run(db: &DB, receiver: &mpsc::Receiver<Waiter>, shared: &Shared, faults: &Fau
     }
 }
 
-/// One sync, or the failure that ended all.
+/// Performs one fsync, or returns the earlier failure.
 fn flush(db: &DB, shared: &Shared, faults: &Faults) -> Result<(), String> {
     let number = shared.flushes.fetch_add(1, Ordering::Relaxed) + 1;
     if let Some(cause) = shared.failed.get() {
@@ -234,14 +234,14 @@ fn tell(waiters: Vec<Waiter>, result: &Result<(), String>, shared: &Shared) {
                 shared.entries.fetch_add(entries, Ordering::Relaxed);
                 callback.io_completed(result.map_err(io::Error::from));
             }
-            // Who does not wait any more needs no answer.
+            // A send fails only if the waiter has gone.
             Waiter::Task(sender) => drop(sender.send(result)),
             Waiter::Thread(sender) => drop(sender.send(result)),
         }
     }
 }
 
-/// Writes down how far the log is durable. Nobody waits for it.
+/// Writes the sync marker, which records how far the WAL is durable. The marker itself is not synced.
 fn note_synced(db: &DB, sequence: u64, shared: &Shared) {
     if let Err(error) = db.put(SYNCED_KEY, codec::encode(&sequence)) {
         shared.fail(error.as_ref());

@@ -1,5 +1,5 @@
-//! What votes, log ids, entries, memberships and snapshot metas look like on disk and between nodes. openraft's own serde
-//! forms are no format: they may change with any release, these may not.
+//! The disk and wire formats of votes, log ids, entries, memberships and snapshot metadata. They must not change,
+//! whereas openraft's own serde forms may change with any release.
 
 use std::{
     borrow::Cow,
@@ -97,7 +97,7 @@ impl From<&Membership> for MembershipRecord {
 impl TryFrom<MembershipRecord> for Membership {
     type Error = String;
 
-    /// Fails if a voter is no node, or a configuration is empty.
+    /// Fails if a voter is not among the nodes, or a configuration is empty.
     fn try_from(record: MembershipRecord) -> Result<Self, String> {
         if record.voters.is_empty() && record.nodes.is_empty() {
             return Ok(Self::default());
@@ -152,10 +152,10 @@ impl<'a> From<&'a Entry> for EntryRecord<'a> {
 }
 
 impl EntryRecord<'_> {
-    /// The entry that this is the form of.
+    /// Converts the record to an entry.
     ///
     /// # Errors
-    /// Says what is wrong with its membership.
+    /// A message if its membership is invalid.
     pub fn into_entry(self) -> Result<Entry, String> {
         let payload = match self.payload {
             PayloadRecord::Blank => EntryPayload::Blank,
@@ -166,14 +166,14 @@ impl EntryRecord<'_> {
     }
 }
 
-/// Why the bytes of an entry are refused.
+/// Why an entry cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum EntryError {
     #[error("value is shorter than its checksum")]
     Short,
     #[error("checksum mismatch")]
     Checksum,
-    /// Among others: a command that this build does not know.
+    /// For example, a command that this build does not know.
     #[error("not readable by this build: {0}")]
     Decode(#[from] DecodeError),
     #[error("invalid membership: {0}")]
@@ -188,10 +188,10 @@ pub fn encode_entry(entry: &Entry) -> Vec<u8> {
     bytes
 }
 
-/// Reads what [`encode_entry`] wrote.
+/// Decodes the output of [`encode_entry`].
 ///
 /// # Errors
-/// [`EntryError`] for anything else.
+/// [`EntryError`] for any other input.
 pub fn decode_entry(bytes: &[u8]) -> Result<Entry, EntryError> {
     let (checksum, body) = bytes.split_first_chunk::<4>().ok_or(EntryError::Short)?;
     if crc32fast::hash(body) != u32::from_le_bytes(*checksum) {

@@ -1,5 +1,5 @@
-//! Bytes that must never change: what is on the disks of running clusters. A test here that fails means that a format was
-//! changed; it wants a new version and an upgrade, not new bytes in the test.
+//! Frozen bytes of the formats on the disks of running clusters. A failure here means that a format has changed. That
+//! requires a new version and an upgrade path, not new bytes in the test.
 
 use std::collections::BTreeSet;
 
@@ -117,7 +117,7 @@ fn entries() {
         let bytes = encode_entry(&entry);
         assert_eq!(hex::encode(&bytes), expected, "{entry:?}");
         assert_eq!(decode_entry(&bytes).unwrap(), entry);
-        // Any changed byte is seen.
+        // A change to any byte is detected.
         for at in 0..bytes.len() {
             let mut damaged = bytes.clone();
             damaged[at] ^= 0x10;

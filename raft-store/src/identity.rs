@@ -1,5 +1,5 @@
-//! Which node of which cluster the data of a directory belong to, and whether it is drained. Every node has its own, so Raft
-//! knows nothing of it.
+//! The node and cluster that a data directory belongs to, and whether the node is drained. This state is local to the
+//! node and is not replicated.
 
 use protocol::{NodeId, codec};
 use rocksdb::{WriteBatch, WriteOptions};
@@ -14,22 +14,22 @@ use crate::{
 
 /// Key in the `default` family.
 const KEY: &[u8] = b"identity";
-/// The same: whether the node is drained.
+/// Key in the `default` family: whether the node is drained.
 const DRAINED_KEY: &[u8] = b"drained";
 
-/// Key in the `default` family: the index at which a group left this node, and stands when the group comes back.
+/// Key in the `default` family: the index at which a group was removed from this node. It is kept if the group returns.
 fn left_key(group: GroupId) -> Vec<u8> {
     [b"left".as_slice(), &group.number().to_be_bytes()].concat()
 }
 
-/// What a node is, from its first start to its last.
+/// The identity of a node, which persists across restarts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    /// With it the node asks to join, as often as it takes.
+    /// Identifies the node's join request across retries.
     pub ticket: String,
     /// The cluster's secret.
     pub token: String,
-    /// `None`: it is in no cluster yet.
+    /// `None` until the node has joined a cluster.
     pub member: Option<Member>,
 }
 
@@ -37,12 +37,12 @@ pub struct Identity {
 pub struct Member {
     pub cluster_id: String,
     pub node: NodeId,
-    /// It founds the cluster and has not come to the end of that.
+    /// The node is founding the cluster and has not finished.
     pub founding: bool,
 }
 
 impl Store {
-    /// Is there anything here of `group`? Who has ever voted or followed in it has written down a vote.
+    /// Whether this node has a replica of `group`. Every node that has voted or followed in a group has stored a vote.
     ///
     /// # Errors
     /// [`StoreError`] if it cannot be read.
@@ -50,14 +50,14 @@ impl Store {
         Ok(self.inner.db.get_pinned_cf(self.inner.log(), log_prefix(group, VoteSpace::NUMBER))?.is_some())
     }
 
-    /// Deletes what is here of a group that has left this node and does not run any more. `left`: the index of the committed
-    /// membership without this node. Blocks.
+    /// Deletes the replica of a group that was removed from this node and has stopped. `left` is the index of the
+    /// committed membership without this node. Blocks.
     ///
     /// # Errors
-    /// [`StoreError`] if the disk refuses.
+    /// [`StoreError`] on a disk error.
     pub fn forget(&self, group: GroupId, left: u64) -> Result<(), StoreError> {
         let shared = self.inner.group(group);
-        // Openraft does not wait for its state machine: what that still applies comes before this, or not at all.
+        // Openraft does not wait for its state machine to stop. A late apply either precedes this line or is rejected.
         *shared.generation.write() = GONE;
         let next = GroupId::number(group) + 1;
         let (from, to) = (group.number().to_be_bytes(), next.to_be_bytes());
@@ -71,8 +71,8 @@ impl Store {
         Ok(())
     }
 
-    /// The index at which `group` last left this node. With it went votes and entries that a quorum may have counted on: before it
-    /// knows the log up to there again, it must neither vote nor lead.
+    /// The index at which `group` was last removed from this node. The removal deleted votes and entries that a quorum
+    /// may have relied on, so the node must neither vote nor lead until its log has reached that index again.
     ///
     /// # Errors
     /// [`StoreError`] if it cannot be read.
@@ -83,7 +83,7 @@ impl Store {
             .map_err(|error| StoreError::unreadable(format!("the removal index of {group}"), &error))
     }
 
-    /// `None`: the directory is new, or of a version that knew clusters of one node only.
+    /// The node's identity. `None` if the directory is new, or comes from a version that supported only a single node.
     ///
     /// # Errors
     /// [`StoreError`] if it cannot be read.
@@ -92,20 +92,20 @@ impl Store {
         codec::decode(&bytes).map(Some).map_err(|error| StoreError::unreadable("the node's identity", &error))
     }
 
-    /// Writes it down, durably. Blocks.
+    /// Stores the identity durably. Blocks.
     ///
     /// # Errors
-    /// [`StoreError`] if the disk refuses.
+    /// [`StoreError`] on a disk error.
     pub fn set_identity(&self, identity: &Identity) -> Result<(), StoreError> {
         let mut batch = WriteBatch::default();
         batch.put(KEY, codec::encode(identity));
         let mut options = WriteOptions::default();
-        // A node that forgot who it is would join as another.
+        // A node that lost its identity would join again as a different node.
         options.set_sync(true);
         Ok(self.inner.db.write_opt(batch, &options)?)
     }
 
-    /// Is this node to take no new work?
+    /// Whether this node must not take new work.
     ///
     /// # Errors
     /// [`StoreError`] if it cannot be read.
@@ -114,10 +114,10 @@ impl Store {
         codec::decode(&bytes).map_err(|error| StoreError::unreadable("the node's drain state", &error))
     }
 
-    /// Writes it down, durably.
+    /// Stores the drain state durably.
     ///
     /// # Errors
-    /// [`StoreError`] if the disk refuses.
+    /// [`StoreError`] on a disk error.
     pub async fn set_drained(&self, drained: bool) -> Result<(), StoreError> {
         let mut batch = WriteBatch::default();
         batch.put(DRAINED_KEY, codec::encode(&drained));

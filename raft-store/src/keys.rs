@@ -1,4 +1,4 @@
-//! Writing and reading the parts of keys. Order of bytes = order of values, and no two keys share bytes.
+//! Encoding and decoding of key parts. The encoding preserves order, and distinct keys have distinct bytes.
 
 use protocol::{
     ActivationId, SessionId,
@@ -6,7 +6,7 @@ use protocol::{
     names::{EntityName, EntityPath, FullyQualifiedName},
 };
 
-/// Bytes that most keys have at most, so that few are allocated more than once.
+/// Initial capacity of a key in bytes, which is enough for most keys.
 const USUAL: usize = 64;
 
 /// Builds a key, part by part.
@@ -43,12 +43,12 @@ impl KeyWriter {
         self
     }
 
-    /// A time, the newest first.
+    /// A timestamp, encoded so that the newest sorts first.
     pub fn newest_first(&mut self, ms: u64) -> &mut Self {
         self.u64(!ms)
     }
 
-    /// A text that something follows: its length in two bytes, then itself. Longer ones (no name is) are cut.
+    /// A string that is not the last part, with a two-byte length prefix. A longer string (never a name) is truncated.
     pub fn text(&mut self, text: &str) -> &mut Self {
         let text = cut(text);
         self.0.extend_from_slice(&(text.len() as u16).to_be_bytes());
@@ -56,7 +56,7 @@ impl KeyWriter {
         self
     }
 
-    /// The last part of a key, in the order of its bytes.
+    /// The last part of a key, which has no length prefix and sorts by its bytes.
     pub fn rest(&mut self, text: &str) {
         self.0.extend_from_slice(text.as_bytes());
     }
@@ -80,12 +80,12 @@ impl KeyWriter {
     }
 }
 
-/// At most as many bytes as two bytes can count, at a character boundary.
+/// Truncates `text` to at most `u16::MAX` bytes, at a character boundary.
 fn cut(text: &str) -> &str {
     &text[..text.floor_char_boundary(usize::from(u16::MAX))]
 }
 
-/// Takes a key apart. Every method answers `None` if the bytes do not have that part.
+/// Parses a key. Every method returns `None` if the bytes do not contain that part.
 pub struct KeyReader<'a>(&'a [u8]);
 
 impl<'a> KeyReader<'a> {

@@ -1,16 +1,16 @@
-//! The state of a node that survives: openraft on RocksDB, any number of Raft groups in one database.
+//! The durable state of a node: openraft on RocksDB, with any number of Raft groups in one database.
 //!
 //! # Map
-//! - [`Store`] (`store.rs`): opens the directory and hands out the parts of each group. `options.rs`, `data_version.rs`,
-//!   `wal.rs` (torn tail or damage?) belong to opening, `space.rs` (is the disk full?) to running.
-//! - `log_store.rs`, `flusher.rs`: entries and votes; one fsync for all groups that wait.
-//! - `state_machine.rs`, [`apply`]: entries become state, atomically; the rules are pure functions.
-//! - `snapshot.rs`: sent, received and installed without ever being whole in memory. `checksum.rs`: are replicas equal?
-//! - [`backup`], `restore.rs`: all groups in one file, and in a new cluster.
-//! - `query/`: reads for the node. [`Observer`]: what its caches need to hear.
-//! - `identity.rs`, `outbox.rs`, `timer_record.rs`: what is this node's alone.
-//! - `key_spaces.rs`, `keys.rs`, [`format`]: every byte on disk.
-//! - `config.rs`: how to run a group.
+//! - [`Store`] (`store.rs`): opens the directory and provides the log, state machine and readers of each group. Opening
+//!   uses `options.rs`, `data_version.rs` and `wal/` (WAL validation). `space.rs` monitors free disk space.
+//! - `log_store.rs`, `flusher.rs`: entries and votes, with one fsync for all waiting groups.
+//! - `state_machine.rs`, [`apply`]: apply entries atomically. The rules are pure functions.
+//! - `snapshot.rs`: streams and installs snapshots in bounded memory. `checksum.rs`: compares replicas.
+//! - [`backup`], `restore.rs`: write all groups to one file, and restore them into a new cluster.
+//! - `query/`: reads for the node. [`Observer`]: change notifications for its caches.
+//! - `identity.rs`, `outbox.rs`, `timer_record.rs`: node-local state, which is not replicated.
+//! - `key_spaces/`, `keys.rs`, [`format`]: the disk format.
+//! - `config.rs`: the Raft configuration of a group.
 //!
 //! # Running a group
 //! ```ignore
@@ -19,15 +19,15 @@
 //! let raft = Raft::new(node, config, network, store.log(group), store.state_machine(group, observer)).await?;
 //! tokio::spawn(keep_log_short(store.clone(), group, raft.clone()));
 //! ```
-//! A new group is made by `raft.initialize(members)`; a repeated one answers `NotAllowed`, which means it was made before.
-//! A *sole voter* has ticks off (`config(.., true)`), so nothing ever times out and nothing elects it: after each start it
-//! calls `raft.trigger().elect(false)` and waits until `raft.metrics()` names it as leader. Its elections and commits need
-//! nobody's answer. Before its membership grows: `raft.runtime_config().tick(true)`.
+//! `raft.initialize(members)` creates a group, and returns `NotAllowed` if it already exists. A *sole voter* has ticks
+//! disabled (`config(.., true)`), so no timeout starts an election. After each start it calls
+//! `raft.trigger().elect(false)` and waits until `raft.metrics()` reports it as leader. Its elections and commits need
+//! no peer. Before its membership grows, it must call `raft.runtime_config().tick(true)`.
 //!
-//! At the end: `raft.shutdown()` of every group, then [`Store::close`].
+//! To shut down, call `raft.shutdown()` on every group, then [`Store::close`].
 //!
-//! Before `client_write` call [`check_size`]. If a group's disk or state fails, its `Raft` stops with a fatal error; after
-//! a failed fsync every group of the process does ([`StoreError::Failed`]).
+//! Call [`check_size`] before `client_write`. If a group's disk or state fails, its `Raft` stops with a fatal error.
+//! After a failed fsync, every group of the process stops ([`StoreError::Failed`]).
 
 pub mod apply;
 pub mod backup;

@@ -1,5 +1,5 @@
-//! Keeps a group's log short, in bytes: who was away for a while goes on with the log, and only who was away for long needs a
-//! snapshot.
+//! Bounds the size of a group's log in bytes. A follower catches up from the log after a short absence, and needs a
+//! snapshot only after a long one.
 
 use std::{
     collections::VecDeque,
@@ -16,33 +16,34 @@ use crate::{
     types::{GroupId, Raft},
 };
 
-/// Noting a snapshot takes microseconds once the entries before are applied.
+/// Timeout for building a snapshot, which takes microseconds once the preceding entries are applied.
 const NOTED_WITHIN: Duration = Duration::from_secs(10);
-/// Who got a snapshot goes on with the log behind it, or is gone again, by then.
+/// Grace period after a snapshot was read, within which its receiver has resumed log replication or is gone again.
 const GOES_ON_WITHIN: Duration = Duration::from_secs(10);
-/// Steps that are kept for those who read a snapshot: a gigabyte. Who is slower starts anew.
+/// Maximum number of steps retained for snapshot receivers: 1 GiB. A slower receiver needs a new snapshot.
 const MOST_STEPS: usize = 32;
 
-/// Purges the log of `group` in steps of [`crate::LOG_STEP_BYTES`]. Ends when `raft` does. Run one per group, as a task.
+/// Purges the log of `group` in steps of [`crate::LOG_STEP_BYTES`]. Ends when `raft` does. Run one per group, as a
+/// task.
 pub async fn keep_log_short(store: Store, group: GroupId, raft: Raft) {
     let shared = store.inner.group(group);
-    // What earlier processes left counts as well.
+    // The log that earlier processes left counts too.
     let first = store.log(group).first().unwrap_or(0);
     let left = store.inner.log_size(group, first);
     // The task must not keep the database open.
     drop(store);
-    // Up to which index each step goes; the oldest first.
+    // The last index of each step, oldest first.
     let mut steps = VecDeque::new();
     if left >= LOG_STEP_BYTES {
         let Ok(now) = raft.wait(None).metrics(|now| now.last_applied.is_some(), "first applied entry").await else {
             return;
         };
         let last = now.last_applied.map_or(first, |id| id.index.max(first));
-        // All but the newest step, as if entries were of one size.
+        // Estimate where the newest step begins, assuming entries of equal size.
         steps.push_back(last - ((last - first) as f64 * LOG_STEP_BYTES as f64 / left as f64) as u64);
     }
     shared.appended(left.min(LOG_STEP_BYTES));
-    // Of these there is news when the group's leader changes or it ends, not with every entry.
+    // Server metrics change when the leader changes or the group stops, not with every entry.
     let mut server = raft.server_metrics();
     loop {
         tokio::select! {
@@ -54,7 +55,7 @@ pub async fn keep_log_short(store: Store, group: GroupId, raft: Raft) {
             () = shared.log_is_long.notified() => {
                 let appended = shared.log_bytes.load(Ordering::Relaxed);
                 if appended < LOG_STEP_BYTES {
-                    // What came after the last step was full has told so, too.
+                    // A stale notification, from an append after the previous step was full.
                     continue;
                 }
                 shared.log_bytes.fetch_sub(appended, Ordering::Relaxed);
@@ -62,7 +63,7 @@ pub async fn keep_log_short(store: Store, group: GroupId, raft: Raft) {
                 steps.push_back(applied.index);
                 let needed_from = shared.snapshots.oldest(Instant::now());
                 let Some(end) = due(&mut steps, |step| needed_from.is_none_or(|from| step <= from)) else { continue };
-                // A snapshot notes that all up to `end` is in the state; then the entries may go.
+                // Entries up to `end` can be purged only after a snapshot covers them.
                 if raft.trigger().snapshot().await.is_err() {
                     return;
                 }
@@ -79,7 +80,7 @@ pub async fn keep_log_short(store: Store, group: GroupId, raft: Raft) {
     }
 }
 
-/// Takes the steps that may go and returns the last of them. The newest stays in any case.
+/// Removes the steps that may be purged and returns the last of them. The newest step is always kept.
 fn due(steps: &mut VecDeque<u64>, may_go: impl Fn(u64) -> bool) -> Option<u64> {
     let mut last = None;
     while steps.len() > 1 && (may_go(steps[0]) || steps.len() > MOST_STEPS) {
@@ -88,28 +89,28 @@ fn due(steps: &mut VecDeque<u64>, may_go: impl Fn(u64) -> bool) -> Option<u64> {
     last
 }
 
-/// Snapshots that are read, or were a moment ago: who got one needs the log behind it.
+/// Snapshots that are being read or were read recently. Their receivers need the log entries that follow them.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotsInUse(Mutex<Vec<InUse>>);
 
 #[derive(Debug)]
 struct InUse {
     number: u64,
-    /// Of the last entry in it.
+    /// Index of the last entry in the snapshot.
     index: u64,
     ended: Option<Instant>,
 }
 
-/// A snapshot of a group, until it is dropped.
+/// A guard that registers a snapshot of a group as in use.
 pub(crate) struct SnapshotUse {
     group: Arc<Group>,
     number: u64,
-    /// Else it was a note of where the group stands, and nobody needs the log behind it.
+    /// Whether data was read. If not, the snapshot only recorded a position, and the log need not be retained for it.
     pub is_read: bool,
 }
 
 impl SnapshotUse {
-    /// Before the snapshot is taken.
+    /// Must be called before the snapshot is taken.
     pub fn begin(group: &Arc<Group>) -> Self {
         group.snapshots.oldest(Instant::now());
         let mut all = group.snapshots.0.lock();
@@ -132,7 +133,7 @@ impl Drop for SnapshotUse {
 }
 
 impl SnapshotsInUse {
-    /// The index from which on the log is needed; `None`: it is not. Forgets those that count no more.
+    /// The index from which the log must be retained, if any. Removes the snapshots whose grace period has expired.
     fn oldest(&self, now: Instant) -> Option<u64> {
         let mut all = self.0.lock();
         all.retain(|used| used.ended.is_none_or(|ended| now.saturating_duration_since(ended) < GOES_ON_WITHIN));
@@ -145,18 +146,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn steps_go_unless_a_snapshot_needs_what_is_behind_it() {
+    fn steps_are_purged_unless_a_snapshot_receiver_needs_them() {
         let mut steps: VecDeque<u64> = [10, 20, 30, 40].into();
         assert_eq!(due(&mut steps, |step| step <= 25), Some(20));
         assert_eq!(due(&mut steps, |step| step <= 25), None);
         assert_eq!(due(&mut steps, |_| true), Some(30));
-        assert_eq!(due(&mut steps, |_| true), None, "the newest stays");
+        assert_eq!(due(&mut steps, |_| true), None, "the newest step is kept");
         steps.extend((5..=40).map(|step| step * 10));
-        assert_eq!(due(&mut steps, |_| false), Some(80), "but not without end");
+        assert_eq!(due(&mut steps, |_| false), Some(80), "the retained steps are bounded");
     }
 
     #[test]
-    fn a_snapshot_counts_for_a_while_after_it_was_read() {
+    fn a_snapshot_retains_the_log_for_a_grace_period_after_it_was_read() {
         let group = Arc::new(Group::new(1, 7));
         let mut first = SnapshotUse::begin(&group);
         first.is_read = true;
@@ -172,6 +173,6 @@ mod tests {
         assert_eq!(group.snapshots.oldest(now), Some(9));
         assert_eq!(group.snapshots.oldest(now + 2 * GOES_ON_WITHIN), None);
         drop(SnapshotUse::begin(&group));
-        assert_eq!(group.snapshots.oldest(now), None, "nobody read it");
+        assert_eq!(group.snapshots.oldest(now), None, "the snapshot was never read");
     }
 }

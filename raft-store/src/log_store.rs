@@ -1,10 +1,10 @@
 //! The Raft log and vote of one group.
 //!
-//! Writes go to RocksDB unsynced, in the order of the calls, into the one write-ahead log of the node. Fsync points:
+//! Writes go to the node's single write-ahead log in call order, without a sync. The fsync points are:
 //! - `append`: the callback waits for the flusher, the call does not;
 //! - `save_vote`: the call waits for the flusher;
-//! - `truncate_after`, `purge`, `save_committed`: none. Whatever is synced later comes after them in the write-ahead log,
-//!   so a crash can only undo them together with everything since.
+//! - `truncate_after`, `purge`, `save_committed`: none. They precede any later synced write in the write-ahead log, so
+//!   a crash can undo them only together with all later writes.
 
 use std::{
     fmt::Debug,
@@ -36,20 +36,20 @@ use crate::{
     view::bounded,
 };
 
-/// A read of the log ends after this many bytes of entries, but has at least one.
+/// Size limit of one log read, in bytes. A read returns at least one entry regardless.
 pub const READ_BYTES: usize = 4 << 20;
 
-/// A command is too large for an entry: the caller has to split it.
+/// A command is too large for a log entry, so the caller must split it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("command of {size} bytes exceeds the log entry limit of {MAX_ENTRY}")]
 pub struct EntryTooLarge {
     pub size: u64,
 }
 
-/// To be called before `client_write`: nothing larger may enter a log.
+/// Checks the size limit of log entries. Must be called before `client_write`.
 ///
 /// # Errors
-/// [`EntryTooLarge`] with the size as encoded.
+/// [`EntryTooLarge`] with the encoded size.
 pub fn check_size(command: &Command) -> Result<(), EntryTooLarge> {
     let size = codec::encoded_len(command);
     if size > MAX_ENTRY as u64 { Err(EntryTooLarge { size }) } else { Ok(()) }
@@ -111,8 +111,8 @@ impl LogStore {
         Ok(())
     }
 
-    /// Entries of `start..end` until `limit` bytes; at least one if there is any. A missing entry between others is an
-    /// error, at the ends it is not.
+    /// Reads the entries of `start..end`, up to `limit` bytes but at least one if there is any. A gap between entries
+    /// is an error; entries missing at either end are not.
     fn read_blocking(&self, start: u64, end: u64, limit: usize) -> Result<Vec<Entry>, StoreError> {
         let mut entries: Vec<Entry> = Vec::new();
         if start >= end {
@@ -176,7 +176,7 @@ fn index_of(key: &[u8]) -> u64 {
     key.last_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))
 }
 
-/// `start..end` of any range.
+/// Converts any range to a half-open `start..end`.
 fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let start = match range.start_bound() {
         Bound::Included(start) => *start,
@@ -192,7 +192,7 @@ fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
 }
 
 impl RaftLogReader<TypeConfig> for LogStore {
-    /// Applying reads this way: a few MiB at a time, however long the range is.
+    /// The read path of apply. It reads a few MiB at a time, however long the range is.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
@@ -230,7 +230,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         blocking(move || Ok(this.get::<VoteSpace>()?.map(Vote::from))).await
     }
 
-    /// Replication reads this way.
+    /// The read path of replication.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let recent = self.group.recent.copy(start, end, READ_BYTES);
         if !recent.is_empty() {
@@ -262,7 +262,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.put::<VoteSpace>(&mut batch, &VoteRecord::from(vote));
         let this = self.clone();
         blocking(move || this.write(batch)).await?;
-        // Durable before return: a vote that is forgotten could be given twice.
+        // The vote must be durable before this returns, or the node could vote twice in a term.
         Ok(self.inner.flusher.sync().await?)
     }
 
@@ -287,9 +287,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
         let count = entries.len() as u64;
-        // Readable when this returns …
+        // The entries are readable when this returns.
         self.append_blocking(entries)?;
-        // … and durable when the callback is called.
+        // They are durable when the callback runs.
         self.inner.flusher.entries_written(callback, count);
         Ok(())
     }

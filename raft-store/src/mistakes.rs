@@ -1,42 +1,78 @@
-//! Mistakes that tests put into a node, to see that their checks would find them. They are only in builds with the feature
-//! `mistakes`, which no release has.
+//! Bugs that tests inject into a node to verify that their checks detect them. They exist only in builds with the
+//! feature `mistakes`, which no release has.
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mistake {
-    /// Writes are answered before they are on the disk.
+    /// Writes are acknowledged before they are durable.
     NoSync,
-    /// What a lost node had accepted or started is left as it was.
+    /// Fences are ignored, so the work that a lost node had accepted or started is left unchanged.
     IgnoresFences,
-    /// Whoever asks may start an activation.
+    /// Every request to start an activation is granted.
     GrantsAllStarts,
-    /// A node reads under its lease after that has ended.
+    /// A node reads under its lease after the lease has expired.
     ReadsAfterLease,
-    /// A leader asks for the index that a node must have applied before it records the node's lease.
+    /// A leader obtains the read index for a node's lease before it records the lease.
     ReadsIndexBeforeRecording,
-    /// Leadership of `meta` is handed over while leases run.
+    /// Leadership of `meta` is transferred while leases are valid.
     HandsOverDuringLeases,
-    /// A node that has just started votes at once.
+    /// A node votes immediately after it starts.
     VotesAfterStart,
-    /// Old code files go, although actions name them.
+    /// Old code blobs are deleted although actions reference them.
     CollectsNamedCode,
-    /// A node starts with other Raft timers than its peers, and does not tell them.
+    /// A node starts with different Raft timers than its peers, and does not announce them.
     HasOtherTimers,
     /// A feed's position is stored with every 16th commit only, not together with each fire.
     StoresFeedPositionsLate,
 }
 
-/// The environment variable that names one, as written above.
+/// The environment variable that selects a bug by the name of its variant.
 #[cfg(feature = "mistakes")]
 pub const VARIABLE: &str = "WHISP_MISTAKE";
 
-/// Does this process make `mistake`?
-#[cfg(feature = "mistakes")]
-pub fn makes(mistake: Mistake) -> bool {
-    static MADE: std::sync::LazyLock<Option<String>> = std::sync::LazyLock::new(|| std::env::var(VARIABLE).ok());
-    MADE.as_ref().is_some_and(|made| *made == format!("{mistake:?}"))
+/// A reverted fix of a feature interaction. The model test must detect each. [`Mistake`] is released and cannot grow.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Regression {
+    /// A retryable flow whose next action is missing fails without a retry or a dead letter.
+    EndsFlowAtMissingStep,
+    /// Queued work starts as it was resolved before it waited for a container.
+    KeepsFirstDecision,
+    /// A blocking call that outlasts its wait is retried although the backlog is full.
+    IgnoresBacklogLimit,
+    /// The unstarted work of a deleted user runs.
+    RunsForDeletedUsers,
+    /// A redrive keeps the side of the canary that failed.
+    RedrivesSameVersion,
+    /// A redrive is accepted although its pinned version is gone.
+    RedrivesDeletedVersion,
+    /// Cancelling an attempt that has failed leaves its retries running.
+    CancelsOnlyNamedAttempt,
 }
 
-/// Does this process make `mistake`?
+/// Whether `mistake` is injected into this process.
+#[cfg(feature = "mistakes")]
+pub fn makes(mistake: Mistake) -> bool {
+    is_named(&mistake)
+}
+
+/// Whether `regression` is injected into this process.
+#[doc(hidden)]
+pub fn has(regression: Regression) -> bool {
+    is_named(&regression)
+}
+
+#[cfg(feature = "mistakes")]
+fn is_named(bug: &dyn std::fmt::Debug) -> bool {
+    static NAMED: std::sync::LazyLock<Option<String>> = std::sync::LazyLock::new(|| std::env::var(VARIABLE).ok());
+    NAMED.as_ref().is_some_and(|named| *named == format!("{bug:?}"))
+}
+
+#[cfg(not(feature = "mistakes"))]
+const fn is_named(_: &dyn std::fmt::Debug) -> bool {
+    false
+}
+
+/// Whether `mistake` is injected into this process.
 #[cfg(not(feature = "mistakes"))]
 pub const fn makes(_: Mistake) -> bool {
     false

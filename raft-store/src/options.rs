@@ -1,4 +1,4 @@
-//! How RocksDB is set up: small when empty, bounded under load, nothing written that nobody reads.
+//! RocksDB options, chosen for a small footprint when empty, bounded resources under load and no needless writes.
 
 use std::{
     sync::{Arc, atomic::AtomicBool},
@@ -21,9 +21,9 @@ pub struct Options {
     pub write_buffer: usize,
     /// Bytes of write-ahead log after which the oldest data in it is flushed. Also bounds the time of a restart.
     pub max_wal: u64,
-    /// With less bytes free than this the disk is short: [`crate::Space`]. 0: nobody looks.
+    /// Free bytes below which the disk is short (see [`crate::Space`]). 0 disables monitoring.
     pub min_free: u64,
-    /// Bytes of records that may wait for their shards: [`crate::Store::keep_for_later`].
+    /// Capacity of the outbox in bytes (see [`crate::Store::keep_for_later`]).
     pub outbox: u64,
     /// Faults for tests.
     pub faults: Faults,
@@ -42,14 +42,14 @@ impl Default for Options {
     }
 }
 
-/// Ways to misbehave, for tests only.
+/// Fault injection, for tests only.
 #[derive(Debug, Clone, Default)]
 pub struct Faults {
-    /// Every flush takes this much longer: a slow disk.
+    /// Delay added to every flush, which simulates a slow disk.
     pub flush_delay: Duration,
-    /// While true, no flush ends: a disk that does not answer.
+    /// While true, no flush completes, which simulates an unresponsive disk.
     pub stalled: Arc<AtomicBool>,
-    /// Flushes hand the log to the operating system but do not sync it: a power loss then loses acknowledged writes.
+    /// Flushes write the WAL to the operating system without an fsync, so a power loss loses acknowledged writes.
     pub no_sync: bool,
     /// The flush with this number (from 1) fails; those after it would succeed.
     pub fail_flush: Option<u64>,
@@ -62,9 +62,9 @@ pub struct Faults {
 pub enum InstallStage {
     /// Some of the data is in the new generation.
     Half,
-    /// All of it is, but the current generation is the old one.
+    /// All data is in the new generation, but the old one is still current.
     BeforeSwitch,
-    /// The new generation is the current one; the old one is still there.
+    /// The new generation is current, and the old one is not deleted yet.
     AfterSwitch,
 }
 
@@ -84,13 +84,13 @@ pub(crate) fn database(options: &Options, background_jobs: u16) -> DbOptions {
     let mut db = DbOptions::default();
     db.create_if_missing(true);
     db.create_missing_column_families(true);
-    // Appends and applies go to a buffer in the process; the flusher hands them over, once for all that wait. What a
+    // Appends and applies go to a WAL buffer in the process, which the flusher writes once for all waiters. Data that a
     // killed process had in the buffer was not acknowledged.
     db.set_manual_wal_flush(true);
-    // A tail that was cut short is dropped, anything else is refused. `wal.rs` looks first: this mode also takes a log
-    // cut short before a newer one, and a damaged length in the last block, for a torn tail.
+    // A truncated tail is dropped, and other corruption is rejected. `wal/` checks the log first, because this mode
+    // also treats a truncated file before a newer one, and a corrupt length in the last block, as a torn tail.
     db.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
-    // The manifest names each finished file of the log with its synced size: one that is missing or short is refused.
+    // The manifest records each closed WAL file with its synced size, so a missing or truncated file is detected.
     db.set_track_and_verify_wals_in_manifest(true);
     db.set_max_total_wal_size(options.max_wal);
     db.set_db_write_buffer_size(4 * options.write_buffer);
@@ -118,14 +118,14 @@ fn block_cache(capacity: usize) -> Cache {
     Cache::new_lru_cache_opts(&options)
 }
 
-/// The column families with their options; see `key_spaces.rs` for what lies in them.
+/// The column families with their options; see `key_spaces/` for their contents.
 pub(crate) fn families(options: &Options) -> Vec<ColumnFamilyDescriptor> {
     let cache = block_cache(options.block_cache);
     let family = |write_buffer: usize, bloom: bool, compression: DBCompressionType| {
         let mut table = BlockBasedOptions::default();
         table.set_block_cache(&cache);
-        // In pieces of one block each: whole, the index of one large file outgrows the cache, and is then read and
-        // unpacked anew for every look-up.
+        // The index is partitioned into blocks. The whole index of a large file would exceed the cache, and would be
+        // read and decompressed again for every lookup.
         table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
         table.set_partition_filters(true);
         table.set_metadata_block_size(16 << 10);
@@ -135,12 +135,12 @@ pub(crate) fn families(options: &Options) -> Vec<ColumnFamilyDescriptor> {
         table.set_pin_l0_filter_and_index_blocks_in_cache(true);
         table.set_format_version(6);
         if bloom {
-            // Most look-ups before an `Accept` or a `Finish` are for keys that are not there.
+            // Most lookups before an `Accept` or a `Finish` are for absent keys.
             table.set_bloom_filter(10.0, false);
         }
         let mut family = DbOptions::default();
         if bloom {
-            // The same in the buffer, where each would be a search of its list: 10 bits per key and more.
+            // A memtable filter, of at least 10 bits per key, saves such lookups a search of the skip list.
             family.set_memtable_whole_key_filtering(true);
             family.set_memtable_prefix_bloom_ratio(0.01);
         }

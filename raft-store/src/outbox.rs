@@ -1,4 +1,4 @@
-//! Records that wait for a quorum: this node's own, until they are in their shard. Not replicated, and bounded.
+//! The outbox: a bounded, node-local queue of records that wait for their shard to have a quorum. It is not replicated.
 
 use std::{
     ops::ControlFlow,
@@ -10,25 +10,25 @@ use rocksdb::{Direction, IteratorMode, WriteBatch};
 
 use crate::{error::StoreError, store::Store};
 
-/// Keys in the `default` family begin so; behind it come the shard and the id of the activation, so the oldest are first.
+/// Key prefix in the `default` family. The shard and the activation id follow, so the oldest records sort first.
 const CALLS: &[u8] = b"outbox/";
-/// The same for accepted work. Not a beginning of the others.
+/// The key prefix for records of accepted work. Neither prefix begins with the other.
 const ACCEPTED: &[u8] = b"outbox-accepted/";
-/// Bytes after which no more records are read at once.
+/// Number of bytes after which a read returns no more records.
 const READ_BYTES: usize = 4 << 20;
 
 type Visited = Result<ControlFlow<()>, StoreError>;
 
-/// How much waits.
+/// The size of the outbox in bytes.
 #[derive(Debug, Default)]
 pub(crate) struct Waiting(AtomicU64);
 
 impl Store {
-    /// Keeps the record of an activation durably until [`Store::sent`]. `accepted`: its shard waits for it. Blocks. False: there is
-    /// no room.
+    /// Stores the record of an activation durably until [`Store::sent`]. `accepted` means that the shard holds the
+    /// activation as unfinished work. Returns false if the outbox is at capacity. Blocks.
     ///
     /// # Errors
-    /// [`StoreError`] if the disk refuses.
+    /// [`StoreError`] on a disk error.
     pub fn keep_for_later(&self, shard: ShardId, finish: &Finish, accepted: bool) -> Result<bool, StoreError> {
         let value = codec::encode(finish);
         let bytes = value.len() as u64;
@@ -43,12 +43,13 @@ impl Store {
         Ok(true)
     }
 
-    /// True if there is room only for the records of what runs already: the last quarter. Costs nothing.
+    /// Whether three quarters of the outbox are used. The rest is reserved for running activations. Does no I/O.
     pub fn outbox_is_full(&self) -> bool {
         self.inner.outbox.0.load(Ordering::Relaxed) >= self.inner.options.outbox / 4 * 3
     }
 
-    /// The oldest records that wait for `shard`, at most `limit` and some megabytes: of calls, or of accepted work. Blocks.
+    /// The oldest queued records for `shard`, either of accepted work or of blocking calls: at most `limit`, and a few
+    /// megabytes. Blocks.
     ///
     /// # Errors
     /// [`StoreError`] if the disk cannot be read.
@@ -66,10 +67,10 @@ impl Store {
         Ok(kept)
     }
 
-    /// The record of `id` is in `shard`, or never will be.
+    /// Removes the record of `id`, which `shard` has stored or never will.
     ///
     /// # Errors
-    /// [`StoreError`] if the disk refuses.
+    /// [`StoreError`] on a disk error.
     pub fn sent(&self, shard: ShardId, id: &ActivationId) -> Result<(), StoreError> {
         for key in [true, false].map(|accepted| key(shard, accepted, id)) {
             let Some(value) = self.inner.db.get_pinned(&key)? else { continue };
@@ -81,7 +82,7 @@ impl Store {
         Ok(())
     }
 
-    /// Counts what an earlier process left.
+    /// Initializes the size from the records that an earlier process left.
     pub(crate) fn count_kept(&self) -> Result<(), StoreError> {
         let mut bytes = 0;
         for prefix in [CALLS, ACCEPTED] {

@@ -1,5 +1,5 @@
-//! The entries that were just appended, until they are applied. Replication and applying take them from here rather than
-//! reading back, and decoding, what was encoded a moment before; whatever is not here is read from the log.
+//! A cache of appended entries that are not applied yet. It saves replication and apply from reading back and decoding
+//! entries that were just encoded. After a miss they read the log.
 
 use std::collections::VecDeque;
 
@@ -7,10 +7,10 @@ use parking_lot::Mutex;
 
 use crate::types::Entry;
 
-/// Encoded bytes kept of one group. A group that falls further behind reads its log.
+/// Capacity per group, in encoded bytes. A group that falls further behind reads its log.
 const MOST_BYTES: usize = 4 << 20;
 
-/// Entries without gaps, the newest at the back.
+/// Consecutive entries, the newest at the back.
 #[derive(Default)]
 pub(crate) struct Recent(Mutex<Kept>);
 
@@ -21,7 +21,7 @@ struct Kept {
 }
 
 impl Recent {
-    /// Keeps entries that were appended, each with its encoded size.
+    /// Caches appended entries, each with its encoded size.
     pub fn appended(&self, entries: impl IntoIterator<Item = (Entry, usize)>) {
         let mut kept = self.0.lock();
         for (entry, bytes) in entries {
@@ -34,7 +34,7 @@ impl Recent {
         }
     }
 
-    /// Takes out the entries from `start` up to `end`, and forgets those before; none if that at `start` is not here.
+    /// Removes and returns the entries of `start..end`, and evicts earlier ones. Returns none if `start` is not cached.
     pub fn take(&self, start: u64, end: u64) -> Vec<Entry> {
         let mut kept = self.0.lock();
         while kept.entries.front().is_some_and(|(entry, _)| entry.log_id.index < start) {
@@ -49,8 +49,8 @@ impl Recent {
         taken
     }
 
-    /// Copies of the entries from `start` up to `end`, until `limit` encoded bytes, but at least one; none if that at `start`
-    /// is not here.
+    /// Copies the entries of `start..end`, up to `limit` encoded bytes but at least one. Returns none if `start` is not
+    /// cached.
     pub fn copy(&self, start: u64, end: u64, limit: usize) -> Vec<Entry> {
         let kept = self.0.lock();
         let first = kept.entries.front().map_or(u64::MAX, |(entry, _)| entry.log_id.index);
@@ -65,7 +65,7 @@ impl Recent {
         fitting.map(|(_, (entry, _))| entry.clone()).collect()
     }
 
-    /// Forgets all: what was appended may be replaced.
+    /// Clears the cache, because appended entries may be replaced.
     pub fn clear(&self) {
         *self.0.lock() = Kept::default();
     }
@@ -95,38 +95,38 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_is_asked_for_without_gaps_and_gone() {
+    fn take_removes_consecutive_entries_from_the_requested_start() {
         let recent = Recent::default();
         recent.appended((5..9).map(entry));
-        assert_eq!(indexes(&recent.take(4, 9)), [0; 0], "the first is not here");
+        assert_eq!(indexes(&recent.take(4, 9)), [0; 0], "the first entry is not cached");
         assert_eq!(indexes(&recent.take(6, 8)), [6, 7]);
         assert_eq!(indexes(&recent.take(6, 8)), [0; 0]);
         assert_eq!(indexes(&recent.take(8, 20)), [8]);
     }
 
     #[test]
-    fn copies_stay_until_they_are_taken() {
+    fn copied_entries_stay_cached_until_they_are_taken() {
         let recent = Recent::default();
         recent.appended((5..8).map(entry));
-        assert_eq!(indexes(&recent.copy(4, 8, usize::MAX)), [0; 0], "the first is not here");
+        assert_eq!(indexes(&recent.copy(4, 8, usize::MAX)), [0; 0], "the first entry is not cached");
         assert_eq!(indexes(&recent.copy(8, 9, usize::MAX)), [0; 0]);
         assert_eq!(indexes(&recent.copy(6, 20, usize::MAX)), [6, 7]);
         assert_eq!(indexes(&recent.copy(5, 7, usize::MAX)), [5, 6]);
         assert_eq!(indexes(&recent.copy(5, 8, 2 << 20)), [5, 6]);
-        assert_eq!(indexes(&recent.copy(5, 8, 1)), [5], "one at least");
+        assert_eq!(indexes(&recent.copy(5, 8, 1)), [5], "at least one entry");
         assert_eq!(indexes(&recent.take(5, 8)), [5, 6, 7]);
         assert_eq!(indexes(&recent.copy(5, 8, usize::MAX)), [0; 0]);
     }
 
     #[test]
-    fn what_does_not_follow_or_fit_begins_anew() {
+    fn a_gap_or_an_overflow_resets_the_cache() {
         let recent = Recent::default();
         recent.appended([entry(1), entry(2), entry(7)]);
         assert_eq!(indexes(&recent.take(1, 9)), [0; 0]);
         recent.appended([entry(7)]);
         assert_eq!(indexes(&recent.take(7, 9)), [7]);
         recent.appended((10..20).map(entry));
-        assert_eq!(indexes(&recent.take(10, 20)), [0; 0], "4 MiB of ten");
+        assert_eq!(indexes(&recent.take(10, 20)), [0; 0], "10 MiB exceed the capacity");
         recent.appended([entry(20)]);
         recent.clear();
         assert_eq!(indexes(&recent.take(20, 21)), [0; 0]);

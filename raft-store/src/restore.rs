@@ -1,5 +1,5 @@
-//! The groups of a backup in the store of a new cluster's first node. What the old cluster knew of its own nodes and processes
-//! is left out, and what those had under way is taken back as from any node that is lost.
+//! Restores the groups of a backup into the store of a new cluster's first node. The old cluster's nodes and sessions
+//! are omitted, and their unfinished work is fenced like that of any lost node.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,29 +29,29 @@ use crate::{
     view::{Live, View},
 };
 
-/// Takes the chunks of all groups, one group after the other, `meta` first.
+/// A restore in progress. It receives the chunks of one group at a time, `meta` first.
 pub struct Restoring {
     store: Store,
-    /// What the node of `store` will be.
+    /// The member that the node of `store` becomes.
     founder: Member,
-    /// When the backup was taken: nothing is known of what ran since.
+    /// When the backup was taken. What ran after that is unknown.
     taken_ms: u64,
     receiving: Option<SnapshotReceiver>,
-    /// Names of the old cluster's nodes, once `meta` is there.
+    /// The names of the old cluster's nodes, once `meta` is restored.
     lost: BTreeMap<NodeId, String>,
 }
 
 impl Restoring {
-    /// `store`: an empty one.
+    /// Begins a restore into `store`, which must be empty.
     pub fn new(store: Store, founder: Member, taken_ms: u64) -> Self {
         Self { store, founder, taken_ms, receiving: None, lost: BTreeMap::new() }
     }
 
-    /// Takes the next chunk of the group with this number. `index`: the last entry that is applied in its state. With the last
-    /// chunk the group is the new cluster's, durably. Blocks.
+    /// Writes the next chunk of the group with the number `group`. `index` is the last entry applied to its state. The
+    /// last chunk installs the group durably. Blocks.
     ///
     /// # Errors
-    /// [`StoreError`]; the store is of no use then.
+    /// [`StoreError`], after which the store is unusable.
     pub fn write(&mut self, group: u32, index: u64, chunk: &[u8]) -> Result<(), StoreError> {
         let group =
             GroupId::of_number(group).ok_or_else(|| StoreError::Snapshot(format!("unknown group number {group}")))?;
@@ -66,7 +66,7 @@ impl Restoring {
 
     fn adopt(&mut self, group: GroupId, index: u64, state: SnapshotData) -> Result<(), StoreError> {
         let node = self.founder.node.0;
-        // Term 0 comes before the first election. The index goes on, as revisions are indexes.
+        // Term 0 precedes the first election. The index is preserved, because revisions are log indexes.
         let last = Some(LogId::new(LeaderId { term: 0, node_id: node }, index));
         let members = Membership::new_with_defaults(vec![BTreeSet::from([node])], []);
         let meta = SnapshotMeta { last_log_id: last, last_membership: StoredMembership::new(last, members) };
@@ -78,7 +78,7 @@ impl Restoring {
         })
     }
 
-    /// Another cluster, with other nodes.
+    /// Removes the old cluster's nodes and sessions from `meta`, and sets the new cluster id.
     fn begin_anew(&mut self, state: &mut impl State) -> Result<(), StoreError> {
         scan_prefix(state, &[Sessions::NUMBER], &mut |key, value| {
             self.lost.insert(apply::key::<Sessions>(key)?, apply::value::<Sessions>(value)?.node_name);
@@ -88,11 +88,11 @@ impl Restoring {
             state.delete_range(vec![space], vec![space + 1]);
         }
         let setting = |name: &str| MetaKey::Setting(name.to_owned());
-        // Written by who founds a cluster, unless they are there.
+        // The founder of a cluster writes these settings if they are absent.
         for name in [NodeTable::SETTING, ShardMap::SETTING] {
             apply::delete::<Values>(state, &setting(name));
         }
-        // This one is, since the number of shards stays.
+        // The cluster settings are kept, because the number of shards does not change.
         let key = setting(ClusterSettings::SETTING);
         let missing = || StoreError::Snapshot("cluster settings are missing".to_owned());
         let stored = apply::get::<Values>(state, &key)?.ok_or_else(missing)?;
@@ -103,7 +103,7 @@ impl Restoring {
         Ok(())
     }
 
-    /// All who have accepted work are lost: what had started is recorded so, the rest has no owner now.
+    /// Fences every node that holds accepted work. Started work is recorded as lost, and the rest loses its owner.
     fn take_back(&self, state: &mut impl State) -> Result<(), StoreError> {
         let mut holders = BTreeSet::new();
         scan_prefix(state, &[Holders::NUMBER], &mut |key, _| {
@@ -112,21 +112,22 @@ impl Restoring {
         })?;
         let mut batch = activations::Batch::default();
         for node in holders {
-            // One that joined after the backup was begun has no name here.
+            // A node that joined after the backup began has no known name.
             let node_name = self.lost.get(&node).cloned().unwrap_or_else(|| node.to_string());
             let session = SessionId { node, incarnation: u64::MAX };
             activations::apply(state, self.taken_ms, &ShardOp::Fence { session, node_name }, &mut batch)?;
         }
-        // The nodes of the new cluster have the same numbers.
+        // The new cluster reuses the node ids, so the fences must not remain.
         state.delete_range(vec![Fences::NUMBER], vec![Fences::NUMBER + 1]);
-        // The shard's snapshot is newer than that of `meta`, so it may name indexes that the new cluster has not reached.
+        // The shard's snapshot is newer than that of `meta`, so it may name indexes that the new cluster has not
+        // reached.
         state.delete_range(vec![FeedRemovals::NUMBER], vec![FeedRemovals::NUMBER + 1]);
         Ok(())
     }
 }
 
 impl StateMachine {
-    /// Changes the state beside the log: while there is none. Durable when this returns.
+    /// Changes the state directly, which is valid only while the group has no log. The change is durable on return.
     fn rewrite(
         &self,
         change: impl FnOnce(&mut Overlay<View<Live<'_>>>) -> Result<(), StoreError>,

@@ -1,9 +1,9 @@
-//! Snapshots: read lazily from one RocksDB snapshot, sent as bounded chunks, received into a generation of their own, and
-//! switched to by one durable batch.
+//! Snapshots. They are read lazily from a RocksDB snapshot, sent as bounded chunks, received into a new generation, and
+//! installed by one durable batch.
 //!
-//! Sender: [`SnapshotData::next_chunk`] until `None`. Receiver: [`crate::Store::receive_snapshot`],
-//! [`SnapshotReceiver::write`] per chunk, [`SnapshotReceiver::finish`], then `raft.install_full_snapshot`. A stream that
-//! breaks is dropped with its receiver and harms nobody; only what is complete reaches openraft.
+//! The sender calls [`SnapshotData::next_chunk`] until `None`. The receiver calls [`crate::Store::receive_snapshot`],
+//! [`SnapshotReceiver::write`] per chunk, [`SnapshotReceiver::finish`], then `raft.install_full_snapshot`. An
+//! interrupted stream is discarded with its receiver; only a complete snapshot reaches openraft.
 
 use std::{
     mem,
@@ -34,29 +34,29 @@ use crate::{
 /// A chunk ends after this many bytes of keys and values; one larger pair is a chunk of its own.
 pub const CHUNK_BYTES: usize = 256 << 10;
 
-/// The data of a snapshot, on either side.
+/// The data of a snapshot, on the sender or the receiver.
 pub struct SnapshotData(Data);
 
 enum Data {
-    /// To be sent: what this node had when it was made.
+    /// This node's state when the snapshot was taken, to be sent.
     Local(LocalSnapshot),
-    /// Received completely.
+    /// A completely received snapshot.
     Received(ReceivedSnapshot),
 }
 
-/// A piece of a snapshot on the wire, behind a CRC-32 of its encoding.
+/// A chunk of a snapshot. On the wire, a CRC-32 precedes its encoding.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Chunk {
-    /// From 0, without gaps.
+    /// The sequence number, from 0.
     number: u64,
-    /// `[key length u32][key][value length u32][value]…`, little endian; keys behind the generation.
+    /// `[key length u32][key][value length u32][value]…`, little endian. Keys exclude the generation prefix.
     #[serde(with = "protocol::codec::bytes")]
     pairs: Vec<u8>,
-    /// In the last chunk: how many pairs the snapshot has in all.
+    /// Set in the last chunk: the total number of pairs in the snapshot.
     total: Option<u64>,
 }
 
-/// A key behind the generation, and its value.
+/// A key without the generation prefix, and its value.
 type Pair<'a> = (&'a [u8], &'a [u8]);
 
 impl Chunk {
@@ -89,7 +89,7 @@ fn refused(cause: &str) -> StoreError {
 /// The entities in a chunk of a snapshot of `meta`, each with its stored bytes.
 ///
 /// # Errors
-/// [`StoreError`] if it is damaged.
+/// [`StoreError`] if the chunk is damaged.
 pub fn entities_in(chunk: &[u8]) -> Result<Vec<(FullyQualifiedName, Vec<u8>)>, StoreError> {
     let (chunk, prefix) = (Chunk::read(chunk)?, entities_prefix());
     let mut entities = Vec::new();
@@ -128,7 +128,7 @@ impl SnapshotData {
     /// The next chunk to send, `None` after the last. Blocks.
     ///
     /// # Errors
-    /// [`StoreError`] if the disk cannot be read, or the snapshot was received and not made here.
+    /// [`StoreError`] if the disk cannot be read, or the snapshot was received from another node.
     pub fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, StoreError> {
         match &mut self.0 {
             Data::Local(local) => local.next_chunk(),
@@ -137,12 +137,12 @@ impl SnapshotData {
     }
 }
 
-/// The state as of one moment, kept readable while it is sent.
+/// A point-in-time view of the state, which stays readable while it is sent.
 struct LocalSnapshot {
     in_use: SnapshotUse,
     snapshot: OwnedSnapshot,
     prefix: [u8; 8],
-    /// The next key to send; `None`: all were sent.
+    /// The next key to send; `None` after the last.
     next: Option<Vec<u8>>,
     chunks: u64,
     pairs: u64,
@@ -190,7 +190,7 @@ impl LocalSnapshot {
     }
 }
 
-/// A generation being filled. Dropped before it is installed, it deletes what it wrote.
+/// A generation being filled. If it is dropped before it is installed, its data is deleted.
 struct NewGeneration {
     inner: Arc<Inner>,
     group: GroupId,
@@ -209,18 +209,18 @@ impl NewGeneration {
 
 impl Drop for NewGeneration {
     fn drop(&mut self) {
-        // Once the group has left, all is deleted, and the number may be another's.
+        // If the group was removed, its data is already deleted, and a new replica may be using this number.
         let Ok(_here) = self.shared.stay() else { return };
         if !self.installed
             && let Err(error) = self.inner.delete_generation(self.group.number(), self.number)
         {
-            // The next start collects it.
+            // The next startup deletes it.
             tracing::warn!(group = %self.group, %error, "failed to delete an uninstalled snapshot");
         }
     }
 }
 
-/// Takes the chunks of one snapshot.
+/// Receives the chunks of one snapshot.
 pub struct SnapshotReceiver {
     generation: NewGeneration,
     chunks: u64,
@@ -239,7 +239,7 @@ impl SnapshotReceiver {
     /// Stores a chunk. Blocks.
     ///
     /// # Errors
-    /// [`StoreError::Snapshot`] if it is damaged or not the next one: the snapshot has to be sent again.
+    /// [`StoreError::Snapshot`] if the chunk is damaged or out of order. The snapshot must then be sent again.
     pub fn write(&mut self, chunk: &[u8]) -> Result<(), StoreError> {
         if self.complete {
             return Err(refused("unexpected chunk after the last one"));
@@ -272,15 +272,15 @@ impl SnapshotReceiver {
         Ok(())
     }
 
-    /// Has the last chunk come?
+    /// Whether the last chunk has arrived.
     pub fn is_complete(&self) -> bool {
         self.complete
     }
 
-    /// The snapshot, to be given to openraft.
+    /// Returns the snapshot to pass to openraft.
     ///
     /// # Errors
-    /// [`StoreError::Snapshot`] if the last chunk has not come.
+    /// [`StoreError::Snapshot`] if the last chunk has not arrived.
     pub fn finish(self) -> Result<SnapshotData, StoreError> {
         if !self.complete {
             return Err(refused("the last chunk is missing"));
@@ -297,7 +297,7 @@ fn part<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     Some(part)
 }
 
-/// Makes `snapshot` the state of `machine`: all or nothing, whenever the process dies. Blocks.
+/// Makes `snapshot` the state of `machine`, atomically even if the process crashes. Blocks.
 pub(crate) fn install(machine: &StateMachine, meta: &SnapshotMeta, snapshot: SnapshotData) -> Result<(), StoreError> {
     let inner = &machine.inner;
     let mut new = match snapshot.0 {
@@ -307,7 +307,7 @@ pub(crate) fn install(machine: &StateMachine, meta: &SnapshotMeta, snapshot: Sna
     };
     machine.die_at(InstallStage::BeforeSwitch, &mut new)?;
 
-    // One batch: index, membership and the number of the generation that they and the data belong to.
+    // One batch writes the applied index, the membership and the number of the new current generation.
     let prefix = generation_prefix(machine.id, new.number);
     let mut batch = WriteBatch::default();
     let mut put = |key: Vec<u8>, value: Vec<u8>| batch.put_cf(inner.state(), [&prefix, key.as_slice()].concat(), value);
@@ -335,7 +335,7 @@ pub(crate) fn install(machine: &StateMachine, meta: &SnapshotMeta, snapshot: Sna
     Ok(())
 }
 
-/// Receives a snapshot from this very process.
+/// Copies a local snapshot into a new generation.
 fn copy(machine: &StateMachine, local: &mut LocalSnapshot) -> Result<NewGeneration, StoreError> {
     let mut receiver = SnapshotReceiver::new(machine.inner.clone(), machine.id);
     while let Some(chunk) = local.next_chunk()? {
@@ -349,7 +349,7 @@ fn copy(machine: &StateMachine, local: &mut LocalSnapshot) -> Result<NewGenerati
 }
 
 impl StateMachine {
-    /// Stops here as a killed process would, leaving everything as it is, if a test asked for it.
+    /// Simulates a crash at `stage`, without cleanup, if a test has requested it.
     fn die_at(&self, stage: InstallStage, new: &mut NewGeneration) -> Result<(), StoreError> {
         if self.inner.options.faults.die_at != Some(stage) {
             return Ok(());
@@ -362,7 +362,7 @@ impl StateMachine {
 
 /// A RocksDB snapshot that keeps its database open.
 pub(crate) struct OwnedSnapshot {
-    // Dropped before what it points into.
+    // Declared first, so that it is dropped before the database that it borrows.
     snapshot: RocksSnapshot<'static>,
     inner: Arc<Inner>,
 }
@@ -370,8 +370,8 @@ pub(crate) struct OwnedSnapshot {
 impl OwnedSnapshot {
     pub fn new(inner: Arc<Inner>) -> Self {
         let db: *const DB = &*inner.db;
-        // SAFETY: the database lies in an `Arc` that `inner` holds, so it neither moves nor goes before `inner` does, which
-        // is dropped after the snapshot (field order). The 'static never leaves this struct.
+        // SAFETY: the database is in an `Arc` that `inner` holds, so it neither moves nor is freed before `inner`,
+        // which is dropped after the snapshot (field order). The 'static lifetime never leaves this struct.
         let snapshot = RocksSnapshot::new(unsafe { &*db });
         Self { snapshot, inner }
     }

@@ -1,11 +1,13 @@
-//! Room on the disk: how much there is, and whether anything new may be promised.
+//! Monitors free disk space and decides whether new writes may be accepted.
 //!
-//! A database that meets a full disk in the middle of a write does not know any more what it has written, and that ends
-//! the node. So nothing new is promised long before: with less than `min_free` left the disk is *short*, and whoever would
-//! make a promise refuses (see the callers of [`Space::is_short`]). What was promised earlier goes on in the room that is
-//! left; soon nothing is written at all. Others may fill the disk to its last byte all the same. For then a file holds a
-//! reserve, which is given up when they do, and taken again once there is room: a node that is started on a full disk needs
-//! it to read its log. What is given up is for that and for what was promised, and for nothing new.
+//! If the disk fills up during a write, RocksDB no longer knows what is durable, and the node stops. The node therefore
+//! applies backpressure early: with less than `min_free` available the disk is *short*, and the callers of
+//! [`Space::is_short`] reject new writes and work. Work that is already accepted finishes in the remaining space, after
+//! which writes cease.
+//!
+//! Other processes can still fill the disk completely. For that case a file holds a reserve, which is released when
+//! they do and reallocated when space returns. A node that starts on a full disk needs the reserve to recover its
+//! write-ahead log. Released space is only for that recovery and for accepted work, never for new work.
 
 use std::{
     convert::Infallible,
@@ -24,16 +26,16 @@ use std::{
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use tokio::sync::watch;
 
-/// Between two looks of nobody in particular.
+/// Interval between background checks.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// Who makes promises looks again after this, in which no disk takes more than a small part of `min_free`.
+/// Maximum age of a check that admits a new write. No disk writes more than a small part of `min_free` in this time.
 const LOOK_COUNTS: Duration = Duration::from_millis(5);
-/// Bytes of the reserve: what is in a write-ahead log, which a start writes out, and half as much again.
+/// Size of the reserve in bytes: 1.5 times the write-ahead log, which recovery flushes at startup.
 const RESERVE: u64 = 96 << 20;
-/// The file that holds them.
+/// The name of the reserve file.
 const RESERVE_FILE: &str = "reserve";
 
-/// The room on the disk under the data.
+/// The free space on the disk of the data directory.
 #[derive(Debug)]
 pub struct Space {
     disk: Arc<Disk>,
@@ -45,34 +47,34 @@ pub struct Space {
 #[derive(Debug)]
 struct Disk {
     dir: PathBuf,
-    /// 0: it is never short.
+    /// 0 means that the disk is never short.
     min_free: u64,
-    /// The reserve while it is there.
+    /// Size of the reserve in bytes.
     reserve: u64,
     free: AtomicU64,
     began: Instant,
-    /// When the last look began, in microseconds after `began`; 0: never.
+    /// When the last check began, in microseconds after `began`; 0 before the first.
     looked: AtomicU64,
-    /// The part of `free` that is for the reserve, which was given up.
+    /// The part of `free` that belongs to the released reserve.
     owed: AtomicU64,
     short: watch::Sender<bool>,
 }
 
-/// What of the reserve is there.
+/// The state of the reserve file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Reserve {
     Held,
     Given,
-    /// Room cannot be reserved on this kind of disk.
+    /// The reserve cannot be allocated or released on this file system.
     Impossible,
 }
 
 impl Space {
-    /// Watches the disk under `dir`; gives up the reserve that is there if less than it is left. `min_free`: bytes; 0: nobody
-    /// watches, and nothing is ever short.
+    /// Starts monitoring the disk of `dir`, and releases an existing reserve if less than its size is free. `min_free`
+    /// is in bytes; 0 disables monitoring, so that the disk is never short.
     ///
     /// # Errors
-    /// If there is no thread for it, or the disk cannot be asked.
+    /// If the thread cannot be spawned or the file system cannot be queried.
     pub(crate) fn watch(dir: &Path, min_free: u64) -> io::Result<Self> {
         let disk = Arc::new(Disk::new(dir, min_free, RESERVE));
         if min_free == 0 {
@@ -98,21 +100,22 @@ impl Space {
         Ok(Self { disk, running: Some(running), watcher: Some(watcher) })
     }
 
-    /// True if there is too little room for any new promise.
+    /// Whether there is too little free space to accept new writes or work.
     pub fn is_short(&self) -> bool {
         if self.disk.min_free == 0 || self.disk.looked_within(LOOK_COUNTS) {
             return self.was_short();
         }
-        // One that cannot be asked now is what it was.
+        // If the query fails, the previous result stands.
         self.disk.look().unwrap_or_else(|_| self.was_short())
     }
 
-    /// The same as of the latest look, a moment ago.
+    /// Like [`Self::is_short`], but returns the result of the latest check.
     pub fn was_short(&self) -> bool {
         *self.disk.short.borrow()
     }
 
-    /// True if what is left is for what this node itself has promised, as of the latest look: nothing of other nodes is taken.
+    /// Whether, at the latest check, the remaining space was needed for work that this node has already accepted. The
+    /// node then accepts no data from other nodes.
     pub fn is_full(&self) -> bool {
         let left = self.disk.free.load(Ordering::Relaxed).saturating_sub(self.disk.owed.load(Ordering::Relaxed));
         left < self.disk.min_free / 2
@@ -121,19 +124,19 @@ impl Space {
     /// Waits until the disk is not short.
     pub async fn room(&self) {
         if self.was_short() {
-            // The sender is here, so that it does not end in vain.
+            // `self` keeps the sender alive, so the wait cannot fail.
             let _ = self.disk.short.subscribe().wait_for(|short| !short).await;
         }
     }
 
-    /// Bytes that may still be written.
+    /// The free space in bytes.
     pub fn free_bytes(&self) -> u64 {
-        // What was seen last is shown for a disk that cannot be asked now.
+        // If the query fails, the previous value is returned.
         let _ = self.disk.look();
         self.disk.free.load(Ordering::Relaxed)
     }
 
-    /// Bytes without which the disk is short; 0: it never is.
+    /// The free bytes below which the disk is short; 0 if it never is.
     pub fn min_free_bytes(&self) -> u64 {
         self.disk.min_free
     }
@@ -162,7 +165,7 @@ impl Disk {
         looked > 0 && self.began.elapsed().saturating_sub(Duration::from_micros(looked)) < time
     }
 
-    /// Returns whether it is short.
+    /// Queries the free space and returns whether the disk is short.
     fn look(&self) -> io::Result<bool> {
         let now = self.began.elapsed();
         let stat = statvfs(&self.dir)?;
@@ -188,7 +191,7 @@ impl Disk {
         Ok(*self.short.borrow())
     }
 
-    /// A little more to begin again than to stop, so that it does not go to and fro.
+    /// The free bytes needed to leave the short state. The margin above `min_free` prevents flapping.
     fn enough(&self) -> u64 {
         self.min_free + self.min_free / 8
     }
@@ -197,7 +200,7 @@ impl Disk {
         self.dir.join(RESERVE_FILE)
     }
 
-    /// What an earlier process left. A part of a reserve is none.
+    /// The state of the reserve that an earlier process left. A partial reserve file is deleted.
     fn found(&self) -> Reserve {
         match fs::metadata(self.reserve_file()) {
             Ok(found) if found.len() == self.reserve => Reserve::Held,
@@ -206,7 +209,7 @@ impl Disk {
         }
     }
 
-    /// Gives up or takes the reserve, as there is room.
+    /// Releases or allocates the reserve, depending on the free space.
     fn keep(&self, reserve: Reserve) -> Reserve {
         let free = self.free.load(Ordering::Relaxed);
         match reserve {
@@ -238,7 +241,7 @@ impl Disk {
         let path = self.reserve_file();
         let taken = File::create(&path).and_then(|file| Ok(fallocate(file, FallocateFlags::empty(), 0, self.reserve)?));
         let Err(error) = taken else { return self.now(Reserve::Held) };
-        // Whatever it is of use for, a part of it is not.
+        // A partially allocated reserve is useless.
         let _ = fs::remove_file(&path);
         if error.kind() == io::ErrorKind::StorageFull {
             return Reserve::Given;
@@ -259,7 +262,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reserve_is_taken_where_there_is_room_and_given_up_where_there_is_none() {
+    fn the_reserve_is_allocated_and_released_by_free_space() {
         const MIN: u64 = 1 << 20;
         let dir = tempfile::tempdir().expect("a folder");
         let disk = Disk::new(dir.path(), MIN, 2 * MIN);
@@ -274,8 +277,8 @@ mod tests {
         assert_eq!(with(3 * MIN, Reserve::Given), Reserve::Given, "it would make the disk short");
         assert_eq!(with(4 * MIN, Reserve::Given), Reserve::Held);
         assert_eq!(fs::metadata(disk.reserve_file()).expect("a file").len(), 2 * MIN);
-        assert_eq!(with(MIN / 2, Reserve::Held), Reserve::Held, "what was promised still has room");
-        assert_eq!(disk.found(), Reserve::Held, "by a later process");
+        assert_eq!(with(MIN / 2, Reserve::Held), Reserve::Held, "accepted work still has space");
+        assert_eq!(disk.found(), Reserve::Held, "a later process finds the reserve");
         assert_eq!(with(MIN / 2 - 1, Reserve::Held), Reserve::Given);
         fs::write(disk.reserve_file(), b"a part").expect("a file");
         assert_eq!(disk.found(), Reserve::Given);
@@ -283,18 +286,18 @@ mod tests {
     }
 
     #[test]
-    fn room_that_was_reserved_is_for_nothing_new() {
+    fn a_released_reserve_does_not_count_as_free_space() {
         let dir = tempfile::tempdir().expect("a folder");
         let disk = Disk::new(dir.path(), 1, u64::MAX / 2);
-        assert!(!disk.look().expect("a disk"), "there is more than a byte");
+        assert!(!disk.look().expect("a disk"), "more than one byte is free");
         disk.now(Reserve::Given);
-        assert!(disk.look().expect("a disk"), "but not beyond what is owed");
+        assert!(disk.look().expect("a disk"), "the released reserve is not free space");
         disk.now(Reserve::Impossible);
         assert!(!disk.look().expect("a disk"));
     }
 
     #[tokio::test]
-    async fn a_disk_with_less_than_was_asked_for_is_short_and_one_of_which_nothing_is_asked_never() {
+    async fn a_disk_is_short_below_min_free_and_never_if_that_is_zero() {
         let dir = tempfile::tempdir().expect("a folder");
         let space = Space::watch(dir.path(), 0).expect("a disk");
         assert!(!space.is_short() && space.free_bytes() > 0);
@@ -304,14 +307,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_waits_for_room_goes_on_when_there_is_some() {
+    async fn a_waiter_resumes_when_space_is_available() {
         let dir = tempfile::tempdir().expect("a folder");
         let disk = Arc::new(Disk::new(dir.path(), 1, 0));
         disk.short.send_replace(true);
         let space = Space { disk: Arc::clone(&disk), running: None, watcher: None };
         let mut waiting = std::pin::pin!(space.room());
         assert!(futures_util::poll!(&mut waiting).is_pending());
-        assert!(!disk.look().expect("a disk"), "there is more than a byte");
+        assert!(!disk.look().expect("a disk"), "more than one byte is free");
         waiting.await;
     }
 }

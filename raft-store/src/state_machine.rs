@@ -1,5 +1,5 @@
-//! The state machine of one group: applies entries in batches, each written atomically with the index and the membership
-//! it leads to. No fsync: the entries themselves are durable, and whatever of a batch a crash takes is applied again.
+//! The state machine of one group. It applies entries in batches, each written atomically with the resulting applied
+//! index and membership. It needs no fsync: the entries are durable, so a batch lost in a crash is applied again.
 
 use std::{
     io,
@@ -32,13 +32,13 @@ use crate::{
     view::{Reads, View},
 };
 
-/// Entries of one batch: what is answered together.
+/// Maximum number of entries in a batch, whose replies are sent together.
 const BATCH_ENTRIES: usize = 1024;
-/// A batch of so many ops and bytes takes a millisecond or two, mostly in memory: then it is applied on this thread. To make
-/// another one take over its tasks meanwhile would cost more.
+/// A batch within these limits takes a millisecond or two, mostly in memory, and is applied inline. Moving this
+/// thread's tasks to another would cost more.
 const BRIEF_OPS: usize = 128;
 const BRIEF_BYTES: usize = 256 << 10;
-/// Bytes of commands of one batch.
+/// Size limit of a batch's commands, in bytes.
 const BATCH_BYTES: usize = 4 << 20;
 
 /// The state machine of one group. Clones are handles to the same one.
@@ -50,7 +50,7 @@ pub struct StateMachine {
     observer: Arc<dyn Observer>,
 }
 
-/// What entries changed, as the observer is told.
+/// The changes that the observer is notified of.
 enum Changes {
     Meta(Vec<MetaChange>),
     Shard(activations::Batch),
@@ -65,8 +65,8 @@ impl StateMachine {
     /// Applies `entries` as one batch. Blocks.
     fn apply_batch(&self, entries: &[Entry]) -> Result<Vec<Reply>, StoreError> {
         let Some(last) = entries.last() else { return Ok(Vec::new()) };
-        // Held to the end, so that the generation stays; only the installation of a snapshot takes it, and that never runs
-        // beside us.
+        // The read lock is held to the end, so that the generation cannot change. Installing a snapshot takes the write
+        // lock, but never runs concurrently with apply.
         let generation = self.group.stay()?;
         let prefix = generation_prefix(self.id, *generation);
         let state = View { reads: self.inner.live(), prefix };
@@ -100,7 +100,7 @@ impl StateMachine {
         Ok(replies)
     }
 
-    /// Writes what was changed in the generation behind `prefix`, as one batch.
+    /// Writes the changes to the generation of `prefix`, as one batch.
     pub(crate) fn write(&self, prefix: [u8; 8], (dropped, values): Writes) -> Result<(), StoreError> {
         let mut batch = WriteBatch::default();
         let family = self.inner.state();
@@ -154,7 +154,7 @@ impl StateMachine {
         }
     }
 
-    /// Tells that everything may have changed.
+    /// Notifies the observer that everything may have changed.
     pub(crate) fn tell_reset(&self) {
         match self.id {
             GroupId::Meta => self.observer.meta_applied(&[MetaChange::Reset]),
@@ -163,7 +163,7 @@ impl StateMachine {
     }
 }
 
-/// Where a state machine stands.
+/// The last applied log id and membership of a state machine.
 pub(crate) fn standing<R: Reads>(view: &View<R>) -> Result<(Option<LogId>, StoredMembership), StoreError> {
     let applied = apply::get::<Applied>(view, &())?.map(LogId::from);
     let membership = match apply::get::<MembershipSpace>(view, &())? {
@@ -182,7 +182,7 @@ fn shard_ops(entry: &Entry) -> &[ShardOp] {
     }
 }
 
-/// Does `entry` have the replicas sum up what they hold?
+/// Whether `entry` makes the replicas compute a checksum.
 fn is_checksum(entry: &Entry) -> bool {
     match &entry.payload {
         EntryPayload::Normal(Command { body: CommandBody::Meta { command, .. }, .. }) => {
@@ -192,7 +192,7 @@ fn is_checksum(entry: &Entry) -> bool {
     }
 }
 
-/// What `entry` roughly takes in memory, to bound batches.
+/// The approximate size of `entry` in memory, to bound batches.
 fn weight(entry: &Entry) -> usize {
     let EntryPayload::Normal(command) = &entry.payload else { return 0 };
     match &command.body {
@@ -235,7 +235,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let mut responders: Vec<Option<ApplyResponder<TypeConfig>>> = Vec::new();
             let mut bytes = 0;
             let mut ended = false;
-            // A sum is one of the state at its very index: it ends its batch.
+            // A checksum covers the state at exactly its index, so its entry ends the batch.
             while batch.len() < BATCH_ENTRIES && bytes < BATCH_BYTES && !batch.last().is_some_and(is_checksum) {
                 let Some((entry, responder)) = entries.try_next().await? else {
                     ended = true;
@@ -288,8 +288,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
-/// "Builds" a snapshot by noting where the state machine stands. The state is durable by itself, so nothing is written;
-/// data is read when a follower needs it.
+/// "Builds" a snapshot by recording the state machine's position. The state is already in RocksDB, so nothing is
+/// written; data is read when a follower needs it.
 pub struct SnapshotBuilder {
     machine: StateMachine,
 }

@@ -43,21 +43,21 @@ use crate::{
     wal,
 };
 
-/// Patience with the lock of the data directory. A process that ends, or one that it has just forked and that has not become
-/// its program yet, holds it for some moments more.
+/// Timeout for locking the data directory. An exiting process, or a child that it has forked and that has not called
+/// `exec` yet, holds the lock briefly.
 const LOCK_PATIENCE: Duration = Duration::from_secs(1);
 
 /// Largest value that a non-blocking read decodes, in bytes.
 const MAX_CACHED_READ: usize = 64 << 10;
 
-/// Learns what was applied: after the batch is written and before its replies are sent, so caches are right before a write
-/// is answered. Called on a thread that may block, one call at a time per group.
+/// Is notified of applied changes after their batch is written and before its replies are sent, so caches are current
+/// before a write is acknowledged. Called on a thread that may block, one call at a time per group.
 pub trait Observer: Send + Sync + 'static {
     fn meta_applied(&self, changes: &[MetaChange]);
     fn shard_applied(&self, shard: ShardId, changes: &[ShardChange]);
 }
 
-/// Handles of a store are still there.
+/// The store cannot be closed, because other handles exist.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the store is still open: {handles} other handles")]
 pub struct StillOpen {
@@ -70,14 +70,14 @@ impl Observer for () {
     fn shard_applied(&self, _shard: ShardId, _changes: &[ShardChange]) {}
 }
 
-/// The data of a node. Cheap to clone; closed when the last clone, log store, state machine and reader is gone.
+/// The data of a node. Cheap to clone; closed when the last clone, log store, state machine and reader is dropped.
 #[derive(Clone)]
 pub struct Store {
     pub(crate) inner: Arc<Inner>,
 }
 
 pub(crate) struct Inner {
-    // Fields drop in this order: the flusher writes its last before the database closes, the lock goes last.
+    // Fields drop in this order: the final flush precedes closing the database, and the lock is released last.
     pub flusher: Flusher,
     pub db: Arc<DB>,
     groups: Mutex<HashMap<u32, Arc<Group>>>,
@@ -89,25 +89,26 @@ pub(crate) struct Inner {
     _lock: File,
 }
 
-/// In place of a generation: the group has left this node.
+/// A sentinel generation: the group was removed from this node.
 pub(crate) const GONE: u32 = 0;
 
-/// Why nothing is written for a group that is [`GONE`].
+/// The error of a write to a group that is [`GONE`].
 pub(crate) fn left() -> StoreError {
     StoreError::Failed("the group's replica was removed from this node".to_owned())
 }
 
-/// What all handles of a group share.
+/// State shared by all handles of a group.
 pub(crate) struct Group {
-    /// Number of the generation that is read and written, or [`GONE`]. Reading holds it, switching takes it.
+    /// The current generation, or [`GONE`]. Accessing the state takes the read lock, and switching takes the write
+    /// lock.
     pub generation: RwLock<u32>,
-    /// Highest generation ever given out, so that none is used twice.
+    /// The highest generation allocated so far, so that none is used twice.
     pub last_generation: AtomicU32,
     /// Index of the last applied entry, once its changes were observed.
     pub applied: AtomicU64,
     /// Bytes appended to the log since the last step was full.
     pub log_bytes: AtomicU64,
-    /// Woken when `log_bytes` passes the bound.
+    /// Notified when `log_bytes` reaches the step size.
     pub log_is_long: Notify,
     pub snapshots: SnapshotsInUse,
     /// Appended and not yet applied.
@@ -117,10 +118,10 @@ pub(crate) struct Group {
 impl Store {
     /// Opens the data in `dir`, or creates it. Blocks: reading the write-ahead log may take a second.
     ///
-    /// A torn tail of the log (writes that no one was told are durable) is dropped and logged.
+    /// A torn tail of the log (writes that were never acknowledged) is dropped and logged.
     ///
     /// # Errors
-    /// [`OpenError`] if another process has it, another version wrote it, or what was durable is damaged.
+    /// [`OpenError`] if another process has it open, its version is unsupported, or durable data is corrupt.
     pub fn open(dir: &Path, options: Options) -> Result<Self, OpenError> {
         Self::open_with_jobs(dir, options, options::DEFAULT_BACKGROUND_JOBS)
     }
@@ -135,11 +136,11 @@ impl Store {
         if !(std::arch::is_x86_feature_detected!("sse4.2") && std::arch::is_x86_feature_detected!("pclmulqdq")) {
             return Err(OpenError::Processor);
         }
-        // Nobody else reads keys, parameters and results.
+        // Only the owner may read the directory, which holds keys, parameters and results.
         fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(io)?;
         let lock = lock(dir)?;
         refuse_headless(dir)?;
-        // Before anything is written: what is reserved for a start on a full disk is given up now.
+        // This precedes any write, because it releases the reserve that a start on a full disk needs.
         let space = Space::watch(dir, options.min_free).map_err(io)?;
         if let Some(torn) = wal::drop_torn_tail(dir)? {
             tracing::warn!(
@@ -165,38 +166,38 @@ impl Store {
         LogStore::new(self.inner.clone(), group)
     }
 
-    /// The state machine of `group`, which tells `observer` what it applies. One per running group.
+    /// The state machine of `group`, which notifies `observer` of applied changes. One per running group.
     pub fn state_machine(&self, group: GroupId, observer: Arc<dyn Observer>) -> StateMachine {
         StateMachine::new(self.inner.clone(), group, observer)
     }
 
-    /// Reads of `meta` as applied here.
+    /// A reader of `meta` as applied on this node.
     pub fn meta(&self) -> MetaReader {
         MetaReader::new(self.inner.clone())
     }
 
-    /// Reads of a shard as applied here.
+    /// A reader of a shard as applied on this node.
     pub fn shard(&self, shard: ShardId) -> ShardReader {
         ShardReader::new(self.inner.clone(), shard)
     }
 
-    /// Takes a snapshot that a leader sends, chunk by chunk, before openraft is asked to install it.
+    /// Begins to receive a leader's snapshot, chunk by chunk, before openraft is asked to install it.
     pub fn receive_snapshot(&self, group: GroupId) -> SnapshotReceiver {
         SnapshotReceiver::new(self.inner.clone(), group)
     }
 
-    /// Waits until every other handle of this data is gone, then closes it; gives up after `within`. Blocks. Tasks of groups
-    /// that were shut down may hold theirs for some moments more; until all are gone the directory cannot be opened again.
+    /// Waits up to `within` for all other handles to be dropped, then closes the store. Blocks. Tasks of groups that
+    /// were shut down may hold their handles briefly, and the directory cannot be reopened until all are dropped.
     ///
     /// # Errors
-    /// [`StillOpen`] if somebody still has a handle. Then the last one to drop it closes.
+    /// [`StillOpen`] if another handle remains. The store then closes when the last one is dropped.
     pub fn close(self, within: Duration) -> Result<(), StillOpen> {
         let deadline = Instant::now() + within;
         let mut inner = self.inner;
         inner.checksums.stop();
         loop {
             inner = match Arc::try_unwrap(inner) {
-                // Dropping writes the last and frees the lock.
+                // Dropping performs the final flush and releases the lock.
                 Ok(_last) => return Ok(()),
                 Err(shared) => shared,
             };
@@ -207,12 +208,12 @@ impl Store {
         }
     }
 
-    /// The room on the disk.
+    /// The monitor of free disk space.
     pub fn space(&self) -> &Space {
         &self.inner.space
     }
 
-    /// How many syncs made how many entries durable.
+    /// The numbers of fsyncs and of the entries that they made durable.
     pub fn flush_stats(&self) -> FlushStats {
         self.inner.flusher.stats()
     }
@@ -222,7 +223,7 @@ impl Store {
         self.inner.flusher.latency()
     }
 
-    /// Waits until all that was written before is durable. Blocks.
+    /// Waits until all earlier writes are durable. Blocks.
     ///
     /// # Errors
     /// [`StoreError::Failed`] if the disk failed.
@@ -253,13 +254,13 @@ impl Store {
 }
 
 impl Inner {
-    /// The shared part of `id`. A group that was not here when the database was opened begins empty.
+    /// The shared state of `id`. A group that did not exist when the database was opened begins empty.
     pub fn group(&self, id: GroupId) -> Arc<Group> {
         let mut groups = self.groups.lock();
         groups.entry(id.number()).or_insert_with(|| Arc::new(Group::new(FIRST_GENERATION, 0))).clone()
     }
 
-    /// The next who asks for `id` begins empty.
+    /// Drops the shared state of `id`, so that the next call of [`Self::group`] begins empty.
     pub fn forget_group(&self, id: GroupId) {
         self.groups.lock().remove(&id.number());
     }
@@ -268,7 +269,7 @@ impl Inner {
         Live { db: &self.db, family: self.state() }
     }
 
-    /// The group's state as it is now, unchanging, whatever is applied or installed meanwhile.
+    /// A snapshot of the group's state, which later applies and installations do not change.
     pub fn frozen(&self, id: GroupId, group: &Group) -> View<Frozen<'_>> {
         let generation = group.generation.read();
         let reads = Frozen { snapshot: self.db.snapshot(), family: self.state() };
@@ -301,7 +302,7 @@ impl Inner {
         self.family(CF_LOG)
     }
 
-    /// Bytes that the log of a group takes on the disk from `first` on, about.
+    /// The approximate size on disk of a group's log from the index `first`, in bytes.
     pub fn log_size(&self, group: GroupId, first: u64) -> u64 {
         let (from, to) = (log_key(group, first), log_prefix(group, LOG_ENTRIES + 1));
         self.db.get_approximate_sizes_cf(self.log(), &[Range::new(&from, &to)]).iter().sum()
@@ -323,8 +324,8 @@ impl Inner {
         self.flusher.write(&self.db, batch)
     }
 
-    /// Finds each group's current generation, and deletes every other: an installation of a snapshot that a crash
-    /// interrupted, or the state that one replaced.
+    /// Finds each group's current generation and deletes all others, which a crash left behind: an interrupted snapshot
+    /// installation, or the state that a snapshot replaced.
     fn load_groups(&self) -> Result<(), StoreError> {
         let mut current: HashMap<u32, u32> = HashMap::new();
         let mut leftovers = Vec::new();
@@ -333,7 +334,7 @@ impl Inner {
         while let Some(key) = iterator.key() {
             let (group, generation) = split_prefix(key)?;
             if generation == 0 {
-                // It sorts before the generations that it decides about.
+                // Generation 0 sorts first, so the current number is known before the others are visited.
                 let number = codec::decode(iterator.value().unwrap_or_default())
                     .map_err(|error| StoreError::unreadable("the current generation number", &error))?;
                 current.insert(group, number);
@@ -367,10 +368,10 @@ fn split_prefix(key: &[u8]) -> Result<(u32, u32), StoreError> {
 }
 
 impl Group {
-    /// Keeps the group on this node while it is written for.
+    /// Returns a guard that prevents the group's removal from this node during a write.
     ///
     /// # Errors
-    /// It has left: whatever runs late must not write where the next who has the group here would find it.
+    /// If the group was removed. A late task must not write data that a future replica of the group would find.
     pub fn stay(&self) -> Result<RwLockReadGuard<'_, u32>, StoreError> {
         let generation = self.generation.read();
         if *generation == GONE { Err(left()) } else { Ok(generation) }
@@ -388,7 +389,7 @@ impl Group {
         }
     }
 
-    /// Counts appended bytes, and wakes who keeps the log short.
+    /// Counts appended bytes, and wakes [`crate::keep_log_short`] when a step is full.
     pub fn appended(&self, bytes: u64) {
         let before = self.log_bytes.fetch_add(bytes, Ordering::Relaxed);
         if before + bytes >= crate::config::LOG_STEP_BYTES {
@@ -397,7 +398,7 @@ impl Group {
     }
 }
 
-/// One process per directory. RocksDB's own lock comes too late: the log is looked at before it is opened.
+/// Locks the directory for this process. RocksDB takes its own lock too late, after the WAL has been checked.
 fn lock(dir: &Path) -> Result<File, OpenError> {
     let io = |source| OpenError::Io { dir: dir.to_owned(), source };
     let file = File::options().create(true).truncate(false).write(true).open(dir.join("whisp.lock")).map_err(io)?;
@@ -414,14 +415,14 @@ fn lock(dir: &Path) -> Result<File, OpenError> {
     }
 }
 
-/// Without `CURRENT` RocksDB would start anew over what is there.
+/// Rejects a directory that has data but no `CURRENT`, which RocksDB would overwrite with a new database.
 fn refuse_headless(dir: &Path) -> Result<(), OpenError> {
     if dir.join("CURRENT").exists() {
         return Ok(());
     }
     for entry in fs::read_dir(dir).map_err(|source| OpenError::Io { dir: dir.to_owned(), source })? {
         let path = entry.map_err(|source| OpenError::Io { dir: dir.to_owned(), source })?.path();
-        // A crash while creating leaves at most a manifest.
+        // A crash during creation leaves at most a manifest.
         if is_data(&path) {
             return Err(OpenError::Damaged {
                 dir: dir.to_owned(),
@@ -441,7 +442,7 @@ fn open_database(dir: &Path, options: &Options, background_jobs: u16) -> Result<
     if dir.join("CURRENT").exists() {
         let families = DB::list_cf(&database, dir).map_err(|error| open_error(dir, &error))?;
         if families.iter().any(|name| ![CF_DEFAULT, CF_LOG, CF_STATE].contains(&name.as_str())) {
-            // Only a newer version has other families. Opening without them fails, so its number is read aside.
+            // Only a newer version has other families. A normal open would fail, so its version is read read-only.
             let aside = DB::open_cf_for_read_only(&database, dir, [CF_DEFAULT], false);
             let found = aside.ok().and_then(|db| data_version::read(&db).ok().flatten());
             let found = found.filter(|found| *found > data_version::NEWEST).unwrap_or(data_version::NEWEST + 1);

@@ -11,8 +11,8 @@ use protocol::{
 use crate::state_machine::StateMachine;
 
 openraft::declare_raft_types!(
-    /// Commands and replies of every group. Nodes are named by their number; [`BasicNode::addr`] is the cluster address
-    /// at which a node was when the membership was written, for those who have no newer one.
+    /// Commands and replies of every group. Nodes are identified by number. [`BasicNode::addr`] is a node's cluster
+    /// address when the membership was written, a fallback for peers that know no newer one.
     pub TypeConfig:
         D = Command,
         R = Reply,

@@ -7,10 +7,10 @@ use crate::{
     error::StoreError,
 };
 
-/// The `state` family, as it is or as it was.
+/// Read access to the `state` family, live or through a snapshot.
 pub(crate) trait Reads {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
-    /// Whether each of `keys` is there; they are in order.
+    /// Whether each of `keys`, which must be sorted, exists.
     fn contains(&self, keys: &[Vec<u8>]) -> Result<Vec<bool>, StoreError> {
         keys.iter().map(|key| Ok(self.get(key)?.is_some())).collect()
     }
@@ -18,13 +18,13 @@ pub(crate) trait Reads {
     fn range(&self, from: &[u8], to: &[u8]) -> DBRawIterator<'_>;
 }
 
-/// As it is now, and changes.
+/// Reads the live state, and so sees concurrent writes.
 pub(crate) struct Live<'a> {
     pub db: &'a DB,
     pub family: &'a ColumnFamily,
 }
 
-/// As it was when the snapshot was taken.
+/// Reads from a RocksDB snapshot.
 pub(crate) struct Frozen<'a> {
     pub snapshot: Snapshot<'a>,
     pub family: &'a ColumnFamily,
@@ -47,7 +47,7 @@ impl Reads for Live<'_> {
     }
 }
 
-/// The same, borrowing the snapshot.
+/// Like [`Frozen`], but borrows the snapshot.
 pub(crate) struct FrozenAt<'a> {
     pub snapshot: &'a Snapshot<'a>,
     pub family: &'a ColumnFamily,
@@ -72,7 +72,7 @@ impl Reads for FrozenAt<'_> {
 
     fn range(&self, from: &[u8], to: &[u8]) -> DBRawIterator<'_> {
         let mut options = bounded(to);
-        // Everything is read, once: it must not take the place of what is read all the time.
+        // A full scan reads each block once, and must not evict frequently read blocks from the cache.
         options.fill_cache(false);
         let mut iterator = self.snapshot.raw_iterator_cf_opt(self.family, options);
         iterator.seek(from);
@@ -86,7 +86,7 @@ pub(crate) fn bounded(to: &[u8]) -> ReadOptions {
     options
 }
 
-/// The keys behind `[group][generation]`.
+/// The keys under the prefix `[group][generation]`.
 pub(crate) struct View<R> {
     pub reads: R,
     pub prefix: [u8; 8],
@@ -102,7 +102,7 @@ impl<R: Reads> View<R> {
         self.reads.range(&self.full_key(from), &self.full_key(to))
     }
 
-    /// A key of an iterator without the prefix.
+    /// Strips the prefix from an iterator's key.
     pub fn tail<'k>(&self, key: &'k [u8]) -> &'k [u8] {
         &key[self.prefix.len()..]
     }

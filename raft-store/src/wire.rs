@@ -1,5 +1,5 @@
-//! Raft's calls as nodes send them to each other, in the forms of [`crate::format`]: openraft's own serde forms may change
-//! with any release, these may not.
+//! The wire format of Raft RPCs, built on [`crate::format`]. It must not change, whereas openraft's own serde forms may
+//! change with any release.
 
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
@@ -13,7 +13,7 @@ use crate::{
     types::{LogId, SnapshotMeta, TypeConfig, Vote},
 };
 
-/// Why the body of a call or of its answer cannot be read.
+/// Why the body of a request or response cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum WireError {
     #[error("not readable by this build: {0}")]
@@ -22,16 +22,16 @@ pub enum WireError {
     Membership(String),
 }
 
-/// What Raft sends, with its one form on the wire.
+/// A Raft message with a fixed wire encoding.
 pub trait Wire: Sized {
     fn to_bytes(&self) -> Vec<u8>;
 
     /// # Errors
-    /// [`WireError`] for anything but what [`Wire::to_bytes`] made.
+    /// [`WireError`] for any input that [`Wire::to_bytes`] did not produce.
     fn from_bytes(bytes: &[u8]) -> Result<Self, WireError>;
 }
 
-/// Forms that hold no borrowed parts.
+/// Decodes a record that borrows nothing, and converts it.
 fn decoded<R: DeserializeOwned, T: From<R>>(bytes: &[u8]) -> Result<T, WireError> {
     Ok(codec::decode::<R>(bytes)?.into())
 }
@@ -214,7 +214,7 @@ impl Wire for SnapshotResponse<TypeConfig> {
     }
 }
 
-/// What goes with the last part of a snapshot.
+/// The metadata that is sent with the last part of a snapshot.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Install {
     pub vote: Vote,
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn every_call_and_answer_reads_back() {
+    fn every_request_and_response_round_trips() {
         let membership = Membership::new_with_defaults(vec![[1, 2].into()], [3]);
         let command = Command { now_ms: 7, body: CommandBody::Shard(vec![ShardOp::DropBefore { day: 9 }]) };
         let payloads =

@@ -1,4 +1,4 @@
-//! How an action is executed: the member `exec` of its body, and as answers show it.
+//! How an action is executed: the member `exec` in requests and responses.
 //!
 //! Source: apache/openwhisk `Exec.scala`, `ExecManifest.scala`.
 
@@ -14,21 +14,22 @@ use serde_json::value::RawValue;
 use super::action::Exec;
 use crate::{error::Malformed, json::Members, messages, names::FullyQualifiedName};
 
-/// What the reader of `exec` must know of a kind.
+/// The properties of a kind that parsing `exec` depends on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KindRules {
-    /// Resolved: never `family:default`.
+    /// The resolved kind, never `family:default`.
     pub kind: String,
-    /// The manifest keeps its code as an attachment; shows in one text only.
+    /// Whether the manifest stores its code as an attachment. This affects an error message, and allows the member
+    /// `jar`.
     pub attached: bool,
     pub require_main: bool,
 }
 
-/// The kinds that can be used.
+/// The available kinds.
 pub trait Kinds {
     /// The rules of `kind`, which may be `family:default`; `None` if there is no such kind.
     fn rules(&self, kind: &str) -> Option<KindRules>;
-    /// All of them, resolved, for the text that refuses another.
+    /// All resolved kinds, for the error message about an unsupported one.
     fn names(&self) -> Vec<&str>;
     /// The form in which a blackbox action stores the image reference `text`, or why it is invalid. `None` selects
     /// OpenWhisk's rules, which give no cause and drop a digest.
@@ -41,7 +42,7 @@ pub trait Kinds {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExecBody {
     Managed {
-        /// Resolved.
+        /// The resolved kind.
         kind: String,
         main: Option<String>,
         code: CodeBody,
@@ -57,13 +58,13 @@ pub enum ExecBody {
     },
 }
 
-/// Code that came with a body.
+/// The code in a request body.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CodeBody {
-    /// The text's bytes, or what its base64 stands for.
+    /// The bytes of the text, or its decoded base64.
     pub bytes: Vec<u8>,
     pub binary: bool,
-    /// Bytes of the text as sent: what counts against the limit.
+    /// The size of the text as sent, in bytes, which counts against the limit.
     pub sent: u64,
 }
 
@@ -103,7 +104,7 @@ fn decode_wrapped_base64(text: &str) -> Option<Vec<u8>> {
 
 impl ExecBody {
     /// # Errors
-    /// [`Malformed`], with the texts of apache/openwhisk `Exec.scala`.
+    /// [`Malformed`], with the messages of apache/openwhisk `Exec.scala`.
     pub fn from_json(value: &RawValue, kinds: &dyn Kinds) -> Result<Self, Malformed> {
         let members = Members::parse(value.get()).map_err(|_| Malformed::new(messages::KIND_NOT_A_STRING))?;
         let kind = members.get("kind").and_then(text).ok_or_else(|| Malformed::new(messages::KIND_NOT_A_STRING))?;
@@ -118,10 +119,10 @@ impl ExecBody {
         let Some(rules) = kinds.rules(kind) else {
             return Err(Malformed(messages::runtime_not_supported(kind, kinds.names())));
         };
-        // The texts name the kind as it was sent.
+        // Error messages name the kind as it was sent.
         let missing = || Malformed(messages::code_missing(kind, rules.attached));
         let code = if rules.attached {
-            // `jar` is what java actions once sent.
+            // `jar` is the legacy member of Java actions.
             members.get("code").or_else(|| members.get("jar"))
         } else {
             members.get("code").filter(|raw| raw.get().starts_with('"'))
@@ -149,7 +150,7 @@ impl ExecBody {
         Ok(Self::Blackbox { image, main: main(members, "blackbox")?, code })
     }
 
-    /// What counts against the limit: code and names as sent.
+    /// The size that counts against the limit: code and names as sent.
     pub fn size(&self) -> u64 {
         let main = |main: &Option<String>| main.as_ref().map_or(0, String::len) as u64;
         match self {
@@ -211,7 +212,7 @@ fn parse_image(text: &str) -> Option<String> {
     let mut parts: Vec<&str> = text.split('/').collect();
     let last = parts.pop()?;
     let (name, tag) = last.split_once(':').map_or((last, None), |(name, tag)| (name, Some(tag)));
-    // A first part with a dot or a port is a registry; without them it is a folder like the others.
+    // A first part with a dot or a port is a registry; otherwise it is an ordinary path component.
     if parts.first().is_some_and(|part| part.contains(['.', ':']) && is_registry(part)) {
         parts.remove(0);
     }
@@ -238,7 +239,7 @@ fn is_path_component(part: &str) -> bool {
     part.starts_with(is_word) && part.ends_with(is_word) && separators.into_iter().all(separator)
 }
 
-/// `exec` as answers show it.
+/// `exec` as responses show it.
 #[derive(Debug, Serialize)]
 #[serde(untagged)]
 pub enum ExecDocument<'a> {
@@ -265,13 +266,13 @@ pub enum ExecDocument<'a> {
     },
 }
 
-/// The stored bytes of a text are no UTF-8.
+/// Stored source code is not valid UTF-8.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("stored code is neither binary nor UTF-8")]
 pub struct CorruptCode;
 
 impl<'a> ExecDocument<'a> {
-    /// `code`: the stored bytes; `None` leaves the member out.
+    /// `code` is the stored bytes; `None` omits the member.
     ///
     /// # Errors
     /// [`CorruptCode`]

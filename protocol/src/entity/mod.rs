@@ -1,5 +1,5 @@
-//! The documents that users manage. Each has its exact OpenWhisk JSON beside it; stored, it is the binary form behind
-//! [`crate::codec`].
+//! The entities that users manage. Each module also defines the entity's exact OpenWhisk JSON; the stored form is the
+//! binary encoding of [`crate::codec`].
 
 pub mod action;
 pub mod exec;
@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 pub use trigger::{RuleLink, Trigger};
 pub use version::SemVer;
 
-/// The collections that list entities. Stored numbers: never reuse one.
+/// The collections that list entities. Their numbers are stored, and must never be reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Collection {
     Actions,
@@ -40,7 +40,7 @@ impl Collection {
     }
 }
 
-/// A stored entity of any collection: one name space per namespace, so a key can hold any of them.
+/// A stored entity of any collection. Collections share their names within a namespace, so a key can hold any of them.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Entity {
     Action(Action),

@@ -1,4 +1,4 @@
-//! Packages and bindings: as stored, as bodies bring them, as answers show them.
+//! Packages and bindings: the stored form, the request body and the responses.
 
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::value::RawValue;
@@ -32,13 +32,13 @@ impl Package {
         FullyQualifiedName::new(EntityPath::namespace(self.namespace.clone()), self.name.clone())
     }
 
-    /// Where its actions live.
+    /// The path of its actions.
     pub fn path(&self) -> EntityPath {
         EntityPath::package(self.namespace.clone(), self.name.clone())
     }
 }
 
-/// The package that a binding stands for.
+/// The package that a binding refers to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Binding {
     pub namespace: EntityName,
@@ -50,7 +50,7 @@ impl Binding {
         FullyQualifiedName::new(EntityPath::namespace(self.namespace.clone()), self.name.clone())
     }
 
-    /// The annotation that the server gives to bindings.
+    /// The annotation that the server adds to bindings.
     pub fn annotation(&self) -> RawJson {
         RawJson::object([
             ("namespace", &RawJson::string(self.namespace.as_str())),
@@ -58,7 +58,7 @@ impl Binding {
         ])
     }
 
-    /// Reads the member `binding`; `{}` is no binding.
+    /// Reads the member `binding`; `{}` means no binding.
     fn from_json(raw: &RawValue) -> Result<Option<Self>, Malformed> {
         let members = Members::parse(raw.get()).map_err(|_| Malformed::new("'binding' must be an object"))?;
         if members.is_empty() {
@@ -85,10 +85,10 @@ pub struct PackageBody {
 }
 
 impl PackageBody {
-    /// The members that are read and measured first.
+    /// Reads the members whose size is checked before the others are read.
     ///
     /// # Errors
-    /// The first member that is not what it must be.
+    /// The first malformed member.
     pub fn content(body: &Members<'_>) -> Result<Self, Malformed> {
         Ok(Self {
             parameters: body.optional("parameters").map(Parameters::from_json).transpose()?,
@@ -100,7 +100,7 @@ impl PackageBody {
     /// Adds the rest of the body.
     ///
     /// # Errors
-    /// The first member that is not what it must be.
+    /// The first malformed member.
     pub fn with_settings(self, body: &Members<'_>) -> Result<Self, Malformed> {
         Ok(Self {
             binding: body.get("binding").map(Binding::from_json).transpose()?.flatten(),
@@ -111,7 +111,7 @@ impl PackageBody {
     }
 }
 
-/// A package as answers show it.
+/// A package as responses show it.
 #[derive(Debug, Serialize)]
 pub struct PackageDocument<'a> {
     namespace: &'a EntityName,
@@ -140,15 +140,14 @@ impl<'a> From<&'a Action> for ContainedAction<'a> {
 }
 
 impl ContainedAction<'_> {
-    /// An action is a feed if it has an annotation of that name, whatever its value, and is then not listed with the
-    /// actions.
+    /// An action is a feed if it has the annotation `feed`, whatever its value. A feed is not listed among `actions`.
     pub fn is_feed(&self) -> bool {
-        self.annotations.get("feed").is_some()
+        crate::annotations::is_feed(self.annotations)
     }
 }
 
 impl<'a> From<&'a Package> for PackageDocument<'a> {
-    /// As `PUT` and `DELETE` answer it.
+    /// The form that `PUT` and `DELETE` return.
     fn from(package: &'a Package) -> Self {
         Self {
             namespace: &package.namespace,
@@ -164,7 +163,8 @@ impl<'a> From<&'a Package> for PackageDocument<'a> {
 }
 
 impl<'a> PackageDocument<'a> {
-    /// As `GET` answers it, with `actions` and `feeds` behind: `parameters` are the provider's overlaid by the binding's.
+    /// The form that `GET` returns before `actions` and `feeds`. `parameters` are the provider's, overlaid by the
+    /// binding's.
     pub fn with_parameters(self, parameters: &'a Parameters) -> Self {
         Self { parameters, ..self }
     }

@@ -28,7 +28,7 @@ impl Parameter {
     }
 }
 
-/// Parameters in the order given; of equal keys the last wins, so each key is there once.
+/// Parameters in the order given. Keys are unique: of duplicates, the last wins.
 ///
 /// In JSON an array of `{"key":…,"value":…[,"init":true][,"encryption":…]}`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,7 +43,7 @@ impl Parameters {
         self.0.is_empty()
     }
 
-    /// Sets the value of `key`, at its place if it is there, else at the end.
+    /// Replaces the value of `key` in place, or appends it.
     pub fn set(&mut self, key: impl Into<Cow<'static, str>>, value: impl Into<RawJson>) {
         let set = Parameter::new(key, value);
         match self.0.iter_mut().find(|parameter| parameter.key == set.key) {
@@ -56,12 +56,12 @@ impl Parameters {
         self.0.retain(|parameter| parameter.key != key);
     }
 
-    /// These with those of `over` on top: whole entries are replaced by key, `init` included.
+    /// These parameters overlaid by `over`. Whole entries are replaced by key, including `init`.
     pub fn overlaid_by(&self, over: &Parameters) -> Parameters {
         Self::distinct(self.0.iter().chain(&over.0).cloned())
     }
 
-    /// What counts against the size limits: for each entry the bytes of its key and of its compact value.
+    /// The size that counts against the limits: for each entry, the bytes of its key and of its compact value.
     pub fn size(&self) -> u64 {
         self.0.iter().map(|parameter| (parameter.key.len() + parameter.value.as_str().len()) as u64).sum()
     }
@@ -69,7 +69,7 @@ impl Parameters {
     /// Reads the member `parameters` or `annotations` of a body; values are kept compact.
     ///
     /// # Errors
-    /// One text for whatever is wrong, as upstream.
+    /// The same message for every fault, as in OpenWhisk.
     ///
     /// Source: apache/openwhisk `Parameter.scala`.
     pub fn from_json(value: &RawValue) -> Result<Self, Malformed> {
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_wrong_has_one_text() {
+    fn all_malformed_parameters_have_the_same_message() {
         for json in [
             "{}",
             "null",

@@ -177,7 +177,7 @@ fn package_bodies() {
 }
 
 #[test]
-fn action_bodies_ignore_what_they_do_not_know_and_null() {
+fn action_bodies_ignore_unknown_and_null_members() {
     let body = r#"{"name":"x","namespace":"_","exec":null,"parameters":null,"limits":{},"version":"1","publish":true,
         "delAnnotations":["a"],"updated":3}"#;
     let members = Members::parse(body).unwrap();
@@ -191,9 +191,9 @@ fn action_bodies_ignore_what_they_do_not_know_and_null() {
 }
 
 proptest! {
-    /// A client that reads an action and puts it back changes nothing.
+    /// Reading an action and putting it back changes nothing.
     #[test]
-    fn what_is_shown_reads_back(code in prop::collection::vec(any::<u8>(), 0..40), text in ".*", as_text in any::<bool>(),
+    fn an_action_document_parses_back_to_the_same_action(code in prop::collection::vec(any::<u8>(), 0..40), text in ".*", as_text in any::<bool>(),
                                 value in ".*", main in any::<Option<u16>>()) {
         use base64::Engine;
         let sent = if as_text { text } else { base64::engine::general_purpose::STANDARD.encode(code) };
@@ -217,7 +217,7 @@ proptest! {
     }
 }
 
-/// What nodes have on disk. These bytes never change; a new layout is a new version beside them.
+/// The bytes on the disks of nodes. They never change; a new layout needs a new version beside them.
 #[test]
 fn stored_entities_keep_their_bytes() {
     for (entity, frozen) in [

@@ -26,7 +26,7 @@ impl SemVer {
     /// Reads the member `version` of a body.
     ///
     /// # Errors
-    /// For anything but a string that [`SemVer::from_str`] takes.
+    /// For anything but a string that [`SemVer::from_str`] accepts.
     pub fn from_json(value: &RawValue) -> Result<Self, Malformed> {
         serde_json::from_str::<String>(value.get())
             .ok()
@@ -35,7 +35,7 @@ impl SemVer {
     }
 }
 
-/// A text is no version.
+/// The string is not a valid version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("semantic version malformed")]
 pub struct VersionError;
@@ -43,8 +43,8 @@ pub struct VersionError;
 impl FromStr for SemVer {
     type Err = VersionError;
 
-    /// Lenient as upstream: missing parts are 0, leading zeros and parts after the third do not matter. `0.0.0` is
-    /// refused.
+    /// As lenient as OpenWhisk: missing parts are 0, and leading zeros and parts after the third are ignored. `0.0.0`
+    /// is rejected.
     ///
     /// Source: apache/openwhisk `SemVer.scala`.
     fn from_str(text: &str) -> Result<Self, VersionError> {

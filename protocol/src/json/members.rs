@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 
 use super::RawJson;
 
-/// Values nested deeper than this are refused, so that nobody who reads them exhausts a stack.
+/// Values nested deeper than this are rejected, so that parsing them cannot overflow a stack.
 pub const MAX_DEPTH: usize = 512;
 
 /// Why a text is not a JSON object.
@@ -24,13 +24,13 @@ pub enum ObjectError {
     TooDeep,
 }
 
-/// The members of a JSON object, one level deep: keys unescaped, values as they came. A key may be there twice;
-/// [`Members::get`] then finds the last.
+/// The top-level members of a JSON object, with unescaped keys and raw values. Of duplicate keys, [`Members::get`]
+/// finds the last.
 #[derive(Debug)]
 pub struct Members<'a>(Vec<(Cow<'a, str>, &'a RawValue)>);
 
 impl<'a> Members<'a> {
-    /// Reads the object's first level. The syntax of all of it is checked.
+    /// Parses the object's first level, and validates the syntax of the whole text.
     ///
     /// # Errors
     /// [`ObjectError`]
@@ -45,7 +45,7 @@ impl<'a> Members<'a> {
         Err(ObjectError::NotAnObject)
     }
 
-    /// The object that `text` holds, if these members were parsed from it: not checked again.
+    /// Wraps `text` without validating it again. These members must have been parsed from it.
     pub fn to_json(&self, text: &str) -> RawJson {
         RawJson(text.into())
     }
@@ -55,7 +55,7 @@ impl<'a> Members<'a> {
         self.0.iter().rev().find(|(name, _)| name == key).map(|(_, value)| *value)
     }
 
-    /// The value of `key` unless it is `null`: for optional members both mean absent.
+    /// The value of `key` unless it is `null`, which means absent for an optional member.
     pub fn optional(&self, key: &str) -> Option<&'a RawValue> {
         self.get(key).filter(|value| value.get() != "null")
     }
@@ -100,7 +100,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Members<'a> {
 #[serde(transparent)]
 struct Key<'a>(#[serde(borrow)] Cow<'a, str>);
 
-/// How deep the arrays and objects of a JSON text are nested.
+/// The maximum nesting depth of arrays and objects in a JSON text.
 fn depth(text: &str) -> usize {
     let (mut depth, mut deepest) = (0usize, 0);
     let mut rest = text.as_bytes();

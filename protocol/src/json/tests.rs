@@ -3,7 +3,7 @@ use proptest::prelude::*;
 use super::*;
 
 #[test]
-fn members_keep_values_as_they_came() {
+fn members_keep_their_raw_values() {
     let members = Members::parse(r#" {"a" : 1.50, "b\u0041": [ 1 ], "a": null} "#).unwrap();
     assert_eq!(members.len(), 3);
     assert_eq!(members.get("bA").unwrap().get(), "[ 1 ]");
@@ -12,7 +12,7 @@ fn members_keep_values_as_they_came() {
 }
 
 #[test]
-fn what_is_no_object_says_why() {
+fn parse_errors_distinguish_syntax_type_and_depth() {
     assert!(matches!(Members::parse("[1]"), Err(ObjectError::NotAnObject)));
     assert!(matches!(Members::parse("3"), Err(ObjectError::NotAnObject)));
     assert!(matches!(Members::parse("[1"), Err(ObjectError::Syntax(_))));

@@ -5,7 +5,7 @@ fn body(json: &str) -> Result<LimitsBody, String> {
 }
 
 #[test]
-fn the_default_is_what_a_suite_compares() {
+fn default_limits_serialize_as_in_openwhisk() {
     let limits = SystemLimits::default().standard();
     assert_eq!(limits, ActionLimits::default());
     assert_eq!(
@@ -20,7 +20,7 @@ fn the_default_is_what_a_suite_compares() {
 }
 
 #[test]
-fn what_cannot_be_read() {
+fn malformed_limits_have_their_openwhisk_messages() {
     for (json, text) in [
         (r#"{"timeout":1.5}"#, "requirement failed: time limit must be whole number"),
         (r#"{"timeout":"1"}"#, "time limit malformed"),
@@ -42,7 +42,7 @@ fn what_cannot_be_read() {
 }
 
 #[test]
-fn what_is_out_of_bounds() {
+fn limits_out_of_bounds_have_their_openwhisk_messages() {
     let effective = EffectiveLimits::of(&SystemLimits::default(), None);
     for (json, text) in [
         (r#"{"memory":513}"#, "memory size 513 MB exceeds allowed threshold of 512 MB"),

@@ -1,22 +1,22 @@
-//! Are the replicas of a group equal? Each sums up what it holds at the same index of the group's log.
+//! Calls that compare the replicas of a group. Each replica computes a checksum of its state at the same log index.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Lane, PeerCall, leader::NotDone};
 use crate::ids::{NodeId, ShardId};
 
-/// Has the group's leader write the command at which every replica does so. Answered once it is applied there.
+/// Asks the group's leader to propose the checksum command. The leader responds once it has applied the command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BeginChecksum {
-    /// `None`: `meta`.
+    /// `None` for `meta`.
     pub shard: Option<ShardId>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChecksumBegun {
-    /// Of the command's entry.
+    /// The index of the command's entry.
     pub index: u64,
-    /// Who holds the group, voters and learners.
+    /// The group's voters and learners.
     pub replicas: Vec<NodeId>,
 }
 
@@ -26,11 +26,11 @@ impl PeerCall for BeginChecksum {
     type Answer = Result<ChecksumBegun, NotDone>;
 }
 
-/// What did the receiver hold at `index`? A node that does not serve this call does not know the command either: its groups
-/// would halt at it.
+/// Asks for the receiver's checksum at `index`. A node that does not serve this call does not know the command either,
+/// and its groups would halt at it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GetChecksum {
-    /// `None`: `meta`.
+    /// `None` for `meta`.
     pub shard: Option<ShardId>,
     pub index: u64,
 }
@@ -44,23 +44,23 @@ impl PeerCall for GetChecksum {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChecksumAt {
     Known(Checksum),
-    /// It has not applied that entry, or not read all of its data yet.
+    /// The receiver has not applied that entry, or has not finished reading its data.
     Pending,
-    /// It has applied more, and has no sum: it got a snapshot instead of the entry, was started again since, or several others
-    /// were asked for later.
+    /// The receiver is past that index and has no checksum: it received a snapshot instead of the entry, has restarted,
+    /// or has evicted the checksum for newer ones.
     Missed,
-    /// The group is not on that node.
+    /// The receiver has no replica of the group.
     Elsewhere,
     Failed(String),
 }
 
-/// What a replica holds at one index: exactly what a snapshot of it would carry.
+/// The checksum of a replica at one index. It covers exactly what a snapshot would contain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Checksum {
     pub crc32: u32,
-    /// Keys with their values.
+    /// The number of key-value pairs.
     pub entries: u64,
-    /// Of all keys and values.
+    /// The total size of all keys and values.
     pub bytes: u64,
 }
 

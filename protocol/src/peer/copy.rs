@@ -1,14 +1,14 @@
-//! Reading the whole state of a group, for a backup: its leader keeps it as it was at one moment, while it is read.
+//! Calls that read the whole state of a group for a backup. The leader holds a snapshot while it is read.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Lane, PeerCall, leader::NotDone};
 use crate::ids::{NodeId, ShardId};
 
-/// Keeps the state of a group: all that was answered before this call is in it.
+/// Opens a snapshot of a group. It contains every write that was acknowledged before this call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenCopy {
-    /// `None`: `meta`.
+    /// `None` for `meta`.
     pub shard: Option<ShardId>,
 }
 
@@ -18,13 +18,13 @@ impl PeerCall for OpenCopy {
     type Answer = Result<CopyPlace, NotDone>;
 }
 
-/// Where a state is kept. One that is not read for a minute is gone.
+/// The location of an open snapshot. A snapshot that is not read for a minute expires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyPlace {
     pub node: NodeId,
-    /// Made by that node.
+    /// The id that `node` assigned to the snapshot.
     pub copy: u64,
-    /// Of the last entry that is applied in it.
+    /// The index of the last entry applied in the snapshot.
     pub index: u64,
 }
 
@@ -37,7 +37,7 @@ pub struct ReadCopy {
 impl PeerCall for ReadCopy {
     const ID: u16 = 71;
     const LANE: Lane = Lane::Bulk;
-    /// `None`: that was all. `Err`: why there is no more.
+    /// `None` after the last chunk. `Err`: why the snapshot cannot be read further.
     type Answer = Result<Option<CopyChunk>, String>;
 }
 

@@ -1,45 +1,45 @@
-//! Frames on a connection between nodes. Large messages are cut, so that small ones pass between their pieces.
+//! Frames on a connection between nodes. Large messages are split, so that small ones can be interleaved with them.
 
 use std::fmt;
 
-/// Version of the frames; the first byte of each.
+/// Version of the frame format; the first byte of each frame.
 pub const VERSION: u8 = 1;
-/// Bytes of a [`Header`].
+/// Size of a [`Header`] in bytes.
 pub const HEADER: usize = 16;
-/// Bytes by which the seal makes a frame longer.
+/// Size of a frame's authentication tag in bytes.
 pub const SEAL: usize = 16;
-/// Most bytes of a message in one frame, which then has 64 KiB.
+/// Maximum bytes of a message in one frame, which makes the frame 64 KiB.
 pub const MAX_CHUNK: usize = (64 << 10) - HEADER - SEAL;
-/// Largest message. All that a node has received in part of one connection is no more either.
+/// Maximum size of a message. It also bounds the total of the partial messages received on one connection.
 pub const MAX_MESSAGE: usize = 64 << 20;
 
-/// What a message is.
+/// The kind of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
     /// A [`PeerCall`](super::PeerCall), encoded.
     Call = 1,
-    /// Its answer, encoded.
+    /// The response to a call, encoded.
     Answer = 2,
-    /// Instead of an answer: the call is not known here, and nothing was done.
+    /// Replaces a response: the receiver does not know the call, and did nothing.
     Unserved = 3,
-    /// Instead of an answer: the call was begun, and has none.
+    /// Replaces a response: the receiver failed while it handled the call.
     Failed = 4,
-    /// The rest of a message that was sent in part will not come.
+    /// Cancels a partially sent message.
     Withdrawn = 5,
-    /// Answers nothing: who has called and waits hears that the peer lives.
+    /// A keepalive for a caller that is waiting for a response.
     Alive = 6,
 }
 
-/// What a frame begins with. It is sent in clear; the seal of what follows covers it.
+/// The header of a frame. It is sent in plaintext, and authenticated together with the encrypted payload.
 ///
-/// | bytes | numbers are little-endian |
+/// | Bytes | Content (numbers are little endian) |
 /// | --- | --- |
 /// | 0 | [`VERSION`] |
 /// | 1 | [`Kind`] |
-/// | 2 and 3 | [`PeerCall::ID`](super::PeerCall::ID), also of what answers it; else 0 |
-/// | 4 to 11 | number of the call on its connection, also of what answers it; else 0 |
-/// | 12 to 15 | bytes of the message that are left, those of this frame included |
+/// | 2 and 3 | [`PeerCall::ID`](super::PeerCall::ID) in a call and its response; otherwise 0 |
+/// | 4 to 11 | The call's number on its connection, in a call and its response; otherwise 0 |
+/// | 12 to 15 | The remaining bytes of the message, including those of this frame |
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Header {
     pub kind: Kind,
@@ -48,7 +48,7 @@ pub struct Header {
     pub left: u32,
 }
 
-/// Why bytes are no frame.
+/// Why bytes are not a valid frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     #[error("unsupported frame version {0}; this build supports {VERSION}")]

@@ -1,4 +1,4 @@
-//! What a node tells of itself: gossiped as [`NodeNews`], its load also in answers to calls.
+//! A node's status, gossiped as [`NodeNews`]. Its load is also included in responses to calls.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,27 +8,27 @@ use crate::codec;
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct NodeLoad {
     pub cores: u16,
-    /// Activations that run.
+    /// Running activations.
     pub running: u32,
     /// Activations that wait for a container.
     pub queued: u32,
-    /// MiB of container memory that nobody holds.
+    /// Unallocated container memory, in MiB.
     pub memory_free_mb: u32,
-    /// MiB of it that idle containers would give up.
+    /// Memory that evicting idle containers would free, in MiB.
     pub memory_reclaimable_mb: u32,
-    /// Actions with idle containers: hashes of invoking namespace, action and revision, in order.
+    /// Actions with idle containers, as sorted hashes of invoking namespace, action and revision.
     pub idle: Vec<u32>,
-    /// Takes no new work.
+    /// Whether the node is draining, and so takes no new work.
     pub draining: bool,
-    /// Its disk is almost full: it leads nothing that another can lead.
+    /// Whether its disk is almost full. The node then leads no group that another node can lead.
     pub disk_short: bool,
 }
 
 impl NodeLoad {
-    /// So many idle actions are told at most.
+    /// Maximum number of idle actions that a node advertises.
     const MAX_IDLE: usize = 128;
 
-    /// May it be given activations, and groups to lead?
+    /// Whether the node may be given activations and leadership.
     pub fn takes_work(&self) -> bool {
         !self.draining && !self.disk_short
     }
@@ -37,7 +37,7 @@ impl NodeLoad {
         self.idle.binary_search(&key).is_ok()
     }
 
-    /// As others are told of it.
+    /// The load as it is advertised to peers, with a bounded number of idle actions.
     pub fn told(mut self) -> Self {
         while self.idle.len() > Self::MAX_IDLE {
             self.leave_out_half();
@@ -45,13 +45,13 @@ impl NodeLoad {
         self
     }
 
-    /// Every other idle action, so that it is not on all nodes the same ones that nobody hears of.
+    /// Drops every second idle action. Truncating the sorted list would omit the same actions on all nodes.
     fn leave_out_half(&mut self) {
         self.idle = self.idle.iter().copied().skip(1).step_by(2).collect();
     }
 }
 
-/// A node's one gossiped value.
+/// The single value that a node gossips.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeNews {
     pub name: String,
@@ -64,8 +64,8 @@ pub struct NodeNews {
 }
 
 impl NodeNews {
-    /// The encoding in at most `most` bytes, with as many idle actions as fit. Names and addresses are told whole; 700
-    /// bytes hold the longest there are.
+    /// Encodes the value in at most `most` bytes, with as many idle actions as fit. Names and addresses are never
+    /// truncated; the longest fit into 700 bytes.
     pub fn encode(mut self, most: usize) -> Vec<u8> {
         loop {
             let bytes = codec::encode(&self);
@@ -93,14 +93,14 @@ mod tests {
     }
 
     #[test]
-    fn of_many_idle_actions_some_are_told_in_order() {
+    fn many_idle_actions_are_sampled_in_order() {
         let load = NodeLoad { idle: (0..300).collect(), ..NodeLoad::default() }.told();
         assert_eq!(load.idle.len(), 75);
         assert!(load.idle.is_sorted() && load.has_idle(load.idle[70]));
     }
 
     #[test]
-    fn an_ordinary_node_tells_all_its_idle_actions_and_one_with_a_long_name_fewer() {
+    fn long_addresses_reduce_the_advertised_idle_actions() {
         let told = |news: NodeNews| {
             let bytes = news.encode(765);
             assert!(bytes.len() <= 765, "{}", bytes.len());
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_news_never_change() {
+    fn the_gossiped_value_has_its_frozen_bytes() {
         let news = NodeNews {
             name: "a".to_owned(),
             api_addr: "b:1".to_owned(),

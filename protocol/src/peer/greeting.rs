@@ -1,22 +1,22 @@
-//! How a connection between nodes begins: one message from each side.
+//! The handshake of a connection between nodes: one message from each side.
 //!
-//! | from | bytes |
-//! | --- | --- |
-//! | the caller | [`GREETING`], a length (`u16`, little-endian), and as many bytes: a [`Cipher`], and an [`Introduction`] sealed with it |
-//! | who answers | a [`Verdict`], a length, and as many bytes: a [`Reception`], sealed; nothing after another verdict than [`Verdict::Heard`] |
+//! - The client sends [`GREETING`], a length (`u16`, little endian) and that many bytes: a [`Cipher`], and an
+//!   [`Introduction`] encrypted with it.
+//! - The server sends a [`Verdict`]. Only after [`Verdict::Heard`] do a length and that many bytes follow: an encrypted
+//!   [`Reception`].
 //!
-//! This much stays as it is in all versions, so that each can tell another why they do not understand each other.
+//! This layout is the same in all versions, so that incompatible nodes can report the cause to each other.
 
 use serde::{Deserialize, Serialize};
 
 use crate::NodeId;
 
-/// Version of all that comes after it: how the introduction is sealed and what it holds.
+/// Version of everything that follows it: the encryption and the content of the introduction.
 pub const VERSION: u8 = 1;
 /// `whisp` and [`VERSION`].
 pub const GREETING: [u8; 6] = [b'w', b'h', b'i', b's', b'p', VERSION];
 
-/// What seals a connection. The caller chooses, every node knows all of them.
+/// The cipher of a connection. The client chooses it, and every node supports all of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Cipher {
@@ -34,23 +34,25 @@ impl Cipher {
     }
 }
 
-/// What a node tells its peers first.
+/// The identity that a node presents in the handshake.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Introduction {
-    /// Both `None` until it has joined or founded a cluster. Nodes of two clusters refuse each other.
+    /// `cluster` and `node` are `None` until it has joined or founded a cluster. Nodes of different clusters reject
+    /// each other.
     pub cluster: Option<String>,
     pub node: Option<NodeId>,
     pub name: String,
 }
 
-/// What became of a greeting, in clear: without the same token neither can read what the other has sealed.
+/// The result of a greeting. It is sent in plaintext, because nodes with different tokens cannot decrypt each other's
+/// messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Verdict {
     Heard = 0,
-    /// It was sealed with another token.
+    /// The introduction was encrypted with a different token.
     OtherToken = 1,
-    /// It is of a version that is not known there.
+    /// The server does not support the greeting's version.
     OtherVersion = 2,
 }
 
@@ -60,11 +62,11 @@ impl Verdict {
     }
 }
 
-/// The answer to an [`Introduction`].
+/// The response to an [`Introduction`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reception {
     /// Calls may follow.
     Welcome(Introduction),
-    /// They may not; why not, for people.
+    /// The connection is rejected. The cause is for operators.
     Refused(String),
 }

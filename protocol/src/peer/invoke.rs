@@ -1,4 +1,4 @@
-//! Activations that run on another node than the one that was asked.
+//! Calls that forward activations to another node.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,17 +10,18 @@ use crate::{
     ids::{ActivationId, ShardId},
 };
 
-/// Runs an activation on the node that gets this. Exactly the revision that `work` names.
+/// Runs an activation on the receiver, with exactly the revision that `work` names.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RunHere {
     pub work: AcceptedWork,
-    /// Index of `meta` that the sender has applied: what it knows of the action is known there, too.
+    /// The index of `meta` that the sender has applied, so that the receiver's view of the action is as recent.
     pub applied: u64,
-    /// How long the caller goes on waiting, or the owner of accepted work, in milliseconds.
+    /// How much longer the caller, or the owner of accepted work, will wait, in milliseconds.
     pub wait_ms: u64,
-    /// Several nodes have sent it back: it is not to be answered with [`RunOutcome::Elsewhere`] before it has stood in line.
+    /// Set after several nodes have declined. The receiver must queue the work before it may return
+    /// [`RunOutcome::Elsewhere`].
     pub must_stay: bool,
-    /// Of accepted work: its shard, which grants its start, and its attempt. `None`: a caller waits for the result.
+    /// For accepted work: the shard that grants its start, and its attempt. `None` if a caller waits for the result.
     pub accepted: Option<(ShardId, u32)>,
 }
 
@@ -43,7 +44,7 @@ impl PeerCall for RunStep {
     type Answer = RanHere;
 }
 
-/// What became of it, and how busy the node is now.
+/// The outcome of a forwarded activation, and the receiver's current load.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RanHere {
     pub load: NodeLoad,
@@ -52,21 +53,21 @@ pub struct RanHere {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum RunOutcome {
-    /// It ended, and its record is on its way. Without logs.
+    /// The activation ended, and its record is being stored. This copy has no logs.
     Done(Box<Activation>),
-    /// It still ran when the caller's time was over, and ends in a record.
+    /// The activation outlasted the caller's timeout. It is now accepted work, and will have a record.
     Accepted(ActivationId),
-    /// The same, but it may end without one.
+    /// The activation outlasted the caller's timeout, and may end without a record.
     StillRunning(ActivationId),
-    /// Nothing ran, and nothing can here.
+    /// Nothing ran, and the receiver cannot run the work.
     Bounced,
-    /// Nothing ran: another node seems better for it.
+    /// Nothing ran, because another node appears to be a better choice.
     Elsewhere,
-    /// Accepted work has started here, and ends in its record.
+    /// Accepted work has started on the receiver, and will have a record.
     Started,
 }
 
-/// From now on the node that gets this takes no new work and leads nothing, or does again.
+/// Starts or stops draining the receiver. A draining node takes no new work and leads no group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Drain {
     pub on: bool,

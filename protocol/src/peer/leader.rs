@@ -1,4 +1,4 @@
-//! What is asked of a group's leader: to write, and up to where to read.
+//! Calls to a group's leader: proposals, read indexes and queries.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,14 +16,14 @@ use crate::{
     usage::{Totals, UsageKey, UsageQuery},
 };
 
-/// Why who was taken for the leader did not do what it was asked.
+/// Why the presumed leader did not complete a call.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NotDone {
-    /// It does not lead, and did nothing. Who does, as far as it knows.
+    /// The receiver is not the leader, and did nothing. Contains the leader, if it knows one.
     NotLeader(Option<NodeId>),
-    /// It may be done, or will be: ask again.
+    /// The outcome is unknown: the call may have taken effect, or may still do so. The caller should retry.
     Unknown,
-    /// Its disk or its state failed.
+    /// The receiver's disk or state machine failed.
     Failed(String),
 }
 
@@ -40,7 +40,7 @@ impl PeerCall for ProposeMeta {
     type Answer = Result<MetaReply, NotDone>;
 }
 
-/// Answered with an index of `meta`: who has applied it reads everything that was answered before this call.
+/// Answered with an index of `meta`. A node that has applied it sees every write acknowledged before this call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadIndex;
 
@@ -50,7 +50,7 @@ impl PeerCall for ReadIndex {
     type Answer = Result<u64, NotDone>;
 }
 
-/// Ops of a shard, to be done together. One reply each, in their order.
+/// Ops of a shard, applied together. The response has one reply per op, in order.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ProposeOps {
     pub shard: ShardId,
@@ -63,7 +63,7 @@ impl PeerCall for ProposeOps {
     type Answer = Result<Vec<ShardReply>, NotDone>;
 }
 
-/// A question about the records of a namespace.
+/// A query of a shard.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryShard {
     pub shard: ShardId,
@@ -78,7 +78,7 @@ pub enum Query {
     Summaries { namespace: EntityName, which: Which, skip: u64, limit: u64 },
     /// Answered with [`Found::Count`].
     Count { namespace: EntityName, which: Which },
-    /// What accepted work runs. Answered with [`Found::Work`].
+    /// The payload of accepted work. Answered with [`Found::Work`].
     Work { id: ActivationId },
     /// The encoded [`FireInput`](crate::work::FireInput) of a fire with unfinished activations. Answered with
     /// [`Found::Work`].
@@ -103,7 +103,7 @@ pub enum Query {
     Active(ActiveQuery),
 }
 
-/// Which records of a namespace; `None` is no bound. Times in milliseconds since the epoch, inclusive.
+/// A filter on a namespace's records; `None` is unbounded. Times are inclusive, in milliseconds since the epoch.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Which {
     pub name: Option<String>,
@@ -116,7 +116,7 @@ pub enum Found {
     Record(Option<Box<Activation>>),
     Summaries(Vec<Activation>),
     Count(u64),
-    /// The bytes of an [`crate::command::AcceptedWork`]; `None`: it has ended.
+    /// The bytes of an [`crate::command::AcceptedWork`]; `None` if the work has ended.
     Work(Option<Vec<u8>>),
     Usage(Vec<(UsageKey, Totals)>),
     /// `None`: the query reads or returns too much.
@@ -139,11 +139,11 @@ impl PeerCall for QueryShard {
     type Answer = Result<Found, NotDone>;
 }
 
-/// Accepted work that is the receiver's to place from now on: ids with their attempts. May come twice.
+/// Notifies the receiver of accepted work that it now owns, as ids with their attempts. May be delivered twice.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assigned {
     pub shard: ShardId,
-    /// Of the receiver's session. With what was an earlier one's it has nothing to do.
+    /// The incarnation of the receiver's session. The receiver ignores work assigned to an earlier one.
     pub incarnation: u64,
     pub work: Vec<(ActivationId, u32)>,
 }
@@ -151,11 +151,11 @@ pub struct Assigned {
 impl PeerCall for Assigned {
     const ID: u16 = 22;
     const LANE: Lane = Lane::Control;
-    /// False: that session is still being opened there, and is to be told again.
+    /// False if the receiver is still opening that session; the caller must then retry.
     type Answer = bool;
 }
 
-/// Which nodes are members of a shard, and since which index of its log. Answered only while no change is under way.
+/// Asks for the members of a shard and the log index of that membership. Answered only while no change is in progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MembersOf {
     pub shard: ShardId,
@@ -167,7 +167,7 @@ impl PeerCall for MembersOf {
     type Answer = Result<(Vec<NodeId>, u64), NotDone>;
 }
 
-/// Answered with the time on that node's wall clock, in milliseconds since the epoch.
+/// Answered with the receiver's wall clock, in milliseconds since the epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WallClock;
 

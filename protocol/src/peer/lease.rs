@@ -1,18 +1,18 @@
-//! Read leases of `meta`: what every node asks the leader many times a second. Hearing it is also how the leader knows that
-//! a session lives.
+//! Read leases of `meta`. Every node renews its lease with the leader many times a second, which is also the heartbeat
+//! of its session.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Lane, PeerCall};
 use crate::{NodeId, SessionId};
 
-/// Asks for a lease, says how far the node is, and that it lives.
+/// Requests a lease, reports the node's applied index, and keeps its session alive.
 ///
-/// When it was sent is no business of the leader: the node remembers it, and counts its lease from there.
+/// The call carries no timestamp: the node records when it sent the call, and measures its lease from then.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Renew {
     pub session: SessionId,
-    /// Index in the log of `meta` up to which everything is applied on the node, its caches included.
+    /// The index of `meta` up to which the node has applied all entries, including to its caches.
     pub applied: u64,
 }
 
@@ -25,12 +25,12 @@ impl PeerCall for Renew {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Renewed {
     Granted(ReadLease),
-    /// The session lives, but gets no lease now: it was granted one a moment ago, the node is behind, or the leader itself is not
-    /// sure of its quorum.
+    /// The session is alive but gets no lease now: it was just granted one, the node is behind, or the leader has not
+    /// confirmed its quorum.
     Heard,
     /// The session is closed or expired, and will never be open again.
     Ended,
-    /// Somebody else leads, or nobody.
+    /// The receiver is not the leader.
     NotLeading,
 }
 
@@ -40,11 +40,11 @@ pub struct ReadLease {
     pub leader: Leader,
     /// Microseconds from the moment at which the node sent its [`Renew`].
     pub length_us: u64,
-    /// It counts only where this index is applied.
+    /// The lease is valid only once the node has applied this index.
     pub must_apply: u64,
 }
 
-/// One leadership. They are ordered as Raft orders them: a term may have two, and the greater node is the later.
+/// One leadership, in Raft's order. A term may have two leaders, of which the greater node id is the later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Leader {
     pub term: u64,

@@ -1,5 +1,5 @@
-//! Bytes that nodes of different versions send each other. A failure here means that a format was changed; it wants a new call, or
-//! a new variant at the end of its enum, not other bytes in the file.
+//! Frozen bytes that nodes of different versions exchange. A failure here means that a format has changed. That
+//! requires a new call, or a new variant at the end of its enum, not new bytes in the fixture.
 
 use std::fmt::Debug;
 
@@ -30,7 +30,7 @@ impl Check {
         self.bytes(name, &bytes);
     }
 
-    /// A call with its number, and an answer to it.
+    /// Checks a call with its id, and a response to it.
     fn call<C: PeerCall + PartialEq + Debug>(&mut self, name: &str, call: &C, answer: &C::Answer)
     where
         C::Answer: PartialEq + Debug,
@@ -82,7 +82,7 @@ fn frames_greetings_and_calls_have_their_frozen_bytes() {
 }
 
 #[test]
-fn what_is_no_header_is_refused() {
+fn invalid_headers_are_rejected() {
     let header = Header { kind: Kind::Call, call: 1, number: 2, left: 3 }.encode();
     let with = |at: usize, byte: u8| {
         let mut changed = header;
@@ -102,7 +102,7 @@ fn what_is_no_header_is_refused() {
 }
 
 #[test]
-fn an_unknown_byte_is_nothing() {
+fn unknown_verdict_and_cipher_bytes_are_rejected() {
     assert_eq!(Verdict::from_byte(3), None);
     assert_eq!(Cipher::from_byte(2), None);
 }

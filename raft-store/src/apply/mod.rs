@@ -1,5 +1,5 @@
-//! What commands do to the state: pure functions of (command, state). They know nothing of RocksDB, clocks or chance, so
-//! replicas that apply the same entries hold the same bytes.
+//! The effects of commands, as pure functions of (command, state). They do not depend on RocksDB, clocks or randomness,
+//! so replicas that apply the same entries hold the same bytes.
 //!
 //! [`meta`] is the state machine of the group `meta`, [`activations`] that of the shards. Both see the state through
 //! [`State`]: [`MapState`] in tests, [`overlay::Overlay`] on RocksDB.
@@ -21,13 +21,13 @@ use crate::{error::StoreError, key_spaces::KeySpace};
 /// Called for each key and value of a scan.
 pub type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, StoreError>;
 
-/// Reads keys behind a group's (and generation's) prefix.
+/// Read access to a group's state. Keys exclude the group and generation prefix.
 pub trait ReadState {
     /// # Errors
     /// [`StoreError`] if the disk cannot be read.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
 
-    /// Whether each of `keys` is there; they are in order. Costs less than to get one after the other.
+    /// Whether each of `keys`, which must be sorted, exists. Cheaper than one `get` per key.
     ///
     /// # Errors
     /// [`StoreError`] if the disk cannot be read.
@@ -38,11 +38,11 @@ pub trait ReadState {
     /// Visits the keys in `from..to` in order.
     ///
     /// # Errors
-    /// [`StoreError`] if the disk cannot be read, or what `visit` answers.
+    /// [`StoreError`] if the disk cannot be read, or the error that `visit` returns.
     fn scan(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<(), StoreError>;
 }
 
-/// A state machine's data while entries are applied. Reads see the writes before them.
+/// A state machine's data while entries are applied. Reads see earlier writes.
 pub trait State: ReadState {
     fn put(&mut self, key: Vec<u8>, value: Vec<u8>);
     fn delete(&mut self, key: Vec<u8>);
@@ -73,7 +73,7 @@ pub(crate) fn put<S: KeySpace>(state: &mut (impl State + ?Sized), key: &S::Key, 
     put_as::<S>(state, key, value);
 }
 
-/// Puts what is encoded as a value of space `S` is, but is not one: it borrows what that would own.
+/// Like [`put`], for a borrowed type that has the same encoding as `S::Value`.
 pub(crate) fn put_as<S: KeySpace>(state: &mut (impl State + ?Sized), key: &S::Key, value: &(impl Serialize + ?Sized)) {
     state.put(S::key(key), codec::encode(value));
 }
@@ -102,7 +102,7 @@ pub(crate) fn scan_prefix(
     state.scan(prefix, &after_prefix(prefix), visit)
 }
 
-/// The first key after all that begin with `prefix`. Empty (= no bound) for a prefix of only 0xff, which no space has.
+/// The first key after all that begin with `prefix`. Empty (unbounded) for a prefix of only 0xff, which no space has.
 pub(crate) fn after_prefix(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
@@ -114,7 +114,7 @@ pub(crate) fn after_prefix(prefix: &[u8]) -> Vec<u8> {
     end
 }
 
-/// A state in memory, for tests: the same functions must give the same bytes here and on RocksDB.
+/// An in-memory state for tests. The same functions must produce the same bytes here and on RocksDB.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MapState(pub BTreeMap<Vec<u8>, Vec<u8>>);
 

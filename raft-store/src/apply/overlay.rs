@@ -1,4 +1,4 @@
-//! The state on disk plus the writes of the entries being applied, until one batch writes them all.
+//! An overlay that buffers the writes of the entries being applied, until one batch writes them to the state on disk.
 
 use std::{
     cell::RefCell,
@@ -9,17 +9,17 @@ use std::{
 use super::{ReadState, State, Visit};
 use crate::error::StoreError;
 
-/// Ranges of keys, and values by key; `None` = deleted.
+/// The deleted key ranges, and the written values by key (`None` for a deletion).
 pub type Writes = (Vec<(Vec<u8>, Vec<u8>)>, BTreeMap<Vec<u8>, Option<Vec<u8>>>);
 
 /// `base` with writes on top.
 pub struct Overlay<R> {
     base: R,
-    /// Newest value per written key; `None` = deleted.
+    /// The newest value of each written key; `None` for a deletion.
     newest: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
-    /// Ranges of the base that are deleted; what was written there since is in `newest`.
+    /// Deleted ranges of the base. Later writes to these ranges are in `newest`.
     dropped: Vec<(Vec<u8>, Vec<u8>)>,
-    /// What the base has: entries that follow each other ask for the same keys.
+    /// A cache of reads from the base, because consecutive entries read the same keys.
     read: RefCell<HashMap<Vec<u8>, Option<Vec<u8>>>>,
 }
 
@@ -28,7 +28,7 @@ impl<R: ReadState> Overlay<R> {
         Self { base, newest: BTreeMap::new(), dropped: Vec::new(), read: RefCell::default() }
     }
 
-    /// What to do to the base: delete these ranges first, then write the newest values.
+    /// The writes to apply to the base. The caller must delete the ranges before it writes the values.
     pub fn into_writes(self) -> Writes {
         (self.dropped, self.newest)
     }
@@ -61,7 +61,7 @@ impl<R: ReadState> ReadState for Overlay<R> {
         let mut ours = self.newest.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to))).peekable();
         let mut stopped = false;
         self.base.scan(from, to, &mut |key, value| {
-            // What we wrote before this key of the base comes first.
+            // Buffered keys that sort before this key of the base are visited first.
             while let Some((our_key, our_value)) = ours.next_if(|(our_key, _)| our_key.as_slice() < key) {
                 if let Some(our_value) = our_value
                     && visit(our_key, our_value)?.is_break()

@@ -58,7 +58,7 @@ impl MetaReader {
     /// The value of `key`.
     ///
     /// # Errors
-    /// [`StoreError`] if the disk cannot be read; so for all methods here.
+    /// [`StoreError`] if the disk cannot be read, as for all methods of this type.
     pub fn get(&self, key: &MetaKey) -> Result<Option<Stored>, StoreError> {
         let generation = self.group.generation.read();
         let view = View { reads: self.inner.live(), prefix: generation_prefix(GroupId::Meta, *generation) };
@@ -74,8 +74,8 @@ impl MetaReader {
         Ok(stored.map(|stored| Stored { revision: stored.revision, value: stored.value }))
     }
 
-    /// Visits the names of a collection, of one package or of the whole namespace with those in packages, the newest
-    /// `updated` first.
+    /// Visits the names in a collection, most recently updated first: those of one package, or those of the whole
+    /// namespace including its packages.
     pub fn visit_names(
         &self,
         namespace: &EntityName,
@@ -89,7 +89,7 @@ impl MetaReader {
         })
     }
 
-    /// How many [`MetaReader::visit_names`] would visit. Reads one number.
+    /// How many names [`MetaReader::visit_names`] would visit. Reads one counter.
     pub fn count(
         &self,
         namespace: &EntityName,

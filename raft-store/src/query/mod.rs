@@ -1,5 +1,5 @@
-//! Reads of applied state. They see one moment each, whatever is applied or installed meanwhile, and block: callers are on
-//! threads that may.
+//! Reads of applied state. Each read sees a consistent snapshot, regardless of concurrent applies and snapshot
+//! installations. Reads block, so callers must be on a thread that may block.
 
 pub(crate) mod active;
 pub(crate) mod api_usage;

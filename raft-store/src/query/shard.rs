@@ -1,4 +1,4 @@
-//! Reads of a shard: records, lists that merge all days, counts that do not scan, unfinished work.
+//! Reads of a shard: records, lists merged across days, counts from counters, and unfinished work.
 
 use std::{
     cmp::Reverse,
@@ -37,7 +37,7 @@ use crate::{
     view::{Frozen, View},
 };
 
-/// Which activations of a namespace.
+/// A filter on the activations of a namespace.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ActivationQuery {
     /// Only those whose [`Activation::filter_name`] is this.
@@ -53,10 +53,10 @@ pub struct ActivationQuery {
 pub struct Unfinished {
     pub id: ActivationId,
     pub namespace: EntityName,
-    /// Who places it; `None` after its owner was fenced.
+    /// The session that places it; `None` after its owner was fenced.
     pub owner: Option<SessionId>,
     pub attempt: u32,
-    /// Who runs it.
+    /// The session that runs it.
     pub started: Option<SessionId>,
     /// The bytes of [`protocol::command::AcceptedWork`].
     pub work: Vec<u8>,
@@ -83,10 +83,10 @@ impl ShardReader {
         self.group.applied.load(Ordering::Acquire)
     }
 
-    /// The whole record of an activation, its log in one piece.
+    /// The record of an activation, with its complete log.
     ///
     /// # Errors
-    /// [`StoreError`] if the disk cannot be read; so for all methods here.
+    /// [`StoreError`] if the disk cannot be read, as for all methods of this type.
     pub fn activation(&self, namespace: &EntityName, id: &ActivationId) -> Result<Option<Activation>, StoreError> {
         let record = whole(&self.frozen(), id)?;
         Ok(record.filter(|record| record.namespace == *namespace))
@@ -118,8 +118,8 @@ impl ShardReader {
         })
     }
 
-    /// Visits records without logs and results, the newest start first, without the first `skip`: of those only the index
-    /// is read.
+    /// Visits records without logs and results, the newest start first. For the first `skip`, which are omitted, only
+    /// the index is read.
     pub fn visit_summaries(
         &self,
         namespace: &EntityName,
@@ -136,8 +136,8 @@ impl ShardReader {
         })
     }
 
-    /// How many [`ShardReader::visit`] would visit. Adds up counts per hour; only the first and the last hour of a range
-    /// that does not begin or end with one are counted record by record.
+    /// How many records [`ShardReader::visit`] would visit. Sums the hourly counts; only a partial first or last hour
+    /// is counted record by record.
     pub fn count(&self, namespace: &EntityName, query: &ActivationQuery) -> Result<u64, StoreError> {
         let view = self.frozen();
         let (since, upto) = (query.since_ms.unwrap_or(0), query.upto_ms.unwrap_or(u64::MAX));
@@ -191,12 +191,12 @@ impl ShardReader {
         })
     }
 
-    /// The highest incarnation of `node` whose commands count no more; 0 if all count.
+    /// The highest fenced incarnation of `node`, or 0 if none is fenced.
     pub fn fenced(&self, node: NodeId) -> Result<u64, StoreError> {
         Ok(apply::get::<Fences>(&self.frozen(), &node)?.unwrap_or(0))
     }
 
-    /// One piece of unfinished work.
+    /// The unfinished activation `id`.
     pub fn unfinished_one(&self, id: &ActivationId) -> Result<Option<Unfinished>, StoreError> {
         let view = self.frozen();
         apply::get::<UnfinishedSpace>(&view, id)?.map(|unfinished| with_work(&view, *id, unfinished)).transpose()
@@ -343,17 +343,17 @@ fn days(view: &StateView<'_>) -> Result<Vec<u32>, StoreError> {
     Ok(days)
 }
 
-/// Place in the order of lists: start, then id.
+/// A position in list order: by start, then by id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Place {
     start_ms: u64,
-    /// Within one millisecond ids go upwards in the index, so downwards when the newest start is the greatest place.
+    /// The index has ascending ids within a millisecond. The heap pops the greatest position, so the id is reversed.
     id_reversed: Reverse<ActivationId>,
     id: ActivationId,
 }
 
-/// Visits a namespace's records of all days, the newest start first. Days overlap, because the day is that of the id and
-/// work may wait: so all days are merged, each a sorted index.
+/// Visits a namespace's records of all days, the newest start first. Start times overlap between days, because a
+/// record's day is that of its id and work may be queued, so the sorted indexes of all days are merged.
 fn merge_days(
     view: &StateView<'_>,
     namespace: &EntityName,
@@ -383,7 +383,7 @@ fn merge_days(
     Ok(())
 }
 
-/// Walks one day's index of a namespace, or of a name in it, from `upto` back in time.
+/// Iterates over one day's index of a namespace, or of a name in it, from `upto` back in time.
 struct Cursor<'v> {
     view: &'v StateView<'v>,
     day: u32,
@@ -409,7 +409,7 @@ impl<'v> Cursor<'v> {
         Self { view, day, iterator, by_name: name.is_some() }
     }
 
-    /// Where it is, if that is not before `since`.
+    /// The cursor's position, unless it is exhausted or before `since`.
     fn place(&self, since: u64) -> Result<Option<Place>, StoreError> {
         let Some(key) = self.iterator.key() else {
             self.iterator.status()?;
@@ -426,7 +426,7 @@ impl<'v> Cursor<'v> {
         Ok((start_ms >= since).then_some(Place { start_ms, id_reversed: Reverse(id), id }))
     }
 
-    /// The summary of the record at `place`, where this cursor is. The index by start has it; that of names has not.
+    /// The summary of the record at the cursor's position `place`. Only the index by start stores summaries.
     fn summary(&self, namespace: &EntityName, place: Place) -> Result<Activation, StoreError> {
         let summary = if self.by_name {
             apply::get::<ByStart>(self.view, &(self.day, namespace.clone(), place.start_ms, place.id))?

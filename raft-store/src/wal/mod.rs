@@ -1,14 +1,14 @@
-//! Looks at RocksDB's write-ahead log before RocksDB does: what is torn is dropped, what is damaged is refused.
+//! Checks RocksDB's write-ahead log before RocksDB opens it. A torn tail is dropped, and corruption is rejected.
 //!
-//! A crash may tear the end of the log: bytes that were written but not synced, so that nobody was told they are durable.
-//! RocksDB's `kTolerateCorruptedTailRecords` drops a last record that is cut short, but
-//! - it refuses a torn end whose pages reached the disk out of order (a power loss leaves holes in what was not synced),
-//! - it takes a damaged length in the last 32 KiB for such an end, and forgets what follows,
-//! - it does so in every file of the log, also where a newer file follows, and then applies the newer one over the gap.
+//! A crash may tear the end of the log: bytes that were written but not synced, and so never acknowledged. RocksDB's
+//! `kTolerateCorruptedTailRecords` drops a truncated last record, but
+//! - it rejects a torn tail whose pages reached the disk out of order (a power loss leaves holes in unsynced data),
+//! - it treats a corrupt length in the last 32 KiB as a torn tail, and discards what follows,
+//! - it does so in every file of the log, even if a newer file follows, and then replays that file over the gap.
 //!
-//! What is to be known is whether the bad place had been synced. The flusher writes after each sync how far the log was
-//! durable (see `flusher.rs`): if anything readable behind the bad place says that it was, this is damage. Else nothing
-//! behind the bad place was acknowledged, and all of it is dropped, newer files too.
+//! The check must decide whether the first bad record had been synced. After each fsync, the flusher writes a marker of
+//! how far the log was durable (see `flusher.rs`). If a readable marker after the bad record covers it, the log is
+//! corrupt. Otherwise nothing from that record on was acknowledged, and all of it is dropped, including newer files.
 
 mod physical;
 mod records;
@@ -21,11 +21,11 @@ use std::{
 
 use crate::error::OpenError;
 
-/// What was dropped.
+/// A torn tail that was dropped.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct TornTail {
     pub file: PathBuf,
-    /// Where the first record that is not whole begins.
+    /// The offset of the first incomplete record.
     pub offset: u64,
     /// Bytes from there to the end, in this file and newer ones.
     pub dropped: u64,
@@ -60,14 +60,14 @@ pub(crate) fn drop_torn_tail(dir: &Path) -> Result<Option<TornTail>, OpenError> 
     Ok(Some(TornTail { file, offset, dropped: behind - offset, cause: bad.cause }))
 }
 
-/// Durable, so that what comes to lie behind the cut is never read with what was.
+/// Truncates `file` durably, so that later writes are never read together with the dropped bytes.
 fn cut(file: &Path, length: u64) -> io::Result<()> {
     let file = File::options().write(true).open(file)?;
     file.set_len(length)?;
     file.sync_all()
 }
 
-/// The files of the log, the oldest first: their names are growing numbers.
+/// The files of the log, oldest first. Their names are increasing numbers.
 fn log_files(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(dir)? {

@@ -1,25 +1,26 @@
 //! The blocks and fragments of RocksDB's log format.
 //!
-//! A file is a sequence of blocks of 32 KiB, a block of fragments: masked CRC-32C of type and data (u32), length (u16),
-//! type (u8), data; little endian. Fewer than 7 bytes left in a block are zeros. Nothing crosses a block.
+//! A file is a sequence of 32 KiB blocks, and a block is a sequence of fragments. A fragment has a masked CRC-32C of
+//! type and data (u32), a length (u16), a type (u8) and data, all little endian. If fewer than 7 bytes are left in a
+//! block, they are zeros. No fragment crosses a block boundary.
 //!
 //! Source: facebook/rocksdb `db/log_format.h`, `db/log_reader.cc`, `util/crc32c.h`.
 
 pub const BLOCK: usize = 32 << 10;
 pub const HEADER: usize = 7;
 
-/// What a fragment is of its record.
+/// The position of a fragment in its record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Full,
     First,
     Middle,
     Last,
-    /// About the file, not a record.
+    /// Metadata of the file, not part of a record.
     Other,
 }
 
-/// What lies at a place of a file.
+/// The content at an offset of a file.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Physical<'a> {
     Fragment {
@@ -31,12 +32,12 @@ pub enum Physical<'a> {
     Padding {
         next: usize,
     },
-    /// The file ends here, with nothing half written.
+    /// The file ends here, without a partial fragment.
     End,
     Bad(&'static str),
 }
 
-/// Reads what begins at `at`.
+/// Reads the content at the offset `at`.
 pub fn read(file: &[u8], at: usize) -> Physical<'_> {
     let block_end = (at / BLOCK + 1) * BLOCK;
     if at >= file.len() {
@@ -70,14 +71,14 @@ pub fn read(file: &[u8], at: usize) -> Physical<'_> {
         2 => Kind::First,
         3 => Kind::Middle,
         4 => Kind::Last,
-        // Compression, timestamp sizes, the predecessor's name, and all that readers may skip.
+        // Compression, timestamp sizes, the predecessor WAL, and all types that readers may skip.
         9 | 10 | 128.. => Kind::Other,
         _ => return Physical::Bad("unknown record type"),
     };
     Physical::Fragment { kind, data: &covered[1..], next }
 }
 
-/// Stored checksums are masked, because a checksum of data with checksums in it is a poor one.
+/// Masks a checksum as RocksDB stores it, because a CRC of data that contains CRCs is weak.
 pub fn mask(checksum: u32) -> u32 {
     checksum.rotate_right(15).wrapping_add(0xa282_ead8)
 }

@@ -1,35 +1,35 @@
-//! Records of the log: write batches, put together from fragments.
+//! Records of the log: write batches, reassembled from fragments.
 //!
-//! Source: facebook/rocksdb `db/write_batch.cc` for the form of a batch.
+//! Source: facebook/rocksdb `db/write_batch.cc` for the format of a batch.
 
 use protocol::codec;
 
 use super::physical::{BLOCK, HEADER, Kind, Physical, read};
 use crate::flusher::SYNCED_KEY;
 
-/// The first place that cannot be read as it should.
+/// The first invalid position in the log.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Bad {
     /// Index of the file.
     pub file: usize,
-    /// Where the record begins that is not whole.
+    /// The offset of the incomplete record.
     pub offset: usize,
-    /// Where in it the trouble is.
+    /// The offset in the file at which the error was found.
     pub at: usize,
-    /// The sequence number that belongs here.
+    /// The sequence number expected at this position.
     pub sequence: u64,
     pub cause: &'static str,
 }
 
-/// Finds the first bad place in the files of a log.
+/// Finds the first invalid position in the files of a log.
 pub fn first_bad(files: &[Vec<u8>]) -> Option<Bad> {
-    // 0 if unknown: then whatever was synced was synced behind it.
+    // 0 while unknown, so that any later sync marker covers the position.
     let mut sequence = 0;
     for (file, bytes) in files.iter().enumerate() {
         let bad = |offset, at, sequence, cause| Some(Bad { file, offset, at, sequence, cause });
         let mut at = 0;
         let mut record: Option<(usize, Vec<u8>)> = None;
-        // Batches follow each other within a file; between files others may have been deleted.
+        // Sequence numbers are consecutive within a file, but files in between may have been deleted.
         let mut expected = None;
         loop {
             match (read(bytes, at), &mut record) {
@@ -75,15 +75,15 @@ pub fn first_bad(files: &[Vec<u8>]) -> Option<Bad> {
     None
 }
 
-/// The highest sequence number that something readable behind `bad` says was synced.
+/// The highest synced sequence number in the readable markers after `bad`.
 pub fn synced_claims_behind(files: &[Vec<u8>], bad: &Bad) -> Option<u64> {
     let here = claims_from(&files[bad.file], bad.at + 1);
     let newer = files[bad.file + 1..].iter().map(|bytes| claims_from(bytes, 0));
     newer.fold(here, Option::max)
 }
 
-/// Claims in whatever records can be found from `from` on, without trust in what lies between. In the block of `from` every
-/// byte may be the begin of a fragment, since the length that led there may be wrong; later blocks begin with one.
+/// The highest sync marker in the records that can be recovered from `from` on, skipping invalid data. In the block of
+/// `from`, any byte may start a fragment, since the preceding length may be corrupt; later blocks start with one.
 fn claims_from(bytes: &[u8], from: usize) -> Option<u64> {
     let mut highest = None;
     let mut at = from;
@@ -136,7 +136,7 @@ fn follow(batch: &[u8], expected: Option<u64>) -> Result<u64, &'static str> {
     Ok(sequence + u64::from(count))
 }
 
-/// What a batch says about how far the log was synced.
+/// The sequence number in the batch's sync marker, if it has one.
 fn claim(batch: &[u8]) -> Option<u64> {
     let mut ops = Ops(batch.get(12..)?);
     let mut highest = None;
@@ -148,21 +148,21 @@ fn claim(batch: &[u8]) -> Option<u64> {
     highest
 }
 
-/// Walks the writes of a batch.
+/// Iterates over the writes of a batch.
 struct Ops<'a>(&'a [u8]);
 
 impl<'a> Ops<'a> {
-    /// The next write: its key if it is a put into the `default` family, and its value. `None` at the end, or at a kind of
-    /// write that we do not use.
+    /// The next write: its key if it is a put into the `default` family, and its value. `None` at the end, or at a kind
+    /// of write that the store does not use.
     fn next_put(&mut self) -> Option<(Option<&'a [u8]>, &'a [u8])> {
         let (&tag, rest) = self.0.split_first()?;
         self.0 = rest;
         match tag {
-            // Put; deletions have only a key; log data is one text.
+            // A put has a key and a value, a deletion only a key, and log data one string.
             0x01 => Some((Some(self.text()?), self.text()?)),
             0x00 | 0x03 | 0x07 => self.text().map(|_| (None, &[] as &[u8])),
             0x02 | 0x0f => self.skip(2),
-            // The same with a column family before.
+            // The same operations, preceded by a column family id.
             0x04 | 0x08 => self.number().and_then(|_| self.skip(1)),
             0x05 | 0x06 | 0x0e => self.number().and_then(|_| self.skip(2)),
             0x0d => self.skip(0),

@@ -69,7 +69,7 @@ fn wrapped_base64_of_an_archive_or_executable_is_binary() {
 }
 
 #[test]
-fn what_is_refused() {
+fn invalid_execs_have_their_openwhisk_messages() {
     for (json, text) in [
         ("3", "'kind' must be a string defined in 'exec'"),
         ("{}", "'kind' must be a string defined in 'exec'"),
@@ -159,7 +159,7 @@ fn blackbox_without_code_shows_none() {
 }
 
 #[test]
-fn sizes_count_what_was_sent() {
+fn sizes_count_the_text_as_sent() {
     assert_eq!(read(r#"{"kind":"nodejs:20","code":"UEsDBA==","main":"ab"}"#).unwrap().size(), 10);
     assert_eq!(read(r#"{"kind":"blackbox","image":"me/img","code":"xyz"}"#).unwrap().size(), 9);
     assert_eq!(read(r#"{"kind":"sequence","components":["/a/b","a/c/d"]}"#).unwrap().size(), 8);

@@ -1,4 +1,5 @@
-//! Work that was answered with 202: accepted, placed by its owner, started at most once per attempt, ended exactly once.
+//! Work that was acknowledged with 202. Its owner places it, each attempt starts at most once, and it ends exactly
+//! once.
 
 use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc};
 
@@ -12,7 +13,7 @@ use serde::Serialize;
 use super::{
     Batch, ID_RANGE_MS, ShardChange, dead_letters, fires, records,
     retries::{self, Outcome},
-    steps,
+    run_times, steps,
 };
 use crate::{
     apply::{self, State},
@@ -28,7 +29,7 @@ struct WorkOf<'a> {
     work: &'a [u8],
 }
 
-/// Makes an activation durable, unless it is there, too old or too new, or its namespace has too many.
+/// Makes an activation durable, unless it is a duplicate, its id is out of range, or its namespace is at a limit.
 pub fn accept(
     state: &mut impl State,
     now_ms: u64,
@@ -101,9 +102,10 @@ pub fn schedule(
     Ok(())
 }
 
-/// Grants `session` the right to run `attempt`, once; asking again gives the same answer.
+/// Grants `attempt` to at most one session. A repeated request of that session is granted again.
 pub fn start(
     state: &mut impl State,
+    now_ms: u64,
     id: &ActivationId,
     session: SessionId,
     attempt: u32,
@@ -114,10 +116,11 @@ pub fn start(
     }
     Ok(match (unfinished.started, unfinished.owner) {
         (Some(starter), _) if starter == session => ShardReply::Granted,
-        // Work without an owner was taken back: whoever asks has not been assigned it.
+        // Work without an owner was taken back, so it has not been assigned to the caller.
         (Some(_), _) | (None, None) => ShardReply::NotGranted,
         (None, Some(owner)) => {
             hold(state, id, Some(owner), UnfinishedValue { started: Some(session), ..unfinished });
+            run_times::start(state, id, now_ms)?;
             ShardReply::Granted
         }
     })
@@ -132,7 +135,7 @@ pub fn assign(
 ) -> Result<ShardReply, StoreError> {
     let Some(unfinished) = apply::get::<UnfinishedSpace>(state, id)? else { return Ok(ShardReply::NotAssigned) };
     if unfinished.attempt != attempt || unfinished.started.is_some() || unfinished.owner.is_some() {
-        // A repeated proposal of the same assignment has happened already.
+        // A repeated proposal of the same assignment succeeds.
         let repeated =
             unfinished.attempt == attempt && unfinished.started.is_none() && unfinished.owner == Some(session);
         return Ok(if repeated { ShardReply::Assigned } else { ShardReply::NotAssigned });
@@ -144,7 +147,7 @@ pub fn assign(
     Ok(ShardReply::Assigned)
 }
 
-/// Takes back what `session` owns at `attempt` and nobody has started.
+/// Removes the owner of unstarted work, if `session` owns it at `attempt`.
 pub fn release(
     state: &mut impl State,
     id: &ActivationId,
@@ -162,15 +165,15 @@ pub fn release(
     Ok(ShardReply::Released)
 }
 
-/// Nobody owns it now, and who was about to start it may not.
+/// Removes the owner and increments the attempt, which invalidates any `Start` that is still in flight.
 fn take_back(state: &mut impl State, id: &ActivationId, unfinished: UnfinishedValue, batch: &mut Batch) {
     let attempt = unfinished.attempt + 1;
     hold(state, id, unfinished.holder(), UnfinishedValue { owner: None, attempt, ..unfinished });
     batch.changes.push(ShardChange::TakenBack(*id));
 }
 
-/// Fences `session` and the older ones of its node. Their unstarted work loses its owner. Their started work is recorded
-/// as lost, and retried if it has a policy.
+/// Fences `session` and the older ones of its node. Their unstarted work loses its owner. Their started work is
+/// recorded as lost, and retried if it has a policy.
 pub fn fence(
     state: &mut impl State,
     now_ms: u64,
@@ -198,7 +201,7 @@ pub fn fence(
         let unfinished = apply::get::<UnfinishedSpace>(state, &id)?.ok_or_else(|| broken(&id, "a holder"))?;
         if unfinished.started.is_some() {
             let record = apply::get::<IfLost>(state, &id)?.ok_or_else(|| broken(&id, "no record for its loss"))?;
-            let mut record = Arc::new(lost_record(record, now_ms, node_name));
+            let mut record = Arc::new(lost_record(run_times::until(state, record, now_ms)?, node_name));
             if let Outcome::Final(enclosing) = retries::end_attempt(state, now_ms, &unfinished, &mut record, batch)? {
                 steps::fail(state, enclosing, &record, batch)?;
             }
@@ -213,7 +216,7 @@ pub fn fence(
     Ok(ShardReply::Fenced { taken_back, lost })
 }
 
-/// Removes accepted work for good, without a retry. If it was a step, returns the records of its enclosing flows.
+/// Removes accepted work permanently, without a retry. If it was a step, returns the records of its enclosing flows.
 pub fn remove(
     state: &mut impl State,
     id: &ActivationId,
@@ -229,6 +232,9 @@ pub fn unschedule(state: &mut impl State, id: &ActivationId, unfinished: &Unfini
         apply::delete::<Holders>(state, &(holder, *id));
     }
     apply::delete::<UnfinishedSpace>(state, id);
+    if unfinished.started.is_some() {
+        run_times::forget(state, id)?;
+    }
     match apply::get::<Backlog>(state, &unfinished.namespace)?.unwrap_or(0) {
         0 | 1 => apply::delete::<Backlog>(state, &unfinished.namespace),
         n => apply::put::<Backlog>(state, &unfinished.namespace, &(n - 1)),
@@ -248,7 +254,7 @@ pub fn discard_payload(state: &mut impl State, id: &ActivationId) -> Result<Vec<
     }
 }
 
-/// Writes `unfinished`, which `before` held until now.
+/// Writes `unfinished` and updates the index of holders. `before` is its previous holder.
 fn hold(state: &mut impl State, id: &ActivationId, before: Option<SessionId>, unfinished: UnfinishedValue) {
     let after = unfinished.holder();
     if before != after {
@@ -262,14 +268,12 @@ fn hold(state: &mut impl State, id: &ActivationId, before: Option<SessionId>, un
     apply::put::<UnfinishedSpace>(state, id, &unfinished);
 }
 
-/// The record of work that was running on a node that is gone.
-fn lost_record(record: Activation, now_ms: u64, node_name: &str) -> Activation {
+/// The record of work that was running on a lost node.
+fn lost_record(record: Activation, node_name: &str) -> Activation {
     let text = format!("The node '{node_name}' was lost while it ran this activation.");
-    // A map from text to text always is a JSON object.
+    // A map of strings always serializes as a JSON object.
     let result = RawJson::of(&BTreeMap::from([("error", text)])).expect("a map with text keys is valid JSON");
     Activation {
-        end_ms: Some(now_ms),
-        duration_ms: Some(now_ms.saturating_sub(record.start_ms)),
         response: Response { status: ActivationStatus::WhiskError, result: Some(result), size: None },
         ..record
     }

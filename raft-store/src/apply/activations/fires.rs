@@ -48,7 +48,7 @@ pub fn accept(state: &mut impl State, fire: &Fire, batch: &mut Batch) -> Result<
     Ok(())
 }
 
-/// Notes that an activation of the fire `id` has ended. The last one deletes the input.
+/// Releases one reference to the input of the fire `id`. Releasing the last one deletes the input.
 pub fn release_input(state: &mut impl State, id: &ActivationId) -> Result<(), StoreError> {
     match apply::get::<FireReferences>(state, id)?.unwrap_or(0) {
         0 | 1 => {

@@ -23,7 +23,7 @@ pub fn accept(state: &mut impl State, now_ms: u64, keyed: &Keyed, batch: &mut Ba
     let claim = &keyed.claim;
     if let Some(binding) = apply::get::<IdempotencyKeys>(state, &(claim.namespace.clone(), claim.digest))? {
         if binding.id == keyed.id {
-            // The proposal was repeated, which every op recognizes by itself.
+            // The proposal was repeated. Every op detects that by itself.
             return super::apply(state, now_ms, &keyed.op, batch);
         }
         match binding.refusal(claim, now_ms) {

@@ -12,6 +12,7 @@ mod records;
 pub use records::{HOUR_MS, hour_of};
 mod retention;
 pub(crate) mod retries;
+mod run_times;
 mod steps;
 #[cfg(test)]
 mod tests;
@@ -34,37 +35,37 @@ use crate::{
     mistakes::{Mistake, makes},
 };
 
-/// Ids may be this far from the time of the command that brings them: one hour.
+/// Maximum difference between the timestamp of an id and that of its command: one hour.
 pub const ID_RANGE_MS: u64 = 3_600_000;
 
-/// From so many ids on, one look-up for all costs less than one for each.
+/// Minimum number of ids for which one batched lookup is cheaper than individual ones.
 const MANY: usize = 4;
 
 /// What a command changed, for the node's own bookkeeping.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ShardChange {
-    /// It has no owner: the last one is fenced or released it, or it is a retry whose backoff began or ended.
+    /// The work has no owner: its owner was fenced or released it, or it is a retry whose backoff began or ended.
     TakenBack(ActivationId),
-    /// It ended, with a record or without.
+    /// The activation ended, with or without a record.
     Finished(ActivationId),
     /// A snapshot was installed: everything may have changed.
     Reset,
 }
 
-/// What ops share that are applied to one state, one after the other.
+/// State shared by consecutive ops on one state machine.
 #[derive(Debug, Default)]
 pub struct Batch {
-    /// What they changed.
+    /// The changes that the ops made.
     pub changes: Vec<ShardChange>,
-    /// [`Fences`] as the state has them, of the nodes that were asked for: almost all ops are of the same few sessions.
+    /// A cache of [`Fences`] by node. Almost all ops come from the same few sessions.
     fences: BTreeMap<NodeId, Option<u64>>,
-    /// Activations that the state knew nothing of, until an op of theirs may have changed that.
+    /// Activations known to be absent from the state. An id is removed once an op may have stored it.
     new: BTreeSet<ActivationId>,
 }
 
 impl Batch {
-    /// A batch of `ops`, which are about to be applied to `state`. Almost all activations that they accept or end are new;
-    /// of many that is found out at once.
+    /// Prepares to apply `ops` to `state`. Almost all activations that they accept or finish are new, so if there are
+    /// many, batched lookups establish that in advance.
     ///
     /// # Errors
     /// [`StoreError`] if the state cannot be read.
@@ -79,7 +80,7 @@ impl Batch {
         if ids.len() < MANY {
             return Ok(Self::default());
         }
-        // An id begins with its time, so that their keys are in order too, with the day before the id or without.
+        // An id begins with its timestamp, so sorted ids give sorted keys, with or without the day prefix.
         ids.sort_unstable();
         ids.dedup();
         let keys: [fn(&ActivationId) -> Vec<u8>; 3] =
@@ -91,18 +92,18 @@ impl Batch {
         Ok(Self { new: ids.into_iter().collect(), ..Self::default() })
     }
 
-    /// Whether nothing is stored of `id`, without looking. To be asked once per op that may store something; false if it
-    /// is not known.
+    /// Whether `id` is known to be absent from the state, without a read; false if unknown. The call consumes the
+    /// answer, so each op that may store the id calls it once.
     fn is_new(&mut self, id: &ActivationId) -> bool {
         self.new.remove(id)
     }
 
-    /// To be called by an op that stores something of `id` without asking [`Self::is_new`].
+    /// Must be called by an op that stores `id` without calling [`Self::is_new`].
     fn forget(&mut self, id: &ActivationId) {
         self.new.remove(id);
     }
 
-    /// Whether commands of `session` count no more.
+    /// Whether the commands of `session` are rejected.
     fn is_fenced(&mut self, state: &impl State, session: SessionId) -> Result<bool, StoreError> {
         let highest = match self.fences.get(&session.node) {
             Some(highest) => *highest,
@@ -115,17 +116,17 @@ impl Batch {
         Ok(highest.is_some_and(|highest| session.incarnation <= highest))
     }
 
-    /// From now on commands of `session` and older ones of its node count no more.
+    /// Rejects all further commands of `session` and of the older sessions of its node.
     fn fence(&mut self, state: &mut impl State, session: SessionId) {
         apply::put::<Fences>(state, &session.node, &session.incarnation);
         self.fences.insert(session.node, Some(session.incarnation));
     }
 }
 
-/// Applies one op of a command made at `now_ms`.
+/// Applies one op of a command whose timestamp is `now_ms`.
 ///
 /// # Errors
-/// [`StoreError`] if the state cannot be read; then nothing may be written.
+/// [`StoreError`] if the state cannot be read. The caller must then discard the writes.
 pub fn apply(state: &mut impl State, now_ms: u64, op: &ShardOp, batch: &mut Batch) -> Result<ShardReply, StoreError> {
     if matches!(op, ShardOp::Start { .. }) && makes(Mistake::GrantsAllStarts) {
         return Ok(ShardReply::Granted);
@@ -144,7 +145,7 @@ pub fn apply(state: &mut impl State, now_ms: u64, op: &ShardOp, batch: &mut Batc
     }
     match op {
         ShardOp::Accept(accept) => accepted::accept(state, now_ms, accept, batch),
-        ShardOp::Start { id, session, attempt } => accepted::start(state, id, *session, *attempt),
+        ShardOp::Start { id, session, attempt } => accepted::start(state, now_ms, id, *session, *attempt),
         ShardOp::Finish(finish) => retries::finish(state, now_ms, finish, batch),
         ShardOp::Fence { session, node_name } => accepted::fence(state, now_ms, *session, node_name, batch),
         ShardOp::Assign { id, session, attempt } => accepted::assign(state, id, *session, *attempt),
@@ -153,7 +154,7 @@ pub fn apply(state: &mut impl State, now_ms: u64, op: &ShardOp, batch: &mut Batc
         ShardOp::LogPart { session, namespace: _, id, part, lines } => {
             Ok(records::log_part(state, *session, id, *part, lines))
         }
-        // Done beside the state (`checksum.rs`), which stays as it is.
+        // `checksum.rs` computes the checksum; the state does not change.
         ShardOp::Checksum => Ok(ShardReply::ChecksumBegun),
         ShardOp::RaiseLevel(_) => Ok(ShardReply::LevelRaised),
         ShardOp::Fire(fire) => fires::fire(state, now_ms, fire, batch),
@@ -175,7 +176,7 @@ pub(crate) fn level(state: &impl ReadState) -> Result<FeatureLevel, StoreError> 
     Ok(apply::get::<Level>(state, &())?.unwrap_or(FeatureLevel::ACTIONS))
 }
 
-/// The session on whose behalf an op acts; a fenced one may do nothing any more.
+/// The session on whose behalf an op acts. The ops of a fenced session are rejected.
 fn session_of(op: &ShardOp) -> Option<SessionId> {
     match op {
         ShardOp::Accept(accept) => Some(accept.owner),

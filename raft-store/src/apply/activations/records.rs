@@ -21,12 +21,12 @@ use crate::{
 
 pub const HOUR_MS: u64 = 3_600_000;
 
-/// Stores the record of an activation and removes it from the accepted ones. The first record wins.
+/// Stores the record of an activation and removes it from the unfinished work. The first record wins.
 pub fn finish(state: &mut impl State, finish: &Finish, batch: &mut Batch) -> Result<ShardReply, StoreError> {
     let id = finish.record.activation_id;
     if !batch.is_new(&id) {
         match apply::get::<UnfinishedSpace>(state, &id)? {
-            // Then it has not ended: that is not asked too.
+            // Unfinished work has not ended, so `has_ended` need not be read.
             Some(unfinished) => {
                 let enclosing = accepted::remove(state, &id, &unfinished)?;
                 // A step gets a plain `Finish` only from a node that gave up on it. With a record, contact with the
@@ -87,13 +87,13 @@ pub fn store(
     Ok(())
 }
 
-/// Hours since the epoch; times beyond what 32 bits count (in the year 491,936) share the last one.
+/// Hours since the epoch, saturating at `u32::MAX` (in the year 491,936).
 pub fn hour_of(ms: u64) -> u32 {
     u32::try_from(ms / HOUR_MS).unwrap_or(u32::MAX)
 }
 
-/// A record as lists show it: an [`Activation`] without its logs and its result, which is encoded as one. It borrows,
-/// because a whole record would be copied for each.
+/// A record for lists, without logs and result. It has the encoding of an [`Activation`], and borrows its fields to
+/// avoid a copy of every record.
 #[derive(Serialize)]
 struct Summary<'a> {
     namespace: &'a EntityName,

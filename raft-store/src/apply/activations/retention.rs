@@ -1,10 +1,10 @@
-//! Dropping old records.
+//! Deletion of old records.
 
 use protocol::command::ShardReply;
 
 use crate::{apply::State, key_spaces::day_prefix};
 
-/// Deletes everything of the days before `day`. Unfinished work lies outside the days and stays.
+/// Deletes the data of all days before `day`. Unfinished work is stored outside the day ranges and is kept.
 pub fn drop_before(state: &mut impl State, day: u32) -> ShardReply {
     state.delete_range(day_prefix(0), day_prefix(day));
     super::usage::expire(state, day);

@@ -19,7 +19,7 @@ use crate::{
     },
 };
 
-/// Attempts that one op wakes, which bounds the time to apply it.
+/// Maximum number of attempts that one op wakes, which bounds the time to apply it.
 const WAKE_BATCH: usize = 4096;
 
 /// What follows an attempt.

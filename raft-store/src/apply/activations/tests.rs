@@ -1,4 +1,4 @@
-//! What a shard promises, on a state in memory.
+//! Tests of the shard state machine, on an in-memory state.
 
 mod api_usage;
 mod cancel;
@@ -141,7 +141,7 @@ fn an_id_is_accepted_once_in_its_hour_and_within_the_backlog() {
     assert_eq!(shard.run(&accept(id(1), owner, false, 2)), ShardReply::BacklogFull { count: 2 });
     assert_eq!(shard.run(&accept(id(1), owner, false, 3)), ShardReply::Accepted);
     assert_eq!(shard.run(&finish(id(1), owner, true)), ShardReply::Finished);
-    // Finished work makes room, and its id stays taken, recorded or not.
+    // Finished work frees a backlog slot, and its id stays taken, with or without a record.
     assert_eq!(shard.run(&accept(id(1), owner, false, 3)), ShardReply::Duplicate);
     assert_eq!(shard.run(&accept(id(2), owner, false, 3)), ShardReply::Accepted);
     assert_eq!(shard.run(&finish(id(2), owner, false)), ShardReply::Finished);
@@ -150,7 +150,7 @@ fn an_id_is_accepted_once_in_its_hour_and_within_the_backlog() {
 }
 
 #[test]
-fn one_session_starts_an_attempt_and_asking_again_is_granted() {
+fn one_session_starts_an_attempt_and_its_repeated_start_is_granted() {
     let mut shard = Shard::default();
     let (owner, peer) = (session(1, 1), session(2, 1));
     assert_eq!(shard.run(&start(id(1), owner, 0)), ShardReply::NotGranted);
@@ -195,18 +195,18 @@ fn lists_find_records_without_their_logs_and_results() {
 }
 
 #[test]
-fn a_fence_takes_back_what_waits_and_finishes_what_runs_as_lost() {
+fn a_fence_takes_back_queued_work_and_records_running_work_as_lost() {
     let mut shard = Shard::default();
     let (dead, peer) = (session(1, 3), session(2, 1));
-    shard.run(&accept(id(1), dead, false, 10)); // waits
+    shard.run(&accept(id(1), dead, false, 10)); // queued
     shard.run(&accept(id(2), dead, false, 10)); // runs on the dead node
     shard.run(&start(id(2), dead, 0));
     shard.run(&accept(id(3), dead, false, 10)); // runs on a peer
     shard.run(&start(id(3), peer, 0));
-    shard.run(&accept(id(4), peer, false, 10)); // the peer's, runs on the dead node
+    shard.run(&accept(id(4), peer, false, 10)); // owned by the peer, runs on the dead node
     shard.run(&start(id(4), dead, 0));
-    shard.run(&accept(id(5), session(1, 2), true, 10)); // of an older incarnation, ran from the start
-    shard.run(&accept(id(6), session(1, 4), false, 10)); // of a newer one
+    shard.run(&accept(id(5), session(1, 2), true, 10)); // owned by an older incarnation, started on acceptance
+    shard.run(&accept(id(6), session(1, 4), false, 10)); // owned by a newer incarnation
 
     assert_eq!(shard.at(NOW + 50, &fence(dead)), ShardReply::Fenced { taken_back: 1, lost: 3 });
     let mut changes = std::mem::take(&mut shard.batch.changes);
@@ -237,7 +237,7 @@ fn a_fence_takes_back_what_waits_and_finishes_what_runs_as_lost() {
 }
 
 #[test]
-fn a_fenced_session_and_older_ones_may_do_nothing() {
+fn ops_of_a_fenced_session_and_older_ones_are_rejected() {
     let mut shard = Shard::default();
     shard.run(&accept(id(1), session(2, 1), false, 10));
     shard.run(&fence(session(1, 5)));
@@ -266,7 +266,7 @@ fn work_taken_back_runs_again_only_under_its_new_owner_and_attempt() {
     shard.run(&accept(id(1), dead, false, 10));
     assert_eq!(shard.run(&assign(id(1), next, 0)), ShardReply::NotAssigned);
     shard.run(&fence(dead));
-    // A peer that the dead owner had asked comes late.
+    // A peer to which the dead owner had forwarded the work proposes its start late.
     assert_eq!(shard.run(&start(id(1), next, 0)), ShardReply::NotGranted);
     assert_eq!(shard.run(&start(id(1), next, 1)), ShardReply::NotGranted);
     assert_eq!(shard.run(&assign(id(1), next, 0)), ShardReply::NotAssigned);
@@ -278,7 +278,7 @@ fn work_taken_back_runs_again_only_under_its_new_owner_and_attempt() {
 }
 
 #[test]
-fn an_owner_can_give_back_what_nobody_has_started() {
+fn an_owner_can_release_unstarted_work() {
     let mut shard = Shard::default();
     let (stops, next) = (session(1, 1), session(2, 1));
     [1, 2].iter().for_each(|n| assert_eq!(shard.run(&accept(id(*n), stops, false, 10)), ShardReply::Accepted));
@@ -316,7 +316,7 @@ fn retention_drops_whole_days_and_leaves_unfinished_work() {
     assert!(shard.unfinished(waiting).is_some());
 }
 
-/// Any op on few ids, sessions and attempts, so that they meet.
+/// An arbitrary op. Ids, sessions and attempts come from small ranges, so that ops collide.
 fn any_op() -> impl Strategy<Value = ShardOp> {
     let ids = (0u64..6).prop_map(id);
     let sessions = (1u64..4, 0u64..4).prop_map(|(node, incarnation)| session(node, incarnation));
@@ -333,8 +333,8 @@ fn any_op() -> impl Strategy<Value = ShardOp> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
-    /// Promises P2 and P3 over any history: an accepted activation is either unfinished or ended, it never has two records,
-    /// no attempt is granted to two sessions, and nothing fenced is granted.
+    /// In any history, an accepted activation is either unfinished or ended and never has two records, no attempt is
+    /// granted to two sessions, and no start is granted to a fenced session.
     #[test]
     fn any_history_ends_each_activation_once_and_starts_each_attempt_once(ops in prop::collection::vec(any_op(), 1..120)) {
         let mut shard = Shard::default();
@@ -369,7 +369,7 @@ proptest! {
                     prop_assert!(ended.insert(*id), "{} ended twice", id);
                 }
             }
-            // A granted attempt is never given up for another one: work that started once is not started again.
+            // A granted attempt is never replaced by another, so work that has started does not start again.
             for (id, attempt) in granted.keys() {
                 if let Some(unfinished) = shard.unfinished(*id) {
                     prop_assert_eq!(unfinished.attempt, *attempt);

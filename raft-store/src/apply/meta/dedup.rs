@@ -1,5 +1,5 @@
-//! A repeated proposal gets the first one's reply. Replies are kept while the session is open, the last
-//! [`REPLY_WINDOW`] sequences of each.
+//! Deduplication: a repeated proposal gets the original reply. The replies to a session's last [`REPLY_WINDOW`]
+//! sequence numbers are kept while it is open.
 
 use std::ops::ControlFlow;
 
@@ -16,14 +16,14 @@ use crate::{
     keys::KeyWriter,
 };
 
-/// Forgotten replies are deleted once per this many sequences.
+/// Replies outside the window are deleted once per this many sequence numbers.
 const SWEEP_EVERY: u64 = 256;
 
-/// What is known of a proposal.
+/// The result of looking up a proposal.
 pub enum Known {
-    /// The reply that it has to get without its command being done (again).
+    /// The reply to return without executing the command.
     Reply(MetaReply),
-    /// It is to be done now. `highest`: the highest sequence of its session so far.
+    /// The command must be executed. `highest` is the session's highest sequence number so far.
     New { highest: Option<u64> },
 }
 
@@ -32,7 +32,7 @@ pub fn look(state: &impl State, origin: Origin) -> Result<Known, StoreError> {
         return Ok(Known::Reply(MetaReply::SessionClosed));
     }
     let highest = apply::get::<HighestSequence>(state, &origin.session)?;
-    // As most are: there is no reply to look for.
+    // In the common case the sequence number is a new maximum, so there is no reply to look up.
     let Some(last) = highest.filter(|highest| origin.sequence <= *highest) else { return Ok(Known::New { highest }) };
     if let Some(reply) = apply::get::<Replies>(state, &(origin.session, origin.sequence))? {
         return Ok(Known::Reply(reply));
@@ -41,7 +41,7 @@ pub fn look(state: &impl State, origin: Origin) -> Result<Known, StoreError> {
     Ok(if is_forgotten { Known::Reply(MetaReply::SequenceForgotten) } else { Known::New { highest } })
 }
 
-/// Remembers the reply to `origin`, and forgets those that left the window. `highest` as [`look`] found it.
+/// Stores the reply to `origin`, and deletes those that left the window. `highest` comes from [`look`].
 pub fn keep_reply(
     state: &mut impl State,
     origin: Origin,
@@ -55,12 +55,12 @@ pub fn keep_reply(
     }
     apply::put::<HighestSequence>(state, &origin.session, &origin.sequence);
     if origin.sequence / SWEEP_EVERY > highest / SWEEP_EVERY {
-        // All before were deleted by the sweep before this one. To pass them again would be slow until they are compacted.
+        // The previous sweep deleted all earlier replies. Scanning their tombstones would be slow until compaction.
         let swept = (highest / SWEEP_EVERY * SWEEP_EVERY + 1).saturating_sub(REPLY_WINDOW);
         let first_kept = (origin.sequence + 1).saturating_sub(REPLY_WINDOW);
         let from = Replies::key(&(origin.session, swept));
         let to = Replies::key(&(origin.session, first_kept));
-        // One by one: range deletions would make every later read of the space look at them.
+        // Keys are deleted individually, because range tombstones would slow down every later read of the space.
         let mut forgotten = Vec::new();
         state.scan(&from, &to, &mut |key, _| {
             forgotten.push(key.to_vec());

@@ -1,4 +1,4 @@
-//! Writes of typed keys under conditions, with the lists and counts of entities.
+//! Conditional writes of typed keys, which also maintain the lists and counts of entities.
 
 use std::{collections::BTreeSet, ops::ControlFlow};
 
@@ -20,7 +20,7 @@ use crate::{
     },
 };
 
-/// Does all ops if all conditions hold, else nothing.
+/// Applies all ops if all conditions hold, and none otherwise.
 pub fn write(
     state: &mut impl State,
     revision: Revision,
@@ -29,7 +29,7 @@ pub fn write(
 ) -> Result<MetaReply, StoreError> {
     for (index, condition) in txn.conditions.iter().enumerate() {
         if !holds(state, condition)? {
-            // More conditions than u32 do not fit an entry.
+            // The size limit of an entry keeps the index within `u32`.
             return Ok(MetaReply::ConditionFailed { index: index as u32 });
         }
     }
@@ -69,7 +69,7 @@ fn holds(state: &impl State, condition: &Condition) -> Result<bool, StoreError> 
     })
 }
 
-/// The voters as applied, in ascending order; of both configurations while one replaces the other.
+/// The applied voters in ascending order. During joint consensus, these are the voters of both configurations.
 fn voters(state: &impl State) -> Result<Vec<NodeId>, StoreError> {
     let stored = apply::get::<MembershipSpace>(state, &())?;
     let voters: BTreeSet<u64> = stored.into_iter().flat_map(|stored| stored.membership.voters).flatten().collect();
@@ -84,7 +84,7 @@ fn put(
     list: Option<ListEntry>,
     changes: &mut Vec<MetaChange>,
 ) -> Result<(), StoreError> {
-    // Only entities have lists; a place for anything else has no meaning.
+    // Only entities are listed, so the list entry of any other key is ignored.
     let list = list.filter(|_| matches!(key, MetaKey::Entity(_)));
     unlist(state, key)?;
     if let (MetaKey::Entity(name), Some(entry)) = (key, list) {
@@ -137,7 +137,7 @@ fn delete_prefixes(
     keys.iter().try_for_each(|key| delete(state, key, changes))
 }
 
-/// Takes the present value of `key` out of its lists and counts.
+/// Removes the current value of `key` from its lists and counts.
 fn unlist(state: &mut impl State, key: &MetaKey) -> Result<(), StoreError> {
     let MetaKey::Entity(name) = key else { return Ok(()) };
     let Some(entry) = apply::get::<Values>(state, key)?.and_then(|stored| stored.list) else { return Ok(()) };
@@ -178,7 +178,7 @@ fn list_key(name: &FullyQualifiedName, entry: ListEntry) -> ListKey {
     }
 }
 
-/// The counts of which the entity at `place` is part: its namespace's, and its package's if it is in one.
+/// The counts that include the entity at `place`: its namespace's, and its package's if it has one.
 fn counted_in(place: ListKey) -> impl Iterator<Item = CountKey> {
     let ListKey { namespace, collection, package, .. } = place;
     let whole = CountKey { namespace: namespace.clone(), collection, package: None };

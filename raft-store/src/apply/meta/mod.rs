@@ -34,7 +34,7 @@ pub enum MetaChange {
 /// Applies the entry at `index`.
 ///
 /// # Errors
-/// [`StoreError`] if the state cannot be read; then nothing may be written.
+/// [`StoreError`] if the state cannot be read. The caller must then discard the writes.
 pub fn apply(
     state: &mut impl State,
     index: u64,
@@ -43,7 +43,7 @@ pub fn apply(
     changes: &mut Vec<MetaChange>,
 ) -> Result<MetaReply, StoreError> {
     match (command, origin) {
-        // Opening is what makes origins possible, so it has none that counts.
+        // An origin requires an open session, so the commands that open one are not deduplicated by origin.
         (MetaCommand::OpenSession { .. } | MetaCommand::ReopenSession { .. }, _) | (_, None) => {
             act(state, index, command, changes)
         }
@@ -53,7 +53,7 @@ pub fn apply(
                 dedup::Known::New { highest } => highest,
             };
             let reply = act(state, index, command, changes)?;
-            // A session may end itself; then nothing of it is kept.
+            // A session may expire itself, in which case its reply is not stored.
             if !matches!(command, MetaCommand::ExpireSession { .. }) || sessions::is_open(state, origin.session)? {
                 dedup::keep_reply(state, origin, &reply, highest)?;
             }
@@ -73,7 +73,7 @@ fn act(
         MetaCommand::OpenSession { node, node_name } => sessions::open(state, *node, node_name, changes),
         MetaCommand::ReopenSession { expired, node_name } => sessions::reopen(state, *expired, node_name, changes),
         MetaCommand::ExpireSession { session } => sessions::expire(state, *session, changes),
-        // Done beside the state (`checksum.rs`), which stays as it is.
+        // `checksum.rs` computes the checksum; the state does not change.
         MetaCommand::Checksum => Ok(MetaReply::ChecksumBegun),
     }
 }

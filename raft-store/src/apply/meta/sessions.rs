@@ -1,4 +1,4 @@
-//! Sessions: one per process start of a node. Incarnations only grow, also over expiry.
+//! Sessions: one per process start of a node. Incarnations only increase, even across an expiry.
 
 use protocol::{SessionId, command::MetaReply, ids::NodeId};
 
@@ -9,13 +9,13 @@ use crate::{
     key_spaces::{SessionRecord, Sessions},
 };
 
-/// Whether `session` is its node's open one.
+/// Whether `session` is the open session of its node.
 pub fn is_open(state: &impl State, session: SessionId) -> Result<bool, StoreError> {
     let newest = apply::get::<Sessions>(state, &session.node)?;
     Ok(newest.is_some_and(|newest| newest.open && newest.incarnation == session.incarnation))
 }
 
-/// Opens the next incarnation of `node` and closes the one before.
+/// Opens the next incarnation of `node` and closes the previous one.
 pub fn open(
     state: &mut impl State,
     node: NodeId,

@@ -1,4 +1,4 @@
-//! What `meta` promises, on a state in memory.
+//! Tests of the `meta` state machine, on an in-memory state.
 
 use std::ops::ControlFlow;
 
@@ -41,7 +41,7 @@ fn write(conditions: Vec<Condition>, ops: Vec<MetaOp>) -> MetaCommand {
     MetaCommand::Write(MetaTxn { conditions, ops })
 }
 
-/// A state with its log.
+/// A state with its applied index.
 #[derive(Default)]
 struct Meta {
     state: MapState,
@@ -85,7 +85,7 @@ impl Meta {
 }
 
 #[test]
-fn all_conditions_hold_or_nothing_is_done() {
+fn a_write_applies_only_if_all_conditions_hold() {
     let mut meta = Meta::default();
     let a = key(None, "a");
     assert_eq!(
@@ -118,7 +118,7 @@ fn all_conditions_hold_or_nothing_is_done() {
 }
 
 #[test]
-fn a_write_may_depend_on_who_votes() {
+fn a_write_may_be_conditional_on_the_voters() {
     let mut meta = Meta::default();
     let holds = |meta: &mut Meta, voters: &[u64]| {
         let condition = Condition::Voters(voters.iter().copied().map(NodeId).collect());
@@ -134,7 +134,7 @@ fn a_write_may_depend_on_who_votes() {
         let stored = StoredMembershipRecord { log_id: None, membership: MembershipRecord { voters, nodes } };
         common::put::<MembershipSpace>(&mut meta.state, &(), &stored);
     };
-    assert!(!holds(&mut meta, &[1]), "nobody votes yet");
+    assert!(!holds(&mut meta, &[1]), "there are no voters yet");
     members(&mut meta, &[&[1, 2, 3]]);
     assert!(holds(&mut meta, &[1, 2, 3]));
     for others in [&[1, 2][..], &[1, 2, 3, 4], &[1, 2, 4], &[]] {
@@ -155,7 +155,7 @@ fn lists_have_each_entity_once_newest_first_and_counts_follow() {
             put(key(None, "old"), b"", 1),
             put(key(Some("p"), "mid"), b"", 2),
             put(key(None, "new"), b"", 3),
-            // The same name elsewhere is another entity.
+            // The same name in another package is a different entity.
             put(key(Some("q"), "old"), b"", 4),
         ],
     );
@@ -178,7 +178,7 @@ fn lists_have_each_entity_once_newest_first_and_counts_follow() {
 }
 
 #[test]
-fn a_packages_contents_go_with_their_code_and_no_others() {
+fn deleting_package_contents_deletes_only_its_entities_and_their_code() {
     let mut meta = Meta::default();
     let code = |package, entity| MetaKey::Code(fqn(package, entity));
     let ops = vec![
@@ -254,9 +254,9 @@ fn a_repeated_proposal_gets_the_first_reply_and_does_nothing() {
     assert_eq!(meta.run(origin(1), &create), first);
     assert_eq!(meta.state, before);
     assert!(meta.changes.is_empty());
-    // Another sequence is another proposal.
+    // A different sequence number is a different proposal.
     assert_eq!(meta.run(origin(2), &create), MetaReply::ConditionFailed { index: 0 });
-    // Late, but within the window: it is done.
+    // A late proposal within the window is executed.
     let highest = REPLY_WINDOW + 100;
     assert!(matches!(meta.run(origin(highest), &write(vec![], vec![])), MetaReply::Written { .. }));
     assert!(matches!(meta.run(origin(101), &write(vec![], vec![])), MetaReply::Written { .. }));
@@ -288,18 +288,18 @@ fn a_duplicate_reopening_never_closes_a_session() {
 }
 
 #[test]
-fn replies_are_bounded_and_go_with_the_session() {
+fn replies_are_bounded_and_deleted_with_their_session() {
     let mut meta = Meta::default();
     meta.open(1);
     let session = SessionId { node: NodeId(1), incarnation: 1 };
     let replies = |meta: &Meta| meta.state.0.keys().filter(|key| key[0] == Replies::NUMBER).count() as u64;
     for sequence in 0..3 * REPLY_WINDOW {
         meta.run(Some(Origin { session, sequence }), &write(vec![], vec![]));
-        // Counting looks at all of them, so not each time.
+        // Counting scans all keys, so it is done only periodically.
         assert!(sequence % 97 != 0 || replies(&meta) <= REPLY_WINDOW + 256);
     }
     assert!(replies(&meta) >= REPLY_WINDOW);
-    // It ends itself: that reply is not kept either.
+    // The session expires itself, and that reply is not stored either.
     let last = Some(Origin { session, sequence: 3 * REPLY_WINDOW });
     assert_eq!(meta.run(last, &MetaCommand::ExpireSession { session }), MetaReply::SessionExpired(true));
     assert_eq!(replies(&meta), 0);

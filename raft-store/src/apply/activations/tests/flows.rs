@@ -51,7 +51,7 @@ fn advance(current: u64, finished: Vec<Finish>, next: Option<Step>) -> ShardOp {
     ShardOp::Advance(Arc::new(Advance { session: ME, current: id(current), finished, next }))
 }
 
-/// Whether nothing is stored beside records, fences and the level.
+/// Whether the state holds only records, fences and the level.
 fn is_settled(shard: &Shard) -> bool {
     shard.state.0.keys().all(|key| [0x20, 0x25, Level::NUMBER].contains(&key[0]))
 }

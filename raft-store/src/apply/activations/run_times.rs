@@ -1,0 +1,50 @@
+//! How long accepted work has run when the shard ends it, because its node was lost or did not confirm a cancellation.
+
+use protocol::{Activation, ActivationId, level::FeatureLevel};
+use serde::Deserialize;
+
+use super::level;
+use crate::{
+    apply::{self, State},
+    error::StoreError,
+    key_spaces::StartTimes,
+};
+
+/// Records that the start of `id` was granted at `now_ms`.
+pub fn start(state: &mut impl State, id: &ActivationId, now_ms: u64) -> Result<(), StoreError> {
+    if level(state)? >= FeatureLevel::APPLICATIONS {
+        apply::put::<StartTimes>(state, id, &now_ms);
+    }
+    Ok(())
+}
+
+/// Undoes [`start`].
+pub fn forget(state: &mut impl State, id: &ActivationId) -> Result<(), StoreError> {
+    if level(state)? >= FeatureLevel::APPLICATIONS {
+        apply::delete::<StartTimes>(state, id);
+    }
+    Ok(())
+}
+
+/// The record `if_lost` of started work, with the times of a run that is found to have ended at `now_ms`.
+///
+/// From level 3 the run counts from its start and for at most its timeout. Below, it counts from its acceptance.
+pub fn until(state: &impl State, mut if_lost: Activation, now_ms: u64) -> Result<Activation, StoreError> {
+    #[derive(Deserialize)]
+    struct Limits {
+        timeout: u64,
+    }
+
+    if level(state)? < FeatureLevel::APPLICATIONS {
+        let duration_ms = Some(now_ms.saturating_sub(if_lost.start_ms));
+        return Ok(Activation { end_ms: Some(now_ms), duration_ms, ..if_lost });
+    }
+    // Work that started with its acceptance has no entry.
+    let start_ms = apply::get::<StartTimes>(state, &if_lost.activation_id)?.unwrap_or(if_lost.start_ms);
+    if let Some(wait_ms) = if_lost.annotations.get("waitTime").and_then(|wait| wait.read::<u64>().ok()) {
+        if_lost.annotations.set("waitTime", wait_ms.saturating_add(start_ms.saturating_sub(if_lost.start_ms)));
+    }
+    let limits: Option<Limits> = if_lost.annotations.get("limits").and_then(|limits| limits.read().ok());
+    let duration_ms = now_ms.saturating_sub(start_ms).min(limits.map_or(u64::MAX, |limits| limits.timeout));
+    Ok(Activation { start_ms, end_ms: Some(start_ms + duration_ms), duration_ms: Some(duration_ms), ..if_lost })
+}
