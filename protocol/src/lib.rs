@@ -8,6 +8,8 @@
 
 pub mod action_proxy;
 pub mod activation;
+#[doc(hidden)]
+pub mod annotations;
 pub mod api_usage;
 pub mod cancel;
 pub mod cluster;
@@ -15,6 +17,8 @@ pub mod codec;
 pub mod command;
 pub mod document;
 pub mod entity;
+#[doc(hidden)]
+pub mod envelope;
 pub mod error;
 pub mod feed;
 pub mod flow;
@@ -30,6 +34,8 @@ pub mod peer;
 pub mod retry;
 pub mod size;
 pub mod throttle;
+#[doc(hidden)]
+pub mod trace;
 pub mod usage;
 pub mod work;
 

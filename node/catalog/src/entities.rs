@@ -2,6 +2,7 @@
 
 use protocol::{
     EntityName, EntityPath, RawJson,
+    annotations::{EXEC, FEED, PARAMETERS, PROVIDE_API_KEY},
     entity::{self, ActionLimits, CodeRef, Exec, Parameters, SemVer},
 };
 use serde_json::{Value, json};
@@ -45,10 +46,10 @@ pub(crate) fn action(package: &Package, action: &Action) -> entity::Action {
     annotations.set("sampleInput", sample(action.sample_input));
     annotations.set("sampleOutput", sample(action.sample_output));
     if is_feed {
-        annotations.set("feed", true);
+        annotations.set(FEED, true);
     }
-    annotations.set("provide-api-key", false);
-    annotations.set("exec", RawJson::string(BUILTIN));
+    annotations.set(PROVIDE_API_KEY, false);
+    annotations.set(EXEC, RawJson::string(BUILTIN));
     let code = CodeRef { sha256: Sha256::digest(CODE).into(), size: CODE.len() as u64, binary: false, inline: true };
     // Without memory, the container of a feed action bypasses the pools.
     let memory_mb = if is_feed { 0 } else { FUNCTION_MEMORY_MB };
@@ -77,7 +78,7 @@ fn documentation(description: &str, parameters: &[Parameter]) -> Parameters {
     };
     let mut annotations = Parameters::default();
     annotations.set("description", RawJson::string(description));
-    annotations.set("parameters", parameters.iter().map(describe).collect::<Value>());
+    annotations.set(PARAMETERS, parameters.iter().map(describe).collect::<Value>());
     annotations
 }
 

@@ -9,6 +9,7 @@ use super::{
     version::SemVer,
 };
 use crate::{
+    annotations,
     error::Malformed,
     json::{Members, RawJson},
     limits::{LimitsBody, LimitsDocument},
@@ -39,7 +40,8 @@ impl Action {
 
     /// Whether invoking it starts a composition.
     pub fn is_conductor(&self) -> bool {
-        !matches!(self.exec, Exec::Sequence { .. }) && self.annotations.get("conductor").is_some_and(RawJson::is_truthy)
+        !matches!(self.exec, Exec::Sequence { .. })
+            && self.annotations.get(annotations::CONDUCTOR).is_some_and(RawJson::is_truthy)
     }
 }
 

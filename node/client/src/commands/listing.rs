@@ -1,5 +1,6 @@
 //! The `list` verb of actions, packages, triggers and rules.
 
+use protocol::annotations::EXEC;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
@@ -113,7 +114,7 @@ pub fn print(collection: Collection, entries: &[Entry]) -> Result<(), Error> {
     output::line(&bold(collection.plural()))?;
     for Entry { entity, .. } in entries {
         let details = match collection {
-            Collection::Actions => format!("private {}", entity.annotation::<String>("exec").unwrap_or_default()),
+            Collection::Actions => format!("private {}", entity.annotation::<String>(EXEC).unwrap_or_default()),
             Collection::Rules => format!("{:20} {}", "private", entity.status),
             Collection::Packages if entity.publish => "shared".to_owned(),
             _ => "private".to_owned(),

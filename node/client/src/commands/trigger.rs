@@ -1,5 +1,6 @@
 //! `whisp trigger`. The host knows nothing about feeds: the client invokes the action in the `feed` annotation.
 
+use protocol::annotations::FEED;
 use serde_json::{json, value::RawValue};
 
 use super::{
@@ -12,8 +13,6 @@ use crate::{
     Collection, Connection, Error, Invocation, Lifecycle, Name,
     output::{self, bold},
 };
-
-const FEED: &str = "feed";
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {

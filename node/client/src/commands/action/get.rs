@@ -6,6 +6,7 @@ use std::{
     path::{self, PathBuf},
 };
 
+use protocol::annotations::WEB_EXPORT;
 use serde_json::json;
 
 use crate::{
@@ -75,7 +76,7 @@ fn print_url(target: &Target) -> Result<(), Error> {
         (namespace, _) => namespace.to_owned(),
     };
     let name = Name { namespace, ..target.name.clone() };
-    let route = if action.annotation::<bool>("web-export") == Some(true) {
+    let route = if action.annotation::<bool>(WEB_EXPORT) == Some(true) {
         Route::new(["web", &name.namespace, name.package.as_deref().unwrap_or("default"), &name.entity])
     } else {
         name.route(Collection::Actions)

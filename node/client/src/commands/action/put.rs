@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use protocol::annotations::{FINAL, RAW_HTTP, REQUIRE_WHISK_AUTH, WEB_EXPORT};
+
 use crate::{
     Collection, Connection, Error, Name,
     commands::{
@@ -12,8 +14,6 @@ use crate::{
     source::{self, NATIVE_IMAGE},
 };
 
-const WEB_EXPORT: &str = "web-export";
-const WEB_SECRET: &str = "require-whisk-auth";
 /// The largest integer that JavaScript represents exactly.
 const MAX_SECRET: u64 = (1 << 53) - 1;
 
@@ -108,7 +108,7 @@ impl Put {
             source => definition.exec = Some(self.exec(source.map(Path::new))?),
         }
         if let Some(web) = self.web {
-            let flags = [(WEB_EXPORT, web != Web::False), ("raw-http", web == Web::Raw), ("final", web != Web::False)];
+            let flags = [(WEB_EXPORT, web != Web::False), (RAW_HTTP, web == Web::Raw), (FINAL, web != Web::False)];
             annotations.extend(flags.map(|(key, value)| (key.to_owned(), raw(value))));
         }
         if let Some(secret) = &self.web_secure {
@@ -183,15 +183,17 @@ fn secure(secret: &str, stored: &Entity, annotations: &mut Values, deleted: &mut
     let value = match secret.to_ascii_lowercase().as_str() {
         "" => return Err(Error::Usage("The secret of --web-secure is empty".to_owned())),
         // Callers hold the generated secret, so a repeated deployment must keep it.
-        "true" => raw(stored.annotation::<u64>(WEB_SECRET).unwrap_or_else(|| rand::random_range(1..=MAX_SECRET))),
-        "false" if stored.annotations.iter().any(|pair| pair.key == WEB_SECRET) => {
-            annotations.remove(WEB_SECRET);
-            deleted.push(WEB_SECRET.to_owned());
+        "true" => {
+            raw(stored.annotation::<u64>(REQUIRE_WHISK_AUTH).unwrap_or_else(|| rand::random_range(1..=MAX_SECRET)))
+        }
+        "false" if stored.annotations.iter().any(|pair| pair.key == REQUIRE_WHISK_AUTH) => {
+            annotations.remove(REQUIRE_WHISK_AUTH);
+            deleted.push(REQUIRE_WHISK_AUTH.to_owned());
             return Ok(());
         }
         "false" => raw(false),
         _ => raw(secret),
     };
-    annotations.insert(WEB_SECRET.to_owned(), value);
+    annotations.insert(REQUIRE_WHISK_AUTH.to_owned(), value);
     Ok(())
 }

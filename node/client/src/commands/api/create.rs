@@ -5,6 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use protocol::annotations::{REQUIRE_WHISK_AUTH, WEB_EXPORT};
 use serde_json::{Value, json};
 
 use super::management::{self, Selection, check_path, general, join, parse_verb};
@@ -148,12 +149,12 @@ fn web_secret(client: &Client, name: &Name) -> Result<Option<Value>, Error> {
         let found = action["annotations"].as_array()?.iter().find(|annotation| annotation["key"] == key)?;
         Some(found["value"].clone()).filter(|value| !value.is_null())
     };
-    if annotation("web-export") != Some(Value::Bool(true)) {
+    if annotation(WEB_EXPORT) != Some(Value::Bool(true)) {
         return Err(Error::Failed(format!(
             "Action '{name}' is not a web action. Make it one with `whisp action update \"{name}\" --web true`"
         )));
     }
-    Ok(annotation("require-whisk-auth"))
+    Ok(annotation(REQUIRE_WHISK_AUTH))
 }
 
 /// The document in `file` as JSON text. The host validates its contents.
