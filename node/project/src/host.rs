@@ -1,8 +1,8 @@
-//! Reads a namespace on a host, through OpenWhisk's routes only.
+//! Reads a namespace on a host. Only OpenWhisk's routes are required.
 
 use std::collections::BTreeMap;
 
-use protocol::RawJson;
+use protocol::{RawJson, annotations::FEED};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use whisp_client::{Client, Connection, Error, Name, Properties, Route};
@@ -70,7 +70,7 @@ impl Stored {
 
     /// The action in a trigger's `feed` annotation.
     pub fn feed(&self, namespace: &str) -> Option<Name> {
-        let annotation = self.annotations.iter().find(|annotation| annotation.key == "feed")?;
+        let annotation = self.annotations.iter().find(|annotation| annotation.key == FEED)?;
         let mut feed = Name::parse(annotation.json().as_str()?).ok()?;
         if feed.namespace == "_" {
             namespace.clone_into(&mut feed.namespace);
@@ -114,6 +114,22 @@ impl Lookup {
             _ => None,
         }
     }
+}
+
+/// The two versions of an action that are in service during a canary.
+pub(crate) struct Canary {
+    pub candidate: Version,
+    pub stable: Version,
+}
+
+/// An entry of an action's history.
+#[derive(Deserialize)]
+pub(crate) struct Version {
+    pub version: String,
+    pub revision: u64,
+    /// The percentage of invocations that it receives.
+    pub weight: u8,
+    stable: bool,
 }
 
 /// An API of the gateway.
@@ -161,6 +177,18 @@ impl Host {
     pub fn get_brief(&self, collection: &str, name: &Name) -> Result<Lookup, Error> {
         let route = route(collection, name);
         self.get(&if collection == "actions" { route.query("code", false) } else { route })
+    }
+
+    /// The canary of `action`. `None` also on a host without versions: OpenWhisk, or Whisp below feature level 2.
+    pub fn canary(&self, action: &Name) -> Result<Option<Canary>, Error> {
+        let mut versions = match self.client.get_as::<Vec<Version>>(&route("versions", action)) {
+            Ok(versions) => versions.into_iter(),
+            Err(error) if matches!(error.status(), Some(400 | 403..=405)) => return Ok(None),
+            Err(error) => return Err(error.context(format_args!("cannot read the versions of {action}"))),
+        };
+        // The current version comes first.
+        let (candidate, stable) = (versions.next(), versions.find(|version| version.stable));
+        Ok(candidate.zip(stable).map(|(candidate, stable)| Canary { candidate, stable }))
     }
 
     /// The summaries of a collection, by relative name.

@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use protocol::EntityName;
+use protocol::{EntityName, annotations::WEB_EXPORT};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
@@ -161,7 +161,7 @@ impl Entity {
     }
 
     pub fn is_web(&self) -> bool {
-        self.annotations.get("web-export") == Some(&Value::Bool(true))
+        self.annotations.get(WEB_EXPORT) == Some(&Value::Bool(true))
     }
 }
 

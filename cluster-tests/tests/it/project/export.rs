@@ -116,8 +116,8 @@ fn an_export_deploys_to_the_same_entities_in_another_namespace() {
     assert_eq!((&report["exported"], &report["warnings"]), (&counts, &json!([])));
     for request in finished.stderr.lines() {
         let path = request.split_once("/api/v1/").unwrap().1;
-        let is_entity =
-            ["packages", "actions", "triggers", "rules"].contains(&path.split(['/', ':']).nth(2).unwrap_or_default());
+        let is_entity = ["packages", "actions", "versions", "triggers", "rules"]
+            .contains(&path.split(['/', ':']).nth(2).unwrap_or_default());
         assert!(
             is_entity || path.starts_with("namespaces:") || path.starts_with("web/whisk.system/apimgmt/getApi"),
             "{request}"
@@ -132,7 +132,8 @@ fn an_export_deploys_to_the_same_entities_in_another_namespace() {
     let key = node.create_user("receiver");
     let deploy = ["deploy", "-p", "out/project", "--auth", &key];
     let deployed = user.run(&deploy);
-    assert_eq!((deployed.code, deployed.stderr.as_str()), (0, ""));
+    assert_eq!((deployed.code, deployed.stderr.lines().count()), (0, 1), "{deployed:#?}");
+    assert!(deployed.stderr.contains("Whisp ignores `instances`"), "{deployed:#?}");
     let receiver = Api::new(node.address(), &key);
     let (original, copy) = (portable(&api, "tester"), portable(&receiver, "receiver"));
     for (name, entity) in original.as_object().unwrap() {
@@ -157,6 +158,18 @@ fn an_export_deploys_to_the_same_entities_in_another_namespace() {
     assert_eq!(fs::read(user.home().join("out/project/manifest.yaml")).unwrap(), manifest);
     user.ok(&["undeploy", "-p", "out/project", "--auth", &key]);
     assert_eq!(snapshot(&receiver), json!({}));
+}
+
+#[test]
+fn a_canary_is_exported_as_its_stable_version_with_a_warning() {
+    let (node, user) = start(dev_options());
+    let api = node.api();
+    api.put("/actions/price", &action("// in service")).expect(200);
+    api.put("/actions/price?overwrite=true&canary=10", &action("// untested")).expect(200);
+    let warning = "action price has a canary (candidate 0.0.2 at 10%, stable version 0.0.1): \
+                   the stable version was written, without the candidate";
+    assert_eq!(user.json(&["export", "out"])["warnings"], json!([warning]));
+    assert_eq!(fs::read_to_string(user.home().join("out/actions/price.js")).unwrap(), "// in service");
 }
 
 #[test]

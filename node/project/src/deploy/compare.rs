@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use protocol::annotations::BINDING;
 use serde_json::{Map, Value};
 
 use crate::{
@@ -60,7 +61,7 @@ pub(super) fn annotations(
 
 /// The annotations that a write of `declared` would drop from an entity other than an action.
 pub(super) fn replaced_annotations(declared: &Map<String, Value>, stored: &Map<String, Value>) -> Vec<String> {
-    let is_automatic = |key: &str| [MARKER, WSKDEPLOY_MARKER, "binding"].contains(&key);
+    let is_automatic = |key: &str| [MARKER, WSKDEPLOY_MARKER, BINDING].contains(&key);
     stored.keys().filter(|key| !declared.contains_key(*key) && !is_automatic(key)).cloned().collect()
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use protocol::annotations::PROVIDE_API_KEY;
 use serde_json::{Map, Value, json};
 use whisp_client::{Error, Name};
 
@@ -111,7 +112,7 @@ impl<'a> Planner<'a> {
 
         let mut annotations = entity.annotations.clone();
         // An action without this annotation gets the key.
-        for key in removed.extract_if(.., |key| key == "provide-api-key") {
+        for key in removed.extract_if(.., |key| key == PROVIDE_API_KEY) {
             annotations.insert(key, false.into());
         }
         let (mut body, mut requests) = (self.action_body(entity, &annotations, &marker), Vec::new());

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use protocol::annotations::EXEC;
 use whisp_client::Error;
 
 use super::{
@@ -47,7 +48,7 @@ pub(super) fn plan(host: &Host, project: &Project, selection: Selection<'_>) -> 
         remover.entity(EntityKind::Trigger, &name, &stored);
     }
     actions.retain(|name, stored| {
-        let is_sequence = stored.annotation_map().get("exec").is_some_and(|kind| kind == "sequence");
+        let is_sequence = stored.annotation_map().get(EXEC).is_some_and(|kind| kind == "sequence");
         !remover.entity(if is_sequence { EntityKind::Sequence } else { EntityKind::Action }, name, stored)
     });
     for (name, stored) in host.list("packages")? {

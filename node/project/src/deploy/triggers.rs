@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use protocol::annotations::FEED;
 use serde_json::json;
 use whisp_client::{Error, Name};
 
@@ -32,7 +33,7 @@ impl Planner<'_> {
             feed.map(|feed| self.resolve(&feed.action)),
         );
         let mut annotations = entity.annotations.clone();
-        annotations.extend(feed.map(|feed| ("feed".to_owned(), feed.action.to_string().into())));
+        annotations.extend(feed.map(|feed| (FEED.to_owned(), feed.action.to_string().into())));
         let marker = self.marker(entity);
         let body_with = |digest| body(entity, &annotations, &Marker { digest, ..marker.clone() });
         let is_same_feed = old_feed == new_feed;

@@ -2,20 +2,22 @@
 
 use std::collections::HashMap;
 
-use protocol::RawJson;
+use protocol::{
+    RawJson,
+    annotations::{FINAL, PROVIDE_API_KEY, RAW_HTTP, WEB_EXPORT},
+};
 use whisp_client::{Name, source};
 
 use super::Exporter;
 use crate::{
     EntityKind, Error,
-    host::{Parameter, Stored},
+    host::{self, Canary, Parameter, Stored},
     manifest::escape,
     project::{DEFAULT_PACKAGE, LIMITS, split_package},
     yaml::write::Mapping,
 };
 
-const API_KEY: &str = "provide-api-key";
-const WEB_ANNOTATIONS: [&str; 3] = ["web-export", "raw-http", "final"];
+const WEB_ANNOTATIONS: [&str; 3] = [WEB_EXPORT, RAW_HTTP, FINAL];
 
 impl Exporter<'_> {
     pub(super) fn actions(&mut self) -> Result<(), Error> {
@@ -23,6 +25,7 @@ impl Exporter<'_> {
         let mut sequences = Vec::new();
         for name in self.host.list("actions")?.into_keys() {
             let Some(stored) = self.fetch(EntityKind::Action, &name)? else { continue };
+            let stored = self.stable_or(&name, stored)?;
             let package = split_package(&name).0;
             if stored.exec["kind"] == "sequence" {
                 sequences.push((name, stored));
@@ -35,6 +38,22 @@ impl Exporter<'_> {
             self.action(&name, stored, &packages[package].parameters)?;
         }
         self.sequences(sequences)
+    }
+
+    /// The stable version of the action if it has a canary, which a manifest cannot express; otherwise `current`.
+    fn stable_or(&mut self, name: &str, current: Stored) -> Result<Stored, Error> {
+        let action = self.host.own(name);
+        let Some(Canary { candidate, stable }) = self.host.canary(&action)? else { return Ok(current) };
+        let route = host::route("actions", &action).query("version", format!("r{}", stable.revision));
+        let (written, outcome) = match self.host.get(&route)?.found() {
+            Some(stored) => (stored, "the stable version was written, without the candidate"),
+            None => (current, "the candidate was written, because the stable version cannot be read"),
+        };
+        self.warnings.push(format!(
+            "action {name} has a canary (candidate {} at {}%, stable version {}): {outcome}",
+            candidate.version, candidate.weight, stable.version
+        ));
+        Ok(written)
     }
 
     fn action(&mut self, name: &str, mut stored: Stored, inherited: &[Parameter]) -> Result<(), Error> {
@@ -56,9 +75,14 @@ impl Exporter<'_> {
             action.set("main", escape(main));
         }
         // Without the annotation an action gets the key, but a new action is created with `false`.
-        if !stored.annotations.iter().any(|annotation| annotation.key == API_KEY) {
+        if !stored.annotations.iter().any(|annotation| annotation.key == PROVIDE_API_KEY) {
             let value = RawJson::checked("true");
-            stored.annotations.push(Parameter { key: API_KEY.to_owned(), value, init: false, encryption: None });
+            stored.annotations.push(Parameter {
+                key: PROVIDE_API_KEY.to_owned(),
+                value,
+                init: false,
+                encryption: None,
+            });
         }
         abbreviate(&mut action, &mut stored);
         let mut limits = Mapping::default();
@@ -142,7 +166,7 @@ impl Exporter<'_> {
 /// Replaces the annotations that `web` stands for with that key, and drops the one that hosts add by default.
 fn abbreviate(action: &mut Mapping, stored: &mut Stored) {
     let annotations = stored.annotation_map();
-    stored.annotations.retain(|annotation| annotation.key != API_KEY || annotation.json() != false);
+    stored.annotations.retain(|annotation| annotation.key != PROVIDE_API_KEY || annotation.json() != false);
     match WEB_ANNOTATIONS.map(|key| annotations.get(key)?.as_bool()) {
         [Some(true), Some(false), Some(true)] => action.set("web", true),
         [Some(true), Some(true), Some(true)] => action.set("web", "raw"),

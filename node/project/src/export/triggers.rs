@@ -1,6 +1,7 @@
 //! Exports triggers, with the inputs of their feeds, and rules.
 
 use jiff::{Timestamp, civil::DateTime, fmt::rfc2822, tz::TimeZone};
+use protocol::annotations::FEED;
 use serde_json::Value;
 use whisp_client::Name;
 
@@ -24,14 +25,14 @@ impl Exporter<'_> {
             let has_feed = match stored.feed(&self.host.namespace) {
                 Some(feed) => self.feed(&mut trigger, &name, &feed)?,
                 None => {
-                    if stored.annotation_map().contains_key("feed") {
+                    if stored.annotation_map().contains_key(FEED) {
                         self.warnings
                             .push(format!("{owner} has no feed in the export: its annotation names no action"));
                     }
                     false
                 }
             };
-            stored.annotations.retain(|annotation| annotation.key != "feed");
+            stored.annotations.retain(|annotation| annotation.key != FEED);
             trigger.section(if has_feed { "parameters" } else { "inputs" }, self.inputs(&owner, &stored, &[]));
             trigger.section("annotations", self.annotations(&owner, &stored));
             self.add(EntityKind::Trigger, DEFAULT_PACKAGE, &name, trigger);

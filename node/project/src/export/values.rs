@@ -1,5 +1,6 @@
 //! Writes inputs and annotations so that a manifest reads them back unchanged.
 
+use protocol::annotations::{BINDING, EXEC};
 use serde_json::{Value, json};
 
 use super::Exporter;
@@ -37,8 +38,8 @@ impl Exporter<'_> {
 
     pub(super) fn annotations(&mut self, owner: &str, stored: &Stored) -> Mapping {
         let is_automatic = |key: &str| match key {
-            "exec" => !stored.exec.is_null(),
-            "binding" => stored.provider().is_some(),
+            EXEC => !stored.exec.is_null(),
+            BINDING => stored.provider().is_some(),
             _ => [MARKER, WSKDEPLOY_MARKER].contains(&key),
         };
         let mut annotations = Mapping::default();

@@ -1,5 +1,6 @@
 //! Actions and sequences.
 
+use protocol::annotations::{CONDUCTOR, FINAL, RAW_HTTP, WEB_EXPORT};
 use serde_json::{Map, Value};
 
 use super::{Reader, overrides::Target};
@@ -47,9 +48,7 @@ impl Web {
     }
 
     pub fn annotate(self, annotations: &mut Map<String, Value>) {
-        for (key, value) in
-            [("web-export", self != Self::No), ("raw-http", self == Self::Raw), ("final", self != Self::No)]
-        {
+        for (key, value) in [(WEB_EXPORT, self != Self::No), (RAW_HTTP, self == Self::Raw), (FINAL, self != Self::No)] {
             annotations.insert(key.to_owned(), value.into());
         }
     }
@@ -67,7 +66,7 @@ impl Reader<'_> {
         let mut annotations = self.annotations(fields.get("annotations"), &target);
         self.web(fields.get("web").or(fields.get("web-export")), &mut annotations);
         if self.flag(fields.get("conductor")) {
-            annotations.insert("conductor".to_owned(), true.into());
+            annotations.insert(CONDUCTOR.to_owned(), true.into());
         }
         let action = Action { limits: self.limits(fields.get("limits")), ..self.executable(&fields, entry) };
         let version = self.version(fields.get("version"));
@@ -118,6 +117,12 @@ impl Reader<'_> {
             let node = fields.get(kind.key)?;
             let unit = if kind.unit.is_empty() { String::new() } else { format!(" of{}, without the unit", kind.unit) };
             let value = self.parsed(Some(node), &format!("a whole number{unit}"), |text| plain_value(text).as_u64())?;
+            if kind.key == "instances" {
+                self.warn(
+                    &node.at,
+                    "Whisp ignores `instances` when it starts containers; the limit only caps `min-warm`",
+                );
+            }
             Some(Limit { kind, value, at: node.at.clone() })
         });
         limits.collect()

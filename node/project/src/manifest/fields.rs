@@ -43,7 +43,7 @@ fn advice(key: &str) -> Option<&'static str> {
         "apigwAccessToken" => "the gateway uses the namespace's key, so remove it",
         "feeds" => "declare a feed as an action with the annotation `feed: true`",
         "exposedUrl" => "declare the route under `apis`",
-        "concurrentActivations" => "use `concurrency` for activations per container, or `instances` for containers",
+        "concurrentActivations" => "use `concurrency` for activations per container",
         "userInvocationRate" | "codeSize" | "parameterSize" => "the host's operator sets this limit, so remove it",
         "parameters" | "params" => "did you mean `inputs`?",
         "kind" => "did you mean `runtime`?",

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use protocol::annotations::{BINDING, EXEC, FEED, REQUIRE_WHISK_AUTH};
 use serde_json::{Map, Value};
 
 use super::{
@@ -243,13 +244,11 @@ impl Reader<'_> {
                 value.is_boolean() || value.is_number() || value.as_str().is_some_and(|text| !text.is_empty());
             match (key.as_str(), target) {
                 _ if !failures.is_empty() => self.report_failures(failures),
-                (MARKER, _) | ("exec", Target::Action(_)) | ("binding", Target::Package(_)) => {
+                (MARKER, _) | (EXEC, Target::Action(_)) | (BINDING, Target::Package(_)) => {
                     self.warn(at, format!("the annotation `{key}` is set automatically, so this one is ignored"));
                 }
-                ("feed", Target::Trigger(_)) => {
-                    self.error(at, "use the trigger's key `feed` instead of this annotation")
-                }
-                ("require-whisk-auth", Target::Action(_)) if !is_secret => {
+                (FEED, Target::Trigger(_)) => self.error(at, "use the trigger's key `feed` instead of this annotation"),
+                (REQUIRE_WHISK_AUTH, Target::Action(_)) if !is_secret => {
                     self.error(at, "`require-whisk-auth` must be a boolean, a number or a secret that is not empty");
                 }
                 _ => {

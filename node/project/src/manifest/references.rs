@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
+use protocol::annotations::{REQUIRE_WHISK_AUTH, WEB_EXPORT};
 use serde_json::Value;
 
 use super::actions::Web;
@@ -52,14 +53,14 @@ fn link_routes(project: &mut Project, problems: &mut Vec<Problem>) {
             problems.push(entity.at.problem(format!("the manifest has no action `{}`{similar}", route.action)));
             continue;
         };
-        if !action.annotations.contains_key("web-export") {
+        if !action.annotations.contains_key(WEB_EXPORT) {
             Web::Yes.annotate(&mut action.annotations);
             let message = format!("`{name}` becomes a web action because a route uses it; add `web: true` to confirm");
             project.warnings.push(action.at.problem(message));
         } else if !action.is_web() {
             problems.push(entity.at.problem(format!("a route needs a web action; give `{name}` `web: true`")));
         }
-        let secret = action.annotations.get("require-whisk-auth").filter(|secret| !secret.is_boolean());
+        let secret = action.annotations.get(REQUIRE_WHISK_AUTH).filter(|secret| !secret.is_boolean());
         route.secret = secret.cloned().unwrap_or(Value::Null);
     }
 }
