@@ -82,6 +82,11 @@ impl CodeCache {
         Ok(taken)
     }
 
+    /// The cached files. Any of them may be removed.
+    pub(super) fn files(&self) -> &Blobs {
+        &self.files
+    }
+
     /// As [`Blobs::collect`].
     pub(super) fn collect(&self, named: &NamedCode, now: SystemTime) -> Result<u64, BlobError> {
         self.files.collect(named, now)

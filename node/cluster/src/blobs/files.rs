@@ -3,7 +3,8 @@
 //!
 //! Writes are atomic: a temporary file is fsynced and renamed, and the directory fsynced, *before* the action that
 //! references it is proposed. Actions can share a file, so deleting an action leaves it. [`Blobs::collect`] removes
-//! files that have been unreferenced for 24 hours; each upload restarts that period.
+//! files that have been unreferenced for 24 hours; each upload restarts that period. On a short disk,
+//! [`super::early`] removes them sooner.
 
 use std::{
     collections::HashMap,
@@ -304,6 +305,19 @@ impl Blobs {
     pub(crate) fn remove(&self, sha256: &[u8; 32]) -> Result<(), BlobError> {
         let path = self.path(sha256);
         fs::remove_file(&path).map_err(failed("remove", &path))
+    }
+
+    /// Removes the file unless it was stored or renewed after it was listed as `file`. Returns whether it was removed.
+    pub(crate) fn remove_unmodified(&self, file: &Listed) -> Result<bool, BlobError> {
+        let _renewing = self.0.renewing.lock();
+        if self.look(&file.sha256) != Some(*file) {
+            return Ok(false);
+        }
+        match self.remove(&file.sha256) {
+            // The cache may have evicted it.
+            Err(error) if error.is_missing() => Ok(false),
+            removed => removed.map(|()| true),
+        }
     }
 
     /// Renames the completed temporary file to its final name.

@@ -4,11 +4,14 @@
 //!   disk (`upload.rs`); the action is then proposed on the condition that the voters have not changed.
 //! - Other nodes fetch blobs on demand (`fetch.rs`) and cache them (`cache.rs`).
 //! - Voters, and nodes about to become voters, fetch the blobs that they lack (`repair.rs`).
+//! - Unreferenced blobs are removed after a day, or within a minute while the disk is short (`early.rs`).
 //!
 //! `serve.rs` handles requests from peers. Blobs are sent in 1 MiB parts, so a node holds little more than one copy in
 //! memory.
 
 mod cache;
+#[doc(hidden)]
+pub mod early;
 mod fetch;
 pub mod files;
 mod repair;

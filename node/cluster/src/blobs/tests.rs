@@ -379,3 +379,20 @@ async fn a_learner_forgets_copies_but_not_what_it_needs_as_a_voter() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_upload_renews_its_copies_or_fails() {
+    let rig = Rig::start(3, 3).await;
+    let code = rig.store_everywhere(1, 1, SMALL).await;
+    let (cluster, content) = (rig.node(1).blobs.cluster.as_ref().unwrap(), bytes(1, SMALL));
+    let (began, holders) = (Instant::now() - 2 * upload::MAX_COPY_AGE, [NodeId(1), NodeId(2)]);
+
+    rig.node(2).blobs.local.remove(&code.sha256).unwrap();
+    cluster.renew_if_slow(began, code.sha256, &content, &holders, 3).await.unwrap();
+    assert!(rig.node(2).has(&code));
+
+    rig.node(2).blobs.local.remove(&code.sha256).unwrap();
+    rig.meta.short.lock().push(NodeId(2));
+    let refused = cluster.renew_if_slow(began, code.sha256, &content, &holders, 3).await.unwrap_err();
+    assert!(matches!(refused, ShareError::NoMajority { have: 1, of: 3, .. }), "{refused}");
+}

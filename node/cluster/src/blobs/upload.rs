@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use protocol::{
     NodeId,
     peer::blobs::{PART, RenewBlob, StoreBlobPart},
@@ -12,7 +13,7 @@ use tokio::{
         OwnedSemaphorePermit,
         mpsc::{self, error::SendError},
     },
-    time::{Instant, sleep, sleep_until, timeout_at},
+    time::{Instant, sleep, sleep_until, timeout, timeout_at},
 };
 use whisp_base::task;
 
@@ -25,7 +26,9 @@ const RENEW_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Timeout for one part. The last part includes an fsync of the whole file.
 const PART_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for the whole upload, equal to that for receiving the request body.
-const UPLOAD_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const UPLOAD_TIMEOUT: Duration = Duration::from_secs(60);
+/// The most time between storing or renewing a copy and the end of a successful upload. [`super::early`] relies on it.
+pub(super) const MAX_COPY_AGE: Duration = Duration::from_secs(10);
 /// Once a majority has the blob, the other voters get the elapsed time again plus this. Limited because the next upload
 /// may be waiting for the memory.
 const STRAGGLER_GRACE: Duration = Duration::from_secs(2);
@@ -45,7 +48,9 @@ impl Cluster {
     pub(super) async fn store(self: &Arc<Self>, sha256: [u8; 32], code: Bytes) -> Result<Vec<NodeId>, ShareError> {
         let voters = self.voters();
         if voters == [self.voters.here()] {
-            store_in(&self.local, sha256, code).await?;
+            let began = Instant::now();
+            store_in(&self.local, sha256, code.clone()).await?;
+            self.renew_if_slow(began, sha256, &code, &voters, 1).await?;
             return Ok(voters);
         }
         // Each voter's current part is in memory twice: as a chunk and as an encoded call.
@@ -66,7 +71,7 @@ impl Cluster {
                     sleep_until(deadline.min(Instant::now() + began.elapsed() + STRAGGLER_GRACE)).await;
                 };
                 let outcome = tokio::select! {
-                    outcome = cluster.send(&upload, voter) => outcome,
+                    outcome = cluster.send(upload.sha256, &upload.code, voter) => outcome,
                     () = late => Err("upload timed out".to_owned()),
                 };
                 drop(upload);
@@ -80,14 +85,14 @@ impl Cluster {
                 }
             });
         }
-        drop((upload, sender));
+        drop(sender);
 
         let majority = voters.len() / 2 + 1;
-        let mut have = 0;
+        let mut holders = Vec::new();
         let mut causes = Vec::new();
         while voters.len() - causes.len() >= majority {
             match timeout_at(deadline, outcomes.recv()).await {
-                Ok(Some((_, Ok(())))) => have += 1,
+                Ok(Some((voter, Ok(())))) => holders.push(voter),
                 Ok(Some((voter, Err(cause)))) => causes.push(format!("node {voter}: {cause}")),
                 // The runtime ends.
                 Ok(None) => return Err(ShareError::Stopping),
@@ -96,11 +101,36 @@ impl Cluster {
                     break;
                 }
             }
-            if have == majority {
+            if holders.len() == majority {
+                self.renew_if_slow(began, sha256, &upload.code, &holders, voters.len()).await?;
                 return Ok(voters);
             }
         }
-        Err(ShareError::NoMajority { have, of: voters.len(), causes: causes.join("; ") })
+        Err(ShareError::NoMajority { have: holders.len(), of: voters.len(), causes: causes.join("; ") })
+    }
+
+    /// Renews the copies on `holders`, a majority `of` the voters, if they may be older than [`MAX_COPY_AGE`].
+    pub(super) async fn renew_if_slow(
+        &self,
+        began: Instant,
+        sha256: [u8; 32],
+        code: &Bytes,
+        holders: &[NodeId],
+        of: usize,
+    ) -> Result<(), ShareError> {
+        if began.elapsed() <= MAX_COPY_AGE {
+            return Ok(());
+        }
+        let renewals = holders.iter().map(|&voter| async move {
+            let renewed = timeout(MAX_COPY_AGE, self.send(sha256, code, voter)).await;
+            let renewed = renewed.unwrap_or_else(|_| Err(format!("renewal timed out after {MAX_COPY_AGE:?}")));
+            renewed.err().map(|cause| format!("node {voter}: {cause}"))
+        });
+        let causes: Vec<String> = join_all(renewals).await.into_iter().flatten().collect();
+        if causes.is_empty() {
+            return Ok(());
+        }
+        Err(ShareError::NoMajority { have: holders.len() - causes.len(), of, causes: causes.join("; ") })
     }
 
     pub(super) async fn voters_other_than(&self, asked: &[NodeId]) -> bool {
@@ -115,12 +145,11 @@ impl Cluster {
     }
 
     /// Has `voter` store the code. `Err`: why it has not.
-    async fn send(&self, upload: &Upload, voter: NodeId) -> Result<(), String> {
-        let Upload { sha256, code, .. } = upload;
+    async fn send(&self, sha256: [u8; 32], code: &Bytes, voter: NodeId) -> Result<(), String> {
         if voter == self.voters.here() {
-            return store_in(&self.local, *sha256, code.clone()).await.map_err(|error| error.to_string());
+            return store_in(&self.local, sha256, code.clone()).await.map_err(|error| error.to_string());
         }
-        let has_it = self.peers.call(voter, &RenewBlob { sha256: *sha256 }, RENEW_TIMEOUT).await;
+        let has_it = self.peers.call(voter, &RenewBlob { sha256 }, RENEW_TIMEOUT).await;
         if has_it.map_err(|error| error.to_string())? {
             return Ok(());
         }
@@ -133,7 +162,7 @@ impl Cluster {
                 upload: id,
                 offset: sent as u64,
                 chunk: code[sent..end].to_vec(),
-                sha256: is_last.then_some(*sha256),
+                sha256: is_last.then_some(sha256),
             };
             self.peers.call(voter, &part, PART_TIMEOUT).await.map_err(|error| error.to_string())??;
             if is_last {
