@@ -39,6 +39,11 @@ fn a_full_disk_that_nobody_watches_ends_the_node_and_loses_nothing_that_was_ackn
 }
 
 #[test]
+fn a_short_disk_accepts_deletions_and_recovers_by_collecting_replaced_code() {
+    on_a_small_disk("min_free_disk = \"32MB\"\ncontainers.prewarm = []\n", "512MB", delete_and_collect);
+}
+
+#[test]
 fn a_member_with_a_full_disk_passes_its_queued_work_to_peers() {
     if !is_root() {
         return skip("only root may have disks of its own");
@@ -140,13 +145,13 @@ fn full_and_whole_again(node: &mut TestNode) {
         ("PUT", "/actions/late", json!({ "exec": { "kind": "nodejs:default", "code": sleeps(0) } })),
         ("PUT", "/actions/echo?overwrite=true", json!({ "parameters": [] })),
         ("PUT", "/packages/late", json!({})),
-        ("DELETE", "/actions/a0", json!({})),
         ("POST", "/actions/echo", json!({})),
     ] {
         let reply = api.request(method, path, Some(&body)).expect("an answer");
         assert!(is_refused(&reply), "{method} {path}");
     }
     assert!(is_refused(&put_large(&api, 2000)));
+    api.delete("/actions/large0").expect(200);
     // What was promised ends; what waits goes on waiting, and leaves its containers to who can use them.
     let (running, waiting) = accepted.split_at(2);
     gate::open(node);
@@ -215,6 +220,44 @@ fn full_and_whole_again(node: &mut TestNode) {
     assert_eq!(api.record(before["activationId"].as_str().expect("an id"), SOON), before);
     assert_eq!(put(&api, 0, "after", &mut acknowledged), Some(200));
     check(&api, &acknowledged);
+    node.stop();
+}
+
+fn delete_and_collect(node: &mut TestNode) {
+    node.start_again();
+    let api = node.api();
+    wait::until(SOON, "room to be reserved", || node.data_dir().join("store/reserve").exists());
+    let code = |version: usize| format!("const main = () => ({{}}) // {version} {}", "x".repeat(2 << 20));
+    let update = |name: &str, query: &str, code: String| {
+        let body = json!({ "exec": { "kind": "nodejs:default", "code": code } });
+        api.put(&format!("/actions/{name}?overwrite=true{query}"), &body).expect(200);
+    };
+    for version in 0..8 {
+        update("redeployed", "", code(version));
+    }
+    api.put("/packages/p", &json!({})).expect(200);
+    for name in ["p/a", "promoted", "aborted"] {
+        update(name, "", "stable".to_owned());
+        update(name, "&canary=10", "candidate".to_owned());
+    }
+    api.put("/triggers/t", &json!({})).expect(200);
+    api.put_rule("r", "t", "promoted");
+
+    leave(&node.data_dir().join("ballast"), 28 << 20);
+    wait::until(SOON, "the node to notice", || node.metric("node_disk_short") == 1.0);
+    api.post("/canaries/promoted", &json!({ "decision": "promote" })).expect(200);
+    api.post("/canaries/aborted", &json!({ "decision": "abort" })).expect(200);
+    for path in ["/versions/aborted", "/rules/r", "/triggers/t", "/actions/promoted", "/packages/p?force=true"] {
+        api.delete(path).expect(200);
+    }
+    assert!(is_refused(&api.put("/triggers/t", &json!({}))));
+
+    wait::until(SOON, "replaced code to be collected", || {
+        fs::read_dir(node.data_dir().join("blobs")).expect("a folder").count() == 1
+    });
+    wait::until(SOON, "the disk to recover", || node.metric("node_disk_short") == 0.0);
+    api.put("/triggers/t", &json!({})).expect(200);
+    assert!(api.get("/actions/redeployed").expect(200)["exec"]["code"] == code(7), "the current code is kept");
     node.stop();
 }
 

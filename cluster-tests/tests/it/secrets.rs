@@ -134,6 +134,40 @@ fn secrets_are_not_on_the_disk_and_outlive_their_keys_change() {
 }
 
 #[test]
+fn another_namespace_uses_encrypted_parameters_without_seeing_their_ciphertext() {
+    let config = config("aes-128", &[("aes-128", KEY_128)]);
+    let node = TestNode::start(program(), Options { config, ..Options::default() });
+    let (provider, customer) = (node.api(), Api::new(node.address(), &node.create_user("customer")));
+    store(&provider, "db");
+    provider.put("/packages/db?overwrite=true", &json!({ "publish": true })).expect(200);
+    let keys = |entity: Value| -> Value {
+        entity["parameters"].as_array().unwrap().iter().map(|parameter| parameter["key"].clone()).collect()
+    };
+    assert_eq!(keys(provider.get("/actions/db/digest").expect(200)), json!(["password", "TOKEN"]));
+    for path in ["packages/db", "actions/db/digest", "actions/db/digest?code=false"] {
+        assert_eq!(keys(customer.get(&format!("//api/v1/namespaces/tester/{path}")).expect(200)), json!([]), "{path}");
+    }
+    for path in ["packages", "actions/db/"] {
+        let listed = customer.get(&format!("//api/v1/namespaces/tester/{path}")).expect(200);
+        assert!(listed[0]["name"].is_string() && listed[0].get("parameters").is_none(), "{listed}");
+    }
+
+    // The action's TOKEN overrides the binding's, so the merged entry is the provider's.
+    let own = json!([{ "key": "region", "value": "eu" }, { "key": "TOKEN", "value": "overridden" }]);
+    let binding = json!({ "binding": { "namespace": "tester", "name": "db" }, "parameters": own });
+    assert_eq!(keys(customer.put("/packages/bound", &binding).expect(200)), json!(["region", "TOKEN"]));
+    assert_eq!(keys(customer.get("/actions/bound/digest").expect(200)), json!(["region"]));
+    let read = customer.get("/packages/bound").expect(200);
+    customer.put("/packages/bound?overwrite=true", &json!({ "parameters": read["parameters"] })).expect(200);
+    assert_eq!(keys(read), json!(["region", "TOKEN"]));
+    check_runs(&customer, "bound");
+    assert_eq!(keys(customer.delete("/packages/bound").expect(200)), json!(["region", "TOKEN"]));
+
+    provider.put("/packages/own", &json!({ "binding": { "namespace": "_", "name": "db" } })).expect(200);
+    assert_eq!(key_ids(&provider, "own"), ["aes-128", "aes-128"]);
+}
+
+#[test]
 fn an_action_gets_its_callers_key_only_if_it_says_so() {
     let config = "containers.prewarm = []\n".to_owned();
     let node = TestNode::start(program(), Options { config, ..Options::default() });

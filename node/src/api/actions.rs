@@ -12,6 +12,10 @@ use protocol::{
     messages,
 };
 use whisp_containers::kinds::BUILTIN;
+use whisp_entities::{
+    Entities,
+    actions::{ActionWithCode, ActionsHome, PutAction},
+};
 
 use super::{
     body::{Body, BodyPermit, MAX_BODY, ReadBody, blocking},
@@ -20,10 +24,6 @@ use super::{
     large,
     respond::{self, json_error},
     versions,
-};
-use crate::entities::{
-    Entities,
-    actions::{ActionWithCode, ActionsHome, PutAction},
 };
 
 const COLLECTION: &str = "actions";
@@ -82,7 +82,7 @@ pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, 
     let found = ActionWithCode {
         action: resolved.action.clone(),
         code,
-        merged: Some(resolved.parameters.clone()),
+        merged: Some(resolved.parameters_shown_to(&call.caller.namespace)),
         binding: resolved.binding.clone(),
     };
     shown(found, !with_code, permit).await

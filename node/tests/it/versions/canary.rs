@@ -200,3 +200,47 @@ fn errors_and_latency_are_counted_per_version() {
         user.until_metrics_have(&format!("whisp_canary_{series} {count}"));
     }
 }
+
+#[test]
+fn sequences_are_checked_through_both_versions_of_a_canary() {
+    const CYCLIC: &str = "Sequence may not refer to itself.";
+    const TOO_LONG: &str = "Too many actions in the sequence.";
+    let user = user("it-canary-cycles");
+    let update = |name: &str, query: &str, components: &[&str]| {
+        user.put(&format!("actions/{name}?overwrite=true{query}"), &definition(components))
+    };
+    user.action("leaf", &returning("leaf"));
+    sequence(&user, "inner", &["leaf"]);
+    sequence(&user, "a", &["inner"; 25]);
+    update("a", "&canary=10", &["leaf"]).ok();
+
+    // Only the stable version of `a` contains `inner`, and only it is long.
+    update("inner", "", &["a"]).refused(400, CYCLIC);
+    update("inner", "&canary=0", &["a"]).refused(400, CYCLIC);
+    update("outer", "", &["a", "a", "leaf"]).refused(400, TOO_LONG);
+    update("outer", "", &["a", "a"]).ok();
+
+    // A component grows, which makes the stable version too long.
+    update("inner", "", &["leaf"; 3]).ok();
+    user.put("canaries/a", &json!({"weight": 20})).refused(400, TOO_LONG);
+    update("a", "&canary=20", &["leaf"]).refused(400, TOO_LONG);
+    user.put("canaries/a", &json!({"weight": 100})).ok();
+
+    // A component that only the stable version lacks blocks nothing.
+    user.delete("actions/inner").ok();
+    user.put("canaries/a", &json!({"weight": 20})).ok();
+    update("outer", "", &["a"]).ok();
+}
+
+#[test]
+fn nested_canaries_are_checked_once_each() {
+    let user = user("it-canary-nested");
+    user.action("s0", &returning("leaf"));
+    // Following each of the 2^50 paths would never end.
+    for level in 1..=50 {
+        let (name, inner) = (format!("s{level}"), format!("s{}", level - 1));
+        sequence(&user, &name, &[&inner]);
+        user.put(&format!("actions/{name}?overwrite=true&canary=50"), &definition(&[&inner])).ok();
+    }
+    user.put("actions/s51", &definition(&["s50"])).refused(400, "Too many actions in the sequence.");
+}

@@ -1,0 +1,321 @@
+//! Plans an action `PUT`: merges the request with the stored action, if any, and builds the transaction.
+
+use std::collections::HashSet;
+
+use bytes::Bytes;
+use protocol::{
+    EntityName, ErrorCode, FullyQualifiedName, RawJson, Revision,
+    annotations::{EXEC, PROVIDE_API_KEY},
+    codec,
+    command::{ListEntry, MAX_ENTRY, MetaKey, MetaOp, MetaTxn},
+    entity::{
+        Action, CodeRef, Collection, Entity, Exec, ExecBody, Parameter, Parameters, SemVer,
+        action::{ActionContent, ActionSettings, INLINE_CODE},
+        exec::CodeBody,
+    },
+    limits::{EffectiveLimits, SystemLimits, check_instances},
+    messages,
+};
+use whisp_base::clock;
+use whisp_cluster::blobs::files;
+
+use crate::{
+    Entities, EntityError,
+    transactions::unchanged,
+    versions::{self, HistoryEdit, Weight},
+};
+
+/// Bytes of a Raft entry available for an action and its code, after overhead.
+const ENTRY_FOR_DATA: usize = MAX_ENTRY - (16 << 10);
+
+/// A `PUT` up to this size is planned on the calling thread.
+const BRIEF: u64 = 64 << 10;
+/// Extra bytes charged per parameter, for the cost of encryption.
+const PER_PARAMETER: u64 = 256;
+
+/// The result of planning a `PUT`.
+pub(crate) struct Planned {
+    pub action: Action,
+    pub code: PlannedCode,
+    pub txn: MetaTxn,
+}
+
+impl Planned {
+    /// Adds the conditions of `txn`, and puts its ops first.
+    pub fn prepend(&mut self, txn: MetaTxn) {
+        self.txn.conditions.extend(txn.conditions);
+        self.txn.ops.splice(..0, txn.ops);
+    }
+}
+
+/// What a `PUT` replaces. Empty if it creates the action.
+#[derive(Default)]
+pub(super) struct Replaced {
+    pub known: Option<(Revision, Action)>,
+    pub inline_code: Option<Bytes>,
+    /// `None` below the feature level of versions.
+    pub history: Option<HistoryEdit>,
+}
+
+/// Where the code of a planned action is.
+pub(crate) enum PlannedCode {
+    /// The image brings its own.
+    None,
+    /// In the transaction.
+    Inline(Bytes),
+    /// To be stored as a file before the transaction is proposed.
+    New(CodeRef, Bytes),
+    /// In a file that the stored action names already.
+    Stored(CodeRef),
+}
+
+/// A checked body of `PUT`.
+#[derive(Debug)]
+pub struct PutAction {
+    pub overwrite: bool,
+    pub content: ActionContent,
+    pub settings: ActionSettings,
+}
+
+impl PutAction {
+    /// Whether planning is cheap enough for an async worker thread.
+    pub(super) fn is_brief(&self) -> bool {
+        let ActionContent { exec, parameters, annotations } = &self.content;
+        let weight = |given: &Parameters| given.size() + given.0.len() as u64 * PER_PARAMETER;
+        let parameters = [parameters, annotations].into_iter().flatten().map(weight).sum::<u64>();
+        let size = exec.as_ref().map_or(0, ExecBody::size) + parameters;
+        size <= BRIEF && self.settings.del_annotations.is_empty()
+    }
+
+    /// The components, if the request defines a sequence.
+    pub(super) fn components(&self) -> Option<&[FullyQualifiedName]> {
+        match &self.content.exec {
+            Some(ExecBody::Sequence { components }) => Some(components),
+            _ => None,
+        }
+    }
+
+    /// Replaces the namespace `_` in the components.
+    pub(super) fn resolve_components(&mut self, namespace: &EntityName) {
+        if let Some(ExecBody::Sequence { components }) = &mut self.content.exec {
+            *components = components.drain(..).map(|name| name.resolved_in(namespace)).collect();
+        }
+    }
+
+    /// Whether the request is complete for an action that `exists`, or does not.
+    pub(super) fn suits(&self, exists: bool) -> bool {
+        if exists { self.overwrite } else { self.content.exec.is_some() }
+    }
+}
+
+impl Entities {
+    /// Makes the action and its transaction.
+    pub(super) fn plan_put(
+        &self,
+        name: FullyQualifiedName,
+        mut put: PutAction,
+        replaced: Replaced,
+        canary: Option<Weight>,
+        limits: &EffectiveLimits,
+    ) -> Result<Planned, EntityError> {
+        let Replaced { known, inline_code, history } = replaced;
+        let stored = known.as_ref().map(|(_, action)| action);
+        let kind = put.content.exec.as_ref().map(ExecBody::kind).or(stored.map(|action| action.exec.kind()));
+        if let Some(kind) = kind.filter(|kind| self.kinds().is_deprecated(kind)) {
+            return Err(EntityError::bad_request(messages::runtime_deprecated(kind)));
+        }
+        if let Some(ExecBody::Managed { kind, code, .. }) = &put.content.exec
+            && self.kinds().needs_executable(kind)
+            && is_source(code)
+        {
+            return Err(EntityError::bad_request(messages::executable_needed(kind)));
+        }
+        let sent = put.content.exec.take().map(stored_exec).transpose()?;
+        let new_exec = sent.as_ref().map(|(exec, _)| exec.clone());
+        let now_ms = clock::unix_ms();
+        let mut action = merge(&name, put, new_exec, stored, &self.0.limits, now_ms)?;
+        if !matches!(action.exec, Exec::Sequence { .. }) {
+            action.parameters = self.0.keyring.lock(action.parameters);
+        }
+        check_instances(&action.limits, limits).map_err(EntityError::bad_request)?;
+        whisp_containers::min_warm::of(&action).map_err(|error| EntityError::bad_request(error.to_string()))?;
+
+        let code = match sent {
+            Some((_, code)) => code.map(Bytes::from),
+            None => inline_code,
+        };
+        self.check_level(&Entity::Action(action.clone()))?;
+        let mut planned = plan_write(action, code, known.as_ref().map(|(revision, _)| *revision))?;
+        if let (Some(known), Some(history)) = (&known, history) {
+            planned.prepend(self.plan_update(history, known, &planned.action, canary)?);
+        }
+        Ok(planned)
+    }
+}
+
+/// The transaction that stores `action` with its `code`, if the entity is still at `revision` or still absent. `None`
+/// for `code` keeps the blob that `action` names.
+pub(crate) fn plan_write(
+    mut action: Action,
+    code: Option<Bytes>,
+    revision: Option<Revision>,
+) -> Result<Planned, EntityError> {
+    let name = action.fqn();
+    let entry = codec::encode(&Entity::Action(action.clone()));
+    if entry.len() > ENTRY_FOR_DATA {
+        return Err(EntityError::refused(
+            ErrorCode::TooLarge,
+            messages::larger_than_allowed("action", entry.len() as u64, protocol::ByteSize(ENTRY_FOR_DATA as u64)),
+        ));
+    }
+    let entry = match &code {
+        // The action and its code do not fit into one entry.
+        Some(code) if inline(&action) && entry.len() + code.len() > ENTRY_FOR_DATA => {
+            set_inline(&mut action, false);
+            codec::encode(&Entity::Action(action.clone()))
+        }
+        _ => entry,
+    };
+
+    let key = MetaKey::Entity(name.clone());
+    let condition = unchanged(&name, revision);
+    let code = match (action.exec.code(), code) {
+        (None, _) => PlannedCode::None,
+        (Some(named), Some(code)) if named.inline => PlannedCode::Inline(code),
+        (Some(named), Some(code)) => PlannedCode::New(named.clone(), code),
+        (Some(named), None) => PlannedCode::Stored(named.clone()),
+    };
+    let code_op = match &code {
+        PlannedCode::Inline(code) => MetaOp::Put { key: MetaKey::Code(name), value: code.to_vec(), list: None },
+        _ => MetaOp::Delete(MetaKey::Code(name)),
+    };
+    let list = Some(ListEntry { collection: Collection::Actions, updated_ms: action.updated_ms });
+    let ops = vec![MetaOp::Put { key, value: entry, list }, code_op];
+    Ok(Planned { action, code, txn: MetaTxn { conditions: vec![condition], ops } })
+}
+
+/// `exec` as it will be stored, and its code.
+fn stored_exec(exec: ExecBody) -> Result<(Exec, Option<Vec<u8>>), EntityError> {
+    let named = |code: CodeBody| {
+        let size = code.bytes.len() as u64;
+        let sha256 = files::sha256(&code.bytes);
+        (CodeRef { sha256, size, binary: code.binary, inline: size <= INLINE_CODE.bytes() }, code.bytes)
+    };
+    Ok(match exec {
+        ExecBody::Managed { kind, main, code } => {
+            let (code, bytes) = named(code);
+            (Exec::Managed { kind, main, code }, Some(bytes))
+        }
+        ExecBody::Blackbox { image, main, code } => {
+            let (code, bytes) = code.map(named).unzip();
+            (Exec::Blackbox { image, main, code }, bytes)
+        }
+        ExecBody::Sequence { components } => (Exec::Sequence { components }, None),
+    })
+}
+
+/// Validation that does not depend on the stored action.
+pub(super) fn check_content(
+    put: &PutAction,
+    limits: &EffectiveLimits,
+    system: &SystemLimits,
+) -> Result<(), EntityError> {
+    if let Some(body) = &put.settings.limits {
+        limits.check_body(body).map_err(|text| EntityError::bad_request(format!("requirement failed: {text}")))?;
+    }
+    if let Some(exec) = &put.content.exec {
+        check_kind_allowed(exec.kind(), limits, system)?;
+    }
+    if let Some(annotations) = &put.content.annotations {
+        versions::kept_by_annotation(annotations)?;
+    }
+    Ok(())
+}
+
+pub(crate) fn check_kind_allowed(
+    kind: &str,
+    limits: &EffectiveLimits,
+    system: &SystemLimits,
+) -> Result<(), EntityError> {
+    let allowed = limits.allowed_kinds.as_deref().unwrap_or(&system.allowed_kinds);
+    if !allowed.is_empty() && !allowed.iter().any(|allowed| allowed == kind) {
+        return Err(EntityError::refused(ErrorCode::Forbidden, messages::kind_not_allowed(kind)));
+    }
+    Ok(())
+}
+
+/// Applies `put` to the stored action, if any. Parameters are replaced; annotations are merged.
+fn merge(
+    name: &FullyQualifiedName,
+    put: PutAction,
+    exec: Option<Exec>,
+    stored: Option<&Action>,
+    system: &SystemLimits,
+    now_ms: u64,
+) -> Result<Action, EntityError> {
+    let PutAction { content, settings, .. } = put;
+    let given = content.annotations.unwrap_or_default();
+    let mut annotations = match stored {
+        None => given,
+        Some(stored) => {
+            let mut kept = stored.annotations.clone();
+            let gone: HashSet<&str> = settings.del_annotations.iter().map(String::as_str).collect();
+            kept.0.retain(|annotation| !gone.contains(&*annotation.key));
+            kept.overlaid_by(&given)
+        }
+    };
+    if stored.is_none() && annotations.get(PROVIDE_API_KEY).is_none() {
+        annotations.set(PROVIDE_API_KEY, serde_json::Value::Bool(false));
+    }
+    let exec = match (exec, stored) {
+        (Some(exec), _) => exec,
+        (None, Some(stored)) => stored.exec.clone(),
+        (None, None) => return Err(EntityError::bad_request(messages::EXEC_UNDEFINED)),
+    };
+    annotations.set(EXEC, RawJson::string(exec.kind()));
+    let parameters = match (&exec, content.parameters, stored) {
+        // A sequence has no parameters of its own, and shows its components in their place.
+        (Exec::Sequence { components }, ..) => {
+            let names: serde_json::Value = components.iter().map(|name| format!("/{name}")).collect();
+            Parameters(vec![Parameter::new("_actions", names)])
+        }
+        (_, Some(parameters), _) => parameters,
+        (_, None, Some(stored)) if !matches!(stored.exec, Exec::Sequence { .. }) => stored.parameters.clone(),
+        (_, None, _) => Parameters::default(),
+    };
+    let limits = stored.map_or_else(|| system.standard(), |stored| stored.limits);
+    Ok(Action {
+        path: name.path.clone(),
+        name: name.name.clone(),
+        version: match (settings.version, stored) {
+            (Some(version), _) => version,
+            (None, Some(stored)) => stored.version.next_patch(),
+            (None, None) => SemVer::FIRST,
+        },
+        publish: settings.publish.unwrap_or(stored.is_some_and(|stored| stored.publish)),
+        exec,
+        parameters,
+        annotations,
+        limits: settings.limits.map_or(limits, |given| given.over(limits)),
+        updated_ms: now_ms,
+    })
+}
+
+/// Whether `code` is text without a shebang line, which may follow a byte order mark.
+fn is_source(code: &CodeBody) -> bool {
+    !code.binary && !code.bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&code.bytes).starts_with(b"#!")
+}
+
+fn inline(action: &Action) -> bool {
+    action.exec.code().is_some_and(|code| code.inline)
+}
+
+fn set_inline(action: &mut Action, inline: bool) {
+    match &mut action.exec {
+        Exec::Managed { code, .. } | Exec::Blackbox { code: Some(code), .. } => code.inline = inline,
+        Exec::Blackbox { code: None, .. } | Exec::Sequence { .. } => {}
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,216 @@
+//! Garbage collection of unreferenced code blobs.
+
+use std::time::Duration;
+
+use protocol::{command::MetaTxn, level::FeatureLevel};
+use whisp_base::clock;
+use whisp_cluster::{blobs::early::EarlyCollector, entities::named_code};
+
+use super::{DiskUse, Entities, EntityError};
+
+const LOG_TARGET: &str = "node::entities::collect";
+
+/// Collection interval. Unreferenced code is kept for a day, so one more hour does not matter.
+const PERIOD: Duration = Duration::from_secs(3600);
+/// Collection interval while the disk is short.
+const SHORT_DISK_PERIOD: Duration = Duration::from_secs(5);
+
+/// Collects at startup and then hourly, and continuously while the disk is short. Never returns.
+pub async fn run(entities: Entities) {
+    tokio::join!(run_hourly(&entities), run_on_short_disk(&entities));
+}
+
+async fn run_on_short_disk(entities: &Entities) {
+    let (groups, mut collector) = (&entities.0.groups, EarlyCollector::default());
+    loop {
+        tokio::time::sleep(SHORT_DISK_PERIOD).await;
+        // The grace periods start again once the disk has recovered, and after an error.
+        let tracked = std::mem::take(&mut collector);
+        if !groups.store().space().is_short() {
+            continue;
+        }
+        let is_finalized = groups.has_level(FeatureLevel::APPLICATIONS);
+        let grace = if is_finalized { EarlyCollector::GRACE } else { EarlyCollector::MIXED_CLUSTER_GRACE };
+        match entities.collect_early(tracked, grace).await {
+            Ok((tracked, removed)) => {
+                collector = tracked;
+                if removed > 0 {
+                    tracing::info!(target: LOG_TARGET, removed, "removed unreferenced code blobs early because the disk is almost full");
+                }
+            }
+            Err(error) => {
+                tracing::warn!(target: LOG_TARGET, %error, "failed to remove unreferenced code blobs early; retrying");
+            }
+        }
+    }
+}
+
+async fn run_hourly(entities: &Entities) {
+    let mut ticks = tokio::time::interval(PERIOD);
+    loop {
+        ticks.tick().await;
+        match entities.collect_code().await {
+            Ok(0) => {}
+            Ok(removed) => tracing::info!(target: LOG_TARGET, removed, "removed unreferenced code blobs"),
+            Err(error) => {
+                tracing::warn!(target: LOG_TARGET, %error, "failed to remove unreferenced code blobs; retrying in an hour")
+            }
+        }
+    }
+}
+
+impl Entities {
+    /// Removes code blobs that have been unreferenced for 24 hours and returns their count. Idempotent; may be slow.
+    ///
+    /// # Errors
+    /// If entities or files cannot be read; then no file is removed that an action might name.
+    pub async fn collect_code(&self) -> Result<u64, EntityError> {
+        self.reading(|entities| {
+            let named = named_code(&entities.0.meta)?;
+            Ok(entities.0.blobs.collect(&named, clock::now())?)
+        })
+        .await
+    }
+
+    /// One pass of `collector`. Returns it with the number of blobs removed.
+    async fn collect_early(
+        &self,
+        mut collector: EarlyCollector,
+        grace: Duration,
+    ) -> Result<(EarlyCollector, u64), EntityError> {
+        let expired = collector.expired(grace);
+        if !expired.is_empty() {
+            // A read index does not cover entries that are appended but uncommitted, which they stay while followers'
+            // disks are full. Once this empty transaction commits, every earlier entry is committed or discarded.
+            let barrier = self.write(MetaTxn::default(), DiskUse::Shrinks).await?;
+            barrier.map_err(|_| EntityError::Internal("a transaction without conditions was rejected".to_owned()))?;
+            self.up_to_date().await?;
+        }
+        self.reading(move |entities| {
+            let removed = collector.collect(&entities.0.blobs, &named_code(&entities.0.meta)?, &expired)?;
+            Ok((collector, removed))
+        })
+        .await
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use std::{
+        fs::{File, FileTimes},
+        path::Path,
+        sync::Arc,
+    };
+
+    use protocol::{
+        EntityName, FullyQualifiedName, ShardId,
+        entity::{ExecBody, action::ActionContent, exec::CodeBody},
+        limits::SystemLimits,
+    };
+    use raft_store::{MetaChange, Observer, Options, ShardChange, Store, Timers};
+    use tokio::runtime::Handle;
+    use whisp_cluster::{
+        blobs::{
+            CodeCache, DEFAULT_CACHE, Parts, SharedBlobs, Voters,
+            files::{Blobs, UNREFERENCED_FOR, sha256},
+        },
+        raft::{GroupTimers, Groups},
+    };
+    use whisp_containers::{kinds::Kinds, manifest::Manifest};
+    use whisp_transport::liveness::Members;
+
+    use super::*;
+    use crate::{EntityCaches, Setup, actions::PutAction, encryption::Keyring};
+
+    struct Caches(Arc<EntityCaches>);
+
+    impl Observer for Caches {
+        fn meta_applied(&self, changes: &[MetaChange]) {
+            self.0.meta_applied(changes);
+        }
+
+        fn shard_applied(&self, _: ShardId, _: &[ShardChange]) {}
+    }
+
+    /// Those of a node without peers. `voters`: who it is told they are; else itself.
+    pub(crate) async fn entities(dir: &Path, voters: Option<Arc<dyn Voters>>) -> (Entities, Groups) {
+        let store = Store::open(&dir.join("store"), Options::default()).expect("a fresh store");
+        let caches = Arc::new(EntityCaches::default());
+        let timers = GroupTimers { meta: Timers::META, shards: Timers::SHARD };
+        let groups = Groups::alone(store, 1, timers, Arc::new(Caches(Arc::clone(&caches)))).await;
+        let groups = groups.expect("the groups start");
+        let kinds = Kinds::new(&Manifest::upstream(), &["nodejs:20".to_owned()]);
+        let parts = Parts {
+            blobs: Blobs::open(dir.join("blobs")).expect("a folder for code"),
+            cache: CodeCache::open(dir.join("copies"), DEFAULT_CACHE).expect("a folder for copies"),
+            peers: groups.peers().clone(),
+            voters: voters.unwrap_or_else(|| Arc::new(groups.clone())),
+            catalog: Arc::new(groups.store().clone()),
+        };
+        let blobs = SharedBlobs::start(parts, &Handle::current());
+        let (limits, keyring, members) = (SystemLimits::default(), Keyring::default(), Members::alone());
+        let setup = Setup { groups: groups.clone(), caches, kinds, members, limits, blobs, keyring, kept_versions: 1 };
+        (Entities::open(setup), groups)
+    }
+
+    pub(crate) async fn put(entities: &Entities, name: &str, code: &str) {
+        let code = CodeBody { bytes: code.into(), binary: false, sent: code.len() as u64 };
+        let exec = ExecBody::Managed { kind: "nodejs:20".into(), main: None, code };
+        let content = ActionContent { exec: Some(exec), ..ActionContent::default() };
+        let put = PutAction { overwrite: true, content, settings: Default::default() };
+        let name = FullyQualifiedName::parse(&format!("guest/{name}")).expect("a name");
+        entities.put_action(name, put).await.expect("it is written");
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn code_goes_a_day_after_the_last_action_that_names_it() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let (entities, groups) = entities(dir.path(), None).await;
+        let [shared, replaced, earlier] = ["a", "b", "c"].map(|text| text.repeat(100 << 10));
+        put(&entities, "one", &shared).await;
+        put(&entities, "two", &shared).await;
+        put(&entities, "three", &replaced).await;
+        put(&entities, "three", &earlier).await;
+        put(&entities, "three", "short").await;
+        put(&entities, "one", "short").await;
+        put(&entities, "one", "shorter").await;
+        let files = || std::fs::read_dir(dir.path().join("blobs")).expect("the folder").flatten().collect::<Vec<_>>();
+        assert_eq!(files().len(), 3);
+        assert_eq!(entities.collect_code().await.expect("it can be read"), 0, "their day is not over");
+        for file in files() {
+            let file = File::options().write(true).open(file.path()).expect("a file");
+            let then = clock::now() - 2 * UNREFERENCED_FOR;
+            file.set_times(FileTimes::new().set_modified(then).set_accessed(then)).expect("its times are set");
+        }
+        assert_eq!(entities.collect_code().await.expect("it can be read"), 1);
+        assert_eq!(entities.collect_code().await.expect("it can be read"), 0);
+
+        let guest = EntityName::new("guest").expect("a name");
+        let two = FullyQualifiedName::parse("guest/two").expect("a name");
+        let kept = entities.resolve(&guest, &two).await.expect("it is there");
+        let code = entities.code(&kept).await.expect("it can be read");
+        assert_eq!(code.expect("it has code"), shared.as_bytes(), "another action names it still");
+        let three = FullyQualifiedName::parse("guest/three").expect("a name");
+        let kept = entities.resolve_version(&guest, &three, "0.0.2".parse().ok()).await.expect("the history has it");
+        let code = entities.code(&kept).await.expect("it can be read");
+        assert_eq!(code.expect("it has code"), earlier.as_bytes(), "an earlier version references it");
+        groups.shutdown().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn early_collection_keeps_the_code_of_current_and_earlier_versions() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let (entities, groups) = entities(dir.path(), None).await;
+        let versions = ["a", "b", "c"].map(|text| text.repeat(100 << 10));
+        for code in &versions {
+            put(&entities, "one", code).await;
+        }
+        let (collector, first) = entities.collect_early(EarlyCollector::default(), Duration::ZERO).await.unwrap();
+        let (collector, within_grace) = entities.collect_early(collector, EarlyCollector::GRACE).await.unwrap();
+        let (_, after_grace) = entities.collect_early(collector, Duration::ZERO).await.unwrap();
+        assert_eq!([first, within_grace, after_grace], [0, 0, 1]);
+        let is_stored = |code: String| dir.path().join("blobs").join(hex::encode(sha256(code.as_bytes()))).exists();
+        assert_eq!(versions.map(is_stored), [false, true, true]);
+        groups.shutdown().await;
+    }
+}

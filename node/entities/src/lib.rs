@@ -1,0 +1,287 @@
+//! Entities and users: validation, name resolution and parameter merging.
+//!
+//! [`Entities`] is the entry point.
+//!
+//! - `actions`, `packages`, `triggers`, `rules`: operations on a collection. Each write is one conditional transaction
+//!   (`transactions`).
+//! - `versions`: earlier versions of actions, rollback and canaries.
+//! - `sequences`, `references`: validation of the names by which entities refer to each other.
+//! - `resolve`, `resolved`, `reach`: name resolution and package access control.
+//! - `arguments`, `encryption`: parameter merging and encryption at rest.
+//! - `cache`, `limits`: the read cache and effective namespace limits.
+//! - `lists`: pagination.
+//! - `stored_kinds`: the kinds that actions may have, and do have.
+//! - `collect`: garbage collection of code blobs.
+//! - `auth`: users, their keys and their limits.
+//! - `retry_policy`: the annotation `retry`.
+
+pub mod actions;
+pub mod arguments;
+pub mod auth;
+mod cache;
+pub mod collect;
+mod compat;
+pub mod encryption;
+mod limits;
+mod lists;
+pub mod packages;
+mod reach;
+mod references;
+pub mod resolve;
+pub mod resolved;
+#[doc(hidden)]
+pub mod retry_policy;
+mod rules;
+mod sequences;
+mod stored_kinds;
+mod transactions;
+mod triggers;
+#[doc(hidden)]
+pub mod versions;
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
+
+use parking_lot::Mutex;
+use protocol::{
+    FullyQualifiedName, Revision, codec,
+    command::{MetaCommand, MetaKey, MetaReply, MetaTxn},
+    document::Table,
+    entity::Entity,
+    limits::SystemLimits,
+};
+use raft_store::{MetaChange, MetaReader, Stored};
+use whisp_base::task;
+pub use whisp_cluster::entities::EntityError;
+use whisp_cluster::{
+    blobs::SharedBlobs,
+    entities::decode,
+    raft::{Groups, PROPOSE_TIMEOUT},
+};
+use whisp_containers::kinds::Kinds;
+use whisp_transport::liveness::Members;
+
+use self::{
+    encryption::Keyring, limits::LimitsCache, resolve::ActionCache, stored_kinds::StoredKinds, versions::PinnedCache,
+};
+
+/// Bytes that one removal may write below half of `min_free_disk`. Deleting a rule rewrites its trigger, so deleting the
+/// rules of a large trigger could use up the reserve.
+const MAX_REMOVAL_ON_FULL_DISK: u64 = 128 << 10;
+
+/// The entity caches. Created before the Raft groups, which notify them of applied changes.
+#[derive(Debug, Default)]
+pub struct EntityCaches {
+    actions: ActionCache,
+    pinned: PinnedCache,
+    limits: LimitsCache,
+    /// Incremented whenever an entity may have changed.
+    entity_changes: AtomicU64,
+}
+
+impl EntityCaches {
+    /// Invalidates entries affected by `changes`. Called after the changes are readable and before they are
+    /// acknowledged.
+    pub fn meta_applied(&self, changes: &[MetaChange]) {
+        for change in changes {
+            match change {
+                MetaChange::Put { key, .. } | MetaChange::Deleted(key) => match key {
+                    MetaKey::Entity(name) => {
+                        self.invalidate(name);
+                        self.entity_changes.fetch_add(1, Ordering::SeqCst);
+                    }
+                    MetaKey::Limits(namespace) | MetaKey::EnforcedRates(namespace) => {
+                        self.limits.0.invalidate(namespace)
+                    }
+                    MetaKey::Setting(name) if name == protocol::throttle::SETTING => self.limits.0.clear(),
+                    // Code changes with the revision of its action only.
+                    MetaKey::Code(_) | MetaKey::Subject(_) | MetaKey::AuthKey(_) | MetaKey::Setting(_) => {}
+                    MetaKey::Document(Table::ACTION_HISTORIES, name) => {
+                        if let Ok(name) = FullyQualifiedName::parse(name) {
+                            self.invalidate(&name);
+                        }
+                        self.entity_changes.fetch_add(1, Ordering::SeqCst);
+                    }
+                    MetaKey::Document(..) => {}
+                },
+                MetaChange::Reset => {
+                    self.actions.0.clear();
+                    self.pinned.0.clear();
+                    self.entity_changes.fetch_add(1, Ordering::SeqCst);
+                    self.limits.0.clear();
+                }
+                MetaChange::SessionOpened(_) | MetaChange::SessionExpired(_) => {}
+            }
+        }
+    }
+
+    fn invalidate(&self, name: &FullyQualifiedName) {
+        self.actions.0.invalidate(name);
+        self.pinned.0.invalidate(&(name.clone(), None));
+    }
+}
+
+/// The entities of the cluster. Cheap to clone.
+#[derive(Clone)]
+pub struct Entities(Arc<Inner>);
+
+struct Inner {
+    groups: Groups,
+    meta: MetaReader,
+    caches: Arc<EntityCaches>,
+    kinds: Kinds,
+    limits: SystemLimits,
+    blobs: SharedBlobs,
+    keyring: Keyring,
+    kept_versions: u8,
+    members: Members,
+    /// The last scan, with the value of `entity_changes` before it.
+    stored_kinds: Mutex<Option<(u64, Arc<StoredKinds>)>>,
+}
+
+/// What [`Entities`] is built from.
+#[doc(hidden)]
+pub struct Setup {
+    pub groups: Groups,
+    /// [`EntityCaches::meta_applied`] must be called on it for every change that `groups` apply.
+    pub caches: Arc<EntityCaches>,
+    /// The kinds of this node. Actions may also have those that the live `members` run.
+    pub kinds: Kinds,
+    pub members: Members,
+    pub limits: SystemLimits,
+    pub blobs: SharedBlobs,
+    pub keyring: Keyring,
+    /// The default of the annotation `keep-versions`.
+    pub kept_versions: u8,
+}
+
+impl Entities {
+    #[doc(hidden)]
+    pub fn open(setup: Setup) -> Self {
+        let Setup { groups, caches, kinds, members, limits, blobs, keyring, kept_versions } = setup;
+        Self(Arc::new(Inner {
+            meta: groups.store().meta(),
+            stored_kinds: Mutex::default(),
+            groups,
+            caches,
+            kinds,
+            limits,
+            blobs,
+            keyring,
+            kept_versions,
+            members,
+        }))
+    }
+
+    /// The kinds of this node.
+    pub fn kinds(&self) -> &Kinds {
+        &self.0.kinds
+    }
+
+    pub fn system_limits(&self) -> &SystemLimits {
+        &self.0.limits
+    }
+
+    /// The parameter encryption keys.
+    pub fn keyring(&self) -> &Keyring {
+        &self.0.keyring
+    }
+
+    /// Rejects entity writes while the disk is almost full. Removals are exempt, and so are users and limits: they are
+    /// few, and blocking a key must always be possible.
+    fn check_disk_space(&self) -> Result<(), EntityError> {
+        if self.0.groups.store().space().is_short() { Err(EntityError::NoSpace) } else { Ok(()) }
+    }
+
+    /// Commits `txn` if its conditions hold. The inner `Err` is the index of the failed condition.
+    async fn write(&self, txn: MetaTxn, disk_use: DiskUse) -> Result<Result<Revision, u32>, EntityError> {
+        let is_small = || codec::encoded_len(&txn) <= MAX_REMOVAL_ON_FULL_DISK;
+        match disk_use {
+            DiskUse::Shrinks if !self.0.groups.store().space().is_full() || is_small() => {}
+            DiskUse::Shrinks | DiskUse::Grows => self.check_disk_space()?,
+        }
+        match self.0.groups.propose_meta(MetaCommand::Write(txn)).await? {
+            MetaReply::Written { revision } => Ok(Ok(revision)),
+            MetaReply::ConditionFailed { index } => Ok(Err(index)),
+            other => Err(EntityError::Internal(format!("unexpected reply to an entity write: {other:?}"))),
+        }
+    }
+
+    /// Waits until this node has applied every write that any client may have observed. Write requests start with only
+    /// the acknowledged writes, so they call this before rejecting a request based on stored state.
+    ///
+    /// # Errors
+    /// If no leader confirms in time.
+    pub async fn up_to_date(&self) -> Result<(), EntityError> {
+        Ok(self.0.groups.up_to_date(PROPOSE_TIMEOUT).await?)
+    }
+
+    /// Like [`Self::reading`], but if `read` rejects the request, catches up with the leader and retries once.
+    async fn reading_twice<T: Send + 'static>(
+        &self,
+        read: impl Fn(&Self) -> Result<T, EntityError> + Clone + Send + 'static,
+    ) -> Result<T, EntityError> {
+        match self.reading(read.clone()).await {
+            Err(EntityError::Refused(..)) => {
+                self.up_to_date().await?;
+                self.reading(read).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// Runs `read` on the blocking pool.
+    async fn reading<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Self) -> Result<T, EntityError> + Send + 'static,
+    ) -> Result<T, EntityError> {
+        let entities = self.clone();
+        match task::blocking(move || read(&entities)).await {
+            Ok(outcome) => outcome,
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            Err(_) => Err(EntityError::Unavailable("the node is stopping".into())),
+        }
+    }
+}
+
+/// What a transaction does to disk usage.
+#[derive(Debug, Clone, Copy)]
+enum DiskUse {
+    Grows,
+    /// It removes data, so it is accepted on a short disk.
+    Shrinks,
+}
+
+/// Where entities are read. Reads may wait for the disk.
+trait Source {
+    fn stored(&self, key: &MetaKey) -> Result<Option<Stored>, EntityError>;
+
+    fn entity(&self, name: &FullyQualifiedName) -> Result<Option<(Revision, Entity)>, EntityError> {
+        match self.stored(&MetaKey::Entity(name.clone()))? {
+            None => Ok(None),
+            Some(stored) => Ok(Some((stored.revision, decode(name, &stored.value)?))),
+        }
+    }
+
+    /// The inline code of an action.
+    fn inline_code(&self, name: &FullyQualifiedName) -> Result<Option<Vec<u8>>, EntityError> {
+        Ok(self.stored(&MetaKey::Code(name.clone()))?.map(|stored| stored.value))
+    }
+}
+
+impl Source for MetaReader {
+    fn stored(&self, key: &MetaKey) -> Result<Option<Stored>, EntityError> {
+        Ok(self.get(key)?)
+    }
+}
+
+/// Reads only small values that need no disk I/O, and fails for all others.
+struct CachedSource<'a>(&'a MetaReader);
+
+impl Source for CachedSource<'_> {
+    fn stored(&self, key: &MetaKey) -> Result<Option<Stored>, EntityError> {
+        Ok(self.0.get_at_hand(key)?)
+    }
+}

@@ -1,0 +1,140 @@
+//! Package access control. A package is readable by its owner, and by everyone if published. A binding is readable only
+//! by its owner, and only while its provider is readable.
+
+use std::collections::HashSet;
+
+use protocol::{
+    EntityName, ErrorCode, FullyQualifiedName,
+    entity::{Entity, Package, Parameters},
+    messages,
+};
+
+use super::{EntityError, Source};
+
+/// A readable package or binding, with its provider.
+#[derive(Debug, Clone)]
+pub(super) struct Reached {
+    pub package: Package,
+    /// If `package` is a binding: what it is bound to.
+    pub provider: Option<Package>,
+}
+
+/// Why a package cannot be read. The API error depends on the requested resource.
+#[derive(Debug)]
+pub(super) enum Unreachable {
+    /// The package, or the binding's provider, is missing from the caller's namespace.
+    Missing,
+    /// The caller's entity is not a package.
+    NotAPackage,
+    /// In another namespace, and private, missing or a binding. The cases are deliberately indistinguishable.
+    Forbidden,
+    Circular,
+    Failed(EntityError),
+}
+
+impl From<EntityError> for Unreachable {
+    fn from(error: EntityError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+impl Reached {
+    /// The package whose actions these are.
+    pub fn home(&self) -> &Package {
+        self.provider.as_ref().unwrap_or(&self.package)
+    }
+
+    /// What its actions inherit.
+    pub fn parameters(&self) -> Parameters {
+        match &self.provider {
+            None => self.package.parameters.clone(),
+            Some(provider) => provider.parameters.overlaid_by(&self.package.parameters),
+        }
+    }
+
+    /// [`Self::parameters`] without the encrypted ones of another namespace than `caller`, whose ciphertext `caller`
+    /// could store on an action of its own to have it decrypted. They are left out rather than masked, so that a binding
+    /// which is read and written back does not override them.
+    pub fn parameters_shown_to(&self, caller: &EntityName) -> Parameters {
+        let mut shown = self.home().parameters.clone();
+        if self.home().namespace != *caller {
+            shown.0.retain(|parameter| parameter.encryption.is_none());
+        }
+        if self.provider.is_some() { shown.overlaid_by(&self.package.parameters) } else { shown }
+    }
+
+    /// The keys of the binding's own encrypted parameters. Empty for a package.
+    pub fn encrypted_binding_keys(&self) -> HashSet<String> {
+        let own = self.provider.iter().flat_map(|_| &self.package.parameters.0);
+        own.filter(|parameter| parameter.encryption.is_some()).map(|parameter| parameter.key.to_string()).collect()
+    }
+
+    /// The binding, if it is one.
+    pub fn binding(&self) -> Option<FullyQualifiedName> {
+        self.provider.is_some().then(|| self.package.fqn())
+    }
+
+    /// May everybody read it?
+    pub fn is_shared(&self) -> bool {
+        self.provider.is_none() && self.package.publish
+    }
+}
+
+/// Finds the package `name` for `caller`.
+pub(super) fn reach(
+    source: &impl Source,
+    caller: &EntityName,
+    name: &FullyQualifiedName,
+) -> Result<Reached, Unreachable> {
+    let package = match (source.entity(name)?, name.path.namespace == *caller) {
+        (Some((_, Entity::Package(package))), true) => package,
+        (Some((_, Entity::Package(package))), false) if package.publish && package.binding.is_none() => package,
+        (_, false) => return Err(Unreachable::Forbidden),
+        (Some(_), true) => return Err(Unreachable::NotAPackage),
+        (None, true) => return Err(Unreachable::Missing),
+    };
+    let provider = match &package.binding {
+        None => None,
+        Some(binding) if binding.fqn() == *name => return Err(Unreachable::Circular),
+        // Follow only one level. A provider that was recreated as a binding counts as missing, because following it
+        // could loop.
+        Some(binding) => match (source.entity(&binding.fqn())?, binding.namespace == *caller) {
+            (Some((_, Entity::Package(provider))), own) if provider.binding.is_none() && (own || provider.publish) => {
+                Some(provider)
+            }
+            (_, true) => return Err(Unreachable::Missing),
+            (_, false) => return Err(Unreachable::Forbidden),
+        },
+    };
+    Ok(Reached { package, provider })
+}
+
+impl Unreachable {
+    /// The error for a request for an action in the package.
+    pub fn for_action(self, package: &FullyQualifiedName) -> EntityError {
+        match self {
+            Self::Missing => EntityError::missing(),
+            other => other.told(package),
+        }
+    }
+
+    /// The error for a request for the package itself, which includes its name.
+    pub fn for_package(self, package: &FullyQualifiedName) -> EntityError {
+        match self {
+            Self::Missing => {
+                EntityError::refused(ErrorCode::NotFound, messages::named_resource_does_not_exist(package))
+            }
+            other => other.told(package),
+        }
+    }
+
+    fn told(self, package: &FullyQualifiedName) -> EntityError {
+        match self {
+            Self::Missing => EntityError::missing(),
+            Self::NotAPackage => EntityError::conflict(messages::WRONG_COLLECTION),
+            Self::Forbidden => EntityError::forbidden(package),
+            Self::Circular => EntityError::refused(ErrorCode::Unprocessable, messages::circular_binding(package)),
+            Self::Failed(error) => error,
+        }
+    }
+}

@@ -1,0 +1,232 @@
+//! A resolved action, with the parameters of its package and binding merged in.
+
+use std::{
+    collections::{HashMap, HashSet},
+    hash::{DefaultHasher, Hash, Hasher},
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use protocol::{
+    EntityName, FullyQualifiedName, RawJson, Revision, annotations,
+    entity::{Action, ActionLimits, Exec, Parameters},
+};
+use serde_json::json;
+
+use super::versions::Role;
+
+/// Shared by all invocations of one revision through one path. Immutable except for the run time estimate.
+#[derive(Debug, Clone)]
+pub struct ResolvedAction {
+    /// The action as stored, with the provider's path.
+    pub action: Action,
+    /// Log index of the write that made it: its content identity. It is [pinned](Revision::pinned) if the caller chose
+    /// this version.
+    pub revision: Revision,
+    /// This revision's code, if stored inline.
+    pub inline_code: Option<Bytes>,
+    /// `namespace/bindingName`, if it was called through a package binding.
+    pub binding: Option<FullyQualifiedName>,
+    /// package < binding < action.
+    pub parameters: Parameters,
+    /// Hash of the init parameters, which packages and bindings can change without a new action revision.
+    pub environment: u64,
+    /// Whether any parameter is encrypted.
+    pub(super) has_locked: bool,
+    /// The keys in `parameters` whose encrypted value is the binding's, and not the provider's.
+    pub(super) encrypted_binding_keys: HashSet<String>,
+    /// The index of each key in `parameters`.
+    pub(super) places: HashMap<String, usize>,
+    /// Annotation `provide-api-key` is truthy or absent.
+    pub provides_api_key: bool,
+    /// Annotation `final` is the JSON value `true`.
+    pub is_final: bool,
+    /// What all records of it share.
+    pub recorded: Recorded,
+    /// The name passed to the container: `/namespace[/package]/name`.
+    pub full_name: String,
+    pub version: String,
+    pub pace: Arc<Pace>,
+    #[doc(hidden)]
+    pub action_type: ActionType,
+    pub(super) role: Role,
+}
+
+/// What invoking an action does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[doc(hidden)]
+pub enum ActionType {
+    /// Runs it once in a container.
+    Primitive,
+    Sequence,
+    /// Starts a composition.
+    Conductor,
+}
+
+impl ActionType {
+    fn of(action: &Action) -> Self {
+        match action.exec {
+            Exec::Sequence { .. } => Self::Sequence,
+            _ if action.is_conductor() => Self::Conductor,
+            _ => Self::Primitive,
+        }
+    }
+}
+
+/// An action's estimated run time on this node in microseconds; 0 before its first run.
+#[derive(Debug, Default)]
+pub struct Pace(AtomicU32);
+
+impl Pace {
+    /// Adds a sample. The estimate falls slowly, as a run may have exited early, and rises more slowly, as it may have
+    /// competed for CPU.
+    pub fn ran(&self, took: Duration) {
+        let took = u32::try_from(took.as_micros()).unwrap_or(u32::MAX).max(1);
+        let known = self.0.load(Ordering::Relaxed);
+        let now = if known == 0 { took } else { took.clamp(known - known / 8, known.saturating_add(known / 16 + 1)) };
+        self.0.store(now, Ordering::Relaxed);
+    }
+
+    /// Is it known to run for less than `time`?
+    pub fn is_below(&self, time: Duration) -> bool {
+        let known = self.0.load(Ordering::Relaxed);
+        known > 0 && u128::from(known) < time.as_micros()
+    }
+}
+
+/// Record fields that depend only on the action. All but `filter_name` are annotations.
+#[derive(Debug, Clone)]
+pub struct Recorded {
+    pub path: RawJson,
+    pub kind: RawJson,
+    pub limits: RawJson,
+    pub binding: Option<RawJson>,
+    /// What the `name` filter of activation lists matches.
+    pub filter_name: Arc<str>,
+}
+
+impl ResolvedAction {
+    /// `inherited`: the parameters of the package, overlaid by those of the binding.
+    pub fn new(
+        action: Action,
+        revision: Revision,
+        inline_code: Option<Bytes>,
+        inherited: Option<&Parameters>,
+        binding: Option<FullyQualifiedName>,
+    ) -> Self {
+        let parameters = match inherited {
+            None => action.parameters.clone(),
+            Some(inherited) => inherited.overlaid_by(&action.parameters),
+        };
+        Self {
+            recorded: Recorded::of(&action, binding.as_ref()),
+            full_name: format!("/{}", action.fqn()),
+            version: action.version.to_string(),
+            pace: Arc::default(),
+            action_type: ActionType::of(&action),
+            role: Role::default(),
+            encrypted_binding_keys: HashSet::new(),
+            revision,
+            inline_code,
+            binding,
+            places: parameters.0.iter().enumerate().map(|(place, entry)| (entry.key.to_string(), place)).collect(),
+            environment: environment(&parameters),
+            has_locked: parameters.0.iter().any(|parameter| parameter.encryption.is_some()),
+            parameters,
+            provides_api_key: annotations::provides_api_key(&action.annotations),
+            is_final: annotations::is_final(&action.annotations),
+            action,
+        }
+    }
+
+    /// `parameters` as `caller`, who resolved the action, may read them: without another namespace's encrypted ones,
+    /// whose ciphertext `caller` could store on an action of its own to have it decrypted.
+    #[doc(hidden)]
+    pub fn parameters_shown_to(&self, caller: &EntityName) -> Parameters {
+        let mut shown = self.parameters.clone();
+        if self.action.path.namespace != *caller {
+            shown.0.retain(|entry| entry.encryption.is_none() || self.encrypted_binding_keys.contains(&*entry.key));
+        }
+        shown
+    }
+
+    /// Bytes it takes in memory, roughly.
+    pub(super) fn weight(&self) -> usize {
+        let size = self.parameters.size() + self.action.parameters.size() + self.action.annotations.size();
+        let stable = self.stable_version().map_or(0, |stable| stable.weight());
+        size as usize + self.inline_code.as_ref().map_or(0, Bytes::len) + self.parameters.0.len() * 256 + 1536 + stable
+    }
+}
+
+fn environment(parameters: &Parameters) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    for parameter in parameters.0.iter().filter(|parameter| parameter.init) {
+        (&*parameter.key, parameter.value.as_str()).hash(&mut hasher);
+    }
+    hasher.finish()
+}
+
+impl Recorded {
+    fn of(action: &Action, binding: Option<&FullyQualifiedName>) -> Self {
+        Self {
+            path: RawJson::string(&action.fqn().to_string()),
+            kind: RawJson::string(action.exec.kind()),
+            limits: limits_annotation(&action.limits),
+            binding: binding.map(|binding| RawJson::string(&binding.to_string())),
+            filter_name: filter_name(action.path.package.as_ref(), binding, &action.name),
+        }
+    }
+}
+
+/// The value that the `name` filter of activation lists matches. A binding's name replaces the package name.
+pub fn filter_name(
+    package: Option<&EntityName>,
+    binding: Option<&FullyQualifiedName>,
+    action: &EntityName,
+) -> Arc<str> {
+    match binding.map(|binding| &binding.name).or(package) {
+        Some(package) => format!("{package}/{action}").into(),
+        None => action.as_str().into(),
+    }
+}
+
+/// The `limits` annotation of a record.
+#[doc(hidden)]
+pub fn limits_annotation(limits: &ActionLimits) -> RawJson {
+    let mut shown = json!({
+        "timeout": limits.timeout_ms,
+        "memory": limits.memory_mb,
+        "logs": limits.logs_mb,
+        "concurrency": limits.concurrency,
+    });
+    if let Some(instances) = limits.instances {
+        shown["instances"] = json!(instances);
+    }
+    shown.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_that_ends_early_makes_no_action_brief() {
+        let (ms, second) = (Duration::from_millis(1), Duration::from_secs(1));
+        let pace = Pace::default();
+        assert!(!pace.is_below(ms), "it has not run");
+        pace.ran(second);
+        for _ in 0..100 {
+            pace.ran(ms / 100);
+            pace.ran(second);
+            pace.ran(second);
+            pace.ran(second);
+            assert!(!pace.is_below(ms));
+        }
+        (0..100).for_each(|_| pace.ran(ms / 10));
+        assert!(pace.is_below(ms));
+    }
+}

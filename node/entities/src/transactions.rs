@@ -1,0 +1,59 @@
+//! Optimistic read-modify-write transactions on entities.
+
+use protocol::{
+    FullyQualifiedName, Revision, codec,
+    command::{Condition, ListEntry, MetaKey, MetaOp, MetaTxn},
+    entity::{Collection, Entity},
+    messages,
+};
+
+use super::{DiskUse, Entities, EntityError};
+
+/// Maximum attempts of a transaction. Deployment tools create all rules of a trigger concurrently, and each round has
+/// only one winner.
+const ATTEMPTS: usize = 256;
+
+impl Entities {
+    /// Commits the transaction that `plan` builds from the latest state, planning again whenever a condition fails.
+    pub(super) async fn transact<T: Send + 'static>(
+        &self,
+        disk_use: DiskUse,
+        plan: impl Fn(&Self) -> Result<(T, MetaTxn), EntityError> + Clone + Send + 'static,
+    ) -> Result<T, EntityError> {
+        for _ in 0..ATTEMPTS {
+            self.up_to_date().await?;
+            let (outcome, txn) = self.reading(plan.clone()).await?;
+            if txn.ops.is_empty() || self.write(txn, disk_use).await?.is_ok() {
+                return Ok(outcome);
+            }
+        }
+        Err(EntityError::conflict(messages::CONCURRENT_MODIFICATION))
+    }
+
+    /// Rejects an entity that a member of the cluster might not understand.
+    pub(super) fn check_level(&self, entity: &Entity) -> Result<(), EntityError> {
+        Ok(entity.required_feature().map_or(Ok(()), |feature| self.0.groups.require(feature))?)
+    }
+
+    /// The op that stores and lists `entity`, if the cluster's feature level allows it.
+    pub(super) fn put_op(&self, entity: &Entity) -> Result<MetaOp, EntityError> {
+        self.check_level(entity)?;
+        let (name, collection, updated_ms) = match entity {
+            Entity::Action(action) => (action.fqn(), Collection::Actions, action.updated_ms),
+            Entity::Package(package) => (package.fqn(), Collection::Packages, package.updated_ms),
+            Entity::Trigger(trigger) => (trigger.fqn(), Collection::Triggers, trigger.updated_ms),
+            Entity::Rule(rule) => (rule.fqn(), Collection::Rules, rule.updated_ms),
+        };
+        let list = Some(ListEntry { collection, updated_ms });
+        Ok(MetaOp::Put { key: MetaKey::Entity(name), value: codec::encode(entity), list })
+    }
+}
+
+/// The condition that the entity `name` is still at `revision`, or still absent.
+pub(super) fn unchanged(name: &FullyQualifiedName, revision: Option<Revision>) -> Condition {
+    let key = MetaKey::Entity(name.clone());
+    match revision {
+        Some(revision) => Condition::At(key, revision),
+        None => Condition::Absent(key),
+    }
+}

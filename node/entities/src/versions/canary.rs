@@ -1,0 +1,210 @@
+//! Starts, changes and ends a canary: a split of invocations between the current version and a stable earlier one.
+
+use std::{ops::ControlFlow, str::FromStr};
+
+use protocol::{
+    ErrorCode, FullyQualifiedName, Revision, codec,
+    command::MetaTxn,
+    document::Table,
+    entity::{
+        Action, Exec, SemVer,
+        history::{Canary, History, VersionId},
+    },
+};
+use raft_store::MetaReader;
+use serde::Serialize;
+use whisp_base::clock;
+
+use super::{
+    HistoryEdit, Selector, Versions,
+    checks::Access,
+    index::{archived, consistently},
+    rollback::RolledBack,
+};
+use crate::{DiskUse, Entities, EntityError, Source, sequences::Missing};
+
+/// The percentage of invocations that run a canary's candidate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct Weight(u8);
+
+impl Weight {
+    /// Completes "it must be".
+    pub const EXPECTED: &str = "a whole percentage from 0 to 100";
+}
+
+impl FromStr for Weight {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        text.parse().ok().filter(|percent| *percent <= 100).map(Self).ok_or(())
+    }
+}
+
+/// A canary as the API shows it.
+#[derive(Debug, Serialize)]
+pub struct CanaryStatus {
+    candidate: SemVer,
+    stable: SemVer,
+    weight: u8,
+    started: u64,
+}
+
+impl CanaryStatus {
+    fn of(versions: &Versions) -> Result<Self, EntityError> {
+        let Canary { stable, weight, started_ms } = running(versions)?;
+        Ok(Self { candidate: versions.id.version, stable: stable.version, weight, started: started_ms })
+    }
+}
+
+impl Entities {
+    #[doc(hidden)]
+    pub async fn canary(&self, name: FullyQualifiedName) -> Result<CanaryStatus, EntityError> {
+        self.read_versions(name, |_, versions| CanaryStatus::of(&versions)).await
+    }
+
+    /// Starts a canary or changes it. `stable` defaults to the version that was in service before the current one.
+    #[doc(hidden)]
+    pub async fn set_canary(
+        &self,
+        name: FullyQualifiedName,
+        Weight(weight): Weight,
+        stable: Option<Selector>,
+    ) -> Result<CanaryStatus, EntityError> {
+        self.write_versions(name, DiskUse::Grows, move |entities, mut versions| {
+            if versions.edit.history.versions.is_empty() {
+                return Err(EntityError::conflict(
+                    "The action has no earlier version. Start the canary with an update, which needs no history: \
+                     `whisp action update NAME FILE --canary 10`.",
+                ));
+            }
+            let stable = stable.map_or_else(|| versions.previous(), |selector| versions.earlier(selector))?;
+            let (earlier, _) = archived(&entities.0.meta, &versions.current.fqn(), stable)?;
+            let canary = match versions.edit.history.canary {
+                Some(canary) if canary.stable == stable => Canary { weight, ..canary },
+                _ => {
+                    entities.check_servable(&earlier)?;
+                    check_pair(&versions.current, &earlier)?;
+                    Canary { stable, weight, started_ms: clock::unix_ms() }
+                }
+            };
+            entities.check_sequences(&versions.current, &earlier, weight)?;
+            versions.edit.history.canary = Some(canary);
+            Ok((CanaryStatus::of(&versions)?, versions.into_txn()))
+        })
+        .await
+    }
+
+    /// Sends all invocations to the candidate. Returns the canary as it was.
+    #[doc(hidden)]
+    pub async fn promote_canary(&self, name: FullyQualifiedName) -> Result<CanaryStatus, EntityError> {
+        self.write_versions(name, DiskUse::Shrinks, |_, mut versions| {
+            let status = CanaryStatus::of(&versions)?;
+            versions.edit.end_canary();
+            Ok((status, versions.into_txn()))
+        })
+        .await
+    }
+
+    /// Rolls back to the stable version. Like a promotion, it works on a short disk: the stable version cannot be deleted
+    /// until the canary ends.
+    #[doc(hidden)]
+    pub async fn abort_canary(&self, name: FullyQualifiedName) -> Result<RolledBack, EntityError> {
+        self.write_versions(name, DiskUse::Shrinks, |entities, versions| {
+            let stable = running(&versions)?.stable;
+            entities.plan_rollback(versions, stable, false)
+        })
+        .await
+    }
+
+    /// The history's part of the transaction that replaces `current` by `new`. With a `weight`, `new` becomes the
+    /// candidate of a canary, so it never receives more than that. Without one, it receives all invocations, as in
+    /// OpenWhisk, and any canary ends.
+    pub(crate) fn plan_update(
+        &self,
+        mut edit: HistoryEdit,
+        (revision, current): &(Revision, Action),
+        new: &Action,
+        weight: Option<Weight>,
+    ) -> Result<MetaTxn, EntityError> {
+        let replaced = VersionId { revision: *revision, version: current.version };
+        edit.archive(replaced);
+        match weight {
+            None => edit.end_canary(),
+            Some(Weight(weight)) => {
+                // A current candidate agrees with its stable version, so it can stand in for it.
+                check_pair(new, current)?;
+                let stable = edit.history.canary.map_or(replaced, |canary| canary.stable);
+                check_distinct(new.version, stable.version)?;
+                if stable == replaced {
+                    self.check_sequences(new, current, weight)?;
+                } else {
+                    self.check_sequences(new, &archived(&self.0.meta, &new.fqn(), stable)?.0, weight)?;
+                }
+                edit.history.canary = Some(Canary { stable, weight, started_ms: new.updated_ms });
+            }
+        }
+        Ok(edit.into_txn(self.kept_versions(new)))
+    }
+
+    /// Checks that no version which gets invocations at `weight` is a cyclic or overlong sequence. Its components may
+    /// have changed since it was written. Blocks on the store.
+    fn check_sequences(&self, candidate: &Action, stable: &Action, weight: u8) -> Result<(), EntityError> {
+        for (version, share) in [(candidate, weight), (stable, 100 - weight)] {
+            if let Exec::Sequence { components } = &version.exec
+                && share > 0
+            {
+                self.check_components(&version.fqn(), components, Missing::Skip)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The stable version of the action stored as `name`, if it has a canary.
+pub(crate) fn stable_version(source: &impl Source, name: &FullyQualifiedName) -> Result<Option<Action>, EntityError> {
+    consistently(source, name, |edit| {
+        edit.history.canary.map(|canary| Ok(archived(source, name, canary.stable)?.0)).transpose()
+    })
+}
+
+/// Visits the stable version of every canary, by scanning all histories. Skips what is corrupt, which is reported when
+/// it is used, and what a concurrent write has deleted.
+pub(crate) fn visit_stable_versions(
+    meta: &MetaReader,
+    mut visit: impl FnMut(FullyQualifiedName, Action),
+) -> Result<(), EntityError> {
+    Ok(meta.visit_documents(Table::ACTION_HISTORIES, "", &mut |key, stored| {
+        if let Ok(History { canary: Some(canary), .. }) = codec::decode(&stored.value)
+            && let Ok(name) = FullyQualifiedName::parse(&key)
+            && let Ok((stable, _)) = archived(meta, &name, canary.stable)
+        {
+            visit(name, stable);
+        }
+        ControlFlow::Continue(())
+    })?)
+}
+
+fn running(versions: &Versions) -> Result<Canary, EntityError> {
+    versions.edit.history.canary.ok_or_else(|| EntityError::refused(ErrorCode::NotFound, "The action has no canary."))
+}
+
+fn check_pair(candidate: &Action, stable: &Action) -> Result<(), EntityError> {
+    check_distinct(candidate.version, stable.version)?;
+    let differences = Access::of(candidate).differences_for_callers(&Access::of(stable));
+    if differences.is_empty() {
+        return Ok(());
+    }
+    Err(EntityError::bad_request(format!(
+        "Both versions of a canary must admit the same callers, but they differ in the annotations {}. Change those in an update of their own.",
+        differences.join(", ")
+    )))
+}
+
+/// Records name only the version number, so statistics could not tell two versions with the same one apart.
+fn check_distinct(candidate: SemVer, stable: SemVer) -> Result<(), EntityError> {
+    if candidate != stable {
+        return Ok(());
+    }
+    Err(EntityError::bad_request(format!("The versions of a canary need different numbers, but both are {stable}.")))
+}

@@ -1,0 +1,122 @@
+//! Whether an earlier version may return to service: it must still be runnable, and must not silently change who can
+//! call the action.
+
+use protocol::{
+    RawJson,
+    annotations::{self, FINAL, PROVIDE_API_KEY, REQUIRE_WHISK_AUTH, WEB_CUSTOM_OPTIONS, WEB_EXPORT},
+    entity::{Action, Exec},
+    messages,
+};
+use whisp_containers::kinds::BUILTIN;
+
+use crate::{Entities, EntityError, actions::check_kind_allowed, sequences::Missing};
+
+impl Entities {
+    /// Repeats the checks of an update, because limits, kinds, keys and components may have changed since `action`
+    /// was current. Blocks on the store.
+    pub(super) fn check_servable(&self, action: &Action) -> Result<(), EntityError> {
+        let refuse = |cause: &str| EntityError::bad_request(format!("Version {} cannot run: {cause}", action.version));
+        let (kind, limits) = (action.exec.kind(), self.limits_in_effect(&action.path.namespace));
+        check_kind_allowed(kind, &limits, &self.0.limits)?;
+        match &action.exec {
+            Exec::Sequence { components } => self.check_components(&action.fqn(), components, Missing::Refuse)?,
+            _ if self.kinds().is_deprecated(kind) => return Err(refuse(&messages::runtime_deprecated(kind))),
+            Exec::Managed { .. } if kind != BUILTIN && self.cluster_kinds().resolve(kind).is_none() => {
+                return Err(refuse(&format!("no node has the kind {kind}.")));
+            }
+            Exec::Managed { .. } | Exec::Blackbox { .. } => {}
+        }
+        limits.check_stored(&action.limits).map_err(|cause| refuse(&cause))?;
+        for parameter in &action.parameters.0 {
+            self.0.keyring.unlock(parameter).map_err(|error| refuse(&error.to_string()))?;
+        }
+        Ok(())
+    }
+}
+
+/// The annotations that decide what callers and code may do, as the web routes and the invoker interpret them.
+pub(super) struct Access<'a> {
+    is_exported: bool,
+    required_auth: Option<&'a str>,
+    has_custom_options: bool,
+    is_final: bool,
+    provides_api_key: bool,
+}
+
+impl<'a> Access<'a> {
+    pub fn of(action: &'a Action) -> Self {
+        let given = &action.annotations;
+        Self {
+            is_exported: annotations::is_web_exported(given),
+            required_auth: annotations::required_web_auth(given).map(RawJson::as_str),
+            has_custom_options: annotations::has_web_custom_options(given),
+            is_final: annotations::is_final(given),
+            provides_api_key: annotations::provides_api_key(given),
+        }
+    }
+
+    /// The annotations by which `self` allows something that `current` does not.
+    pub fn wider_than(&self, current: &Self) -> Vec<&'static str> {
+        let changes_auth = current.required_auth.is_some() && self.required_auth != current.required_auth;
+        names([
+            (WEB_EXPORT, self.is_exported && !current.is_exported),
+            (REQUIRE_WHISK_AUTH, self.is_exported && changes_auth),
+            (WEB_CUSTOM_OPTIONS, self.is_exported && current.has_custom_options && !self.has_custom_options),
+            (FINAL, current.is_final && !self.is_final),
+            (PROVIDE_API_KEY, self.provides_api_key && !current.provides_api_key),
+        ])
+    }
+
+    /// The annotations by which callers would be treated differently. A caller can repeat a request until it reaches
+    /// the more permissive version of a canary, so both must agree on these.
+    pub fn differences_for_callers(&self, other: &Self) -> Vec<&'static str> {
+        names([
+            (WEB_EXPORT, self.is_exported != other.is_exported),
+            (REQUIRE_WHISK_AUTH, self.required_auth != other.required_auth),
+            (WEB_CUSTOM_OPTIONS, self.has_custom_options != other.has_custom_options),
+            (FINAL, self.is_final != other.is_final),
+        ])
+    }
+}
+
+fn names(annotations: impl IntoIterator<Item = (&'static str, bool)>) -> Vec<&'static str> {
+    annotations.into_iter().filter_map(|(name, applies)| applies.then_some(name)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PRIVATE: Access<'static> = Access {
+        is_exported: false,
+        required_auth: None,
+        has_custom_options: false,
+        is_final: false,
+        provides_api_key: false,
+    };
+    const PUBLIC: Access<'static> = Access { is_exported: true, ..PRIVATE };
+    const SECURED: Access<'static> = Access { required_auth: Some("1"), ..PUBLIC };
+
+    #[test]
+    fn only_a_change_that_allows_more_is_wider() {
+        for (restored, current, expected) in [
+            (PUBLIC, PRIVATE, vec![WEB_EXPORT]),
+            (PUBLIC, SECURED, vec![REQUIRE_WHISK_AUTH]),
+            (Access { required_auth: Some("2"), ..PUBLIC }, SECURED, vec![REQUIRE_WHISK_AUTH]),
+            (PUBLIC, Access { has_custom_options: true, ..PUBLIC }, vec![WEB_CUSTOM_OPTIONS]),
+            (PRIVATE, Access { is_final: true, ..PRIVATE }, vec![FINAL]),
+            (Access { provides_api_key: true, ..PRIVATE }, PRIVATE, vec![PROVIDE_API_KEY]),
+            (PRIVATE, SECURED, vec![]),
+            (SECURED, PUBLIC, vec![]),
+            (SECURED, SECURED, vec![]),
+        ] {
+            assert_eq!(restored.wider_than(&current), expected);
+        }
+    }
+
+    #[test]
+    fn the_api_key_may_differ_within_a_canary() {
+        assert!(Access { provides_api_key: true, ..SECURED }.differences_for_callers(&SECURED).is_empty());
+        assert_eq!(PRIVATE.differences_for_callers(&SECURED), [WEB_EXPORT, REQUIRE_WHISK_AUTH]);
+    }
+}

@@ -1,0 +1,98 @@
+//! Lists and deletes the versions of an action.
+
+use std::collections::BTreeSet;
+
+use protocol::{
+    FullyQualifiedName,
+    entity::{Action, SemVer, history::VersionId},
+};
+use serde::Serialize;
+
+use super::{Selector, index::archived};
+use crate::{DiskUse, Entities, EntityError};
+
+/// One version as the API lists it. It has no parameters or annotations, so that a listing stays small.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct VersionSummary {
+    version: SemVer,
+    revision: u64,
+    updated: u64,
+    current: bool,
+    /// Whether it is the stable version of a canary.
+    stable: bool,
+    /// The percentage of invocations that it receives.
+    weight: u8,
+    kind: String,
+    code_size: Option<u64>,
+    code_sha256: Option<String>,
+    /// The IDs of the keys that its parameters are encrypted with.
+    encryption_keys: BTreeSet<String>,
+    /// How many earlier versions the action keeps. Only the current version has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    keep_versions: Option<u8>,
+}
+
+impl VersionSummary {
+    fn new(id: VersionId, action: &Action, weight: u8) -> Self {
+        let code = action.exec.code();
+        Self {
+            version: id.version,
+            revision: id.revision.0,
+            updated: action.updated_ms,
+            current: false,
+            stable: false,
+            weight,
+            kind: action.exec.kind().to_owned(),
+            code_size: code.map(|code| code.size),
+            code_sha256: code.map(|code| hex::encode(code.sha256)),
+            encryption_keys: action.parameters.0.iter().filter_map(|parameter| parameter.encryption.clone()).collect(),
+            keep_versions: None,
+        }
+    }
+}
+
+impl Entities {
+    /// The current version of `name`, then the earlier ones, the most recently in service first.
+    #[doc(hidden)]
+    pub async fn versions(&self, name: FullyQualifiedName) -> Result<Vec<VersionSummary>, EntityError> {
+        self.read_versions(name, |entities, versions| {
+            let (name, history) = (versions.current.fqn(), &versions.edit.history);
+            let weight = history.canary.map_or(100, |canary| canary.weight);
+            let current = VersionSummary::new(versions.id, &versions.current, weight);
+            let mut summaries = vec![VersionSummary { current: true, keep_versions: Some(versions.keep), ..current }];
+            for &id in &history.versions {
+                let stable = history.canary.is_some_and(|canary| canary.stable == id);
+                let (action, _) = archived(&entities.0.meta, &name, id)?;
+                let weight = if stable { 100 - weight } else { 0 };
+                summaries.push(VersionSummary { stable, ..VersionSummary::new(id, &action, weight) });
+            }
+            Ok(summaries)
+        })
+        .await
+    }
+
+    /// Deletes one earlier version of `name`, or all of them, and returns their number.
+    #[doc(hidden)]
+    pub async fn delete_versions(
+        &self,
+        name: FullyQualifiedName,
+        selector: Option<Selector>,
+    ) -> Result<usize, EntityError> {
+        self.write_versions(name, DiskUse::Shrinks, move |_, mut versions| {
+            let deleted = match selector {
+                Some(selector) => vec![versions.earlier(selector)?],
+                None => versions.edit.history.versions.clone(),
+            };
+            if let Some(canary) = versions.edit.history.canary.filter(|canary| deleted.contains(&canary.stable)) {
+                return Err(EntityError::conflict(format!(
+                    "Version {} is the stable version of a canary. Promote or abort the canary first.",
+                    canary.stable.version
+                )));
+            }
+            deleted.iter().for_each(|id| versions.edit.delete(*id));
+            Ok((deleted.len(), versions.into_txn()))
+        })
+        .await
+    }
+}
