@@ -1,4 +1,4 @@
-//! HTTP/1.1 response framing: parses the head with `httparse` and decodes chunked bodies. No I/O.
+//! HTTP/1.1 framing: parses request and response heads with `httparse`, and decodes chunked bodies. No I/O.
 
 use std::io;
 
@@ -75,6 +75,41 @@ pub fn parse_head(bytes: &[u8]) -> io::Result<Option<Head>> {
         (_, false, None) => Framing::Absent,
     };
     Ok(Some(Head { status, framing, keep_alive, size }))
+}
+
+/// The head of a request that the node sends to an action proxy.
+#[doc(hidden)]
+#[derive(Debug, PartialEq, Eq)]
+pub struct RequestHead {
+    pub path: String,
+    /// Bytes of the head itself.
+    pub size: usize,
+    pub content_length: usize,
+}
+
+/// Parses the request head at the start of `bytes`; `None` while it is incomplete. The only client is the node, which
+/// always sends `Content-Length`.
+///
+/// # Errors
+/// If the head is not HTTP, has more than `MAX_HEADERS` headers or no valid `Content-Length`, or is still incomplete
+/// after `max_size` bytes.
+#[doc(hidden)]
+pub fn parse_request_head<const MAX_HEADERS: usize>(
+    bytes: &[u8],
+    max_size: Option<usize>,
+) -> io::Result<Option<RequestHead>> {
+    let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
+    let mut request = httparse::Request::new(&mut headers);
+    let size = match request.parse(bytes).map_err(invalid)? {
+        httparse::Status::Complete(size) => size,
+        httparse::Status::Partial if max_size.is_none_or(|max| bytes.len() < max) => return Ok(None),
+        httparse::Status::Partial => return Err(invalid("request headers are too large")),
+    };
+    let header = request.headers.iter().find(|header| header.name.eq_ignore_ascii_case("content-length"));
+    let content_length = header
+        .and_then(|header| std::str::from_utf8(header.value).ok()?.trim().parse().ok())
+        .ok_or_else(|| invalid("request has no Content-Length header"))?;
+    Ok(Some(RequestHead { path: request.path.unwrap_or_default().to_owned(), size, content_length }))
 }
 
 /// Decodes a chunked body piece by piece.
@@ -210,6 +245,30 @@ mod tests {
         }
         let endless = format!("HTTP/1.1 200 OK\r\nX: {}", "y".repeat(MAX_HEAD));
         assert!(head(&endless).is_err());
+    }
+
+    #[test]
+    fn a_request_head_is_parsed_once_it_is_complete() {
+        let text = b"POST /run HTTP/1.1\r\nHost: x\r\ncontent-LENGTH: 2 \r\n\r\n{}";
+        let size = text.len() - 2;
+        for end in 0..=text.len() {
+            let expected = (end >= size).then(|| RequestHead { path: "/run".to_owned(), size, content_length: 2 });
+            assert_eq!(parse_request_head::<2>(&text[..end], Some(size)).unwrap(), expected);
+        }
+    }
+
+    #[test]
+    fn invalid_and_oversized_request_heads_fail() {
+        let cases = [
+            ("hello\r\n\r\n", "invalid token"),
+            ("POST / HTTP/1.1\r\n\r\n", "request has no Content-Length header"),
+            ("POST / HTTP/1.1\r\nContent-Length: -1\r\n\r\n", "request has no Content-Length header"),
+            ("POST / HTTP/1.1\r\nA: b\r\nContent-Length: 1\r\n\r\n", "too many headers"),
+            ("POST / HTTP/1.1\r\nA: an unfinished value", "request headers are too large"),
+        ];
+        for (text, error) in cases {
+            assert_eq!(parse_request_head::<1>(text.as_bytes(), Some(20)).unwrap_err().to_string(), error, "{text}");
+        }
     }
 
     #[test]

@@ -14,7 +14,10 @@ use tokio::{
     net::UnixStream,
     sync::watch,
 };
-use whisp_base::clock;
+use whisp_base::{
+    clock,
+    http1::{RequestHead, parse_request_head},
+};
 use whisp_containers::logs::{LogBuffer, Stream};
 
 use crate::{
@@ -25,6 +28,8 @@ use crate::{
 };
 
 const LOG_TARGET: &str = "node::catalog";
+
+const MAX_HEADERS: usize = 16;
 
 pub(crate) struct Proxy {
     pub workers: Arc<Workers>,
@@ -149,30 +154,17 @@ impl Proxy {
 /// bounds the size and does not pipeline.
 async fn read_request(connection: &mut UnixStream) -> io::Result<Option<(String, Vec<u8>)>> {
     let mut buffer = Vec::with_capacity(4096);
-    let (path, head_length, body_length) = loop {
+    let RequestHead { path, size, content_length } = loop {
         if connection.read_buf(&mut buffer).await? == 0 {
             return Ok(None);
         }
-        if let Some(head) = parse_head(&buffer)? {
+        if let Some(head) = parse_request_head::<MAX_HEADERS>(&buffer, None)? {
             break head;
         }
     };
-    let mut body = buffer.split_off(head_length);
-    let received = body.len().min(body_length);
-    body.resize(body_length, 0);
+    let mut body = buffer.split_off(size);
+    let received = body.len().min(content_length);
+    body.resize(content_length, 0);
     connection.read_exact(&mut body[received..]).await?;
     Ok(Some((path, body)))
-}
-
-/// The path and the lengths of head and body, once the head is complete.
-fn parse_head(bytes: &[u8]) -> io::Result<Option<(String, usize, usize)>> {
-    let mut headers = [httparse::EMPTY_HEADER; 16];
-    let mut request = httparse::Request::new(&mut headers);
-    let httparse::Status::Complete(head_length) = request.parse(bytes).map_err(io::Error::other)? else {
-        return Ok(None);
-    };
-    let header = request.headers.iter().find(|header| header.name.eq_ignore_ascii_case("content-length"));
-    let body_length = header.and_then(|header| std::str::from_utf8(header.value).ok()?.parse().ok());
-    let body_length = body_length.ok_or_else(|| io::Error::other("request has no Content-Length header"))?;
-    Ok(Some((request.path.unwrap_or_default().to_owned(), head_length, body_length)))
 }

@@ -29,13 +29,15 @@ use tokio::{
     sync::watch,
     task::JoinHandle,
 };
-use whisp_base::clock;
+use whisp_base::{clock, http1::parse_request_head};
 
 use super::{Backend, CollectedLogs, Connection, Container, ContainerSpec, CreateError, LogRequest, Loss};
 use crate::{
     logs::{LogBuffer, SENTINEL, SILENCE, Stream},
     runtime::Endpoint,
 };
+
+const MAX_HEADERS: usize = 16;
 
 /// What every simulated container has in common.
 #[derive(Debug, Clone)]
@@ -106,7 +108,7 @@ pub enum Then {
     OutOfMemory,
 }
 
-/// The back end. Cheap to clone; clones share their counters.
+/// The backend. Cheap to clone; clones share their counters.
 #[derive(Debug, Clone, Default)]
 pub struct SimulatedBackend {
     config: SimulatedConfig,
@@ -132,7 +134,7 @@ impl SimulatedBackend {
         self.shared.failures.lock().push_back(error);
     }
 
-    /// The next use of a new container panics, as an error in a back end would.
+    /// The next use of a new container panics, as an error in a backend would.
     pub fn panic_once(&self) {
         self.shared.panics.store(true, Ordering::SeqCst);
     }
@@ -243,7 +245,7 @@ impl Container for SimulatedContainer {
     }
 
     async fn collect_logs(&mut self, request: LogRequest) -> CollectedLogs {
-        // Scripts log before responding, so a missing sentinel never arrives. Wait anyway, as a real back end would.
+        // Scripts log before responding, so a missing sentinel never arrives. Wait anyway, as a real backend would.
         let missing = request.wait_for_sentinels && request.limit.bytes() > 0 && !self.state.logs.lock().is_complete();
         if missing {
             tokio::time::sleep(SILENCE).await;
@@ -405,15 +407,16 @@ impl Process {
     /// Path and body of the next request; `None` at the end of the connection.
     async fn read_request(&mut self) -> std::io::Result<Option<(String, Vec<u8>)>> {
         loop {
-            if let Some((path, start, length)) = parse_request(&self.buffer)? {
-                while self.buffer.len() < start + length {
+            if let Some(head) = parse_request_head::<MAX_HEADERS>(&self.buffer, None)? {
+                let end = head.size + head.content_length;
+                while self.buffer.len() < end {
                     if self.connection.read_buf(&mut self.buffer).await? == 0 {
                         return Ok(None);
                     }
                 }
-                let body = self.buffer[start..start + length].to_vec();
-                self.buffer.drain(..start + length);
-                return Ok(Some((path, body)));
+                let body = self.buffer[head.size..end].to_vec();
+                self.buffer.drain(..end);
+                return Ok(Some((head.path, body)));
             }
             if self.connection.read_buf(&mut self.buffer).await? == 0 {
                 return Ok(None);
@@ -425,21 +428,6 @@ impl Process {
 /// Appends a line atomically.
 fn note(file: &Path, line: &str) -> std::io::Result<()> {
     File::options().append(true).create(true).open(file)?.write_all(format!("{line}\n").as_bytes())
-}
-
-/// Path, start of the body and its length, once the head is complete.
-fn parse_request(bytes: &[u8]) -> std::io::Result<Option<(String, usize, usize)>> {
-    let mut headers = [httparse::EMPTY_HEADER; 16];
-    let mut request = httparse::Request::new(&mut headers);
-    let status = request.parse(bytes).map_err(std::io::Error::other)?;
-    let httparse::Status::Complete(start) = status else { return Ok(None) };
-    let length = request
-        .headers
-        .iter()
-        .find(|header| header.name.eq_ignore_ascii_case("content-length"))
-        .and_then(|header| std::str::from_utf8(header.value).ok()?.parse().ok())
-        .ok_or_else(|| std::io::Error::other("request has no Content-Length header"))?;
-    Ok(Some((request.path.unwrap_or_default().to_owned(), start, length)))
 }
 
 /// Sleeps for `time`. Skips the timer for zero, which it would round up to a millisecond.

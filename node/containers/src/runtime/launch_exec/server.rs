@@ -9,8 +9,9 @@ use std::{
 };
 
 use rustix::io::{FdFlags, fcntl_setfd};
+use whisp_base::http1::{MAX_HEAD, parse_request_head};
 
-const MAX_HEAD: usize = 64 << 10;
+const MAX_HEADERS: usize = 64;
 
 pub(super) struct Server {
     stream: UnixStream,
@@ -35,16 +36,16 @@ impl Server {
     /// The next request; `None` once the node has closed the connection.
     pub fn next(&mut self) -> io::Result<Option<Request>> {
         loop {
-            if let Some((path, start, length)) = parse(&self.buffer)? {
-                let end = start + length;
+            if let Some(head) = parse_request_head::<MAX_HEADERS>(&self.buffer, Some(MAX_HEAD))? {
+                let end = head.size + head.content_length;
                 while self.buffer.len() < end {
                     if self.read(end - self.buffer.len())? == 0 {
                         return Ok(None);
                     }
                 }
-                let mut body = self.buffer.split_off(start);
-                self.buffer = body.split_off(length);
-                return Ok(Some(Request { path, body }));
+                let mut body = self.buffer.split_off(head.size);
+                self.buffer = body.split_off(head.content_length);
+                return Ok(Some(Request { path: head.path, body }));
             }
             if self.read(4 << 10)? == 0 {
                 return Ok(None);
@@ -72,22 +73,4 @@ impl Server {
         self.buffer.truncate(length + *read.as_ref().unwrap_or(&0));
         read
     }
-}
-
-/// Path, start of the body and its length, once the head is complete.
-fn parse(bytes: &[u8]) -> io::Result<Option<(String, usize, usize)>> {
-    let mut headers = [httparse::EMPTY_HEADER; 64];
-    let mut request = httparse::Request::new(&mut headers);
-    let start = match request.parse(bytes).map_err(io::Error::other)? {
-        httparse::Status::Complete(start) => start,
-        httparse::Status::Partial if bytes.len() < MAX_HEAD => return Ok(None),
-        httparse::Status::Partial => return Err(io::Error::other("request headers are too large")),
-    };
-    let length = request
-        .headers
-        .iter()
-        .find(|header| header.name.eq_ignore_ascii_case("content-length"))
-        .and_then(|header| std::str::from_utf8(header.value).ok()?.trim().parse().ok())
-        .ok_or_else(|| io::Error::other("request has no Content-Length header"))?;
-    Ok(Some((request.path.unwrap_or_default().to_owned(), start, length)))
 }
