@@ -18,7 +18,7 @@ const MIN_SECRET_LENGTH: usize = 4;
 
 pub fn worker_main() -> ExitCode {
     whisp_egress::run_worker(async |mut connection| {
-        while let Some(request) = wire::receive(&mut connection).await? {
+        while let Some(request) = wire::FRAMING.read(&mut connection).await? {
             let (result, logs) = run(serde_json::from_slice(&request)?).await;
             wire::send(&mut connection, &wire::Reply { result: to_raw_value(&result)?, logs }).await?;
         }

@@ -60,7 +60,7 @@ impl ActionWorker {
 
     async fn exchange(&mut self, request: &wire::Request<'_>) -> io::Result<wire::Reply> {
         wire::send(&mut self.connection, request).await?;
-        let reply = wire::receive(&mut self.connection).await?.ok_or(io::ErrorKind::UnexpectedEof)?;
+        let reply = wire::FRAMING.read(&mut self.connection).await?.ok_or(io::ErrorKind::UnexpectedEof)?;
         Ok(serde_json::from_slice(&reply)?)
     }
 

@@ -1,7 +1,7 @@
 //! Downloads one small document through a worker.
 //!
 //! The node sends the size limit as eight bytes and the URL, then closes its half of the connection. The worker
-//! answers with a status byte and either the body or an error text.
+//! answers with a status byte and either the body or an error text. The end of the stream delimits both messages.
 
 use std::{io, process::ExitCode, time::Duration};
 

@@ -7,14 +7,21 @@
 //! | --- | --- |
 //! | node | [`Egress::spawn`] starts a [`Worker`]; [`Egress::get`] downloads a small document through one |
 //! | worker | [`run_worker`] connects to the node; [`http_client`] and [`describe`] are shared by HTTP workers |
+//! | both | `Framing` delimits messages |
+//!
+//! Workers start from the binary on disk. Between the replacement of that file and the node's restart they are of
+//! another release than the node, so their messages must stay compatible.
 
 mod fetch;
+mod framing;
 mod host;
 mod http;
 mod runtime;
 mod worker;
 
 pub use fetch::{FETCH_COMMAND, FetchError, fetch_main};
+#[doc(hidden)]
+pub use framing::Framing;
 pub use host::{Egress, EgressConfig, EgressError, WorkerSpec};
 pub use http::{describe, http_client, install_crypto_provider};
 pub use runtime::run_worker;

@@ -6,14 +6,14 @@
 //! | `process` | node | starts, multiplexes and stops a process, and trusts nothing that it sends |
 //! | `worker` | sandbox | runs the calls |
 //!
-//! Both sides are the same binary, so the messages need not stay compatible.
+//! During an upgrade the two sides can be of different releases; see [`whisp_egress`].
 
 mod calls;
 mod process;
 mod worker;
 
 use serde::{Deserialize, Serialize};
-use tokio_util::codec::LengthDelimitedCodec;
+use whisp_egress::Framing;
 
 pub(crate) use self::calls::Connectors;
 pub use self::worker::connector_main;
@@ -24,6 +24,7 @@ pub const CONNECTOR_COMMAND: &str = "feed-connector";
 
 /// Maximum size of a message in bytes: enough for the largest batch or configuration.
 const MAX_MESSAGE: usize = 2 << 20;
+const FRAMING: Framing = Framing::new(MAX_MESSAGE);
 
 /// Identifies a call within its process.
 type CallId = u64;
@@ -62,8 +63,4 @@ enum Output {
     Batch(Batch),
     /// The position is empty except after [`Method::Prepare`].
     Done(Result<Position, SourceError>),
-}
-
-fn framing() -> LengthDelimitedCodec {
-    LengthDelimitedCodec::builder().max_frame_length(MAX_MESSAGE).new_codec()
 }

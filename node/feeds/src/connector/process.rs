@@ -11,22 +11,19 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::{SinkExt, StreamExt};
 use parking_lot::Mutex;
 use protocol::{ByteSize, EntityName, codec};
 use tokio::{
+    io::BufReader,
     net::UnixStream,
     runtime::Handle,
     sync::mpsc::{self, error::TrySendError},
     time::{sleep, timeout},
 };
-use tokio_util::{
-    codec::{FramedRead, FramedWrite},
-    sync::CancellationToken,
-};
+use tokio_util::sync::CancellationToken;
 use whisp_egress::{Egress, WorkerSpec};
 
-use super::{CONNECTOR_COMMAND, CallId, FromWorker, Method, Output, ToWorker, framing};
+use super::{CONNECTOR_COMMAND, CallId, FRAMING, FromWorker, Method, Output, ToWorker};
 use crate::{
     monitor::Monitor,
     source::{Feed, Source, SourceError},
@@ -171,22 +168,22 @@ impl Process {
     }
 
     async fn exchange(&self, mut stream: UnixStream, mut outgoing: mpsc::Receiver<Bytes>) -> Result<Infallible, Ended> {
-        let (reader, writer) = stream.split();
-        let (mut reader, mut writer) = (FramedRead::new(reader, framing()), FramedWrite::new(writer, framing()));
+        let (reader, mut writer) = stream.split();
+        let mut reader = BufReader::new(reader);
         let write = async {
             while let Some(message) = outgoing.recv().await
-                && writer.send(message).await.is_ok()
+                && FRAMING.write(&mut writer, &message).await.is_ok()
             {}
             Err(Ended::Closed)
         };
         let read = async {
             loop {
-                match reader.next().await {
-                    Some(Ok(frame)) => self.receive(codec::decode(&frame).map_err(|_| Ended::Violation)?)?,
-                    Some(Err(error)) if error.kind() == std::io::ErrorKind::InvalidData => {
+                match FRAMING.read(&mut reader).await {
+                    Ok(Some(frame)) => self.receive(codec::decode(&frame).map_err(|_| Ended::Violation)?)?,
+                    Err(error) if error.kind() == std::io::ErrorKind::InvalidData => {
                         return Err(Ended::Violation);
                     }
-                    Some(Err(_)) | None => return Err(Ended::Closed),
+                    Ok(None) | Err(_) => return Err(Ended::Closed),
                 }
             }
         };

@@ -4,15 +4,12 @@ use std::{collections::HashMap, io, panic::AssertUnwindSafe, process::ExitCode};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures_util::{FutureExt, SinkExt, StreamExt};
+use futures_util::FutureExt;
 use protocol::codec;
-use tokio::{net::UnixStream, sync::mpsc};
-use tokio_util::{
-    codec::{FramedRead, FramedWrite},
-    task::AbortOnDropHandle,
-};
+use tokio::{io::BufReader, net::UnixStream, sync::mpsc};
+use tokio_util::task::AbortOnDropHandle;
 
-use super::{CallId, FromWorker, MAX_MESSAGE, Method, Output, ToWorker, framing};
+use super::{CallId, FRAMING, FromWorker, MAX_MESSAGE, Method, Output, ToWorker};
 use crate::{
     redact::redact,
     source::{Batch, Feed, Position, Sink, SourceError},
@@ -30,20 +27,20 @@ pub fn connector_main() -> ExitCode {
 }
 
 async fn serve(mut stream: UnixStream) -> io::Result<()> {
-    let (reader, writer) = stream.split();
-    let (mut reader, mut writer) = (FramedRead::new(reader, framing()), FramedWrite::new(writer, framing()));
+    let (reader, mut writer) = stream.split();
+    let mut reader = BufReader::new(reader);
     let (outgoing, mut queued) = mpsc::channel::<Bytes>(MAX_QUEUED);
     let write = async {
         while let Some(message) = queued.recv().await {
-            writer.send(message).await?;
+            FRAMING.write(&mut writer, &message).await?;
         }
         Ok(())
     };
     let read = async {
         // The node cancels every call, also one that has ended.
         let mut calls = HashMap::new();
-        while let Some(frame) = reader.next().await {
-            match codec::decode(&frame?).map_err(io::Error::other)? {
+        while let Some(frame) = FRAMING.read(&mut reader).await? {
+            match codec::decode(&frame).map_err(io::Error::other)? {
                 ToWorker::Start { call, source, feed, method } => {
                     let (acknowledge, acknowledged) = mpsc::channel(1);
                     let link = Link { call, outgoing: outgoing.clone(), acknowledged };

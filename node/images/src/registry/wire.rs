@@ -1,16 +1,18 @@
 //! The protocol between the node and a pull worker.
 //!
 //! The node sends one [`Target`] and then [`Request`]s, each as a line of JSON. The worker answers a request with data
-//! frames and then an end or error frame. A frame is a type byte, a 32-bit length and the content.
+//! frames and then an end or error frame. A type byte precedes each frame.
 
 use std::io;
 
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use whisp_egress::Framing;
 
 use super::Access;
 
 const MAX_FRAME_BYTES: usize = 256 << 10;
+const FRAMING: Framing = Framing::new(MAX_FRAME_BYTES);
 
 const DATA: u8 = 0;
 const END: u8 = 1;
@@ -68,16 +70,13 @@ pub(super) async fn write_end(to: &mut (impl AsyncWrite + Unpin), error: Option<
 }
 
 async fn write_frame(to: &mut (impl AsyncWrite + Unpin), kind: u8, content: &[u8]) -> io::Result<()> {
-    to.write_all(&[&[kind], &(content.len() as u32).to_be_bytes()[..], content].concat()).await
+    to.write_u8(kind).await?;
+    FRAMING.write(to, content).await
 }
 
 pub(super) async fn read_frame(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Frame> {
-    let (kind, length) = (from.read_u8().await?, from.read_u32().await? as usize);
-    if length > MAX_FRAME_BYTES {
-        return Err(io::ErrorKind::InvalidData.into());
-    }
-    let mut content = vec![0; length];
-    from.read_exact(&mut content).await?;
+    let kind = from.read_u8().await?;
+    let content = FRAMING.read(from).await?.ok_or(io::ErrorKind::UnexpectedEof)?;
     match kind {
         DATA => Ok(Frame::Data(content)),
         END => Ok(Frame::End),
@@ -95,6 +94,7 @@ mod tests {
         let mut bytes = Vec::new();
         write_data(&mut bytes, &vec![7; MAX_FRAME_BYTES + 1]).await.unwrap();
         write_end(&mut bytes, Some("cause")).await.unwrap();
+        assert!(bytes.ends_with(b"\0\0\0\0\x01\x07\x02\0\0\0\x05cause"), "the released format");
         bytes.extend([DATA, 0xff, 0xff, 0xff, 0xff]);
         let mut from = bytes.as_slice();
         for frame in [Frame::Data(vec![7; MAX_FRAME_BYTES]), Frame::Data(vec![7]), Frame::Error("cause".to_owned())] {
