@@ -39,6 +39,17 @@ fn gauge(node: &TestNode, state: &str) -> u64 {
     text.lines().find_map(|line| line.strip_prefix(&name)?.parse().ok()).expect("the gauge is exposed")
 }
 
+/// Waits until calls of the namespace `other` occupy all of a node with 1 GB.
+fn fill_memory(node: &TestNode, other: &Api) {
+    put(other, "busy", "echo", 0);
+    (0..4).for_each(|_| drop(other.fire("busy", &json!({ "simulate": { "then": "hang" } }))));
+    wait::until(TIMEOUT, "four running activations", || {
+        let status = node.status();
+        let mut pools = status["containers"]["actions"].as_array().into_iter().flatten();
+        pools.any(|pool| pool["action"] == "other/busy" && pool["busy"] == 4)
+    });
+}
+
 /// Waits until `revisions` of `tester/greet` have their two containers, and expects a call to find one initialized.
 fn expect_warm(node: &TestNode, revisions: usize, version: u64) {
     // Look twice, because a container is also idle for a moment before its initialization.
@@ -101,13 +112,18 @@ fn invalid_minimums_are_refused_and_valid_ones_starve_no_other_namespace() {
     wait::until(TIMEOUT, "the other namespace's share", || idle(&node, "other/modest") == [1]);
 
     // Calls can have all of the memory.
-    put(&other, "busy", "echo", 0);
-    (0..4).for_each(|_| drop(other.fire("busy", &json!({ "simulate": { "then": "hang" } }))));
-    wait::until(TIMEOUT, "four running activations", || {
-        let status = node.status();
-        let mut pools = status["containers"]["actions"].as_array().into_iter().flatten();
-        pools.any(|pool| pool["action"] == "other/busy" && pool["busy"] == 4)
-    });
+    fill_memory(&node, &other);
+}
+
+#[test]
+fn calls_evict_minimums_that_are_still_initializing() {
+    let node = TestNode::start(program(), Options { memory: "1GB", ..with_config(NO_PREWARM) });
+    let mut slow = body(r#"{"init":{"then":"hang"}}"#, json!(2));
+    slow["limits"] = json!({ "timeout": 300_000 });
+    node.api().put("/actions/slow", &slow).expect(200);
+    wait::until(TIMEOUT, "two containers", || gauge(&node, "warm") == 2);
+    fill_memory(&node, &Api::new(node.address(), &node.create_user("other")));
+    assert!(!node.log().contains("failed to warm up"), "an eviction is not a failure:\n{}", node.log());
 }
 
 #[test]

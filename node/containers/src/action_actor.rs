@@ -21,6 +21,7 @@ use protocol::{NodeId, peer::gossip::NodeLoad};
 use registry::Backlog;
 pub use registry::{Acquire, Actors};
 use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
 
 use crate::{
     AcquireError, Lease, Need, PoolKey, Pools,
@@ -138,12 +139,25 @@ impl Handler<Perform> for ActionActor {
     type Result = ();
 
     fn handle(&mut self, Perform(task): Perform, ctx: &mut Context<Self>) {
-        let outcome = self.pools.perform(task).into_actor(self);
-        ctx.spawn(outcome.map(|outcome, actor, ctx| {
-            if let Outcome::Started { result: Err(error), .. } = &outcome {
-                actor.warm_up_failed(error);
+        // Only the start of a warm-up can be evicted.
+        let eviction = match &task {
+            Task::Start { id, .. } => self.pool.warm_up_token(*id).unwrap_or_default(),
+            Task::Pause { .. } | Task::Resume { .. } => CancellationToken::new(),
+        };
+        let outcome = self.pools.perform(task, eviction.clone()).into_actor(self);
+        ctx.spawn(outcome.map(move |outcome, actor, ctx| {
+            match outcome {
+                Outcome::Started { action, id, result: Err(error) } if eviction.is_cancelled() => {
+                    actor.pools.inner.metrics.evictions.inc();
+                    actor.pools.decide(|state| state.start_failed(action, id, error));
+                }
+                outcome => {
+                    if let Outcome::Started { result: Err(error), .. } = &outcome {
+                        actor.warm_up_failed(error);
+                    }
+                    actor.pools.settle(outcome);
+                }
             }
-            actor.pools.settle(outcome);
             actor.maintain_minimum(ctx);
             actor.set_timer_or_retire(ctx);
         }));

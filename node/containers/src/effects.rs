@@ -6,6 +6,7 @@ use std::{
 };
 
 use tokio::task::{JoinError, JoinHandle};
+use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 use whisp_base::task;
 
@@ -111,19 +112,20 @@ impl Pools {
         }
     }
 
-    /// Runs `task` in the background. Pass the outcome to [`Pools::settle`].
-    pub(crate) fn perform(&self, task: Task) -> impl Future<Output = Outcome> + use<> {
+    /// Runs `task` in the background. Pass the outcome to [`Pools::settle`]. If `cancel` stops the task, it has failed.
+    pub(crate) fn perform(&self, task: Task, cancel: CancellationToken) -> impl Future<Output = Outcome> + use<> {
         let lost = task.if_lost();
         let started = Instant::now();
         let metrics = self.inner.metrics.clone();
         let created = if let Task::Start { id, .. } = &task { Some(*id) } else { None };
-        let running = self.inner.runtime.spawn(task.run(self.inner.backend.clone()));
+        let running = self.inner.runtime.spawn(cancel.run_until_cancelled_owned(task.run(self.inner.backend.clone())));
         let running = self.clone().report_if_slow(created, running);
         async move {
             let outcome = running.await.unwrap_or_else(|aborted| {
                 error!(target: LOG_TARGET, error = %aborted, "a container task was aborted");
-                lost
+                None
             });
+            let outcome = outcome.unwrap_or(lost);
             if let Outcome::Started { result: Ok(_), .. } = &outcome {
                 metrics.started_in(started.elapsed());
             }

@@ -44,6 +44,8 @@ pub struct Lease {
 #[derive(Debug)]
 enum Owner {
     Pool(Slot),
+    /// The container is being initialized for a minimum, and the pool may evict it meanwhile.
+    WarmUp(Slot),
     /// The container ends with the lease.
     Lease {
         _permit: OwnedSemaphorePermit,
@@ -70,6 +72,24 @@ impl Lease {
     pub(crate) fn new(pools: Pools, pool: Arc<Pool>, action: ActionId, held: Held<Live>) -> Self {
         let Held { id, bytes, start, container } = held;
         Self { start, owner: Owner::Pool(Slot { pools, pool, action, id, bytes }), live: Some(container) }
+    }
+
+    /// The lease for an [`Initialization`](crate::pool_state::Initialization). Dropping it reports a failure.
+    pub(crate) fn warm_up(pools: Pools, pool: Arc<Pool>, action: ActionId, held: Held<Live>) -> Self {
+        let Held { id, bytes, start, container } = held;
+        // A concurrent action's container is always reached through a shared handle, whose owner task reads its output.
+        let live = if pool.need.slots > 1 { container.split().1 } else { container };
+        Self { start, owner: Owner::WarmUp(Slot { pools, pool, action, id, bytes }), live: Some(live) }
+    }
+
+    /// Returns the container of a successful [`Lease::warm_up`] to its pool.
+    pub(crate) fn finish_warm_up(mut self) {
+        self.initialized = true;
+        if let Owner::WarmUp(slot) = &self.owner
+            && let Some(live) = self.live.take()
+        {
+            slot.pools.decide(|state| state.warmed_up(slot.action, slot.held(self.start, live), Instant::now()));
+        }
     }
 
     pub(crate) fn unpooled(container: Live, permit: OwnedSemaphorePermit) -> Self {
@@ -126,10 +146,13 @@ impl Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        if let Owner::Pool(slot) = &self.owner
-            && let Some(live) = self.live.take()
-        {
-            slot.pools.decide(|state| state.discard(slot.action, slot.held(self.start, live)));
+        let Some(live) = self.live.take() else { return };
+        match &self.owner {
+            Owner::Pool(slot) => slot.pools.decide(|state| state.discard(slot.action, slot.held(self.start, live))),
+            Owner::WarmUp(slot) => {
+                slot.pools.decide(|state| state.warm_up_failed(slot.action, slot.held(self.start, live)));
+            }
+            Owner::Lease { .. } => drop(live),
         }
     }
 }

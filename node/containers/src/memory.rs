@@ -21,7 +21,7 @@ pub struct Memory {
     limit: u64,
     committed: u64,
     occupied: u64,
-    /// Counts the part of `committed` that idle and paused containers hold.
+    /// Counts the part of `committed` that idle and paused containers and unclaimed warm-ups hold.
     gate: Arc<Gate>,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! | scope | modules | state |
 //! | --- | --- | --- |
-//! | one action | `action`, `action_pool`, `lifecycle` | its containers and waiters, behind its own lock |
+//! | one action | `action`, `action_pool`, `lifecycle`, `warm_ups` | its containers and waiters, behind its own lock |
 //! | the node | `admission`, `eviction`, `stem_cells` | memory, the run buffer, queued starts, prewarmed containers |
 //!
 //! A warm hit involves only the action's [`ActionPool`]. Every other event goes through [`PoolState`], which locks one
@@ -10,10 +10,10 @@
 //!
 //! A waiter gets the first of these that is available:
 //! 1. A container of its action: the fullest shared one with a free slot, the most recently used idle one, a pending or
-//!    initializing one with a spare slot, a paused one, or one being paused.
+//!    initializing one with a spare slot, a paused one, one being paused, or one being warmed up for its minimum.
 //! 2. A stem cell of exactly its kind and memory.
 //! 3. A new container, if memory is free or evicting idle containers of any action (least recently used first) would
-//!    free enough.
+//!    free enough. Unclaimed warm-ups count as idle.
 //! 4. An entry in the run buffer, which is FIFO across all actions. Not even the warm path overtakes it, so small
 //!    requests cannot starve a large one. A long queue also serves its newest entries; see
 //!    [`RunBuffer`](crate::memory::RunBuffer).
@@ -36,6 +36,7 @@ mod stem_cells;
 mod table;
 #[cfg(test)]
 mod tests;
+mod warm_ups;
 
 use std::{sync::Arc, time::Instant};
 
@@ -48,6 +49,7 @@ pub use decision::{ContainerId, Effect, Effects, Held, Limits, Refusal, Share, W
 use protocol::peer::gossip::NodeLoad;
 pub use table::ActionId;
 use table::Actions;
+pub(crate) use warm_ups::Initialization;
 
 use crate::{
     PoolKey, StartKind,
@@ -122,7 +124,7 @@ impl<C: Share, W, E> PoolState<C, W, E> {
 
     pub fn start_failed(&mut self, id: ActionId, container: ContainerId, error: E) -> Effects<C, W, E> {
         self.node.creating.remove(&container);
-        self.update(id, |action, node| action.start_failed(error, node))
+        self.update(id, |action, node| action.start_failed(container, error, node))
     }
 
     /// Exempts a slow creation, such as one waiting for a registry, from the concurrency limit.

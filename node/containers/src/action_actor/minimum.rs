@@ -10,7 +10,7 @@ use actix::{ActorFutureExt, AsyncContext, Context, Handler, Message, WrapFuture}
 use async_trait::async_trait;
 
 use super::ActionActor;
-use crate::{AcquireError, Lease, Need, PoolKey, Pools};
+use crate::{AcquireError, Lease, Need, PoolKey, Pools, container::Live, pool_state::Initialization};
 
 const LOG_TARGET: &str = "node::containers::minimum";
 
@@ -22,7 +22,7 @@ const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_se
 /// Loads an action's code into containers that were started in advance.
 #[async_trait]
 pub trait Initializer: Send + Sync {
-    /// Sends `/init` to the container of `lease`.
+    /// Sends `/init` to the container of `lease`. The future is dropped if a call evicts the container.
     ///
     /// # Errors
     /// The reason, for the log. The container is destroyed.
@@ -33,7 +33,8 @@ impl Pools {
     /// Keeps `count` containers of `need` initialized, until the next call for the same key. With a count of 0 they
     /// become ordinary idle containers.
     ///
-    /// They are started with memory that no call needs, and any call may evict them once no other container is idle.
+    /// They are started with memory that no call needs, and any call may evict them once no other container is idle,
+    /// even while they are being created or initialized.
     ///
     /// # Errors
     /// [`AcquireError::Full`] if the actor's mailbox is full; the previous count still applies.
@@ -41,7 +42,7 @@ impl Pools {
         self.actors().send(self, need, KeepWarm { count, initializer })
     }
 
-    /// The containers of `key` that are initialized or in use.
+    /// The containers of `key` that are initializing, initialized or in use.
     pub fn warm_containers(&self, key: &PoolKey) -> usize {
         self.actors().with_pool(key, |pool| pool.warm_containers()).unwrap_or(0)
     }
@@ -90,28 +91,41 @@ impl ActionActor {
     pub(super) fn maintain_minimum(&mut self, ctx: &mut Context<Self>) {
         let now = Instant::now();
         let Some(minimum) = self.minimum.as_ref().filter(|minimum| minimum.retry_at <= now) else { return };
-        while let Some((action, held)) = self.pool.take_uninitialized() {
-            let mut lease = Lease::new(self.pools.clone(), Arc::clone(&self.pool), action, held);
-            let initializer = Arc::clone(&minimum.initializer);
-            // A failure leaves the lease to the actor, so that it backs off before it sees the container missing.
-            let task = self.pools.inner.runtime.spawn(async move { (initializer.initialize(&mut lease).await, lease) });
-            ctx.spawn(task.into_actor(self).map(|ended, actor, ctx| {
-                match ended {
-                    Ok((Ok(()), lease)) => actor.warmed_up(lease),
-                    Ok((Err(reason), _lease)) => actor.warm_up_failed(&reason),
-                    Err(aborted) => actor.warm_up_failed(&aborted),
-                }
-                actor.set_timer_or_retire(ctx);
-            }));
+        // `has_uninitialized` keeps the periodic check off the node-wide lock.
+        while self.pool.has_uninitialized() {
+            let next = self.pools.inner.state.lock().begin_initialization(&self.pool.need.key);
+            let Some(initialization) = next else { break };
+            self.initialize(initialization, Arc::clone(&minimum.initializer), ctx);
         }
         if self.pool.containers() < minimum.count {
             self.pools.decide(|state| state.grow(&self.pool.need.key, now));
         }
     }
 
-    fn warmed_up(&mut self, mut lease: Lease) {
-        lease.set_initialized();
-        lease.give_back();
+    fn initialize(
+        &self,
+        initialization: Initialization<Live>,
+        initializer: Arc<dyn Initializer>,
+        ctx: &mut Context<Self>,
+    ) {
+        let Initialization { action, held, cancel } = initialization;
+        let mut lease = Lease::warm_up(self.pools.clone(), Arc::clone(&self.pool), action, held);
+        // A failure leaves the lease to the actor, so that it backs off before it sees the container missing.
+        let task = async move { (cancel.run_until_cancelled(initializer.initialize(&mut lease)).await, lease) };
+        ctx.spawn(self.pools.inner.runtime.spawn(task).into_actor(self).map(|ended, actor, ctx| {
+            match ended {
+                Ok((Some(Ok(())), lease)) => actor.warmed_up(lease),
+                Ok((Some(Err(reason)), _lease)) => actor.warm_up_failed(&reason),
+                // An eviction is not a failure. The next check replaces the container if there is memory for it.
+                Ok((None, lease)) => lease.destroy(),
+                Err(aborted) => actor.warm_up_failed(&aborted),
+            }
+            actor.set_timer_or_retire(ctx);
+        }));
+    }
+
+    fn warmed_up(&mut self, lease: Lease) {
+        lease.finish_warm_up();
         if let Some(minimum) = &mut self.minimum {
             minimum.backoff = BACKOFF.0;
         }

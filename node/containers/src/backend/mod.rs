@@ -1,4 +1,4 @@
-//! The traits that every container back end implements. `node/tests/backends/suite.rs` is their conformance suite.
+//! The traits that every container backend implements. `node/tests/backends/suite.rs` is their conformance suite.
 
 pub mod docker;
 pub mod interpreters;
@@ -27,12 +27,12 @@ pub trait Backend: Send + Sync + 'static {
     /// Kinds of the manifest that can run here (`nodejs:20`, `python:3.11`, `go:1.20`, …). Read every second; may block briefly.
     fn kinds(&self) -> Vec<String>;
 
-    /// Kinds whose actions must be precompiled, because the back end has no compiler.
+    /// Kinds whose actions must be precompiled, because the backend has no compiler.
     fn executables_only(&self) -> Vec<String> {
         Vec::new()
     }
 
-    /// The images that the back end pulls and caches by itself, if it does.
+    /// The images that the backend pulls and caches by itself, if it does.
     fn images(&self) -> Option<&process::images::Images> {
         None
     }
@@ -53,11 +53,13 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Starts a container for `spec`, without code. It may be returned before its runtime accepts `/init`.
     ///
+    /// The future is dropped if a call evicts a container for a minimum; what it has created must then be removed.
+    ///
     /// # Errors
     /// [`CreateError`]; nothing is left behind.
     async fn create(&self, spec: ContainerSpec) -> Result<Box<dyn Container>, CreateError>;
 
-    /// Removes what is left of this node's containers and of the back end itself. Called once, when all are returned.
+    /// Removes what is left of this node's containers and of the backend itself. Called once, when all are returned.
     async fn shutdown(&self);
 }
 
@@ -103,7 +105,7 @@ pub enum PreparedCode {
 pub trait Container: Send + Sync {
     fn name(&self) -> &str;
 
-    /// Offers binary code before `/init`, so that the back end can provide it from a cache. Call it once, or a second
+    /// Offers binary code before `/init`, so that the backend can provide it from a cache. Call it once, or a second
     /// time after [`PreparedCode::NeedsBytes`].
     ///
     /// # Errors
@@ -169,7 +171,7 @@ pub trait Container: Send + Sync {
     async fn resume(&mut self) -> std::io::Result<()>;
 
     /// Kills the whole process tree and removes everything it had, files included. Thaws first. Never fails: what
-    /// cannot be removed now is logged and tried again by the back end.
+    /// cannot be removed now is logged and tried again by the backend.
     async fn destroy(self: Box<Self>);
 }
 

@@ -1,4 +1,4 @@
-//! A back end that only counts: what exists, and whether that ever exceeded the memory it was given.
+//! A backend that only counts: what exists, and whether that ever exceeded the memory it was given.
 
 use std::{
     convert::Infallible,
@@ -43,6 +43,8 @@ pub struct Fake {
 pub struct Switches {
     /// Every how many creations fails; 0: none.
     pub fail_every: AtomicUsize,
+    /// Creations that begin while this is set never finish.
+    pub hang_in_create: AtomicBool,
     pub panic_in_create: AtomicBool,
     pub panic_in_destroy: AtomicBool,
     pub fail_resume: AtomicBool,
@@ -72,19 +74,26 @@ impl Backend for Fake {
     }
 
     async fn create(&self, spec: ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
+        let hangs = self.switches.hang_in_create.load(SeqCst);
         let number = self.counts.created.fetch_add(1, SeqCst) + 1;
         let bytes = spec.memory.bytes();
         self.counts.names.lock().push(spec.name.clone());
-        let container = FakeContainer { fake: self.clone(), name: spec.name, bytes, destroyed: false, paused: false };
+        // Nobody can destroy the container of a failed or cancelled creation, so it does not count as dropped.
+        let mut container =
+            FakeContainer { fake: self.clone(), name: spec.name, bytes, destroyed: true, paused: false };
         self.counts.alive.fetch_add(1, SeqCst);
         let total = self.counts.bytes.fetch_add(bytes, SeqCst) + bytes;
         self.counts.most_bytes.fetch_max(total, SeqCst);
+        if hangs {
+            std::future::pending::<()>().await;
+        }
         tokio::time::sleep(self.create_takes).await;
         assert!(!self.switches.panic_in_create.load(SeqCst), "asked to panic");
         let fail_every = self.switches.fail_every.load(SeqCst);
         if fail_every > 0 && number.is_multiple_of(fail_every) {
             return Err(CreateError::Platform(format!("creation {number} failed")));
         }
+        container.destroyed = false;
         Ok(Box::new(container))
     }
 

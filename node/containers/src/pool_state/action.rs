@@ -2,7 +2,12 @@
 
 use std::{collections::VecDeque, sync::Arc, time::Instant};
 
-use super::{ActionId, Held, Share, WaiterId, counters::Usage, eviction::Rank};
+use super::{
+    ActionId, Held, Share, WaiterId,
+    counters::Usage,
+    eviction::Rank,
+    warm_ups::{Stage, WarmUps},
+};
 use crate::{Need, StartKind, memory::Ticket, report::ActionReport};
 
 /// A container nobody uses.
@@ -73,8 +78,9 @@ pub(super) struct Action<C, W> {
     pub resuming: usize,
     /// Starts that are decided but not begun.
     pub queued: usize,
-    /// Starts that have begun.
+    /// Starts that have begun, except those of warm-ups.
     pub creating: usize,
+    pub warm_ups: WarmUps,
     /// In arrival order, except for waiters promoted in a long queue. The first `admitted` have reserved slots in
     /// [`Action::pending_slots`]; the others have a ticket in the run buffer.
     pub waiters: VecDeque<Waiter<W>>,
@@ -84,6 +90,7 @@ pub(super) struct Action<C, W> {
 impl<C, W> Action<C, W> {
     pub fn new(need: Arc<Need>) -> Self {
         Self {
+            warm_ups: WarmUps::new(need.memory.bytes()),
             need,
             id: None,
             rank: None,
@@ -120,9 +127,9 @@ impl<C, W> Action<C, W> {
         self.need.memory.bytes()
     }
 
-    /// Containers that will become free without anyone giving one back.
+    /// Containers that will become free without anyone giving one back, and cannot be evicted until then.
     pub fn coming(&self) -> usize {
-        self.queued + self.creating + self.resuming + self.pausing_claimed
+        self.queued + self.creating + self.resuming + self.pausing_claimed + self.warm_ups.claimed()
     }
 
     /// Slots that will open in pending and initializing containers without any lease ending. At least `admitted`.
@@ -144,12 +151,13 @@ impl<C, W> Action<C, W> {
 
     /// Containers that have been created.
     pub fn existing(&self) -> usize {
-        self.idle.len() + self.paused.len() + self.used() + self.pausing + self.resuming
+        let initializing = self.warm_ups.count(Stage::Initializing);
+        self.idle.len() + self.paused.len() + self.used() + self.pausing + self.resuming + initializing
     }
 
     /// Existing containers and starts.
     pub fn planned(&self) -> usize {
-        self.existing() + self.queued + self.creating
+        self.existing() + self.queued + self.creating + self.warm_ups.count(Stage::Creating)
     }
 
     /// Whether the action can lose a container and still have its minimum.
@@ -160,7 +168,8 @@ impl<C, W> Action<C, W> {
     /// The rank of the container that eviction would take.
     pub fn lowest_rank(&self) -> Option<Rank> {
         let evictable = self.idle.iter().chain(self.paused.iter().map(|(idle, _)| idle));
-        evictable.map(|idle| idle.last_used).min().map(|last_used| self.rank_at(last_used))
+        let oldest = evictable.map(|idle| idle.last_used).chain(self.warm_ups.evictable_since()).min();
+        oldest.map(|last_used| self.rank_at(last_used))
     }
 
     /// Whether the eviction order already covers a container that becomes idle at `now`.
@@ -172,7 +181,7 @@ impl<C, W> Action<C, W> {
         Rank { is_reserved: !self.has_surplus(), last_used }
     }
 
-    /// Takes the idle or paused container that was used least recently.
+    /// Takes the idle or paused container that was used least recently. No warm-up may be unclaimed.
     pub fn take_least_recently_used(&mut self) -> Option<Held<C>> {
         let oldest = self.lowest_rank()?.last_used;
         if let Some(at) = self.paused.iter().position(|(idle, _)| idle.last_used == oldest) {
@@ -191,6 +200,7 @@ impl<C, W> Action<C, W> {
         self.idle.is_empty()
             && self.paused.is_empty()
             && self.waiters.is_empty()
+            && self.warm_ups.is_empty()
             && self.busy + self.pausing + self.coming() + self.minimum == 0
     }
 
@@ -208,7 +218,7 @@ impl<C, W> Action<C, W> {
             idle: self.idle.len(),
             paused: self.paused.len() + self.pausing,
             busy: self.used(),
-            starting: self.queued + self.creating,
+            starting: self.queued + self.creating + self.warm_ups.claimed() + self.warm_ups.unclaimed(),
             waiters: self.waiters.len(),
         }
     }

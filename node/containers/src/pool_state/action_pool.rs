@@ -11,9 +11,10 @@ use std::{
 };
 
 use parking_lot::{Mutex, MutexGuard};
+use tokio_util::sync::CancellationToken;
 
 use super::{
-    ActionId, Counters, Held, Idle, Limits, Share,
+    ActionId, ContainerId, Counters, Held, Idle, Limits, Share,
     action::{Action, Released, Sharing},
     counters::Usage,
 };
@@ -41,21 +42,10 @@ impl<C: Share, W> ActionPool<C, W> {
             return Some((action.id(), held));
         }
         let top = action.idle.len().checked_sub(1)?;
-        self.lease_idle(&mut action, top)
-    }
-
-    /// Leases an idle container that still needs its code.
-    pub fn take_uninitialized(&self) -> Option<(ActionId, Held<C>)> {
-        let mut action = self.lock();
-        let at = action.idle.iter().position(|idle| idle.held.start != StartKind::Warm)?;
-        if action.waiters.is_empty() { self.lease_idle(&mut action, at) } else { None }
-    }
-
-    fn lease_idle(&self, action: &mut Action<C, W>, at: usize) -> Option<(ActionId, Held<C>)> {
         if !self.counters.gate.try_take(action.bytes()) {
             return None;
         }
-        let held = action.idle.remove(at).held;
+        let held = action.idle.remove(top).held;
         action.busy += 1;
         Some((action.id(), action.lend(held)))
     }
@@ -106,6 +96,16 @@ impl<C, W> ActionPool<C, W> {
     pub fn warm_containers(&self) -> usize {
         let action = self.lock();
         action.existing() - action.idle.iter().filter(|idle| idle.held.start != StartKind::Warm).count()
+    }
+
+    /// Whether an idle container still needs its code.
+    pub fn has_uninitialized(&self) -> bool {
+        self.lock().idle.iter().any(|idle| idle.held.start != StartKind::Warm)
+    }
+
+    /// The token that cancels the creation of `id`, if that container is for the action's minimum.
+    pub fn warm_up_token(&self, id: ContainerId) -> Option<CancellationToken> {
+        self.lock().warm_ups.token(id).cloned()
     }
 
     /// Whether a waiter is not admitted yet.

@@ -12,6 +12,7 @@ use super::{
     ActionId, ActionPool, ContainerId, Effect, Effects, Held, Limits, Phase, PoolState, Refusal, Share, WaiterId,
     action::{Action, Waiter},
     eviction::EvictionOrder,
+    warm_ups::Stage,
 };
 use crate::{
     Need,
@@ -138,9 +139,16 @@ impl<C, W, E> Admission<C, W, E> {
     }
 
     /// Begins to create a container for `action`. Its memory must be committed.
-    pub fn begin_start(&mut self, action: &mut Action<C, W>) {
+    fn begin_start(&mut self, action: &mut Action<C, W>) {
         let id = self.begin_creation(action.bytes());
         action.creating += 1;
+        self.effects.push(Effect::Start { action: action.id(), id, need: Arc::clone(&action.need) });
+    }
+
+    /// Like [`Admission::begin_start`], for a container that no call needs yet.
+    pub fn begin_warm_up(&mut self, action: &mut Action<C, W>, now: Instant) {
+        let id = self.begin_creation(action.bytes());
+        action.warm_ups.add(id, Stage::Creating, now, &mut self.memory);
         self.effects.push(Effect::Start { action: action.id(), id, need: Arc::clone(&action.need) });
     }
 

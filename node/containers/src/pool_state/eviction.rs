@@ -1,4 +1,4 @@
-//! Frees memory by evicting idle containers, and grows pools to their minimum with memory that no call needs.
+//! Frees memory by evicting idle containers and warm-ups, and grows pools to their minimum with memory that no call needs.
 
 use std::{
     collections::BTreeSet,
@@ -65,7 +65,9 @@ impl<C: Share, W, E> PoolState<C, W, E> {
             self.apply(id, |action, node| {
                 node.eviction.remove(id, action);
                 // If the bound was out of date, `apply` enters the action again at its true rank.
+                // A warm-up goes before the action's other containers, which are ready for calls.
                 if action.lowest_rank() == Some(bound)
+                    && !action.warm_ups.evict(&mut node.memory)
                     && let Some(held) = action.take_least_recently_used()
                 {
                     node.memory.not_idle(held.bytes);
@@ -100,7 +102,7 @@ impl<C: Share, W, E> PoolState<C, W, E> {
             && self.node.memory.has_room(bytes)
         {
             self.node.memory.commit(bytes);
-            self.apply(id, |action, node| node.begin_start(action));
+            self.apply(id, |action, node| node.begin_warm_up(action, now));
         }
         self.take_effects()
     }

@@ -32,6 +32,8 @@ impl<C: Share, W> Action<C, W> {
         } else if self.pausing > self.pausing_claimed {
             self.pausing_claimed += 1;
             self.admitted += 1;
+        } else if self.warm_ups.claim(&mut node.memory) {
+            self.admitted += 1;
         } else if let Some(held) = node.cells.take(&self.need) {
             // The cell goes to the first waiter. If that waiter was admitted, this one inherits its reservation.
             let held = self.lend(held);
@@ -87,6 +89,7 @@ impl<C: Share, W> Action<C, W> {
         self.cancel_excess_starts(node);
     }
 
+    /// Cancels the queued starts, and then the claims on warm-ups, that no admitted waiter needs.
     fn cancel_excess_starts<E>(&mut self, node: &mut Admission<C, W, E>) {
         for _ in 0..self.excess() {
             self.queued -= 1;
@@ -95,6 +98,9 @@ impl<C: Share, W> Action<C, W> {
                 node.starts.remove(at);
             }
             node.memory.uncommit(self.bytes());
+        }
+        while self.warm_ups.claimed() > 0 && self.pending_slots() - self.need.slots >= self.admitted {
+            self.warm_ups.release_claim(&mut node.memory);
         }
     }
 
@@ -111,12 +117,23 @@ impl<C: Share, W> Action<C, W> {
 /// Starts and leases.
 impl<C: Share, W> Action<C, W> {
     pub fn started<E>(&mut self, id: ContainerId, container: C, now: Instant, node: &mut Admission<C, W, E>) {
+        let held = Held { id, bytes: self.bytes(), start: StartKind::Cold, container };
+        if self.warm_ups.token(id).is_some() {
+            return self.warm_up_succeeded(held, now, node);
+        }
         self.creating -= 1;
-        self.offer(Held { id, bytes: self.bytes(), start: StartKind::Cold, container }, now, node);
+        self.offer(held, now, node);
     }
 
-    pub fn start_failed<E>(&mut self, error: E, node: &mut Admission<C, W, E>) {
-        self.creating -= 1;
+    pub fn start_failed<E>(&mut self, id: ContainerId, error: E, node: &mut Admission<C, W, E>) {
+        if self.warm_ups.take_evicted(id) {
+            return node.memory.vacate(self.bytes());
+        }
+        if self.warm_ups.token(id).is_some() {
+            self.warm_ups.failed(id, &mut node.memory);
+        } else {
+            self.creating -= 1;
+        }
         // The failure of a surplus start fails no waiter.
         if self.pending_slots() < self.admitted {
             self.admitted -= 1;
@@ -152,7 +169,7 @@ impl<C: Share, W> Action<C, W> {
     }
 
     /// Gives a free container to the first admitted waiter, or makes it idle.
-    fn offer<E>(&mut self, mut held: Held<C>, now: Instant, node: &mut Admission<C, W, E>) {
+    pub fn offer<E>(&mut self, mut held: Held<C>, now: Instant, node: &mut Admission<C, W, E>) {
         if node.phase == Phase::Closed {
             node.destroy(held);
         } else if self.admitted > 0 {
@@ -173,7 +190,7 @@ impl<C: Share, W> Action<C, W> {
 
     /// Destroys `held`, or releases the memory of a container that is already gone. Waiters that had reserved slots in
     /// the container are requeued.
-    fn lose<E>(&mut self, held: Option<Held<C>>, node: &mut Admission<C, W, E>) {
+    pub fn lose<E>(&mut self, held: Option<Held<C>>, node: &mut Admission<C, W, E>) {
         match held {
             Some(held) => node.destroy(held),
             None => node.release(self.bytes()),
@@ -250,6 +267,7 @@ impl<C: Share, W> Action<C, W> {
             node.memory.not_idle(idle.held.bytes);
             node.destroy(idle.held);
         }
+        self.warm_ups.cancel_initializations();
         self.cancel_excess_starts(node);
     }
 }

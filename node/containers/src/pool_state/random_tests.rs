@@ -61,6 +61,7 @@ struct World {
     creations: usize,
     creating: Vec<(ActionId, ContainerId, u64)>,
     cells: Vec<(CellId, ContainerId, u64)>,
+    initializing: Vec<Initialization<u64>>,
     leases: Vec<(ActionId, Held<u64>)>,
     /// Activations that may be in a container, of those that are leased.
     slots: BTreeMap<u64, usize>,
@@ -109,6 +110,7 @@ impl World {
             creations: setup.creations,
             creating: Vec::new(),
             cells: Vec::new(),
+            initializing: Vec::new(),
             leases: Vec::new(),
             slots: BTreeMap::new(),
             initialized: BTreeSet::new(),
@@ -246,6 +248,16 @@ impl World {
             };
             self.take_in(effects);
         }
+        if let Some(at) = Self::pick(&mut self.random, &self.initializing) {
+            let Initialization { action, held, .. } = self.initializing.swap_remove(at);
+            let effects = if well {
+                self.initialized.insert(held.container);
+                self.state.warmed_up(action, held, self.now)
+            } else {
+                self.state.warm_up_failed(action, held)
+            };
+            self.take_in(effects);
+        }
         if let Some(at) = Self::pick(&mut self.random, &self.cells) {
             let (cell, id, bytes) = self.cells.swap_remove(at);
             let effects = if well {
@@ -316,9 +328,7 @@ impl World {
         assert!(grown.is_empty() || self.state.node.buffer.is_empty(), "a minimum overtook a waiter");
         effects.extend(grown);
         self.take_in(effects);
-        if let Some((action, held)) = pool.take_uninitialized() {
-            self.lease(index, action, held);
-        }
+        self.initializing.extend(self.state.begin_initialization(&need.key));
     }
 
     fn adjust(&mut self) {
@@ -369,6 +379,7 @@ impl World {
             let is_ranked = action.lowest_rank().is_none_or(|rank| action.rank.is_some_and(|bound| bound <= rank));
             assert!(is_ranked, "eviction finds every idle container in order");
             queued_bytes += action.queued as u64 * action.bytes();
+            idle_bytes += action.warm_ups.unclaimed() as u64 * action.bytes();
             waiters += action.waiters.len();
             admitted += action.admitted;
             let paused = action.paused.iter().map(|(idle, _)| idle);
@@ -381,6 +392,7 @@ impl World {
             assert!(action.admitted <= action.waiters.len());
             let without_one = action.pending_slots() - action.need.slots.min(action.pending_slots());
             assert!(action.queued == 0 || without_one < action.admitted, "no start in excess is begun");
+            assert!(action.warm_ups.claimed() == 0 || without_one < action.admitted, "only waiters protect a warm-up");
             let room = !action.idle.is_empty() || action.with_free_slot() > 0;
             assert!(action.admitted == 0 || !room, "what is free goes to who has a promise");
             for shared in &action.shared {
@@ -391,7 +403,12 @@ impl World {
                 assert!(shared.sharing == Sharing::Condemned || (shared.sharing == Sharing::Closed) == new);
             }
         }
-        assert_eq!(committed, being_created + living + queued_bytes, "what is meant to live");
+        let is_evicted =
+            |action, id| self.state.actions.pool(action).warm_up_token(id).is_some_and(|token| token.is_cancelled());
+        let initializing = self.initializing.iter().map(|entry| (entry.action, entry.held.id, entry.held.bytes));
+        let tasks = self.creating.iter().copied().chain(initializing);
+        let evicted: u64 = tasks.filter(|&(action, id, _)| is_evicted(action, id)).map(|entry| entry.2).sum();
+        assert_eq!(committed + evicted, being_created + living + queued_bytes, "what is meant to live");
         assert_eq!(evictable, idle_bytes);
         assert_eq!(self.state.in_use(), (self.leases.len(), self.waiting.len()), "the counters are exact");
         let load = self.state.load(1);
@@ -402,7 +419,7 @@ impl World {
         let leased: BTreeSet<u64> = self.leases.iter().map(|(_, held)| held.container).collect();
         let elsewhere = leased.into_iter().chain(self.pausing.iter().map(|(_, idle)| idle.held.container));
         let elsewhere = elsewhere.chain(self.resuming.iter().map(|(_, idle)| idle.held.container));
-        for container in elsewhere {
+        for container in elsewhere.chain(self.initializing.iter().map(|entry| entry.held.container)) {
             assert!(places.insert(container), "one place");
         }
         let in_cells: usize = self.state.node.cells.counts().map(|(_, _, ready, _)| ready).sum();
@@ -412,7 +429,7 @@ impl World {
         if let Some((_, id)) = self.state.node.buffer.head() {
             let action = self.state.actions.pool(id).lock();
             assert!(action.idle.is_empty() && action.paused.is_empty() && action.pausing == action.pausing_claimed);
-            assert_eq!(action.with_free_slot(), 0);
+            assert_eq!((action.with_free_slot(), action.warm_ups.unclaimed()), (0, 0));
             assert_eq!(action.pending_slots(), action.admitted);
             let bytes = action.bytes();
             assert!(!self.state.memory().fits_by_evicting(bytes));
@@ -451,7 +468,7 @@ impl World {
         assert!(self.waiting.is_empty(), "all are refused");
         for _ in 0..10_000 {
             let under_way = self.creating.len() + self.cells.len() + self.pausing.len() + self.resuming.len();
-            if under_way + self.leases.len() + self.destroying.len() == 0 {
+            if under_way + self.initializing.len() + self.leases.len() + self.destroying.len() == 0 {
                 break;
             }
             self.end_creation(true);

@@ -144,6 +144,51 @@ async fn a_minimum_is_initialized_in_advance_and_restored() {
     shut_down(&pools, &fake).await;
 }
 
+/// Counts its calls and never finishes.
+#[derive(Default)]
+struct HangingInitializer(AtomicUsize);
+
+#[async_trait]
+impl Initializer for HangingInitializer {
+    async fn initialize(&self, _: &mut Lease) -> Result<(), String> {
+        self.0.fetch_add(1, SeqCst);
+        std::future::pending().await
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_initializing_minimum_is_evicted_and_replaced_after_the_call() {
+    for slots in [1, 2] {
+        let (fake, initializer) = (Fake::default(), Arc::<HangingInitializer>::default());
+        let pools = start(&fake, limits(256));
+        pools.keep_warm(&Need { slots, ..need("kept", 256) }, 1, initializer.clone()).expect("an empty mailbox");
+        until(&pools, "the initialization", |_| initializer.0.load(SeqCst) == 1).await;
+        let lease = acquire(&pools, &need("other", 256)).await;
+        assert_eq!((pools.inner.metrics.evictions.get(), fake.counts.created.load(SeqCst)), (1, 2));
+        lease.destroy();
+        until(&pools, "the replacement", |_| initializer.0.load(SeqCst) == 2).await;
+        assert_eq!((fake.counts.created.load(SeqCst), fake.counts.most_bytes.load(SeqCst)), (3, 256 << 20));
+        shut_down(&pools, &fake).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_evicted_creation_is_cancelled_and_is_not_a_failure() {
+    let (fake, kept) = (Fake::default(), need("kept", 256));
+    fake.switches.hang_in_create.store(true, SeqCst);
+    let pools = start(&fake, limits(256));
+    let initializer = Arc::<CountingInitializer>::default();
+    pools.keep_warm(&kept, 1, initializer.clone()).expect("an empty mailbox");
+    until(&pools, "the creation", |_| fake.counts.alive.load(SeqCst) == 1).await;
+    fake.switches.hang_in_create.store(false, SeqCst);
+    let lease = acquire(&pools, &need("other", 256)).await;
+    assert_eq!((pools.inner.metrics.evictions.get(), pools.inner.metrics.start_failures.get()), (1, 0));
+    lease.destroy();
+    until(&pools, "the replacement", |_| initializer.calls.load(SeqCst) == 1).await;
+    assert_eq!(fake.counts.most_bytes.load(SeqCst), 256 << 20);
+    shut_down(&pools, &fake).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_released_acquire_message_is_answered() {
     let fake = Fake::default();
