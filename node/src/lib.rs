@@ -1,33 +1,27 @@
-//! The Whisp node: HTTP API, invocation, administration and CLI, on top of the cluster and container crates.
+//! The Whisp node: HTTP API, administration and CLI, on top of the invocation, cluster and container crates.
 //!
 //! Start reading at `docs/internals/architecture.md`.
 
 // A gateway call nests more futures than the default allows when their layout is computed.
 #![recursion_limit = "256"]
 
-pub mod activations;
 pub mod admin;
 pub mod api;
-pub mod auth;
 pub mod backup;
 pub mod cli;
+// Deprecated in unit tests only, so that lint fails if other code in this crate uses a released form.
+#[cfg_attr(test, deprecated = "use the complete private type")]
 mod compat;
 pub mod config;
-pub mod entities;
-pub mod invoke;
-mod media_type;
 pub mod metrics;
 pub mod node;
-mod retry_policy;
-pub mod telemetry;
-mod throttle;
-mod usage;
 #[doc(hidden)]
 pub mod workers;
 
 pub use whisp_base::clock;
 
-pub use self::compat::{cluster, containers, runtime};
+#[allow(deprecated)]
+pub use self::compat::paths::{activations, auth, cluster, containers, entities, invoke, runtime, telemetry};
 
 /// A node allocates a few dozen small things per invocation on one thread and frees half of them on another.
 #[global_allocator]

@@ -15,8 +15,7 @@ use raft_store::Store;
 use whisp_base::metrics::list::Metric;
 pub use whisp_base::metrics::{list, render};
 use whisp_containers::Pools;
-
-use crate::invoke::Invoker;
+use whisp_invoke::Invoker;
 
 /// Media type of [`render`].
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";

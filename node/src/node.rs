@@ -18,7 +18,7 @@ mod tls;
 use std::{
     net::SocketAddr,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -32,6 +32,7 @@ use whisp_containers::{Pools, backend::Backend};
 use whisp_egress::Egress;
 use whisp_feeds::Feeds;
 use whisp_gateway::Gateway;
+use whisp_invoke::Invoker;
 use whisp_transport::liveness::Members;
 
 pub use self::error::NodeError;
@@ -41,10 +42,9 @@ use self::{
     threads::{Threads, on},
 };
 use crate::{
-    admin::{self, Admin},
+    admin::{self, AdminState},
     api::{Listeners, Serving},
-    config::{Config, Settings},
-    invoke::Invoker,
+    config::NodeConfig,
 };
 
 /// Containers that are still leased when a node stops are given this long before they are killed.
@@ -56,7 +56,7 @@ const MIN_CLUSTER_DELAY: Duration = Duration::from_secs(2);
 
 /// The parts that feeds, the catalog and the gateway are built on.
 struct Shared<'a> {
-    settings: &'a Settings,
+    config: &'a NodeConfig,
     groups: &'a Groups,
     members: &'a Members,
     key: &'a DataKey,
@@ -69,13 +69,11 @@ struct Shared<'a> {
 
 /// A running node.
 pub struct Node {
-    config: Arc<Config>,
+    config: Arc<NodeConfig>,
     api_addr: SocketAddr,
     tls_addr: Option<SocketAddr>,
     serving: Serving,
     listeners: Listeners,
-    /// `http.shutdown_delay`.
-    shutdown_delay: Option<Duration>,
     invoker: Invoker,
     pools: Pools,
     backend: Arc<dyn Backend>,
@@ -89,7 +87,10 @@ pub struct Node {
     /// Cancelled at shutdown to stop session renewal.
     session_renewal: CancellationToken,
     servers: Vec<ServerHandle>,
-    admin: Admin,
+    pub(crate) admin: AdminState,
+    /// Backs [`Node::admin`], which returns a reference.
+    #[allow(deprecated)]
+    pub(crate) released_admin: OnceLock<admin::Admin>,
     /// Dropped last: openraft and the proposers, which must never wait behind requests.
     raft: Threads,
     /// Runs accepted activations and container tasks.
@@ -102,20 +103,12 @@ impl Node {
     ///
     /// # Errors
     /// [`NodeError`] if it does not start, or its disk failed.
-    pub fn run(config: Config) -> Result<(), NodeError> {
-        Self::run_with(config.into())
-    }
-
-    /// Like [`Node::run`], with all settings.
-    ///
-    /// # Errors
-    /// As [`Node::run`].
-    pub fn run_with(settings: Settings) -> Result<(), NodeError> {
+    pub(crate) fn serve(config: NodeConfig) -> Result<(), NodeError> {
         system::disable_huge_pages();
         system::raise_file_limit();
         let system = actix_web::rt::System::new();
         let (outcome, store) = system.block_on(async {
-            let node = Self::start_with(settings).await?;
+            let node = Self::launch(config).await?;
             let store = node.groups.store().clone();
             node.announce();
             let outcome = tokio::select! {
@@ -173,11 +166,6 @@ impl Node {
         self.tls_addr
     }
 
-    /// The admin operations, for programs that embed a node.
-    pub fn admin(&self) -> &Admin {
-        &self.admin
-    }
-
     pub fn registry(&self) -> &Registry {
         &self.admin.registry
     }
@@ -215,7 +203,7 @@ impl Node {
             on(&self.raft, async move { reconciler::step_down(&groups, |node| members.takes_work(node)).await }).await;
         }
         let minimum = if has_peers { MIN_CLUSTER_DELAY } else { Duration::ZERO };
-        self.serving.shutdown_delay(self.shutdown_delay, minimum).await;
+        self.serving.shutdown_delay(self.config.proxy.shutdown_delay, minimum).await;
         self.feeds.stop().await;
         self.invoker.stop_placing();
         let ended = async {
@@ -237,6 +225,7 @@ impl Node {
         if tokio::time::timeout(self.config.drain_timeout, ended).await.is_err() {
             self.serving.drain();
             tracing::warn!(running = self.invoker.running(), "drain timed out; running activations are lost");
+            self.invoker.interrupt().await;
         }
         let groups = self.groups.clone();
         // The session is about to be closed on purpose, so stop renewing it.

@@ -11,8 +11,7 @@ use actix_web::{
     web::Bytes,
 };
 use serde_json::Value;
-
-use crate::auth::ADMIN_TOKEN_PREFIX;
+use whisp_entities::auth::ADMIN_TOKEN_PREFIX;
 
 const LOG_TARGET: &str = "node::audit";
 /// The logged parameters are cut to this many characters.
@@ -131,7 +130,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::auth::Credentials;
+    use whisp_entities::auth::Credentials;
 
     #[test]
     fn parameters_are_one_bounded_line_without_secrets() {

@@ -7,19 +7,19 @@
 //! | `POST /domains/revoke` [`RevokeDomain`] | `{}` |
 
 use actix_web::{
-    HttpResponse, ResponseError,
-    http::{StatusCode, Uri},
+    http::Uri,
     web::{Data, Json, ServiceConfig, get, post},
 };
 use protocol::EntityName;
 use serde::{Deserialize, Serialize};
+use whisp_entities::auth::UserError;
 use whisp_gateway::{
     GatewayError,
     domains::{self, Grant},
 };
 
-use super::{Admin, Done, Refusal};
-use crate::{auth::UserError, config::Settings};
+use super::{AdminState, Answer, Done};
+use crate::config::NodeConfig;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Domain {
@@ -47,21 +47,13 @@ pub(crate) struct RevokeDomain {
 pub(crate) struct OwnHosts(Vec<String>);
 
 impl OwnHosts {
-    pub fn of(settings: &Settings, public_url: &str) -> Self {
+    pub fn of(config: &NodeConfig, public_url: &str) -> Self {
         let public = public_url.parse::<Uri>().ok().and_then(|url| url.host().map(str::to_owned));
-        let certified = settings.tls.iter().map(|tls| &tls.certificates).flat_map(|certificates| {
+        let certified = config.tls.iter().map(|tls| &tls.certificates).flat_map(|certificates| {
             certificates.names.iter().chain(certificates.acme.iter().flat_map(|acme| &acme.domains))
         });
         Self(certified.cloned().chain(public).collect())
     }
-}
-
-#[derive(Debug, thiserror::Error)]
-enum DomainError {
-    #[error(transparent)]
-    Gateway(#[from] GatewayError),
-    #[error(transparent)]
-    User(#[from] UserError),
 }
 
 pub(super) fn routes(config: &mut ServiceConfig) {
@@ -71,18 +63,14 @@ pub(super) fn routes(config: &mut ServiceConfig) {
         .route("/domains/revoke", post().to(revoke));
 }
 
-async fn list(admin: Data<Admin>) -> Result<Json<Vec<Domain>>, DomainError> {
+async fn list(admin: Data<AdminState>) -> Answer<Vec<Domain>> {
     let grants = domains::list(&admin.nodes.groups).await?;
     Ok(Json(grants.into_iter().map(|(domain, grant)| described(domain, grant)).collect()))
 }
 
-async fn grant(
-    admin: Data<Admin>,
-    own: Data<OwnHosts>,
-    request: Json<GrantDomain>,
-) -> Result<Json<Domain>, DomainError> {
+async fn grant(admin: Data<AdminState>, request: Json<GrantDomain>) -> Answer<Domain> {
     let domain = domains::parse(&request.domain)?;
-    if own.0.iter().any(|host| host.eq_ignore_ascii_case(&domain)) {
+    if admin.own_hosts.0.iter().any(|host| host.eq_ignore_ascii_case(&domain)) {
         let text = format!("{domain} is a name of the cluster itself; a granted domain serves nothing but APIs");
         return Err(GatewayError::Refused(text).into());
     }
@@ -94,25 +82,11 @@ async fn grant(
     Ok(Json(described(domain, grant)))
 }
 
-async fn revoke(admin: Data<Admin>, request: Json<RevokeDomain>) -> Result<Json<Done>, DomainError> {
+async fn revoke(admin: Data<AdminState>, request: Json<RevokeDomain>) -> Answer<Done> {
     domains::revoke(&admin.nodes.groups, &domains::parse(&request.domain)?).await?;
     Ok(Json(Done {}))
 }
 
 fn described(domain: String, grant: Grant) -> Domain {
     Domain { domain, namespace: grant.namespace, granted: grant.granted_ms }
-}
-
-impl ResponseError for DomainError {
-    fn status_code(&self) -> StatusCode {
-        match self {
-            Self::Gateway(GatewayError::Refused(_) | GatewayError::NotFinalized(_)) => StatusCode::BAD_REQUEST,
-            Self::Gateway(_) => StatusCode::SERVICE_UNAVAILABLE,
-            Self::User(error) => error.status_code(),
-        }
-    }
-
-    fn error_response(&self) -> HttpResponse {
-        HttpResponse::build(self.status_code()).json(Refusal { error: self.to_string() })
-    }
 }

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use whisp_containers::backend::process::images::{CachedImage, ImageError, ImageName, ImageReport, Images};
 use whisp_images::PullError;
 
-use super::{Admin, Refusal};
+use super::{AdminState, Refusal};
 
 /// `{"image": REFERENCE}` or `{"kind": KIND}`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -42,19 +42,19 @@ pub(super) fn routes(config: &mut ServiceConfig) {
         .route("/images/remove", post().to(remove));
 }
 
-async fn list(admin: Data<Admin>) -> Json<ImageReport> {
+async fn list(admin: Data<AdminState>) -> Json<ImageReport> {
     Json(images(&admin).map(Images::report).unwrap_or_default())
 }
 
-async fn pull(admin: Data<Admin>, which: Json<WhichImage>) -> Result<Json<CachedImage>, RequestError> {
+async fn pull(admin: Data<AdminState>, which: Json<WhichImage>) -> Result<Json<CachedImage>, RequestError> {
     Ok(Json(images(&admin)?.pull(which.name()?).await?))
 }
 
-async fn remove(admin: Data<Admin>, which: Json<WhichImage>) -> Result<Json<CachedImage>, RequestError> {
+async fn remove(admin: Data<AdminState>, which: Json<WhichImage>) -> Result<Json<CachedImage>, RequestError> {
     Ok(Json(images(&admin)?.remove(which.name()?).await?))
 }
 
-fn images(admin: &Admin) -> Result<&Images, RequestError> {
+fn images(admin: &AdminState) -> Result<&Images, RequestError> {
     admin.status.backend.images().ok_or(RequestError::Disabled)
 }
 

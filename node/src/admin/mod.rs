@@ -26,6 +26,7 @@
 
 mod audit;
 pub(crate) mod domains;
+mod error;
 pub(crate) mod images;
 mod nodes;
 mod overview;
@@ -43,7 +44,6 @@ use std::{convert::Infallible, path::Path, sync::Arc};
 use actix_web::{
     App, HttpResponse, HttpServer,
     dev::{Server, ServiceFactory, ServiceRequest, ServiceResponse},
-    http::StatusCode,
     middleware::from_fn,
     web::{Data, Json, JsonConfig, get, post},
 };
@@ -53,37 +53,35 @@ use protocol::ShardId;
 use serde::{Deserialize, Serialize};
 use whisp_base::task;
 use whisp_cluster::raft::consistency::Compared;
+use whisp_entities::auth::{Credentials, IdentityEntry, LimitsUpdate, NamespaceCredentials, NewUser, Users};
+use whisp_invoke::usage::Reports;
 
+use self::error::AdminError;
 pub use self::{
     nodes::{CompareReplicas, DrainNode, NodeInfo, NodeState, Nodes, NodesError, Token, WhichNode},
     socket::{SOCKET, connect},
-    status::{BackendStatus, DiskStatus, SessionStatus, Status, StatusSource},
+    status::{BackendStatus, DiskStatus, SessionStatus, Status},
 };
-pub(crate) use self::{overview::report::Reporter, socket::socket_path, status::FullStatus};
-use crate::{
-    auth::{Credentials, IdentityEntry, LimitsUpdate, NamespaceCredentials, NewUser, UserError, Users},
-    backup,
-    config::usage::Prices,
-    usage::Reports,
+pub(crate) use self::{
+    overview::report::Reporter,
+    socket::socket_path,
+    status::{FullStatus, StatusCollector},
 };
+use crate::backup;
+#[allow(deprecated)]
+pub use crate::compat::admin::{Admin, StatusSource, serve};
 
 /// Maximum size of a request body.
 pub(crate) const MAX_BODY: usize = 64 << 10;
 
 /// State shared by the admin handlers.
 #[derive(Clone)]
-pub struct Admin {
+pub(crate) struct AdminState {
     pub users: Users,
     pub nodes: Nodes,
     pub backup: backup::Source,
-    pub status: Arc<StatusSource>,
+    pub status: Arc<StatusCollector>,
     pub registry: Arc<Registry>,
-}
-
-/// [`Admin`], whose fields are all public and so cannot grow, and the further parts that admin routes need.
-#[derive(Clone)]
-pub(crate) struct Context {
-    pub admin: Admin,
     pub usage: Reports,
     pub tls: Option<tls::TlsSource>,
     pub own_hosts: domains::OwnHosts,
@@ -180,35 +178,22 @@ pub fn remove_socket(data_dir: &Path) {
 ///
 /// # Errors
 /// If the socket cannot be made.
-pub fn serve(data_dir: &Path, admin: Admin) -> std::io::Result<Server> {
-    let usage = Reports::new(admin.nodes.groups.clone(), Prices::default());
-    serve_with(
-        data_dir,
-        Context { admin, usage, tls: None, own_hosts: domains::OwnHosts::default(), dashboard_url: None },
-    )
-}
-
-/// Like [`serve`], with all parts of a node.
-pub(crate) fn serve_with(data_dir: &Path, context: Context) -> std::io::Result<Server> {
+pub(crate) fn start_server(data_dir: &Path, admin: AdminState) -> std::io::Result<Server> {
     let listener = socket::listen(data_dir)?;
-    let server = HttpServer::new(move || app(&context)).on_connect(audit::identify_local);
+    let server = HttpServer::new(move || app(&admin)).on_connect(audit::identify_local);
     // One worker, and the node alone decides when it stops.
     Ok(server.workers(1).disable_signals().shutdown_timeout(2).listen_uds(listener)?.run())
 }
 
 /// All admin routes, for the socket and for [`remote`] callers.
 fn app(
-    context: &Context,
+    admin: &AdminState,
 ) -> App<
     impl ServiceFactory<ServiceRequest, Config = (), Response = ServiceResponse, Error = actix_web::Error, InitError = ()>
     + use<>,
 > {
     App::new()
-        .app_data(Data::new(context.admin.clone()))
-        .app_data(Data::new(context.usage.clone()))
-        .app_data(Data::new(context.tls.clone()))
-        .app_data(Data::new(context.own_hosts.clone()))
-        .app_data(Data::new(Reporter::new(context)))
+        .app_data(Data::new(admin.clone()))
         .app_data(JsonConfig::default().limit(MAX_BODY).error_handler(|error, _| {
             let body = Json(Refusal { error: error.to_string() });
             actix_web::error::InternalError::from_response(error, HttpResponse::BadRequest().json(body)).into()
@@ -242,51 +227,31 @@ fn app(
         .wrap(from_fn(audit::audit))
 }
 
-type Answer<T> = Result<Json<T>, UserError>;
+type Answer<T> = Result<Json<T>, AdminError>;
 
-impl actix_web::ResponseError for UserError {
-    fn status_code(&self) -> StatusCode {
-        if self.is_askers() { StatusCode::BAD_REQUEST } else { StatusCode::SERVICE_UNAVAILABLE }
-    }
-
-    fn error_response(&self) -> HttpResponse {
-        HttpResponse::build(self.status_code()).json(Refusal { error: self.to_string() })
-    }
+async fn nodes(admin: Data<AdminState>) -> Answer<Vec<NodeInfo>> {
+    Ok(Json(admin.nodes.list()?))
 }
 
-impl actix_web::ResponseError for NodesError {
-    fn status_code(&self) -> StatusCode {
-        if self.is_askers() { StatusCode::BAD_REQUEST } else { StatusCode::SERVICE_UNAVAILABLE }
-    }
-
-    fn error_response(&self) -> HttpResponse {
-        HttpResponse::build(self.status_code()).json(Refusal { error: self.to_string() })
-    }
-}
-
-async fn nodes(admin: Data<Admin>) -> Result<Json<Vec<NodeInfo>>, NodesError> {
-    admin.nodes.list().map(Json)
-}
-
-async fn drain_node(admin: Data<Admin>, which: Json<DrainNode>) -> Result<Json<Done>, NodesError> {
+async fn drain_node(admin: Data<AdminState>, which: Json<DrainNode>) -> Answer<Done> {
     admin.nodes.drain(&which).await?;
     Ok(Json(Done {}))
 }
 
-async fn remove_node(admin: Data<Admin>, which: Json<WhichNode>) -> Result<Json<Done>, NodesError> {
+async fn remove_node(admin: Data<AdminState>, which: Json<WhichNode>) -> Answer<Done> {
     admin.nodes.remove(&which).await?;
     Ok(Json(Done {}))
 }
 
-async fn verify(admin: Data<Admin>, how: Json<CompareReplicas>) -> Result<Json<Vec<Compared>>, NodesError> {
-    admin.nodes.compare_replicas(&how).await.map(Json)
+async fn verify(admin: Data<AdminState>, how: Json<CompareReplicas>) -> Answer<Vec<Compared>> {
+    Ok(Json(admin.nodes.compare_replicas(&how).await?))
 }
 
-async fn token(admin: Data<Admin>) -> Json<Token> {
+async fn token(admin: Data<AdminState>) -> Json<Token> {
     Json(Token { token: admin.nodes.token.clone() })
 }
 
-async fn take_backup(admin: Data<Admin>, what: Json<TakeBackup>) -> HttpResponse {
+async fn take_backup(admin: Data<AdminState>, what: Json<TakeBackup>) -> HttpResponse {
     let shards = admin.backup.groups.settings().shards;
     if let Some(unknown) = what.without_shards.iter().find(|shard| **shard >= shards) {
         let error = format!("there is no shard {unknown}: this cluster has 0 to {}", shards - 1);
@@ -309,70 +274,67 @@ async fn take_backup(admin: Data<Admin>, what: Json<TakeBackup>) -> HttpResponse
     answer
 }
 
-async fn status(
-    admin: Data<Admin>,
-    tls: Data<Option<tls::TlsSource>>,
-    reporter: Data<Reporter>,
-) -> Result<Json<FullStatus>, NodesError> {
+async fn status(admin: Data<AdminState>) -> Answer<FullStatus> {
     let source = Arc::clone(&admin.status);
     // Reads the store.
     let status = task::blocking(move || source.collect()).await;
-    let mut status = status.map_err(|error| raft_store::StoreError::Failed(error.to_string()))??;
+    let status = status.map_err(|error| raft_store::StoreError::Failed(error.to_string()));
+    let mut status = status.flatten().map_err(NodesError::from)?;
     status.backend.warnings.extend(admin.nodes.invoker.kind_warnings().await);
     let timers = Some(admin.status.groups.timer_report());
-    let tls = tls.get_ref().as_ref().map(tls::TlsSource::status);
+    let tls = admin.tls.as_ref().map(tls::TlsSource::status);
     let upgrade = Some(upgrade::progress::collect(&admin.nodes).await?);
-    Ok(Json(FullStatus { status, upgrade, timers, tls, dashboard_url: reporter.dashboard_url() }))
+    Ok(Json(FullStatus { status, upgrade, timers, tls, dashboard_url: admin.dashboard_url.clone() }))
 }
 
-async fn exposition(request: actix_web::HttpRequest, admin: Data<Admin>) -> HttpResponse {
+async fn exposition(request: actix_web::HttpRequest, admin: Data<AdminState>) -> HttpResponse {
     crate::api::metrics_response(&request, &admin.registry)
 }
 
-async fn create(admin: Data<Admin>, new: Json<NewUser>) -> Answer<NamespaceCredentials> {
-    admin.users.create(&new).await.map(Json)
+async fn create(admin: Data<AdminState>, new: Json<NewUser>) -> Answer<NamespaceCredentials> {
+    Ok(Json(admin.users.create(&new).await?))
 }
 
-async fn get_user(admin: Data<Admin>, query: Json<GetUser>) -> Answer<Vec<NamespaceCredentials>> {
+async fn get_user(admin: Data<AdminState>, query: Json<GetUser>) -> Answer<Vec<NamespaceCredentials>> {
     if query.all {
-        return admin.users.all_of(&query.subject).await.map(Json);
+        return Ok(Json(admin.users.all_of(&query.subject).await?));
     }
     let found = admin.users.get(&query.subject, query.namespace.as_deref()).await?;
     Ok(Json(vec![found]))
 }
 
-async fn rotate(admin: Data<Admin>, which: Json<RotateKey>) -> Answer<NamespaceCredentials> {
-    admin.users.rotate(&which.subject, which.namespace.as_deref()).await.map(Json)
+async fn rotate(admin: Data<AdminState>, which: Json<RotateKey>) -> Answer<NamespaceCredentials> {
+    Ok(Json(admin.users.rotate(&which.subject, which.namespace.as_deref()).await?))
 }
 
-async fn whois(admin: Data<Admin>, query: Json<Whois>) -> Answer<IdentityEntry> {
-    admin.users.whois(&query.credentials).await.map(Json)
+async fn whois(admin: Data<AdminState>, query: Json<Whois>) -> Answer<IdentityEntry> {
+    Ok(Json(admin.users.whois(&query.credentials).await?))
 }
 
-async fn list(admin: Data<Admin>, query: Json<ListUsers>) -> Answer<Vec<IdentityEntry>> {
-    admin.users.list(&query.namespace, query.pick).await.map(Json)
+async fn list(admin: Data<AdminState>, query: Json<ListUsers>) -> Answer<Vec<IdentityEntry>> {
+    Ok(Json(admin.users.list(&query.namespace, query.pick).await?))
 }
 
-async fn delete(admin: Data<Admin>, query: Json<DeleteUser>) -> Answer<Done> {
+async fn delete(admin: Data<AdminState>, query: Json<DeleteUser>) -> Answer<Done> {
     admin.users.delete(&query.subject, query.namespace.as_deref()).await?;
     Ok(Json(Done {}))
 }
 
-async fn block(admin: Data<Admin>, query: Json<BlockUser>) -> Answer<Done> {
+async fn block(admin: Data<AdminState>, query: Json<BlockUser>) -> Answer<Done> {
     admin.users.set_blocked(&query.subject, query.blocked).await?;
     Ok(Json(Done {}))
 }
 
-async fn limits(admin: Data<Admin>, query: Json<OfNamespace>) -> Answer<LimitsUpdate> {
-    admin.users.limits(&query.namespace).await.map(Json)
+async fn limits(admin: Data<AdminState>, query: Json<OfNamespace>) -> Answer<LimitsUpdate> {
+    Ok(Json(admin.users.limits(&query.namespace).await?))
 }
 
-async fn set_limits(admin: Data<Admin>, query: Json<SetLimits>) -> Answer<Done> {
+async fn set_limits(admin: Data<AdminState>, query: Json<SetLimits>) -> Answer<Done> {
     admin.users.set_limits(&query.namespace, &query.limits).await?;
     Ok(Json(Done {}))
 }
 
-async fn delete_limits(admin: Data<Admin>, query: Json<OfNamespace>) -> Answer<Done> {
+async fn delete_limits(admin: Data<AdminState>, query: Json<OfNamespace>) -> Answer<Done> {
     admin.users.delete_limits(&query.namespace).await?;
     Ok(Json(Done {}))
 }

@@ -18,9 +18,8 @@ use whisp_cluster::{
         consistency::{CompareError, Compared},
     },
 };
+use whisp_invoke::Invoker;
 use whisp_transport::liveness::Members;
-
-use crate::invoke::Invoker;
 
 /// Timeout of the drain request to a peer.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);

@@ -17,7 +17,7 @@ use self::{
     report::{NodeReport, Reporter},
 };
 use super::{
-    Admin, NodeInfo, NodeState, NodesError,
+    AdminState, Answer, NodeInfo, NodeState,
     upgrade::progress::{self, Progress},
 };
 
@@ -41,8 +41,8 @@ struct Member {
 }
 
 /// Asks all live members concurrently. One that does not answer is listed without its report.
-pub(super) async fn get(admin: Data<Admin>, reporter: Data<Reporter>) -> Result<Json<Overview>, NodesError> {
-    let cluster = &admin.nodes.groups;
+pub(super) async fn get(admin: Data<AdminState>) -> Answer<Overview> {
+    let (cluster, reporter) = (&admin.nodes.groups, Reporter::new(&admin));
     let members = admin.nodes.list()?.into_iter().map(|info| member(info, cluster.node(), &reporter));
     let (nodes, upgrade) = join(join_all(members), progress::collect(&admin.nodes)).await;
     let views: Vec<_> =

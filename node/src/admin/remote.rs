@@ -11,10 +11,10 @@ use actix_web::{
     web::Bytes,
 };
 use whisp_base::clock;
+use whisp_entities::auth::{AdminTokens, FailedLogins};
 
 pub(crate) use super::audit::Caller;
-use super::{Context, audit};
-use crate::auth::{AdminTokens, FailedLogins};
+use super::{AdminState, audit};
 
 /// Precedes the socket's routes.
 pub(crate) const PREFIX: &str = "/_admin/v1";
@@ -22,7 +22,7 @@ pub(crate) const PREFIX: &str = "/_admin/v1";
 const FAILURES_PER_MINUTE: u32 = 10;
 
 pub(crate) struct Remote {
-    context: Context,
+    admin: AdminState,
     tokens: AdminTokens,
     failures: FailedLogins,
     actions_use_loopback: bool,
@@ -43,9 +43,9 @@ pub(crate) enum Denied {
 
 impl Remote {
     /// `actions_use_loopback`: connections from actions look like local ones, as they do through pasta.
-    pub fn new(context: Context, actions_use_loopback: bool) -> Self {
-        let (tokens, failures) = (super::tokens::of(&context.admin), FailedLogins::new(FAILURES_PER_MINUTE));
-        Self { context, tokens, failures, actions_use_loopback }
+    pub fn new(admin: AdminState, actions_use_loopback: bool) -> Self {
+        let (tokens, failures) = (super::tokens::of(&admin), FailedLogins::new(FAILURES_PER_MINUTE));
+        Self { admin, tokens, failures, actions_use_loopback }
     }
 
     pub fn actions_use_loopback(&self) -> bool {
@@ -81,7 +81,7 @@ impl Remote {
         }
         request.extensions_mut().insert(caller);
         // Admin requests are rare, so building the router for each keeps it out of every worker and the request path.
-        let service = super::app(&self.context).into_factory().new_service(AppConfig::default()).await.ok()?;
+        let service = super::app(&self.admin).into_factory().new_service(AppConfig::default()).await.ok()?;
         let mut response = match service.call(request).await {
             Ok(response) => response.into_parts().1,
             Err(error) => error.error_response(),

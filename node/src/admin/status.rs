@@ -15,7 +15,7 @@ use whisp_cluster::raft::{GroupReport, Groups};
 use whisp_containers::{backend::Backend, pool::Pools, report::PoolReport};
 
 use super::upgrade::progress::Progress;
-use crate::{config::Config, metrics};
+use crate::{config::NodeConfig, metrics};
 
 /// The response to `GET /status`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -86,8 +86,8 @@ pub struct SessionStatus {
 }
 
 /// Where the parts of a [`Status`] come from.
-pub struct StatusSource {
-    pub config: Arc<Config>,
+pub(crate) struct StatusCollector {
+    pub config: Arc<NodeConfig>,
     /// As bound: the configured port may be 0.
     pub api_addr: std::net::SocketAddr,
     pub started_ms: u64,
@@ -100,7 +100,7 @@ pub struct StatusSource {
     pub kinds: Vec<String>,
 }
 
-impl StatusSource {
+impl StatusCollector {
     /// Blocking: reads the store.
     ///
     /// # Errors

@@ -9,7 +9,7 @@ use actix_web::web::{Data, Json, ServiceConfig, get, post};
 use protocol::level::Feature;
 use serde::{Deserialize, Serialize};
 
-use super::{Admin, Answer};
+use super::{AdminState, Answer};
 
 pub(crate) const PATH: &str = "/throttling";
 
@@ -32,14 +32,14 @@ pub(crate) fn routes(config: &mut ServiceConfig) {
     config.route(PATH, get().to(show)).route(PATH, post().to(switch));
 }
 
-async fn show(admin: Data<Admin>) -> Answer<Throttling> {
+async fn show(admin: Data<AdminState>) -> Answer<Throttling> {
     // This read catches up with the leader, so the level is current too.
     let enforced = admin.users.enforces_all_rates().await?;
     let unavailable = admin.nodes.groups.require(Feature::Throttling).err().map(|error| error.to_string());
     Ok(Json(Throttling { enforced, unavailable }))
 }
 
-async fn switch(admin: Data<Admin>, request: Json<Enforce>) -> Answer<Throttling> {
+async fn switch(admin: Data<AdminState>, request: Json<Enforce>) -> Answer<Throttling> {
     admin.users.enforce_all_rates(request.on).await?;
     Ok(Json(Throttling { enforced: request.on, unavailable: None }))
 }

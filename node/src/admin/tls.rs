@@ -7,15 +7,11 @@
 
 use std::net::SocketAddr;
 
-use actix_web::{
-    HttpResponse, ResponseError,
-    http::StatusCode,
-    web::{Data, Json, ServiceConfig, get, post},
-};
+use actix_web::web::{Data, Json, ServiceConfig, get, post};
 use serde::{Deserialize, Serialize};
 use whisp_tls::{Certificates, TlsError};
 
-use super::{Admin, Done, Refusal};
+use super::{AdminState, Answer, Done};
 
 /// The node's TLS listener.
 #[derive(Clone)]
@@ -44,10 +40,6 @@ pub(crate) struct Renew {
     pub domain: String,
 }
 
-#[derive(Debug, thiserror::Error)]
-#[error(transparent)]
-struct Failure(#[from] TlsError);
-
 impl TlsSource {
     pub(super) fn status(&self) -> TlsStatus {
         TlsStatus { addr: self.address, status: self.certificates.status() }
@@ -58,22 +50,12 @@ pub(super) fn routes(config: &mut ServiceConfig) {
     config.route("/tls/ca", get().to(authority)).route("/tls/renew", post().to(renew));
 }
 
-async fn authority(admin: Data<Admin>) -> Result<Json<Authority>, Failure> {
+async fn authority(admin: Data<AdminState>) -> Answer<Authority> {
     Ok(Json(Authority { certificate: whisp_tls::authority_certificate(&admin.nodes.groups).await? }))
 }
 
-async fn renew(tls: Data<Option<TlsSource>>, request: Json<Renew>) -> Result<Json<Done>, Failure> {
+async fn renew(admin: Data<AdminState>, request: Json<Renew>) -> Answer<Done> {
     let no_listener = || TlsError::Refused("this node has no TLS listener (--tls-addr)".to_owned());
-    tls.get_ref().as_ref().ok_or_else(no_listener)?.certificates.renew(&request.domain).await?;
+    admin.tls.as_ref().ok_or_else(no_listener)?.certificates.renew(&request.domain).await?;
     Ok(Json(Done {}))
-}
-
-impl ResponseError for Failure {
-    fn status_code(&self) -> StatusCode {
-        if self.0.is_refusal() { StatusCode::BAD_REQUEST } else { StatusCode::SERVICE_UNAVAILABLE }
-    }
-
-    fn error_response(&self) -> HttpResponse {
-        HttpResponse::build(self.status_code()).json(Refusal { error: self.to_string() })
-    }
 }

@@ -8,15 +8,11 @@
 
 use std::time::Duration;
 
-use actix_web::{
-    HttpResponse, ResponseError,
-    http::StatusCode,
-    web::{Data, Json, ReqData, ServiceConfig, get, post},
-};
+use actix_web::web::{Data, Json, ReqData, ServiceConfig, get, post};
 use serde::{Deserialize, Serialize};
+use whisp_entities::auth::{AdminTokenInfo, AdminTokens};
 
-use super::{Admin, Done, Refusal, audit::Caller};
-use crate::auth::{AdminTokenError, AdminTokenInfo, AdminTokens};
+use super::{AdminState, Answer, Done, audit::Caller};
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -38,8 +34,6 @@ pub(crate) struct WhichToken {
     pub name: String,
 }
 
-type Answer<T> = Result<Json<T>, AdminTokenError>;
-
 pub(super) fn routes(config: &mut ServiceConfig) {
     config
         .route("/admin-tokens", get().to(list))
@@ -47,30 +41,20 @@ pub(super) fn routes(config: &mut ServiceConfig) {
         .route("/admin-tokens/revoke", post().to(revoke));
 }
 
-pub(super) fn of(admin: &Admin) -> AdminTokens {
+pub(super) fn of(admin: &AdminState) -> AdminTokens {
     AdminTokens::new(admin.backup.groups.clone(), admin.backup.key.clone())
 }
 
-async fn list(admin: Data<Admin>) -> Answer<Vec<AdminTokenInfo>> {
-    of(&admin).list().await.map(Json)
+async fn list(admin: Data<AdminState>) -> Answer<Vec<AdminTokenInfo>> {
+    Ok(Json(of(&admin).list().await?))
 }
 
-async fn create(admin: Data<Admin>, caller: ReqData<Caller>, new: Json<NewToken>) -> Answer<CreatedToken> {
+async fn create(admin: Data<AdminState>, caller: ReqData<Caller>, new: Json<NewToken>) -> Answer<CreatedToken> {
     let token = of(&admin).create(&new.name, new.expires_in_ms.map(Duration::from_millis), &caller.who).await?;
     Ok(Json(CreatedToken { name: new.into_inner().name, token }))
 }
 
-async fn revoke(admin: Data<Admin>, which: Json<WhichToken>) -> Answer<Done> {
+async fn revoke(admin: Data<AdminState>, which: Json<WhichToken>) -> Answer<Done> {
     of(&admin).revoke(&which.name).await?;
     Ok(Json(Done {}))
-}
-
-impl ResponseError for AdminTokenError {
-    fn status_code(&self) -> StatusCode {
-        if self.is_refusal() { StatusCode::BAD_REQUEST } else { StatusCode::SERVICE_UNAVAILABLE }
-    }
-
-    fn error_response(&self) -> HttpResponse {
-        HttpResponse::build(self.status_code()).json(Refusal { error: self.to_string() })
-    }
 }

@@ -3,6 +3,7 @@
 use actix_web::HttpResponse;
 use protocol::{Activation, ActivationId, ActivationStatus, EntityName, activation::ActivationSummary};
 use serde::Serialize;
+use whisp_invoke::activations::scan::{Cursor, PAGE_RECORDS, Scan};
 
 use super::{
     activations::activation_query,
@@ -10,7 +11,6 @@ use super::{
     extract::{Call, Query},
     respond,
 };
-use crate::activations::scan::{Cursor, PAGE_RECORDS, Scan};
 
 /// One request examines at most this many records.
 const MAX_SCANNED: usize = 10_000;

@@ -6,15 +6,16 @@ use actix_web::HttpResponse;
 use protocol::{EntityName, ErrorCode, peer::leader::Which};
 use serde::Serialize;
 use tokio::{sync::Semaphore, time::timeout};
-
-use super::{Services, activations::activation_query, body::blocking, error::ApiError, extract::Call, respond};
-use crate::{
+use whisp_invoke::{
     activations::{
         scan::{PAGE_RECORDS, Scan},
         stats::{Aggregator, Range, Sequences, Stats},
     },
-    config::{Settings, StoreLevel, usage::Prices},
+    config::Prices,
 };
+
+use super::{activations::activation_query, body::blocking, error::ApiError, extract::Call, respond};
+use crate::config::{NodeConfig, StoreLevel};
 
 const DEFAULT_RANGE_MS: u64 = 3_600_000;
 const MAX_RECORDS: usize = 50_000;
@@ -30,11 +31,11 @@ pub(crate) struct ActivationStats {
 }
 
 impl ActivationStats {
-    pub fn new(settings: &Settings) -> Self {
-        let config = &settings.config.activations;
-        let levels = [config.store_blocking_result_level, config.store_non_blocking_result_level];
+    pub fn new(config: &NodeConfig) -> Self {
+        let records = &config.activations;
+        let levels = [records.store_blocking_result_level, records.store_non_blocking_result_level];
         Self {
-            prices: settings.prices.clone(),
+            prices: config.prices.clone(),
             stores_all_records: levels == [StoreLevel::StoreAlways; 2],
             permits: Semaphore::new(MAX_CONCURRENT),
         }
@@ -53,8 +54,7 @@ struct Document<'a> {
 /// `?name=&since=&upto=&step=`: 200 · 400 · 403 not the caller's · 429 too many at once · 503.
 pub(super) async fn get(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(&namespace, &namespace)?;
-    let ActivationStats { prices, stores_all_records, permits } =
-        &Services::of(call.request()).ok_or_else(ApiError::no_route)?.activation_stats;
+    let ActivationStats { prices, stores_all_records, permits } = &call.state.services()?.activation_stats;
     let Which { name, since_ms, upto_ms } = activation_query(&call.query)?;
     let upto = upto_ms.unwrap_or(call.received_ms);
     let since = since_ms.unwrap_or(upto.saturating_sub(DEFAULT_RANGE_MS));

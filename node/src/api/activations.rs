@@ -9,6 +9,7 @@ use protocol::{
     peer::leader::Which,
 };
 use serde::Serialize;
+use whisp_invoke::activations::query::Activations;
 
 use super::{
     error::ApiError,
@@ -16,7 +17,6 @@ use super::{
     large,
     respond::{self, json_error},
 };
-use crate::activations::query::Activations;
 
 const COLLECTION: &str = "activations";
 

@@ -13,9 +13,9 @@ use protocol::{
 };
 use serde::Serialize;
 use whisp_base::metrics;
+use whisp_invoke::Cancellation;
 
-use super::{Services, activations::activation_query, error::ApiError, extract::Call, respond};
-use crate::invoke::Cancellation;
+use super::{activations::activation_query, error::ApiError, extract::Call, respond};
 
 /// The end of the last page, which bounds the replies of nodes and shards.
 const MAX_LISTED: usize = 10_000;
@@ -126,7 +126,7 @@ pub async fn cancel(call: &Call, namespace: EntityName, id: &str) -> Result<Http
         Cancellation::NotFound => ("not_found", Err(ApiError::missing())),
         Cancellation::Unreachable => ("not_found", Err(ApiError::unavailable(UNREACHABLE))),
     };
-    if let Some(services) = Services::of(call.request()) {
+    if let Some(services) = &call.state.services {
         services.cancellations.counter(outcome).inc();
     }
     response

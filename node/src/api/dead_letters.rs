@@ -7,16 +7,16 @@ use protocol::{
     retry::{DeadLetterQuery, PageStart},
 };
 use serde_json::json;
+use whisp_invoke::{
+    RedriveError,
+    activations::dead_letters::{DeadLetterDocument, DeadLetters, PAGE},
+};
 
 use super::{
     error::ApiError,
     extract::Call,
     invoke, large,
     respond::{self, json_error},
-};
-use crate::{
-    activations::dead_letters::{DeadLetterDocument, DeadLetters, PAGE},
-    invoke::accepted::RedriveError,
 };
 
 /// Lists leave out payloads whose stored size is larger.
@@ -125,7 +125,9 @@ impl From<RedriveError> for ApiError {
     fn from(error: RedriveError) -> Self {
         match error {
             RedriveError::Missing => Self::missing(),
-            RedriveError::ActionGone(_) => Self::new(ErrorCode::Conflict, error.to_string()),
+            RedriveError::ActionGone(_) | RedriveError::VersionGone(_) => {
+                Self::new(ErrorCode::Conflict, error.to_string())
+            }
             RedriveError::Action(error) => error.into(),
             RedriveError::Refused(error) => error.into(),
             RedriveError::Shard(error) => error.into(),

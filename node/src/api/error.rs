@@ -10,14 +10,10 @@ use protocol::{
     messages,
 };
 use whisp_cluster::raft::ProposeError;
+use whisp_entities::{EntityError, arguments::ArgumentsError, auth::AuthError};
+use whisp_invoke::{FireError, InvocationError, throttle::Throttled};
 
 use super::{extract::new_transaction_id, respond};
-use crate::{
-    auth::AuthError,
-    entities::{EntityError, arguments::ArgumentsError},
-    invoke::{InvocationError, accepted::FireError},
-    throttle::Throttled,
-};
 
 /// An error response.
 #[derive(Debug)]
@@ -197,8 +193,8 @@ impl From<FireError> for ApiError {
     }
 }
 
-impl From<crate::invoke::InvokeError> for ApiError {
-    fn from(error: crate::invoke::InvokeError) -> Self {
+impl From<whisp_invoke::InvokeError> for ApiError {
+    fn from(error: whisp_invoke::InvokeError) -> Self {
         InvocationError::from(error).into()
     }
 }

@@ -19,18 +19,19 @@ use protocol::{
     names::{MAX_NAME, NameError},
 };
 use rand::{Rng, distr::Alphanumeric};
+use whisp_entities::EntityError;
+use whisp_invoke::telemetry::current_trace;
 
 use super::{
-    AppState, body::BodyBudget, error::ApiError, proxies::client_address, respond::REQUEST_ID, traces::TRACEPARENT,
+    ApiState, body::BodyBudget, error::ApiError, proxies::client_address, respond::REQUEST_ID, traces::TRACEPARENT,
 };
-use crate::{entities::EntityError, telemetry::current_trace};
 
 /// Longer ids than this are not adopted: they are stored with queued work and go into containers.
 const MAX_TRANSACTION_ID: usize = 4096;
 
 /// An authenticated request without its body.
 pub struct Call {
-    pub state: web::Data<AppState>,
+    pub state: web::Data<ApiState>,
     /// Memory that large bodies share.
     pub bodies: web::Data<BodyBudget>,
     pub caller: Arc<Identity>,
@@ -72,7 +73,7 @@ impl Call {
     /// Authentication failed (401), or the client does not accept JSON (406).
     pub fn new(
         request: &HttpRequest,
-        state: web::Data<AppState>,
+        state: web::Data<ApiState>,
         bodies: web::Data<BodyBudget>,
         transaction: TransactionId,
         received_ms: u64,
@@ -139,7 +140,7 @@ impl Call {
     /// errors are reported before other errors, and a missing action after them.
     ///
     /// # Errors
-    /// 403, or a package error from [`check_reach`](crate::entities::Entities::check_reach).
+    /// 403, or a package error from [`check_reach`](whisp_entities::Entities::check_reach).
     pub async fn may_read<T>(
         &self,
         name: &FullyQualifiedName,
@@ -281,7 +282,7 @@ impl Query {
     ///
     /// # Errors
     /// 400 for values that are out of range.
-    pub fn paging(&self, state: &AppState, collection: &str) -> Result<Paging, ApiError> {
+    pub fn paging(&self, state: &ApiState, collection: &str) -> Result<Paging, ApiError> {
         let limits = state.entities.system_limits();
         self.paging_within(limits.list_default, limits.list_max, collection)
     }

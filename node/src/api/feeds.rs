@@ -3,7 +3,7 @@
 use actix_web::HttpResponse;
 use protocol::EntityName;
 
-use super::{Services, collections, error::ApiError, extract::Call};
+use super::{collections, error::ApiError, extract::Call};
 
 /// `GET …/feeds?skip=&limit=`: 200 by trigger name · 400 · 403 not the caller's · 503.
 pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
@@ -12,7 +12,7 @@ pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, Ap
     if paging.count {
         return Err(ApiError::query("count", "feeds cannot be counted"));
     }
-    let feeds = &Services::of(call.request()).ok_or_else(ApiError::no_route)?.feeds;
+    let feeds = &call.state.services()?.feeds;
     let page =
         feeds.list(&namespace, paging.skip, paging.limit).await.map_err(|error| ApiError::unavailable(error.0))?;
     collections::document(call, &page).await

@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use actix_web::HttpResponse;
 use protocol::{FullyQualifiedName, RawJson, entity::RuleStatus, json::Members, messages};
+use whisp_entities::arguments::rule_payload;
+use whisp_invoke::{Firing, RuleOutcome, has_active_rule, parameters_json};
 
 use super::{
     body::Body,
@@ -14,10 +16,6 @@ use super::{
     extract::{Call, headers_json},
     idempotency::KeyedRequest,
     invoke,
-};
-use crate::{
-    entities::arguments::rule_payload,
-    invoke::accepted::{Firing, RuleOutcome, has_active_rule, parameters_json},
 };
 
 /// 202 with the id of the trigger's record · 204 no active rule · 400 · 403 · 404 · 409 · 413 · 422 · 429 · 503.

@@ -10,10 +10,10 @@ use actix_web::{
     },
 };
 
-use super::{AppState, error::ApiError, operations, pollers::PollerId, proxies::peer_address, respond};
+use super::{ApiState, error::ApiError, operations, pollers::PollerId, proxies::peer_address, respond};
 
 /// Answers `request` if it is a health check.
-pub fn route(request: &HttpRequest, state: &AppState) -> Option<Result<HttpResponse, ApiError>> {
+pub fn route(request: &HttpRequest, state: &ApiState) -> Option<Result<HttpResponse, ApiError>> {
     let is_options = match *request.method() {
         Method::GET | Method::HEAD => false,
         // A CORS preflight has to succeed, or the browser could not read a failing check.
@@ -36,7 +36,7 @@ pub fn route(request: &HttpRequest, state: &AppState) -> Option<Result<HttpRespo
 }
 
 /// `/ready`: 200 · 503 drained or stopping. This only advises load balancers: the node may still serve requests.
-fn ready(request: &HttpRequest, state: &AppState) -> Result<HttpResponse, ApiError> {
+fn ready(request: &HttpRequest, state: &ApiState) -> Result<HttpResponse, ApiError> {
     let is_ready = state.serving.is_ready() && !state.invoker.is_draining();
     state.serving.record_poll(poller(request), is_ready);
     if is_ready {

@@ -19,7 +19,7 @@ use whisp_feeds::{
 };
 
 use super::{
-    AppState, Services,
+    ApiState,
     body::Body,
     error::ApiError,
     extract::{header_members, percent_decoded},
@@ -38,7 +38,7 @@ pub(super) async fn answer(
     request: &HttpRequest,
     path: &str,
     body: &mut Body,
-    state: &AppState,
+    state: &ApiState,
     transaction: &TransactionId,
     received_ms: u64,
 ) -> HttpResponse {
@@ -63,7 +63,7 @@ async fn deliver(
     trigger: Option<FullyQualifiedName>,
     token: &str,
     body: &mut Body,
-    state: &AppState,
+    state: &ApiState,
     received_ms: u64,
 ) -> Result<HttpResponse, ApiError> {
     if state.serving.is_draining() {
@@ -73,7 +73,7 @@ async fn deliver(
     state.groups.fresh(state.isolated_serving).await?;
 
     // Every miss gets the same 404, before the body is read, so that it reveals nothing about a namespace.
-    let (services, trigger) = Services::of(request).zip(trigger).ok_or_else(ApiError::missing)?;
+    let (services, trigger) = state.services.as_ref().zip(trigger).ok_or_else(ApiError::missing)?;
     let feed = services.feeds.feed(&trigger).await.map_err(push_error)?.ok_or_else(ApiError::missing)?;
     let endpoint = Endpoint::of(&feed.feed().config).filter(|endpoint| endpoint.has_token(token));
     let endpoint = endpoint.ok_or_else(ApiError::missing)?;

@@ -20,12 +20,10 @@ use protocol::{
 };
 use sha2::{Digest, Sha256};
 use whisp_base::{clock, metrics::list};
+use whisp_invoke::{FireError, InvocationError};
 
-use super::{Services, error::ApiError, extract::Call, respond};
-use crate::{
-    config::idempotency::KeyLimits,
-    invoke::{InvocationError, accepted::FireError},
-};
+use super::{error::ApiError, extract::Call, respond};
+use crate::config::idempotency::KeyLimits;
 
 const KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// Marks the response to a repeated request.
@@ -93,7 +91,7 @@ impl<'a> KeyedRequest<'a> {
     ) -> Result<Option<Self>, ApiError> {
         let Some(key) = parse(call.headers())? else { return Ok(None) };
         call.state.groups.require(Feature::IdempotencyKeys)?;
-        let service = &Services::of(call.request()).ok_or_else(ApiError::no_route)?.idempotency;
+        let service = &call.state.services()?.idempotency;
         let version = call.query.get("version").unwrap_or_default();
         let claim = KeyClaim {
             namespace: call.caller.namespace.clone(),

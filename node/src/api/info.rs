@@ -12,7 +12,7 @@ use whisp_containers::{
     logs::rfc3339_nanos,
 };
 
-use super::{AppState, respond};
+use super::{ApiState, respond};
 
 #[derive(Serialize)]
 struct Root<'a> {
@@ -58,7 +58,7 @@ struct Limits {
 }
 
 /// `GET /`: 200. Clients compare the whole document, so it has no Whisp-specific fields.
-pub fn root(state: &AppState) -> HttpResponse {
+pub fn root(state: &ApiState) -> HttpResponse {
     let kinds = state.entities.cluster_kinds();
     respond::ok(&Root {
         description: "OpenWhisk",
@@ -69,7 +69,7 @@ pub fn root(state: &AppState) -> HttpResponse {
 }
 
 impl<'a> Capabilities<'a> {
-    pub fn of(state: &AppState, kinds: &'a Kinds) -> Self {
+    pub fn of(state: &ApiState, kinds: &'a Kinds) -> Self {
         let limits = state.entities.system_limits();
         let bytes = |mb: u32| u64::from(mb) << 20;
         let limits = Limits {

@@ -7,12 +7,10 @@ use protocol::{
     Activation, ActivationId, ActivationStatus, FullyQualifiedName, RawJson, activation::ActivationDocument, messages,
 };
 use serde::Serialize;
+use whisp_entities::resolved::ResolvedAction;
+use whisp_invoke::{Invocation, Invoked};
 
 use super::{body::Body, error::ApiError, extract::Call, idempotency::KeyedRequest, respond};
-use crate::{
-    entities::resolved::ResolvedAction,
-    invoke::{Invocation, Invoked},
-};
 
 /// Longest wait for a result.
 const MAX_WAIT_MS: u64 = 60_000;

@@ -10,6 +10,7 @@ use actix_web::{
 };
 use futures_util::{Stream, StreamExt, stream};
 use protocol::{ByteSize, FullyQualifiedName, ShardId, entity::Entity};
+use whisp_entities::Entities;
 
 use super::{
     body::LARGE,
@@ -17,7 +18,6 @@ use super::{
     extract::Call,
     respond::{self, json_error},
 };
-use crate::entities::Entities;
 
 /// Memory reserved for one chunk of a streamed response: a record with its logs, or an entity.
 const PIECE: ByteSize = ByteSize::mib(12);

@@ -41,8 +41,8 @@ mod remote_admin;
 mod respond;
 mod rules;
 mod server;
-mod services;
 mod serving;
+mod state;
 mod tls;
 mod traces;
 mod triggers;
@@ -50,21 +50,17 @@ mod usage;
 mod versions;
 mod web;
 
-use std::{
-    rc::Rc,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{rc::Rc, time::Instant};
 
 use actix_web::{
     HttpRequest, HttpResponse,
     http::{ConnectionType, Method, Version},
     web::{Data, Payload},
 };
-use prometheus_client::registry::Registry;
 use protocol::{EntityName, FullyQualifiedName, TransactionId, messages};
 use whisp_base::clock;
-use whisp_cluster::raft::{Freshness, Groups, PROPOSE_TIMEOUT};
+use whisp_cluster::raft::{Freshness, PROPOSE_TIMEOUT};
+use whisp_invoke::telemetry::{Transaction, in_transaction};
 
 pub(crate) use self::tls::{Handshakes, TlsListener};
 pub(crate) use self::{
@@ -74,8 +70,8 @@ pub(crate) use self::{
     exposition::{metrics_response, serve_metrics},
     idempotency::Idempotency,
     listeners::Listeners,
-    server::serve_with,
-    services::Services,
+    server::start_server,
+    state::{ApiState, Services},
 };
 use self::{
     body::{Body, BodyBudget},
@@ -83,14 +79,9 @@ use self::{
     error::ApiError,
     extract::{Call, segments, transaction_id},
 };
-pub use self::{metrics::HttpMetrics, server::serve, serving::Serving};
-use crate::{
-    activations::query::Activations,
-    auth::Authenticator,
-    entities::Entities,
-    invoke::Invoker,
-    telemetry::{Transaction, in_transaction},
-};
+pub use self::{metrics::HttpMetrics, serving::Serving};
+#[allow(deprecated)]
+pub use crate::compat::api::{AppState, serve};
 
 /// Maximum URI length in bytes.
 const MAX_URI: usize = 8 << 10;
@@ -99,21 +90,6 @@ const BASE: &str = "/api/v1";
 /// The prefix of web actions, after [`BASE`].
 const WEB: &str = "/web/";
 
-/// What handlers need of the node. Cheap to clone.
-#[derive(Clone)]
-pub struct AppState {
-    pub entities: Entities,
-    pub activations: Activations,
-    pub invoker: Invoker,
-    pub keys: Arc<Authenticator>,
-    pub registry: Arc<Registry>,
-    pub metrics: HttpMetrics,
-    pub serving: Serving,
-    pub groups: Groups,
-    /// How long known actions can still be invoked while the cluster has no leader.
-    pub isolated_serving: Duration,
-}
-
 /// Handles a request. Every error becomes a response.
 ///
 /// actix-web allocates and copies this future for every request, and it is as large as its largest inline branch. So
@@ -121,7 +97,7 @@ pub struct AppState {
 async fn answer(
     request: HttpRequest,
     payload: Payload,
-    state: Data<AppState>,
+    state: Data<ApiState>,
     bodies: Data<BodyBudget>,
 ) -> HttpResponse<Answer> {
     let began = Instant::now();
@@ -159,7 +135,7 @@ async fn answer_as(
     transaction: TransactionId,
     request: HttpRequest,
     body: &mut Body,
-    state: Data<AppState>,
+    state: Data<ApiState>,
     bodies: Data<BodyBudget>,
 ) -> HttpResponse {
     let received_ms = clock::unix_ms();
@@ -169,11 +145,11 @@ async fn answer_as(
     let under_api = request.uri().path().strip_prefix(BASE).filter(|rest| rest.is_empty() || rest.starts_with('/'));
     let outcome = if is_uri_too_long(&request) {
         Err(ApiError::uri_too_long())
-    } else if let Some((route, admin)) = remote_admin::route(&request) {
+    } else if let Some((route, admin)) = remote_admin::route(&request, &state) {
         return Box::pin(remote_admin::answer(&request, route, admin, None, body, &transaction)).await;
     } else if let Some(token) = tls::challenge_token(&request) {
         Box::pin(tls::answer_challenge(token, &state)).await
-    } else if let Some(claim) = gateway::claims(&request)
+    } else if let Some(claim) = gateway::claims(&request, &state)
         && let Some(response) =
             Box::pin(gateway::answer(&request, claim, body, &state, &transaction, received_ms)).await
     {
@@ -212,7 +188,7 @@ async fn authenticated(
     request: &HttpRequest,
     path: &str,
     body: &mut Body,
-    state: Data<AppState>,
+    state: Data<ApiState>,
     bodies: Data<BodyBudget>,
     transaction: &TransactionId,
     received_ms: u64,
@@ -224,7 +200,7 @@ async fn authenticated(
 }
 
 /// The read barrier before any cluster state is read, including credentials. Invocations can proceed without a leader.
-async fn up_to_date(request: &HttpRequest, state: &AppState) -> Result<Freshness, ApiError> {
+async fn up_to_date(request: &HttpRequest, state: &ApiState) -> Result<Freshness, ApiError> {
     match *request.method() {
         Method::POST => return Ok(state.groups.fresh(state.isolated_serving).await?),
         // Writes are conditional on the entities they read, and catch up with the leader before rejecting a request
@@ -245,11 +221,11 @@ fn is_api_docs(path: &str) -> bool {
 }
 
 /// Paths outside the API, except for the [`health`] routes. They need no credentials.
-fn outside(request: &HttpRequest, state: &AppState) -> Result<HttpResponse, ApiError> {
+fn outside(request: &HttpRequest, state: &ApiState) -> Result<HttpResponse, ApiError> {
     match (request.method(), request.uri().path()) {
         (&Method::GET, "/") => Ok(info::root(state)),
         (&Method::GET, path) if is_api_docs(path) => Ok(info::api_docs()),
-        (&Method::GET, "/metrics") if Services::of(request).is_none_or(|services| services.serves_metrics) => {
+        (&Method::GET, "/metrics") if state.services.as_ref().is_none_or(|services| services.serves_metrics) => {
             exposition::get(request, &state.registry)
         }
         _ => Err(ApiError::no_route()),

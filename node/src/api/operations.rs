@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::{
-    AppState,
+    ApiState,
     error::{self, ApiError},
     respond,
 };
@@ -28,22 +28,22 @@ enum Health {
 }
 
 /// `/invokers`: 200.
-pub fn list(state: &AppState) -> Result<HttpResponse, ApiError> {
+pub fn list(state: &ApiState) -> Result<HttpResponse, ApiError> {
     Ok(respond::ok(&invokers(state)?))
 }
 
 /// `/invokers/healthy/count`: 200.
-pub fn count_healthy(state: &AppState) -> Result<HttpResponse, ApiError> {
+pub fn count_healthy(state: &ApiState) -> Result<HttpResponse, ApiError> {
     Ok(respond::ok(&healthy(&invokers(state)?)))
 }
 
 /// `/invokers/ready`: 200 · 500 some node is not up.
-pub fn all_healthy(state: &AppState) -> Result<HttpResponse, ApiError> {
+pub fn all_healthy(state: &ApiState) -> Result<HttpResponse, ApiError> {
     Ok(ready(&invokers(state)?))
 }
 
 /// The members of the cluster as this node sees them, by `invoker<id>/<name>`.
-fn invokers(state: &AppState) -> Result<BTreeMap<String, Health>, ApiError> {
+fn invokers(state: &ApiState) -> Result<BTreeMap<String, Health>, ApiError> {
     let table = state.groups.node_table().map_err(|error| {
         tracing::error!(%error, "failed to list invokers");
         ApiError::default_of(ErrorCode::Internal)

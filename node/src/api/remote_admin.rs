@@ -7,7 +7,7 @@ use actix_web::{
 use protocol::{ByteSize, EntityName, ErrorCode, TransactionId};
 
 use super::{
-    Services,
+    ApiState,
     body::Body,
     error::ApiError,
     proxies::{client_address, forwarded_https, is_from_trusted_proxy, peer_address},
@@ -20,9 +20,9 @@ use crate::admin::{
 };
 
 /// The admin route that `request` is for, with its query, and the admin API that serves it.
-pub(super) fn route(request: &HttpRequest) -> Option<(&str, &Remote)> {
+pub(super) fn route<'a>(request: &'a HttpRequest, state: &'a ApiState) -> Option<(&'a str, &'a Remote)> {
     let route = request.uri().path_and_query()?.as_str().strip_prefix(PREFIX).filter(|rest| rest.starts_with('/'))?;
-    Some((route, &Services::of(request)?.admin))
+    Some((route, &state.services.as_ref()?.admin))
 }
 
 /// The route's response · 401 no valid token · 403 insecure transport · 429 too many invalid tokens · 503 no quorum.

@@ -14,7 +14,7 @@ use protocol::ByteSize;
 use tokio::{net::TcpStream, sync::watch};
 
 use super::{
-    AppState, DashboardListener, Services, answer,
+    ApiState, DashboardListener, answer,
     body::BodyBudget,
     connection::{Guarded, Timeouts},
     listeners::Listeners,
@@ -30,22 +30,15 @@ const SHUTDOWN_SECONDS: u64 = 5;
 /// Time for a client that is still sending a rejected body to read the response.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Serves the API on `listeners`. The server runs once it is awaited or spawned on an actix system, and stops through its
-/// handle only.
+/// Serves the API on the plain, TLS and dashboard listeners. The server runs once it is awaited or spawned on an actix
+/// system, and stops through its handle only. [`Listeners`] closes the sockets before that.
 ///
 /// # Errors
 /// If a listener cannot be used.
-pub fn serve(config: &Http, state: AppState, listeners: Vec<TcpListener>) -> std::io::Result<Server> {
-    serve_with(config, &Proxy::default(), state, None, listeners, None, None).map(|(server, _)| server)
-}
-
-/// Like [`serve`], with proxy settings, the TLS and dashboard listeners, and a way to close the listeners before the
-/// server stops.
-pub(crate) fn serve_with(
+pub(crate) fn start_server(
     config: &Http,
     proxy: &Proxy,
-    state: AppState,
-    services: Option<Services>,
+    state: ApiState,
     listeners: Vec<TcpListener>,
     tls: Option<TlsListener>,
     dashboard: Option<DashboardListener>,
@@ -64,7 +57,7 @@ pub(crate) fn serve_with(
     let metrics = state.metrics.clone();
     let (state, bodies) = (Data::new(state), Data::new(BodyBudget::new(LARGE_BODIES, config.body_timeout)));
     let timeouts = Timeouts { head: config.head_timeout, answer: config.body_timeout };
-    let (keep_alive, services) = (config.keep_alive, services.map(Data::new));
+    let keep_alive = config.keep_alive;
     let mut server = ServerBuilder::new()
         .workers(config.workers)
         .max_concurrent_connections(connections_per_worker(config, descriptors()))
@@ -74,7 +67,6 @@ pub(crate) fn serve_with(
     for (listener, acceptor, dashboard) in listeners {
         let (state, bodies, stopping) = (state.clone(), bodies.clone(), stopping.clone());
         let (metrics, closing, trusted) = (metrics.clone(), closing.clone(), proxy.trusted_proxies.clone());
-        let services = services.clone();
         // Connections inherit this. Nagle's algorithm would hold a stream's chunk until the last one is acknowledged.
         rustix::net::sockopt::set_tcp_nodelay(&listener, true)?;
         // Equivalent to `actix_web::HttpServer`, with each connection wrapped in `Guarded`.
@@ -83,7 +75,6 @@ pub(crate) fn serve_with(
                 .app_data(state.clone())
                 .app_data(bodies.clone())
                 .app_data(TrustedProxies(trusted.clone()))
-                .configure(|app| services.iter().for_each(|services| _ = app.app_data(services.clone())))
                 .configure(|app| dashboard.iter().for_each(|dashboard| _ = app.app_data(dashboard.clone())))
                 .default_service(web::to(answer))
                 .wrap_fn(|mut request, routes| {

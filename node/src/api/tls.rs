@@ -32,7 +32,7 @@ use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use whisp_base::metrics::list;
 
 use super::{
-    AppState,
+    ApiState,
     connection::{Guarded, Timeouts},
     error::ApiError,
     metrics::OpenConnection,
@@ -68,7 +68,7 @@ pub(super) fn challenge_token(request: &HttpRequest) -> Option<&str> {
 }
 
 /// 200 the challenge's response · 404 no such challenge is pending.
-pub(super) async fn answer_challenge(token: &str, state: &AppState) -> Result<HttpResponse, ApiError> {
+pub(super) async fn answer_challenge(token: &str, state: &ApiState) -> Result<HttpResponse, ApiError> {
     let response = whisp_tls::challenge_response(&state.groups, token).await.map_err(|error| {
         tracing::error!(%error, "failed to read an ACME challenge");
         ApiError::default_of(ErrorCode::Internal)

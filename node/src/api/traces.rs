@@ -2,11 +2,8 @@
 
 use actix_web::HttpRequest;
 use protocol::TransactionId;
-
-use crate::telemetry::{
-    context::TraceContext,
-    tracer::{RequestSpan, Tracer},
-};
+use protocol::trace::TraceContext;
+use whisp_invoke::telemetry::tracer::{RequestSpan, Tracer};
 
 pub(super) const TRACEPARENT: &str = "traceparent";
 

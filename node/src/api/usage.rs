@@ -2,14 +2,14 @@
 
 use actix_web::HttpResponse;
 use protocol::{EntityName, ErrorCode};
+use whisp_invoke::usage::{Request, UsageError};
 
-use super::{Services, error::ApiError, extract::Call, respond};
-use crate::usage::{Request, UsageError};
+use super::{error::ApiError, extract::Call, respond};
 
 /// 200 as JSON or, with `format=csv`, as CSV · 400 · 403 not the caller's · 503.
 pub async fn get(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(&namespace, &namespace)?;
-    let services = Services::of(call.request()).ok_or_else(ApiError::no_route)?;
+    let services = call.state.services()?;
     let as_csv = match call.query.get("format") {
         None | Some("json") => false,
         Some("csv") => true,

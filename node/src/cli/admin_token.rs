@@ -2,6 +2,7 @@
 
 use clap::Subcommand;
 use serde_json::json;
+use whisp_entities::auth::AdminTokenInfo;
 
 use super::{CliError, Target, client, print, table};
 use crate::{
@@ -9,7 +10,6 @@ use crate::{
         Done,
         tokens::{CreatedToken, NewToken, WhichToken},
     },
-    auth::AdminTokenInfo,
     config::HumanDuration,
 };
 

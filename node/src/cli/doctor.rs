@@ -31,10 +31,11 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use whisp_containers::manifest::Manifest;
+use whisp_invoke::telemetry;
 
 use self::report::Report;
 use super::{CliError, start};
-use crate::{config::Settings, telemetry};
+use crate::config::NodeConfig;
 
 /// How long background tasks of the temporary back end get to end.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -56,9 +57,9 @@ pub fn run(arguments: Arguments) -> Result<(), CliError> {
     machine::kernel(&mut report);
     machine::processor(&mut report);
     match load(arguments.start) {
-        Ok((settings, manifest)) => {
+        Ok((config, manifest)) => {
             report.ok("configuration", "valid");
-            check_node(&settings, &manifest, &mut report)?;
+            check_node(&config, &manifest, &mut report)?;
         }
         Err(problem) => {
             let fix = "correct it and run doctor again; the remaining checks depend on the configuration";
@@ -69,21 +70,20 @@ pub fn run(arguments: Arguments) -> Result<(), CliError> {
 }
 
 /// Loads everything that `whisp start` validates before it touches the machine.
-fn load(arguments: start::Arguments) -> Result<(Settings, Manifest), String> {
-    let settings = arguments.settings().map_err(|error| error.to_string())?;
+fn load(arguments: start::Arguments) -> Result<(NodeConfig, Manifest), String> {
+    let config = arguments.load().map_err(|error| error.to_string())?;
     // The back end's log would interleave with the report, so it is shown only on request.
     if std::env::var_os(telemetry::FILTER_VARIABLE).is_some() {
-        telemetry::init(settings.config.log_format).map_err(|error| error.to_string())?;
+        telemetry::init(config.log_format).map_err(|error| error.to_string())?;
     }
-    let manifest = match &settings.config.containers.runtimes_manifest {
+    let manifest = match &config.containers.runtimes_manifest {
         None => Manifest::upstream(),
         Some(path) => Manifest::read(path).map_err(|error| error.to_string())?,
     };
-    Ok((settings, manifest))
+    Ok((config, manifest))
 }
 
-fn check_node(settings: &Settings, manifest: &Manifest, report: &mut Report) -> Result<(), CliError> {
-    let config = &settings.config;
+fn check_node(config: &NodeConfig, manifest: &Manifest, report: &mut Report) -> Result<(), CliError> {
     machine::open_files(config, report);
     machine::memory(config, report);
     machine::clock(config, report);
@@ -99,7 +99,7 @@ fn check_node(settings: &Settings, manifest: &Manifest, report: &mut Report) -> 
     let storage = storage::check(config, timers, report);
     runtime.block_on(interrupted.run_until_cancelled(seeds::check(config, timers, storage.fsync, report)));
     if let Some(scratch) = &storage.scratch {
-        let trial = backend::Trial { settings, manifest, node: &node, scratch: scratch.path(), api_addr };
+        let trial = backend::Trial { config, manifest, node: &node, scratch: scratch.path(), api_addr };
         runtime.block_on(trial.run(&runtime, &interrupted, report));
     }
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);

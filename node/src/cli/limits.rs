@@ -2,14 +2,12 @@
 
 use clap::{Subcommand, ValueEnum};
 use serde_json::json;
+use whisp_entities::auth::LimitsUpdate;
 
 use super::{CliError, Target, client, print};
-use crate::{
-    admin::{
-        Done, OfNamespace, SetLimits,
-        throttling::{self, Enforce, Throttling},
-    },
-    auth::LimitsUpdate,
+use crate::admin::{
+    Done, OfNamespace, SetLimits,
+    throttling::{self, Enforce, Throttling},
 };
 
 #[derive(Debug, Subcommand)]

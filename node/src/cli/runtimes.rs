@@ -10,7 +10,7 @@ use whisp_containers::{
 };
 
 use super::{CliError, Target, print, table};
-use crate::config::Settings;
+use crate::config::NodeConfig;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -59,38 +59,38 @@ const NO_INTERPRETERS: &str =
 pub fn run(command: Command) -> Result<(), CliError> {
     match command {
         Command::List(options) => {
-            let (settings, target) = options.load()?;
-            let all = list(&settings)?;
+            let (config, target) = options.load()?;
+            let all = list(&config)?;
             print(&target, &render(&all), &all)
         }
         Command::Install { kinds, force, options } => {
-            let (settings, target) = options.load()?;
-            install(&settings, &target, &kinds, if force { Reinstall::Always } else { Reinstall::IfOutdated })
+            let (config, target) = options.load()?;
+            install(&config, &target, &kinds, if force { Reinstall::Always } else { Reinstall::IfOutdated })
         }
     }
 }
 
-/// The interpreted kinds of a node with `settings`.
-pub(super) fn list(settings: &Settings) -> Result<Vec<RuntimeInfo>, CliError> {
-    let manifest = match &settings.config.containers.runtimes_manifest {
+/// The interpreted kinds of a node with `config`.
+pub(super) fn list(config: &NodeConfig) -> Result<Vec<RuntimeInfo>, CliError> {
+    let manifest = match &config.containers.runtimes_manifest {
         None => Manifest::upstream(),
         Some(path) => Manifest::read(path).map_err(|error| CliError::Usage(error.to_string()))?,
     };
-    Ok(runtimes::list(&settings.process.runtimes, &manifest))
+    Ok(runtimes::list(&config.process.runtimes, &manifest))
 }
 
 impl Options {
-    fn load(self) -> Result<(Settings, Target), CliError> {
-        let settings = Settings::load_runtimes(self.config.as_deref(), self.data_dir);
-        let settings = settings.map_err(|error| CliError::Usage(error.to_string()))?;
-        let target = Target::local(settings.config.data_dir.clone(), self.json);
-        Ok((settings, target))
+    fn load(self) -> Result<(NodeConfig, Target), CliError> {
+        let config = NodeConfig::load_runtimes(self.config.as_deref(), self.data_dir);
+        let config = config.map_err(|error| CliError::Usage(error.to_string()))?;
+        let target = Target::local(config.data_dir.clone(), self.json);
+        Ok((config, target))
     }
 }
 
-fn install(settings: &Settings, target: &Target, wanted: &[String], reinstall: Reinstall) -> Result<(), CliError> {
-    let root = settings.process.runtimes.dir.as_deref().ok_or_else(|| anyhow!("runtimes.dir is not set"))?;
-    let all = list(settings)?;
+fn install(config: &NodeConfig, target: &Target, wanted: &[String], reinstall: Reinstall) -> Result<(), CliError> {
+    let root = config.process.runtimes.dir.as_deref().ok_or_else(|| anyhow!("runtimes.dir is not set"))?;
+    let all = list(config)?;
     // Kinds that share a set share its outcome.
     let mut outcomes = BTreeMap::new();
     let mut reports = Vec::new();

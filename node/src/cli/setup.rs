@@ -12,15 +12,14 @@ use std::{
 };
 
 use anyhow::{Context, anyhow};
+use protocol::annotations::{FINAL, WEB_EXPORT};
 use serde_json::json;
 use whisp_client::{Collection, Connection, Name, Properties};
+use whisp_entities::auth::{NamespaceCredentials, NewUser};
 
 use self::sudo::Invoker;
 use super::{CliError, Target, client, print};
-use crate::{
-    admin::{self, GetUser, Status},
-    auth::{NamespaceCredentials, NewUser},
-};
+use crate::admin::{self, GetUser, Status};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time after which the command says that it is waiting for the node.
@@ -151,7 +150,7 @@ fn deploy_example(connection: &Connection, kinds: &[String]) -> anyhow::Result<S
         .context("the key is saved, but the example needs Node.js or Python on the node; see `whisp doctor`")?;
     let action = json!({
         "exec": { "kind": format!("{language}:default"), "code": code },
-        "annotations": [{ "key": "web-export", "value": true }, { "key": "final", "value": true }],
+        "annotations": [{ "key": WEB_EXPORT, "value": true }, { "key": FINAL, "value": true }],
     });
     let outcome = match connection.client()?.put(&Name::parse(EXAMPLE)?.route(Collection::Actions), &action) {
         Ok(_) => "Deployed the",

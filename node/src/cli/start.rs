@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 
 use clap::builder::EnumValueParser;
+use whisp_invoke::telemetry;
 
 use super::{CliError, auto_address, lenient::Trimmed};
 use crate::{
-    config::{Address, BackendChoice, HumanSize, ListenOverrides, LogFormat, Overrides, Settings},
+    config::{Address, BackendChoice, ConfigError, HumanSize, LogFormat, NodeConfig, Raw, put},
     node::{Node, NodeError},
-    telemetry,
 };
 
 /// Flags override environment variables, which override the configuration file.
@@ -76,43 +76,38 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    pub(super) fn settings(self) -> Result<Settings, CliError> {
+    pub(super) fn load(self) -> Result<NodeConfig, CliError> {
         let seeds = self.join.as_deref().unwrap_or_default();
         let cluster_addr = self.cluster_addr.map(|address| auto_address::resolve(address, seeds)).transpose()?;
-        let overrides = Overrides {
-            data_dir: self.data_dir,
-            node_name: self.node_name,
-            dev: self.dev,
-            log_format: self.log_format,
-            api_addr: None,
-            cluster_addr: None,
-            advertise_addr: self.advertise_addr,
-            join: self.join,
-            bootstrap_expect: self.bootstrap_expect,
-            token: self.token,
-            backend: self.backend,
-            unsafe_no_sandbox: self.unsafe_no_sandbox,
-            memory: self.memory,
-        };
-        let listen = ListenOverrides {
-            api_addr: self.api_addr,
-            tls_addr: self.tls_addr,
-            dashboard_addr: self.dashboard_addr,
-            dashboard_tls: self.dashboard_tls,
-            cluster_addr,
-            metrics_addr: self.metrics_addr,
-            otlp_endpoint: self.otlp_endpoint,
-        };
-        Settings::load_with(self.config.as_deref(), overrides, listen)
-            .map_err(|error| CliError::Usage(error.to_string()))
+        let invalid = |error: ConfigError| CliError::Usage(error.to_string());
+        let mut raw = Raw::read(self.config.as_deref()).map_err(invalid)?;
+        put(&mut raw.data_dir, self.data_dir);
+        put(&mut raw.node_name, self.node_name);
+        put(&mut raw.dev, self.dev);
+        put(&mut raw.log_format, self.log_format);
+        put(&mut raw.http.api_addr, self.api_addr);
+        put(&mut raw.tls.addr, self.tls_addr);
+        put(&mut raw.dashboard.addr, self.dashboard_addr);
+        put(&mut raw.dashboard.tls, self.dashboard_tls);
+        put(&mut raw.containers.backend, self.backend);
+        put(&mut raw.containers.unsafe_no_sandbox, self.unsafe_no_sandbox);
+        put(&mut raw.containers.memory, self.memory);
+        put(&mut raw.metrics.addr, self.metrics_addr);
+        put(&mut raw.tracing.otlp_endpoint, self.otlp_endpoint);
+        put(&mut raw.cluster.addr, cluster_addr);
+        put(&mut raw.cluster.advertise_addr, self.advertise_addr);
+        put(&mut raw.cluster.join, self.join);
+        put(&mut raw.cluster.bootstrap_expect, self.bootstrap_expect);
+        put(&mut raw.cluster.token, self.token);
+        raw.checked().map_err(invalid)
     }
 }
 
 /// Runs a node until it is told to stop.
 pub fn run(arguments: Arguments) -> Result<(), CliError> {
-    let settings = arguments.settings()?;
-    telemetry::init(settings.config.log_format).map_err(|error| CliError::Usage(error.to_string()))?;
-    Node::run_with(settings).map_err(|error| match error {
+    let config = arguments.load()?;
+    telemetry::init(config.log_format).map_err(|error| CliError::Usage(error.to_string()))?;
+    Node::serve(config).map_err(|error| match error {
         NodeError::Removed(_) => CliError::Removed(error.to_string()),
         error => CliError::Failed(error.into()),
     })
@@ -123,7 +118,7 @@ mod tests {
     use clap::{CommandFactory, Parser};
 
     use super::*;
-    use crate::{cli::lenient, config::Config};
+    use crate::cli::lenient;
 
     #[derive(Parser)]
     struct Alone {
@@ -131,10 +126,10 @@ mod tests {
         arguments: Arguments,
     }
 
-    fn config(arguments: &[&str]) -> Result<Config, String> {
+    fn config(arguments: &[&str]) -> Result<NodeConfig, String> {
         let arguments = ["start"].iter().chain(arguments);
         let alone = lenient::parse::<Alone>(Alone::command(), arguments).map_err(|error| error.to_string())?;
-        alone.arguments.settings().map(|settings| settings.config).map_err(|error| error.to_string())
+        alone.arguments.load().map_err(|error| error.to_string())
     }
 
     #[test]
@@ -170,6 +165,17 @@ mod tests {
         assert_eq!(config.containers.memory, protocol::ByteSize::mib(3072));
         assert_eq!(config.log_format, LogFormat::Json);
         assert!(!self::config(&["--dev=false"]).unwrap().dev);
+    }
+
+    #[test]
+    fn flags_override_the_file() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), "data_dir = 'a'\nlog_format = 'json'\ncontainers.memory = '1GB'").unwrap();
+        let config =
+            config(&["--config", file.path().to_str().unwrap(), "--data-dir", "b", "--memory", "4GB"]).unwrap();
+        assert_eq!(config.data_dir, PathBuf::from("b"));
+        assert_eq!(config.containers.memory, protocol::ByteSize::mib(4096));
+        assert_eq!(config.log_format, LogFormat::Json);
     }
 
     #[test]

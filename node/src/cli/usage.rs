@@ -1,7 +1,8 @@
 //! `whisp usage`: activations, time and cost by day, namespace and action.
 
+use whisp_invoke::usage::Report;
+
 use super::{CliError, Target, client, print, table};
-use crate::usage::Report;
 
 #[derive(Debug, clap::Args)]
 pub struct Arguments {

@@ -2,12 +2,10 @@
 
 use clap::Subcommand;
 use serde_json::json;
+use whisp_entities::auth::{Credentials, IdentityEntry, NamespaceCredentials, NewUser};
 
 use super::{CliError, Target, client, print};
-use crate::{
-    admin::{BlockUser, DeleteUser, Done, GetUser, ListUsers, RotateKey, Whois},
-    auth::{Credentials, IdentityEntry, NamespaceCredentials, NewUser},
-};
+use crate::admin::{BlockUser, DeleteUser, Done, GetUser, ListUsers, RotateKey, Whois};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {

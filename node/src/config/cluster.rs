@@ -17,7 +17,7 @@ const SHORTEST_TOKEN: usize = 16;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub(super) struct Raw {
+pub(crate) struct Raw {
     pub addr: Option<Address>,
     pub advertise_addr: Option<String>,
     pub join: Option<Vec<String>>,

@@ -21,7 +21,7 @@ const MAX_MEMORY_FOR_PREWARM: ByteSize = ByteSize::mib(2048);
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub(super) struct Raw {
+pub(crate) struct Raw {
     pub backend: Option<BackendChoice>,
     pub unsafe_no_sandbox: Option<bool>,
     pub memory: Option<HumanSize>,

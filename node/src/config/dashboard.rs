@@ -15,7 +15,7 @@ pub(crate) struct Dashboard {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub(super) struct Raw {
+pub(crate) struct Raw {
     pub addr: Option<Address>,
     pub tls: Option<bool>,
 }
@@ -43,8 +43,8 @@ mod tests {
     use crate::config::{Raw, file};
 
     fn listener(text: &str) -> Result<String, String> {
-        let settings = file::parse::<Raw>(text).unwrap().settings().map_err(|error| error.to_string())?;
-        Ok(settings.dashboard.map_or_else(|| "off".to_owned(), |on| format!("{} tls={}", on.addr, on.tls)))
+        let config = file::parse::<Raw>(text).unwrap().checked().map_err(|error| error.to_string())?;
+        Ok(config.dashboard.map_or_else(|| "off".to_owned(), |on| format!("{} tls={}", on.addr, on.tls)))
     }
 
     #[test]

@@ -35,7 +35,7 @@ mod tests {
 
     fn parse(text: &str) -> Result<ProcessOptions, String> {
         let raw: crate::config::Raw = toml::from_str(text).unwrap();
-        raw.settings().map(|settings| settings.process).map_err(|error| error.to_string())
+        raw.checked().map(|config| config.process).map_err(|error| error.to_string())
     }
 
     #[test]

@@ -16,12 +16,6 @@ pub(crate) struct Egress {
     pub max_workers: usize,
 }
 
-impl Default for Egress {
-    fn default() -> Self {
-        Self { allowed_networks: Vec::new(), network: None, max_workers: DEFAULT_MAX_WORKERS }
-    }
-}
-
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Raw {

@@ -30,7 +30,7 @@ pub struct Http {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub(super) struct Raw {
+pub(crate) struct Raw {
     pub api_addr: Option<super::Address>,
     workers: Option<usize>,
     connections_per_worker: Option<usize>,

@@ -1,8 +1,8 @@
-//! Configuration, in two types: `Raw` is the parsed file (every field optional, unknown keys rejected), and [`Config`]
-//! is the validated form that the node uses.
+//! Configuration, in two types: `Raw` is the parsed file (every field optional, unknown keys rejected), and `NodeConfig`
+//! is the validated form that the node uses. [`Config`] and [`Settings`] are its released forms.
 //!
 //! In increasing precedence, a value comes from its default, the TOML file, the environment (`WHISP_…`) or a flag.
-//! [`crate::cli`] passes the last two as [`Overrides`]. `node/whisp.example.toml` lists every key with its default.
+//! `cli/start.rs` writes the last two into `Raw`. `node/whisp.example.toml` describes every key and its default.
 
 mod activations;
 mod address;
@@ -39,89 +39,66 @@ use std::{
     time::Duration,
 };
 
-use protocol::{ByteSize, limits::SystemLimits};
+use protocol::{ByteSize, limits::SystemLimits, retry::DeadLetterSize};
 use serde::Deserialize;
 pub use whisp_base::units::{HumanDuration, HumanSize};
 pub use whisp_cluster::config::Cluster;
-use whisp_containers::backend::process::ProcessOptions;
+use whisp_containers::backend::process::{ProcessOptions, images::ImageSettings};
 pub use whisp_containers::config::{BackendChoice, Containers, Docker, Prewarm};
+use whisp_entities::encryption::Keyring;
+pub use whisp_invoke::config::{Activations, LogFormat, StoreLevel};
+use whisp_invoke::config::{Prices, Tracing};
 
+pub(crate) use self::{
+    address::Address,
+    file::{BOOLEANS, boolean},
+};
 pub use self::{
-    activations::{Activations, StoreLevel},
     auth::Auth,
     http::{Http, Proxy},
     ip_network::IpNetwork,
     raft::{Raft, TimerSettings},
 };
-pub(crate) use self::{
-    address::Address,
-    file::{BOOLEANS, boolean},
-};
-use crate::entities::encryption::Keyring;
+#[allow(deprecated)]
+pub use crate::compat::config::{Config, Overrides, Settings};
 
-/// The checked configuration of a node.
+/// The validated configuration of a node.
 #[derive(Debug, Clone)]
-pub struct Config {
-    /// Everything that the node keeps: the store, action code, its data key, the admin socket. One process at a time
-    /// owns it. Default `whisp-data` in the working directory.
+pub(crate) struct NodeConfig {
     pub data_dir: PathBuf,
-    /// Below this much free disk space, writes and non-blocking invocations are refused. 0 disables the check, and a
-    /// full disk then stops the node. Default `256MB`.
     pub min_free_disk: ByteSize,
-    /// The node's name in logs, `whisp status` and records of lost activations. Default: the host name.
     pub node_name: String,
-    /// Development mode: enables the well-known `guest` key. Requires a loopback `http.api_addr`. Default off.
     pub dev: bool,
-    /// Default `text`.
     pub log_format: LogFormat,
-    /// How long shutdown waits for running activations. Default 310 s, which exceeds the maximum action timeout.
     pub drain_timeout: Duration,
     pub http: Http,
+    pub proxy: Proxy,
+    /// `http.public_url`.
+    pub public_url: Option<String>,
+    pub tls: Option<tls::Tls>,
+    pub dashboard: Option<dashboard::Dashboard>,
     pub cluster: Cluster,
     pub raft: Raft,
+    pub timers: TimerSettings,
+    pub resources: resources::Resources,
     pub containers: Containers,
+    pub process: ProcessOptions,
+    /// `None` unless `images.enabled` is set.
+    pub images: Option<ImageSettings>,
     pub limits: SystemLimits,
     pub activations: Activations,
+    pub idempotency: idempotency::KeyLimits,
     pub parameter_storage: Keyring,
     pub auth: Auth,
-}
-
-/// All settings of a node. [`Config`] has only public fields and so cannot grow; further settings go here.
-#[derive(Debug, Clone)]
-#[non_exhaustive]
-pub struct Settings {
-    pub config: Config,
-    pub proxy: Proxy,
-    pub timers: TimerSettings,
-    pub process: ProcessOptions,
-    pub(crate) resources: resources::Resources,
-    pub(crate) egress: egress::Egress,
-    /// `None` unless `images.enabled` is set.
-    pub(crate) images: Option<whisp_containers::backend::process::images::ImageSettings>,
-    pub(crate) feeds: whisp_feeds::Limits,
-    pub(crate) catalog: catalog::Catalog,
-    pub(crate) gateway: gateway::Gateway,
-    pub(crate) versions: versions::Versions,
-    /// `http.public_url`.
-    pub(crate) public_url: Option<String>,
-    pub(crate) tls: Option<tls::Tls>,
-    pub(crate) dashboard: Option<dashboard::Dashboard>,
-    pub(crate) dead_letters: protocol::retry::DeadLetterSize,
-    pub(crate) prices: usage::Prices,
-    pub(crate) idempotency: idempotency::KeyLimits,
-    pub(crate) metrics: telemetry::Metrics,
-    pub(crate) tracing: Option<telemetry::Tracing>,
-}
-
-/// Log output format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, clap::ValueEnum)]
-#[serde(rename_all = "lowercase")]
-pub enum LogFormat {
-    /// Human-readable text.
-    #[default]
-    Text,
-    /// One JSON object per line.
-    Json,
+    pub egress: egress::Egress,
+    pub feeds: whisp_feeds::Limits,
+    pub catalog: catalog::Catalog,
+    pub gateway: gateway::Gateway,
+    pub versions: versions::Versions,
+    pub dead_letters: DeadLetterSize,
+    pub prices: Prices,
+    pub metrics: telemetry::Metrics,
+    pub tracing: Option<Tracing>,
 }
 
 /// Why the configuration failed to load.
@@ -142,24 +119,24 @@ impl ConfigError {
     }
 }
 
-/// The configuration file before validation.
+/// The configuration file before validation. Flags override its public fields.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-struct Raw {
-    data_dir: Option<PathBuf>,
+pub(crate) struct Raw {
+    pub data_dir: Option<PathBuf>,
     min_free_disk: Option<HumanSize>,
-    node_name: Option<String>,
-    dev: Option<bool>,
-    log_format: Option<LogFormat>,
+    pub node_name: Option<String>,
+    pub dev: Option<bool>,
+    pub log_format: Option<LogFormat>,
     drain_timeout: Option<HumanDuration>,
-    http: http::Raw,
-    tls: tls::Raw,
-    dashboard: dashboard::Raw,
-    cluster: cluster::Raw,
+    pub http: http::Raw,
+    pub tls: tls::Raw,
+    pub dashboard: dashboard::Raw,
+    pub cluster: cluster::Raw,
     raft: raft::Raw,
     threads: resources::RawThreads,
     storage: resources::RawStorage,
-    containers: containers::Raw,
+    pub containers: containers::Raw,
     limits: limits::Raw,
     runtimes: runtimes::Raw,
     activations: activations::Raw,
@@ -175,38 +152,8 @@ struct Raw {
     versions: versions::Versions,
     dead_letters: dead_letters::Raw,
     usage: usage::Raw,
-    metrics: telemetry::RawMetrics,
-    tracing: telemetry::RawTracing,
-}
-
-/// What flags or the environment set.
-#[derive(Debug, Default, Clone)]
-pub struct Overrides {
-    pub data_dir: Option<PathBuf>,
-    pub node_name: Option<String>,
-    pub dev: Option<bool>,
-    pub log_format: Option<LogFormat>,
-    pub api_addr: Option<SocketAddr>,
-    pub cluster_addr: Option<SocketAddr>,
-    pub advertise_addr: Option<String>,
-    pub join: Option<Vec<String>>,
-    pub bootstrap_expect: Option<usize>,
-    pub token: Option<String>,
-    pub backend: Option<BackendChoice>,
-    pub unsafe_no_sandbox: Option<bool>,
-    pub memory: Option<HumanSize>,
-}
-
-/// Addresses from flags or the environment that [`Overrides`] cannot hold.
-#[derive(Debug, Default)]
-pub(crate) struct ListenOverrides {
-    pub api_addr: Option<Address>,
-    pub tls_addr: Option<Address>,
-    pub cluster_addr: Option<Address>,
-    pub metrics_addr: Option<Address>,
-    pub dashboard_addr: Option<Address>,
-    pub dashboard_tls: Option<bool>,
-    pub otlp_endpoint: Option<String>,
+    pub metrics: telemetry::RawMetrics,
+    pub tracing: telemetry::RawTracing,
 }
 
 /// The store needs this much to finish writes in progress: it flushes tables of up to 16 MB in addition to its log.
@@ -215,164 +162,63 @@ const LEAST_FREE_DISK: ByteSize = ByteSize::mib(32);
 /// Default data directory, relative to the working directory.
 pub const DEFAULT_DATA_DIR: &str = "whisp-data";
 
-impl Config {
-    /// Like [`Settings::load`], but keeps only [`Settings::config`].
-    ///
-    /// # Errors
-    /// [`ConfigError`] names the file or the key.
-    pub fn load(file: Option<&Path>, overrides: Overrides) -> Result<Self, ConfigError> {
-        Settings::load(file, overrides).map(|settings| settings.config)
-    }
-}
-
-impl From<Config> for Settings {
-    fn from(config: Config) -> Self {
-        let mut process = ProcessOptions::default();
-        process.runtimes = runtimes::defaults(&config.data_dir);
-        Self {
-            proxy: Proxy::default(),
-            timers: TimerSettings::of(&config.raft),
-            process,
-            resources: resources::Resources::of(&machine::Machine::detect()),
-            egress: egress::Egress::default(),
-            images: None,
-            feeds: whisp_feeds::Limits::default(),
-            catalog: catalog::Catalog::default(),
-            gateway: gateway::Gateway::default(),
-            versions: versions::Versions::default(),
-            public_url: None,
-            tls: None,
-            dashboard: None,
-            dead_letters: dead_letters::DEFAULT_LIMIT,
-            prices: usage::Prices::default(),
-            idempotency: idempotency::KeyLimits::default(),
-            metrics: telemetry::Metrics::default(),
-            tracing: None,
-            config,
-        }
-    }
-}
-
-impl Settings {
-    /// Reads `file`, if there is one, puts `overrides` over it, fills in defaults and checks the whole.
-    ///
-    /// # Errors
-    /// [`ConfigError`] names the file or the key.
-    pub fn load(file: Option<&Path>, overrides: Overrides) -> Result<Self, ConfigError> {
-        Self::load_with(file, overrides, ListenOverrides::default())
-    }
-
-    /// The URL at which clients reach the API, without a trailing slash. `api_addr` is the bound address.
-    pub(crate) fn public_url(&self, api_addr: SocketAddr) -> String {
-        match &self.public_url {
-            Some(url) => url.clone(),
-            None if api_addr.ip().is_unspecified() => format!("http://{}:{}", host_name(), api_addr.port()),
-            None => format!("http://{api_addr}"),
-        }
-    }
-
-    /// Like [`Settings::load`], with listen addresses that take precedence over those in `overrides`.
-    pub(crate) fn load_with(
-        file: Option<&Path>,
-        overrides: Overrides,
-        listen: ListenOverrides,
-    ) -> Result<Self, ConfigError> {
-        let mut written = file.map_or_else(|| Ok(Raw::default()), file::read)?.overridden(overrides);
-        put(&mut written.http.api_addr, listen.api_addr);
-        put(&mut written.tls.addr, listen.tls_addr);
-        put(&mut written.dashboard.addr, listen.dashboard_addr);
-        put(&mut written.dashboard.tls, listen.dashboard_tls);
-        put(&mut written.cluster.addr, listen.cluster_addr);
-        put(&mut written.metrics.addr, listen.metrics_addr);
-        put(&mut written.tracing.otlp_endpoint, listen.otlp_endpoint);
-        written.settings()
-    }
-}
-
 impl Raw {
-    fn overridden(mut self, over: Overrides) -> Self {
-        put(&mut self.data_dir, over.data_dir);
-        put(&mut self.node_name, over.node_name);
-        put(&mut self.dev, over.dev);
-        put(&mut self.log_format, over.log_format);
-        put(&mut self.http.api_addr, over.api_addr.map(Address::Ip));
-        put(&mut self.cluster.addr, over.cluster_addr.map(Address::Ip));
-        put(&mut self.cluster.advertise_addr, over.advertise_addr);
-        put(&mut self.cluster.join, over.join);
-        put(&mut self.cluster.bootstrap_expect, over.bootstrap_expect);
-        put(&mut self.cluster.token, over.token);
-        put(&mut self.containers.backend, over.backend);
-        put(&mut self.containers.unsafe_no_sandbox, over.unsafe_no_sandbox);
-        put(&mut self.containers.memory, over.memory);
-        self
+    /// Parses `file`. Without one, no key is set.
+    pub fn read(file: Option<&Path>) -> Result<Self, ConfigError> {
+        file.map_or_else(|| Ok(Self::default()), file::read)
     }
 
-    fn settings(mut self) -> Result<Settings, ConfigError> {
-        let mut process = ProcessOptions::default();
-        process.network = self.containers.network_options()?;
-        process.pip_index_url = self.containers.pip_index_url()?;
-        process.code_cache = self.containers.code_cache()?;
-        self.development.apply(self.dev == Some(true), &mut process)?;
-        let (proxy, timers, runtimes) = (self.http.proxy()?, self.raft.timer_settings()?, self.runtimes.clone());
-        let (egress, public_url, prices) = (self.egress.checked()?, self.http.public_url()?, self.usage.checked()?);
-        let (catalog, feeds) = (self.catalog, self.feeds.checked()?);
-        let (metrics, tracing) = (self.metrics.checked()?, self.tracing.checked()?);
-        let tls = std::mem::take(&mut self.tls).checked(self.dev == Some(true))?;
-        let dashboard = self.dashboard.checked(self.dev == Some(true), tls.as_ref())?;
-        let dead_letters = self.dead_letters.checked()?;
-        let gateway = self.gateway.checked()?;
-        let images = self.images.checked()?;
-        let versions = self.versions.checked()?;
-        let resources = resources::Resources::checked(&self.threads, &self.storage)?;
-        let idempotency = self.idempotency;
-        let config = self.checked()?;
-        let idempotency = idempotency.checked(config.activations.retention)?;
-        process.runtimes = runtimes.checked(&config.data_dir)?;
-        Ok(Settings {
-            tls,
-            dashboard,
-            config,
-            proxy,
-            timers,
-            process,
-            resources,
-            egress,
-            images,
-            feeds,
-            catalog,
-            gateway,
-            versions,
-            public_url,
-            dead_letters,
-            prices,
-            idempotency,
-            metrics,
-            tracing,
-        })
-    }
-
-    fn checked(mut self) -> Result<Config, ConfigError> {
-        if self.dev == Some(true) {
+    /// Fills in defaults and validates the result.
+    pub fn checked(mut self) -> Result<NodeConfig, ConfigError> {
+        let dev = self.dev.unwrap_or(false);
+        if dev {
             // Development mode is local, so `:3233` means loopback instead of every interface.
             for address in [&mut self.http.api_addr, &mut self.cluster.addr] {
                 *address = address.take().map(|address| address.or_host(Ipv4Addr::LOCALHOST.into()));
             }
         }
-        let config = Config {
-            data_dir: self.data_dir.unwrap_or_else(|| DEFAULT_DATA_DIR.into()),
+        let data_dir = self.data_dir.unwrap_or_else(|| DEFAULT_DATA_DIR.into());
+        let mut process = ProcessOptions::default();
+        process.network = self.containers.network_options()?;
+        process.pip_index_url = self.containers.pip_index_url()?;
+        process.code_cache = self.containers.code_cache()?;
+        process.runtimes = self.runtimes.checked(&data_dir)?;
+        self.development.apply(dev, &mut process)?;
+        let tls = self.tls.checked(dev)?;
+        let activations = self.activations.checked()?;
+        let config = NodeConfig {
+            data_dir,
             min_free_disk: self.min_free_disk.map_or(ByteSize::mib(256), ByteSize::from),
             node_name: self.node_name.unwrap_or_else(host_name),
-            dev: self.dev.unwrap_or(false),
+            dev,
             log_format: self.log_format.unwrap_or_default(),
             drain_timeout: self.drain_timeout.map_or(Duration::from_secs(310), Duration::from),
+            proxy: self.http.proxy()?,
+            public_url: self.http.public_url()?,
             http: self.http.checked()?,
+            dashboard: self.dashboard.checked(dev, tls.as_ref())?,
+            tls,
             cluster: self.cluster.checked()?,
+            timers: self.raft.timer_settings()?,
             raft: self.raft.checked()?,
+            resources: resources::Resources::checked(&self.threads, &self.storage)?,
             limits: self.limits.checked()?,
             containers: self.containers.checked()?,
-            activations: self.activations.checked()?,
+            process,
+            images: self.images.checked()?,
+            idempotency: self.idempotency.checked(activations.retention)?,
+            activations,
             parameter_storage: self.parameter_storage.checked()?,
             auth: self.auth.checked(),
+            egress: self.egress.checked()?,
+            feeds: self.feeds.checked()?,
+            catalog: self.catalog,
+            gateway: self.gateway.checked()?,
+            versions: self.versions.checked()?,
+            dead_letters: self.dead_letters.checked()?,
+            prices: self.usage.checked()?,
+            metrics: self.metrics.checked()?,
+            tracing: self.tracing.checked()?,
         };
         if config.node_name.is_empty() || config.node_name.len() > 64 || config.node_name.contains(char::is_control) {
             return Err(ConfigError::invalid("node_name", "must have 1 to 64 bytes and no control characters"));
@@ -409,7 +255,19 @@ impl Raw {
     }
 }
 
-fn put<T>(place: &mut Option<T>, value: Option<T>) {
+impl NodeConfig {
+    /// The URL at which clients reach the API, without a trailing slash. `api_addr` is the bound address.
+    pub fn public_url(&self, api_addr: SocketAddr) -> String {
+        match &self.public_url {
+            Some(url) => url.clone(),
+            None if api_addr.ip().is_unspecified() => format!("http://{}:{}", host_name(), api_addr.port()),
+            None => format!("http://{api_addr}"),
+        }
+    }
+}
+
+/// Overrides a key of [`Raw`] if `value` is set.
+pub(crate) fn put<T>(place: &mut Option<T>, value: Option<T>) {
     if value.is_some() {
         *place = value;
     }

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
+use whisp_entities::encryption::{Keyring, KeyringError};
 
 use super::ConfigError;
-use crate::entities::encryption::{Keyring, KeyringError};
 
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]

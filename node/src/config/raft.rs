@@ -44,8 +44,8 @@ pub struct TimerSettings {
 }
 
 impl TimerSettings {
-    /// For a program that supplies only a [`super::Config`].
-    pub(super) fn of(raft: &Raft) -> Self {
+    /// Treats the timers that differ from the default as set.
+    pub(crate) fn of(raft: &Raft) -> Self {
         Self { meta_is_set: raft.meta != Timers::DEFAULT, shard_is_set: raft.shard != Timers::DEFAULT }
     }
 

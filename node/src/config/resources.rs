@@ -42,7 +42,7 @@ pub(super) struct RawStorage {
 
 impl Resources {
     /// The defaults for `machine`.
-    pub(super) fn of(machine: &Machine) -> Self {
+    fn of(machine: &Machine) -> Self {
         Self {
             work_threads: machine.cores.clamp(2, 64),
             // Raft's tasks wake each other constantly, which is cheapest on one thread, so they get only spare cores.
@@ -85,7 +85,7 @@ mod tests {
 
     fn parse(text: &str) -> Result<Resources, String> {
         let raw: crate::config::Raw = toml::from_str(text).map_err(|error| error.to_string())?;
-        raw.settings().map(|settings| settings.resources).map_err(|error| error.to_string())
+        raw.checked().map(|config| config.resources).map_err(|error| error.to_string())
     }
 
     fn summary(it: Resources) -> (usize, usize, usize, u64, u16) {

@@ -8,7 +8,7 @@ use std::{
 use serde::Deserialize;
 use whisp_containers::backend::runtimes::RuntimeOptions;
 
-use super::{ConfigError, Settings, file};
+use super::{ConfigError, NodeConfig};
 
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -21,7 +21,8 @@ pub(super) struct Raw {
 impl Raw {
     /// Starts each mapped interpreter once, to verify it.
     pub fn checked(self, data_dir: &Path) -> Result<RuntimeOptions, ConfigError> {
-        let mut options = defaults(data_dir);
+        let mut options = RuntimeOptions::default();
+        options.dir = Some(data_dir.join("runtimes"));
         if let Some(dir) = self.dir {
             if dir.as_os_str().is_empty() {
                 return Err(ConfigError::invalid("runtimes.dir", "must not be empty"));
@@ -45,22 +46,16 @@ impl Raw {
     }
 }
 
-impl Settings {
+impl NodeConfig {
     /// Loads only what locates interpreters and libraries. The rest of the file may be incomplete without the flags and
     /// secrets that the node is started with.
     pub(crate) fn load_runtimes(path: Option<&Path>, data_dir: Option<PathBuf>) -> Result<Self, ConfigError> {
-        let written: super::Raw = path.map(file::read).transpose()?.unwrap_or_default();
+        let written = super::Raw::read(path)?;
         let (data_dir, runtimes) = (data_dir.or(written.data_dir), written.runtimes);
-        let mut settings = super::Raw { data_dir, runtimes, ..super::Raw::default() }.settings()?;
-        settings.config.containers.runtimes_manifest = written.containers.runtimes_manifest;
-        Ok(settings)
+        let mut config = super::Raw { data_dir, runtimes, ..super::Raw::default() }.checked()?;
+        config.containers.runtimes_manifest = written.containers.runtimes_manifest;
+        Ok(config)
     }
-}
-
-pub(super) fn defaults(data_dir: &Path) -> RuntimeOptions {
-    let mut options = RuntimeOptions::default();
-    options.dir = Some(data_dir.join("runtimes"));
-    options
 }
 
 /// The absolute form of `path`, with symlinks and `..` resolved as far as it exists.

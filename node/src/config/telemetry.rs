@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use serde::Deserialize;
 use url::Url;
+use whisp_invoke::config::Tracing;
 
 use super::{Address, ConfigError};
 
@@ -18,32 +19,16 @@ pub(crate) struct Metrics {
     pub on_api: bool,
 }
 
-impl Default for Metrics {
-    fn default() -> Self {
-        Self { addr: None, on_api: true }
-    }
-}
-
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Tracing {
-    /// The complete URL that spans are posted to.
-    pub endpoint: Url,
-    /// The fraction of new traces that is recorded.
-    pub sample_ratio: f64,
-    /// Whether a caller's `traceparent` decides if its trace is recorded.
-    pub follow_caller: bool,
-}
-
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub(super) struct RawMetrics {
+pub(crate) struct RawMetrics {
     pub addr: Option<Address>,
     on_api: Option<bool>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub(super) struct RawTracing {
+pub(crate) struct RawTracing {
     pub otlp_endpoint: Option<String>,
     sample_ratio: Option<f64>,
     follow_caller: Option<bool>,

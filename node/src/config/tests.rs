@@ -2,14 +2,15 @@ use super::*;
 
 const EXAMPLE: &str = include_str!("../../whisp.example.toml");
 
-pub(crate) fn parse(text: &str) -> Result<Config, String> {
+pub(crate) fn parse(text: &str) -> Result<NodeConfig, String> {
     let written: Raw = file::parse(text).map_err(|error| error.to_string())?;
     written.checked().map_err(|error| error.to_string())
 }
 
 #[test]
 fn the_example_holds_the_defaults() {
-    let example = parse(EXAMPLE).unwrap();
+    let mut example = parse(EXAMPLE).unwrap();
+    example.process.code_cache = None; // The backend supplies this default.
     assert_eq!(format!("{example:?}"), format!("{:?}", parse("").unwrap()));
 }
 
@@ -23,7 +24,7 @@ fn the_example_names_every_key() {
         assignment.unwrap_or(line)
     });
     let table: toml::Table = toml::from_str(&all.collect::<Vec<_>>().join("\n")).unwrap();
-    parse(&table.to_string()).unwrap();
+    parse(&table.to_string().replace("accept_terms = false", "accept_terms = true")).unwrap();
     // serde names all fields of a struct when it refuses an unknown one.
     fn check(table: &toml::Table, prefix: &str) {
         if ["containers.docker.extra_args", "runtimes.interpreters"].contains(&prefix) {
@@ -46,23 +47,6 @@ fn the_example_names_every_key() {
         }
     }
     check(&table, "");
-}
-
-#[test]
-fn flags_and_environment_win_over_the_file() {
-    let written: Raw =
-        toml::from_str("data_dir = \"a\"\nlog_format = \"json\"\n[containers]\nmemory = \"1GB\"").unwrap();
-    let over = Overrides {
-        data_dir: Some("b".into()),
-        memory: Some("4GB".parse().unwrap()),
-        backend: Some(BackendChoice::Simulated),
-        ..Overrides::default()
-    };
-    let config = written.overridden(over).checked().unwrap();
-    assert_eq!(config.data_dir, PathBuf::from("b"));
-    assert_eq!(config.containers.memory, protocol::ByteSize::mib(4096));
-    assert_eq!(config.containers.backend, BackendChoice::Simulated);
-    assert_eq!(config.log_format, LogFormat::Json);
 }
 
 #[test]
@@ -142,6 +126,10 @@ fn a_zero_pause_grace_means_never() {
 
 #[test]
 fn an_absent_or_broken_file_is_named() {
-    let absent = Config::load(Some(Path::new("/nonexistent/whisp.toml")), Overrides::default());
-    assert!(absent.unwrap_err().to_string().contains("/nonexistent/whisp.toml"));
+    let broken = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(broken.path(), "[http").unwrap();
+    for path in [Path::new("/nonexistent/whisp.toml"), broken.path()] {
+        let error = Raw::read(Some(path)).unwrap_err().to_string();
+        assert!(error.contains(path.to_str().unwrap()), "{error}");
+    }
 }

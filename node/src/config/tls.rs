@@ -23,7 +23,7 @@ pub(crate) struct Tls {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub(super) struct Raw {
+pub(crate) struct Raw {
     pub addr: Option<Address>,
     certificates: Vec<RawFiles>,
     names: Vec<String>,

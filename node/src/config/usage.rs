@@ -1,25 +1,12 @@
 //! `[usage]`: the prices in usage reports.
 
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
+use whisp_invoke::config::Prices;
 
 use super::ConfigError;
 
 const MAX_PRICE: f64 = 1e9;
 const MAX_CURRENCY_CHARS: usize = 16;
-
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Prices {
-    pub per_gb_second: f64,
-    pub per_million_activations: f64,
-    pub currency: String,
-}
-
-impl Default for Prices {
-    fn default() -> Self {
-        Self { per_gb_second: 0.0, per_million_activations: 0.0, currency: "USD".to_owned() }
-    }
-}
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]

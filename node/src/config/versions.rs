@@ -1,9 +1,9 @@
 //! `[versions]`: the history of actions.
 
 use serde::Deserialize;
+use whisp_entities::versions::MAX_KEPT;
 
 use super::ConfigError;
-use crate::entities::versions::MAX_KEPT;
 
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]

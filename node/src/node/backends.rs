@@ -19,19 +19,18 @@ use whisp_egress::Egress;
 use whisp_sandbox::SandboxConfig;
 
 use super::{NodeError, egress, threads::on};
-use crate::config::{BackendChoice, Config, Settings};
+use crate::config::{BackendChoice, NodeConfig};
 
 /// Also returns the node's workers, through which the backend pulls images.
 pub(crate) async fn start(
-    settings: &Settings,
+    config: &NodeConfig,
     manifest: &Manifest,
     api_addr: SocketAddr,
     work: &Runtime,
     registry: &mut Registry,
 ) -> Result<(Arc<dyn Backend>, Egress), NodeError> {
-    let config = &settings.config;
-    let egress = egress::start(settings, api_addr, work)?;
-    let process = async || process_backend(settings, image_options(settings, manifest, &egress), api_addr, work).await;
+    let egress = egress::start(config, api_addr, work)?;
+    let process = async || process_backend(config, image_options(config, manifest, &egress), api_addr, work).await;
     let mut docker = async || {
         let mut options = DockerOptions::default();
         options.api_port = Some(api_addr.port());
@@ -63,12 +62,11 @@ pub(crate) async fn start(
 }
 
 async fn process_backend(
-    settings: &Settings,
+    config: &NodeConfig,
     images: Option<ImageOptions>,
     api_addr: SocketAddr,
     work: &Runtime,
 ) -> Result<Arc<dyn Backend>, NodeError> {
-    let config = &settings.config;
     let mut sandbox = SandboxConfig::new(config.data_dir.join("sandbox"), api_addr.port());
     sandbox.unsafe_no_sandbox = config.containers.unsafe_no_sandbox;
     sandbox.denied_networks.clone_from(&config.containers.denied_networks);
@@ -76,7 +74,7 @@ async fn process_backend(
         .map_err(NodeError::io("cannot find the path of the whisp executable"))?;
     process.log_capacity = ByteSize::mib(config.limits.logs_mb.max.into());
     process.overlap = config.limits.concurrency.max > 1;
-    let mut options = settings.process.clone();
+    let mut options = config.process.clone();
     options.min_free_disk = Some(config.min_free_disk);
     let no_images = NodeError::io("cannot enable [images]");
     if images.is_some() && config.containers.unsafe_no_sandbox {
@@ -95,8 +93,8 @@ async fn process_backend(
     .await
 }
 
-fn image_options(settings: &Settings, manifest: &Manifest, egress: &Egress) -> Option<ImageOptions> {
-    let (config, images) = (&settings.config, settings.images.clone()?);
+fn image_options(config: &NodeConfig, manifest: &Manifest, egress: &Egress) -> Option<ImageOptions> {
+    let images = config.images.clone()?;
     let DockerConfig { images: names, credentials, .. } = docker_config(config, manifest);
     let mut options = ImageOptions::new(config.data_dir.join("images"), names, egress.clone());
     options.settings = images;
@@ -104,7 +102,7 @@ fn image_options(settings: &Settings, manifest: &Manifest, egress: &Egress) -> O
     Some(options)
 }
 
-fn docker_config(config: &Config, manifest: &Manifest) -> DockerConfig {
+fn docker_config(config: &NodeConfig, manifest: &Manifest) -> DockerConfig {
     let docker = config.containers.docker.clone();
     DockerConfig {
         socket: docker.socket,

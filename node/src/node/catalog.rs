@@ -11,17 +11,17 @@ use whisp_egress::Egress;
 use whisp_feeds::Feeds;
 
 use super::Shared;
-use crate::config::Settings;
+use crate::config::NodeConfig;
 
 /// Returns the catalog, and the same as the backend that replaces `backend`.
 pub(super) fn wrap(
     backend: Arc<dyn Backend>,
     egress: &Egress,
-    settings: &Settings,
+    config: &NodeConfig,
     public_url: &str,
 ) -> (Arc<Catalog>, Arc<dyn Backend>) {
     // A burst of invocations must leave workers for the connectors of feeds.
-    let max_workers = settings.egress.max_workers.div_ceil(2);
+    let max_workers = config.egress.max_workers.div_ceil(2);
     let config = CatalogConfig { egress: egress.clone(), max_workers, public_url: public_url.to_owned() };
     let catalog = Arc::new(Catalog::new(backend, config));
     (Arc::clone(&catalog), catalog)
@@ -29,9 +29,8 @@ pub(super) fn wrap(
 
 pub(super) async fn start(shared: &Shared<'_>, catalog: Arc<Catalog>, feeds: &Feeds) {
     catalog.serve_feeds(Arc::new(Lifecycle(feeds.clone())));
-    let settings = shared.settings.catalog;
-    if settings.install {
-        let deleted = if settings.restore { Deleted::Restore } else { Deleted::Keep };
+    if shared.config.catalog.install {
+        let deleted = if shared.config.catalog.restore { Deleted::Restore } else { Deleted::Keep };
         whisp_catalog::install(shared.groups, deleted, shared.work).await;
     }
 }

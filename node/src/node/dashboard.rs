@@ -6,7 +6,7 @@ use super::NodeError;
 use crate::{
     admin::tls::TlsSource,
     api::{Dashboard, DashboardListener},
-    config::{self, Settings},
+    config::{self, NodeConfig},
 };
 
 /// The dashboard's socket before it listens.
@@ -17,10 +17,9 @@ pub(super) struct Bound {
     is_dev: bool,
 }
 
-pub(super) fn bind(settings: &Settings) -> Result<Option<Bound>, NodeError> {
-    let Some(config::dashboard::Dashboard { addr, tls }) = settings.dashboard else { return Ok(None) };
-    let others =
-        [Some(settings.config.http.api_addr), settings.tls.as_ref().map(|tls| tls.addr), settings.metrics.addr];
+pub(super) fn bind(config: &NodeConfig) -> Result<Option<Bound>, NodeError> {
+    let Some(config::dashboard::Dashboard { addr, tls }) = config.dashboard else { return Ok(None) };
+    let others = [Some(config.http.api_addr), config.tls.as_ref().map(|tls| tls.addr), config.metrics.addr];
     if addr.port() != 0 && others.contains(&Some(addr)) {
         let source = io::Error::other("dashboard.addr needs a port of its own, such as 3280");
         return Err(NodeError::Listen { address: addr, source });
@@ -28,7 +27,7 @@ pub(super) fn bind(settings: &Settings) -> Result<Option<Bound>, NodeError> {
     let socket = super::bind(addr)?;
     let address = rustix::net::getsockname(&socket).and_then(SocketAddr::try_from);
     let address = address.map_err(|error| NodeError::io("cannot get the dashboard's address")(error.into()))?;
-    Ok(Some(Bound { socket, address, is_encrypted: tls, is_dev: settings.config.dev }))
+    Ok(Some(Bound { socket, address, is_encrypted: tls, is_dev: config.dev }))
 }
 
 impl Bound {

@@ -14,8 +14,7 @@ use whisp_containers::{
     backend::{docker, process},
     manifest::ManifestError,
 };
-
-use crate::auth;
+use whisp_entities::auth;
 
 /// Why a node failed to start or stopped.
 #[derive(Debug, thiserror::Error)]

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use prometheus_client::registry::Registry;
 use whisp_feeds::{Feeds, Setup};
+use whisp_invoke::FeedHost;
 
 use super::Shared;
-use crate::invoke::accepted::FeedHost;
 
 pub(super) fn start(shared: &Shared<'_>, registry: &mut Registry) -> Feeds {
     let setup = Setup {
-        limits: shared.settings.feeds,
+        limits: shared.config.feeds,
         groups: shared.groups.clone(),
         members: shared.members.clone(),
         key: shared.key.clone(),

@@ -29,20 +29,20 @@ use whisp_cluster::{
     raft::{Groups, Setup},
     sessions::{lifecycle, recovery, recovery::Inbox},
     timing,
-    timing::{Configured, NodeTimers},
+    timing::NodeTimers,
 };
+use whisp_entities::{
+    EntityCaches,
+    auth::{DataKey, Directory},
+};
+use whisp_invoke::activations::store::Records;
 use whisp_transport::{
     liveness::{Members, Myself},
     peers::{Peers, Runtimes},
 };
 
 use super::{NodeError, listen, threads::on};
-use crate::{
-    activations::store::Records,
-    auth::{DataKey, Directory},
-    config::{Config, resources::Resources},
-    entities::EntityCaches,
-};
+use crate::config::NodeConfig;
 
 /// A member of a cluster that does not serve yet.
 pub(super) struct Joined {
@@ -87,15 +87,12 @@ impl Observer for Caches {
 
 /// Joins or bootstraps a cluster, or rejoins the one in the data directory. Returns once this node has a session.
 pub(super) async fn join(
-    config: &Arc<Config>,
-    resources: Resources,
-    timers: Configured,
+    config: &Arc<NodeConfig>,
     api_addr: SocketAddr,
     raft: &Runtime,
     work: &Runtime,
 ) -> Result<Joined, NodeError> {
-    let Admitted { store, peers, address, token, entered, timers } =
-        enter(config, resources, timers, raft, work).await?;
+    let Admitted { store, peers, address, token, entered, timers } = enter(config, raft, work).await?;
     let (node, key) = (entered.member.node, entered.key.clone());
 
     // Create the caches before the groups start, so that they miss no change.
@@ -193,13 +190,8 @@ struct Admitted {
     timers: Arc<NodeTimers>,
 }
 
-async fn enter(
-    config: &Arc<Config>,
-    resources: Resources,
-    configured: Configured,
-    raft: &Runtime,
-    work: &Runtime,
-) -> Result<Admitted, NodeError> {
+async fn enter(config: &Arc<NodeConfig>, raft: &Runtime, work: &Runtime) -> Result<Admitted, NodeError> {
+    let (resources, configured) = (config.resources, config.timers.configured(&config.raft));
     let store_dir = config.data_dir.join("store");
     let has_data = store_dir.exists();
     let options = raft_store::Options {
@@ -247,7 +239,7 @@ async fn enter(
 async fn open_session(
     groups: &Groups,
     records: &Records,
-    config: &Config,
+    config: &NodeConfig,
     members: &Members,
 ) -> Result<u64, NodeError> {
     let node_name = &config.node_name;
@@ -282,7 +274,12 @@ async fn open_session(
 }
 
 /// Starts the peer transport. Also returns the advertised address, which is empty without `cluster.addr`.
-fn peers(config: &Config, identity: &Identity, raft: &Runtime, work: &Runtime) -> Result<(Peers, String), NodeError> {
+fn peers(
+    config: &NodeConfig,
+    identity: &Identity,
+    raft: &Runtime,
+    work: &Runtime,
+) -> Result<(Peers, String), NodeError> {
     let Some(address) = config.cluster.addr else { return Ok((Peers::none(), String::new())) };
     let listener = listen(address)?;
     let bound = listener.local_addr().map_err(NodeError::io("cannot get the cluster address"))?;
@@ -299,7 +296,7 @@ fn peers(config: &Config, identity: &Identity, raft: &Runtime, work: &Runtime) -
 
 /// Starts gossip and returns the liveness view.
 async fn members(
-    config: &Config,
+    config: &NodeConfig,
     groups: &Groups,
     token: &str,
     address: &str,

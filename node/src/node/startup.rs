@@ -1,12 +1,26 @@
 //! Starts a node's parts in dependency order.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    net::SocketAddr,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use rustix::net;
 use tokio_util::sync::CancellationToken;
 use whisp_base::{clock, task};
 use whisp_cluster::{blobs::SharedBlobs, raft::Groups, sessions::lifecycle};
 use whisp_containers::{PoolConfig, Pools, kinds::Kinds, manifest::Manifest, metrics::PoolMetrics, prewarm::StemCell};
+use whisp_entities::{
+    Entities,
+    auth::{self, Authenticator, Users},
+    collect,
+};
+use whisp_invoke::{
+    InvokeConfig, Invoker, Parts, Remote,
+    activations::{dead_letters::DeadLetters, metrics::ActivationMetrics, query::Activations, retention},
+    usage::Reports,
+};
 
 use super::{
     Node, NodeError, Shared, backends, bind, catalog, dashboard, feeds, gateway,
@@ -14,16 +28,11 @@ use super::{
     listen, open, telemetry, threads, tls,
 };
 use crate::{
-    activations::{metrics::ActivationMetrics, query::Activations, retention},
-    admin::{self, Admin, Nodes, Reporter, StatusSource},
-    api::{self, ActivationStats, AppState, HttpMetrics, Services, Serving},
-    auth::{self, Authenticator, Users},
+    admin::{self, AdminState, Nodes, Reporter, StatusCollector},
+    api::{self, ActivationStats, ApiState, HttpMetrics, Services, Serving},
     backup,
-    config::{Config, Settings},
-    entities::{Entities, collect},
-    invoke::{InvokeConfig, Invoker, Parts, remote::Remote},
+    config::NodeConfig,
     metrics,
-    usage::Reports,
 };
 
 impl Node {
@@ -31,17 +40,9 @@ impl Node {
     ///
     /// # Errors
     /// [`NodeError`]; nothing is left running.
-    pub async fn start(config: Config) -> Result<Self, NodeError> {
-        Self::start_with(config.into()).await
-    }
-
-    /// Like [`Node::start`], with all settings.
-    ///
-    /// # Errors
-    /// As [`Node::start`].
-    pub async fn start_with(settings: Settings) -> Result<Self, NodeError> {
+    pub(crate) async fn launch(config: NodeConfig) -> Result<Self, NodeError> {
         let started_ms = clock::unix_ms();
-        let config = Arc::new(settings.config.clone());
+        let config = Arc::new(config);
         let manifest = match &config.containers.runtimes_manifest {
             None => Manifest::upstream(),
             Some(path) => Manifest::read(path)?,
@@ -57,11 +58,11 @@ impl Node {
         let bound = bind(config.http.api_addr)?;
         let api_addr = net::getsockname(&bound).and_then(SocketAddr::try_from);
         let api_addr = api_addr.map_err(|error| NodeError::io("cannot get the API address")(error.into()))?;
-        let metrics_socket = telemetry::MetricsSocket::bind(&settings)?;
-        let tls = tls::bind(&settings)?;
-        let dashboard = dashboard::bind(&settings)?;
-        let raft = threads::start("raft", settings.resources.raft_threads)?;
-        let work = threads::start("work", settings.resources.work_threads)?;
+        let metrics_socket = telemetry::MetricsSocket::bind(&config)?;
+        let tls = tls::bind(&config)?;
+        let dashboard = dashboard::bind(&config)?;
+        let raft = threads::start("raft", config.resources.raft_threads)?;
+        let work = threads::start("work", config.resources.work_threads)?;
 
         // Cluster membership.
         let Joined {
@@ -78,26 +79,18 @@ impl Node {
             draining,
             own_code,
             lost,
-        } = joining::join(
-            &config,
-            settings.resources,
-            settings.timers.configured(&config.raft),
-            api_addr,
-            &raft,
-            &work,
-        )
-        .await?;
+        } = joining::join(&config, api_addr, &raft, &work).await?;
 
         // Container backend and pools.
         let mut registry = metrics::registry(&config.node_name, started_ms);
         metrics::register_store(&mut registry, store);
-        let (backend, egress) = backends::start(&settings, &manifest, api_addr, &work, &mut registry).await?;
+        let (backend, egress) = backends::start(&config, &manifest, api_addr, &work, &mut registry).await?;
         let tls = match tls {
             Some(bound) => Some(bound.start(&groups, &key, &work, &mut registry).await?),
             None => None,
         };
-        let public_url = tls::public_url(&settings, api_addr, tls.as_ref());
-        let (catalog, backend) = catalog::wrap(backend, &egress, &settings, &public_url);
+        let public_url = tls::public_url(&config, api_addr, tls.as_ref());
+        let (catalog, backend) = catalog::wrap(backend, &egress, &config, &public_url);
         let kinds = Kinds::new(&manifest, &backend.kinds())
             .with_executables_only(backend.executables_only())
             .with_image_pulls(backend.images().is_some());
@@ -109,7 +102,16 @@ impl Node {
         whisp_cluster::metrics::register(&mut registry, groups.clone(), members.clone(), blobs.clone());
         let (limits, keyring) = (config.limits.clone(), config.parameter_storage.clone());
         let backup = backup::Source { groups: groups.clone(), blobs: blobs.clone(), key: key.clone() };
-        let entities = Entities::new(groups.clone(), entity_caches, kinds, limits, blobs, keyring);
+        let entities = Entities::open(whisp_entities::Setup {
+            groups: groups.clone(),
+            caches: entity_caches,
+            kinds,
+            members: members.clone(),
+            limits,
+            blobs,
+            keyring,
+            kept_versions: config.versions.keep,
+        });
         let api_host = backend.gateway().map_or(api_addr, |gateway| SocketAddr::new(gateway, api_addr.port()));
         let env = vec![("__OW_API_HOST".to_owned(), format!("http://{api_host}"))];
         let pool_config = PoolConfig {
@@ -120,7 +122,7 @@ impl Node {
             env,
         };
         let pool_metrics = PoolMetrics::register(&mut registry);
-        let arbiters = settings.resources.actor_threads;
+        let arbiters = config.resources.actor_threads;
         let pools = Pools::start_with(pool_config, Arc::clone(&backend), work.handle().clone(), pool_metrics, arbiters)
             .map_err(NodeError::io("cannot start the actors' thread"))?;
 
@@ -128,7 +130,7 @@ impl Node {
         task::spawn_on(work.handle(), records.clone().send_kept());
         metrics::list::RECORDS_DROPPED.register(&mut registry, records.dropped().clone());
         let keys = Arc::new(Authenticator::new(directory, key.clone(), config.auth.failed_logins_per_minute));
-        let invoker = Invoker::new(Parts {
+        let parts = Parts {
             config: InvokeConfig::new(&config.activations),
             groups: groups.clone(),
             entities: entities.clone(),
@@ -138,12 +140,13 @@ impl Node {
             records,
             metrics: ActivationMetrics::register(&mut registry),
             background: work.handle().clone(),
+        };
+        let invoker = Invoker::start(whisp_invoke::Setup {
+            parts,
+            dead_letters: DeadLetters::register(groups.clone(), config.dead_letters, &mut registry),
+            tracer: telemetry::start_tracing(&config, &mut registry).await?,
         });
-        invoker.dead_letters().configure(settings.dead_letters, &mut registry);
-        telemetry::start_tracing(&settings, &invoker, &mut registry).await?;
         // Kinds must be known before any work is placed.
-        entities.allow_kinds_of(members.clone());
-        entities.keep_versions(settings.versions.keep);
         task::spawn_on(work.handle(), invoker.publish_kinds(Arc::clone(&backend)));
         task::spawn_on(work.handle(), invoker.clone().log_kind_warnings());
         task::spawn_on(work.handle(), invoker.keep_warm(&mut registry));
@@ -167,7 +170,7 @@ impl Node {
 
         // Event sources and the gateway.
         let shared = Shared {
-            settings: &settings,
+            config: &config,
             groups: &groups,
             members: &members,
             key: &key,
@@ -180,7 +183,7 @@ impl Node {
         let feeds = feeds::start(&shared, &mut registry);
         catalog::start(&shared, catalog, &feeds).await;
         let gateway = gateway::start(&shared, &mut registry);
-        let usage = Reports::new(groups.clone(), settings.prices.clone());
+        let usage = Reports::new(groups.clone(), config.prices.clone());
 
         // The admin socket, then the public API.
         let users = Users::new(groups.clone(), key);
@@ -191,10 +194,10 @@ impl Node {
         }
         metrics::register_work(&mut registry, pools.clone(), invoker.clone());
         let http_metrics = HttpMetrics::register(&mut registry);
-        let idempotency = api::Idempotency::new(settings.idempotency, &mut registry);
+        let idempotency = api::Idempotency::new(config.idempotency, &mut registry);
         let cancellations = api::CancellationMetrics::register(&mut registry);
         let registry = Arc::new(registry);
-        let status = StatusSource {
+        let status = StatusCollector {
             config: Arc::clone(&config),
             api_addr,
             started_ms,
@@ -212,28 +215,22 @@ impl Node {
             draining: Arc::clone(&draining),
             token,
         };
-        let admin = Admin { users, nodes, backup, status: Arc::new(status), registry: Arc::clone(&registry) };
         let tls_source = tls.as_ref().map(|tls| tls.source.clone());
         let tls_addr = tls_source.as_ref().map(|tls| tls.address);
-        let own_hosts = admin::domains::OwnHosts::of(&settings, &public_url);
-        let dashboard_url = dashboard.as_ref().map(|dashboard| dashboard.url(tls_source.as_ref()));
-        let context =
-            admin::Context { admin: admin.clone(), usage: usage.clone(), tls: tls_source, own_hosts, dashboard_url };
-        Reporter::new(&context).serve_peers(work.handle());
-        let admin_server =
-            admin::serve_with(data_dir, context.clone()).map_err(NodeError::io("cannot create the admin socket"))?;
-        let serving = Serving::default();
-        let state = AppState {
-            entities,
-            activations: Activations::new(groups.clone()),
-            invoker: invoker.clone(),
-            keys,
-            registry,
-            metrics: http_metrics,
-            serving: serving.clone(),
-            groups: groups.clone(),
-            isolated_serving: config.cluster.isolated_serving,
+        let admin = AdminState {
+            users,
+            nodes,
+            backup,
+            status: Arc::new(status),
+            registry: Arc::clone(&registry),
+            usage: usage.clone(),
+            own_hosts: admin::domains::OwnHosts::of(&config, &public_url),
+            dashboard_url: dashboard.as_ref().map(|dashboard| dashboard.url(tls_source.as_ref())),
+            tls: tls_source,
         };
+        Reporter::new(&admin).serve_peers(work.handle());
+        let admin_server =
+            admin::start_server(data_dir, admin.clone()).map_err(NodeError::io("cannot create the admin socket"))?;
         let mut listeners = vec![open(bound, api_addr)?];
         if api_host.ip() != api_addr.ip() && !api_addr.ip().is_unspecified() {
             // The only address on this host that containers can reach.
@@ -248,23 +245,32 @@ impl Node {
                 Err(error) => return Err(error),
             }
         }
-        let serves_metrics = settings.metrics.on_api;
         let tls = tls.map(tls::Tls::listen).transpose()?;
-        let dashboard = dashboard.map(|bound| bound.listen(&public_url, context.tls.as_ref())).transpose()?;
-        let remote_admin = admin::remote::Remote::new(context, backend.gateway().is_some_and(|ip| ip.is_loopback()));
-        let services = Services {
-            activation_stats: ActivationStats::new(&settings),
-            admin: remote_admin,
-            cancellations,
-            idempotency,
-            feeds: feeds.clone(),
-            gateway: gateway.clone(),
-            usage,
-            serves_metrics,
+        let dashboard = dashboard.map(|bound| bound.listen(&public_url, admin.tls.as_ref())).transpose()?;
+        let serving = Serving::default();
+        let state = ApiState {
+            entities,
+            activations: Activations::new(groups.clone()),
+            invoker: invoker.clone(),
+            keys,
+            registry,
+            metrics: http_metrics,
+            serving: serving.clone(),
+            groups: groups.clone(),
+            isolated_serving: config.cluster.isolated_serving,
+            services: Some(Services {
+                activation_stats: ActivationStats::new(&config),
+                admin: admin::remote::Remote::new(admin.clone(), backend.gateway().is_some_and(|ip| ip.is_loopback())),
+                cancellations,
+                idempotency,
+                feeds: feeds.clone(),
+                gateway: gateway.clone(),
+                usage,
+                serves_metrics: config.metrics.on_api,
+            }),
         };
-        let (api_server, listeners) =
-            api::serve_with(&config.http, &settings.proxy, state, Some(services), listeners, tls, dashboard)
-                .map_err(NodeError::io("cannot serve the API"))?;
+        let (api_server, listeners) = api::start_server(&config.http, &config.proxy, state, listeners, tls, dashboard)
+            .map_err(NodeError::io("cannot serve the API"))?;
         let mut servers = vec![api_server.handle(), admin_server.handle()];
         servers.extend(metrics_socket.serve(&admin.registry)?);
         actix_web::rt::spawn(api_server);
@@ -276,7 +282,6 @@ impl Node {
             tls_addr,
             serving,
             listeners,
-            shutdown_delay: settings.proxy.shutdown_delay,
             invoker,
             pools,
             backend,
@@ -289,6 +294,7 @@ impl Node {
             session_renewal,
             servers,
             admin,
+            released_admin: OnceLock::new(),
             raft,
             work,
         })

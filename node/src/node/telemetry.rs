@@ -4,21 +4,20 @@ use std::{net::SocketAddr, os::fd::OwnedFd, sync::Arc};
 
 use actix_web::dev::ServerHandle;
 use prometheus_client::registry::Registry;
-
-use super::{NodeError, bind, open};
-use crate::{
-    api,
-    config::Settings,
-    invoke::Invoker,
+use whisp_invoke::{
+    Invoker,
     telemetry::{export::SpanCounts, tracer::Tracer},
 };
+
+use super::{NodeError, bind, open};
+use crate::{api, config::NodeConfig};
 
 /// The bound address of the metrics listener.
 pub(super) struct MetricsSocket(Option<(OwnedFd, SocketAddr)>);
 
 impl MetricsSocket {
-    pub fn bind(settings: &Settings) -> Result<Self, NodeError> {
-        settings.metrics.addr.map(|address| Ok((bind(address)?, address))).transpose().map(Self)
+    pub fn bind(config: &NodeConfig) -> Result<Self, NodeError> {
+        config.metrics.addr.map(|address| Ok((bind(address)?, address))).transpose().map(Self)
     }
 
     pub fn serve(self, registry: &Arc<Registry>) -> Result<Option<ServerHandle>, NodeError> {
@@ -34,17 +33,12 @@ impl MetricsSocket {
     }
 }
 
-pub(super) async fn start_tracing(
-    settings: &Settings,
-    invoker: &Invoker,
-    registry: &mut Registry,
-) -> Result<(), NodeError> {
+/// `None` if tracing is off.
+pub(super) async fn start_tracing(config: &NodeConfig, registry: &mut Registry) -> Result<Option<Tracer>, NodeError> {
     let counts = SpanCounts::register(registry);
-    if let Some(config) = &settings.tracing {
-        let tracer = Tracer::start(config, &settings.config.node_name, counts).await;
-        invoker.trace_with(tracer.map_err(NodeError::io("cannot start the OTLP exporter"))?);
-    }
-    Ok(())
+    let Some(tracing) = &config.tracing else { return Ok(None) };
+    let tracer = Tracer::start(tracing, &config.node_name, counts).await;
+    tracer.map(Some).map_err(NodeError::io("cannot start the OTLP exporter"))
 }
 
 /// Sends the remaining spans.

@@ -15,7 +15,7 @@ use super::NodeError;
 use crate::{
     admin::tls::TlsSource,
     api::{Handshakes, TlsListener},
-    config::{self, Settings},
+    config::{self, NodeConfig},
 };
 
 /// Maximum number of interface addresses in the node's certificate.
@@ -34,16 +34,16 @@ pub(super) struct Tls {
     pub source: TlsSource,
 }
 
-pub(super) fn bind(settings: &Settings) -> Result<Option<Bound>, NodeError> {
-    let Some(tls) = &settings.tls else { return Ok(None) };
-    if tls.addr.port() != 0 && tls.addr == settings.config.http.api_addr {
+pub(super) fn bind(config: &NodeConfig) -> Result<Option<Bound>, NodeError> {
+    let Some(tls) = &config.tls else { return Ok(None) };
+    if tls.addr.port() != 0 && tls.addr == config.http.api_addr {
         let source = io::Error::other("tls.addr must differ from http.api_addr");
         return Err(NodeError::Listen { address: tls.addr, source });
     }
     let socket = super::bind(tls.addr)?;
     let address = rustix::net::getsockname(&socket).and_then(SocketAddr::try_from);
     let address = address.map_err(|error| NodeError::io("cannot get the TLS address")(error.into()))?;
-    let config = TlsConfig { names: own_names(settings, tls), ..tls.certificates.clone() };
+    let config = TlsConfig { names: own_names(config, tls), ..tls.certificates.clone() };
     Ok(Some(Bound { socket, address, config }))
 }
 
@@ -71,10 +71,10 @@ impl Tls {
 }
 
 /// `http.public_url`, or else the URL of the listener that suits clients best.
-pub(super) fn public_url(settings: &Settings, api_addr: SocketAddr, tls: Option<&Tls>) -> String {
-    let tls = tls.map(|tls| &tls.source).filter(|_| settings.public_url.is_none());
+pub(super) fn public_url(config: &NodeConfig, api_addr: SocketAddr, tls: Option<&Tls>) -> String {
+    let tls = tls.map(|tls| &tls.source).filter(|_| config.public_url.is_none());
     let https = tls.and_then(|tls| https_url(tls.address, tls.certificates.public_name(), api_addr));
-    https.unwrap_or_else(|| settings.public_url(api_addr))
+    https.unwrap_or_else(|| config.public_url(api_addr))
 }
 
 /// Clients do not trust the cluster's CA without setup, so without a `public_name` the TLS listener is preferred only
@@ -95,12 +95,12 @@ fn https_url(tls_addr: SocketAddr, public_name: Option<String>, api_addr: Socket
 }
 
 /// The names and addresses by which clients may reach this node.
-fn own_names(settings: &Settings, tls: &config::tls::Tls) -> Vec<String> {
-    let public_url = settings.public_url.as_deref().and_then(|url| url::Url::parse(url).ok());
-    let mut candidates = vec![settings.config.node_name.clone(), config::host_name()];
+fn own_names(config: &NodeConfig, tls: &config::tls::Tls) -> Vec<String> {
+    let public_url = config.public_url.as_deref().and_then(|url| url::Url::parse(url).ok());
+    let mut candidates = vec![config.node_name.clone(), config::host_name()];
     candidates.extend(tls.certificates.names.iter().cloned());
     candidates.extend(public_url.as_ref().and_then(url::Url::host_str).map(str::to_owned));
-    candidates.extend(settings.config.cluster.advertise_addr.rsplit_once(':').map(|(host, _)| host.to_owned()));
+    candidates.extend(config.cluster.advertise_addr.rsplit_once(':').map(|(host, _)| host.to_owned()));
     candidates.extend(["localhost", "127.0.0.1", "::1"].map(str::to_owned));
     let addresses = if tls.addr.ip().is_unspecified() { interface_addresses() } else { vec![tls.addr.ip()] };
     candidates.extend(addresses.iter().map(IpAddr::to_string));
@@ -165,12 +165,12 @@ mod tests {
 
     #[test]
     fn the_certificate_names_every_way_to_reach_the_node() {
-        let mut settings = Settings::from(config::tests::parse("node_name = 'my node'").unwrap());
-        settings.public_url = Some("https://fn.test/whisp".to_owned());
-        settings.config.cluster.advertise_addr = "[fd00::7]:7233".to_owned();
+        let mut config = config::tests::parse("node_name = 'my node'").unwrap();
+        config.public_url = Some("https://fn.test/whisp".to_owned());
+        config.cluster.advertise_addr = "[fd00::7]:7233".to_owned();
         let certificates =
             TlsConfig { names: vec!["lb.test".to_owned(), "localhost".to_owned()], ..Default::default() };
-        let names = own_names(&settings, &config::tls::Tls { addr: "10.0.0.1:443".parse().unwrap(), certificates });
+        let names = own_names(&config, &config::tls::Tls { addr: "10.0.0.1:443".parse().unwrap(), certificates });
         for name in ["lb.test", "fn.test", "fd00::7", "localhost", "127.0.0.1", "10.0.0.1"] {
             assert_eq!(names.iter().filter(|other| *other == name).count(), 1, "{name} in {names:?}");
         }

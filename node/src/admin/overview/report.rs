@@ -11,12 +11,10 @@ use tokio::runtime::Handle;
 use whisp_base::task;
 use whisp_cluster::raft::GroupReport;
 use whisp_containers::report::{ActionReport, PoolReport};
+use whisp_invoke::Invoker;
 use whisp_transport::peers::PeerError;
 
-use crate::{
-    admin::{BackendStatus, Context, DiskStatus, Status, StatusSource},
-    invoke::Invoker,
-};
+use crate::admin::{AdminState, BackendStatus, DiskStatus, Status, StatusCollector};
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A report lists at most this many actions, the busiest first.
@@ -50,15 +48,15 @@ impl PeerCall for GetReport {
 /// Produces this node's report and fetches those of its peers.
 #[derive(Clone)]
 pub(crate) struct Reporter {
-    status: Arc<StatusSource>,
+    status: Arc<StatusCollector>,
     invoker: Invoker,
     dashboard_url: Option<String>,
 }
 
 impl Reporter {
-    pub fn new(context: &Context) -> Self {
-        let (status, invoker) = (Arc::clone(&context.admin.status), context.admin.nodes.invoker.clone());
-        Self { status, invoker, dashboard_url: context.dashboard_url.clone() }
+    pub fn new(admin: &AdminState) -> Self {
+        let (status, invoker) = (Arc::clone(&admin.status), admin.nodes.invoker.clone());
+        Self { status, invoker, dashboard_url: admin.dashboard_url.clone() }
     }
 
     /// Answers the peers' calls on `runtime`, whether or not this node serves the dashboard.
@@ -68,10 +66,6 @@ impl Reporter {
             let reporter = reporter.clone();
             async move { serde_json::to_string(&reporter.local().await?).map_err(|error| error.to_string()) }
         });
-    }
-
-    pub fn dashboard_url(&self) -> Option<String> {
-        self.dashboard_url.clone()
     }
 
     pub(super) async fn local(&self) -> Result<NodeReport, String> {
@@ -89,7 +83,7 @@ impl Reporter {
             uptime_ms,
             cores: self.invoker.load().cores,
             resident_bytes,
-            dashboard_url: self.dashboard_url(),
+            dashboard_url: self.dashboard_url.clone(),
             disk,
             backend,
             containers,

@@ -15,12 +15,12 @@ use actix_web::{
     },
 };
 use serde::Serialize;
+use whisp_entities::auth::GUEST_KEY;
 
 use super::Dashboard;
 use crate::{
     admin::remote::Caller,
-    api::{AppState, proxies::peer_address},
-    auth::GUEST_KEY,
+    api::{ApiState, proxies::peer_address},
 };
 
 const ADMIN_TOKEN: &str = "whisp-admin.dev";
@@ -32,7 +32,7 @@ pub(super) struct Credentials {
     admin_token: &'static str,
 }
 
-pub(super) fn credentials(request: &HttpRequest, state: &AppState) -> Option<Credentials> {
+pub(super) fn credentials(request: &HttpRequest, state: &ApiState) -> Option<Credentials> {
     // `whisp dev` replaces the secret part of the guest key, so that other sites cannot call the API with it.
     let (uuid, _) = GUEST_KEY.split_once(':').filter(|_| is_from_developer(request))?;
     Some(Credentials { key: state.keys.credentials_of(uuid)?, admin_token: ADMIN_TOKEN })

@@ -22,7 +22,7 @@ use protocol::TransactionId;
 use serde::Serialize;
 
 use super::{
-    AppState, BASE,
+    ApiState, BASE,
     body::{Body, BodyBudget},
     error::ApiError,
     gateway, info, remote_admin, respond,
@@ -67,7 +67,7 @@ struct PageConfig<'a> {
 pub(super) async fn answer(
     request: &HttpRequest,
     body: &mut Body,
-    state: Data<AppState>,
+    state: Data<ApiState>,
     bodies: Data<BodyBudget>,
     transaction: &TransactionId,
     received_ms: u64,
@@ -82,7 +82,7 @@ pub(super) async fn answer(
 async fn route(
     request: &HttpRequest,
     body: &mut Body,
-    state: Data<AppState>,
+    state: Data<ApiState>,
     bodies: Data<BodyBudget>,
     transaction: &TransactionId,
     received_ms: u64,
@@ -91,10 +91,10 @@ async fn route(
     if super::is_uri_too_long(request) {
         return Err(ApiError::uri_too_long());
     }
-    if let Some((route, admin)) = remote_admin::route(request) {
+    if let Some((route, admin)) = remote_admin::route(request, &state) {
         return Ok(remote_admin::answer(request, route, admin, dev::admin(request, route), body, transaction).await);
     }
-    if let Some(claim) = gateway::claims_management(request) {
+    if let Some(claim) = gateway::claims_management(request, &state) {
         let response = gateway::answer(request, claim, body, &state, transaction, received_ms).await;
         return response.ok_or_else(ApiError::no_route);
     }
@@ -113,7 +113,7 @@ async fn route(
     }
 }
 
-fn page_config(request: &HttpRequest, state: &AppState) -> Result<HttpResponse, ApiError> {
+fn page_config(request: &HttpRequest, state: &ApiState) -> Result<HttpResponse, ApiError> {
     let dashboard = Dashboard::of(request).ok_or_else(ApiError::no_route)?;
     let kinds = state.entities.cluster_kinds();
     Ok(respond::ok(&PageConfig {

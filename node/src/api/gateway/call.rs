@@ -17,7 +17,7 @@ use whisp_gateway::{
 
 use super::{authority, cors, record::Record, scheme};
 use crate::api::{
-    AppState,
+    ApiState,
     body::Body,
     error::ApiError,
     extract::percent_decoded,
@@ -32,7 +32,7 @@ const NOT_FOUND: &str = "Not found.";
 pub(super) struct GatewayCall<'a> {
     pub request: &'a HttpRequest,
     pub gateway: &'a Gateway,
-    pub state: &'a AppState,
+    pub state: &'a ApiState,
     pub transaction: &'a TransactionId,
     pub received_ms: u64,
 }

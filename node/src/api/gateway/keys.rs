@@ -20,7 +20,7 @@ use whisp_gateway::{
     policy::{KeyError, KeyId, KeyInfo, Sharing, Target},
 };
 
-use crate::api::{Services, body::Body, error::ApiError, extract::Call, respond};
+use crate::api::{body::Body, error::ApiError, extract::Call, respond};
 
 const MAX_BODY: ByteSize = ByteSize(64 << 10);
 /// Attempts at a write that other nodes' writes to the same API keep invalidating.
@@ -59,7 +59,7 @@ pub(in crate::api) async fn route(
     path: &[&str],
     body: &mut Body,
 ) -> Result<HttpResponse, ApiError> {
-    let gateway = &Services::of(call.request()).ok_or_else(ApiError::no_route)?.gateway;
+    let gateway = &call.state.services()?.gateway;
     call.must_own(&namespace, &namespace)?;
     call.state.groups.require(Feature::Apis)?;
     let keys = KeyCall { call, gateway };

@@ -11,18 +11,16 @@ use actix_web::{
 };
 use protocol::{ByteSize, ErrorCode, identity::Identity, json::ObjectWriter};
 use serde_json::{Map, Value, json};
+use whisp_entities::auth::AuthError;
 use whisp_gateway::{Creation, Exported, Gateway, GatewayError, MAX_SWAGGER_BYTES, Removal, check_complexity};
 
 use super::{call::GatewayCall, origin};
-use crate::{
-    api::{
-        body::{Body, BodyPermit, ReadBody, blocking},
-        error::ApiError,
-        extract::Query,
-        proxies::client_address,
-        respond,
-    },
-    auth::AuthError,
+use crate::api::{
+    body::{Body, BodyPermit, ReadBody, blocking},
+    error::ApiError,
+    extract::Query,
+    proxies::client_address,
+    respond,
 };
 
 /// Leaves room for a document that is indented and sent as a string.

@@ -22,13 +22,7 @@ use protocol::{EntityName, TransactionId};
 use whisp_gateway::Gateway;
 
 use self::call::GatewayCall;
-use super::{
-    AppState, BASE, Dashboard, Services,
-    body::Body,
-    error::ApiError,
-    extract::{Call, percent_decoded},
-    respond, tls,
-};
+use super::{ApiState, BASE, Dashboard, body::Body, extract::percent_decoded, respond, tls};
 
 /// Precedes the namespace in the URL of an API.
 const PREFIX: &str = "/api/";
@@ -57,8 +51,8 @@ enum Kind<'a> {
 }
 
 /// Runs for every request, so it allocates nothing for others than the gateway's.
-pub(super) fn claims(request: &HttpRequest) -> Option<Claim<'_>> {
-    let (gateway, path) = (&Services::of(request)?.gateway, request.uri().path());
+pub(super) fn claims<'a>(request: &'a HttpRequest, state: &'a ApiState) -> Option<Claim<'a>> {
+    let (gateway, path) = (&state.services.as_ref()?.gateway, request.uri().path());
     if gateway.has_domains()
         && let Some(namespace) = domain(request).and_then(|domain| gateway.domain_owner(&domain))
     {
@@ -73,9 +67,9 @@ pub(super) fn claims(request: &HttpRequest) -> Option<Claim<'_>> {
 }
 
 /// Like [`claims`], but only for `createApi`, `getApi` and `deleteApi`, whose responses no user's code produces.
-pub(super) fn claims_management(request: &HttpRequest) -> Option<Claim<'_>> {
+pub(super) fn claims_management<'a>(request: &HttpRequest, state: &'a ApiState) -> Option<Claim<'a>> {
     let action = management::Action::at(request.uri().path().strip_prefix(BASE)?)?;
-    Some(Claim { gateway: &Services::of(request)?.gateway, kind: Kind::Management(action) })
+    Some(Claim { gateway: &state.services.as_ref()?.gateway, kind: Kind::Management(action) })
 }
 
 /// `None` if the path is under `/api/` but names no namespace with APIs. The node's other routes then apply.
@@ -83,7 +77,7 @@ pub(super) async fn answer(
     request: &HttpRequest,
     Claim { gateway, kind }: Claim<'_>,
     body: &mut Body,
-    state: &AppState,
+    state: &ApiState,
     transaction: &TransactionId,
     received_ms: u64,
 ) -> Option<HttpResponse> {
@@ -101,12 +95,6 @@ pub(super) async fn answer(
     };
     respond::name_request(&mut response, transaction);
     Some(response)
-}
-
-/// # Errors
-/// 404 in a program that serves the API without a gateway.
-pub(super) fn gateway_of(call: &Call) -> Result<&Gateway, ApiError> {
-    Services::of(call.request()).map(|services| &services.gateway).ok_or_else(ApiError::no_route)
 }
 
 /// The host and port that the client addressed, if they are well-formed.

@@ -15,7 +15,7 @@ use protocol::{
 use serde_json::{Map, Value, json};
 use whisp_gateway::{Api, Gateway, Operation, policy::KeyId};
 
-use super::{gateway_of, origin};
+use super::origin;
 use crate::api::{error::ApiError, extract::Call, respond};
 
 const DEFAULT_LOG_LIMIT: u32 = 50;
@@ -24,7 +24,7 @@ const MAX_LOG_LIMIT: u32 = 1000;
 /// 200 the APIs as they are served, without secrets · 403.
 pub fn apis(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(&namespace, &namespace)?;
-    let gateway = gateway_of(call)?;
+    let gateway = &call.state.services()?.gateway;
     let (origin, domains) = (origin(call.request(), gateway), gateway.domains(&namespace));
     let operation = |operation: &Operation| {
         json!({
@@ -123,7 +123,7 @@ fn parsed<T: FromStr>(call: &Call, name: &str, expected: &str) -> Result<Option<
 
 /// A base path also selects an API that has been deleted since.
 fn filter(call: &Call, namespace: &EntityName) -> Result<SeriesFilter, ApiError> {
-    let gateway = gateway_of(call)?;
+    let gateway = &call.state.services()?.gateway;
     let base_path = |api: &str| match gateway.api(namespace, api) {
         Some(api) => Ok(api.definition.base_path.to_string()),
         None if api.starts_with('/') => Ok(api.to_owned()),

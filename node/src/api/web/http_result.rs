@@ -16,15 +16,13 @@ use base64::{
 };
 use protocol::json::Members;
 use serde_json::Value;
+use whisp_invoke::media_type::MediaType;
 
 use super::{
     output::{Entity, HTML, JSON, OutputError, Reply, string},
     pretty::pretty,
 };
-use crate::{
-    api::respond::{ACTIVATION_ID, REQUEST_ID, STALE},
-    media_type::MediaType,
-};
+use crate::api::respond::{ACTIVATION_ID, REQUEST_ID, STALE};
 
 const INVALID: OutputError = OutputError::Invalid("message/http");
 

@@ -12,16 +12,14 @@ use protocol::{
     identity::Identity,
     json::{Members, ObjectError, ObjectWriter},
 };
+use whisp_entities::{
+    arguments::{Arguments, ArgumentsError},
+    resolved::ResolvedAction,
+};
+use whisp_invoke::media_type::MediaType;
 
 use super::{Forwarded, target::Target};
-use crate::media_type::MediaType;
-use crate::{
-    api::extract::header_members,
-    entities::{
-        arguments::{Arguments, ArgumentsError},
-        resolved::ResolvedAction,
-    },
-};
+use crate::api::extract::header_members;
 
 const METHOD: &str = "__ow_method";
 const HEADERS: &str = "__ow_headers";

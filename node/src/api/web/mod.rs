@@ -38,6 +38,12 @@ use actix_web::{
 use protocol::{
     Activation, ByteSize, ErrorCode, TransactionId, error::ErrorBody, identity::Identity, level::Feature, messages,
 };
+use whisp_entities::arguments::{Arguments, ArgumentsError};
+use whisp_invoke::{
+    Invocation, InvocationError, Invoked,
+    stream::{Answered, Opened},
+    throttle::Permit,
+};
 
 pub(super) use self::forwarded::Forwarded;
 use self::{
@@ -47,20 +53,12 @@ use self::{
     url::{Extension, WebUrl},
 };
 use super::{
-    AppState,
+    ApiState,
     body::{Body, ReadBody},
     error::ApiError,
     extract,
     proxies::client_address,
     respond,
-};
-use crate::{
-    entities::arguments::{Arguments, ArgumentsError},
-    invoke::{
-        Invocation, InvocationError, Invoked,
-        stream::{Answered, Opened},
-    },
-    throttle::Permit,
 };
 
 /// After this long without a result or a stream the caller gets 202, and the activation continues.
@@ -78,7 +76,7 @@ pub async fn answer(
     request: &HttpRequest,
     path: &str,
     body: &mut Body,
-    state: &AppState,
+    state: &ApiState,
     transaction: &TransactionId,
     received_ms: u64,
 ) -> HttpResponse {
@@ -93,7 +91,7 @@ pub async fn forward(
     request: &HttpRequest,
     forwarded: &Forwarded<'_>,
     body: &mut Body,
-    state: &AppState,
+    state: &ApiState,
     transaction: &TransactionId,
     received_ms: u64,
 ) -> HttpResponse {
@@ -105,7 +103,7 @@ pub async fn forward(
 struct WebCall<'a> {
     request: &'a HttpRequest,
     forwarded: Option<&'a Forwarded<'a>>,
-    state: &'a AppState,
+    state: &'a ApiState,
     transaction: &'a TransactionId,
     received_ms: u64,
 }

@@ -13,8 +13,9 @@ use actix_web::{
     http::Method,
     web::Bytes,
 };
+use whisp_invoke::stream::Reader;
 
-use crate::{api::connection::Requests, invoke::stream::Reader};
+use crate::api::connection::Requests;
 
 /// Dropping it cancels the stream.
 pub struct StreamedBody {

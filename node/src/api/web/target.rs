@@ -3,18 +3,16 @@
 use std::{borrow::Cow, sync::Arc};
 
 use protocol::{
-    EntityPath, ErrorCode, FullyQualifiedName, RawJson,
+    EntityPath, ErrorCode, FullyQualifiedName, RawJson, annotations,
     command::MetaKey,
     entity::{Binding, Entity},
     identity::Identity,
 };
 use subtle::ConstantTimeEq;
 use whisp_cluster::{blobs::files::sha256, entities::decode};
+use whisp_entities::{EntityError, resolved::ResolvedAction};
 
-use crate::{
-    api::{AppState, body::blocking, error::ApiError},
-    entities::{EntityError, resolved::ResolvedAction},
-};
+use crate::api::{ApiState, body::blocking, error::ApiError};
 
 pub const SECRET_HEADER: &str = "x-require-whisk-auth";
 
@@ -33,13 +31,13 @@ impl Target {
     /// # Errors
     /// 404, the same for everything that is missing or not exported; 403 for an exported action behind a binding to
     /// another namespace's private package.
-    pub async fn find(state: &AppState, name: &FullyQualifiedName) -> Result<Self, ApiError> {
+    pub async fn find(state: &ApiState, name: &FullyQualifiedName) -> Result<Self, ApiError> {
         let owner = state.keys.owner(&name.path.namespace)?.ok_or_else(ApiError::missing)?;
         match state.entities.resolve(&owner.namespace, name).await.map(ResolvedAction::routed) {
             Ok(action) if is_exported(&action) => Ok(Self {
                 owner,
-                is_raw: is_set(&action, "raw-http"),
-                has_custom_options: is_set(&action, "web-custom-options"),
+                is_raw: annotations::is_raw_http(&action.action.annotations),
+                has_custom_options: annotations::has_web_custom_options(&action.action.annotations),
                 action,
             }),
             Err(EntityError::Refused(ErrorCode::Forbidden, _)) => {
@@ -55,9 +53,8 @@ impl Target {
     /// Whether `require-whisk-auth` lets a request through. `given` is its [`SECRET_HEADER`], and `caller` the identity
     /// of its key, if that is valid.
     pub fn admits(&self, given: Option<&[u8]>, caller: Option<&Identity>) -> bool {
-        let Some(required) = self.action.action.annotations.get("require-whisk-auth") else { return true };
+        let Some(required) = annotations::required_web_auth(&self.action.action.annotations) else { return true };
         match required.as_str() {
-            "false" => true,
             "true" => caller.is_some(),
             _ => match (secret(required), given) {
                 // Comparing digests takes the same time whatever the lengths and contents are.
@@ -69,12 +66,7 @@ impl Target {
 }
 
 fn is_exported(action: &ResolvedAction) -> bool {
-    is_set(action, "web-export")
-}
-
-/// Only the JSON value `true` counts, not the string.
-fn is_set(action: &ResolvedAction, annotation: &str) -> bool {
-    action.action.annotations.get(annotation).is_some_and(|value| value.as_str() == "true")
+    annotations::is_web_exported(&action.action.annotations)
 }
 
 /// The header value that a string or a number requires. `None` for other values, which admit nobody.
@@ -95,7 +87,7 @@ fn secret(annotation: &RawJson) -> Option<Cow<'_, str>> {
 /// The provider's name for the action `name` in a binding, if the provider exports it. Such an action is public under
 /// that name, so a 403 reveals nothing about private ones.
 async fn exported_by_provider(
-    state: &AppState,
+    state: &ApiState,
     name: &FullyQualifiedName,
 ) -> Result<Option<FullyQualifiedName>, ApiError> {
     let Some(provider) = provider(state, name).await? else { return Ok(None) };
@@ -108,7 +100,7 @@ async fn exported_by_provider(
 }
 
 /// The package that the package of `action` is bound to, read without access checks.
-async fn provider(state: &AppState, action: &FullyQualifiedName) -> Result<Option<Binding>, ApiError> {
+async fn provider(state: &ApiState, action: &FullyQualifiedName) -> Result<Option<Binding>, ApiError> {
     let Some(package) = action.package() else { return Ok(None) };
     let meta = state.groups.store().meta();
     let read = move || -> Result<Option<Binding>, EntityError> {

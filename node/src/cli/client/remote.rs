@@ -8,10 +8,10 @@ use reqwest::{
     header::{AUTHORIZATION, HeaderMap, HeaderValue},
 };
 use url::{Host, Url};
+use whisp_entities::auth::ADMIN_TOKEN_PREFIX;
 
 use crate::{
     admin::remote::PREFIX,
-    auth::ADMIN_TOKEN_PREFIX,
     cli::{CliError, target::RemoteNode},
 };
 

@@ -20,7 +20,7 @@ use whisp_containers::{
     },
 };
 
-use crate::config::Config;
+use crate::config::NodeConfig;
 
 /// For each of connecting, `/init` and `/run`.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -123,7 +123,7 @@ impl Action {
     pub async fn run(
         &self,
         backend: &dyn Backend,
-        config: &Config,
+        config: &NodeConfig,
         api: Option<SocketAddr>,
     ) -> Result<TrialResult, String> {
         let spec = ContainerSpec {

@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::{report::Report, running::NodeState};
-use crate::{admin::Status, config::Config, node::NodeError};
+use crate::{admin::Status, config::NodeConfig, node::NodeError};
 
 const API: &str = "API address";
 const CLUSTER: &str = "cluster address";
@@ -23,7 +23,7 @@ struct Listener {
 }
 
 /// Returns the API address for the trial actions: the running node's, or the configured one if that is free.
-pub(super) fn check(config: &Config, node: &NodeState, report: &mut Report) -> Option<SocketAddr> {
+pub(super) fn check(config: &NodeConfig, node: &NodeState, report: &mut Report) -> Option<SocketAddr> {
     let api = Listener { check: API, flag: "--api-addr", address: config.http.api_addr, protocol: "tcp" };
     let is_free = api.check(node, report);
     if let Some(address) = config.cluster.addr {

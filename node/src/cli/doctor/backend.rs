@@ -18,7 +18,7 @@ use whisp_containers::{backend::Backend, kinds::Kinds, manifest::Manifest};
 
 use super::{actions::Action, report::Report, running::NodeState, runtimes};
 use crate::{
-    config::{BackendChoice, Settings},
+    config::{BackendChoice, NodeConfig},
     node::{NodeError, backends},
 };
 
@@ -26,7 +26,7 @@ const CHECK: &str = "back end";
 const API_CHECK: &str = "API from actions";
 
 pub(super) struct Trial<'a> {
-    pub settings: &'a Settings,
+    pub config: &'a NodeConfig,
     pub manifest: &'a Manifest,
     pub node: &'a NodeState,
     pub scratch: &'a Path,
@@ -36,7 +36,7 @@ pub(super) struct Trial<'a> {
 
 impl Trial<'_> {
     pub async fn run(&self, runtime: &Runtime, interrupted: &CancellationToken, report: &mut Report) {
-        if self.settings.config.containers.backend == BackendChoice::Simulated {
+        if self.config.containers.backend == BackendChoice::Simulated {
             return report.warning(
                 CHECK,
                 "the simulated back end runs no action code",
@@ -47,9 +47,9 @@ impl Trial<'_> {
             Ok(address) => address,
             Err(error) => return report.error(CHECK, error.to_string(), "bring up the loopback interface"),
         };
-        let settings = self.temporary_settings(report);
+        let config = self.temporary_config(report);
         // Not cancellable: a back end that is half started could not be shut down.
-        let started = backends::start(&settings, self.manifest, api_addr, runtime, &mut Registry::default()).await;
+        let started = backends::start(&config, self.manifest, api_addr, runtime, &mut Registry::default()).await;
         let (backend, egress) = match started {
             Ok(started) => started,
             Err(error) => {
@@ -62,9 +62,9 @@ impl Trial<'_> {
         };
         report.ok(CHECK, format!("the {} back end starts", backend.name()));
         let kinds = Kinds::new(self.manifest, &backend.kinds());
-        runtimes::check(self.settings, self.manifest, &kinds, backend.name(), report);
+        runtimes::check(self.config, self.manifest, &kinds, backend.name(), report);
         interrupted.run_until_cancelled(self.run_actions(&*backend, &kinds, api_addr, report)).await;
-        interrupted.run_until_cancelled(runtimes::check_images(self.settings, &*backend, report)).await;
+        interrupted.run_until_cancelled(runtimes::check_images(self.config, &*backend, report)).await;
         // Read last, because some problems are discovered only by the first container.
         for warning in backend.warnings() {
             report.relay(CHECK, warning);
@@ -73,15 +73,15 @@ impl Trial<'_> {
         egress.shutdown().await;
     }
 
-    /// The settings with every directory moved into the scratch directory. Names of interfaces, firewall chains,
+    /// The configuration with every directory moved into the scratch directory. Names of interfaces, firewall chains,
     /// cgroups and Docker networks derive from the data directory, so they cannot collide with a running node's.
-    fn temporary_settings(&self, report: &mut Report) -> Settings {
-        let mut settings = self.settings.clone();
-        settings.config.data_dir = self.scratch.to_owned();
-        settings.process.runtimes.dir = Some(self.scratch.join("runtimes"));
-        settings.egress.network = None;
+    fn temporary_config(&self, report: &mut Report) -> NodeConfig {
+        let mut config = self.config.clone();
+        config.data_dir = self.scratch.to_owned();
+        config.process.runtimes.dir = Some(self.scratch.join("runtimes"));
+        config.egress.network = None;
         // Leave the configured subnet to a node that may use it; such a node has the subnet's first address.
-        let subnet = &mut settings.process.network.subnet;
+        let subnet = &mut config.process.network.subnet;
         if !matches!(self.node, NodeState::Absent) {
             *subnet = None;
         } else if let Some(subnet) = subnet.take_if(|subnet| UdpSocket::bind((subnet.nth(1), 0)).is_ok()) {
@@ -91,7 +91,7 @@ impl Trial<'_> {
                 "configure another network, unless the address was left by a crash of this node",
             );
         }
-        settings
+        config
     }
 
     async fn run_actions(&self, backend: &dyn Backend, kinds: &Kinds, api_addr: SocketAddr, report: &mut Report) {
@@ -105,7 +105,7 @@ impl Trial<'_> {
         let actions = async {
             for action in Action::all(backend, kinds) {
                 let api = untested_api.filter(|_| action.tests_network);
-                let result = match action.run(backend, &self.settings.config, api).await {
+                let result = match action.run(backend, self.config, api).await {
                     Ok(result) => result,
                     Err(cause) => {
                         let problem = format!("a trivial {} action fails: {cause}", action.kind);
@@ -133,7 +133,7 @@ impl Trial<'_> {
         backend: &dyn Backend,
         api_addr: SocketAddr,
     ) -> Result<(Option<TcpListener>, Option<SocketAddr>), String> {
-        let on_host_network = backend.name() == "process" && self.settings.config.containers.unsafe_no_sandbox;
+        let on_host_network = backend.name() == "process" && self.config.containers.unsafe_no_sandbox;
         let address = match backend.gateway() {
             Some(gateway) => SocketAddr::new(gateway, api_addr.port()),
             None if on_host_network => api_addr,

@@ -5,7 +5,7 @@ use rustix::process::{Resource, getrlimit};
 
 use super::report::Report;
 use crate::config::{
-    Config,
+    NodeConfig,
     machine::{FILES_PER_CONTAINER, Machine},
 };
 
@@ -40,7 +40,7 @@ pub(super) fn processor(report: &mut Report) {
     report.ok("processor", format!("{}, cores: {cores}", std::env::consts::ARCH));
 }
 
-pub(super) fn open_files(config: &Config, report: &mut Report) {
+pub(super) fn open_files(config: &NodeConfig, report: &mut Report) {
     // As a node does, so that the temporary back end runs under the same limit.
     crate::node::system::raise_file_limit();
     let Some(limit) = getrlimit(Resource::Nofile).current else { return report.ok("open files", "no limit") };
@@ -60,7 +60,7 @@ pub(super) fn open_files(config: &Config, report: &mut Report) {
     }
 }
 
-pub(super) fn memory(config: &Config, report: &mut Report) {
+pub(super) fn memory(config: &NodeConfig, report: &mut Report) {
     let machine = Machine::detect();
     let (total, of) =
         (machine.memory.as_mib(), if machine.is_cgroup_limited { "this control group" } else { "this machine" });
@@ -85,7 +85,7 @@ pub(super) fn memory(config: &Config, report: &mut Report) {
     }
 }
 
-pub(super) fn clock(config: &Config, report: &mut Report) {
+pub(super) fn clock(config: &NodeConfig, report: &mut Report) {
     // SAFETY: all-zero bytes are a valid `timex`, and with `modes` 0 the call only fills it in.
     let state = unsafe { libc::adjtimex(&mut std::mem::zeroed()) };
     match state {

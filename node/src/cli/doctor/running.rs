@@ -14,7 +14,7 @@ use super::report::Report;
 use crate::{
     admin::{self, FullStatus},
     cli::{Target, client},
-    config::{BackendChoice, Config},
+    config::{BackendChoice, NodeConfig},
 };
 
 const CHECK: &str = "node";
@@ -50,7 +50,7 @@ fn is_locked(data_dir: &Path) -> bool {
 }
 
 /// The Raft timers in effect: the running node's, or else the configured ones.
-pub(super) fn timers(node: &NodeState, config: &Config) -> GroupTimers {
+pub(super) fn timers(node: &NodeState, config: &NodeConfig) -> GroupTimers {
     let of = |timers: TimersMs| {
         let [heartbeat, election_min, election_max] =
             [timers.heartbeat_ms, timers.election_min_ms, timers.election_max_ms]
@@ -65,7 +65,7 @@ pub(super) fn timers(node: &NodeState, config: &Config) -> GroupTimers {
     }
 }
 
-pub(super) fn check(node: &NodeState, config: &Config, report: &mut Report) {
+pub(super) fn check(node: &NodeState, config: &NodeConfig, report: &mut Report) {
     let full = match node {
         NodeState::Absent => return report.ok(CHECK, format!("none runs on {}", config.data_dir.display())),
         NodeState::Unknown(reason) => return report.warning(CHECK, reason, "see the node's log"),

@@ -11,12 +11,12 @@ use whisp_containers::{
 };
 
 use super::report::Report;
-use crate::config::Settings;
+use crate::config::NodeConfig;
 
 const CHECK: &str = "runtimes";
 
 /// `kinds` are those of the back end called `backend`.
-pub(super) fn check(settings: &Settings, manifest: &Manifest, kinds: &Kinds, backend: &str, report: &mut Report) {
+pub(super) fn check(config: &NodeConfig, manifest: &Manifest, kinds: &Kinds, backend: &str, report: &mut Report) {
     let listed = manifest.runtimes.values().flatten().filter(|_| manifest.is_own);
     let missing: Vec<&str> =
         listed.map(|runtime| runtime.kind.as_str()).filter(|kind| kinds.resolve(kind).is_none()).collect();
@@ -41,7 +41,7 @@ pub(super) fn check(settings: &Settings, manifest: &Manifest, kinds: &Kinds, bac
         }
     }
     let (mut complete, mut incomplete) = (Vec::new(), Vec::new());
-    for runtime in runtimes::list(&settings.process.runtimes, manifest) {
+    for runtime in runtimes::list(&config.process.runtimes, manifest) {
         let default = if runtime.default { " (default)" } else { "" };
         report.ok(CHECK, format!("{}{default}: {}, {}", runtime.kind, runtime.version, runtime.program.display()));
         let list =
@@ -62,10 +62,10 @@ pub(super) fn check(settings: &Settings, manifest: &Manifest, kinds: &Kinds, bac
 
 /// Asks the registry about the first kind's image, which tests the network rules, TLS and the credentials. Starting
 /// the back end has already shown that this host can run images.
-pub(super) async fn check_images(settings: &Settings, backend: &dyn Backend, report: &mut Report) {
+pub(super) async fn check_images(config: &NodeConfig, backend: &dyn Backend, report: &mut Report) {
     const CHECK: &str = "images";
     let Some(images) = backend.images() else {
-        if settings.images.is_some() {
+        if config.images.is_some() {
             let problem = format!("[images] has no effect on the {} back end", backend.name());
             report.warning(CHECK, problem, "use --backend process, or remove the section");
         }

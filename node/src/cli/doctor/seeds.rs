@@ -12,7 +12,7 @@ use whisp_cluster::{membership::bootstrap, raft::GroupTimers};
 use whisp_transport::peers::{PeerError, Peers, Runtimes};
 
 use super::report::Report;
-use crate::config::Config;
+use crate::config::NodeConfig;
 
 const CHECK: &str = "join";
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -24,7 +24,7 @@ struct Answer {
     round_trip: Duration,
 }
 
-pub(super) async fn check(config: &Config, timers: GroupTimers, fsync: Duration, report: &mut Report) {
+pub(super) async fn check(config: &NodeConfig, timers: GroupTimers, fsync: Duration, report: &mut Report) {
     let cluster = &config.cluster;
     let seeds: Vec<&String> = cluster.join.iter().filter(|seed| **seed != cluster.advertise_addr).collect();
     let Some(token) = cluster.token.as_deref().filter(|_| !seeds.is_empty()) else { return };

@@ -13,7 +13,7 @@ use rustix::fs::Access;
 use whisp_cluster::raft::GroupTimers;
 
 use super::{report::Report, scratch::Scratch};
-use crate::{backup, config::Config, node::NodeError};
+use crate::{backup, config::NodeConfig, node::NodeError};
 
 const CHECK: &str = "data directory";
 /// Free space beyond `min_free_disk` below which a node soon refuses writes: its own reserve takes 96 MB.
@@ -30,7 +30,7 @@ pub(super) struct Storage {
     pub fsync: Duration,
 }
 
-pub(super) fn check(config: &Config, timers: GroupTimers, report: &mut Report) -> Storage {
+pub(super) fn check(config: &NodeConfig, timers: GroupTimers, report: &mut Report) -> Storage {
     let scratch = match writable(&config.data_dir) {
         Ok(scratch) => scratch,
         Err(problem) => {
@@ -130,7 +130,7 @@ fn file_system(dir: &Path, report: &mut Report) -> io::Result<()> {
     Ok(())
 }
 
-fn space(dir: &Path, config: &Config, report: &mut Report) -> io::Result<()> {
+fn space(dir: &Path, config: &NodeConfig, report: &mut Report) -> io::Result<()> {
     let disk = rustix::fs::statvfs(dir)?;
     let free = ByteSize(disk.f_bavail.saturating_mul(disk.f_frsize));
     let (free_mb, min_mb) = (free.as_mib(), config.min_free_disk.as_mib());

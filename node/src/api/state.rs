@@ -1,0 +1,47 @@
+//! The parts of the node that handlers use.
+
+use std::{sync::Arc, time::Duration};
+
+use prometheus_client::registry::Registry;
+use whisp_cluster::raft::Groups;
+use whisp_entities::{Entities, auth::Authenticator};
+use whisp_invoke::{Invoker, activations::query::Activations};
+
+use super::{HttpMetrics, Serving, error::ApiError};
+
+/// State shared by the API's handlers. A new part belongs in [`Services`].
+pub(crate) struct ApiState {
+    pub entities: Entities,
+    pub activations: Activations,
+    pub invoker: Invoker,
+    pub keys: Arc<Authenticator>,
+    pub registry: Arc<Registry>,
+    pub metrics: HttpMetrics,
+    pub serving: Serving,
+    pub groups: Groups,
+    /// How long known actions can still be invoked while the cluster has no leader.
+    pub isolated_serving: Duration,
+    /// `None` only in a program that serves the API without a [`Node`](crate::node::Node).
+    pub services: Option<Services>,
+}
+
+/// The parts that only a complete node has.
+pub(crate) struct Services {
+    pub activation_stats: super::ActivationStats,
+    pub admin: crate::admin::remote::Remote,
+    pub cancellations: super::CancellationMetrics,
+    pub feeds: whisp_feeds::Feeds,
+    pub idempotency: super::Idempotency,
+    pub gateway: whisp_gateway::Gateway,
+    pub usage: whisp_invoke::usage::Reports,
+    /// `metrics.on_api`.
+    pub serves_metrics: bool,
+}
+
+impl ApiState {
+    /// # Errors
+    /// 404 if the API is served without a node.
+    pub(super) fn services(&self) -> Result<&Services, ApiError> {
+        self.services.as_ref().ok_or_else(ApiError::no_route)
+    }
+}
