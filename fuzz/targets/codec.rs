@@ -9,7 +9,9 @@ use protocol::{
     Activation, codec,
     command::{AcceptedWork, AuthKeyEntry, Command, Reply},
     entity::Entity,
+    envelope::Envelope,
     identity::{NamespaceLimits, Subject},
+    level::FeatureLevel,
     peer::{
         invoke::{RanHere, RunHere, RunStep},
         leader::ProposeOps,
@@ -44,6 +46,9 @@ fuzz_target!(|input: &[u8]| {
 fn stored_work(bytes: &[u8]) {
     if let Ok(work) = StoredWork::decode(bytes) {
         assert_eq!(StoredWork::decode(&work.encode()).ok(), Some(work));
+    }
+    if let Ok(envelope) = Envelope::decode(bytes) {
+        assert_eq!(Envelope::decode(&envelope.clone().encode(FeatureLevel::NEWEST)).ok(), Some(envelope));
     }
 }
 

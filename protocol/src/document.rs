@@ -33,9 +33,15 @@ impl Table {
     pub const ACTION_HISTORIES: Self = Self(13);
     pub const ARCHIVED_ACTIONS: Self = Self(14);
     pub const ARCHIVED_CODE: Self = Self(15);
+    /// When a subject last lost a namespace.
+    #[doc(hidden)]
+    pub const DELETED_USERS: Self = Self(16);
 
     pub(crate) const fn required_level(self) -> FeatureLevel {
-        FeatureLevel::PROGRAMMING_MODEL
+        match self {
+            Self::DELETED_USERS => FeatureLevel::APPLICATIONS,
+            _ => FeatureLevel::PROGRAMMING_MODEL,
+        }
     }
 }
 

@@ -24,8 +24,11 @@ impl FeatureLevel {
     pub const ACTIONS: Self = Self(1);
     /// Every [`Feature`], and rolling changes of Raft timers.
     pub const PROGRAMMING_MODEL: Self = Self(2);
+    /// Envelopes for work, the start times of accepted work, and a list of deleted users.
+    #[doc(hidden)]
+    pub const APPLICATIONS: Self = Self(3);
     /// The highest level that this build supports, and the level of a new cluster.
-    pub const NEWEST: Self = Self::PROGRAMMING_MODEL;
+    pub const NEWEST: Self = Self::APPLICATIONS;
 
     /// The setting of `meta` that holds the cluster's level.
     pub const SETTING: &str = "feature-level";
@@ -186,6 +189,8 @@ impl MetaKey {
 }
 
 impl ShardOp {
+    /// An envelope needs no level of its shard. It is proposed once `meta` is at level 3, when every replica can read
+    /// it, so that calls do not fail while `whisp cluster finalize` has yet to raise the shard.
     pub fn required_level(&self) -> FeatureLevel {
         match self {
             Self::Accept(accept) if RetryTerms::of(&accept.work).is_some() => Feature::Retries.required_level(),

@@ -1,10 +1,11 @@
 //! Everything that crosses a wire or a disk: entities with their OpenWhisk JSON, names, limits, Raft commands,
 //! activation records and the bodies of the action-proxy contract. No I/O, no async, no clock.
 //!
-//! Map: [`names`], [`ids`], [`size`], [`json`], [`limits`] are the small values; [`entity`], [`identity`] and [`activation`] are the
-//! documents; [`action_proxy`] is what containers are told; [`messages`] and [`error`] are what callers are told;
-//! [`command`], [`work`] and [`flow`] are what Raft replicates, and [`level`] says from which version on;
-//! [`codec`] turns all of it into versioned bytes.
+//! - Values: [`names`], [`ids`], [`size`], [`json`] and [`limits`].
+//! - Documents: [`entity`], [`identity`] and [`activation`].
+//! - Messages: [`action_proxy`] for containers, and [`messages`] and [`error`] for callers.
+//! - Replicated state: [`command`], [`work`] and [`flow`]. [`level`] says from which release each part exists.
+//! - [`codec`] turns all of it into versioned bytes.
 
 pub mod action_proxy;
 pub mod activation;

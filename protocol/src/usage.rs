@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Activation, ActivationStatus, EntityName, SessionId};
+use crate::{Activation, ActivationStatus, EntityName, SessionId, level::FeatureLevel};
 
 /// Each activation is billed in whole multiples of this, and for at least one.
 pub const BILLING_UNIT_MS: u64 = 100;
@@ -70,6 +70,16 @@ pub fn usage_of(record: &Activation) -> Option<(UsageKey, Totals)> {
     };
     let day = u32::try_from(record.start_ms / DAY_MS).unwrap_or(u32::MAX);
     Some((UsageKey { day, namespace: record.namespace.clone(), action }, totals))
+}
+
+/// [`usage_of`] at `level`. From level 3, an activation that failed before its code ran is counted but not billed.
+#[doc(hidden)]
+pub fn usage_at(level: FeatureLevel, record: &Activation) -> Option<(UsageKey, Totals)> {
+    let (key, totals) = usage_of(record)?;
+    // Only a response that came from a container has a size.
+    let never_ran = totals.failures > 0 && totals.duration_ms == 0 && record.response.size.is_none();
+    let is_free = never_ran && level >= FeatureLevel::APPLICATIONS;
+    Some((key, if is_free { Totals { billed_ms: 0, billed_mb_ms: 0, ..totals } } else { totals }))
 }
 
 /// Adds the usage of activations whose records are not stored. `apply` counts stored records itself.

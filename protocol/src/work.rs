@@ -12,7 +12,7 @@ use crate::{
     retry::RetryTerms,
 };
 
-/// The payload of an accepted activation, as its shard stores it.
+/// The payload of an accepted activation, as its shard stores it below feature level 3.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum StoredWork {
     /// A direct invocation.
@@ -122,4 +122,4 @@ pub struct Advance {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

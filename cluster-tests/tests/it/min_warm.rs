@@ -140,3 +140,16 @@ fn the_nodes_share_a_minimum_and_take_over_from_a_drained_one() {
     cluster.nodes[0].command(&["node", "drain"]);
     wait::until(TIMEOUT, "the others to take over", || warm() == [0, 2, 2]);
 }
+
+#[test]
+fn a_deleted_user_gives_up_its_share() {
+    let node = TestNode::start(program(), Options { memory: "1GB", ..with_config(NO_PREWARM) });
+    put(&node.api(), "greet", "echo", 2);
+    put(&Api::new(node.address(), &node.create_user("other")), "greet", "echo", 2);
+    wait::until(TIMEOUT, "a container for each namespace", || {
+        gauge(&node, "assigned") == 4 && gauge(&node, "warm") == 2
+    });
+
+    node.command(&["user", "delete", "other"]);
+    wait::until(TIMEOUT, "both containers for the remaining namespace", || idle(&node, "tester/greet") == [2]);
+}

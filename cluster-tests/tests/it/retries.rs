@@ -5,6 +5,7 @@ mod blocking_flows;
 mod dead_letters;
 mod durability;
 mod fixture;
+mod interactions;
 
 use cluster_tests::client::{annotation, logs, rule_activations};
 use serde_json::json;

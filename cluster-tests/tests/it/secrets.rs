@@ -328,3 +328,30 @@ fn init_parameters_are_environment_and_nothing_else() {
     api.put_action("mode", "nodejs:default", code, options);
     assert_eq!(seen(json!({ "MODE": "given" })), expected("given", json!({ "plain": 1 })));
 }
+
+#[test]
+fn an_overridden_init_parameter_reaches_its_redrive_but_not_the_disk() {
+    const MARKER: &str = "hT3bV7qL0xRm5KdW";
+    let soon = Duration::from_secs(60);
+    let mut node =
+        TestNode::start(program(), Options { config: "containers.prewarm = []\n".into(), ..Options::default() });
+    let options = || ActionOptions {
+        annotations: Some(json!([{ "key": "retry", "value": { "max": 0 } }])),
+        parameters: Some(json!([{ "key": "TOKEN", "value": "stored", "init": true }])),
+        ..ActionOptions::default()
+    };
+    let api = node.api();
+    api.put_action("job", "nodejs:default", "const main = () => ({ error: 'declined' })", options());
+    let id = api.fire("job", &json!({ "TOKEN": TOKEN, "marker": MARKER }));
+    api.record(&id, soon);
+
+    node.kill();
+    assert_ne!(files_with(&node.data_dir(), MARKER), Vec::<String>::new(), "the search misses stored payloads");
+    assert_eq!(files_with(&node.data_dir(), TOKEN), Vec::<String>::new());
+
+    node.start_again();
+    let api = node.api();
+    api.put_action("job", "nodejs:default", "const main = () => ({ token: process.env.TOKEN })", options());
+    let redriven = api.post(&format!("/dead-letters/{id}/redrive"), &json!({})).activation_id();
+    assert_eq!(api.record(&redriven, soon)["response"]["result"], json!({ "token": TOKEN }));
+}

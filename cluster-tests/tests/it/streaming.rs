@@ -244,6 +244,19 @@ fn cancelling_the_activation_breaks_its_stream() {
 }
 
 #[test]
+fn a_stream_that_outlasts_the_drain_has_a_record() {
+    let config = format!("drain_timeout = \"1s\"\n{CONFIG}{}", https::LISTENER);
+    let mut node = TestNode::start(program(), Options { config, ..Options::default() });
+    let (mut response, id) = Viewer::new(&node, "action", NODEJS, 300_000).get("mode=hang");
+    assert_reads(&mut response, "partial");
+    node.stop();
+    read_to_string(response).expect_err("the response is broken");
+    node.start_again();
+    let record = node.api().record(&id, TIMEOUT);
+    assert_eq!([&record["response"]["status"], &stream(&record)["ended"]], ["whisk internal error", "failed"]);
+}
+
+#[test]
 fn streams_that_share_a_container_end_independently() {
     let node = start();
     let viewer = Viewer::new(&node, "action", NODEJS, 300_000);

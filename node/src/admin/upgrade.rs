@@ -26,7 +26,7 @@ use whisp_cluster::{
     upgrade::FinalizeError,
 };
 
-use super::{Admin, Done, Refusal};
+use super::{AdminState, Done, Refusal};
 
 /// Maximum number of action names in a [`Plan`].
 const MAX_LISTED: usize = 1000;
@@ -86,11 +86,11 @@ pub(crate) fn routes(config: &mut ServiceConfig) {
     config.route("/cluster/finalize", get().to(show_plan)).route("/cluster/finalize", post().to(finalize));
 }
 
-async fn show_plan(admin: Data<Admin>) -> Result<Json<Plan>, UpgradeError> {
+async fn show_plan(admin: Data<AdminState>) -> Result<Json<Plan>, UpgradeError> {
     plan(&admin.nodes.groups).await.map(Json)
 }
 
-async fn finalize(admin: Data<Admin>, confirmation: Json<Confirmation>) -> Result<Json<Done>, UpgradeError> {
+async fn finalize(admin: Data<AdminState>, confirmation: Json<Confirmation>) -> Result<Json<Done>, UpgradeError> {
     let groups = &admin.nodes.groups;
     if let Some(approved) = confirmation.public_actions {
         // Users can export more actions while the prompt waits.

@@ -8,9 +8,9 @@ use actix_web::{HttpResponse, http::Method};
 use protocol::{ByteSize, EntityName, FullyQualifiedName};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
+use whisp_entities::versions::{Rollback, Selector, Weight};
 
 use super::{body::Body, error::ApiError, extract::Call, respond};
-use crate::entities::versions::{Rollback, Selector, Weight};
 
 const MAX_BODY: ByteSize = ByteSize::kib(4);
 

@@ -15,8 +15,7 @@ use whisp_cluster::{
     blobs::files::{BlobError, Blobs},
     membership::bootstrap,
 };
-
-use crate::auth::{DataKey, DataKeyError};
+use whisp_entities::auth::{DataKey, DataKeyError};
 
 /// Name of the store directory until the restore completes. Other files of a partial restore are harmless.
 pub const UNFINISHED: &str = "store.part";

@@ -21,17 +21,13 @@ use tokio::sync::mpsc;
 use whisp_base::{clock, task};
 use whisp_cluster::{
     blobs::{ShareError, SharedBlobs},
-    entities::blob_of,
+    entities::{blob_of, code_file},
     raft::{
         Groups, PROPOSE_TIMEOUT, ProposeError,
         backup_snapshots::{CopyError, GroupCopy},
     },
 };
-
-use crate::{
-    auth::DataKey,
-    entities::{EntityError, collect::code_file},
-};
+use whisp_entities::{EntityError, auth::DataKey};
 
 /// Number of parts buffered for the client.
 const BUFFERED_PARTS: usize = 4;
@@ -137,7 +133,7 @@ impl BackupTask {
             }
             self.state(meta, chunk).await?;
         }
-        // Copy blobs early: an unreferenced blob is kept for only a day.
+        // Copy blobs early: an unreferenced blob is kept for a day at most.
         for (code, action, version) in files.values() {
             let read = self.source.blobs.read_once(code).await;
             let read = read.map_err(|cause| match *version {

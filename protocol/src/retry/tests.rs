@@ -74,3 +74,15 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn the_id_of_an_attempt_identifies_the_attempts_before_it() {
+    let policy = RetryPolicy { max: RetryPolicy::MAX_RETRIES, backoff_ms: 10 };
+    let (first, unrelated) = (ActivationId::new(1), ActivationId::new(1));
+    let mut attempt = first;
+    for number in 1..=policy.max {
+        attempt = policy.next_attempt(attempt, number, 2);
+        assert!(is_later_attempt(first, attempt) && !is_later_attempt(attempt, first));
+        assert!(!is_later_attempt(unrelated, attempt) && !is_later_attempt(attempt, attempt));
+    }
+}

@@ -66,7 +66,7 @@ fn work() -> AcceptedWork {
     }
 }
 
-fn flow() -> Flow {
+pub(crate) fn flow() -> Flow {
     let composition = |awaiting| Progress::Composition { conductor: fqn("n/c"), conductor_runs: 6, awaiting };
     let progress = [
         Progress::Sequence { remaining: vec![fqn("n/p/b")] },

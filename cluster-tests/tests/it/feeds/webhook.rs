@@ -65,6 +65,14 @@ fn json_and_forms_reach_the_action() {
     assert!(!arguments.to_string().contains("private"), "{arguments}");
     assert_eq!(post(&url, &sent, r#"{"item": "tea"}"#).expect(200), json!({ "duplicate": true }));
 
+    // A listed header may be a credential, so it is stored encrypted and not in the trigger's record.
+    feed.succeeds("UPDATE", &json!({ "headers": "x-signature" }));
+    let fire =
+        api.record(&post(&url, &[JSON, ("X-Signature", "private")], r#"{"item": "jam"}"#).activation_id(), TIMEOUT);
+    assert_eq!(fire["response"]["result"], json!({ "item": "jam" }));
+    let arguments = api.record(&rule_activations(&fire)["feed-handler"], TIMEOUT)["response"]["result"].take();
+    assert_eq!((&arguments["item"], &arguments["__ow_headers"]["x-signature"]), (&json!("jam"), &json!("private")));
+
     let thanks = "https://shop.test/thanks?lang=en";
     assert_eq!(feed.succeeds("UPDATE", &json!({ "redirect": thanks }))["url"], url);
     let multipart = "--x\r\nContent-Disposition: form-data; name=\"item\"\r\n\r\nscone\r\n--x--\r\n";
@@ -83,7 +91,13 @@ fn json_and_forms_reach_the_action() {
     assert_eq!(send("OPTIONS", &url, &[], "").headers["access-control-allow-origin"], "*");
     api.post("/rules/order-rule", &json!({ "status": "inactive" })).expect(200);
     post(&url, &[JSON], "{}").expect(204);
-    let expected = [json!({ "item": "tea" }), json!({ "item": "café" }), json!({ "item": "scone" }), large];
+    let expected = [
+        json!({ "item": "tea" }),
+        json!({ "item": "jam" }),
+        json!({ "item": "café" }),
+        json!({ "item": "scone" }),
+        large,
+    ];
     assert!(without_headers(feed.payloads()) == expected);
 
     // A final action keeps its parameters, whatever a stranger posts.

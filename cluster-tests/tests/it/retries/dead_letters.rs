@@ -29,7 +29,13 @@ fn a_full_list_refuses_retryable_work_and_pauses_feeds() {
         let refusal = api.post(path, &json!({})).expect(429);
         assert!(refusal["error"].to_string().contains("too many dead letters (count: 1 of 1"), "{path}: {refusal}");
     }
-    assert_eq!(api.record(&api.fire("plain", &json!({})), TIMEOUT)["response"]["success"], true);
+    api.put_sequence("plain-flow", &["plain", "plain"]);
+    api.put("/triggers/plain-event", &json!({})).expect(200);
+    api.put_rule("to-plain-flow", "plain-event", "plain-flow");
+    api.post("/triggers/plain-event", &json!({})).expect(202);
+    for name in ["plain", "plain-flow"] {
+        assert_eq!(api.record(&api.fire(name, &json!({})), TIMEOUT)["response"]["success"], true);
+    }
     api.invoke(HANDLER, &json!({})).expect(200);
     assert_eq!(api.get("/dead-letters?count=true").expect(200)["full"], true);
     let metrics = ["whisp_dead_letters", "whisp_dead_letter_full_namespaces", "whisp_dead_letter_refusals_total"];

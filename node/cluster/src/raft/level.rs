@@ -34,13 +34,21 @@ impl Groups {
     /// # Errors
     /// [`NotFinalized`], whose text tells the user what to do.
     pub fn require(&self, feature: Feature) -> Result<(), NotFinalized> {
-        let level = self.feature_level();
-        if level >= feature.required_level() { Ok(()) } else { Err(NotFinalized { feature, level }) }
+        if self.has_level(feature.required_level()) {
+            return Ok(());
+        }
+        Err(NotFinalized { feature, level: self.feature_level() })
+    }
+
+    /// Whether the cluster has reached `level`. Reads the store only until it has.
+    #[doc(hidden)]
+    pub fn has_level(&self, level: FeatureLevel) -> bool {
+        self.0.feature_level.load(Ordering::Relaxed) >= level.0 || self.feature_level() >= level
     }
 
     /// Rejects a proposal that an older member could not decode, before it is batched with others.
     pub(super) fn check_level(&self, required: FeatureLevel) -> Result<(), ProposeError> {
-        if required == FeatureLevel::ACTIONS || required <= self.feature_level() {
+        if required == FeatureLevel::ACTIONS || self.has_level(required) {
             return Ok(());
         }
         Err(ProposeError::Fatal(format!("the command needs feature level {required}; run `whisp cluster finalize`")))

@@ -105,6 +105,23 @@ async fn two_requests_to_replace_an_expired_session_open_one_successor() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_duplicate_request_at_startup_keeps_the_session_that_it_opened() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let options = Options::default();
+    let stalled = Arc::clone(&options.faults.stalled);
+    let groups = start_with(dir.path(), options, Arc::new(NobodyListens)).await;
+    let previous = lifecycle::open(&groups, "one").await.expect("a session");
+
+    // The first request times out and is repeated, and both commit once the disk answers.
+    stalled.store(true, Ordering::Relaxed);
+    let mut opening = Box::pin(lifecycle::open(&groups, "one"));
+    assert!(tokio::time::timeout(2 * PROPOSE_TIMEOUT, &mut opening).await.is_err());
+    stalled.store(false, Ordering::Relaxed);
+    assert_eq!(opening.await.expect("a session").incarnation, previous.incarnation + 1);
+    groups.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn shards_that_are_to_leave_are_served_until_they_have_left() {
     let dir = tempfile::tempdir().expect("a folder");
     let first = start(dir.path()).await;

@@ -46,10 +46,30 @@ pub struct Waiting {
 /// [`SessionError`] for permanent failures only.
 #[boxed]
 pub async fn open(groups: &Groups, node_name: &str) -> Result<SessionId, SessionError> {
-    open_with(groups, MetaCommand::OpenSession { node: groups.node(), node_name: node_name.to_owned() }).await
+    // A delayed duplicate of `OpenSession` would close the session that its retry has opened. `ReopenSession` cannot.
+    let is_current = groups.up_to_date(PROPOSE_TIMEOUT).await.is_ok();
+    let (node, name) = (groups.node(), || node_name.to_owned());
+    let previous = newest(groups).map_or(SessionId { node, incarnation: 0 }, |newest| newest.session);
+    let command = MetaCommand::ReopenSession { expired: previous, node_name: name() };
+    if !groups.has_level(command.required_level()) {
+        return open_with(groups, MetaCommand::OpenSession { node, node_name: name() }).await;
+    }
+    if is_current {
+        return open_with(groups, command).await;
+    }
+    // The reply may name an open session of an earlier process that this replica has not heard of, so replace that too.
+    let expired = propose(groups, command).await?;
+    open_with(groups, MetaCommand::ReopenSession { expired, node_name: name() }).await
 }
 
 async fn open_with(groups: &Groups, command: MetaCommand) -> Result<SessionId, SessionError> {
+    let session = propose(groups, command).await?;
+    groups.opened(session);
+    Ok(session)
+}
+
+/// Proposes a command that opens a session, until there is a leader.
+async fn propose(groups: &Groups, command: MetaCommand) -> Result<SessionId, SessionError> {
     let mut asked = 0;
     let reply = loop {
         match groups.propose_meta(command.clone()).await {
@@ -67,7 +87,7 @@ async fn open_with(groups: &Groups, command: MetaCommand) -> Result<SessionId, S
             outcome => break outcome?,
         }
     };
-    let session = match reply {
+    match reply {
         MetaReply::SessionOpened { session, closed } => {
             tracing::info!(
                 target: LOG_TARGET,
@@ -75,12 +95,10 @@ async fn open_with(groups: &Groups, command: MetaCommand) -> Result<SessionId, S
                 closed = closed.map(tracing::field::display),
                 "session opened"
             );
-            session
+            Ok(session)
         }
-        reply => return Err(unexpected("OpenSession", &reply)),
-    };
-    groups.opened(session);
-    Ok(session)
+        reply => Err(unexpected("OpenSession", &reply)),
+    }
 }
 
 /// The successor of an [`expired`] session: a newer one that a duplicate request has opened, or else a new one.

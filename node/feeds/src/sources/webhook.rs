@@ -14,7 +14,7 @@ mod tests;
 use serde_json::{Value, json};
 use url::Url;
 
-pub use self::endpoint::{Endpoint, Headers, PATH, Received, Rejection};
+pub use self::endpoint::{Endpoint, Headers, PATH, Received, Rejection, is_standard_header};
 pub(super) use self::signature::{Scheme, Signature};
 use crate::source::{Connector, Delivery, Dialect, Feed, Invalid, Parameters, Request, Source};
 

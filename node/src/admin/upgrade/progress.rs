@@ -130,6 +130,7 @@ mod tests {
     fn every_stage_of_an_upgrade_has_its_next_step() {
         let (down, old, new) = (None, Some([1, 1, 1]), Some([2, 1, 1]));
         let (prepared, raised, newer) = (Some([2, 2, 1]), Some([2, 2, 2]), Some([3, 2, 2]));
+        let skipping = Some([3, 1, 1]);
         let stages = [
             (1, [new, old, down], NextStep::UpgradeNodes, "upgrade b, start or remove c, then run `whisp cluster"),
             (1, [new, new, new], NextStep::Finalize, "run `whisp cluster finalize` to enable level 2"),
@@ -138,6 +139,10 @@ mod tests {
             (2, [prepared, prepared, down], NextStep::ResumeFinalize, "finalize was interrupted: run `whisp"),
             (2, [prepared, raised, down], NextStep::None, "none"),
             (2, [raised, newer, newer], NextStep::UpgradeNodes, "upgrade a, then run"),
+            (2, [newer, newer, newer], NextStep::Finalize, "run `whisp cluster finalize` to enable level 3"),
+            (2, [newer, Some([3, 3, 2]), newer], NextStep::ResumeFinalize, "finalize was interrupted: run `whisp"),
+            (1, [old, new, skipping], NextStep::UpgradeNodes, "upgrade a, upgrade b, then run"),
+            (1, [skipping, skipping, skipping], NextStep::Finalize, "run `whisp cluster finalize` to enable level 3"),
         ];
         for (level, [a, b, c], expected, text) in stages {
             let (step, advice) = advise(FeatureLevel(level), &[member("a", a), member("b", b), member("c", c)]);

@@ -6,6 +6,7 @@ use std::{
 };
 
 use anyhow::Context;
+use protocol::level::FeatureLevel;
 use serde_json::{Value, json};
 
 use crate::{
@@ -35,6 +36,14 @@ impl Finalize {
     pub fn run(self) -> Result<(), CliError> {
         let Self { yes, target } = self;
         let plan: Plan = client::get_within(&target, PATH, TIMEOUT)?;
+        if plan.target_level < FeatureLevel::NEWEST {
+            eprintln!(
+                "whisp: warning: the node supports only feature level {}; to reach level {}, restart every node with \
+                 this version and finalize again",
+                plan.target_level,
+                FeatureLevel::NEWEST
+            );
+        }
         // Once the level is committed, the remaining steps change nothing that needs consent.
         let is_raised = plan.level >= plan.target_level;
         let mut confirmation = Confirmation { public_actions: None };

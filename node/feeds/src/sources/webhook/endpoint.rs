@@ -130,12 +130,18 @@ impl Endpoint {
         self.signature.as_ref().map(|signature| signature.scheme)
     }
 
-    /// Whether actions get the header `name`. Others may hold credentials, which must not reach the trigger's record.
+    /// Whether actions get the header `name`.
     fn passes(&self, name: &str) -> bool {
-        ["content-type", "user-agent", "idempotency-key"].contains(&name)
-            || ["x-github-", "x-slack-retry-"].iter().any(|prefix| name.starts_with(prefix))
-            || self.headers.iter().any(|listed| listed == name)
+        is_standard_header(name) || self.headers.iter().any(|listed| listed == name)
     }
+}
+
+/// Whether every webhook passes the header `name`. Others may hold credentials, which must not reach the trigger's
+/// record.
+#[doc(hidden)]
+pub fn is_standard_header(name: &str) -> bool {
+    ["content-type", "user-agent", "idempotency-key"].contains(&name)
+        || ["x-github-", "x-slack-retry-"].iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// Whether `body` is the form with which Slack checks a certificate. That request need not be signed.

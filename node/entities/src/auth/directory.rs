@@ -1,0 +1,181 @@
+//! All credentials in memory.
+
+use std::{
+    collections::{BTreeMap, HashMap, HashSet},
+    ops::ControlFlow,
+    sync::Arc,
+};
+
+use parking_lot::RwLock;
+use protocol::{
+    EntityName, codec,
+    command::{AcceptedWork, MetaKey},
+    identity::{Identity, Subject},
+};
+use raft_store::{MetaChange, MetaReader, StoreError};
+
+use super::Standing;
+
+const LOG_TARGET: &str = "node::auth::directory";
+
+/// The subjects in `meta` as of the last applied entry. [`Directory::meta_applied`] runs before a write is
+/// acknowledged, so a deleted or blocked key is rejected from then on.
+pub struct Directory {
+    reader: MetaReader,
+    state: RwLock<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// By uuid; those of blocked subjects are not here.
+    credentials: HashMap<Arc<str>, Credential>,
+    /// Blocked subjects, by name: an accepted activation may carry a key that no longer exists.
+    blocked: HashSet<Arc<str>>,
+    /// The identities of each subject in `credentials`.
+    identities: HashMap<Arc<str>, Vec<Arc<Identity>>>,
+    /// The identities in `credentials` by namespace and subject. Sorted, so that every node picks the same owner.
+    owners: HashMap<EntityName, BTreeMap<Arc<str>, Arc<Identity>>>,
+    /// A reload failed: what is here may be wrong.
+    unusable: bool,
+}
+
+/// What is known of a uuid.
+#[derive(Clone)]
+pub(super) struct Credential {
+    pub identity: Arc<Identity>,
+    pub mac: [u8; 32],
+    pub sealed: Arc<[u8]>,
+}
+
+/// The directory failed to load, so no credentials can be verified.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("failed to read users from the store")]
+pub struct DirectoryError;
+
+impl Directory {
+    /// Reads everything. Blocking; before the groups start, or changes would be missed.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the store cannot be read.
+    pub fn load(reader: MetaReader) -> Result<Self, StoreError> {
+        let state = RwLock::new(read(&reader)?);
+        Ok(Self { reader, state })
+    }
+
+    /// Follows what was applied. Called in order, by the observer of `meta`.
+    pub fn meta_applied(&self, changes: &[MetaChange]) {
+        // Most writes are about entities: do not take the lock for them.
+        let relevant = |change: &&MetaChange| match change {
+            MetaChange::Put { key, .. } | MetaChange::Deleted(key) => matches!(key, MetaKey::Subject(_)),
+            MetaChange::Reset => true,
+            _ => false,
+        };
+        let mut changes = changes.iter().filter(relevant).peekable();
+        if changes.peek().is_none() {
+            return;
+        }
+        let mut state = self.state.write();
+        for change in changes {
+            match change {
+                MetaChange::Put { key: MetaKey::Subject(name), value, .. } => state.put_subject(name, value),
+                MetaChange::Deleted(MetaKey::Subject(name)) => state.remove_subject(name),
+                MetaChange::Reset => match read(&self.reader) {
+                    Ok(read) => *state = read,
+                    Err(error) => {
+                        tracing::error!(target: LOG_TARGET, %error, "failed to read users from the store; all logins will fail");
+                        *state = State { unusable: true, ..State::default() };
+                    }
+                },
+                _ => {}
+            }
+        }
+    }
+
+    pub(super) fn is_blocked(&self, subject: &str) -> bool {
+        self.state.read().blocked.contains(subject)
+    }
+
+    /// `None` if the caller of `work` has the namespace under another key than the one that it used.
+    pub(super) fn standing(&self, work: &AcceptedWork) -> Result<Option<Standing>, DirectoryError> {
+        let state = self.state.read();
+        let has_namespace =
+            || state.owners.get(&work.namespace).is_some_and(|subjects| subjects.contains_key(work.subject.as_str()));
+        if state.unusable {
+            Err(DirectoryError)
+        } else if state.blocked.contains(work.subject.as_str()) {
+            Ok(Some(Standing::Blocked))
+        } else if state.credentials.contains_key(work.key_uuid.as_str()) {
+            Ok(Some(Standing::Active))
+        } else {
+            Ok((!has_namespace()).then_some(Standing::Deleted))
+        }
+    }
+
+    pub(super) fn reader(&self) -> &MetaReader {
+        &self.reader
+    }
+
+    pub(super) fn credential(&self, uuid: &str) -> Result<Option<Credential>, DirectoryError> {
+        let state = self.state.read();
+        if state.unusable { Err(DirectoryError) } else { Ok(state.credentials.get(uuid).cloned()) }
+    }
+
+    pub(super) fn owner(&self, namespace: &EntityName) -> Result<Option<Arc<Identity>>, DirectoryError> {
+        let state = self.state.read();
+        if state.unusable {
+            return Err(DirectoryError);
+        }
+        Ok(state.owners.get(namespace).and_then(|subjects| subjects.values().next()).cloned())
+    }
+}
+
+impl State {
+    fn put_subject(&mut self, name: &str, value: &[u8]) {
+        self.remove_subject(name);
+        match codec::decode::<Subject>(value) {
+            Ok(subject) => self.add_subject(subject),
+            // Written by a newer version, or damaged: that subject cannot log in, the others can.
+            Err(error) => {
+                tracing::error!(target: LOG_TARGET, subject = name, %error, "failed to decode a stored subject")
+            }
+        }
+    }
+
+    fn add_subject(&mut self, subject: Subject) {
+        let name: Arc<str> = subject.subject.as_str().into();
+        if subject.blocked {
+            self.blocked.insert(name);
+            return;
+        }
+        for key in subject.namespaces {
+            let uuid: Arc<str> = key.uuid.as_str().into();
+            let identity =
+                Arc::new(Identity { subject: subject.subject.clone(), namespace: key.namespace, uuid: key.uuid });
+            self.owners.entry(identity.namespace.clone()).or_default().insert(Arc::clone(&name), Arc::clone(&identity));
+            self.identities.entry(Arc::clone(&name)).or_default().push(Arc::clone(&identity));
+            self.credentials.insert(uuid, Credential { identity, mac: key.mac, sealed: key.sealed.into() });
+        }
+    }
+
+    fn remove_subject(&mut self, name: &str) {
+        self.blocked.remove(name);
+        for identity in self.identities.remove(name).unwrap_or_default() {
+            self.credentials.remove(identity.uuid.as_str());
+            if let Some(subjects) = self.owners.get_mut(&identity.namespace) {
+                subjects.remove(name);
+                if subjects.is_empty() {
+                    self.owners.remove(&identity.namespace);
+                }
+            }
+        }
+    }
+}
+
+fn read(reader: &MetaReader) -> Result<State, StoreError> {
+    let mut state = State::default();
+    reader.visit_subjects(&mut |name, stored| {
+        state.put_subject(&name, &stored.value);
+        ControlFlow::Continue(())
+    })?;
+    Ok(state)
+}

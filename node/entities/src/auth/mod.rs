@@ -1,0 +1,40 @@
+//! Authentication, and administration of users and their limits.
+//!
+//! - [`Authenticator`]: the `Authorization` header to an [`protocol::identity::Identity`].
+//! - [`Directory`]: all credentials in memory, kept current by what `meta` applies.
+//! - [`DataKey`]: the key file that credentials are verified and sealed with.
+//! - [`Users`]: the commands of `whisp user` and `whisp limits`.
+//! - `AdminTokens`: the tokens of remote administration.
+
+mod admin_tokens;
+mod authenticate;
+mod credentials;
+mod directory;
+mod error;
+mod failures;
+mod guest;
+mod limits;
+mod orphans;
+mod standing;
+mod users;
+
+pub use whisp_cluster::data_key::{DataKey, DataKeyError};
+
+#[doc(hidden)]
+pub use self::{
+    admin_tokens::{ADMIN_TOKEN_PREFIX, AdminTokenError, AdminTokenInfo, AdminTokens},
+    failures::FailedLogins,
+    standing::Standing,
+};
+pub use self::{
+    authenticate::{AuthError, Authenticator},
+    credentials::{Credentials, CredentialsError},
+    directory::Directory,
+    error::UserError,
+    guest::{GUEST_KEY, create_guest, remove_guest},
+    limits::LimitsUpdate,
+    users::{IdentityEntry, NamespaceCredentials, NewUser, Users},
+};
+
+#[cfg(test)]
+mod tests;

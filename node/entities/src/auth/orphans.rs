@@ -1,0 +1,60 @@
+//! What happens when a namespace loses its last user.
+
+use std::ops::ControlFlow;
+
+use protocol::{
+    EntityName,
+    command::{Condition, MetaKey, MetaTxn},
+    identity::Subject,
+};
+use raft_store::StoreError;
+use whisp_gateway::GatewayError;
+
+use super::{UserError, Users, users::read};
+
+impl Users {
+    /// A condition that holds while a subject other than `except` keeps `namespace`; `None` if there is no such subject.
+    /// Blocked subjects count.
+    #[doc(hidden)]
+    pub async fn has_user(&self, namespace: &EntityName, except: Option<&str>) -> Result<Option<Condition>, UserError> {
+        let (namespace, except) = (namespace.clone(), except.map(str::to_owned));
+        self.blocking(move |reader| {
+            let mut found = Ok(None);
+            reader.visit_subjects(&mut |name, stored| {
+                found = read::<Subject>("subject", &stored.value).map(|subject| {
+                    let mut others = subject.namespaces.into_iter().filter(|_| Some(&name) != except.as_ref());
+                    let key = others.find(|key| key.namespace == namespace);
+                    key.map(|key| Condition::Exists(MetaKey::AuthKey(key.uuid)))
+                });
+                if matches!(found, Ok(None)) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            })?;
+            found
+        })
+        .await
+    }
+
+    /// Extends `txn`, which takes `namespace` from `subject`. If nobody else has the namespace, its APIs and domains are
+    /// deleted: they would go public again as soon as anyone got the name.
+    pub(super) async fn release_if_last(
+        &self,
+        subject: &str,
+        namespace: &EntityName,
+        txn: &mut MetaTxn,
+    ) -> Result<(), UserError> {
+        if let Some(has_user) = self.has_user(namespace, Some(subject)).await? {
+            // Otherwise two concurrent deletions could each rely on the other's user.
+            txn.conditions.push(has_user);
+            return Ok(());
+        }
+        let release = whisp_gateway::release_namespace(&self.groups, namespace).await.map_err(|error| match error {
+            GatewayError::Propose(error) => UserError::Propose(error),
+            GatewayError::Contended => UserError::Contended,
+            error => {
+                StoreError::Unreadable { what: format!("the APIs of {namespace}"), cause: error.to_string() }.into()
+            }
+        })?;
+        txn.conditions.extend(release.conditions);
+        txn.ops.extend(release.ops);
+        Ok(())
+    }
+}

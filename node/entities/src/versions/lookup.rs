@@ -1,0 +1,203 @@
+//! Decides which version of an action an activation runs.
+//!
+//! The node that receives an invocation chooses once, and the choice travels as the revision of the work.
+//!
+//! | The work's revision | What runs |
+//! | --- | --- |
+//! | Is [pinned](protocol::Revision::pinned) | That version, or nothing if it has been deleted |
+//! | Is that of the current version | The current version, unless it is a candidate with weight 0 |
+//! | Any other, during a canary | The stable version |
+//! | Any other | The current version, as in OpenWhisk |
+
+use std::sync::Arc;
+
+use protocol::{
+    Activation, EntityName, FullyQualifiedName, RawJson, Revision,
+    command::AcceptedWork,
+    entity::{Parameter, history::VersionId},
+    level::Feature,
+};
+
+use super::{
+    Selector,
+    index::{archived, consistently},
+    with_history_hint,
+};
+use crate::{
+    Entities, EntityError, Source,
+    cache::ReadCache,
+    resolve::{Location, locate, stored_action},
+    resolved::ResolvedAction,
+};
+
+/// The record annotation that names an activation's side of a canary: `candidate` or `stable`.
+#[doc(hidden)]
+pub const CANARY_ANNOTATION: &str = "canary";
+/// The record annotation of an activation whose caller chose the version.
+const PINNED_ANNOTATION: &str = "pinnedRevision";
+/// Bytes of pinned versions that are kept in memory.
+const CACHE_BYTES: usize = 8 << 20;
+
+/// Why a resolved action is the version that it is.
+#[derive(Debug, Clone, Default)]
+pub(crate) enum Role {
+    /// The current version, without a canary.
+    #[default]
+    Current,
+    Candidate(Split),
+    Stable,
+    Pinned,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Split {
+    stable: Arc<ResolvedAction>,
+    /// The candidate's percentage.
+    weight: u8,
+}
+
+/// Pinned versions by the name and selector that they were asked for. Dependencies have no selector.
+#[derive(Debug)]
+pub(crate) struct PinnedCache(pub ReadCache<(FullyQualifiedName, Option<Selector>), Arc<ResolvedAction>>);
+
+impl Default for PinnedCache {
+    fn default() -> Self {
+        Self(ReadCache::new(CACHE_BYTES))
+    }
+}
+
+impl ResolvedAction {
+    /// The version for one new invocation: this one, or with the canary's probability the stable one.
+    #[doc(hidden)]
+    pub fn routed(self: Arc<Self>) -> Arc<Self> {
+        match &self.role {
+            Role::Candidate(Split { stable, weight }) if rand::random_range(0..100_u8) >= *weight => Arc::clone(stable),
+            _ => self,
+        }
+    }
+
+    /// The other version in service, if this is the candidate of a canary.
+    #[doc(hidden)]
+    pub fn stable_version(&self) -> Option<&Arc<Self>> {
+        match &self.role {
+            Role::Candidate(split) => Some(&split.stable),
+            Role::Current | Role::Stable | Role::Pinned => None,
+        }
+    }
+
+    /// The annotation that tells a record's reader how this version was chosen, unless it is simply the current one.
+    #[doc(hidden)]
+    pub fn version_annotation(&self) -> Option<Parameter> {
+        match self.role {
+            Role::Current => None,
+            Role::Candidate(_) => Some(Parameter::new(CANARY_ANNOTATION, RawJson::string("candidate"))),
+            Role::Stable => Some(Parameter::new(CANARY_ANNOTATION, RawJson::string("stable"))),
+            Role::Pinned => Some(Parameter::new(PINNED_ANNOTATION, self.revision.unpinned().0)),
+        }
+    }
+
+    /// The version for work that was routed earlier. `chose_this`: it was routed to this version.
+    fn or_stable(self: Arc<Self>, chose_this: impl FnOnce(&Self) -> bool) -> Arc<Self> {
+        match &self.role {
+            Role::Candidate(Split { stable, weight }) if *weight == 0 || !chose_this(&self) => Arc::clone(stable),
+            _ => self,
+        }
+    }
+}
+
+impl Entities {
+    /// Like [`Self::resolve`], but with a `pin` it gives exactly that version, and only to the action's own namespace.
+    #[doc(hidden)]
+    pub async fn resolve_version(
+        &self,
+        caller: &EntityName,
+        name: &FullyQualifiedName,
+        pin: Option<Selector>,
+    ) -> Result<Arc<ResolvedAction>, EntityError> {
+        match pin {
+            None => self.resolve(caller, name).await,
+            // Boxed to keep this rare path out of every request's future.
+            Some(selector) => Box::pin(self.resolve_pinned(caller, name, selector)).await,
+        }
+    }
+
+    /// The version that `work` runs now; `None` if it or the action was deleted, or the caller has lost access.
+    #[doc(hidden)]
+    pub async fn action_for(&self, work: &AcceptedWork) -> Result<Option<Arc<ResolvedAction>>, EntityError> {
+        let pin = work.revision.is_pinned().then(|| Selector::Revision(work.revision.unpinned()));
+        let action = self.action_at(&work.namespace, &work.action, work.binding.as_ref(), pin).await?;
+        Ok(action.map(|action| action.or_stable(|action| action.revision == work.revision)))
+    }
+
+    /// The conductor `name` for the next step of the composition with this `record`. A conductor's state suits only
+    /// the version that wrote it, so the composition keeps its pin or its side of a canary.
+    #[doc(hidden)]
+    pub async fn resolve_conductor(
+        &self,
+        caller: &EntityName,
+        name: &FullyQualifiedName,
+        record: &Activation,
+    ) -> Result<Arc<ResolvedAction>, EntityError> {
+        let pin = record.annotations.get(PINNED_ANNOTATION).and_then(|revision| revision.read().ok());
+        let action = self.resolve_version(caller, name, pin.map(|index| Selector::Revision(Revision(index)))).await?;
+        Ok(action.or_stable(|action| action.action.version == record.version))
+    }
+
+    async fn resolve_pinned(
+        &self,
+        caller: &EntityName,
+        name: &FullyQualifiedName,
+        selector: Selector,
+    ) -> Result<Arc<ResolvedAction>, EntityError> {
+        if name.path.namespace != *caller {
+            return Err(EntityError::forbidden(name));
+        }
+        self.0.groups.require(Feature::Versions)?;
+        let (caller, key) = (caller.clone(), (name.clone(), Some(selector)));
+        if let Some(action) = self.0.caches.pinned.0.get(&key) {
+            return Ok(action);
+        }
+        self.reading(move |entities| {
+            let cache = &entities.0.caches.pinned.0;
+            let ticket = cache.begin();
+            let location = locate(&entities.0.meta, &caller, &key.0)?;
+            if location.home.path.namespace != caller {
+                // A binding shares the current version of another namespace's action, and no other.
+                return Err(EntityError::forbidden(&location.home));
+            }
+            let action = Arc::new(read_pinned(entities, &location, selector)?);
+            let made_of = location.made_of.into_iter().map(|name| (name, None)).collect();
+            cache.insert(ticket, key, Arc::clone(&action), made_of, action.weight());
+            Ok(action)
+        })
+        .await
+    }
+}
+
+/// Reads the current version at `location`, with the stable version of its canary.
+pub(crate) fn read_live(source: &impl Source, location: &Location) -> Result<ResolvedAction, EntityError> {
+    consistently(source, &location.home, |edit| {
+        let (revision, action, code) = stored_action(source, &location.home)?;
+        let role = match edit.history.canary {
+            None => Role::Current,
+            Some(canary) => {
+                let (action, code) = archived(source, &location.home, canary.stable)?;
+                let stable = Arc::new(location.resolved(action, canary.stable.revision, code, Role::Stable));
+                Role::Candidate(Split { stable, weight: canary.weight })
+            }
+        };
+        Ok(location.resolved(action, revision, code, role))
+    })
+}
+
+fn read_pinned(entities: &Entities, location: &Location, selector: Selector) -> Result<ResolvedAction, EntityError> {
+    let source = &entities.0.meta;
+    consistently(source, &location.home, |edit| {
+        let (revision, action, code) = stored_action(source, &location.home)?;
+        let current = VersionId { revision, version: action.version };
+        let found = selector.find(edit.history.versions.into_iter().chain([current]));
+        let id = found.map_err(|error| with_history_hint(error, entities.kept_versions(&action)))?;
+        let (action, code) = if id == current { (action, code) } else { archived(source, &location.home, id)? };
+        Ok(location.resolved(action, id.revision.pinned(), code, Role::Pinned))
+    })
+}

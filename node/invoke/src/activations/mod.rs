@@ -1,0 +1,13 @@
+//! Activation records: construction, storage, queries, statistics, retention and metrics. Also dead letters.
+
+#[doc(hidden)]
+pub mod dead_letters;
+pub mod metrics;
+pub mod query;
+pub mod record;
+pub mod retention;
+#[doc(hidden)]
+pub mod scan;
+#[doc(hidden)]
+pub mod stats;
+pub mod store;

@@ -1,0 +1,133 @@
+//! Deletes expired records, whole UTC days at a time, and expired idempotency keys.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use protocol::{
+    command::{ShardOp, ShardReply},
+    peer::leader::WallClock,
+};
+use tokio::runtime::Handle;
+use whisp_base::{clock, task};
+use whisp_cluster::raft::Groups;
+
+const LOG_TARGET: &str = "node::activations::retention";
+
+/// Interval between expiry rounds. An idle round costs one small log entry per shard.
+const INTERVAL: Duration = Duration::from_secs(3600);
+const DAY: Duration = Duration::from_secs(86_400);
+/// Clocks within this distance count as agreeing.
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(3600);
+/// Retry delay when no peer reports its time.
+const RETRY_DELAY: Duration = Duration::from_secs(60);
+/// Timeout for reading a peer's clock.
+const CLOCK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// At startup and then hourly, deletes the records of days that ended more than `retention` ago from the shards this
+/// node leads. Skips the round if peers disagree with the local clock: a clock years ahead would delete everything.
+pub async fn run(groups: Groups, retention: Duration) {
+    groups.peers().serve(&Handle::current(), |_, _: WallClock| async { clock::unix_ms() });
+    loop {
+        let others = times_elsewhere(&groups).await;
+        let now_ms = clock::unix_ms();
+        match is_right(now_ms, &others) {
+            Some(true) => {
+                drop_before(&groups, first_kept_day(now_ms, retention)).await;
+                expire_keys(&groups).await;
+            }
+            Some(false) => {
+                tracing::warn!(target: LOG_TARGET,
+                    now_ms,
+                    ?others,
+                    "skipping record expiry: local clock disagrees with other nodes; check time synchronization"
+                );
+            }
+            None => {
+                // The peers may still be starting.
+                tokio::time::sleep(RETRY_DELAY).await;
+                continue;
+            }
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+/// What the clocks of the other nodes say; `None`: no answer.
+async fn times_elsewhere(groups: &Groups) -> Vec<Option<u64>> {
+    let table = groups.node_table().map(|table| table.value).unwrap_or_default();
+    let others = table.members().filter(|entry| entry.node != groups.node());
+    let asked = others.map(|entry| groups.peers().call(entry.node, &WallClock, CLOCK_TIMEOUT));
+    join_all(asked).await.into_iter().map(Result::ok).collect()
+}
+
+/// Whether a majority of the responding clocks, including the local one, agree with `now_ms`. True for a single node;
+/// `None` if no peer responded.
+fn is_right(now_ms: u64, others: &[Option<u64>]) -> Option<bool> {
+    let answered: Vec<u64> = others.iter().copied().flatten().collect();
+    let agree =
+        answered.iter().filter(|time| u128::from(now_ms.abs_diff(**time)) <= MAX_CLOCK_SKEW.as_millis()).count();
+    let can_tell = others.is_empty() || !answered.is_empty();
+    can_tell.then_some(agree + 1 > answered.len() - agree)
+}
+
+/// The oldest UTC day (days since the epoch) that holds a record still to be kept at `now_ms`.
+fn first_kept_day(now_ms: u64, retention: Duration) -> u32 {
+    let kept_since = now_ms.saturating_sub(retention.as_millis() as u64);
+    (kept_since / DAY.as_millis() as u64) as u32
+}
+
+async fn drop_before(groups: &Groups, day: u32) {
+    for shard in groups.shards().filter(|shard| groups.leads(*shard)) {
+        match groups.propose_shard(shard, ShardOp::DropBefore { day }).await {
+            Ok(ShardReply::DroppedBefore) => {}
+            Ok(reply) => {
+                tracing::warn!(target: LOG_TARGET, %shard, ?reply, "failed to delete expired records: unexpected reply");
+            }
+            Err(error) => {
+                tracing::warn!(target: LOG_TARGET, %shard, %error, "failed to delete expired records; retrying in an hour");
+            }
+        }
+    }
+}
+
+/// This only frees space: a key stops counting at its time of expiry, whether or not it has been deleted.
+async fn expire_keys(groups: &Groups) {
+    for shard in groups.shards().filter(|shard| groups.leads(*shard)) {
+        // A shard without keys may be below the feature level of the op.
+        let reader = groups.store().shard(shard);
+        let mut more = matches!(task::blocking(move || reader.has_idempotency_keys()).await, Ok(Ok(true)));
+        while more {
+            let outcome = groups.propose_shard(shard, ShardOp::ExpireKeys).await;
+            if let Err(error) = &outcome {
+                tracing::warn!(target: LOG_TARGET, %shard, %error, "failed to delete expired idempotency keys; retrying in an hour");
+            }
+            more = matches!(outcome, Ok(ShardReply::KeysExpired { more: true }));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_clock_that_most_others_contradict_drops_nothing() {
+        let (now, year) = (1_700_000_000_000, 365 * DAY.as_millis() as u64);
+        let (same, later) = (Some(now + 1000), Some(now + year));
+        for others in [&[][..], &[same], &[same, later], &[same, None]] {
+            assert_eq!(is_right(now, others), Some(true), "{others:?}");
+        }
+        for others in [&[later][..], &[later, later], &[later, None]] {
+            assert_eq!(is_right(now, others), Some(false), "{others:?}");
+        }
+        assert_eq!(is_right(now, &[None, None]), None, "nobody can confirm it");
+    }
+
+    #[test]
+    fn a_day_goes_only_when_all_of_it_is_too_old() {
+        let day = DAY.as_millis() as u64;
+        assert_eq!(first_kept_day(10 * day, 7 * DAY), 3);
+        assert_eq!(first_kept_day(11 * day - 1, 7 * DAY), 3);
+        assert_eq!(first_kept_day(0, 7 * DAY), 0);
+    }
+}

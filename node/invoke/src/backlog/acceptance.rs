@@ -1,0 +1,226 @@
+//! Accepts a call: persists the activation, owned by this node, before the 202 response.
+
+use std::{sync::Arc, time::Instant};
+
+use protocol::{
+    ActivationId, SessionId,
+    command::{Accept, AcceptedWork, ShardOp, ShardReply},
+    idempotency::{KeyClaim, Keyed},
+    retry::{DeadLetterSize, RetryTerms},
+    work::{AcceptStep, NewWork},
+};
+use raft_store::mistakes::{self, Regression};
+use tokio::sync::OwnedSemaphorePermit;
+use whisp_cluster::raft::{PROPOSE_TIMEOUT, ProposeError};
+use whisp_entities::resolved::{ActionType, ResolvedAction};
+
+use super::{
+    Backlog, OwnedActivation, Session,
+    dispatch::Dispatcher,
+    in_doubt::{Doubt, may_still_commit},
+    machine::{Effect, Machine},
+    payload::{self, record_if_lost},
+    reservation::ReservedContainer,
+};
+use crate::{
+    FULL_PAUSE, InvocationError, Invoked,
+    flow::{self, retries::Unconfirmed},
+    job::{Job, pool_key, queue_key},
+};
+
+const LOG_TARGET: &str = "node::invoke::accepted::acceptance";
+
+/// New work that this process has claimed and is about to propose.
+pub(crate) struct Candidate {
+    pub job: Job,
+    /// `None` for a step whose action could not be resolved.
+    pub action: Option<Arc<ResolvedAction>>,
+    /// Whether the op that accepts the work also starts it, which saves a commit.
+    pub started: bool,
+    /// The warm container that it starts on.
+    pub held: Option<ReservedContainer>,
+    pub(super) owned: OwnedActivation,
+}
+
+/// The reply to an op that accepts work.
+pub(crate) struct Proposed {
+    pub reply: ShardReply,
+    /// The session that the work belongs to. `None` if an earlier attempt was fenced: an attempt whose reply was lost
+    /// may have committed in the ended session.
+    pub session: Option<Session>,
+}
+
+impl Backlog {
+    /// Persists `job` and queues or starts it. The same commit binds `key`. `_permit` covers the arguments' memory until
+    /// this returns. Not cancel safe: dropping it between the two steps strands the work.
+    pub async fn accept(
+        self: Arc<Self>,
+        job: Job,
+        action: Option<Arc<ResolvedAction>>,
+        _permit: Option<OwnedSemaphorePermit>,
+        key: Option<KeyClaim>,
+    ) -> Result<Invoked, InvocationError> {
+        if self.context.space().is_short() {
+            return Err(InvocationError::NoSpace);
+        }
+        let id = job.work.activation_id;
+        let terms = self.terms_of(&job, action.as_deref()).await;
+        let limit = self.backlog_limit(terms, job.flow.as_ref().is_some_and(|flow| flow.steps > 1));
+        let mut candidate = self.candidate(job, action);
+        let Candidate { job, action, started, .. } = &candidate;
+        let root = job.flow.as_ref().map_or(id, |flow| flow.outermost().activation_id);
+        let op = |owner| {
+            let work = self.new_work(job, action.as_deref(), terms, *started);
+            with_key(accept_op(job, work, owner, limit), root, key.as_ref())
+        };
+        match self.propose_in_session(&job.work, op).await {
+            Ok(Proposed { reply: ShardReply::Accepted | ShardReply::Duplicate, session }) => {
+                tracing::debug!(target: LOG_TARGET, activation_id = %id, started, "activation accepted");
+                self.launch(candidate, session);
+                Ok(Invoked::Accepted(id))
+            }
+            refused => {
+                self.give_back(candidate.held.take());
+                if refused.as_ref().is_err_and(may_still_commit) {
+                    self.settle(if key.is_some() { Doubt::KeyedCall(candidate) } else { Doubt::Call(candidate) });
+                }
+                Err(self.refusal(refused))
+            }
+        }
+    }
+
+    /// Persists the blocking call `job`, which has run since `start_ms` and has outlasted its caller's wait. It then
+    /// ends in a record whatever happens to this node.
+    pub async fn accept_running(&self, job: &Job, action: &ResolvedAction, start_ms: u64) -> Result<(), Unconfirmed> {
+        let (id, groups) = (job.work.activation_id, &self.context.groups);
+        // An open stream is not retried: no client would read the next attempt.
+        let is_streaming = job.stream.as_ref().is_some_and(|sink| sink.is_answered());
+        let terms = if is_streaming { None } else { self.terms_of(job, Some(action)).await };
+        let if_lost = record_if_lost(&job.work, Some(action), start_ms);
+        let work = NewWork { if_lost, ..self.new_work(job, Some(action), terms, true) };
+        let accepted = async {
+            let op =
+                accept_op(job, work, groups.session().ok_or(ProposeError::Stopped)?, self.backlog_limit(terms, true));
+            groups.propose_shard(groups.shard_of(&job.work.namespace), op).await
+        };
+        match accepted.await {
+            // A duplicate is one that has its record by now.
+            Ok(ShardReply::Accepted | ShardReply::Duplicate) => Ok(()),
+            Ok(reply) => {
+                tracing::warn!(target: LOG_TARGET, activation_id = %id, ?reply, "failed to persist running activation");
+                let is_full = matches!(reply, ShardReply::BacklogFull { .. });
+                Err(if is_full { Unconfirmed::WithoutRetries } else { Unconfirmed::WithRetries })
+            }
+            Err(error) => {
+                tracing::warn!(target: LOG_TARGET, activation_id = %id, %error, "failed to persist running activation");
+                Err(Unconfirmed::WithRetries)
+            }
+        }
+    }
+
+    async fn terms_of(&self, job: &Job, action: Option<&ResolvedAction>) -> Option<RetryTerms> {
+        let may_retry_later = match &job.flow {
+            Some(flow) => Box::pin(flow::retries::may_retry_later(&self.context.entities, flow)).await,
+            None => false,
+        };
+        self.retry_terms(action, job.flow.as_deref(), may_retry_later)
+    }
+
+    /// Containers bound the work that `is_under_way`, unless it has `terms`: an attempt in backoff holds none.
+    fn backlog_limit(&self, terms: Option<RetryTerms>, is_under_way: bool) -> u32 {
+        let is_exempt = is_under_way && (terms.is_none() || mistakes::has(Regression::IgnoresBacklogLimit));
+        if is_exempt { u32::MAX } else { self.context.config.backlog_limit }
+    }
+
+    /// Claims the new `job` before its shard can announce it, and reserves a warm container if it need not wait.
+    pub fn candidate(&self, job: Job, action: Option<Arc<ResolvedAction>>) -> Candidate {
+        let (work, context) = (&job.work, &self.context);
+        let may_start = |action: &&ResolvedAction| {
+            (job.flow.is_some() || action.action_type == ActionType::Primitive)
+                && !self.queues.has_waiting(&queue_key(work))
+                && !context.is_draining()
+                && !context.space().was_short()
+        };
+        let held = action.as_deref().filter(may_start).and_then(|action| {
+            context.pools.take_warm(&pool_key(work, action)).map(|lease| self.reserve(work, action, lease))
+        });
+        Candidate { started: held.is_some(), owned: self.claim(work), job, action, held }
+    }
+
+    /// Queues or runs `candidate`, which its shard has accepted. `session` is as in [`Proposed`].
+    pub fn launch(self: &Arc<Self>, candidate: Candidate, session: Option<Session>) {
+        let Candidate { job, started, held, owned, .. } = candidate;
+        if !started {
+            return self.enqueue(queue_key(&job.work), owned);
+        }
+        let first = if session.is_some() {
+            Effect::Decide
+        } else {
+            // Ask the shard which session has the start.
+            owned.claim.waits(owned.waiting);
+            Effect::Grant
+        };
+        let (backlog, dispatcher) =
+            (Arc::clone(self), Dispatcher::new(self, Machine::owned(session), owned, job, held));
+        self.context.spawn(async move { backlog.execute(dispatcher.run(first).await).await });
+    }
+
+    /// Proposes `op` to the shard of `work` in the current session, retrying in the next if that one was fenced.
+    pub async fn propose_in_session(
+        &self,
+        work: &AcceptedWork,
+        op: impl Fn(SessionId) -> ShardOp,
+    ) -> Result<Proposed, ProposeError> {
+        let (groups, deadline) = (&self.context.groups, Instant::now() + PROPOSE_TIMEOUT);
+        let mut was_fenced = false;
+        loop {
+            let is_last = self.context.is_stopping() || Instant::now() >= deadline;
+            match self.session() {
+                Some(session) => match groups.propose_shard(groups.shard_of(&work.namespace), op(session.id)).await? {
+                    ShardReply::SessionFenced if !is_last => was_fenced = true,
+                    reply => return Ok(Proposed { reply, session: (!was_fenced).then_some(session) }),
+                },
+                None if is_last => return Err(ProposeError::Stopped),
+                None => {}
+            }
+            tokio::time::sleep(FULL_PAUSE).await;
+        }
+    }
+
+    /// The caller's error for an op that did not accept its work.
+    pub fn refusal(&self, outcome: Result<Proposed, ProposeError>) -> InvocationError {
+        match outcome.map(|proposed| proposed.reply) {
+            Ok(ShardReply::BacklogFull { count }) => {
+                InvocationError::BacklogFull { count, allowed: self.context.config.backlog_limit }
+            }
+            Ok(ShardReply::KeyRefused(refusal)) => InvocationError::Key(refusal),
+            Ok(ShardReply::DeadLettersFull(size)) => self.dead_letters_full(size),
+            Ok(reply) => InvocationError::NotRecorded(format!("{reply:?}")),
+            Err(ProposeError::TooLarge { .. }) => InvocationError::TooLarge,
+            Err(error) => InvocationError::NotRecorded(error.to_string()),
+        }
+    }
+
+    /// Counts and describes the refusal of work in a namespace whose dead letters have `size`.
+    pub fn dead_letters_full(&self, size: DeadLetterSize) -> InvocationError {
+        self.context.dead_letters.refusals.inc();
+        InvocationError::DeadLettersFull { size, limit: self.context.dead_letters.limit() }
+    }
+}
+
+/// The op that accepts `job`, stored as `new`. `backlog_limit` caps the namespace's unfinished activations.
+fn accept_op(job: &Job, new: NewWork, owner: SessionId, backlog_limit: u32) -> ShardOp {
+    if let Some(flow) = &job.flow {
+        return ShardOp::AcceptStep(Arc::new(AcceptStep { owner, step: payload::step(new, flow), backlog_limit }));
+    }
+    let NewWork { work, if_lost, started } = new;
+    ShardOp::Accept(Arc::new(Accept { owner, work, if_lost, started, backlog_limit }))
+}
+
+/// `op`, which accepts the activation `id`, on the condition that it gets `key`, if there is one.
+pub(crate) fn with_key(op: ShardOp, id: ActivationId, key: Option<&KeyClaim>) -> ShardOp {
+    match key {
+        Some(claim) => ShardOp::Keyed(Arc::new(Keyed { claim: claim.clone(), id, op })),
+        None => op,
+    }
+}

@@ -1,0 +1,248 @@
+//! Accepted sequences and compositions. They have no coordinator: the node that ran a step works out the next, and one
+//! commit records the first and accepts the second.
+//!
+//! The shard retries only the attempt that a commit ends. So when a retryable flow fails between two steps, the attempt
+//! that led there takes the failure, and the flow leaves a dead letter like any other.
+
+use std::sync::Arc;
+
+use protocol::{
+    Activation, ActivationId, ActivationStatus, SessionId,
+    activation::Response,
+    codec,
+    command::{AcceptedWork, Finish, ShardOp, ShardReply},
+    flow::Flow,
+    idempotency::KeyClaim,
+    messages,
+    retry::RetryPolicy,
+    work::Advance,
+};
+use whisp_cluster::raft::{MAX_COMMAND, ProposeError};
+use whisp_entities::{resolved::ResolvedAction, retry_policy};
+
+use super::{
+    Backlog, Session,
+    acceptance::{Candidate, Proposed, with_key},
+    payload,
+};
+use crate::{
+    InvocationError, Invoked,
+    flow::{self, Mode, NextStep, Transition},
+    job::{Job, failure},
+    start::Visibility,
+};
+
+const LOG_TARGET: &str = "node::invoke::accepted::advance";
+
+/// The unfinished work that an [`Advance`] ends.
+struct Current<'a> {
+    work: &'a AcceptedWork,
+    /// Its record, unless the work is replaced without running.
+    step: Option<Finish>,
+    is_retryable: bool,
+    /// Whether the outermost call was blocking.
+    blocking: bool,
+    visibility: Visibility,
+}
+
+impl Backlog {
+    /// Accepts a call of the flow `action`, and binds `key` to it. Not cancel safe, like [`Self::accept`].
+    pub async fn accept_flow(
+        self: Arc<Self>,
+        work: AcceptedWork,
+        action: Arc<ResolvedAction>,
+        key: Option<KeyClaim>,
+    ) -> Result<Invoked, InvocationError> {
+        let id = work.activation_id;
+        let transition = flow::begin(&self.context.entities, &work, &action, Mode::Accepted(None)).await;
+        let is_retried = transition.failure.is_some() && retry_policy::of(&action.action.annotations).is_some();
+        let (finished, next) = transition.split();
+        let (job, action) = match next {
+            // The flow itself becomes the attempt that fails.
+            _ if is_retried => (Job::new(work, None), Some(action)),
+            Some(NextStep { job, action }) => (*job, action),
+            None => return self.record_failed_flow(&work, &finished, key).await,
+        };
+        let permit = self.context.reserve_arguments(&job.work)?;
+        self.accept(job, action, permit, key).await.map(|_| Invoked::Accepted(id))
+    }
+
+    /// The flow `work` has failed before its first step. A 202 still promises a record.
+    async fn record_failed_flow(
+        &self,
+        work: &AcceptedWork,
+        finished: &[Activation],
+        key: Option<KeyClaim>,
+    ) -> Result<Invoked, InvocationError> {
+        if self.context.space().is_short() {
+            return Err(InvocationError::NoSpace);
+        }
+        let current =
+            Current { work, step: None, is_retryable: false, blocking: false, visibility: Visibility::Normal };
+        let op =
+            |session| with_key(self.advance_op(&current, finished, None, session), work.activation_id, key.as_ref());
+        match self.propose_in_session(work, op).await {
+            Ok(Proposed { reply: ShardReply::Advanced | ShardReply::Dropped, .. }) => {
+                finished.iter().for_each(|record| self.context.metrics.ended(record));
+                Ok(Invoked::Accepted(work.activation_id))
+            }
+            refused => Err(self.refusal(refused)),
+        }
+    }
+
+    /// Replaces `job`, which resolves to `action`, by the next step of a flow. The steps inherit its retry `policy`.
+    /// `Err` is the response with which the caller must end this attempt instead.
+    pub(super) async fn expand(
+        self: &Arc<Self>,
+        job: &Job,
+        action: &ResolvedAction,
+        policy: Option<RetryPolicy>,
+        session: &Session,
+    ) -> Result<(), Response> {
+        let (entities, work) = (&self.context.entities, &job.work);
+        let (transition, blocking) = match &job.flow {
+            None => (flow::begin(entities, work, action, Mode::Accepted(policy)).await, false),
+            Some(flow) => (flow::repeat(entities, work, Flow::clone(flow), policy).await, flow.blocking),
+        };
+        let current =
+            Current { work, step: None, is_retryable: policy.is_some(), blocking, visibility: Visibility::Normal };
+        self.advance(current, transition, session).await
+    }
+
+    /// Continues the flow of a blocking call that has timed out. `work` is the step that was running then.
+    pub async fn finish_detached_step(
+        self: &Arc<Self>,
+        work: &AcceptedWork,
+        flow: Arc<Flow>,
+        record: Arc<Activation>,
+        store: bool,
+    ) {
+        if let Some(session) = self.unless_given_up(self.next_session()).await {
+            self.finish_step(work, flow, record, store, Visibility::Normal, &session).await;
+        }
+    }
+
+    /// Commits `record`, with which the step `work` has ended, and continues `flow`.
+    pub(super) async fn finish_step(
+        self: &Arc<Self>,
+        work: &AcceptedWork,
+        flow: Arc<Flow>,
+        record: Arc<Activation>,
+        store: bool,
+        visibility: Visibility,
+        session: &Session,
+    ) {
+        let (blocking, is_retryable) = (flow.blocking, flow::retries::policy(&flow).is_some());
+        let flow = Arc::unwrap_or_clone(flow);
+        let transition = flow::resume(&self.context.entities, work, flow, &record, Mode::Accepted(None)).await;
+        let finish = Finish { session: session.id, record, log_parts: 0, store };
+        match self.unless_given_up(self.context.records.send_logs_ahead(finish)).await {
+            Some(Ok(finish)) => {
+                let current = Current { work, step: Some(finish), is_retryable, blocking, visibility };
+                // Only work without a record of its own gets an error back.
+                drop(self.advance(current, transition, session).await);
+            }
+            Some(Err(error)) => abandoned(work.activation_id, &error),
+            None => abandoned(work.activation_id, &ProposeError::Stopped),
+        }
+    }
+
+    /// Commits `transition`, which follows `current`, and launches its next step. `Err` is as in [`Self::expand`].
+    async fn advance(
+        self: &Arc<Self>,
+        mut current: Current<'_>,
+        mut transition: Transition,
+        session: &Session,
+    ) -> Result<(), Response> {
+        let (id, groups) = (current.work.activation_id, &self.context.groups);
+        if let Some(response) = transition.failure.take() {
+            current.fail(response)?;
+        }
+        let (mut finished, next) = transition.split();
+        let mut next = next.map(|NextStep { job, action }| self.candidate(*job, action));
+        let mut op = self.advance_op(&current, &finished, next.as_ref(), session.id);
+        if codec::encoded_len(&op) > MAX_COMMAND as u64 {
+            // Every flow that would have ended or continued fails.
+            let response = failure(ActivationStatus::ApplicationError, messages::STEP_TOO_LARGE);
+            if let Some(Candidate { job, held, .. }) = next.take() {
+                self.give_back(held);
+                let aborted = job.flow.map(|flow| flow::abort_unstarted(Arc::unwrap_or_clone(flow)).split().0);
+                finished.extend(aborted.into_iter().flatten());
+            }
+            finished.iter_mut().for_each(|record| record.response = response.clone());
+            current.fail(response)?;
+            op = self.advance_op(&current, &finished, None, session.id);
+        }
+
+        let mut held = next.as_mut().and_then(|next| next.held.take());
+        let commit = self.unless_given_up(groups.insist_shard(groups.shard_of(&current.work.namespace), op));
+        match self.lend_while(&mut held, commit).await.unwrap_or(Err(ProposeError::Stopped)) {
+            Ok(ShardReply::Advanced) => {
+                finished.iter().for_each(|record| self.context.metrics.ended(record));
+                if let Some(next) = next {
+                    self.launch(Candidate { held: held.take(), ..next }, Some(session.clone()));
+                }
+            }
+            Ok(ShardReply::Retry(_)) => {
+                tracing::debug!(target: LOG_TARGET, activation_id = %id, "step failed and will be retried")
+            }
+            // This is a retry of the last advance, or the activation was recorded as lost or has another owner.
+            Ok(reply) => {
+                tracing::info!(target: LOG_TARGET, activation_id = %id, ?reply, "flow is finished or continues elsewhere")
+            }
+            Err(error) => abandoned(id, &error),
+        }
+        self.give_back(held);
+        Ok(())
+    }
+
+    /// The op that ends `current` and the flows in `finished`, and accepts `next`.
+    fn advance_op(
+        &self,
+        current: &Current<'_>,
+        finished: &[Activation],
+        next: Option<&Candidate>,
+        session: SessionId,
+    ) -> ShardOp {
+        let (context, caller) = (&self.context, current.work);
+        let level = if current.blocking { context.config.store_blocking } else { context.config.store_accepted };
+        let is_visible = current.visibility == Visibility::Normal && !context.keys.is_blocked(&caller.subject);
+        let flows = finished.iter().map(|record| {
+            let store = is_visible && context.stores(level, caller, record);
+            Finish { session, record: Arc::new(record.clone()), log_parts: 0, store }
+        });
+        let mut finished: Vec<Finish> = current.step.iter().cloned().chain(flows).collect();
+        // Leave out each result that repeats the previous record's.
+        for at in (1..finished.len()).rev() {
+            if finished[at].record.response.result == finished[at - 1].record.response.result {
+                Arc::make_mut(&mut finished[at].record).response.result = None;
+            }
+        }
+        let next = next.and_then(|Candidate { job, action, started, .. }| {
+            let (flow, action) = (job.flow.as_deref()?, action.as_deref());
+            let terms = self.retry_terms(action, Some(flow), false);
+            Some(payload::step(self.new_work(job, action, terms, *started), flow))
+        });
+        ShardOp::Advance(Arc::new(Advance { session, current: caller.activation_id, finished, next }))
+    }
+}
+
+impl Current<'_> {
+    /// Makes retryable work take the `response` with which its flow has failed. `Err` if it has no record to put it in.
+    fn fail(&mut self, response: Response) -> Result<(), Response> {
+        match &mut self.step {
+            _ if !self.is_retryable => {}
+            None => return Err(response),
+            Some(step) if step.record.response.status == ActivationStatus::Success => {
+                Arc::make_mut(&mut step.record).response = response;
+            }
+            Some(_) => {}
+        }
+        Ok(())
+    }
+}
+
+/// The step stays started, so it is recorded as lost, and its flow as failed, when this session ends.
+fn abandoned(id: ActivationId, error: &ProposeError) {
+    tracing::error!(target: LOG_TARGET, activation_id = %id, %error, "failed to commit the end of a step; this process will not retry");
+}

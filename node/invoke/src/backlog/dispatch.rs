@@ -1,0 +1,288 @@
+//! Performs the effects of the [`Machine`] for one accepted activation.
+
+use std::{sync::Arc, time::Instant};
+
+use protocol::{NodeId, activation::Response, peer::invoke::RunOutcome, retry::RetryPolicy};
+use raft_store::mistakes::{self, Regression};
+use whisp_base::clock;
+use whisp_cluster::{
+    raft::PROPOSE_TIMEOUT,
+    sessions::{lifecycle, lifecycle::Waiting},
+};
+use whisp_containers::{AcquireError, Lease};
+use whisp_entities::resolved::ResolvedAction;
+
+use super::{
+    Backlog, OwnedActivation, Session,
+    execution::Started,
+    machine::{Effect, Event, Machine},
+    payload::Loaded,
+    reservation::ReservedContainer,
+};
+use crate::{
+    FULL_PAUSE,
+    activations::record,
+    job::{Job, never_ran, no_container, pool_key, queue_key, transaction},
+    scheduler::{
+        Offered, Owned, Scheduled, Source,
+        kinds::{self, Attempts, Support},
+    },
+    start::{self, Facts, Verdict},
+    telemetry::in_transaction,
+};
+
+const LOG_TARGET: &str = "node::invoke::accepted::dispatch";
+
+/// One activation on its way to its start.
+pub(super) struct Dispatcher {
+    backlog: Arc<Backlog>,
+    machine: Machine<Session>,
+    owned: OwnedActivation,
+    job: Job,
+    /// The policy under which the shard retries the work.
+    policy: Option<RetryPolicy>,
+    /// A container for the work. It is given back during a long wait, as there is without a leader.
+    held: Option<ReservedContainer>,
+    /// The action of the last decision.
+    decided: Option<Arc<ResolvedAction>>,
+}
+
+impl Backlog {
+    /// Reads the payload of `owned` and takes it to its start, on `held` if that container suits it.
+    pub(super) async fn dispatch(
+        self: &Arc<Self>,
+        owned: OwnedActivation,
+        mut held: Option<ReservedContainer>,
+    ) -> Option<Started> {
+        let Some(Loaded { job, policy, rejection }) = self.lend_while(&mut held, self.load(owned.waiting)).await else {
+            self.give_back(held);
+            return None;
+        };
+        let mut dispatcher = Dispatcher { policy, ..Dispatcher::new(self, Machine::owned(None), owned, job, held) };
+        let first = rejection.map_or(Effect::Decide, |rejection| dispatcher.machine.on(Event::Failed(rejection)));
+        dispatcher.run(first).await
+    }
+
+    /// Starts work that the node `owner` owns, or says why not.
+    pub async fn start_for_owner(
+        self: &Arc<Self>,
+        owner: Option<NodeId>,
+        waiting: Waiting,
+        job: Job,
+        action: Arc<ResolvedAction>,
+        deadline: Instant,
+    ) -> RunOutcome {
+        let Some(claim) = self.in_flight.take(waiting) else { return RunOutcome::Bounced };
+        if self.context.space().is_short() {
+            return RunOutcome::Bounced;
+        }
+        let held = match self.scheduler.schedule(&job, &action, Source::Peer { deadline }, None).await {
+            Scheduled::Here(Ok(lease)) => self.reserve(&job.work, &action, lease),
+            // An owner that lacks the kind cannot reproduce the failure, and would offer the work forever.
+            Scheduled::Here(Err(error)) if owner.is_some_and(|owner| self.scheduler.is_unable(owner, &action)) => {
+                let Some(response) = no_container(&job.work, &error) else { return RunOutcome::Bounced };
+                let Some(session) = self.grant(waiting).await else { return RunOutcome::Bounced };
+                let (backlog, rejection) = (Arc::clone(self), never_ran(&job.work, &action, response).into());
+                self.context.spawn_in_transaction(async move { backlog.reject(job, rejection, claim, &session).await });
+                return RunOutcome::Started;
+            }
+            Scheduled::Here(Err(_)) | Scheduled::Outdated => return RunOutcome::Bounced,
+            // Only the owner can move the work to another node.
+            Scheduled::Left(_) => return RunOutcome::Elsewhere,
+        };
+        let owned = OwnedActivation { waiting, claim };
+        // If the work has ended here, the shard denies the owner a start.
+        match Dispatcher::new(self, Machine::offered(action), owned, job, Some(held)).run(Effect::Decide).await {
+            Some(started) => {
+                self.spawn_execution(started);
+                RunOutcome::Started
+            }
+            None => RunOutcome::Bounced,
+        }
+    }
+
+    /// The session in which `waiting` may start, or `None` if it may not.
+    async fn grant(&self, waiting: Waiting) -> Option<Session> {
+        let ask = async {
+            // The next session may still be opening, and own this work.
+            let session = self.next_session().await;
+            lifecycle::may_start(&self.context.groups, waiting.shard, waiting.id, session.id, waiting.attempt)
+                .await
+                .then_some(session)
+        };
+        // If the start is granted after this node has given up, the work is recorded as lost.
+        self.unless_given_up(ask).await.flatten()
+    }
+
+    /// Waits until this node has applied every acknowledged write. Returns false if it stops first.
+    async fn catch_up(&self) -> bool {
+        while !self.context.groups.knows_all(PROPOSE_TIMEOUT).await {
+            if self.context.is_stopping() {
+                return false;
+            }
+            tokio::time::sleep(FULL_PAUSE).await;
+        }
+        true
+    }
+}
+
+impl Dispatcher {
+    pub fn new(
+        backlog: &Arc<Backlog>,
+        machine: Machine<Session>,
+        owned: OwnedActivation,
+        job: Job,
+        held: Option<ReservedContainer>,
+    ) -> Self {
+        Self { backlog: Arc::clone(backlog), machine, owned, job, policy: None, held, decided: None }
+    }
+
+    /// Returns the work if it is to run here.
+    pub async fn run(self, first: Effect<Session>) -> Option<Started> {
+        in_transaction(transaction(&self.job.work), self.perform(first)).await
+    }
+
+    async fn perform(mut self, mut effect: Effect<Session>) -> Option<Started> {
+        loop {
+            if !matches!(effect, Effect::Decide | Effect::Grant | Effect::Run(..)) {
+                self.backlog.give_back(self.held.take());
+            }
+            let event = match effect {
+                Effect::Decide => self.decide().await,
+                Effect::Place(action) => Box::pin(self.place(&action)).await,
+                Effect::Acquire(action) => {
+                    // No other node may run the work, so this continues during shutdown.
+                    let acquired = self.backlog.context.container_and_disk_space(&self.job.work, &action).await;
+                    self.hold(&action, acquired)
+                }
+                Effect::Grant => self.ask_to_start().await,
+                Effect::Expand(action) => Box::pin(self.expand(&action)).await,
+                Effect::Run(action, session) => {
+                    let held = self.held.expect("the machine runs only work that was just seen to hold a container");
+                    self.owned.claim.begins();
+                    let job = Job { unmerged: None, ..self.job };
+                    return Some(Started { job, action, held, claim: self.owned.claim, session });
+                }
+                Effect::End(rejection, session) => {
+                    Box::pin(self.backlog.reject(self.job, rejection, self.owned.claim, &session)).await;
+                    return None;
+                }
+                Effect::Leave => return None,
+            };
+            effect = self.machine.on(event);
+        }
+    }
+
+    async fn decide(&mut self) -> Event<Session> {
+        let (backlog, is_granted) = (&self.backlog, self.machine.is_granted());
+        let read = async {
+            // Granted work has caught up just before, and must not wait for a leader: it could only be lost meanwhile.
+            if is_granted || backlog.catch_up().await {
+                Some(Facts::read(&backlog.context, &self.job).await)
+            } else {
+                None
+            }
+        };
+        let Some(facts) = backlog.lend_while(&mut self.held, read).await else { return Event::Gone };
+        let verdict = match self.decided.take() {
+            Some(first) if mistakes::has(Regression::KeepsFirstDecision) => Verdict::Run(first),
+            _ => start::decide(&mut self.job, facts),
+        };
+        let Verdict::Run(action) = &verdict else {
+            backlog.give_back(self.held.take());
+            return Event::Decided { verdict, has_container: false };
+        };
+        self.decided = Some(Arc::clone(action));
+        let has_container = self.held.as_ref().is_some_and(|held| held.key == pool_key(&self.job.work, action));
+        Event::Decided { verdict, has_container }
+    }
+
+    /// Finds a container, however long it takes, or starts the work on a peer.
+    async fn place(&mut self, action: &Arc<ResolvedAction>) -> Event<Session> {
+        let scheduler = &self.backlog.scheduler;
+        if !scheduler.runs_here(action) {
+            return self.place_on_peer(action).await;
+        }
+        match scheduler.schedule(&self.job, action, Source::Shard(self.as_owned()), None).await {
+            Scheduled::Here(acquired) => self.hold(action, acquired),
+            Scheduled::Outdated => Event::Waited,
+            Scheduled::Left(_) => Event::Gone,
+        }
+    }
+
+    /// Offers work whose kind this node lacks to peers, until one starts it or none is left that could.
+    async fn place_on_peer(&self, action: &Arc<ResolvedAction>) -> Event<Session> {
+        let (backlog, job) = (&self.backlog, &self.job);
+        let (context, scheduler) = (&backlog.context, &backlog.scheduler);
+        let mut attempts = Attempts::new();
+        while !context.is_stopping() {
+            match scheduler.start_elsewhere(self.as_owned(), job, action, None).await {
+                Offered::Started => break,
+                Offered::TimedOut => attempts = Attempts::new(),
+                Offered::Kept => {}
+            }
+            // No caller waits for accepted work, so it can outlast a restart of the only node with its kind.
+            if scheduler.support(action, &attempts).await == Support::None
+                && !context.members.peer_kinds().may_return(action.action.exec.kind())
+                && scheduler.is_current(job, action).await
+            {
+                return Event::Failed(never_ran(&job.work, action, kinds::unsupported(action)).into());
+            }
+            attempts.pause().await;
+            // Peers also refuse work that has started or has another owner. That ends when the work is finished.
+            if backlog.read(self.owned.waiting).await.is_none() || !backlog.catch_up().await {
+                break;
+            }
+            if scheduler.runs_here(action) || !scheduler.is_current(job, action).await {
+                return Event::Waited;
+            }
+        }
+        Event::Gone
+    }
+
+    fn as_owned(&self) -> Owned {
+        Owned {
+            waiting: self.owned.waiting,
+            has_followers: self.backlog.queues.has_waiting(&queue_key(&self.job.work)),
+        }
+    }
+
+    fn hold(&mut self, action: &ResolvedAction, acquired: Result<Lease, AcquireError>) -> Event<Session> {
+        let work = &self.job.work;
+        match acquired.map_err(|error| no_container(work, &error)) {
+            Ok(lease) => {
+                self.held = Some(self.backlog.reserve(work, action, lease));
+                Event::Waited
+            }
+            Err(Some(response)) => Event::Failed(never_ran(work, action, response).into()),
+            // It may get a container on another node or in another session.
+            Err(None) => Event::Gone,
+        }
+    }
+
+    async fn ask_to_start(&mut self) -> Event<Session> {
+        let (backlog, waiting) = (&self.backlog, self.owned.waiting);
+        if self.held.is_some() && backlog.context.is_stopping() {
+            return Event::Gone;
+        }
+        let Some(session) = backlog.lend_while(&mut self.held, backlog.grant(waiting)).await else {
+            tracing::info!(target: LOG_TARGET, activation_id = %waiting.id, "activation not started: reassigned or already finished");
+            return Event::Gone;
+        };
+        Event::Granted(session)
+    }
+
+    /// This needs no grant: it runs no code, so another node repeats it if this one fails first.
+    async fn expand(&self, action: &ResolvedAction) -> Event<Session> {
+        let backlog = &self.backlog;
+        if backlog.context.is_stopping() && !self.machine.is_granted() {
+            return Event::Gone;
+        }
+        let Some(session) = backlog.unless_given_up(backlog.next_session()).await else { return Event::Gone };
+        let fail = |response: Response| record::fallback(&self.job.work, None, response, clock::unix_ms()).into();
+        match backlog.expand(&self.job, action, self.policy, &session).await {
+            Ok(()) => Event::Gone,
+            Err(response) => Event::Failed(fail(response)),
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! Runs accepted work whose start is committed, and ends it.
+
+use std::sync::Arc;
+
+use protocol::Activation;
+use whisp_containers::Lease;
+use whisp_entities::resolved::ResolvedAction;
+
+use super::{Backlog, Session, in_flight::ClaimGuard, reservation::ReservedContainer};
+use crate::{
+    activations::record,
+    job::{Job, transaction},
+    run::{self, Ending, Ran, Used},
+    start::{Rejection, Visibility},
+    telemetry::in_transaction,
+};
+
+const LOG_TARGET: &str = "node::invoke::accepted::execution";
+
+/// Work that has its last decision, its grant and its container.
+pub(super) struct Started {
+    pub job: Job,
+    pub action: Arc<ResolvedAction>,
+    pub held: ReservedContainer,
+    pub claim: ClaimGuard,
+    pub session: Session,
+}
+
+/// How work has ended on this node.
+struct Ended {
+    record: Activation,
+    visibility: Visibility,
+    used: Used,
+}
+
+impl Backlog {
+    pub(super) fn spawn_execution(self: &Arc<Self>, started: Started) {
+        let backlog = Arc::clone(self);
+        self.context.spawn(async move { backlog.execute(Some(started)).await });
+    }
+
+    /// Runs the work, if there is any, until it or its session ends.
+    pub(super) async fn execute(self: &Arc<Self>, started: Option<Started>) {
+        let Some(Started { job, action, held, claim, session }) = started else { return };
+        let (id, transaction) = (job.work.activation_id, transaction(&job.work));
+        let run = async {
+            let ReservedContainer { key, lease, turn } = held;
+            let Ran { response, times, used } = run::run(&self.context, &job, &action, lease).await;
+            let record = record::record(&job.work, &action, response, &times);
+            let free = |lease| self.pass_on(key, lease, turn);
+            self.end(job, Ended { record, visibility: Visibility::Normal, used }, free, claim, &session).await;
+        };
+        let run = async {
+            // Cancelling the run destroys its container.
+            if session.end.run_until_cancelled(run).await.is_none() {
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    activation_id = %id,
+                    "activation aborted: the cluster recorded it as lost with this node"
+                );
+            }
+        };
+        in_transaction(transaction, run).await;
+    }
+
+    /// Ends `job`, whose start is granted, without running it.
+    pub(super) async fn reject(
+        self: &Arc<Self>,
+        job: Job,
+        rejection: Box<Rejection>,
+        claim: ClaimGuard,
+        session: &Session,
+    ) {
+        claim.begins();
+        let Rejection { record, visibility } = *rejection;
+        self.end(job, Ended { record, visibility, used: Used::NOTHING }, drop, claim, session).await;
+    }
+
+    /// The one way in which a node ends queued work, whether it ran or not. The shard sees how the attempt ended, and
+    /// so retries a failure or makes it a dead letter.
+    ///
+    /// `free` gets the container if it is reusable. The claim lasts until the record is written, so that a redelivery
+    /// cannot run the work again.
+    async fn end(
+        self: &Arc<Self>,
+        job: Job,
+        Ended { record, visibility, used }: Ended,
+        free: impl FnOnce(Option<Lease>),
+        claim: ClaimGuard,
+        session: &Session,
+    ) {
+        let (context, record) = (&*self.context, Arc::new(record));
+        let store =
+            visibility == Visibility::Normal && context.stores(context.config.store_accepted, &job.work, &record);
+        match job.flow {
+            None => run::end(context, used, record, Ending { accepted: true, store }, free, claim).await,
+            Some(flow) => {
+                let record = run::end_step(context, used, record, free).await;
+                Box::pin(self.finish_step(&job.work, flow, record, store, visibility, session)).await;
+            }
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! Which accepted work belongs to this process: its session, work that it takes over, and work that it releases.
+
+use std::{convert::Infallible, sync::Arc};
+
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use protocol::command::ShardOp;
+use tokio_util::sync::CancellationToken;
+use whisp_cluster::sessions::{lifecycle::Waiting, recovery::Inbox};
+
+use super::{Backlog, OwnedActivation, Session};
+use crate::{FULL_PAUSE, activations::store::LAST_PATIENCE};
+
+const LOG_TARGET: &str = "node::invoke::accepted::ownership";
+
+impl Backlog {
+    /// Schedules work from `inbox`, which ended sessions of this node or others left behind. Returns when scheduling
+    /// stops.
+    pub async fn take_over(self: Arc<Self>, inbox: Inbox) {
+        loop {
+            let assigned = tokio::select! {
+                biased;
+                () = self.context.stopping.cancelled() => return,
+                assigned = inbox.next() => assigned,
+            };
+            // Use a separate task, so that a leaderless shard does not block later batches.
+            self.context.spawn(Arc::clone(&self).place_all(assigned));
+        }
+    }
+
+    /// Payloads are read one by one, and only to learn which action each is for.
+    async fn place_all(self: Arc<Self>, assigned: Vec<Waiting>) {
+        for waiting in assigned {
+            let Some(claim) = self.in_flight.take(waiting) else { continue };
+            if self.context.is_stopping() {
+                // The claim above is enough for `release_waiting` to release the work.
+                continue;
+            }
+            if let Some(work) = self.read(waiting).await.and_then(|envelope| envelope.work) {
+                self.enqueue_recovered((work.caller.namespace, work.action), OwnedActivation { waiting, claim });
+            }
+        }
+    }
+
+    /// Releases this node's unstarted activations to their shards for other nodes to run. Never returns, as more may
+    /// arrive.
+    pub async fn release_waiting(&self) -> Infallible {
+        self.release_waiting_while(|| true).await
+    }
+
+    /// Does the same whenever this node is short of disk space and a peer takes work. Forwarding would not do, because a
+    /// node that has stopped replicating cannot look up the action. Released work stays in the local queue, and its
+    /// start is denied if its turn comes.
+    pub async fn release_on_low_disk_space(&self) {
+        let has_taker = || self.context.members.live().iter().any(|member| member.load.takes_work());
+        let release = self.release_waiting_while(|| self.context.space().was_short() && has_taker());
+        self.context.stopping.run_until_cancelled(release).await;
+    }
+
+    async fn release_waiting_while(&self, should_release: impl Fn() -> bool) -> Infallible {
+        let groups = &self.context.groups;
+        let release = |Waiting { id, shard, attempt }| async move {
+            let Some(session) = groups.session() else { return };
+            if let Err(error) = groups.insist_shard(shard, ShardOp::Release { id, session, attempt }).await {
+                tracing::warn!(target: LOG_TARGET,
+                    activation_id = %id,
+                    %error,
+                    "failed to release activation; it stays queued until this node's session ends"
+                );
+            }
+        };
+        // Release concurrently, so that a leaderless shard does not block the others.
+        let mut releasing = FuturesUnordered::new();
+        let mut poll = tokio::time::interval(FULL_PAUSE);
+        loop {
+            tokio::select! {
+                _ = poll.tick() => {
+                    if should_release() {
+                        releasing.extend(self.in_flight.release().into_iter().map(release));
+                    }
+                }
+                Some(()) = releasing.next() => {}
+            }
+        }
+    }
+
+    /// Handles session expiry: aborts accepted work, which this node no longer owns. None starts until a new session
+    /// opens.
+    pub fn end_session(&self) {
+        self.session_end.lock().cancel();
+        // Queued work would acquire containers only to have its start denied.
+        drop(self.queues.take_all());
+    }
+
+    /// Another session was opened.
+    pub fn begin_session(&self) {
+        *self.session_end.lock() = CancellationToken::new();
+    }
+
+    /// `None` while there is none.
+    pub fn session(&self) -> Option<Session> {
+        // Read the token first: if it belongs to an earlier session, it is cancelled by the time of the check.
+        let end = self.session_end.lock().clone();
+        let id = self.context.groups.session()?;
+        (!end.is_cancelled()).then_some(Session { id, end })
+    }
+
+    /// Waits until this process has a session.
+    pub(super) async fn next_session(&self) -> Session {
+        loop {
+            match self.session() {
+                Some(session) => return session,
+                None => tokio::time::sleep(FULL_PAUSE).await,
+            }
+        }
+    }
+
+    /// Awaits `commit`, unless `session` ends or shutdown gives up. Its shard then reassigns whatever it accepted.
+    pub async fn while_in<T>(&self, session: &Session, commit: impl Future<Output = T>) -> Option<T> {
+        session.end.run_until_cancelled(self.unless_given_up(commit)).await.flatten()
+    }
+
+    /// Awaits `commit`. Returns `None` if shutdown has begun and the timeout for finding a leader has expired.
+    pub(super) async fn unless_given_up<T>(&self, commit: impl Future<Output = T>) -> Option<T> {
+        let given_up = async {
+            self.context.stopping.cancelled().await;
+            tokio::time::sleep(LAST_PATIENCE).await;
+        };
+        tokio::select! {
+            outcome = commit => Some(outcome),
+            () = given_up => None,
+        }
+    }
+}

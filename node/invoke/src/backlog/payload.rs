@@ -1,0 +1,253 @@
+//! Converts between a [`Job`] and the [`Envelope`] that its shard stores.
+//!
+//! Retryable work is stored without the parameters of its action. Each attempt adds the current ones, so a corrected
+//! parameter applies to retries and redrives, and a dead letter holds only what the caller sent.
+
+use std::{collections::HashMap, sync::Arc};
+
+use protocol::{
+    Activation, ActivationId, ActivationStatus, RawJson,
+    activation::Response,
+    annotations,
+    codec::{self, DecodeError},
+    command::AcceptedWork,
+    envelope::{Envelope, Guarded, Input, Work},
+    flow::Flow,
+    json::{Members, ObjectWriter},
+    level::{Feature, FeatureLevel},
+    messages,
+    retry::{RetryPolicy, RetryTerms, WhenFull},
+    work::{FireInput, NewWork, Step},
+};
+use whisp_base::clock;
+use whisp_cluster::{raft::ProposeError, sessions::lifecycle::Waiting};
+use whisp_containers::kinds::BUILTIN;
+use whisp_entities::{arguments::rule_payload, resolved::ResolvedAction, retry_policy};
+
+use super::Backlog;
+use crate::{
+    FULL_PAUSE,
+    activations::record::{self, Times},
+    flow,
+    job::{Job, failure},
+    start::{Origin, Rejection, Unmerged},
+};
+
+const LOG_TARGET: &str = "node::invoke::accepted::dispatch";
+
+/// Work as it was read back from its shard.
+pub(super) struct Loaded {
+    pub job: Job,
+    pub policy: Option<RetryPolicy>,
+    /// Set if its input cannot be decrypted.
+    pub rejection: Option<Box<Rejection>>,
+}
+
+impl Backlog {
+    /// The terms on which the shard accepts work of `action`, which is a step if there is a `flow`.
+    ///
+    /// A later step cannot be refused, so a flow that `may_retry_later` is refused at its start while the dead letters
+    /// are full.
+    pub fn retry_terms(
+        &self,
+        action: Option<&ResolvedAction>,
+        flow: Option<&Flow>,
+        may_retry_later: bool,
+    ) -> Option<RetryTerms> {
+        let own = action.and_then(|action| retry_policy::of(&action.action.annotations));
+        let policy = own.or_else(|| flow::retries::policy(flow?));
+        if policy.is_none() && !may_retry_later
+            || flow.is_some_and(flow::retries::is_unretried)
+            || self.context.groups.require(Feature::Retries).is_err()
+        {
+            return None;
+        }
+        // Otherwise blocking calls, which a full list cannot stop, could grow it without bound.
+        let when_full =
+            if flow.is_some_and(flow::retries::is_unconfirmed) { WhenFull::RunOnce } else { WhenFull::Refuse };
+        Some(RetryTerms { policy, limit: self.context.dead_letters.limit(), when_full })
+    }
+
+    /// `job` as its shard stores it. Work that has `started` needs no input unless it is retryable.
+    pub(super) fn new_work(
+        &self,
+        job: &Job,
+        action: Option<&ResolvedAction>,
+        terms: Option<RetryTerms>,
+        started: bool,
+    ) -> NewWork {
+        let is_retryable = terms.is_some_and(|terms| terms.policy.is_some());
+        let work = (is_retryable || !started).then(|| {
+            let stripped = action.filter(|_| is_retryable).and_then(|action| without_parameters(&job.work, action));
+            let input = self.own_input(job, action, stripped.as_deref().unwrap_or(&job.work.arguments));
+            Work::new(&job.work, input, job.flow.clone())
+        });
+        let if_lost = record_if_lost(&job.work, action, clock::unix_ms());
+        NewWork { work: self.encode(Envelope { terms, work }), if_lost, started }
+    }
+
+    pub fn encode(&self, envelope: Envelope) -> Vec<u8> {
+        if envelope == Envelope::default() {
+            // This spares work that starts at once the read of the level, which a cluster needs until it is finalized.
+            return Vec::new();
+        }
+        envelope.encode(self.context.groups.feature_level())
+    }
+
+    /// Encrypts what may hold credentials: the input of steps, feed actions and built-in actions, request headers, and
+    /// values that override init parameters.
+    fn own_input(&self, job: &Job, action: Option<&ResolvedAction>, arguments: &str) -> Input {
+        let (work, groups) = (&job.work, &self.context.groups);
+        let is_feed_or_builtin = |action: &ResolvedAction| {
+            action.action.exec.kind() == BUILTIN || action.action.annotations.get(annotations::FEED).is_some()
+        };
+        let has_secrets = job.flow.is_some() || action.is_some_and(is_feed_or_builtin) || has_headers(arguments);
+        let arguments = if has_secrets && groups.require(Feature::Feeds).is_ok() {
+            Guarded::Sealed(self.seal(work.activation_id, arguments))
+        } else {
+            Guarded::Plain(arguments.to_owned())
+        };
+        let init_env = if !work.init_env.is_empty() && groups.has_level(FeatureLevel::APPLICATIONS) {
+            let pairs = serde_json::json!(work.init_env).to_string();
+            Guarded::Sealed(self.context.keys.data_key().seal(&init_env_label(work.activation_id), &pairs))
+        } else {
+            Guarded::Plain(work.init_env.clone())
+        };
+        Input::Own { arguments, init_env }
+    }
+
+    /// Encrypts `text`, which belongs to the activation `id`, with the data key.
+    pub fn seal(&self, id: ActivationId, text: &str) -> Vec<u8> {
+        self.context.keys.data_key().seal(&id.to_string(), text)
+    }
+
+    /// The job of `waiting`. `None` if it is unreadable or has finished.
+    pub(super) async fn load(&self, waiting: Waiting) -> Option<Loaded> {
+        let Envelope { terms, work } = self.read(waiting).await?;
+        let (stored, policy) = (work?, terms.and_then(|terms| terms.policy));
+        let mut job = Job::new(stored.call(), stored.flow);
+        let (input, origin) = match stored.input {
+            Input::Own { arguments, init_env } => {
+                (self.unseal_own(stored.id, arguments, init_env), policy.map(|_| Origin::Attempt))
+            }
+            Input::Fire(fire) => {
+                let read = || self.context.groups.fire_input(waiting.shard, fire);
+                let input = self.read_with(waiting.id, read, codec::decode).await?;
+                (self.unseal_fire(fire, &input).map(|arguments| (arguments, Vec::new())), Some(Origin::Rule))
+            }
+        };
+        job.unmerged = origin.map(Unmerged::new);
+        become_attempt(&mut job, waiting.id);
+        let Some(input) = input else {
+            tracing::error!(target: LOG_TARGET, activation_id = %waiting.id, "failed to decrypt the input of an accepted activation");
+            let response = failure(ActivationStatus::WhiskError, messages::CORRUPTED);
+            let rejection = record::fallback(&job.work, None, response, clock::unix_ms()).into();
+            return Some(Loaded { job, policy, rejection: Some(rejection) });
+        };
+        (job.work.arguments, job.work.init_env) = input;
+        Some(Loaded { job, policy, rejection: None })
+    }
+
+    fn unseal_own(
+        &self,
+        id: ActivationId,
+        arguments: Guarded<String>,
+        init_env: Guarded<Vec<(String, String)>>,
+    ) -> Option<(String, Vec<(String, String)>)> {
+        let key = self.context.keys.data_key();
+        let arguments = match arguments {
+            Guarded::Plain(arguments) => arguments,
+            Guarded::Sealed(sealed) => key.unseal(&id.to_string(), &sealed)?,
+        };
+        let init_env = match init_env {
+            Guarded::Plain(init_env) => init_env,
+            Guarded::Sealed(sealed) => serde_json::from_str(&key.unseal(&init_env_label(id), &sealed)?).ok()?,
+        };
+        Some((arguments, init_env))
+    }
+
+    fn unseal_fire(&self, fire: ActivationId, input: &FireInput) -> Option<String> {
+        let headers = self.context.keys.data_key().unseal(&fire.to_string(), &input.sealed_headers)?;
+        let payload = rule_payload(&input.parameters, &RawJson::checked(&headers), &input.payload).ok()?;
+        Some(payload.as_str().to_owned())
+    }
+
+    /// The envelope of `waiting`. `None` if it is unreadable or the activation has finished.
+    pub(super) async fn read(&self, waiting: Waiting) -> Option<Envelope> {
+        let read = || self.context.groups.accepted_work(waiting.shard, waiting.id);
+        self.read_with(waiting.id, read, Envelope::decode).await
+    }
+
+    /// Retries `read` while the shard has no leader.
+    async fn read_with<T, F: Future<Output = Result<Option<Vec<u8>>, ProposeError>>>(
+        &self,
+        id: ActivationId,
+        read: impl Fn() -> F,
+        decode: fn(&[u8]) -> Result<T, DecodeError>,
+    ) -> Option<T> {
+        let error = loop {
+            match read().await {
+                Ok(bytes) => match decode(&bytes?) {
+                    Ok(payload) => return Some(payload),
+                    Err(error) => break error.to_string(),
+                },
+                Err(error) if error.may_pass() && !self.context.is_stopping() => tokio::time::sleep(FULL_PAUSE).await,
+                Err(error) => break error.to_string(),
+            }
+        };
+        tracing::error!(target: LOG_TARGET, activation_id = %id, error, "failed to read accepted activation");
+        None
+    }
+}
+
+/// `work` as the current step of `flow`.
+pub(super) fn step(work: NewWork, flow: &Flow) -> Step {
+    Step { work, enclosing: flow::records_if_lost(flow) }
+}
+
+/// The record of `work` if its node is lost, for a start at `start_ms`. `apply` fills in the response.
+pub(crate) fn record_if_lost(work: &AcceptedWork, action: Option<&ResolvedAction>, start_ms: u64) -> Activation {
+    let response = Response { status: ActivationStatus::WhiskError, result: None, size: None };
+    match action {
+        Some(action) => record::record(work, action, response, &Times::never_ran(work.received_ms, start_ms)),
+        None => record::fallback(work, None, response, start_ms),
+    }
+}
+
+/// Makes `job` the attempt `id`. The stored payload keeps the id that it was accepted and sealed with.
+fn become_attempt(job: &mut Job, id: ActivationId) {
+    if job.work.activation_id == id {
+        return;
+    }
+    // `waitTime` counts from the end of the backoff.
+    (job.work.activation_id, job.work.received_ms) = (id, id.unix_ms());
+    if let Some(step) = job.flow.as_mut().and_then(|flow| Arc::make_mut(flow).top.record.logs.last_mut()) {
+        *step = id.to_string();
+    }
+}
+
+/// The arguments of `work` without those that equal a parameter of `action`. `None` if they can hold none.
+fn without_parameters(work: &AcceptedWork, action: &ResolvedAction) -> Option<String> {
+    // An array replaces all parameters.
+    let members = (!action.takes_payload_as_is()).then(|| Members::parse(&work.arguments).ok())??;
+    let stored: HashMap<&str, &str> =
+        action.parameters.0.iter().map(|parameter| (&*parameter.key, parameter.value.as_str())).collect();
+    let mut own = ObjectWriter::new(String::with_capacity(work.arguments.len()));
+    for (key, value) in members.iter().filter(|(key, value)| stored.get(key) != Some(&value.get())) {
+        own.raw(key, value.get());
+    }
+    Some(own.finish())
+}
+
+/// Whether `arguments` hold the headers of an HTTP request: a web call's, or those that an action has passed on.
+fn has_headers(arguments: &str) -> bool {
+    const HEADERS: &str = "__ow_headers";
+    // The search spares other payloads the parsing.
+    memchr::memmem::find(arguments.as_bytes(), HEADERS.as_bytes()).is_some()
+        && Members::parse(arguments).is_ok_and(|members| members.get(HEADERS).is_some())
+}
+
+/// Binds sealed init parameters to their activation, and keeps them from passing as its arguments.
+fn init_env_label(id: ActivationId) -> String {
+    format!("{id}/init")
+}

@@ -1,0 +1,397 @@
+//! Per-action queues of accepted work, and the policy for requesting more containers.
+//!
+//! A container keeps serving its action's queue. Another is requested only if none serves the queue or work has waited
+//! for [`STALE`], because a cold start takes the CPU time of hundreds of short activations.
+
+use std::{
+    collections::{HashMap, VecDeque},
+    time::{Duration, Instant},
+};
+
+use parking_lot::Mutex;
+use whisp_cluster::raft::shard_of;
+
+use crate::job::QueueKey;
+
+/// The queueing delay after which more containers are requested.
+const STALE: Duration = Duration::from_millis(50);
+/// Maximum concurrent container requests per action. More would only wait in the pool's queue.
+const ASKING: usize = 16;
+/// Limit on concurrent requests across actions when asking for additional containers. Blocking calls share the pool's
+/// queue.
+const ASKING_TOGETHER: usize = 64;
+/// The same limit for an action's first container, so that a namespace with many actions cannot fill the pool's queue.
+const ASKING_FIRST: usize = 256;
+
+/// This node's queues of work items `W`, by [`QueueKey`].
+pub(super) struct Queues<W>(Mutex<State<W>>);
+
+struct State<W> {
+    queues: HashMap<QueueKey, Queue<W>>,
+    /// Pending container requests per shard.
+    asking: Vec<usize>,
+    /// Work items in all queues.
+    len: usize,
+}
+
+/// How many more containers may be requested for `shard` under the total limit `most`. Each shard has a guaranteed
+/// share, because requests for a leaderless shard can block indefinitely.
+fn capacity(asking: &[usize], shard: usize, most: usize) -> usize {
+    let part = most.div_ceil(asking.len());
+    most.saturating_sub(asking.iter().sum()).max(part.saturating_sub(asking[shard]))
+}
+
+struct Queue<W> {
+    /// The queue's shard, as an index into [`State::asking`].
+    shard: usize,
+    waiting: Items<W>,
+    /// Tasks that ask for a container.
+    asking: usize,
+    /// Containers serving this queue.
+    serving: usize,
+    /// Whether a watcher task is calling [`Queues::look`].
+    watched: bool,
+}
+
+/// Work items and their enqueue times. Recovered work goes first: it has already waited for its owner's session to end.
+struct Items<W> {
+    recovered: VecDeque<(W, Instant)>,
+    new: VecDeque<(W, Instant)>,
+}
+
+impl<W> Items<W> {
+    fn is_empty(&self) -> bool {
+        self.recovered.is_empty() && self.new.is_empty()
+    }
+
+    /// The earliest enqueue time.
+    fn since(&self) -> Option<Instant> {
+        self.recovered.front().into_iter().chain(self.new.front()).map(|(_, since)| *since).min()
+    }
+
+    fn pop(&mut self) -> Option<W> {
+        self.recovered.pop_front().or_else(|| self.new.pop_front()).map(|(work, _)| work)
+    }
+}
+
+impl<W> State<W> {
+    fn queue(&mut self, key: &QueueKey) -> (&mut Queue<W>, &mut [usize]) {
+        let shards = self.asking.len() as u16;
+        let new = || Queue {
+            shard: shard_of(&key.0, shards).0.into(),
+            waiting: Items { recovered: VecDeque::new(), new: VecDeque::new() },
+            asking: 0,
+            serving: 0,
+            watched: false,
+        };
+        (self.queues.entry(key.clone()).or_insert_with(new), &mut self.asking)
+    }
+}
+
+/// What the caller must do after enqueueing work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Pushed {
+    /// A task should ask for a container.
+    pub ask: bool,
+    /// A watcher task should be started.
+    pub watch: bool,
+}
+
+/// The next step for a queue's watcher.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Look {
+    /// Request this many containers and check again at the given time.
+    Ask(usize, Instant),
+    /// The queue is empty; stop watching.
+    Leave,
+}
+
+impl<W> Queues<W> {
+    pub fn new(shards: usize) -> Self {
+        Self(Mutex::new(State { queues: HashMap::new(), asking: vec![0; shards], len: 0 }))
+    }
+
+    pub fn len(&self) -> usize {
+        self.0.lock().len
+    }
+
+    /// Whether the action has queued work, which new work must not overtake.
+    pub fn has_waiting(&self, key: &QueueKey) -> bool {
+        self.0.lock().queues.get(key).is_some_and(|queue| !queue.waiting.is_empty())
+    }
+
+    pub fn push(&self, key: &QueueKey, waiting: W, now: Instant) -> Pushed {
+        self.insert(key, |items| items.new.push_back((waiting, now)))
+    }
+
+    /// Enqueues `waiting` behind other recovered work, and ahead of all else.
+    pub fn push_recovered(&self, key: &QueueKey, waiting: W, now: Instant) -> Pushed {
+        self.insert(key, |items| items.recovered.push_back((waiting, now)))
+    }
+
+    fn insert(&self, key: &QueueKey, insert: impl FnOnce(&mut Items<W>)) -> Pushed {
+        let mut state = self.0.lock();
+        state.len += 1;
+        let (queue, asking) = state.queue(key);
+        insert(&mut queue.waiting);
+        let ask = queue.attend(asking);
+        let watch = !std::mem::replace(&mut queue.watched, true);
+        Pushed { ask, watch }
+    }
+
+    /// Tells the watcher whether the queue needs more containers.
+    pub fn look(&self, key: &QueueKey, now: Instant) -> Look {
+        let State { queues, asking, .. } = &mut *self.0.lock();
+        let Some(queue) = queues.get_mut(key) else { return Look::Leave };
+        let Some(since) = queue.waiting.since() else {
+            queue.watched = false;
+            forget_if_unused(queues, key);
+            return Look::Leave;
+        };
+        let stale_at = since + STALE;
+        if now < stale_at {
+            return Look::Ask(0, stale_at);
+        }
+        let together = if queue.is_unattended() { ASKING_FIRST } else { ASKING_TOGETHER };
+        let capacity = ASKING.saturating_sub(queue.asking).min(capacity(asking, queue.shard, together));
+        let more = queue.serving.max(1).min(capacity);
+        queue.asking += more;
+        asking[queue.shard] += more;
+        Look::Ask(more, now + STALE)
+    }
+
+    /// Dequeues the next work item.
+    pub fn next(&self, key: &QueueKey) -> Option<W> {
+        let mut state = self.0.lock();
+        let waiting = state.queues.get_mut(key)?.waiting.pop()?;
+        state.len -= 1;
+        Some(waiting)
+    }
+
+    /// Empties all queues.
+    pub fn take_all(&self) -> Vec<W> {
+        let state = &mut *self.0.lock();
+        state.len = 0;
+        state.queues.values_mut().flat_map(|queue| std::iter::from_fn(|| queue.waiting.pop())).collect()
+    }
+
+    /// A container begins to run accepted work of this action.
+    pub fn serves(&self, key: &QueueKey) {
+        self.0.lock().queue(key).0.serving += 1;
+    }
+
+    /// A container stopped serving the queue.
+    pub fn served(&self, key: &QueueKey) {
+        self.leave(key, |queue, _| queue.serving -= 1);
+    }
+
+    /// A container request ended.
+    pub fn asked(&self, key: &QueueKey) {
+        self.leave(key, |queue, asking| {
+            queue.asking -= 1;
+            *asking -= 1;
+        });
+    }
+
+    /// Returns true if queued work is unattended and the caller must request a container. That request is counted.
+    pub fn attend(&self, key: &QueueKey) -> bool {
+        let State { queues, asking, .. } = &mut *self.0.lock();
+        queues.get_mut(key).is_some_and(|queue| queue.attend(asking))
+    }
+
+    /// `leave` also gets the requests of the queue's shard.
+    fn leave(&self, key: &QueueKey, leave: impl FnOnce(&mut Queue<W>, &mut usize)) {
+        let State { queues, asking, .. } = &mut *self.0.lock();
+        if let Some(queue) = queues.get_mut(key) {
+            let shard = queue.shard;
+            leave(queue, &mut asking[shard]);
+            forget_if_unused(queues, key);
+        }
+    }
+}
+
+impl<W> Queue<W> {
+    /// Counts a request if the queue needs its first. Beyond the limit, the watcher makes it later.
+    fn attend(&mut self, asking: &mut [usize]) -> bool {
+        let ask = !self.waiting.is_empty() && self.is_unattended() && capacity(asking, self.shard, ASKING_FIRST) > 0;
+        self.asking += usize::from(ask);
+        asking[self.shard] += usize::from(ask);
+        ask
+    }
+
+    fn is_unattended(&self) -> bool {
+        self.serving == 0 && self.asking == 0
+    }
+}
+
+fn forget_if_unused<W>(queues: &mut HashMap<QueueKey, Queue<W>>, key: &QueueKey) {
+    let unused = |queue: &Queue<W>| queue.waiting.is_empty() && queue.is_unattended() && !queue.watched;
+    if queues.get(key).is_some_and(unused) {
+        queues.remove(key);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::{ActivationId, EntityName, FullyQualifiedName, ShardId};
+    use whisp_cluster::sessions::lifecycle::Waiting;
+
+    use super::*;
+
+    fn key(action: usize) -> QueueKey {
+        let name = FullyQualifiedName::parse(&format!("guest/action-{action}")).expect("a name");
+        (EntityName::new("guest").expect("a name"), name)
+    }
+
+    const WAITING: Waiting = Waiting { id: ActivationId::from_bytes([1; 16]), shard: ShardId(0), attempt: 0 };
+
+    /// Asks and looks until nothing waits; every task that asks finds nothing more.
+    fn leave(queues: &Queues<Waiting>, key: &QueueKey, asking: usize, now: Instant) {
+        while queues.next(key).is_some() {}
+        (0..asking).for_each(|_| assert!(!asked(queues, key), "nothing waits"));
+        assert_eq!(queues.look(key, now), Look::Leave);
+    }
+
+    /// Ends a request, and returns whether another is needed.
+    fn asked(queues: &Queues<Waiting>, key: &QueueKey) -> bool {
+        queues.asked(key);
+        queues.attend(key)
+    }
+
+    /// Ends a turn, and returns whether a request is needed.
+    fn served(queues: &Queues<Waiting>, key: &QueueKey) -> bool {
+        queues.served(key);
+        queues.attend(key)
+    }
+
+    fn is_empty(queues: &Queues<Waiting>) -> bool {
+        let state = queues.0.lock();
+        state.queues.is_empty() && state.asking == [0] && state.len == 0
+    }
+
+    #[test]
+    fn recovered_work_overtakes_new_work_and_keeps_its_own_order() {
+        let (queues, key, start) = (Queues::new(1), key(0), Instant::now());
+        queues.push(&key, "new", start);
+        queues.push_recovered(&key, "first", start + STALE);
+        queues.push_recovered(&key, "second", start + STALE);
+        assert_eq!(queues.look(&key, start + STALE), Look::Ask(1, start + STALE * 2), "the new work is stale");
+        assert_eq!(std::iter::from_fn(|| queues.next(&key)).collect::<Vec<_>>(), ["first", "second", "new"]);
+    }
+
+    #[test]
+    fn what_is_served_in_time_asks_for_no_more_containers() {
+        let (queues, key, start) = (Queues::new(1), key(0), Instant::now());
+        assert_eq!(queues.push(&key, WAITING, start), Pushed { ask: true, watch: true });
+        queues.next(&key).expect("it waits");
+        queues.serves(&key);
+        assert!(!asked(&queues, &key), "one serves");
+        let mut now = start;
+        for _ in 0..100 {
+            now += STALE / 2;
+            assert_eq!(queues.push(&key, WAITING, now), Pushed { ask: false, watch: false });
+            assert_eq!(queues.look(&key, now), Look::Ask(0, now + STALE));
+            queues.next(&key).expect("it waits");
+        }
+        assert!(!served(&queues, &key), "nothing waits");
+        leave(&queues, &key, 0, now);
+        assert!(is_empty(&queues));
+    }
+
+    #[test]
+    fn what_waits_too_long_asks_for_twice_as_many_again_and_again() {
+        let (queues, key, start) = (Queues::new(1), key(0), Instant::now());
+        assert_eq!((0..1000).filter(|_| queues.push(&key, WAITING, start).ask).count(), 1);
+        let (mut now, mut requests) = (start, Vec::new());
+        for _ in 0..6 {
+            now += STALE;
+            let Look::Ask(more, again) = queues.look(&key, now) else { panic!("work waits") };
+            assert_eq!(again, now + STALE);
+            requests.push(more);
+            for _ in 0..more {
+                queues.serves(&key);
+                assert!(!asked(&queues, &key), "one serves");
+            }
+        }
+        assert_eq!(requests, [1, 1, 2, 4, 8, 15], "never more than sixteen ask, with the first who still does");
+        (0..31).for_each(|_| assert!(!served(&queues, &key), "others serve, or ask"));
+        leave(&queues, &key, 1, now);
+        assert!(is_empty(&queues));
+    }
+
+    #[test]
+    fn a_container_is_requested_when_the_last_turn_ends() {
+        let (queues, key, now) = (Queues::new(1), key(0), Instant::now());
+        queues.serves(&key);
+        queues.serves(&key);
+        assert_eq!(queues.push(&key, WAITING, now), Pushed { ask: false, watch: true });
+        assert!(!served(&queues, &key), "another serves");
+        assert!(served(&queues, &key), "nobody would");
+        leave(&queues, &key, 1, now);
+        assert!(is_empty(&queues));
+    }
+
+    #[test]
+    fn work_that_arrives_during_the_last_request_gets_another() {
+        let (queues, key, now) = (Queues::new(1), key(0), Instant::now());
+        assert!(queues.push(&key, WAITING, now).ask);
+        queues.next(&key).expect("it waits");
+        assert_eq!(queues.push(&key, WAITING, now), Pushed { ask: false, watch: false });
+        assert!(asked(&queues, &key), "nobody would");
+        leave(&queues, &key, 1, now);
+        assert!(is_empty(&queues));
+    }
+
+    #[test]
+    fn the_watcher_attends_a_queue_whose_turn_was_dropped() {
+        let (queues, key, now) = (Queues::new(1), key(0), Instant::now());
+        queues.serves(&key);
+        assert_eq!(queues.push(&key, WAITING, now), Pushed { ask: false, watch: true });
+        queues.served(&key);
+        assert_eq!(queues.look(&key, now + STALE), Look::Ask(1, now + STALE * 2));
+    }
+
+    #[test]
+    fn of_very_many_actions_some_ask_later() {
+        let (queues, now) = (Queues::new(1), Instant::now());
+        let asking: Vec<bool> =
+            (0..ASKING_FIRST + 2).map(|action| queues.push(&key(action), WAITING, now).ask).collect();
+        assert_eq!(asking.iter().filter(|ask| **ask).count(), ASKING_FIRST);
+        let last = key(ASKING_FIRST + 1);
+        assert_eq!(queues.look(&last, now + STALE), Look::Ask(0, now + STALE * 2), "the others come first");
+        (0..ASKING_FIRST).for_each(|action| leave(&queues, &key(action), 1, now));
+        assert_eq!(queues.look(&last, now + STALE * 2), Look::Ask(1, now + STALE * 3));
+        leave(&queues, &last, 1, now);
+        leave(&queues, &key(ASKING_FIRST), 0, now);
+        assert!(is_empty(&queues));
+    }
+
+    #[test]
+    fn work_that_waits_for_a_leader_leaves_the_other_shards_their_part_of_the_line() {
+        let (queues, now) = (Queues::new(8), Instant::now());
+        (0..ASKING_FIRST).for_each(|action| assert!(queues.push(&key(action), WAITING, now).ask));
+        assert!(!queues.push(&key(ASKING_FIRST), WAITING, now).ask, "the line is full");
+        let other = (EntityName::new("other-0").expect("a name"), key(0).1);
+        assert_ne!(shard_of(&other.0, 8), shard_of(&key(0).0, 8));
+        assert!(queues.push(&other, WAITING, now).ask);
+        assert_eq!(queues.look(&other, now + STALE), Look::Ask(1, now + STALE * 2), "and not only one");
+    }
+
+    #[test]
+    fn accepted_work_of_many_actions_does_not_fill_the_line_for_containers() {
+        let (queues, start) = (Queues::new(1), Instant::now());
+        let mut asking = [0; 100];
+        for (action, asking) in asking.iter_mut().enumerate() {
+            *asking += usize::from(queues.push(&key(action), WAITING, start).ask);
+        }
+        for round in 1..=100 {
+            for (action, asking) in asking.iter_mut().enumerate() {
+                let Look::Ask(more, _) = queues.look(&key(action), start + STALE * round) else { panic!("work waits") };
+                *asking += more;
+            }
+        }
+        assert!(asking.iter().all(|asking| *asking == 1), "each has one, and together they have enough: {asking:?}");
+        asking.iter().enumerate().for_each(|(action, asking)| leave(&queues, &key(action), *asking, start));
+        assert!(is_empty(&queues));
+    }
+}

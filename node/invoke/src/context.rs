@@ -1,0 +1,203 @@
+//! What every layer shares: the node's services, its shutdown state, and its budgets of memory and disk space.
+
+mod active;
+mod detach;
+mod traces;
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
+
+use protocol::{Activation, ActivationStatus, NodeId, activation::Response, command::AcceptedWork};
+use raft_store::Space;
+use tokio::{
+    runtime::Handle,
+    sync::{OwnedSemaphorePermit, Semaphore},
+};
+use tokio_util::{
+    sync::CancellationToken,
+    task::{TaskTracker, task_tracker::TaskTrackerToken},
+};
+use whisp_base::task;
+use whisp_cluster::raft::Groups;
+use whisp_containers::{AcquireError, Lease, Pools};
+use whisp_entities::{Entities, auth::Authenticator, resolved::ResolvedAction};
+use whisp_transport::liveness::Members;
+
+pub(crate) use self::{
+    active::{ActiveGuard, ActiveTable},
+    detach::DetachOnDrop,
+    traces::child_transaction,
+};
+use crate::{
+    FULL_PAUSE, InvocationError, Invoked,
+    activations::{dead_letters::DeadLetters, metrics::ActivationMetrics, store::Records},
+    config::{InvokeConfig, StoreLevel},
+    job::{failure, need},
+    telemetry::{in_this_transaction, tracer::Tracer},
+    usage::Meter,
+};
+
+const LOG_TARGET: &str = "node::invoke";
+
+/// Memory budget for the arguments of waiting and running calls. Request bodies have a separate budget.
+pub(crate) const ARGUMENT_BYTES: usize = 128 << 20;
+/// Arguments up to this size bypass the budget; the connection limit bounds their total.
+pub(crate) const UNCOUNTED: usize = 16 << 10;
+
+pub(crate) struct Context {
+    pub config: InvokeConfig,
+    pub groups: Groups,
+    pub members: Members,
+    pub entities: Entities,
+    pub keys: Arc<Authenticator>,
+    pub pools: Pools,
+    pub records: Records,
+    pub metrics: ActivationMetrics,
+    pub meter: Meter,
+    pub dead_letters: DeadLetters,
+    pub tracer: Option<Tracer>,
+    pub active: ActiveTable,
+    /// The runtime for tasks that are not tied to an HTTP worker.
+    pub background: Handle,
+    /// Every invocation under way; a drain waits for it.
+    pub tasks: TaskTracker,
+    /// Has [`ARGUMENT_BYTES`] permits.
+    pub arguments: Arc<Semaphore>,
+    /// Set while this node is to take no new work.
+    pub draining: Arc<AtomicBool>,
+    /// Cancelled when scheduling stops.
+    pub stopping: CancellationToken,
+}
+
+impl Context {
+    /// Counts a request as under way for as long as the token lives, unless the node refuses requests.
+    pub fn enter(&self) -> Result<TaskTrackerToken, InvocationError> {
+        // Register the task before checking for shutdown, so that a drain cannot miss it.
+        let token = self.tasks.token();
+        if self.tasks.is_closed() { Err(InvocationError::Stopping) } else { Ok(token) }
+    }
+
+    /// Runs `work` on the background runtime. A drain waits for it.
+    pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+        task::spawn_on(&self.background, self.tasks.track_future(work));
+    }
+
+    /// [`Self::spawn`], in the logging context of the caller.
+    pub fn spawn_in_transaction(&self, work: impl Future<Output = ()> + Send + 'static) {
+        self.spawn(in_this_transaction(work));
+    }
+
+    pub fn is_stopping(&self) -> bool {
+        self.stopping.is_cancelled()
+    }
+
+    /// Whether this node is to take no new work, if another can.
+    pub fn is_draining(&self) -> bool {
+        self.draining.load(Ordering::SeqCst) || self.is_stopping()
+    }
+
+    /// The free disk space monitor.
+    pub fn space(&self) -> &Space {
+        self.groups.store().space()
+    }
+
+    /// Reserves memory for the arguments of `work`.
+    pub fn reserve_arguments(&self, work: &AcceptedWork) -> Result<Option<OwnedSemaphorePermit>, InvocationError> {
+        let environment: usize = work.init_env.iter().map(|(name, text)| name.len() + text.len()).sum();
+        self.reserve_bytes(work.arguments.len() + environment)
+    }
+
+    /// Reserves `bytes` of the budget for arguments. Small arguments need no permit.
+    pub fn reserve_bytes(&self, bytes: usize) -> Result<Option<OwnedSemaphorePermit>, InvocationError> {
+        if bytes <= UNCOUNTED {
+            return Ok(None);
+        }
+        // Merged arguments are at most a few megabytes.
+        let permit = Arc::clone(&self.arguments).try_acquire_many_owned(bytes.min(ARGUMENT_BYTES) as u32);
+        permit.map(Some).map_err(|_| InvocationError::Overloaded)
+    }
+
+    /// A container for `work`, however long it takes. Cancel safe.
+    ///
+    /// # Errors
+    /// [`AcquireError`], except transient errors, which are retried.
+    pub async fn container(&self, work: &AcceptedWork, action: &ResolvedAction) -> Result<Lease, AcquireError> {
+        loop {
+            match self.pools.acquire(need(&self.pools, work, action), None).await {
+                Err(AcquireError::Full | AcquireError::Deadline) => tokio::time::sleep(FULL_PAUSE).await,
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// Acquires a container once there is disk space for the record. Until then containers stay available to calls that
+    /// need no space.
+    pub async fn container_and_disk_space(
+        &self,
+        work: &AcceptedWork,
+        action: &ResolvedAction,
+    ) -> Result<Lease, AcquireError> {
+        loop {
+            self.space().room().await;
+            let lease = self.container(work, action).await?;
+            if !self.space().was_short() {
+                return Ok(lease);
+            }
+            lease.give_back();
+        }
+    }
+
+    /// Whether to store `record`, which has the same caller as `work`. Meters its usage if not, and records its
+    /// span, so call it once for each activation.
+    pub fn stores(&self, level: StoreLevel, work: &AcceptedWork, record: &Activation) -> bool {
+        if let Some(tracer) = &self.tracer {
+            tracer.activation(&work.transaction_id, record);
+        }
+        let limits = self.entities.limits_in_effect(&work.namespace);
+        let response = &record.response;
+        let stores = limits.store_activations.unwrap_or(true) && (work.extra_logging || level.stores(response.status));
+        if !stores {
+            self.meter.add(record);
+        }
+        if !stores && self.config.log_unstored {
+            let path = record.annotations.get("path").and_then(|path| path.read::<String>().ok());
+            tracing::info!(target: LOG_TARGET,
+                activation_id = %record.activation_id, namespace = %work.namespace,
+                action = %path.unwrap_or_else(|| work.action.to_string()), status = response.status.as_str(),
+                response_size = response.size.unwrap_or(0), "the activation is not recorded"
+            );
+        }
+        stores
+    }
+
+    /// Whether the record of unstarted `work` might not fit into the outbox. The outcome is still unknown, so this
+    /// assumes a record unless the namespace stores none.
+    pub fn may_lose_record(&self, work: &AcceptedWork) -> bool {
+        self.records.are_full(&work.namespace)
+            && self.entities.limits_in_effect(&work.namespace).store_activations.unwrap_or(true)
+    }
+
+    /// Returns the outcome of a blocking call that never ran, and stores its record in the background.
+    pub fn end_without_run(&self, work: &AcceptedWork, record: Activation) -> Invoked {
+        let record = Arc::new(record);
+        self.metrics.ended(&record);
+        if self.stores(self.config.store_blocking, work, &record) {
+            let (records, record) = (self.records.clone(), Arc::clone(&record));
+            self.tasks.spawn(in_this_transaction(async move {
+                if let Some(place) = records.place(&record, false).await {
+                    records.finish(record, true, place, ()).await;
+                }
+            }));
+        }
+        Invoked::Done(record)
+    }
+
+    /// The response of an activation that `node` did not finish.
+    pub fn lost_with(&self, node: NodeId) -> Response {
+        let table = self.groups.node_table().map(|table| table.value.0).unwrap_or_default();
+        let name = table.iter().find(|entry| entry.node == node).map_or("", |entry| &entry.name);
+        failure(ActivationStatus::WhiskError, &format!("The node '{name}' was lost while it ran this activation."))
+    }
+}

@@ -1,0 +1,221 @@
+//! The activations that this node holds in memory, so that they can be listed and stopped: every activation while it
+//! runs, and blocking calls while they wait as well. One call may have several entries.
+//!
+//! Every call registers here, so the table is split into stripes with a lock each. A stripe is chosen by the random
+//! bits of the root id, which all steps of a flow share.
+
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use parking_lot::Mutex;
+use protocol::{
+    ActivationId, EntityName, NodeId,
+    cancel::{Active, ActiveState, Named},
+    command::AcceptedWork,
+    flow::Flow,
+};
+use tokio_util::sync::CancellationToken;
+use whisp_entities::resolved::ResolvedAction;
+
+const STRIPES: usize = 64;
+/// How long a cancelled id is remembered, for work that is between two steps or two nodes when it is cancelled. It
+/// exceeds the longest wait of a blocking call.
+const TOMBSTONE_TTL: Duration = Duration::from_secs(120);
+
+/// The active activations of this node.
+pub(crate) struct ActiveTable([Arc<Stripe>; STRIPES]);
+
+/// Aligned so that two stripes never share a cache line.
+#[derive(Default)]
+#[repr(align(128))]
+struct Stripe(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    entries: Vec<Arc<Entry>>,
+    /// Cancelled root ids, with the time of their cancellation.
+    tombstones: HashMap<ActivationId, Instant>,
+    /// The node is about to exit, so no activation may continue.
+    is_interrupted: bool,
+}
+
+struct Entry {
+    namespace: EntityName,
+    root: Named,
+    current: Named,
+    /// Milliseconds since the epoch; 0 until the activation has a container.
+    start_ms: AtomicU64,
+    cancellation: CancellationToken,
+    /// The cancellation comes from the node's shutdown, not from a user.
+    is_interrupted: AtomicBool,
+}
+
+impl Entry {
+    fn interrupt(&self) {
+        self.is_interrupted.store(!self.cancellation.is_cancelled(), Ordering::SeqCst);
+        self.cancellation.cancel();
+    }
+}
+
+/// Keeps one activation in the table until it is dropped.
+pub(crate) struct ActiveGuard {
+    stripe: Arc<Stripe>,
+    entry: Arc<Entry>,
+}
+
+impl Default for ActiveTable {
+    fn default() -> Self {
+        Self(std::array::from_fn(|_| Arc::default()))
+    }
+}
+
+impl ActiveTable {
+    /// Registers `work`, an activation of `action` that may be a step of `flow`.
+    pub fn register(&self, work: &AcceptedWork, flow: Option<&Flow>, action: &ResolvedAction) -> ActiveGuard {
+        let current = Named { id: work.activation_id, name: Arc::clone(&action.recorded.filter_name) };
+        let outermost = flow.map(|flow| Named::from(flow.outermost()));
+        self.insert(work.namespace.clone(), outermost.unwrap_or_else(|| current.clone()), current)
+    }
+
+    fn insert(&self, namespace: EntityName, root: Named, current: Named) -> ActiveGuard {
+        let stripe = self.stripe(root.id);
+        let (start_ms, cancellation) = (AtomicU64::new(0), CancellationToken::new());
+        let entry = Arc::new(Entry {
+            namespace,
+            root,
+            current,
+            start_ms,
+            cancellation,
+            is_interrupted: AtomicBool::new(false),
+        });
+        let mut state = stripe.0.lock();
+        if state.tombstones.contains_key(&entry.root.id) {
+            entry.cancellation.cancel();
+        }
+        if state.is_interrupted {
+            entry.interrupt();
+        }
+        state.entries.push(Arc::clone(&entry));
+        ActiveGuard { stripe: Arc::clone(stripe), entry }
+    }
+
+    /// The activations of `namespace`. `node` is this node.
+    pub fn list(&self, namespace: &EntityName, node: NodeId) -> Vec<Active> {
+        let describe = |entry: &Arc<Entry>| {
+            let state = match entry.start_ms.load(Ordering::Relaxed) {
+                0 => ActiveState::Queued,
+                start_ms => ActiveState::Running { node, start_ms: Some(start_ms) },
+            };
+            Active { root: entry.root.clone(), current: entry.current.clone(), state }
+        };
+        let mut found = Vec::new();
+        for stripe in &self.0 {
+            found.extend(stripe.0.lock().entries.iter().filter(|entry| entry.namespace == *namespace).map(describe));
+        }
+        found
+    }
+
+    /// Signals the activations under `root`, including those that arrive later. Returns whether there is one now.
+    pub fn cancel(&self, root: ActivationId, now: Instant) -> bool {
+        let mut state = self.stripe(root).0.lock();
+        state.tombstones.retain(|_, since| now.saturating_duration_since(*since) < TOMBSTONE_TTL);
+        state.tombstones.insert(root, now);
+        let mut found = false;
+        for entry in state.entries.iter().filter(|entry| entry.root.id == root) {
+            entry.cancellation.cancel();
+            found = true;
+        }
+        found
+    }
+
+    /// Signals every activation, including those that arrive later.
+    pub fn interrupt_all(&self) {
+        for stripe in &self.0 {
+            let mut state = stripe.0.lock();
+            if !std::mem::replace(&mut state.is_interrupted, true) {
+                state.entries.iter().for_each(|entry| entry.interrupt());
+            }
+        }
+    }
+
+    fn stripe(&self, root: ActivationId) -> &Arc<Stripe> {
+        &self.0[usize::from(root.as_bytes()[15]) % STRIPES]
+    }
+}
+
+impl ActiveGuard {
+    /// Marks the activation as running since `now_ms`.
+    pub fn start(&self, now_ms: u64) {
+        self.entry.start_ms.store(now_ms, Ordering::Relaxed);
+    }
+
+    pub fn is_cancelled(&self) -> bool {
+        self.entry.cancellation.is_cancelled()
+    }
+
+    /// Whether it was cancelled by [`ActiveTable::interrupt_all`].
+    pub fn is_interrupted(&self) -> bool {
+        self.entry.is_interrupted.load(Ordering::SeqCst)
+    }
+
+    /// Completes when the activation is cancelled. Cancel safe.
+    pub async fn cancelled(&self) {
+        self.entry.cancellation.cancelled().await;
+    }
+}
+
+impl Drop for ActiveGuard {
+    fn drop(&mut self) {
+        let entries = &mut self.stripe.0.lock().entries;
+        if let Some(index) = entries.iter().position(|entry| Arc::ptr_eq(entry, &self.entry)) {
+            entries.swap_remove(index);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// All these ids share one stripe.
+    fn named(n: u8) -> Named {
+        let mut bytes = [0; 16];
+        bytes[0] = n;
+        Named { id: ActivationId::from_bytes(bytes), name: "a".into() }
+    }
+
+    fn namespace(name: &str) -> EntityName {
+        EntityName::new(name).expect("a name")
+    }
+
+    #[test]
+    fn an_activation_is_listed_in_its_namespace_while_its_guard_lives() {
+        let table = ActiveTable::default();
+        let states = || table.list(&namespace("a"), NodeId(1)).iter().map(|active| active.state).collect::<Vec<_>>();
+        let _other = table.insert(namespace("b"), named(2), named(2));
+        let guard = table.insert(namespace("a"), named(1), named(1));
+        assert_eq!(states(), [ActiveState::Queued]);
+        guard.start(7);
+        assert_eq!(states(), [ActiveState::Running { node: NodeId(1), start_ms: Some(7) }]);
+        drop(guard);
+        assert_eq!(states(), []);
+    }
+
+    #[test]
+    fn a_cancellation_reaches_later_steps_until_its_tombstone_expires() {
+        let (table, now) = (ActiveTable::default(), Instant::now());
+        let step = |root, n| table.insert(namespace("a"), named(root), named(n));
+        let (running, unrelated) = (step(1, 2), step(9, 9));
+        assert!(table.cancel(named(1).id, now));
+        assert!(running.is_cancelled() && step(1, 3).is_cancelled() && !unrelated.is_cancelled());
+
+        assert!(!table.cancel(named(5).id, now + TOMBSTONE_TTL));
+        assert!(step(5, 5).is_cancelled() && !step(1, 4).is_cancelled());
+    }
+}

@@ -1,0 +1,34 @@
+//! Connects invocations to the tracer: which trace new work belongs to, and what its action is told.
+
+use protocol::{ActivationId, TransactionId, command::AcceptedWork, level::FeatureLevel, trace::TraceContext};
+
+use super::Context;
+use crate::telemetry::current_trace;
+
+impl Context {
+    /// The `transaction_id` of new work: `id` with the trace of the current request, or else with a new trace.
+    pub fn with_trace(&self, id: &TransactionId) -> String {
+        match self.tracer.as_ref().filter(|_| self.groups.has_level(FeatureLevel::PROGRAMMING_MODEL)) {
+            Some(tracer) => current_trace().unwrap_or_else(|| tracer.new_trace()).appended_to(&id.0),
+            None => id.to_string(),
+        }
+    }
+
+    /// Adds `traceparent` to `body`, the JSON object for `/run`. Runtimes expose it as `__OW_TRACEPARENT`.
+    pub fn add_traceparent(&self, body: &mut String, work: &AcceptedWork) {
+        if self.tracer.is_none() {
+            return;
+        }
+        // Work without a trace gets an empty value, or a warm container would keep the previous activation's.
+        let context = TraceContext::carried_by(&work.transaction_id);
+        let value = context.map(|context| context.inside(work.activation_id).to_string()).unwrap_or_default();
+        body.pop();
+        body.extend([r#","traceparent":""#, &value, r#""}"#]);
+    }
+}
+
+/// The `transaction_id` of work whose span is a child of the activation `parent`, which has the ID `carrier`.
+pub(crate) fn child_transaction(carrier: &str, parent: ActivationId) -> String {
+    let context = TraceContext::carried_by(carrier);
+    context.map_or_else(|| carrier.to_owned(), |context| context.inside(parent).appended_to(carrier))
+}

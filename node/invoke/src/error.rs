@@ -1,0 +1,55 @@
+//! The errors of an invocation. A failed activation is not one of them.
+
+use protocol::{ActivationId, messages};
+use whisp_containers::AcquireError;
+
+/// Why an invocation has neither a result nor was accepted.
+#[derive(Debug, Clone, thiserror::Error)]
+#[doc(hidden)]
+pub enum InvocationError {
+    /// Nothing ran.
+    #[error("System is overloaded, try again later.")]
+    Overloaded,
+    /// Nothing ran: the forwarding node must schedule it again. Never sent to clients.
+    #[error("Another node has capacity for the activation.")]
+    SentBack,
+    /// Nothing ran.
+    #[error("Too many accepted activations wait in the namespace (count: {count}, allowed: {allowed}).")]
+    BacklogFull { count: u32, allowed: u32 },
+    /// Nothing ran: arguments and stored parameters together are more than an entry of the log.
+    #[error("{}", messages::default_text(protocol::ErrorCode::TooLarge))]
+    TooLarge,
+    /// Nothing ran.
+    #[error("{}", messages::DISK_FULL)]
+    NoSpace,
+    /// Nothing ran: the outbox might have no space for its record.
+    #[error("{}", messages::RECORDS_WAIT)]
+    RecordsWait,
+    /// Nothing ran.
+    #[error("The activation could not be recorded: {0}")]
+    NotRecorded(String),
+    /// It runs, and may end without a record.
+    #[error("The activation {0} is still running, not yet recorded.")]
+    StillRunning(ActivationId),
+    /// Nothing ran.
+    #[error("{}", messages::NODE_STOPS)]
+    Stopping,
+    /// Nothing ran.
+    #[error(
+        "The namespace has too many dead letters (count: {} of {}, bytes: {} of {}). Redrive or purge them.",
+        size.count, limit.count, size.bytes, limit.bytes
+    )]
+    DeadLettersFull { size: protocol::retry::DeadLetterSize, limit: protocol::retry::DeadLetterSize },
+    /// Nothing ran, because of the request's idempotency key.
+    #[error(transparent)]
+    Key(protocol::idempotency::KeyRefusal),
+}
+
+impl From<AcquireError> for InvocationError {
+    fn from(error: AcquireError) -> Self {
+        match error {
+            AcquireError::ShuttingDown => Self::Stopping,
+            _ => Self::Overloaded,
+        }
+    }
+}

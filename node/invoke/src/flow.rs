@@ -1,0 +1,420 @@
+//! Sequences and compositions, together called flows: decides which primitive action runs next.
+//!
+//! [`begin`] and [`resume`] interpret a [`Flow`] up to its next step. They resolve names but run and store nothing, so
+//! the same code serves blocking calls, which keep the position in memory, and accepted work, which commits
+//! it with every step.
+//!
+//! Source: apache/openwhisk `SequenceActions.scala`, `PrimitiveActions.scala`.
+
+mod conductor;
+mod frame;
+mod redrive;
+pub(crate) mod retries;
+
+use std::sync::Arc;
+
+use protocol::{
+    Activation, ActivationId, ActivationStatus, ErrorCode, FullyQualifiedName, RawJson,
+    activation::Response,
+    command::AcceptedWork,
+    flow::{Awaiting, Flow, Frame, Progress},
+    messages,
+    retry::RetryPolicy,
+};
+use raft_store::mistakes::{self, Regression};
+use whisp_base::clock;
+use whisp_entities::{
+    Entities, EntityError,
+    resolve::invoked_name,
+    resolved::{ActionType, ResolvedAction},
+};
+
+use self::conductor::Continuation;
+pub(crate) use self::{frame::state_bytes, redrive::reopen};
+use crate::job::{self, Job, by_same_caller, failure};
+
+const LOG_TARGET: &str = "node::invoke::flow";
+
+/// Maximum nesting at run time. Validation cannot rule out cycles that concurrent updates or conductors create.
+const MAX_DEPTH: usize = 128;
+
+/// Maximum conductor state of all frames together. It is held in memory, and copied with every step.
+const MAX_STATE_BYTES: usize = 2 << 20;
+
+/// Who holds the position of a flow.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mode {
+    /// The node of a waiting caller, who gets any failure.
+    Blocking,
+    /// The shard. The policy is that of work which a new frame replaces, and which the frame inherits.
+    Accepted(Option<RetryPolicy>),
+}
+
+/// What happens between two steps.
+pub(crate) struct Transition {
+    /// The records of nested flows that ended, the innermost first.
+    pub finished: Vec<Activation>,
+    pub next: Next,
+    /// Set if a frame with a retry policy has failed by itself, as at a limit, and not through a step.
+    pub failure: Option<Response>,
+}
+
+pub(crate) struct NextStep {
+    pub job: Box<Job>,
+    /// `None` if an accepted flow with a retry policy cannot resolve it. The step then fails, and each retry
+    /// [repeats](repeat) the instruction.
+    pub action: Option<Arc<ResolvedAction>>,
+}
+
+pub(crate) enum Next {
+    Step(NextStep),
+    /// The record of the outermost flow.
+    End(Box<Activation>),
+}
+
+impl Transition {
+    /// The records of all flows that ended, the innermost first, and the next step if there is one.
+    pub fn split(mut self) -> (Vec<Activation>, Option<NextStep>) {
+        match self.next {
+            Next::Step(step) => (self.finished, Some(step)),
+            Next::End(record) => {
+                self.finished.push(*record);
+                (self.finished, None)
+            }
+        }
+    }
+}
+
+/// Starts the flow `action`. `work` is its invocation, whose arguments are the bare payload.
+pub(crate) async fn begin(entities: &Entities, work: &AcceptedWork, action: &ResolvedAction, mode: Mode) -> Transition {
+    let flow = Flow { top: frame::open(work, action), outer: Vec::new(), steps: 0, blocking: mode == Mode::Blocking };
+    let mut interpreter = Interpreter { entities, caller: work, flow, mode, failure: None };
+    let first = interpreter.start(RawJson::checked(&work.arguments));
+    interpreter.run(first).await
+}
+
+/// Takes back the step `work`, whose action was unresolved or has become a flow, and invokes that action again. The
+/// arguments of `work` are the bare input, and `policy` is the step's.
+pub(crate) async fn repeat(
+    entities: &Entities,
+    work: &AcceptedWork,
+    mut flow: Flow,
+    policy: Option<RetryPolicy>,
+) -> Transition {
+    flow.top.record.logs.pop();
+    flow.steps = flow.steps.saturating_sub(1);
+    let (name, input) = (invoked_name(&work.action, work.binding.as_ref()), RawJson::checked(&work.arguments));
+    Interpreter { entities, caller: work, flow, mode: Mode::Accepted(policy), failure: None }
+        .run(Instruction::Call(name, input))
+        .await
+}
+
+/// Continues `flow` after its step `work` has ended in `record`.
+pub(crate) async fn resume(
+    entities: &Entities,
+    work: &AcceptedWork,
+    mut flow: Flow,
+    record: &Activation,
+    mode: Mode,
+) -> Transition {
+    frame::add_duration(&mut flow.top, record);
+    if record.response.status == ActivationStatus::WhiskError {
+        // The step may be running on a peer that this node has lost contact with, and that peer may continue the flow.
+        // Asking a conductor here would continue it a second time.
+        return abort(flow, &record.response);
+    }
+    if record.response.is_cancelled() {
+        // A conductor must not handle this like the failure of a component.
+        return abort(flow, &record.response);
+    }
+    let mut interpreter = Interpreter { entities, caller: work, flow, mode, failure: None };
+    let next = interpreter.receive(record.response.clone());
+    interpreter.run(next).await
+}
+
+/// Ends every frame of `flow` with `response`.
+fn abort(mut flow: Flow, response: &Response) -> Transition {
+    let mut finished = Vec::new();
+    while let Some(record) = frame::pop(&mut flow, response) {
+        finished.push(record);
+    }
+    Transition { finished, next: Next::End(Box::new(frame::close(flow.top, response.clone()))), failure: None }
+}
+
+/// Ends every frame of `flow` because its current step could not be invoked.
+pub(crate) fn abort_unstarted(mut flow: Flow) -> Transition {
+    flow.top.record.logs.pop();
+    let response = frame::internal_error(&flow.top);
+    abort(flow, &response)
+}
+
+/// Whether the current step of `flow` is a run of its conductor.
+pub(crate) fn awaits_conductor(flow: &Flow) -> bool {
+    matches!(flow.top.progress, Progress::Composition { awaiting: Awaiting::Conductor, .. })
+}
+
+/// Resolves the action that the unresolved step `work` of `flow` stands for.
+pub(crate) async fn resolve_again(
+    entities: &Entities,
+    work: &AcceptedWork,
+    flow: &Flow,
+) -> Result<Arc<ResolvedAction>, EntityError> {
+    resolve(entities, flow, &work.action).await
+}
+
+/// Resolves `name` as the next action of the innermost frame.
+async fn resolve(
+    entities: &Entities,
+    flow: &Flow,
+    name: &FullyQualifiedName,
+) -> Result<Arc<ResolvedAction>, EntityError> {
+    let record = &flow.top.record;
+    if !awaits_conductor(flow) {
+        return entities.resolve(&record.namespace, name).await.map(ResolvedAction::routed);
+    }
+    let conductor = entities.resolve_conductor(&record.namespace, name, record).await?;
+    if conductor.action_type == ActionType::Sequence { Err(EntityError::missing()) } else { Ok(conductor) }
+}
+
+/// What the innermost frame of `flow` gets in place of the result of `name`, which it cannot resolve.
+pub(crate) fn unresolved_response(flow: &Flow, name: &FullyQualifiedName, error: &EntityError) -> Response {
+    let EntityError::Refused(code, text) = error else {
+        tracing::error!(target: LOG_TARGET, action = %name, %error, "failed to read component");
+        return frame::internal_error(&flow.top);
+    };
+    match (frame::is_sequence(&flow.top), code) {
+        _ if awaits_conductor(flow) => frame::internal_error(&flow.top),
+        (true, ErrorCode::Forbidden) => application_error(text),
+        (true, _) => application_error(messages::SEQUENCE_COMPONENT_MISSING),
+        (false, ErrorCode::Forbidden) => application_error(&messages::component_not_accessible(name)),
+        (false, _) => application_error(&messages::component_not_found(name)),
+    }
+}
+
+/// The records that the frames of `flow` get if its current step is lost. `apply` fills in the responses.
+pub(crate) fn records_if_lost(flow: &Flow) -> Vec<Activation> {
+    abort(flow.clone(), &Response { status: ActivationStatus::WhiskError, result: None, size: None }).split().0
+}
+
+/// The next thing that the innermost frame does.
+enum Instruction {
+    /// Invoke a component, which may be a flow itself, or run the conductor as a primitive action if it is awaited.
+    Call(FullyQualifiedName, RawJson),
+    Return(Response),
+    /// Like `Return`, for a failure that no step has had.
+    Fail(Response),
+}
+
+struct Interpreter<'a> {
+    entities: &'a Entities,
+    /// Any activation of the flow: they all have the same caller.
+    caller: &'a AcceptedWork,
+    flow: Flow,
+    mode: Mode,
+    /// As in [`Transition`].
+    failure: Option<Response>,
+}
+
+impl Interpreter<'_> {
+    /// Interprets until a primitive action has to run or the outermost frame returns.
+    async fn run(mut self, mut next: Instruction) -> Transition {
+        let mut finished = Vec::new();
+        loop {
+            next = match next {
+                Instruction::Call(name, input) => {
+                    match resolve(self.entities, &self.flow, &name).await {
+                        Ok(action) if action.action_type != ActionType::Primitive && !awaits_conductor(&self.flow) => {
+                            self.enter(&action, input)
+                        }
+                        Ok(_) if frame::state_bytes(&self.flow) > MAX_STATE_BYTES => {
+                            let response = application_error(messages::STEP_TOO_LARGE);
+                            self.note_failure(&response);
+                            let aborted = abort(self.flow, &response);
+                            finished.extend(aborted.finished);
+                            return Transition { finished, next: aborted.next, failure: self.failure };
+                        }
+                        Ok(action) => match action.step_arguments(&input) {
+                            Ok(merged) => {
+                                if !awaits_conductor(&self.flow) {
+                                    *self.components() += 1;
+                                }
+                                let (arguments, init_env) = (merged.run.as_str().to_owned(), merged.init_env);
+                                let work = AcceptedWork { arguments, init_env, ..by_same_caller(self.caller, &action) };
+                                return self.into_step(work, Some(action), finished);
+                            }
+                            Err(error) => Instruction::Fail(application_error(&error.to_string())),
+                        },
+                        Err(_) if self.is_retryable() && !mistakes::has(Regression::EndsFlowAtMissingStep) => {
+                            let work = AcceptedWork {
+                                arguments: input.as_str().to_owned(),
+                                ..job::unresolved(self.caller, name)
+                            };
+                            return self.into_step(work, None, finished);
+                        }
+                        Err(error) => match unresolved_response(&self.flow, &name, &error) {
+                            response if response.status == ActivationStatus::WhiskError => {
+                                Instruction::Return(response)
+                            }
+                            // A sequence fails, and a composition tells its conductor.
+                            response => self.receive(response),
+                        },
+                    }
+                }
+                Instruction::Fail(response) => {
+                    self.note_failure(&response);
+                    Instruction::Return(response)
+                }
+                Instruction::Return(response) => {
+                    let Some(record) = frame::pop(&mut self.flow, &response) else {
+                        let next = Next::End(Box::new(frame::close(self.flow.top, response)));
+                        return Transition { finished, next, failure: self.failure };
+                    };
+                    finished.push(record);
+                    self.receive(response)
+                }
+            };
+        }
+    }
+
+    /// Whether a failure of the innermost frame must lead to retries and a dead letter.
+    fn is_retryable(&self) -> bool {
+        self.mode != Mode::Blocking && retries::policy(&self.flow).is_some()
+    }
+
+    fn note_failure(&mut self, response: &Response) {
+        if self.failure.is_none() && self.is_retryable() {
+            self.failure = Some(response.clone());
+        }
+    }
+
+    /// Makes `work` a new invocation by the innermost frame, which logs its id.
+    fn component(&mut self, work: AcceptedWork) -> AcceptedWork {
+        let now_ms = clock::unix_ms();
+        let activation_id = ActivationId::new(now_ms);
+        self.flow.top.record.logs.push(activation_id.to_string());
+        AcceptedWork { activation_id, cause: Some(self.flow.top.record.activation_id), received_ms: now_ms, ..work }
+    }
+
+    fn into_step(
+        mut self,
+        work: AcceptedWork,
+        action: Option<Arc<ResolvedAction>>,
+        finished: Vec<Activation>,
+    ) -> Transition {
+        let work = self.component(work);
+        let memory_mb = action.as_ref().map(|action| action.action.limits.memory_mb);
+        self.flow.top.max_memory_mb = self.flow.top.max_memory_mb.max(memory_mb);
+        self.flow.steps += 1;
+        let job = Box::new(Job::new(work, Some(Arc::new(self.flow))));
+        Transition { finished, next: Next::Step(NextStep { job, action }), failure: self.failure }
+    }
+
+    /// Pushes a frame for the nested flow `action`.
+    fn enter(&mut self, action: &ResolvedAction, input: RawJson) -> Instruction {
+        if self.flow.outer.len() + 1 >= MAX_DEPTH {
+            return Instruction::Fail(application_error(frame::too_long(&self.flow.top)));
+        }
+        // A flow of the same type shares this frame's limit. One of the other type counts as a single component.
+        if frame::is_sequence(&self.flow.top) != (action.action_type == ActionType::Sequence) {
+            *self.components() += 1;
+        }
+        let nested = frame::open(&self.component(by_same_caller(self.caller, action)), action);
+        self.flow.outer.push(std::mem::replace(&mut self.flow.top, nested));
+        self.start(input)
+    }
+
+    /// The first instruction of the innermost frame. An `error` member in `input` has no special meaning.
+    fn start(&mut self, input: RawJson) -> Instruction {
+        if let Mode::Accepted(inherited) = &mut self.mode {
+            retries::inherit(&mut self.flow, inherited.take());
+        }
+        if frame::is_sequence(&self.flow.top) { self.next_component(input) } else { self.conduct(&input) }
+    }
+
+    /// Gives the innermost frame the response of its current component or conductor.
+    fn receive(&mut self, response: Response) -> Instruction {
+        let result = response.result.clone().unwrap_or_else(RawJson::empty_object);
+        match &mut self.flow.top.progress {
+            Progress::Sequence { remaining }
+                if remaining.is_empty() || response.status != ActivationStatus::Success =>
+            {
+                Instruction::Return(response)
+            }
+            Progress::Sequence { .. } => self.next_component(result),
+            Progress::Composition { awaiting: Awaiting::Component { .. }, .. } => self.conduct(&result),
+            Progress::Composition { awaiting, .. } => match Continuation::parse(result, &self.caller.namespace) {
+                Continuation::End(result) => {
+                    Instruction::Return(Response { status: response.status, result: Some(result), size: None })
+                }
+                Continuation::Call { action, params, state } => {
+                    *awaiting = Awaiting::Component { state };
+                    match action {
+                        Ok(name) if *self.components() < self.limit() => Instruction::Call(name, params),
+                        Ok(_) => self.report(messages::COMPOSITION_TOO_LONG),
+                        Err(text) => self.report(&text),
+                    }
+                }
+            },
+        }
+    }
+
+    fn next_component(&mut self, input: RawJson) -> Instruction {
+        let is_too_long = *self.components() >= self.limit();
+        let next = match &mut self.flow.top.progress {
+            Progress::Sequence { remaining } => remaining.pop(),
+            Progress::Composition { .. } => None,
+        };
+        match next {
+            Some(_) if is_too_long => Instruction::Fail(application_error(messages::SEQUENCE_TOO_LONG)),
+            Some(name) => Instruction::Call(name, input),
+            None => Instruction::Fail(application_error(messages::SEQUENCE_EMPTY)),
+        }
+    }
+
+    /// Runs the conductor on `result` and the saved state, unless it has run 2n + 1 times.
+    fn conduct(&mut self, result: &RawJson) -> Instruction {
+        let most_runs = 2 * self.limit() + 1;
+        if let Progress::Composition { conductor_runs, .. } = &mut self.counting_frame().progress {
+            if *conductor_runs >= most_runs {
+                return Instruction::Fail(application_error(messages::COMPOSITION_TOO_LONG));
+            }
+            *conductor_runs += 1;
+        }
+        let Progress::Composition { conductor, awaiting, .. } = &mut self.flow.top.progress else {
+            return Instruction::Return(frame::internal_error(&self.flow.top));
+        };
+        let state = match std::mem::replace(awaiting, Awaiting::Conductor) {
+            Awaiting::Component { state } => state,
+            Awaiting::Conductor => None,
+        };
+        Instruction::Call(conductor.clone(), conductor::input(result, state.as_ref()))
+    }
+
+    /// Gives the conductor an error in place of a component's result.
+    fn report(&mut self, error: &str) -> Instruction {
+        self.conduct(&RawJson::object([("error", &RawJson::string(error))]))
+    }
+
+    fn limit(&self) -> u32 {
+        self.entities.system_limits().sequence_length
+    }
+
+    fn components(&mut self) -> &mut u32 {
+        &mut self.counting_frame().components
+    }
+
+    /// The frame whose counters the innermost frame uses. Directly nested sequences share theirs. All nested
+    /// compositions do, even with a sequence in between, so that recursion cannot multiply the limit.
+    fn counting_frame(&mut self) -> &mut Frame {
+        let shared = if frame::is_sequence(&self.flow.top) {
+            self.flow.outer.iter_mut().rev().take_while(|frame| frame::is_sequence(frame)).last()
+        } else {
+            self.flow.outer.iter_mut().find(|frame| !frame::is_sequence(frame))
+        };
+        shared.unwrap_or(&mut self.flow.top)
+    }
+}
+
+fn application_error(text: &str) -> Response {
+    failure(ActivationStatus::ApplicationError, text)
+}

@@ -1,0 +1,35 @@
+//! Reopens the flows around a step that became a dead letter, so that its redrive continues them.
+
+use protocol::{
+    ActivationId, ActivationStatus, RawJson,
+    flow::{Awaiting, Flow, Frame, Progress},
+    retry::{DeadLetter, annotation},
+};
+
+/// The flows of `ended` that failed with its step, under new ids. `None` if the step's failure went to a conductor.
+///
+/// A composition that was told of the failure has already continued, so it and the flows around it are left out.
+/// An internal error, such as the loss of a node, ends every flow without asking a conductor.
+pub(crate) fn reopen(ended: Flow, letter: &DeadLetter, now_ms: u64) -> Option<Flow> {
+    let has_failed = |frame: &Frame| {
+        letter.status == ActivationStatus::WhiskError
+            || !matches!(frame.progress, Progress::Composition { awaiting: Awaiting::Component { .. }, .. })
+    };
+    let mut frames: Vec<Frame> = ended.outer.into_iter().chain([ended.top]).rev().take_while(has_failed).collect();
+    frames.reverse();
+
+    let ids: Vec<_> = frames.iter().map(|_| ActivationId::new(now_ms)).collect();
+    for (depth, Frame { record, .. }) in frames.iter_mut().enumerate() {
+        (record.activation_id, record.start_ms, record.duration_ms) = (ids[depth], now_ms, Some(0));
+        record.cause = depth.checked_sub(1).map(|parent| ids[parent]);
+        if let (Some(component), Some(nested)) = (record.logs.last_mut(), ids.get(depth + 1)) {
+            *component = nested.to_string();
+        }
+    }
+    let outermost = &mut frames.first_mut()?.record.annotations;
+    outermost.set("topmost", true);
+    outermost.remove("causedBy");
+    outermost.remove(annotation::UNCONFIRMED);
+    outermost.set(annotation::REDRIVE_OF, RawJson::string(&letter.id.to_string()));
+    Some(Flow { top: frames.pop()?, outer: frames, steps: ended.steps, blocking: false })
+}

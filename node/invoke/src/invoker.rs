@@ -1,0 +1,340 @@
+//! The entry points of invocation. A blocking call runs from here; everything answered with 202 goes to the backlog.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | `blocking`, `flows` | run an action, or a sequence or composition, for a waiting caller |
+//! | `idempotency` | calls with an idempotency key |
+//! | `fire`, `rules` | persist a trigger fire and the activations of its rules |
+//! | `feed_admission`, `feed_commit` | do the same for a batch of a feed's events, together with its position |
+//! | `redrive`, `cancel` | accept a dead letter again, and list or stop active work |
+//! | `serve`, `serve_streams` | run what peers forward |
+//! | `kinds`, `min_warm` | background tasks for this node's kinds and warm containers |
+
+mod blocking;
+mod cancel;
+mod feed_admission;
+mod feed_commit;
+mod fire;
+mod flows;
+mod idempotency;
+mod kinds;
+mod min_warm;
+mod redrive;
+mod rules;
+mod serve;
+mod serve_streams;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    convert::Infallible,
+    sync::{Arc, atomic::AtomicBool},
+    time::{Duration, Instant},
+};
+
+use protocol::{ActivationId, command::AcceptedWork};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use whisp_base::clock;
+use whisp_cluster::{raft::Groups, sessions::recovery::Inbox};
+use whisp_containers::Pools;
+use whisp_entities::{
+    Entities,
+    auth::Authenticator,
+    resolved::{ActionType, ResolvedAction},
+};
+use whisp_transport::liveness::Members;
+
+pub use self::{
+    cancel::Cancellation,
+    feed_admission::FeedHost,
+    fire::{FireError, Firing},
+    redrive::RedriveError,
+    rules::{RuleOutcome, has_active_rule, parameters_json},
+};
+use crate::{
+    FULL_PAUSE, Invocation, InvocationError, InvokeConfig, Invoked,
+    activations::{dead_letters::DeadLetters, metrics::ActivationMetrics, store::Records},
+    backlog::Backlog,
+    context::{ARGUMENT_BYTES, ActiveTable, Context, DetachOnDrop},
+    job::Job,
+    scheduler::Scheduler,
+    stream::{self, Answered, First, Sink},
+    telemetry::tracer::Tracer,
+    throttle::{Permit, Throttle},
+    usage::Meter,
+};
+
+/// How long interrupted activations may take to commit their records.
+const INTERRUPT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Runs actions. Cheap to clone.
+#[derive(Clone)]
+pub struct Invoker(Arc<Inner>);
+
+/// What an invocation needs of the node.
+pub struct Parts {
+    pub config: InvokeConfig,
+    pub groups: Groups,
+    pub entities: Entities,
+    pub keys: Arc<Authenticator>,
+    pub pools: Pools,
+    pub remote: Remote,
+    pub records: Records,
+    pub metrics: ActivationMetrics,
+    /// The runtime for tasks that are not tied to an HTTP worker.
+    pub background: tokio::runtime::Handle,
+}
+
+/// The node's view of its cluster.
+pub struct Remote {
+    pub members: Members,
+    /// Set while this node is to take no new work.
+    draining: Arc<AtomicBool>,
+}
+
+impl Remote {
+    pub fn new(members: Members, draining: Arc<AtomicBool>) -> Self {
+        Self { members, draining }
+    }
+}
+
+/// All that an [`Invoker`] is built from. [`Parts`] is released and cannot grow.
+pub struct Setup {
+    pub parts: Parts,
+    pub dead_letters: DeadLetters,
+    /// `None` if tracing is off.
+    pub tracer: Option<Tracer>,
+}
+
+struct Inner {
+    context: Arc<Context>,
+    scheduler: Arc<Scheduler>,
+    backlog: Arc<Backlog>,
+    throttle: Throttle,
+}
+
+impl Invoker {
+    #[doc(hidden)]
+    pub fn start(Setup { parts, dead_letters, tracer }: Setup) -> Self {
+        let Parts { config, groups, entities, keys, pools, remote, records, metrics, background } = parts;
+        let Remote { members, draining } = remote;
+        let throttle = Throttle::start(groups.clone(), entities.clone(), members.clone(), &background);
+        let context = Arc::new(Context {
+            meter: Meter::start(&groups, &background),
+            active: ActiveTable::default(),
+            tasks: TaskTracker::new(),
+            arguments: Arc::new(Semaphore::new(ARGUMENT_BYTES)),
+            stopping: CancellationToken::new(),
+            config,
+            groups,
+            members,
+            entities,
+            keys,
+            pools,
+            records,
+            metrics,
+            dead_letters,
+            tracer,
+            background,
+            draining,
+        });
+        let scheduler = Arc::new(Scheduler::new(Arc::clone(&context)));
+        let backlog = Arc::new(Backlog::new(Arc::clone(&context), Arc::clone(&scheduler)));
+        Self(Arc::new(Inner { context, scheduler, backlog, throttle }))
+    }
+
+    /// Runs or accepts an invocation, and holds the throttle's `permit` until its outcome. The work continues if this
+    /// future is dropped.
+    #[doc(hidden)]
+    pub fn invoke_admitted(
+        &self,
+        invocation: Invocation,
+        permit: Option<Permit>,
+    ) -> impl Future<Output = Result<Invoked, InvocationError>> {
+        self.invoke_with_permit(invocation, permit, None)
+    }
+
+    /// Like [`Self::invoke_admitted`], but returns a streamed body as it is produced instead of collecting it. Dropping
+    /// this future or the stream cancels the stream.
+    #[doc(hidden)]
+    pub async fn invoke_streaming(
+        &self,
+        invocation: Invocation,
+        permit: Option<Permit>,
+    ) -> Result<Answered, InvocationError> {
+        let (sink, opening) = stream::sink();
+        match opening.race(std::pin::pin!(self.invoke_with_permit(invocation, permit, Some(sink)))).await {
+            First::Outcome(outcome) => outcome.map(Answered::Whole),
+            First::Stream(opened, _) => Ok(Answered::Stream(opened)),
+        }
+    }
+
+    async fn invoke_with_permit(
+        &self,
+        invocation: Invocation,
+        permit: Option<Permit>,
+        stream: Option<Sink>,
+    ) -> Result<Invoked, InvocationError> {
+        let Some(permit) = permit else { return self.route(invocation, stream).await };
+        let invoker = self.clone();
+        let invoke = async move {
+            let outcome = invoker.route(invocation, stream).await;
+            if matches!(outcome, Ok(Invoked::Done(_))) {
+                permit.release();
+            }
+            outcome
+        };
+        DetachOnDrop::new(invoke, &self.0.context.tasks).await
+    }
+
+    /// Sends `invocation` down its path. Only a blocking call of a primitive action may open a `stream`.
+    async fn route(&self, invocation: Invocation, stream: Option<Sink>) -> Result<Invoked, InvocationError> {
+        let context = &self.0.context;
+        let _under_way = context.enter()?;
+        let deadline = invocation.blocking.map(|wait| Instant::now() + wait);
+        let (work, action) = self.new_work(invocation);
+        match (action.action_type, deadline) {
+            (ActionType::Primitive, Some(deadline)) => {
+                self.run_for_caller(Box::new(Job { stream, ..Job::new(work, None) }), action, deadline).await
+            }
+            (ActionType::Primitive, None) => {
+                let permit = context.reserve_arguments(&work)?;
+                DetachOnDrop::new(self.accept(Job::new(work, None), action, permit), &context.tasks).await
+            }
+            (_, Some(deadline)) => {
+                DetachOnDrop::new(self.clone().run_flow(work, action, deadline), &context.tasks).await
+            }
+            (_, None) => {
+                DetachOnDrop::new(Arc::clone(&self.0.backlog).accept_flow(work, action, None), &context.tasks).await
+            }
+        }
+    }
+
+    /// Gives `invocation` its activation id.
+    fn new_work(&self, invocation: Invocation) -> (AcceptedWork, Arc<ResolvedAction>) {
+        let Invocation { identity, action, arguments, init_env, transaction_id, received_ms, extra_logging, .. } =
+            invocation;
+        let work = AcceptedWork {
+            activation_id: ActivationId::new(clock::unix_ms()),
+            action: action.action.fqn(),
+            binding: action.binding.clone(),
+            revision: action.revision,
+            subject: identity.subject.clone(),
+            namespace: identity.namespace.clone(),
+            key_uuid: identity.uuid.clone(),
+            transaction_id: self.0.context.with_trace(&transaction_id),
+            arguments: arguments.as_str().to_owned(),
+            init_env,
+            cause: None,
+            received_ms,
+            extra_logging,
+        };
+        (work, action)
+    }
+
+    /// Accepts `job`, which has no idempotency key. `permit` covers the arguments' memory.
+    fn accept(
+        &self,
+        job: Job,
+        action: Arc<ResolvedAction>,
+        permit: Option<OwnedSemaphorePermit>,
+    ) -> impl Future<Output = Result<Invoked, InvocationError>> + use<> {
+        Arc::clone(&self.0.backlog).accept(job, Some(action), permit, None)
+    }
+
+    #[doc(hidden)]
+    pub fn throttle(&self) -> &Throttle {
+        &self.0.throttle
+    }
+
+    #[doc(hidden)]
+    pub fn members(&self) -> &Members {
+        &self.0.context.members
+    }
+
+    #[doc(hidden)]
+    pub fn dead_letters(&self) -> &DeadLetters {
+        &self.0.context.dead_letters
+    }
+
+    #[doc(hidden)]
+    pub fn tracer(&self) -> Option<&Tracer> {
+        self.0.context.tracer.as_ref()
+    }
+
+    /// Invocations under way on this node.
+    pub fn running(&self) -> usize {
+        self.0.context.tasks.len()
+    }
+
+    /// Accepted activations of this node that wait for a container.
+    pub fn queued(&self) -> usize {
+        self.0.backlog.queued()
+    }
+
+    /// Whether this node is to take no new work, if another can.
+    pub fn is_draining(&self) -> bool {
+        self.0.context.is_draining()
+    }
+
+    /// Schedules work from `inbox`, which ended sessions of this node or others left behind. Returns when scheduling
+    /// stops.
+    pub async fn take_over(self, inbox: Inbox) {
+        Arc::clone(&self.0.backlog).take_over(inbox).await;
+    }
+
+    /// Releases this node's unstarted activations to their shards for other nodes to run. Never returns, as more may
+    /// arrive.
+    pub async fn release_waiting(&self) -> Infallible {
+        self.0.backlog.release_waiting().await
+    }
+
+    /// Does the same whenever this node is short of disk space. Returns when scheduling stops.
+    #[doc(hidden)]
+    pub async fn release_on_low_disk_space(self) {
+        self.0.backlog.release_on_low_disk_space().await;
+    }
+
+    /// Handles session expiry: aborts accepted work, which this node no longer owns.
+    pub fn end_session(&self) {
+        self.0.backlog.end_session();
+    }
+
+    /// Another session was opened.
+    pub fn begin_session(&self) {
+        self.0.backlog.begin_session();
+    }
+
+    /// Stops scheduling work on this node. Unstarted accepted work stays in its shard for another node or the next
+    /// process.
+    pub fn stop_placing(&self) {
+        self.0.backlog.stop();
+        self.0.context.stopping.cancel();
+        self.0.context.records.stop_holding();
+    }
+
+    /// Waits until nothing uses or awaits a container. After [`Invoker::stop_placing`] this completes even under
+    /// continued load.
+    pub async fn containers_idle(&self) {
+        while self.0.context.pools.in_use() > 0 {
+            tokio::time::sleep(FULL_PAUSE).await;
+        }
+    }
+
+    /// Refuses invocations from now on, and waits until none is under way and all records are committed.
+    pub async fn drained(&self) {
+        self.0.context.tasks.close();
+        self.0.context.tasks.wait().await;
+        tokio::join!(self.0.context.records.settled(), self.0.context.meter.flush());
+    }
+
+    /// Stops the activations that a drain has given up on, and waits briefly for their records. Without this, a blocking
+    /// call or a stream would end with the process and leave neither a record nor usage.
+    #[doc(hidden)]
+    pub async fn interrupt(&self) {
+        self.0.context.active.interrupt_all();
+        // After a timeout, the shard records the accepted ones when the session ends.
+        let _ = tokio::time::timeout(INTERRUPT_TIMEOUT, self.drained()).await;
+    }
+}

@@ -1,0 +1,332 @@
+//! Blocking invocations: acquire a container, run and respond; then collect logs, release the container and write the
+//! record.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use protocol::{ActivationStatus, command::AcceptedWork, messages};
+use tokio::{
+    sync::{OwnedSemaphorePermit, oneshot},
+    time::sleep_until,
+};
+use whisp_base::clock;
+use whisp_cluster::raft::PROPOSE_TIMEOUT;
+use whisp_containers::{AcquireError, Lease, StartKind};
+use whisp_entities::resolved::ResolvedAction;
+
+use super::Invoker;
+use crate::{
+    InvocationError, Invoked,
+    activations::record,
+    context::{ActiveGuard, DetachOnDrop},
+    flow::retries::{Unconfirmed, mark_unconfirmed},
+    job::{Job, failure, never_ran, no_container, pool_key},
+    run::{self, Ending, Ran},
+    scheduler::{
+        Scheduled, Source, is_over,
+        kinds::{Attempts, Support, unsupported},
+    },
+    start::{self, Facts, Verdict, Visibility},
+    telemetry::in_this_transaction,
+};
+
+/// A call that has queued for this long is decided again. A container's own start does not count, or an action that is
+/// updated faster than it starts would answer no call.
+const STALE: Duration = Duration::from_millis(100);
+/// How long a blocking call is retried while the nodes that run its kind refuse it. Gossip detects a dead node sooner.
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(3);
+
+type Outcome = Result<Invoked, InvocationError>;
+
+/// Whether a blocking call has become accepted work by outlasting its deadline.
+enum Acceptance {
+    None,
+    /// The acceptance can commit even if its reply was not awaited, so the activation must be finished in its shard.
+    Proposed,
+    /// The call is a step, and its caller has been answered. The node that ran the step continues the flow.
+    Detached(Result<(), Unconfirmed>),
+}
+
+/// Why a call that missed the warm path does not run here.
+enum NotHere {
+    Ended(Outcome),
+    /// The node that received the call accepts it as non-blocking work.
+    Accept,
+}
+
+impl Invoker {
+    /// Runs `job` for a caller of this node who waits until `deadline`.
+    pub(super) async fn run_for_caller(
+        &self,
+        job: Box<Job>,
+        action: Arc<ResolvedAction>,
+        deadline: Instant,
+    ) -> Outcome {
+        let permit = self.0.context.reserve_arguments(&job.work)?;
+        if self.0.context.is_stopping() {
+            return Box::pin(self.run_late(job, action, permit, deadline)).await;
+        }
+        self.run_blocking(job, action, permit, deadline, true).await
+    }
+
+    /// Runs `job`; `anywhere` allows forwarding to another node. The work continues if the caller disconnects.
+    pub(super) async fn run_blocking(
+        &self,
+        job: Box<Job>,
+        action: Arc<ResolvedAction>,
+        permit: Option<OwnedSemaphorePermit>,
+        deadline: Instant,
+        anywhere: bool,
+    ) -> Outcome {
+        let (early, accepted_meanwhile) = oneshot::channel();
+        let run = self.clone().blocking(job, action, permit, deadline, early, anywhere);
+        tokio::select! {
+            biased;
+            outcome = DetachOnDrop::new(run, &self.0.context.tasks) => outcome,
+            // The caller's wait timed out; the run continues in the background.
+            Ok(outcome) = accepted_meanwhile => outcome,
+        }
+    }
+
+    /// Handles a blocking call during shutdown by forwarding it, so that new calls do not delay the shutdown.
+    async fn run_late(
+        &self,
+        job: Box<Job>,
+        action: Arc<ResolvedAction>,
+        permit: Option<OwnedSemaphorePermit>,
+        deadline: Instant,
+    ) -> Outcome {
+        let invoker = self.clone();
+        let run = async move {
+            if let Some(outcome) = Box::pin(invoker.0.scheduler.run_elsewhere(&job, &action, deadline, None)).await {
+                return outcome;
+            }
+            if is_over(deadline) {
+                // The wait for a container on the other node timed out.
+                return Box::pin(invoker.accept(*job, action, permit)).await;
+            }
+            if !invoker.is_replaced(&job.work).await {
+                return Err(InvocationError::Stopping);
+            }
+            // Only this node still has that revision.
+            Box::pin(invoker.run_blocking(job, action, permit, deadline, true)).await
+        };
+        DetachOnDrop::new(run, &self.0.context.tasks).await
+    }
+
+    /// Was the action of `work` updated or deleted since it was resolved?
+    async fn is_replaced(&self, work: &AcceptedWork) -> bool {
+        let context = &self.0.context;
+        // Other nodes may have applied a write that is not acknowledged yet.
+        if context.groups.up_to_date(PROPOSE_TIMEOUT).await.is_err() {
+            return false;
+        }
+        let now = context.entities.action_for(work).await;
+        now.is_ok_and(|now| now.is_none_or(|now| now.revision != work.revision))
+    }
+
+    /// `early` receives the response if the work is still running at `deadline`. `permit` covers the arguments' memory.
+    async fn blocking(
+        self,
+        mut job: Box<Job>,
+        action: Arc<ResolvedAction>,
+        permit: Option<OwnedSemaphorePermit>,
+        deadline: Instant,
+        early: oneshot::Sender<Outcome>,
+        anywhere: bool,
+    ) -> Outcome {
+        let context = &*self.0.context;
+        if context.may_lose_record(&job.work) {
+            return Err(InvocationError::RecordsWait);
+        }
+        let facts = Facts::of_new(context, &job, action).await;
+        let mut action = match self.decide(&mut job, facts) {
+            Ok(action) => action,
+            Err(rejected) => return Ok(rejected),
+        };
+        let may_stay = !anywhere || !self.0.scheduler.prefers_peer(&job.work, &action);
+        let warm = if may_stay { context.pools.take_warm(&pool_key(&job.work, &action)) } else { None };
+        // A call that gets a warm container is registered only by its run.
+        let active = warm.is_none().then(|| context.active.register(&job.work, job.flow.as_deref(), &action));
+        let lease = match warm {
+            Some(lease) => lease,
+            None => {
+                match Box::pin(self.find_container(&mut job, &mut action, deadline, anywhere, active.as_ref())).await {
+                    Ok(lease) => lease,
+                    Err(NotHere::Ended(outcome)) => return outcome,
+                    Err(NotHere::Accept) => return Box::pin(self.accept(*job, action, permit)).await,
+                }
+            }
+        };
+
+        let (Ran { response, times, used }, acceptance) = self.run_until(&job, &action, lease, deadline, early).await;
+        let record = Arc::new(record::record(&job.work, &action, response, &times));
+        let store = context.stores(context.config.store_blocking, &job.work, &record);
+        // Respond first; logs, record and container are handled in the background.
+        let invoker = self.clone();
+        let free = |lease: Option<Lease>| lease.into_iter().for_each(Lease::give_back);
+        match (acceptance, job.flow.take()) {
+            (Acceptance::Detached(accepted), Some(mut flow)) => {
+                if let Err(unconfirmed) = accepted {
+                    mark_unconfirmed(&mut flow, unconfirmed);
+                }
+                let outcome = answer_at_deadline(&job, accepted);
+                context.tasks.spawn(in_this_transaction(async move {
+                    let record = run::end_step(&invoker.0.context, used, record, free).await;
+                    Box::pin(invoker.0.backlog.finish_detached_step(&job.work, flow, record, store)).await;
+                }));
+                outcome
+            }
+            (acceptance, _) => {
+                let answer = Invoked::Done(Arc::clone(&record));
+                let ending = Ending { accepted: matches!(acceptance, Acceptance::Proposed), store };
+                let end = async move { run::end(&invoker.0.context, used, record, ending, free, ()).await };
+                context.tasks.spawn(in_this_transaction(end));
+                Ok(answer)
+            }
+        }
+    }
+
+    /// The version that `job` runs, or its outcome if it does not.
+    fn decide(&self, job: &mut Job, facts: Facts) -> Result<Arc<ResolvedAction>, Invoked> {
+        match start::decide(job, facts) {
+            Verdict::Run(action) => Ok(action),
+            Verdict::Reject(rejection) => Err(match rejection.visibility {
+                Visibility::Normal => self.0.context.end_without_run(&job.work, rejection.record),
+                Visibility::Hidden => Invoked::Done(Arc::new(rejection.record)),
+            }),
+            // Only work from the backlog is stored without parameters, which a flow needs.
+            Verdict::Expand(action) => {
+                let response = failure(ActivationStatus::WhiskError, messages::ACTION_VERSION_MISMATCH);
+                Err(self.0.context.end_without_run(&job.work, never_ran(&job.work, &action, response)))
+            }
+        }
+    }
+
+    /// Waits for a container, or runs `job` on a peer. `action` is replaced if it changes while the call is queued.
+    async fn find_container(
+        &self,
+        job: &mut Job,
+        action: &mut Arc<ResolvedAction>,
+        deadline: Instant,
+        anywhere: bool,
+        active: Option<&ActiveGuard>,
+    ) -> Result<Lease, NotHere> {
+        let (context, scheduler) = (&self.0.context, &self.0.scheduler);
+        let source = if anywhere { Source::Caller { deadline } } else { Source::Peer { deadline } };
+        loop {
+            match (scheduler.runs_here(action), anywhere) {
+                (true, _) => {}
+                (false, true) => return Err(self.run_on_peer(job, action, deadline).await),
+                (false, false) => return Err(NotHere::Ended(Err(InvocationError::Overloaded))),
+            }
+            let began = Instant::now();
+            let lease = match scheduler.schedule(job, action, source, active).await {
+                Scheduled::Here(Ok(lease)) if queueing_delay(&lease, began) < STALE => return Ok(lease),
+                Scheduled::Here(Ok(lease)) => Some(lease),
+                Scheduled::Outdated => None,
+                Scheduled::Left(outcome) => return Err(NotHere::Ended(outcome)),
+                Scheduled::Here(Err(AcquireError::Deadline)) if anywhere => return Err(NotHere::Accept),
+                Scheduled::Here(Err(error)) => {
+                    let record = no_container(&job.work, &error).map(|response| never_ran(&job.work, action, response));
+                    let ended = record.map(|record| context.end_without_run(&job.work, record));
+                    return Err(NotHere::Ended(ended.ok_or_else(|| error.into())));
+                }
+            };
+            let (key, facts) = (pool_key(&job.work, action), Facts::read(context, job).await);
+            let decided = self.decide(job, facts).map(|current| *action = current);
+            match lease {
+                Some(lease) if decided.is_ok() && key == pool_key(&job.work, action) => return Ok(lease),
+                Some(lease) => lease.hand_back(),
+                None => {}
+            }
+            decided.map_err(|rejected| NotHere::Ended(Ok(rejected)))?;
+        }
+    }
+
+    /// Runs `job` on a peer, because this node lacks its kind.
+    async fn run_on_peer(&self, job: &mut Job, action: &mut Arc<ResolvedAction>, deadline: Instant) -> NotHere {
+        let (context, scheduler) = (&self.0.context, &self.0.scheduler);
+        let mut attempts = Attempts::new();
+        loop {
+            if let Some(outcome) = scheduler.run_elsewhere(job, action, deadline, None).await {
+                return NotHere::Ended(outcome);
+            }
+            // Peers refuse a revision that was replaced after the call arrived.
+            let facts = Facts::read(context, job).await;
+            let refused = match self.decide(job, facts) {
+                Ok(current) => std::mem::replace(action, current),
+                Err(rejected) => return NotHere::Ended(Ok(rejected)),
+            };
+            if action.revision != refused.revision {
+                if scheduler.runs_here(action) {
+                    return NotHere::Accept;
+                }
+                continue;
+            }
+            match scheduler.support(action, &attempts).await {
+                Support::None => {
+                    let record = never_ran(&job.work, action, unsupported(action));
+                    return NotHere::Ended(Ok(context.end_without_run(&job.work, record)));
+                }
+                _ if is_over(deadline) => return NotHere::Accept,
+                Support::Live if attempts.elapsed() >= REFUSAL_TIMEOUT => {
+                    return NotHere::Ended(Err(InvocationError::Overloaded));
+                }
+                Support::Live | Support::Unknown => attempts.pause().await,
+            }
+        }
+    }
+
+    /// Runs `job` on `lease` to its end. At `deadline` it is accepted as started, and `early` gets the outcome of that.
+    async fn run_until(
+        &self,
+        job: &Job,
+        action: &ResolvedAction,
+        lease: Lease,
+        deadline: Instant,
+        early: oneshot::Sender<Outcome>,
+    ) -> (Ran, Acceptance) {
+        let start_ms = clock::unix_ms();
+        let mut running = std::pin::pin!(run::run(&self.0.context, job, action, lease));
+        tokio::select! {
+            biased;
+            ran = &mut running => return (ran, Acceptance::None),
+            () = sleep_until(deadline.into()) => {}
+        }
+        let can_propose = !self.0.context.space().is_short();
+        let accepting = Box::pin(async {
+            let accepted = match can_propose {
+                true => self.0.backlog.accept_running(job, action, start_ms).await,
+                false => Err(Unconfirmed::WithRetries),
+            };
+            // The send fails only if the caller has gone.
+            let _ = early.send(answer_at_deadline(job, accepted));
+            accepted
+        });
+        if job.flow.is_some() {
+            // The position may be in the shard from now on, so the caller's node must not continue the flow as well.
+            let (ran, accepted) = tokio::join!(running, accepting);
+            return (ran, Acceptance::Detached(accepted));
+        }
+        let ran = tokio::select! {
+            biased;
+            ran = &mut running => ran,
+            _ = accepting => running.await,
+        };
+        (ran, if can_propose { Acceptance::Proposed } else { Acceptance::None })
+    }
+}
+
+/// What the caller of `job` gets if it is still running when the wait ends.
+fn answer_at_deadline(job: &Job, accepted: Result<(), Unconfirmed>) -> Outcome {
+    let id = job.work.activation_id;
+    accepted.map(|()| Invoked::Accepted(id)).map_err(|_| InvocationError::StillRunning(id))
+}
+
+/// The time since `began` that was not spent starting the container of `lease`.
+fn queueing_delay(lease: &Lease, began: Instant) -> Duration {
+    began.elapsed().saturating_sub(if lease.start == StartKind::Warm { Duration::ZERO } else { lease.start_took })
+}

@@ -1,0 +1,248 @@
+//! Accepts a trigger fire: its record and the activations of all its rules, in one commit.
+
+use std::sync::Arc;
+
+use protocol::{
+    Activation, ActivationId, ActivationStatus, FullyQualifiedName, RawJson, Revision, SessionId, TransactionId,
+    activation::Response,
+    codec,
+    command::{AcceptedWork, Finish, ShardOp, ShardReply},
+    entity::{Parameters, RuleLink, SemVer},
+    envelope::{Envelope, Input, Work},
+    idempotency::KeyClaim,
+    identity::Identity,
+    json::ObjectWriter,
+    messages,
+    work::{Fire, NewWork},
+};
+use whisp_base::clock;
+use whisp_entities::resolved::ResolvedAction;
+
+use super::{Invoker, RuleOutcome, rules::Invoke};
+use crate::{
+    InvocationError,
+    backlog::{Candidate, Doubt, Proposed, may_still_commit, record_if_lost, with_key},
+    context::{DetachOnDrop, child_transaction},
+    job::{Job, by_same_caller},
+};
+
+const LOG_TARGET: &str = "node::invoke::accepted::fire";
+
+/// A validated fire of a trigger that has an active rule.
+#[derive(Clone)]
+#[doc(hidden)]
+pub struct Firing {
+    pub identity: Arc<Identity>,
+    pub trigger: FullyQualifiedName,
+    pub version: SemVer,
+    /// The trigger's parameters, the value of `__ow_headers` and the request's body: each a JSON object.
+    pub parameters: RawJson,
+    pub headers: RawJson,
+    pub payload: RawJson,
+    /// All rules of the trigger, in order.
+    pub rules: Vec<(RuleLink, RuleOutcome)>,
+    pub transaction_id: TransactionId,
+    pub received_ms: u64,
+    pub extra_logging: bool,
+}
+
+/// A fire's record and the activations of its rules, ready to be proposed.
+pub(super) struct Draft {
+    /// See [`invocation`].
+    fire: AcceptedWork,
+    record: Arc<Activation>,
+    parameters: RawJson,
+    sealed_headers: Vec<u8>,
+    activations: Vec<NewWork>,
+    backlog_limit: u32,
+}
+
+impl Draft {
+    pub fn to_fire(&self, session: SessionId, store: bool) -> Fire {
+        Fire {
+            trigger: Finish { session, record: Arc::clone(&self.record), log_parts: 0, store },
+            parameters: self.parameters.clone(),
+            sealed_headers: self.sealed_headers.clone(),
+            activations: self.activations.clone(),
+            backlog_limit: self.backlog_limit,
+        }
+    }
+
+    /// Its size in a log entry, to within a few bytes.
+    pub fn encoded_len(&self) -> usize {
+        codec::encoded_len(&(&self.record, &self.parameters, &self.sealed_headers, &self.activations)) as usize
+    }
+}
+
+/// Why a fire was not accepted.
+#[derive(Debug, thiserror::Error)]
+#[doc(hidden)]
+pub enum FireError {
+    #[error(transparent)]
+    Refused(#[from] InvocationError),
+    /// If it commits after all, all its rules run.
+    #[error("{}", messages::NOT_CONFIRMED)]
+    Unconfirmed,
+}
+
+impl Invoker {
+    /// Accepts `firing` and returns the id of the trigger's record. The work continues if this future is dropped.
+    /// `input` is its parameters, headers and payload merged, which is the payload of each rule's action. The
+    /// same commit binds `key`.
+    ///
+    /// # Errors
+    /// [`FireError`].
+    #[doc(hidden)]
+    pub async fn fire(&self, firing: Firing, input: RawJson, key: Option<KeyClaim>) -> Result<ActivationId, FireError> {
+        let _under_way = self.0.context.enter()?;
+        if self.0.context.space().is_short() {
+            return Err(InvocationError::NoSpace.into());
+        }
+        DetachOnDrop::new(self.clone().accept_fire(firing, input, key), &self.0.context.tasks).await
+    }
+
+    async fn accept_fire(
+        self,
+        firing: Firing,
+        input: RawJson,
+        key: Option<KeyClaim>,
+    ) -> Result<ActivationId, FireError> {
+        let _permit = self.0.context.reserve_bytes(input.as_str().len() + firing.payload.as_str().len())?;
+        let id = ActivationId::new(clock::unix_ms());
+        let mut candidates = Vec::new();
+        let draft = self.draft(id, &firing, |work, action| {
+            let candidate = self.rule_candidate(work, action, &input);
+            let started = candidate.started;
+            candidates.push(candidate);
+            started
+        });
+        let store = self.stores_fire(&draft);
+        let op = |session| with_key(ShardOp::Fire(Arc::new(draft.to_fire(session, store))), id, key.as_ref());
+        match self.0.backlog.propose_in_session(&draft.fire, op).await {
+            Ok(Proposed { reply: ShardReply::Accepted | ShardReply::Duplicate, session }) => {
+                tracing::debug!(target: LOG_TARGET, activation_id = %id, rules = candidates.len(), "fire accepted");
+                candidates.into_iter().for_each(|candidate| self.0.backlog.launch(candidate, session.clone()));
+                Ok(id)
+            }
+            refused => {
+                candidates.iter_mut().for_each(|candidate| self.0.backlog.give_back(candidate.held.take()));
+                if !refused.as_ref().is_err_and(may_still_commit) {
+                    return Err(self.0.backlog.refusal(refused).into());
+                }
+                self.0.backlog.settle(Doubt::Fire { trigger: Arc::clone(&draft.record), rules: candidates });
+                Err(FireError::Unconfirmed)
+            }
+        }
+    }
+
+    /// `claim` is called with the work of each rule that is invoked, and returns whether the commit also starts it.
+    pub(super) fn draft(
+        &self,
+        id: ActivationId,
+        firing: &Firing,
+        mut claim: impl FnMut(AcceptedWork, &Arc<ResolvedAction>) -> bool,
+    ) -> Draft {
+        let fire = AcceptedWork {
+            transaction_id: self.0.context.with_trace(&firing.transaction_id),
+            ..invocation(id, firing)
+        };
+        let (mut activations, mut logs) = (Vec::new(), Vec::new());
+        for (link, outcome) in &firing.rules {
+            let activation_id = ActivationId::new(clock::unix_ms());
+            logs.push(log_line(link, outcome, activation_id));
+            let RuleOutcome::Invoke(Invoke { action, may_retry_steps }) = outcome else { continue };
+            let transaction_id = child_transaction(&fire.transaction_id, id);
+            let work = AcceptedWork { activation_id, transaction_id, ..by_same_caller(&fire, action) };
+            let if_lost = record_if_lost(&work, Some(action), clock::unix_ms());
+            let terms = self.0.backlog.retry_terms(Some(action), None, *may_retry_steps);
+            let stored = self.0.backlog.encode(Envelope { terms, work: Some(Work::new(&work, Input::Fire(id), None)) });
+            activations.push(NewWork { work: stored, if_lost, started: claim(work, action) });
+        }
+        Draft {
+            fire,
+            record: Arc::new(trigger_record(id, firing, logs)),
+            parameters: firing.parameters.clone(),
+            sealed_headers: self.0.backlog.seal(id, firing.headers.as_str()),
+            activations,
+            backlog_limit: self.0.context.config.backlog_limit,
+        }
+    }
+
+    /// Whether to store the trigger's record. Call it once.
+    pub(super) fn stores_fire(&self, draft: &Draft) -> bool {
+        self.0.context.stores(self.0.context.config.store_accepted, &draft.fire, &draft.record)
+    }
+
+    /// Only a candidate that starts at once gets its arguments now. The others read the shared input when they start.
+    fn rule_candidate(&self, work: AcceptedWork, action: &Arc<ResolvedAction>, input: &RawJson) -> Candidate {
+        let mut candidate = self.0.backlog.candidate(Job::new(work, None), Some(Arc::clone(action)));
+        if candidate.started {
+            match action.arguments(input.as_str()) {
+                Ok(arguments) => {
+                    candidate.job.work.arguments = arguments.run.as_str().to_owned();
+                    candidate.job.work.init_env = arguments.init_env;
+                }
+                // The dispatcher records the error.
+                Err(_) => {
+                    self.0.backlog.give_back(candidate.held.take());
+                    candidate.started = false;
+                }
+            }
+        }
+        candidate
+    }
+}
+
+/// The fire as an invocation of its trigger. Its rules' activations copy their caller from it.
+pub(super) fn invocation(id: ActivationId, firing: &Firing) -> AcceptedWork {
+    AcceptedWork {
+        activation_id: id,
+        action: firing.trigger.clone(),
+        binding: None,
+        revision: Revision::default(),
+        subject: firing.identity.subject.clone(),
+        namespace: firing.identity.namespace.clone(),
+        key_uuid: firing.identity.uuid.clone(),
+        transaction_id: firing.transaction_id.to_string(),
+        arguments: String::new(),
+        init_env: Vec::new(),
+        cause: None,
+        received_ms: firing.received_ms,
+        extra_logging: firing.extra_logging,
+    }
+}
+
+pub(super) fn trigger_record(id: ActivationId, firing: &Firing, logs: Vec<String>) -> Activation {
+    Activation {
+        namespace: firing.identity.namespace.clone(),
+        name: firing.trigger.name.clone(),
+        version: firing.version,
+        subject: firing.identity.subject.clone(),
+        activation_id: id,
+        cause: None,
+        start_ms: firing.received_ms,
+        end_ms: None,
+        duration_ms: None,
+        response: Response { status: ActivationStatus::Success, result: Some(firing.payload.clone()), size: None },
+        logs,
+        annotations: Parameters::default(),
+        publish: false,
+        filter_name: firing.trigger.name.as_str().into(),
+    }
+}
+
+/// The JSON line about one rule in the trigger's record. `id` is used only if the rule's action is invoked.
+fn log_line(link: &RuleLink, outcome: &RuleOutcome, id: ActivationId) -> String {
+    let (status, key, text) = match outcome {
+        RuleOutcome::Invoke(_) => (ActivationStatus::Success, "activationId", id.to_string()),
+        RuleOutcome::Rejected(text) => (ActivationStatus::ApplicationError, "error", text.clone()),
+        RuleOutcome::Failed(text) => (ActivationStatus::WhiskError, "error", text.clone()),
+    };
+    let mut line = ObjectWriter::new(String::new());
+    line.raw("statusCode", &status.code().to_string());
+    line.raw("success", if status == ActivationStatus::Success { "true" } else { "false" });
+    line.string(key, &text);
+    line.string("rule", &link.rule.to_string());
+    line.string("action", &link.action.to_string());
+    line.finish()
+}

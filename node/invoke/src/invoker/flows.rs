@@ -1,0 +1,92 @@
+//! Runs a flow for a waiting caller. The position stays in memory, so steps cost no commit. The step that is current
+//! at the caller's deadline is accepted together with the position, and the flow continues as accepted work.
+
+use std::{sync::Arc, time::Instant};
+
+use protocol::{command::AcceptedWork, flow::Flow};
+use whisp_entities::resolved::ResolvedAction;
+
+use super::Invoker;
+use crate::{
+    InvocationError, Invoked,
+    flow::{
+        self, Mode, Next, NextStep,
+        retries::{Unconfirmed, mark_unconfirmed},
+    },
+    job::{Job, by_same_caller},
+};
+
+const LOG_TARGET: &str = "node::invoke::flow::blocking";
+
+impl Invoker {
+    /// Runs the flow `action`. Not cancel safe: dropping it between two steps leaves the flow without a record.
+    pub(super) async fn run_flow(
+        self,
+        work: AcceptedWork,
+        action: Arc<ResolvedAction>,
+        deadline: Instant,
+    ) -> Result<Invoked, InvocationError> {
+        let (context, id) = (&self.0.context, work.activation_id);
+        // Steps register themselves. This entry keeps the flow listed between them.
+        let _active = context.active.register(&work, None, &action);
+        let mut transition = flow::begin(&context.entities, &work, &action, Mode::Blocking).await;
+        // Free the payload.
+        let work = by_same_caller(&{ work }, &action);
+        loop {
+            for record in transition.finished {
+                context.end_without_run(&work, record);
+            }
+            let (job, action) = match transition.next {
+                Next::End(record) => return Ok(context.end_without_run(&work, *record)),
+                Next::Step(NextStep { job, action }) => (job, action),
+            };
+            let (position, action) = job.flow.clone().zip(action).expect("a blocking flow has only resolved steps");
+            transition = match self.run_step(job, action, &position, deadline).await {
+                Ok(Invoked::Done(record)) => {
+                    flow::resume(&context.entities, &work, Arc::unwrap_or_clone(position), &record, Mode::Blocking)
+                        .await
+                }
+                Ok(Invoked::Accepted(_)) => return Ok(Invoked::Accepted(id)),
+                Err(InvocationError::StillRunning(_)) => return Err(InvocationError::StillRunning(id)),
+                // Nothing has run, so the caller can safely retry.
+                Err(error) if position.steps == 1 => return Err(error),
+                Err(error) => {
+                    tracing::warn!(target: LOG_TARGET, activation_id = %id, %error, "failed to invoke component");
+                    flow::abort_unstarted(Arc::unwrap_or_clone(position))
+                }
+            };
+        }
+    }
+
+    async fn run_step(
+        &self,
+        mut job: Box<Job>,
+        action: Arc<ResolvedAction>,
+        position: &Flow,
+        deadline: Instant,
+    ) -> Result<Invoked, InvocationError> {
+        if position.steps == 1 {
+            return self.run_for_caller(job, action, deadline).await;
+        }
+        // Later steps run even during shutdown, as the flow is already under way.
+        let mut outcome = match self.0.context.reserve_bytes(job.work.arguments.len() + flow::state_bytes(position)) {
+            Ok(permit) => self.run_blocking(job.clone(), Arc::clone(&action), permit, deadline, true).await,
+            Err(error) => Err(error),
+        };
+        // Earlier steps have had their effects, so queue this one rather than fail the flow.
+        if let Err(InvocationError::Overloaded | InvocationError::Stopping) = outcome {
+            outcome = self.accept((*job).clone(), Arc::clone(&action), None).await;
+        }
+        // The flow continues for the same reason, but a 202 would promise retries. Each mark rules out its refusal.
+        loop {
+            let unconfirmed = match outcome {
+                Err(InvocationError::DeadLettersFull { .. }) => Unconfirmed::WithRetries,
+                Err(InvocationError::BacklogFull { .. }) => Unconfirmed::WithoutRetries,
+                outcome => return outcome,
+            };
+            job.flow.iter_mut().for_each(|position| mark_unconfirmed(position, unconfirmed));
+            let accepted = self.accept((*job).clone(), Arc::clone(&action), None).await;
+            outcome = accepted.and(Err(InvocationError::StillRunning(job.work.activation_id)));
+        }
+    }
+}

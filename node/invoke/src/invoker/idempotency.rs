@@ -1,0 +1,64 @@
+//! Invocations with an idempotency key. Each is accepted work, even if its caller waits: one commit binds the key and
+//! stores the work, so a bound key always leads to a record, whichever node fails. Callers wait for that record.
+
+use std::{sync::Arc, time::Duration};
+
+use protocol::{
+    ActivationId, EntityName,
+    idempotency::{KeyClaim, Outcome},
+};
+use whisp_entities::resolved::ActionType;
+
+use super::Invoker;
+use crate::{
+    FULL_PAUSE, Invocation, InvocationError, Invoked, activations::query::Activations, context::DetachOnDrop, job::Job,
+};
+
+impl Invoker {
+    /// Accepts `invocation` and binds `key` to it. The work continues if this future is dropped.
+    ///
+    /// # Errors
+    /// [`InvocationError`], which is [`InvocationError::Key`] if another request has the key.
+    #[doc(hidden)]
+    pub async fn accept_keyed(&self, invocation: Invocation, key: KeyClaim) -> Result<ActivationId, InvocationError> {
+        let (context, backlog) = (&self.0.context, Arc::clone(&self.0.backlog));
+        let (tasks, _under_way) = (&context.tasks, context.enter()?);
+        let (work, action) = self.new_work(invocation);
+        let id = work.activation_id;
+        if action.action_type == ActionType::Primitive {
+            let permit = context.reserve_arguments(&work)?;
+            DetachOnDrop::new(backlog.accept(Job::new(work, None), Some(action), permit, Some(key)), tasks).await?;
+        } else {
+            DetachOnDrop::new(backlog.accept_flow(work, action, Some(key)), tasks).await?;
+        }
+        Ok(id)
+    }
+
+    /// Waits up to `wait` for the accepted activation `id` to end. Shutdown ends the wait, because the work may be on
+    /// another node.
+    #[doc(hidden)]
+    pub async fn await_result(&self, namespace: &EntityName, id: ActivationId, wait: Duration) -> Invoked {
+        let activations = self.activations();
+        let ended = async {
+            loop {
+                match activations.await_outcome(namespace, id, wait).await {
+                    Ok(Outcome::Ended(record)) => return Invoked::Done(Arc::from(record)),
+                    // The work is durable, so the caller can wait through an election.
+                    Err(error) if error.may_pass() => tokio::time::sleep(FULL_PAUSE).await,
+                    Ok(Outcome::Pending | Outcome::Unrecorded) | Err(_) => return Invoked::Accepted(id),
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            invoked = ended => invoked,
+            () = tokio::time::sleep(wait) => Invoked::Accepted(id),
+            // Completes once a drain has closed the tracker and this node's own activations have ended.
+            () = self.0.context.tasks.wait() => Invoked::Accepted(id),
+        }
+    }
+
+    pub(super) fn activations(&self) -> Activations {
+        Activations::new(self.0.context.groups.clone())
+    }
+}

@@ -1,0 +1,71 @@
+//! Tells peers and the operator which kinds run where.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use whisp_base::task;
+use whisp_containers::backend::Backend;
+
+use super::Invoker;
+
+const LOG_TARGET: &str = "node::invoke::kinds";
+
+/// How often the backend is asked for its kinds, which change when an interpreter is removed.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+
+impl Invoker {
+    /// Publishes the kinds of `backend` now, and returns the endless task that keeps them up to date.
+    #[doc(hidden)]
+    pub fn publish_kinds(&self, backend: Arc<dyn Backend>) -> impl Future<Output = ()> + use<> {
+        let members = self.members().clone();
+        members.publish_kinds(&backend.kinds());
+        async move {
+            let mut before = backend.kinds();
+            loop {
+                tokio::time::sleep(REFRESH_INTERVAL).await;
+                let backend = Arc::clone(&backend);
+                let Ok(kinds) = task::blocking(move || backend.kinds()).await else { continue };
+                for kind in before.iter().filter(|kind| !kinds.contains(kind)) {
+                    tracing::warn!(target: LOG_TARGET, kind, "the interpreter of a kind was removed; `whisp status` shows the remedy");
+                }
+                members.publish_kinds(&kinds);
+                before = kinds;
+            }
+        }
+    }
+
+    /// Logs [`Self::kind_warnings`] once the peers' kinds are known.
+    #[doc(hidden)]
+    pub async fn log_kind_warnings(self) {
+        self.0.scheduler.discover_kinds().await;
+        for warning in self.kind_warnings().await {
+            tracing::warn!(target: LOG_TARGET, "{warning}");
+        }
+    }
+
+    /// A warning for each kind of stored actions that no live node runs. There is none while a live peer has not said
+    /// what it runs.
+    #[doc(hidden)]
+    pub async fn kind_warnings(&self) -> Vec<String> {
+        let (entities, members) = (&self.0.context.entities, self.members());
+        let stored = match entities.stored_kinds().await {
+            Ok(stored) => stored,
+            Err(error) => return vec![format!("cannot check the kinds of stored actions: {error}")],
+        };
+        let peers = members.peer_kinds();
+        if members.live().iter().any(|peer| !peers.knows(peer.node)) {
+            return Vec::new();
+        }
+        let elsewhere: BTreeSet<&str> = peers.all();
+        let is_missing =
+            |kind: &str| !members.runs_here(kind) && !elsewhere.contains(kind) && !entities.kinds().is_deprecated(kind);
+        let warnings = stored.iter().filter(|(kind, _)| is_missing(kind)).map(|(kind, usage)| {
+            let others = if usage.actions > 1 { format!(" and {} more", usage.actions - 1) } else { String::new() };
+            format!(
+                "no live node runs {kind}, the kind of the action {}{others}: install its runtime or map the kind in \
+                 [runtimes.interpreters] and restart a node, or update the actions to another kind",
+                usage.example
+            )
+        });
+        warnings.collect()
+    }
+}

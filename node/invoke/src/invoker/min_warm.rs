@@ -1,0 +1,214 @@
+//! Tells the actions' actors how many containers to keep warm on this node, and initializes those containers.
+//!
+//! Every node derives its share from the stored actions and the live nodes, so the nodes need not coordinate.
+//! [`whisp_containers::min_warm`] has the rules.
+
+mod index;
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use index::Index;
+use prometheus_client::{
+    metrics::{family::Family, gauge::Gauge},
+    registry::Registry,
+};
+use protocol::{ActivationId, FullyQualifiedName, NodeId, command::AcceptedWork};
+use whisp_base::{clock, metrics::list};
+use whisp_containers::{
+    Lease, Need, PoolKey,
+    action_actor::Initializer,
+    min_warm::{self, Demand},
+};
+use whisp_entities::resolved::ResolvedAction;
+
+use super::{Inner, Invoker};
+use crate::{job::need, run, start};
+
+const LOG_TARGET: &str = "node::invoke::min_warm";
+
+/// Interval between reconciliations while any action has a minimum.
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// The nodes that take work, for each kind that an action with a minimum has.
+type Hosts = BTreeMap<String, Vec<NodeId>>;
+
+/// A minimum as an actor gets it.
+struct Target {
+    need: Need,
+    count: usize,
+    initializer: Arc<dyn Initializer>,
+}
+
+struct Reconciler {
+    invoker: Invoker,
+    index: Index,
+    hosts: Hosts,
+    /// The requests that their namespaces can run. Others, such as a deleted user's, get no share.
+    runnable: Vec<FullyQualifiedName>,
+    /// This node's shares, cut to the memory that minimums may use.
+    granted: Vec<(FullyQualifiedName, usize)>,
+    /// What the actors were told.
+    targets: HashMap<PoolKey, Target>,
+    gauges: Family<[(&'static str, &'static str); 1], Gauge>,
+}
+
+impl Invoker {
+    /// Returns the endless task that applies the actions' `min-warm` annotations.
+    #[doc(hidden)]
+    pub fn keep_warm(&self, registry: &mut Registry) -> impl Future<Output = ()> + use<> {
+        let reconciler = Reconciler {
+            invoker: self.clone(),
+            index: Index::observe(&self.0.context.groups),
+            hosts: Hosts::new(),
+            runnable: Vec::new(),
+            granted: Vec::new(),
+            targets: HashMap::new(),
+            gauges: Family::default(),
+        };
+        ["assigned", "granted", "warm"].into_iter().for_each(|state| reconciler.set_gauge(state, 0));
+        list::MIN_WARM.register(registry, reconciler.gauges.clone());
+        reconciler.run()
+    }
+
+    /// A stand-in for an activation of `action` by its own namespace. `None` if that namespace cannot run it.
+    fn warm_up_work(&self, action: &ResolvedAction) -> Option<AcceptedWork> {
+        let owner = self.0.context.keys.owner(&action.action.path.namespace).ok()??;
+        let now_ms = clock::unix_ms();
+        let work = AcceptedWork {
+            activation_id: ActivationId::new(now_ms),
+            action: action.action.fqn(),
+            binding: None,
+            revision: action.revision,
+            subject: owner.subject.clone(),
+            namespace: owner.namespace.clone(),
+            key_uuid: owner.uuid.clone(),
+            transaction_id: min_warm::ANNOTATION.to_owned(),
+            arguments: String::new(),
+            init_env: Vec::new(),
+            cause: None,
+            received_ms: now_ms,
+            extra_logging: false,
+        };
+        start::check_limits(action, &self.0.context.entities.limits_in_effect(&work.namespace)).ok().map(|()| work)
+    }
+}
+
+impl Reconciler {
+    async fn run(mut self) {
+        loop {
+            if self.index.requests.is_empty() && self.targets.is_empty() {
+                self.index.changed().await;
+            }
+            let requests_changed = self.index.refresh().await;
+            let (hosts, runnable) = (self.current_hosts(), self.runnable_requests().await);
+            if requests_changed || hosts != self.hosts || runnable != self.runnable {
+                (self.hosts, self.runnable) = (hosts, runnable);
+                self.plan();
+            }
+            self.tell_actors().await;
+            let pools = &self.invoker.0.context.pools;
+            let warm = self.targets.iter().map(|(key, target)| pools.warm_containers(key).min(target.count)).sum();
+            self.set_gauge("warm", warm);
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+
+    async fn runnable_requests(&self) -> Vec<FullyQualifiedName> {
+        let mut runnable = Vec::new();
+        for name in self.index.requests.keys() {
+            if let Ok(Some(action)) = self.invoker.0.context.entities.action(name, None).await
+                && self.invoker.warm_up_work(&action).is_some()
+            {
+                runnable.push(name.clone());
+            }
+        }
+        runnable
+    }
+
+    fn current_hosts(&self) -> Hosts {
+        let members = self.invoker.members();
+        let (peers, kinds) = (members.live(), members.peer_kinds());
+        let own = (!self.invoker.is_draining()).then(|| self.invoker.0.context.groups.node());
+        let mut hosts = Hosts::new();
+        for kind in self.index.requests.values().map(|request| &request.kind) {
+            if !hosts.contains_key(kind) {
+                let able =
+                    peers.iter().filter(|peer| !peer.load.draining && kinds.runs(peer.node, kind) != Some(false));
+                let nodes = able.map(|peer| peer.node).chain(own.filter(|_| members.runs_here(kind)));
+                hosts.insert(kind.clone(), nodes.collect());
+            }
+        }
+        hosts
+    }
+
+    fn plan(&mut self) {
+        let context = &self.invoker.0.context;
+        let demands = self.runnable.iter().map(|action| {
+            let request = &self.index.requests[action];
+            let count = min_warm::share(action, request.count, context.groups.node(), &self.hosts[&request.kind]);
+            Demand { action: action.clone(), count, memory: request.memory }
+        });
+        let demands: Vec<Demand> = demands.collect();
+        let granted = min_warm::grant(&demands, context.pools.memory_limit());
+        let (assigned, total): (usize, usize) = (demands.iter().map(|demand| demand.count).sum(), granted.iter().sum());
+        if total < assigned {
+            tracing::warn!(target: LOG_TARGET, assigned, granted = total, "`min-warm` asks for more than half of `containers.memory`");
+        }
+        self.set_gauge("assigned", assigned);
+        self.set_gauge("granted", total);
+        let actions = demands.into_iter().map(|demand| demand.action);
+        self.granted = actions.zip(granted).filter(|(_, count)| *count > 0).collect();
+    }
+
+    /// Sends the actors the minimums that have changed. A full mailbox leaves the change to the next round.
+    async fn tell_actors(&mut self) {
+        let mut wanted = HashMap::new();
+        for (action, count) in &self.granted {
+            // Resolve in every round, because a package's parameters change the key without changing the action.
+            wanted.extend(self.target(action, *count).await.map(|target| (target.need.key.clone(), target)));
+        }
+        let pools = &self.invoker.0.context.pools;
+        let send =
+            |target: &Target, count| pools.keep_warm(&target.need, count, Arc::clone(&target.initializer)).is_ok();
+        self.targets.retain(|key, target| wanted.contains_key(key) || !send(target, 0));
+        for (key, target) in wanted {
+            if self.targets.get(&key).is_none_or(|told| told.count != target.count) && send(&target, target.count) {
+                self.targets.insert(key, target);
+            }
+        }
+    }
+
+    async fn target(&self, name: &FullyQualifiedName, count: usize) -> Option<Target> {
+        let context = &self.invoker.0.context;
+        let action = context.entities.action(name, None).await.ok()??;
+        let need = need(&context.pools, &self.invoker.warm_up_work(&action)?, &action);
+        Some(Target { need, count, initializer: Arc::new(WarmUp { invoker: Arc::downgrade(&self.invoker.0), action }) })
+    }
+
+    fn set_gauge(&self, state: &'static str, containers: usize) {
+        self.gauges.get_or_create(&[("state", state)]).set(containers as i64);
+    }
+}
+
+/// Initializes containers with one revision of an action.
+struct WarmUp {
+    /// Weak, because the invoker's pools own the actor that holds this.
+    invoker: Weak<Inner>,
+    action: Arc<ResolvedAction>,
+}
+
+#[async_trait]
+impl Initializer for WarmUp {
+    async fn initialize(&self, lease: &mut Lease) -> Result<(), String> {
+        let stopping = || "the node is shutting down".to_owned();
+        let invoker = Invoker(self.invoker.upgrade().ok_or_else(stopping)?);
+        let work = invoker.warm_up_work(&self.action).ok_or("the namespace can no longer run the action")?;
+        let warm_up = run::warm_up(&invoker.0.context, &work, &self.action, lease);
+        invoker.0.context.stopping.run_until_cancelled(warm_up).await.ok_or_else(stopping)?
+    }
+}

@@ -1,0 +1,144 @@
+//! Redrives a dead letter. One op removes it and accepts its work without an owner, so no failure of this node can lose
+//! the work or leave it in both places. Each attempt is then decided like any other work.
+
+use std::sync::Arc;
+
+use protocol::{
+    ActivationId, ErrorCode, FullyQualifiedName,
+    command::{ShardOp, ShardReply},
+    envelope::{Envelope, Version, Work},
+    identity::Identity,
+    retry::{Redrive, RedrivenWork, RetryOp, RetryReply},
+};
+use raft_store::mistakes::{self, Regression};
+use whisp_base::clock;
+use whisp_cluster::raft::ProposeError;
+use whisp_entities::{EntityError, resolve::invoked_name, versions::Selector};
+
+use super::Invoker;
+use crate::{InvocationError, flow};
+
+const LOG_TARGET: &str = "node::invoke::accepted::redrive";
+
+/// Why a dead letter was not redriven. It is still there, except after a timeout, which leaves the outcome open.
+#[derive(Debug, thiserror::Error)]
+pub enum RedriveError {
+    #[error("there is no such dead letter")]
+    Missing,
+    #[error("The action '{0}' no longer exists. Create it again, or purge the dead letter.")]
+    ActionGone(FullyQualifiedName),
+    #[error(
+        "The version of the action '{0}' that the call named no longer exists. Invoke another, and purge the dead letter."
+    )]
+    VersionGone(FullyQualifiedName),
+    #[error(transparent)]
+    Action(EntityError),
+    #[error(transparent)]
+    Refused(#[from] InvocationError),
+    #[error(transparent)]
+    Shard(#[from] ProposeError),
+}
+
+impl Invoker {
+    /// Redrives the dead letter `id` of the namespace of `caller`. Returns the id of the new activation: that of the
+    /// outermost flow if the work is a step, and otherwise that of its first attempt.
+    ///
+    /// # Errors
+    /// [`RedriveError`].
+    #[doc(hidden)]
+    pub async fn redrive(&self, caller: &Identity, id: ActivationId) -> Result<ActivationId, RedriveError> {
+        let (namespace, context) = (&caller.namespace, &self.0.context);
+        if context.space().is_short() {
+            return Err(InvocationError::NoSpace.into());
+        }
+        let (letter, payload) = context.dead_letters.get(namespace, id).await?.ok_or(RedriveError::Missing)?;
+        let _permit = context.reserve_bytes(payload.work.len())?;
+        let Ok(Envelope { terms: terms @ Some(_), work: Some(mut work) }) = Envelope::decode(&payload.work) else {
+            return Err(ProposeError::Fatal(format!("the payload of dead letter {id} is unreadable")).into());
+        };
+        work.version = self.choose_version(&work).await?;
+        // A dead letter outlives its caller's key. The subject stays, so the work of a blocked user still does not run.
+        if context.keys.credentials_of(&work.caller.key_uuid).is_none()
+            && !context.keys.is_blocked(&work.caller.subject)
+        {
+            work.caller.key_uuid.clone_from(&caller.uuid);
+        }
+        let new_id = ActivationId::new(clock::unix_ms());
+        work.received_ms = new_id.unix_ms();
+
+        // The work keeps the id that its input is sealed with.
+        let reopened =
+            work.flow.take().and_then(|flow| flow::reopen(Arc::unwrap_or_clone(flow), &letter, work.received_ms));
+        let enclosing = reopened.as_ref().map(flow::records_if_lost).unwrap_or_default();
+        match reopened {
+            Some(flow) => (work.cause, work.flow) = (Some(flow.top.record.activation_id), Some(Arc::new(flow))),
+            None if work.version == Version::Unresolved => self.resolve_alone(&mut work).await?,
+            None => {}
+        }
+        let outermost = enclosing.last().map_or(new_id, |flow| flow.activation_id);
+        let replacement =
+            Some(RedrivenWork { work: self.0.backlog.encode(Envelope { terms, work: Some(work) }), enclosing });
+        let allowed = context.config.backlog_limit;
+        let redrive = Redrive { namespace: namespace.clone(), id, new_id, replacement, backlog_limit: allowed };
+        let op = ShardOp::Retry(Arc::new(RetryOp::Redrive(redrive)));
+        match context.groups.propose_shard(context.groups.shard_of(namespace), op).await? {
+            ShardReply::Accepted | ShardReply::Duplicate => {
+                let subject = &caller.subject;
+                tracing::info!(target: LOG_TARGET, %namespace, subject, dead_letter = %id, activation_id = %outermost, "dead letter redriven");
+                context.dead_letters.redriven.inc();
+                Ok(outermost)
+            }
+            ShardReply::Retry(RetryReply::NoDeadLetter) => Err(RedriveError::Missing),
+            ShardReply::BacklogFull { count } => Err(InvocationError::BacklogFull { count, allowed }.into()),
+            reply => Err(InvocationError::NotRecorded(format!("{reply:?}")).into()),
+        }
+    }
+
+    /// Chooses the version of `work` as for a new call, if its namespace may still invoke it.
+    async fn choose_version(&self, work: &Work) -> Result<Version, RedriveError> {
+        let (entities, caller) = (&self.0.context.entities, &work.caller.namespace);
+        let name = invoked_name(&work.action, work.binding.as_ref());
+        let action = entities.resolve(caller, &name).await.map_err(missing(RedriveError::ActionGone, &name))?;
+        let version_gone = missing(RedriveError::VersionGone, &name);
+        match (work.version, work.flow.as_deref()) {
+            (Version::Unresolved, Some(position)) => {
+                flow::resolve_again(entities, &work.call(), position).await.map_err(version_gone)?;
+            }
+            _ if action.action.fqn() != work.action => return Err(RedriveError::ActionGone(name.clone())),
+            (Version::Pinned(revision), _) if !mistakes::has(Regression::RedrivesDeletedVersion) => {
+                entities
+                    .resolve_version(caller, &name, Some(Selector::Revision(revision)))
+                    .await
+                    .map_err(version_gone)?;
+            }
+            // A composition keeps its side of a canary, because its state suits only that version of the conductor.
+            (Version::Routed(_), position)
+                if !position.is_some_and(flow::awaits_conductor) && !mistakes::has(Regression::RedrivesSameVersion) =>
+            {
+                return Ok(action.routed().revision.into());
+            }
+            _ => {}
+        }
+        Ok(work.version)
+    }
+
+    /// Resolves a component that runs without its composition, which has already continued.
+    async fn resolve_alone(&self, work: &mut Work) -> Result<(), RedriveError> {
+        let resolved = self.0.context.entities.resolve(&work.caller.namespace, &work.action).await;
+        let action = resolved.map_err(missing(RedriveError::ActionGone, &work.action))?.routed();
+        (work.action, work.binding, work.version) =
+            (action.action.fqn(), action.binding.clone(), action.revision.into());
+        Ok(())
+    }
+}
+
+/// Reports an error of resolving `name` as `gone` if it is a 404.
+fn missing(
+    gone: fn(FullyQualifiedName) -> RedriveError,
+    name: &FullyQualifiedName,
+) -> impl FnOnce(EntityError) -> RedriveError {
+    move |error| match error {
+        EntityError::Refused(ErrorCode::NotFound, _) => gone(name.clone()),
+        error => RedriveError::Action(error),
+    }
+}

@@ -1,0 +1,145 @@
+//! Decides what a fire does for each rule of its trigger. Fires over HTTP and from feeds share it.
+//!
+//! Source: apache/openwhisk `Triggers.scala`.
+
+use std::sync::Arc;
+
+use protocol::{
+    EntityName, RawJson,
+    entity::{RuleLink, RuleStatus, Trigger},
+    json::ObjectWriter,
+    messages,
+};
+use whisp_entities::{EntityError, resolved::ResolvedAction};
+
+use super::Invoker;
+use crate::flow;
+
+const LOG_TARGET: &str = "node::invoke::accepted::rules";
+
+/// A rule after its checks, before a fire chooses the version of its action.
+pub enum ResolvedRule {
+    Single(RuleOutcome),
+    /// Each version has its own outcome, because their kinds and components can differ.
+    Canary {
+        action: Arc<ResolvedAction>,
+        candidate: RuleOutcome,
+        stable: RuleOutcome,
+    },
+}
+
+impl ResolvedRule {
+    /// Chooses the action's version for one fire.
+    pub fn routed(&self) -> RuleOutcome {
+        match self {
+            Self::Single(outcome) => outcome.clone(),
+            Self::Canary { action, candidate, .. } if Arc::ptr_eq(&Arc::clone(action).routed(), action) => {
+                candidate.clone()
+            }
+            Self::Canary { stable, .. } => stable.clone(),
+        }
+    }
+
+    /// The outcome that a batch of fires must allow for: a failure of either version, or else an invocation.
+    pub fn worst_case(&self) -> &RuleOutcome {
+        match self {
+            Self::Single(outcome) => outcome,
+            Self::Canary { candidate: RuleOutcome::Rejected(_), stable, .. }
+            | Self::Canary { stable: stable @ RuleOutcome::Failed(_), .. } => stable,
+            Self::Canary { candidate, .. } => candidate,
+        }
+    }
+}
+
+/// What a fire does for one rule.
+#[derive(Clone)]
+#[doc(hidden)]
+pub enum RuleOutcome {
+    Invoke(Invoke),
+    /// The rule is inactive, or the invocation was refused with this client error.
+    Rejected(String),
+    /// The invocation was refused with this server error.
+    Failed(String),
+}
+
+/// The invocation that a rule makes.
+#[derive(Clone)]
+pub struct Invoke {
+    pub(super) action: Arc<ResolvedAction>,
+    /// The action is a flow with a step that may be retried.
+    pub(super) may_retry_steps: bool,
+}
+
+impl RuleOutcome {
+    /// Whether [`Self::for_input`] can change the outcome, and so must be called for each fire.
+    pub fn depends_on_input(&self) -> bool {
+        matches!(self, Self::Invoke(Invoke { action, .. }) if action.is_final)
+    }
+
+    /// Rejects the rule if `input`, a JSON object, overrides a final parameter.
+    pub fn for_input(self, input: &RawJson) -> Self {
+        let Self::Invoke(Invoke { action, .. }) = &self else { return self };
+        if action.is_final && action.arguments(input.as_str()).is_err() {
+            return Self::Rejected(messages::FINAL_PARAMETERS.to_owned());
+        }
+        self
+    }
+
+    fn of_error(link: &RuleLink, error: EntityError) -> Self {
+        if let EntityError::Refused(_, text) = error {
+            return Self::Rejected(text);
+        }
+        tracing::error!(target: LOG_TARGET, rule = %link.rule, %error, "failed to resolve the action of a rule");
+        Self::Failed(error.text().to_owned())
+    }
+}
+
+impl Invoker {
+    /// Checks a rule like an invocation by `caller`, except for throttles and the payload.
+    #[doc(hidden)]
+    pub async fn resolve_rule(&self, caller: &EntityName, link: &RuleLink) -> ResolvedRule {
+        if link.status == RuleStatus::Inactive {
+            return ResolvedRule::Single(RuleOutcome::Rejected(messages::rule_inactive(&link.rule, &link.action)));
+        }
+        let action = match self.0.context.entities.resolve(caller, &link.action).await {
+            Ok(action) => action,
+            Err(error) => return ResolvedRule::Single(RuleOutcome::of_error(link, error)),
+        };
+        let current = self.check_rule_version(caller, link, &action).await;
+        let Some(stable) = action.stable_version() else { return ResolvedRule::Single(current) };
+        let stable = self.check_rule_version(caller, link, stable).await;
+        ResolvedRule::Canary { action, candidate: current, stable }
+    }
+
+    async fn check_rule_version(
+        &self,
+        caller: &EntityName,
+        link: &RuleLink,
+        action: &Arc<ResolvedAction>,
+    ) -> RuleOutcome {
+        let (entities, kind) = (&self.0.context.entities, action.action.exec.kind());
+        if entities.kinds().is_deprecated(kind) {
+            return RuleOutcome::Rejected(messages::runtime_deprecated(kind));
+        }
+        match entities.check_invocation(caller, action).await {
+            Ok(()) => RuleOutcome::Invoke(Invoke {
+                action: Arc::clone(action),
+                may_retry_steps: flow::retries::may_retry_steps(entities, caller, action).await,
+            }),
+            Err(error) => RuleOutcome::of_error(link, error),
+        }
+    }
+}
+
+#[doc(hidden)]
+pub fn has_active_rule(trigger: &Trigger) -> bool {
+    trigger.links().iter().any(|link| link.status == RuleStatus::Active)
+}
+
+/// The trigger's parameters as a JSON object.
+#[doc(hidden)]
+pub fn parameters_json(trigger: &Trigger) -> RawJson {
+    let mut parameters = ObjectWriter::new(String::new());
+    trigger.parameters.0.iter().for_each(|parameter| parameters.raw(&parameter.key, parameter.value.as_str()));
+    parameters.into_json()
+}

@@ -1,0 +1,130 @@
+//! Runs the activations that peers forward, and reports this node's load to them.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use protocol::{
+    Activation, ActivationStatus, NodeId,
+    flow::Flow,
+    peer::{
+        gossip::NodeLoad,
+        invoke::{RanHere, RunHere, RunOutcome, RunStep},
+    },
+};
+use whisp_cluster::sessions::lifecycle::Waiting;
+use whisp_entities::resolved::ResolvedAction;
+
+use super::Invoker;
+use crate::{
+    InvocationError, Invoked,
+    job::{Job, pool_key, transaction},
+    stream::Sink,
+    telemetry::in_transaction,
+};
+
+/// How long the receiver waits to reach the sender's applied index.
+const CATCH_UP: Duration = Duration::from_millis(500);
+/// Interval between load reports.
+const LOAD_REPORT_INTERVAL: Duration = Duration::from_millis(200);
+
+impl Invoker {
+    /// Registers the handlers for forwarded activations.
+    pub fn run_for_others(&self) {
+        let (peers, runtime) = (self.0.context.groups.peers(), &self.0.context.background);
+        let invoker = self.clone();
+        peers.serve(runtime, move |caller, call: RunHere| invoker.clone().serve(caller.node, call, None, None));
+        self.stream_for_others();
+        let invoker = self.clone();
+        peers.serve(runtime, move |caller, call: RunStep| {
+            invoker.clone().serve(caller.node, call.run, Some(Arc::new(call.flow)), None)
+        });
+    }
+
+    pub(super) async fn serve(
+        self,
+        sender: Option<NodeId>,
+        call: RunHere,
+        flow: Option<Arc<Flow>>,
+        stream: Option<Sink>,
+    ) -> RanHere {
+        // Register the task before checking for shutdown, so that a drain cannot miss it.
+        let _under_way = self.0.context.tasks.token();
+        let action = if self.0.context.is_stopping() { None } else { self.forwarded_action(&call).await };
+        let key = action.as_ref().map(|action| pool_key(&call.work, action));
+        let outcome = match action {
+            Some(action) => {
+                in_transaction(transaction(&call.work), self.run_for(sender, call, action, flow, stream)).await
+            }
+            None => RunOutcome::Bounced,
+        };
+        let pools = &self.0.context.pools;
+        if let Some(key) = key {
+            // The reply overtakes the container's return. Reporting it as busy would give the next call a cold start.
+            let is_returning = matches!(&outcome, RunOutcome::Done(record) if keeps_container(record));
+            pools.publish_action(&key, is_returning);
+        }
+        let load = self.0.scheduler.node_load(pools.published_load());
+        RanHere { load: self.with_accepted(load), outcome }
+    }
+
+    /// The action of `call`, if this node has its revision and can run it.
+    async fn forwarded_action(&self, call: &RunHere) -> Option<Arc<ResolvedAction>> {
+        let (context, work) = (&self.0.context, &call.work);
+        context.groups.applied(call.applied, CATCH_UP).await.ok()?;
+        let action = context.entities.action_for(work).await.ok()??;
+        (action.revision == work.revision && self.0.scheduler.runs_here(&action)).then_some(action)
+    }
+
+    async fn run_for(
+        &self,
+        sender: Option<NodeId>,
+        call: RunHere,
+        action: Arc<ResolvedAction>,
+        flow: Option<Arc<Flow>>,
+        stream: Option<Sink>,
+    ) -> RunOutcome {
+        let RunHere { work, wait_ms, must_stay, accepted, .. } = call;
+        let own = self.with_accepted(self.0.scheduler.own_load(&work, &action));
+        if !must_stay
+            && self.0.scheduler.better_place(&own, &action, &self.0.scheduler.wish(&work, &action, None), &[]).is_some()
+        {
+            return RunOutcome::Elsewhere;
+        }
+        let (id, deadline) = (work.activation_id, Instant::now() + Duration::from_millis(wait_ms));
+        let job = Job { stream, ..Job::new(work, flow) };
+        if let Some((shard, attempt)) = accepted {
+            return self.0.backlog.start_for_owner(sender, Waiting { id, shard, attempt }, job, action, deadline).await;
+        }
+        match self.run_blocking(Box::new(job), action, None, deadline, false).await {
+            Ok(Invoked::Done(record)) => RunOutcome::Done(Box::new(Arc::unwrap_or_clone(record))),
+            Ok(Invoked::Accepted(id)) => RunOutcome::Accepted(id),
+            Err(InvocationError::StillRunning(_)) => RunOutcome::StillRunning(id),
+            Err(InvocationError::SentBack) => RunOutcome::Elsewhere,
+            Err(_) => RunOutcome::Bounced,
+        }
+    }
+
+    /// How busy this node is now. This visits every action, so it is not for the path of a call.
+    pub fn load(&self) -> NodeLoad {
+        self.with_accepted(self.0.scheduler.node_load(self.0.context.pools.load(0)))
+    }
+
+    fn with_accepted(&self, load: NodeLoad) -> NodeLoad {
+        NodeLoad { queued: load.queued + self.queued() as u32, ..load }
+    }
+
+    /// Periodically publishes this node's load and wakes a waiter to check the peers' load. Never returns.
+    pub async fn tell_load(self) {
+        loop {
+            self.0.context.members.publish(self.load());
+            self.0.scheduler.load_changed.notify_one();
+            tokio::time::sleep(LOAD_REPORT_INTERVAL).await;
+        }
+    }
+}
+
+fn keeps_container(record: &Activation) -> bool {
+    matches!(record.response.status, ActivationStatus::Success | ActivationStatus::ApplicationError)
+}

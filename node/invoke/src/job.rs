@@ -1,0 +1,209 @@
+//! One activation as the layers pass it on, and what is derived from it.
+
+use std::{sync::Arc, time::Duration};
+
+use protocol::{
+    Activation, ActivationId, ActivationStatus, EntityName, FullyQualifiedName, RawJson, TransactionId,
+    activation::Response, command::AcceptedWork, envelope::UNRESOLVED, flow::Flow, identity::Identity, messages,
+};
+use whisp_base::clock;
+use whisp_containers::{AcquireError, Need, PoolKey, Pools, backend::CreateError};
+use whisp_entities::resolved::ResolvedAction;
+
+use crate::{
+    activations::record::{self, Times},
+    start::Unmerged,
+    stream::Sink,
+    telemetry::Transaction,
+};
+
+const LOG_TARGET: &str = "node::invoke";
+
+/// A validated request to run an action.
+#[derive(Debug, Clone)]
+pub struct Invocation {
+    pub identity: Arc<Identity>,
+    pub action: Arc<ResolvedAction>,
+    /// From [`ResolvedAction::arguments`].
+    pub arguments: RawJson,
+    /// Init parameters: name and text.
+    pub init_env: Vec<(String, String)>,
+    /// How long the caller waits for the result; `None`: not at all.
+    pub blocking: Option<Duration>,
+    pub transaction_id: TransactionId,
+    /// When the request arrived, milliseconds since the epoch.
+    pub received_ms: u64,
+    /// `X-OW-EXTRA-LOGGING: on`: the record is stored whatever the level.
+    pub extra_logging: bool,
+}
+
+/// What the caller gets.
+#[derive(Debug, Clone)]
+pub enum Invoked {
+    /// The activation ended in time. Its logs are not in yet.
+    Done(Arc<Activation>),
+    /// It is durable and ends in a record.
+    Accepted(ActivationId),
+}
+
+/// One activation on its way to a container.
+#[derive(Debug, Clone)]
+pub(crate) struct Job {
+    pub work: AcceptedWork,
+    /// The position of the sequence or composition that it is a step of.
+    pub flow: Option<Arc<Flow>>,
+    /// Set if the caller accepts a streamed body.
+    pub stream: Option<Sink>,
+    pub unmerged: Option<Box<Unmerged>>,
+    /// When the caller made the invocation that this step or attempt belongs to, in milliseconds since the epoch.
+    pub invoked_ms: u64,
+}
+
+impl Job {
+    pub fn new(work: AcceptedWork, flow: Option<Arc<Flow>>) -> Self {
+        let invoked_ms = flow.as_ref().map_or(work.received_ms, |flow| flow.outermost().start_ms);
+        Self { work, flow, stream: None, unmerged: None, invoked_ms }
+    }
+
+    /// Whether this step stands for an action that its flow could not resolve.
+    pub fn is_unresolved(&self) -> bool {
+        self.work.revision == UNRESOLVED
+    }
+}
+
+/// The invoking namespace and the action.
+pub(crate) type QueueKey = (EntityName, FullyQualifiedName);
+
+pub(crate) fn queue_key(work: &AcceptedWork) -> QueueKey {
+    (work.namespace.clone(), work.action.clone())
+}
+
+/// An invocation of `action` by the caller of `work`, without arguments. It has the id of `work` and no cause.
+pub(crate) fn by_same_caller(work: &AcceptedWork, action: &ResolvedAction) -> AcceptedWork {
+    AcceptedWork { binding: action.binding.clone(), revision: action.revision, ..unresolved(work, action.action.fqn()) }
+}
+
+/// [`by_same_caller`] for the action `name`, which has not been resolved.
+pub(crate) fn unresolved(work: &AcceptedWork, name: FullyQualifiedName) -> AcceptedWork {
+    AcceptedWork {
+        activation_id: work.activation_id,
+        action: name,
+        binding: None,
+        revision: UNRESOLVED,
+        subject: work.subject.clone(),
+        namespace: work.namespace.clone(),
+        key_uuid: work.key_uuid.clone(),
+        transaction_id: work.transaction_id.clone(),
+        arguments: String::new(),
+        init_env: Vec::new(),
+        cause: None,
+        received_ms: work.received_ms,
+        extra_logging: work.extra_logging,
+    }
+}
+
+/// The container request for `work`.
+pub(crate) fn need(pools: &Pools, work: &AcceptedWork, action: &ResolvedAction) -> Need {
+    let image = match &action.action.exec {
+        protocol::entity::Exec::Blackbox { image, .. } => Some(image.clone()),
+        _ => None,
+    };
+    Need {
+        key: pool_key(work, action),
+        kind: action.action.exec.kind().to_owned(),
+        image,
+        memory: protocol::ByteSize::mib(action.action.limits.memory_mb.into()),
+        slots: pools.slots(action.action.exec.kind(), action.action.limits.concurrency),
+    }
+}
+
+/// The logging context of `work`.
+pub(crate) fn transaction(work: &AcceptedWork) -> Transaction {
+    Transaction { id: TransactionId(work.transaction_id.as_str().into()), extra_logging: work.extra_logging }
+}
+
+/// Containers are shared by one revision of an action, with the same stored init parameters, and one invoking namespace only.
+pub(crate) fn pool_key(work: &AcceptedWork, action: &ResolvedAction) -> PoolKey {
+    PoolKey {
+        namespace: work.namespace.clone(),
+        action: action.action.fqn(),
+        revision: action.revision.unpinned(),
+        environment: action.environment,
+    }
+}
+
+/// The failure response when `work` gets no container, or `None` if it may get one later or on another node.
+pub(crate) fn no_container(work: &AcceptedWork, error: &AcquireError) -> Option<Response> {
+    let (status, text) = match error {
+        AcquireError::Full | AcquireError::Deadline | AcquireError::ShuttingDown => return None,
+        AcquireError::Create(CreateError::Developer(text)) => (ActivationStatus::DeveloperError, text.as_str()),
+        AcquireError::Create(CreateError::Platform(_)) | AcquireError::TooLarge { .. } => {
+            tracing::error!(target: LOG_TARGET, activation_id = %work.activation_id, %error, "failed to start container");
+            (ActivationStatus::WhiskError, messages::RESOURCE_PROVISION_ERROR)
+        }
+    };
+    Some(failure(status, text))
+}
+
+/// The record of an activation that no container ran.
+pub(crate) fn never_ran(work: &AcceptedWork, action: &ResolvedAction, response: Response) -> Activation {
+    record::record(work, action, response, &Times::never_ran(work.received_ms, clock::unix_ms()))
+}
+
+/// A response that is only an error text.
+pub(crate) fn failure(status: ActivationStatus, text: &str) -> Response {
+    Response { status, result: Some(RawJson::from(serde_json::json!({ "error": text }))), size: None }
+}
+
+#[cfg(test)]
+pub(crate) mod fixtures {
+    use protocol::{
+        Revision,
+        entity::{Action, ActionLimits, Exec, Parameters, SemVer},
+    };
+
+    use super::*;
+
+    pub fn work() -> AcceptedWork {
+        AcceptedWork {
+            activation_id: ActivationId::new(clock::unix_ms()),
+            action: FullyQualifiedName::parse("guest/a").unwrap(),
+            binding: None,
+            revision: Revision(1),
+            subject: "guest".into(),
+            namespace: EntityName::new("guest").unwrap(),
+            key_uuid: "uuid".into(),
+            transaction_id: "t".into(),
+            arguments: "{}".into(),
+            init_env: Vec::new(),
+            cause: None,
+            received_ms: clock::unix_ms(),
+            extra_logging: false,
+        }
+    }
+
+    /// The action of [`work`], with `parameters` in JSON.
+    pub fn action(parameters: &str) -> Arc<ResolvedAction> {
+        resolved(Exec::Blackbox { image: "i".into(), main: None, code: None }, parameters)
+    }
+
+    pub fn sequence() -> Arc<ResolvedAction> {
+        resolved(Exec::Sequence { components: Vec::new() }, "[]")
+    }
+
+    fn resolved(exec: Exec, parameters: &str) -> Arc<ResolvedAction> {
+        let FullyQualifiedName { path, name } = work().action;
+        let action = Action {
+            path,
+            name,
+            version: SemVer::FIRST,
+            publish: false,
+            exec,
+            parameters: Parameters::from_json(serde_json::from_str(parameters).unwrap()).unwrap(),
+            annotations: Parameters::default(),
+            limits: ActionLimits::default(),
+            updated_ms: 0,
+        };
+        Arc::new(ResolvedAction::new(action, work().revision, None, None, None))
+    }
+}

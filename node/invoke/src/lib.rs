@@ -1,0 +1,55 @@
+//! Runs actions, in four layers. Each holds only the layers below it.
+//!
+//! | Type | Owns |
+//! | --- | --- |
+//! | [`Invoker`] | The entry points: calls, flows, fires, feeds, redrives, cancellation and calls from peers |
+//! | `Backlog` | Accepted work: the session, claims, queues, dispatch and commits in doubt |
+//! | `Scheduler` | Placement and forwarding |
+//! | `Context` | What all of them share: shutdown, memory and disk budgets, records, usage and traces |
+//!
+//! Before any work starts, `start` decides whether it runs and as what. `run` then runs it on a container, and `flow`
+//! finds the next step of a sequence or composition.
+
+// The path of a call nests more futures than the default allows when their layout is computed.
+#![recursion_limit = "256"]
+
+pub mod activations;
+mod backlog;
+mod compat;
+pub mod config;
+mod context;
+mod error;
+mod flow;
+mod invoker;
+mod job;
+#[doc(hidden)]
+pub mod media_type;
+mod run;
+mod scheduler;
+mod start;
+#[doc(hidden)]
+pub mod stream;
+pub mod telemetry;
+#[doc(hidden)]
+pub mod throttle;
+#[doc(hidden)]
+pub mod usage;
+
+use std::time::Duration;
+
+pub use self::{
+    compat::InvokeError,
+    config::InvokeConfig,
+    invoker::{Invoker, Parts, Remote},
+    job::{Invocation, Invoked},
+};
+#[doc(hidden)]
+pub use self::{
+    error::InvocationError,
+    invoker::{
+        Cancellation, FeedHost, FireError, Firing, RedriveError, RuleOutcome, Setup, has_active_rule, parameters_json,
+    },
+};
+
+/// Delay between retries and polls, for example when the node is full.
+const FULL_PAUSE: Duration = Duration::from_millis(100);

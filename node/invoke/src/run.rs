@@ -1,0 +1,266 @@
+//! Runs one activation on a leased container: `/init` if needed (`init`), then `/run`, both sent by `call`. After the
+//! response, `end` collects logs, releases the container and writes the record.
+
+mod call;
+mod end;
+mod init;
+
+use std::{panic::AssertUnwindSafe, time::Duration};
+
+use futures_util::FutureExt;
+use protocol::{
+    ActivationStatus, ByteSize, action_proxy::Run, activation::Response, command::AcceptedWork, messages,
+    trace::transaction_id,
+};
+use whisp_base::clock;
+use whisp_containers::{
+    Lease, StartKind,
+    backend::Loss,
+    runtime::{
+        outcome::{RunVerdict, classify_run},
+        proxy_client::{AnswerLimits, CallOutcome, Endpoint, Observed, ProxyConnection},
+    },
+};
+use whisp_entities::{encryption::UnlockError, resolved::ResolvedAction};
+
+use self::{call::call, init::initialize};
+pub(crate) use self::{
+    end::{Ending, end, end_step},
+    init::warm_up,
+};
+use crate::{
+    activations::record::Times,
+    context::{ActiveGuard, Context},
+    job::{Job, failure, no_container},
+    stream::{Relay, Summary},
+};
+
+const LOG_TARGET: &str = "node::invoke::run";
+
+/// Maximum containers tried per activation. Dead warm containers do not count, because one event, such as a Docker
+/// engine restart, may have killed them all.
+const ATTEMPTS: usize = 5;
+/// Where the arguments belong in the body of [`Run`].
+const ARGUMENTS_OFFSET: usize = r#"{"value":"#.len();
+
+/// The outcome of an activation.
+pub(crate) struct Ran {
+    pub response: Response,
+    pub times: Times,
+    pub used: Used,
+}
+
+/// The container that an activation used.
+pub(crate) struct Used {
+    /// `None` if the container was lost and not replaced.
+    lease: Option<Lease>,
+    /// May the container run another activation?
+    reusable: bool,
+    /// Set if the result's body was a stream.
+    stream: Option<Summary>,
+    log_limit: ByteSize,
+    /// The action was stopped in mid-run, so its logs end without their sentinels.
+    is_killed: bool,
+}
+
+impl Used {
+    /// For work that got no container.
+    pub const NOTHING: Self =
+        Self { lease: None, reusable: false, stream: None, log_limit: ByteSize(0), is_killed: false };
+}
+
+/// Runs `job` on the leased container, or on another if that one is found dead before anything was sent.
+///
+/// A panic destroys the container and fails the activation, which still gets its record.
+pub(crate) async fn run(context: &Context, job: &Job, action: &ResolvedAction, lease: Lease) -> Ran {
+    let ran = AssertUnwindSafe(run_somewhere(context, job, action, lease)).catch_unwind().await;
+    let abnormal = || failure(ActivationStatus::WhiskError, messages::ABNORMAL_RUN);
+    ran.unwrap_or_else(|_panic| nowhere(&job.work, Some(abnormal())))
+}
+
+async fn run_somewhere(context: &Context, job: &Job, action: &ResolvedAction, mut lease: Lease) -> Ran {
+    let work = &job.work;
+    let (active, start_ms) = (context.active.register(work, job.flow.as_deref(), action), clock::unix_ms());
+    if active.is_cancelled() {
+        lease.hand_back();
+        return nowhere(work, Some(stopped(context, &active)));
+    }
+    active.start(start_ms);
+    let mut attempts = 0;
+    let mut stream: Option<Summary> = None;
+    loop {
+        let (attempted, is_cancelled) = tokio::select! {
+            biased;
+            () = active.cancelled() => (cancelled(work, start_ms, stopped(context, &active)), true),
+            attempted = attempt(context, job, action, &mut lease, &mut stream) => (attempted, false),
+        };
+        let (reason, was_dead) = match attempted {
+            Attempt::Ran { response, times, reusable } => {
+                let is_killed = is_cancelled || stream.is_some_and(|stream| stream.is_killed);
+                let (reusable, log_limit) =
+                    (reusable && !is_killed, ByteSize::mib(action.action.limits.logs_mb.into()));
+                return Ran {
+                    response,
+                    times,
+                    used: Used { lease: Some(lease), reusable, stream, log_limit, is_killed },
+                };
+            }
+            Attempt::NotStarted { reason, was_dead } => (reason, was_dead),
+        };
+        tracing::info!(target: LOG_TARGET, activation_id = %work.activation_id, container = lease.container.name(), %reason,
+            "container did not accept the activation");
+        attempts += usize::from(!was_dead || lease.start != StartKind::Warm);
+        lease.destroy();
+        if attempts == ATTEMPTS {
+            tracing::error!(target: LOG_TARGET, activation_id = %work.activation_id, "no container accepted the activation; giving up");
+            return nowhere(work, None);
+        }
+        lease = match Box::pin(context.container(work, action)).await {
+            Ok(lease) => lease,
+            Err(error) => return nowhere(work, no_container(work, &error)),
+        };
+    }
+}
+
+/// The outcome when no container ran the work. `response` gives the reason, if known.
+fn nowhere(work: &AcceptedWork, response: Option<Response>) -> Ran {
+    let platform = || failure(ActivationStatus::WhiskError, messages::RESOURCE_PROVISION_ERROR);
+    Ran {
+        response: response.unwrap_or_else(platform),
+        times: Times::never_ran(work.received_ms, clock::unix_ms()),
+        used: Used::NOTHING,
+    }
+}
+
+/// The response of the cancelled activation `active`.
+fn stopped(context: &Context, active: &ActiveGuard) -> Response {
+    if active.is_interrupted() { context.lost_with(context.groups.node()) } else { Response::cancelled() }
+}
+
+/// Only destroying its container stops an action. A shared container is destroyed once its other activations end.
+fn cancelled(work: &AcceptedWork, start_ms: u64, response: Response) -> Attempt {
+    let (wait_ms, end_ms) = (start_ms.saturating_sub(work.received_ms), clock::unix_ms().max(start_ms));
+    let times = Times { start_ms, end_ms, wait_ms, ..Times::default() };
+    Attempt::Ran { response, times, reusable: false }
+}
+
+enum Attempt {
+    Ran {
+        response: Response,
+        times: Times,
+        reusable: bool,
+    },
+    /// The container did not take it, so another may do the work. `was_dead`: nothing could be sent to it.
+    NotStarted {
+        reason: String,
+        was_dead: bool,
+    },
+}
+
+/// `stream` is set as soon as the action opens one.
+async fn attempt(
+    context: &Context,
+    job: &Job,
+    action: &ResolvedAction,
+    lease: &mut Lease,
+    stream: &mut Option<Summary>,
+) -> Attempt {
+    let work = &job.work;
+    let limits = &action.action.limits;
+    let timeout = Duration::from_millis(limits.timeout_ms.into());
+    let api_key = api_key(context, work, action);
+    let mut times = Times { wait_ms: clock::unix_ms().saturating_sub(work.received_ms), ..Times::default() };
+
+    lease.container.begin_activation(work.activation_id);
+    let keyring = context.entities.keyring();
+    let arguments = match action.run_arguments(keyring, &work.arguments) {
+        Ok(arguments) => arguments,
+        Err(error) => return unreadable(work, &error, times),
+    };
+
+    if !lease.initialized {
+        times = match Box::pin(initialize(context, work, action, lease, api_key.as_deref(), times)).await {
+            Ok(times) => times,
+            Err(ended) => return ended,
+        };
+    }
+
+    let run_began_ms = clock::unix_ms();
+    tracing::debug!(target: LOG_TARGET, activation_id = %work.activation_id, action = %work.action, container = lease.container.name(),
+        start = ?lease.start, wait_ms = times.wait_ms, "activation started");
+    // The arguments may be large, so they are sent in place instead of being copied into the body.
+    let mut envelope = Run {
+        value: "",
+        namespace: work.namespace.as_str(),
+        action_name: &action.full_name,
+        action_version: &action.version,
+        activation_id: &work.activation_id.to_string(),
+        transaction_id: transaction_id(&work.transaction_id),
+        deadline_ms: run_began_ms + u64::from(limits.timeout_ms),
+        api_key: api_key.as_deref(),
+    }
+    .body();
+    context.add_traceparent(&mut envelope, work);
+    let (before, after) = envelope.as_bytes().split_at(ARGUMENTS_OFFSET);
+    let body = [before, arguments.as_bytes(), after];
+    let sizes = context.entities.limits_in_effect(&work.namespace).sizes;
+    let answer_limits = AnswerLimits { limit: sizes.payload, truncation: sizes.truncation };
+    let mut called = call(lease, Endpoint::Run, &body, timeout, answer_limits).await;
+    if lease.connection.as_ref().is_some_and(ProxyConnection::has_stream) {
+        let relay = Relay {
+            activation_id: work.activation_id,
+            sink: job.stream.as_ref(),
+            timeout,
+            result_limit: sizes.payload,
+            metrics: &context.metrics.streams,
+        };
+        called = Box::pin(relay.run(lease, called, stream.insert(Summary::default()))).await;
+    }
+    // Init and run count, the gap between them does not.
+    times.end_ms = run_began_ms + called.elapsed.as_millis() as u64;
+    times.start_ms = run_began_ms.saturating_sub(times.init_ms.unwrap_or(0));
+    let loss = loss(context, lease, Endpoint::Run, &called).await;
+    match classify_run(&called, timeout, loss) {
+        RunVerdict::Finished { response, timed_out, keep_container } => {
+            times.timed_out = timed_out;
+            action.pace.ran(called.elapsed);
+            tracing::debug!(target: LOG_TARGET, activation_id = %work.activation_id, status = response.status.as_str(),
+                run_ms = called.elapsed.as_millis() as u64, keep_container, "the activation ended");
+            Attempt::Ran { response, times, reusable: keep_container }
+        }
+        RunVerdict::Reschedule => not_started(&called),
+    }
+}
+
+fn api_key(context: &Context, work: &AcceptedWork, action: &ResolvedAction) -> Option<String> {
+    action.provides_api_key.then(|| context.keys.credentials_of(&work.key_uuid)).flatten()
+}
+
+async fn loss(context: &Context, lease: &mut Lease, during: Endpoint, called: &CallOutcome) -> Loss {
+    match called.observed {
+        Observed::Lost(_) if context.pools.is_closed() => Loss::NodeStopped,
+        Observed::Lost(_) => lease.container.why_lost(during).await,
+        _ => Loss::Unexplained,
+    }
+}
+
+/// Fails an activation whose parameter cannot be decrypted; the container is untouched. The fault cannot be attributed,
+/// because an action's author can mark any value as encrypted.
+fn unreadable(work: &AcceptedWork, error: &UnlockError, times: Times) -> Attempt {
+    tracing::warn!(target: LOG_TARGET,
+        activation_id = %work.activation_id,
+        action = %work.action,
+        %error,
+        "failed to decrypt action parameter"
+    );
+    let now_ms = clock::unix_ms();
+    let response = failure(ActivationStatus::DeveloperError, &error.to_string());
+    Attempt::Ran { response, times: Times { start_ms: now_ms, end_ms: now_ms, ..times }, reusable: true }
+}
+
+fn not_started(called: &CallOutcome) -> Attempt {
+    match &called.observed {
+        Observed::NotSent(error) => Attempt::NotStarted { reason: error.to_string(), was_dead: true },
+        _ => Attempt::NotStarted { reason: "container is shutting down".to_owned(), was_dead: false },
+    }
+}

@@ -1,0 +1,113 @@
+//! What follows an activation's response: its logs, its container and its record.
+
+use std::sync::Arc;
+
+use protocol::{Activation, ActivationStatus};
+use whisp_containers::{
+    Lease,
+    backend::{CollectedLogs, LogRequest, PendingLogs},
+};
+
+use super::Used;
+use crate::context::Context;
+
+/// What is left to do with the record.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Ending {
+    /// The shard holds the activation as unfinished, so it must be ended there even if its record is not stored.
+    pub accepted: bool,
+    pub store: bool,
+}
+
+/// Work deferred until after the response: collects logs, passes the container to `free` if it is reusable, and submits the record.
+/// `until` is dropped after the commit.
+pub(crate) async fn end(
+    context: &Context,
+    used: Used,
+    record: Arc<Activation>,
+    ending: Ending,
+    free: impl FnOnce(Option<Lease>),
+    until: impl Send + 'static,
+) {
+    let (record, held) = collect_logs(context, used, record, free).await;
+    let records = &context.records;
+    // Acquire the permit before releasing the container, so that a slow disk applies backpressure.
+    let place = match ending {
+        Ending { accepted: false, store: false } => None,
+        Ending { accepted, .. } => records.place(&record, accepted).await,
+    };
+    held.release();
+    if let Some(place) = place {
+        records.finish(record, ending.store, place, until).await;
+    }
+}
+
+/// Like [`end`] for a step of an accepted flow, whose record is returned instead: it commits with the next step. That
+/// needs no permit, because a flow cannot produce another record before this one is committed.
+pub(crate) async fn end_step(
+    context: &Context,
+    used: Used,
+    record: Arc<Activation>,
+    free: impl FnOnce(Option<Lease>),
+) -> Arc<Activation> {
+    let (record, held) = collect_logs(context, used, record, free).await;
+    held.release();
+    record
+}
+
+/// What an activation holds after its logs are collected. Either way, holding it slows its container down.
+#[expect(clippy::large_enum_variant, reason = "the large variant is the usual one, and a box would cost every call")]
+enum Held<F> {
+    Container(Used, F),
+    /// The container was freed before the logs arrived.
+    Logs(PendingLogs),
+}
+
+impl<F: FnOnce(Option<Lease>)> Held<F> {
+    fn release(self) {
+        match self {
+            Self::Container(used, free) => release(used, free),
+            Self::Logs(pending) => drop(pending),
+        }
+    }
+}
+
+/// Completes and counts `record`. Passes the container to `free` first if its logs can be collected without it.
+async fn collect_logs<F: FnOnce(Option<Lease>)>(
+    context: &Context,
+    mut used: Used,
+    mut record: Arc<Activation>,
+    free: F,
+) -> (Arc<Activation>, Held<F>) {
+    let developer_error = record.response.status == ActivationStatus::DeveloperError;
+    let request =
+        LogRequest { limit: used.log_limit, wait_for_sentinels: !developer_error && !used.is_killed, developer_error };
+    if let Some(stream) = &used.stream {
+        Arc::make_mut(&mut record).annotations.0.push(stream.annotation());
+    }
+    let reusable = used.lease.as_mut().filter(|_| used.reusable);
+    let (logs, held) = if let Some(mut pending) = reusable.and_then(|lease| lease.container.detach_logs(request)) {
+        release(used, free);
+        ((&mut pending).await, Held::Logs(pending))
+    } else {
+        let logs = match &mut used.lease {
+            None => CollectedLogs::default(),
+            Some(lease) => match lease.container.concurrent_logs() {
+                Some(logs) => logs.collect(record.activation_id, request),
+                None => lease.container.collect_logs(request).await,
+            },
+        };
+        used.reusable &= !logs.unreliable;
+        (logs, Held::Container(used, free))
+    };
+    if !logs.lines.is_empty() {
+        Arc::make_mut(&mut record).logs = logs.lines;
+    }
+    context.metrics.ended(&record);
+    (record, held)
+}
+
+fn release(used: Used, free: impl FnOnce(Option<Lease>)) {
+    // Dropping a lease destroys its container.
+    free(used.lease.filter(|_| used.reusable));
+}

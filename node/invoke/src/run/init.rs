@@ -1,0 +1,175 @@
+//! Initializes a new container: gets the action's code to it and sends `/init`.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use protocol::{
+    ActivationStatus,
+    action_proxy::{Init, InitCode},
+    activation::Response,
+    command::AcceptedWork,
+    messages,
+    trace::transaction_id,
+};
+use whisp_base::clock;
+use whisp_containers::{
+    Lease,
+    backend::{BinaryCode, CreateError, PreparedCode},
+    runtime::{
+        outcome::{InitVerdict, classify_init},
+        proxy_client::{AnswerLimits, Endpoint},
+    },
+};
+use whisp_entities::resolved::ResolvedAction;
+
+use super::{Attempt, api_key, call::call, loss, not_started, unreadable};
+use crate::{activations::record::Times, context::Context, job::failure};
+
+const LOG_TARGET: &str = "node::invoke::run::init";
+
+/// Sends `/init` and adds it to `times`. An error ends the attempt.
+pub(super) async fn initialize(
+    context: &Context,
+    work: &AcceptedWork,
+    action: &ResolvedAction,
+    lease: &mut Lease,
+    api_key: Option<&str>,
+    mut times: Times,
+) -> Result<Times, Attempt> {
+    let timeout = Duration::from_millis(action.action.limits.timeout_ms.into());
+    let env = match action.run_env(context.entities.keyring(), &work.init_env) {
+        Ok(env) => env,
+        Err(error) => return Err(unreadable(work, &error, times)),
+    };
+    let code = match Box::pin(code(context, work, action, lease)).await {
+        Ok(code) => code,
+        Err(response) => {
+            let now_ms = clock::unix_ms();
+            times = Times { start_ms: now_ms, end_ms: now_ms, ..times };
+            return Err(Attempt::Ran { response, times, reusable: false });
+        }
+    };
+    // Fetching and unpacking code is waiting time, like an image pull: it does not count towards the timeout.
+    times.wait_ms = clock::unix_ms().saturating_sub(work.received_ms);
+    let body = body(work, action, code, env, api_key);
+    times.start_ms = clock::unix_ms();
+    let system = context.entities.system_limits();
+    let system = AnswerLimits { limit: system.payload, truncation: system.truncation };
+    let called = call(lease, Endpoint::Init, &[body.as_bytes()], timeout, system).await;
+    let init_ms = called.elapsed.as_millis() as u64;
+    times.init_ms = Some(init_ms);
+    times.end_ms = times.start_ms + init_ms;
+    let loss = loss(context, lease, Endpoint::Init, &called).await;
+    match classify_init(&called, timeout, loss) {
+        InitVerdict::Initialized => {
+            tracing::debug!(target: LOG_TARGET, activation_id = %work.activation_id, init_ms, "container initialized");
+            lease.start_took += called.elapsed;
+            lease.set_initialized();
+        }
+        InitVerdict::Reschedule => return Err(not_started(&called)),
+        InitVerdict::Failed { response, timed_out } => {
+            times.timed_out = timed_out;
+            return Err(Attempt::Ran { response, times, reusable: false });
+        }
+    }
+    Ok(times)
+}
+
+/// Initializes a container without running an activation. An error is the reason, shortened for the log.
+pub(crate) async fn warm_up(
+    context: &Context,
+    work: &AcceptedWork,
+    action: &ResolvedAction,
+    lease: &mut Lease,
+) -> Result<(), String> {
+    let api_key = api_key(context, work, action);
+    match initialize(context, work, action, lease, api_key.as_deref(), Times::default()).await {
+        Ok(_) => Ok(()),
+        Err(Attempt::NotStarted { reason, .. }) => Err(reason),
+        Err(Attempt::Ran { response, .. }) => {
+            Err(response.result.map_or_else(String::new, |result| result.as_str().chars().take(200).collect()))
+        }
+    }
+}
+
+/// The code as `/init` presents it.
+enum Code {
+    /// The image brings its own.
+    None,
+    Text(String),
+    Binary(Bytes),
+    /// Already unpacked in this directory of the container.
+    Prepared(&'static str),
+}
+
+/// Reads the action's code, unless the back end has it cached. An error is the activation's response.
+async fn code(
+    context: &Context,
+    work: &AcceptedWork,
+    action: &ResolvedAction,
+    lease: &mut Lease,
+) -> Result<Code, Response> {
+    let unreadable = |reason: String| {
+        tracing::error!(target: LOG_TARGET, activation_id = %work.activation_id, %reason, "failed to read action code");
+        failure(ActivationStatus::WhiskError, messages::ACTION_FETCH_ERROR)
+    };
+    let unprepared = |error| match error {
+        CreateError::Developer(text) => failure(ActivationStatus::DeveloperError, &text),
+        CreateError::Platform(reason) => {
+            tracing::error!(target: LOG_TARGET, activation_id = %work.activation_id, %reason, "failed to prepare action code");
+            failure(ActivationStatus::WhiskError, messages::RESOURCE_PROVISION_ERROR)
+        }
+    };
+    let Some(stored) = action.action.exec.code() else { return Ok(Code::None) };
+    let offer = BinaryCode { sha256: &stored.sha256, namespace: action.action.path.namespace.as_str(), bytes: None };
+    let mut prepared = PreparedCode::Inline;
+    if stored.binary {
+        prepared = lease.container.prepare_code(offer).await.map_err(unprepared)?;
+    }
+    if let PreparedCode::Directory(directory) = prepared {
+        return Ok(Code::Prepared(directory));
+    }
+    let bytes = context.entities.code(action).await.map_err(|error| unreadable(error.to_string()))?;
+    let Some(bytes) = bytes else { return Ok(Code::None) };
+    if prepared == PreparedCode::NeedsBytes {
+        prepared =
+            lease.container.prepare_code(BinaryCode { bytes: Some(&bytes), ..offer }).await.map_err(unprepared)?;
+    }
+    match prepared {
+        PreparedCode::Directory(directory) => Ok(Code::Prepared(directory)),
+        _ if stored.binary => Ok(Code::Binary(bytes)),
+        _ => String::from_utf8(bytes.into()).map(Code::Text).map_err(|error| unreadable(error.to_string())),
+    }
+}
+
+fn body(
+    work: &AcceptedWork,
+    action: &ResolvedAction,
+    code: Code,
+    mut env: Vec<(String, String)>,
+    api_key: Option<&str>,
+) -> String {
+    let stored = &action.action;
+    let mut context = |name: &str, value: String| env.push((name.to_owned(), value));
+    context("__OW_NAMESPACE", work.namespace.to_string());
+    context("__OW_ACTION_NAME", action.full_name.clone());
+    context("__OW_ACTION_VERSION", action.version.clone());
+    context("__OW_ACTIVATION_ID", work.activation_id.to_string());
+    context("__OW_TRANSACTION_ID", transaction_id(&work.transaction_id).to_owned());
+    context("__OW_DEADLINE", (clock::unix_ms() + u64::from(stored.limits.timeout_ms)).to_string());
+    if let Some(key) = api_key {
+        context("__OW_API_KEY", key.to_owned());
+    }
+    let init = |code| Init { name: stored.name.as_str(), main: stored.exec.main(), code, env: &env }.body();
+    match code {
+        Code::None => init(None),
+        Code::Text(text) => init(Some(InitCode::Text(&text))),
+        Code::Binary(bytes) => init(Some(InitCode::Binary(&bytes))),
+        Code::Prepared(directory) => {
+            // Only Whisp's launchers receive this key, which goes beside `value`.
+            let mut body = init(Some(InitCode::Binary(&[])));
+            body.pop();
+            format!("{body},\"prepared\":{}}}", serde_json::json!({ "directory": directory }))
+        }
+    }
+}

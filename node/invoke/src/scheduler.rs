@@ -1,0 +1,242 @@
+//! Finds a container or a peer for an activation that missed the warm path.
+//!
+//! 1. The action's actor answers "run here" or "forward to that peer". It consults [`PeerChoice`].
+//! 2. If no peer takes the activation, it queues for a local container.
+//! 3. While it waits for memory, it tries the peers again whenever one gains capacity. Each load update wakes one
+//!    waiter, and the next is woken when that one has left. Waking all would send them all to the same node.
+
+mod forward;
+pub(crate) mod kinds;
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use futures_util::future::OptionFuture;
+use protocol::{NodeId, activation::Response, command::AcceptedWork};
+use tokio::sync::Notify;
+use whisp_cluster::sessions::lifecycle::Waiting;
+use whisp_containers::{
+    AcquireError, Lease,
+    placement::{
+        LocalState, Placed, Placement,
+        rules::{self, Wish},
+    },
+};
+use whisp_entities::resolved::ResolvedAction;
+
+pub(crate) use self::forward::{Offered, is_over};
+use crate::{
+    InvocationError, Invoked,
+    context::{ActiveGuard, Context},
+    job::{Job, need, never_ran},
+    start,
+};
+
+/// How long a waiter keeps its queue position while trying another node. Long enough for a rejection, and it bounds how
+/// long a container is held for a waiter that has left.
+const POSITION_TIMEOUT: Duration = Duration::from_millis(20);
+/// Delay before a new waiter considers other nodes. It doubles after each failed attempt, so work that no other node
+/// can run eventually gets a local container.
+const MIN_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(600);
+
+/// Chooses the node and the container of an activation.
+pub(crate) struct Scheduler {
+    context: Arc<Context>,
+    /// This node's CPU core count.
+    cores: u16,
+    /// Wakes one local waiter to check for capacity on other nodes.
+    pub load_changed: Notify,
+}
+
+/// Accepted work that this node owns.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Owned {
+    pub waiting: Waiting,
+    /// More work of its action is queued behind it.
+    pub has_followers: bool,
+}
+
+/// Where an activation came from, which determines how long it waits and how it leaves this node.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Source {
+    /// A blocking call that this node received.
+    Caller { deadline: Instant },
+    /// It waits without a deadline.
+    Shard(Owned),
+    /// Work that a peer forwarded. It can only go back to that peer, so no chains form.
+    Peer { deadline: Instant },
+}
+
+/// The outcome of scheduling.
+pub(crate) enum Scheduled {
+    /// A container of this node, or the reason why there is none.
+    Here(Result<Lease, AcquireError>),
+    /// The activation has left this node, with this outcome for its source.
+    Left(Result<Invoked, InvocationError>),
+    /// Its action has changed while it waited, so it must be decided again before it goes to a peer.
+    Outdated,
+}
+
+impl Scheduler {
+    pub fn new(context: Arc<Context>) -> Self {
+        let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u16);
+        Self { context, cores, load_changed: Notify::new() }
+    }
+
+    /// Whether `job` still resolves to `action` on this node.
+    pub async fn is_current(&self, job: &Job, action: &Arc<ResolvedAction>) -> bool {
+        let current = self.context.entities.action_for(&job.work).await;
+        current.is_ok_and(|current| current.is_some_and(|current| start::is_unchanged(action, &current)))
+    }
+
+    /// Finds a local container for `job`, or runs it on a peer. Cancel safe except while `job` is being forwarded.
+    /// A blocking call passes its `active` entry, whose cancellation ends it. Accepted work is cancelled in its shard.
+    pub async fn schedule(
+        self: &Arc<Self>,
+        job: &Job,
+        action: &Arc<ResolvedAction>,
+        source: Source,
+        active: Option<&ActiveGuard>,
+    ) -> Scheduled {
+        let mut placement: Option<Box<dyn Placement>> = None;
+        if !matches!(source, Source::Peer { .. }) && !self.context.members.live().is_empty() {
+            if !self.context.is_draining() && !self.context.space().was_short() {
+                let owned = if let Source::Shard(owned) = source { Some(owned) } else { None };
+                let wish = self.wish(&job.work, action, owned);
+                placement =
+                    Some(Box::new(PeerChoice { scheduler: Arc::clone(self), action: Arc::clone(action), wish }));
+            } else if let Some(outcome) = self.leave(job, action, source, None).await {
+                // This node takes no work, so the actor had nothing to decide.
+                return Scheduled::Left(outcome);
+            }
+        }
+
+        let load_changed = &self.load_changed;
+        let request = |placement| self.request_container(&job.work, action, source, placement);
+        let (mut answer, mut backoff) = (Box::pin(request(placement)), MIN_BACKOFF);
+        loop {
+            let placed = tokio::select! {
+                biased;
+                Some(()) = OptionFuture::from(active.map(ActiveGuard::cancelled)) => {
+                    if active.is_some_and(ActiveGuard::is_interrupted) {
+                        return Scheduled::Left(Err(InvocationError::Stopping));
+                    }
+                    let record = never_ran(&job.work, action, Response::cancelled());
+                    return Scheduled::Left(Ok(self.context.end_without_run(&job.work, record)));
+                }
+                placed = &mut answer => Some(placed),
+                () = self.peer_has_capacity(&job.work, action, backoff) => None,
+            };
+            let left = match placed {
+                Some(Ok(Placed::Here(lease))) => return Scheduled::Here(Ok(lease)),
+                Some(Err(error)) => return Scheduled::Here(Err(error)),
+                Some(Ok(Placed::Forward(peer))) => {
+                    // The new request joins the local queue only when polled, that is, if no peer takes the work.
+                    answer.set(request(None));
+                    self.leave(job, action, source, Some(peer)).await
+                }
+                None if !self.is_current(job, action).await => {
+                    load_changed.notify_one();
+                    return Scheduled::Outdated;
+                }
+                None => {
+                    backoff = (2 * backoff).min(MAX_BACKOFF);
+                    let mut leaving = Box::pin(self.leave(job, action, source, None));
+                    match tokio::time::timeout(POSITION_TIMEOUT, &mut leaving).await {
+                        Ok(left) => left,
+                        Err(_elapsed) => {
+                            // Give up the queue position.
+                            answer.set(request(None));
+                            load_changed.notify_one();
+                            leaving.await
+                        }
+                    }
+                }
+            };
+            if let Some(outcome) = left {
+                if self.context.is_draining() {
+                    // Wake the next waiter: all should leave a draining node.
+                    load_changed.notify_one();
+                }
+                return Scheduled::Left(outcome);
+            }
+        }
+    }
+
+    /// Asks the action's actor for a container, or for a peer if there is a `placement`. Cancel safe.
+    async fn request_container(
+        &self,
+        work: &AcceptedWork,
+        action: &ResolvedAction,
+        source: Source,
+        placement: Option<Box<dyn Placement>>,
+    ) -> Result<Placed, AcquireError> {
+        let pools = &self.context.pools;
+        if let Source::Caller { deadline } | Source::Peer { deadline } = source {
+            return pools.place(need(pools, work, action), Some(deadline), placement).await;
+        }
+        // Accepted work outlasts a full queue or disk.
+        let request = async {
+            if placement.is_some() {
+                match pools.place(need(pools, work, action), None, placement).await {
+                    Ok(Placed::Here(lease)) if self.context.space().was_short() => lease.give_back(),
+                    Err(AcquireError::Full) => {}
+                    placed => return placed,
+                }
+            }
+            self.context.container_and_disk_space(work, action).await.map(Placed::Here)
+        };
+        tokio::select! {
+            biased;
+            // Do not start a container for work that will not run.
+            () = self.context.stopping.cancelled() => Err(AcquireError::ShuttingDown),
+            placed = request => placed,
+        }
+    }
+
+    /// Passes `job` to another node, trying the peer `first` before others. `None` if no node took it.
+    async fn leave(
+        &self,
+        job: &Job,
+        action: &ResolvedAction,
+        source: Source,
+        first: Option<NodeId>,
+    ) -> Option<Result<Invoked, InvocationError>> {
+        match source {
+            Source::Caller { deadline } => self.run_elsewhere(job, action, deadline, first).await,
+            Source::Shard(owned) => {
+                let offered = self.start_elsewhere(owned, job, action, first).await;
+                (offered == Offered::Started).then_some(Ok(Invoked::Accepted(owned.waiting.id)))
+            }
+            Source::Peer { .. } => Some(Err(InvocationError::SentBack)),
+        }
+    }
+
+    /// Sleeps for `backoff`, then waits for a load update that shows capacity for `work` elsewhere.
+    async fn peer_has_capacity(&self, work: &AcceptedWork, action: &ResolvedAction, backoff: Duration) {
+        tokio::time::sleep(backoff).await;
+        loop {
+            self.load_changed.notified().await;
+            if self.sees_vacancy(work, action) {
+                return;
+            }
+        }
+    }
+}
+
+/// The placement that an actor consults for one activation.
+struct PeerChoice {
+    scheduler: Arc<Scheduler>,
+    action: Arc<ResolvedAction>,
+    wish: Wish,
+}
+
+impl Placement for PeerChoice {
+    fn better_peer(&self, local: LocalState) -> Option<NodeId> {
+        let wish = rules::for_miss(self.wish, &local)?;
+        self.scheduler.better_place(&self.scheduler.node_load(local.load), &self.action, &wish, &[])
+    }
+}

@@ -1,0 +1,119 @@
+//! Finds out which nodes can run an action's kind.
+
+use std::time::{Duration, Instant};
+
+use protocol::{ActivationStatus, NodeId, activation::Response, entity::Exec};
+use whisp_base::task;
+use whisp_containers::kinds::BUILTIN;
+use whisp_entities::resolved::ResolvedAction;
+use whisp_transport::liveness::Member;
+
+use super::Scheduler;
+use crate::{FULL_PAUSE, job::failure};
+
+/// How long to wait for a node of the cluster whose kinds are unknown, before concluding that no node runs a kind.
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum delay between attempts to forward.
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
+
+/// Whether another node runs a kind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Support {
+    /// A live peer does.
+    Live,
+    /// A peer may, because its kinds are unknown.
+    Unknown,
+    None,
+}
+
+/// The state of repeated attempts to forward one activation.
+pub(crate) struct Attempts {
+    since: Instant,
+    backoff: Duration,
+}
+
+impl Attempts {
+    pub fn new() -> Self {
+        Self { since: Instant::now(), backoff: FULL_PAUSE }
+    }
+
+    pub fn elapsed(&self) -> Duration {
+        self.since.elapsed()
+    }
+
+    pub async fn pause(&mut self) {
+        tokio::time::sleep(self.backoff).await;
+        self.backoff = (2 * self.backoff).min(MAX_BACKOFF);
+    }
+}
+
+impl Scheduler {
+    /// Whether this node can start a container for `action`.
+    pub fn runs_here(&self, action: &ResolvedAction) -> bool {
+        managed_kind(action).is_none_or(|kind| self.context.members.runs_here(kind))
+    }
+
+    /// Whether `node` has said that it cannot run `action`.
+    pub fn is_unable(&self, node: NodeId, action: &ResolvedAction) -> bool {
+        managed_kind(action).is_some_and(|kind| self.context.members.peer_kinds().runs(node, kind) == Some(false))
+    }
+
+    /// Those of the live `peers` that `action` may be sent to. A peer whose kinds are unknown counts, unless this node
+    /// cannot run the action and knows a peer that can.
+    pub fn candidates<'a>(&self, peers: impl Iterator<Item = &'a Member>, action: &ResolvedAction) -> Vec<&'a Member> {
+        let Some(kind) = managed_kind(action) else { return peers.collect() };
+        let kinds = self.context.members.peer_kinds();
+        let mut candidates: Vec<_> = peers.filter(|peer| kinds.runs(peer.node, kind) != Some(false)).collect();
+        if candidates.iter().any(|peer| kinds.knows(peer.node)) && !self.runs_here(action) {
+            candidates.retain(|peer| kinds.knows(peer.node));
+        }
+        candidates
+    }
+
+    /// Whether a peer runs `action`, which has been refused in all `attempts`.
+    pub async fn support(&self, action: &ResolvedAction, attempts: &Attempts) -> Support {
+        // Check this first: a node may publish its kinds in between.
+        let may_learn = attempts.since.elapsed() < DISCOVERY_TIMEOUT && self.has_unknown_peer().await;
+        match self.context.members.peer_kinds().all().contains(action.action.exec.kind()) {
+            true => Support::Live,
+            false if may_learn => Support::Unknown,
+            false => Support::None,
+        }
+    }
+
+    /// Whether the kinds of a running peer are unknown. Gossip alone would miss peers right after this node's start.
+    async fn has_unknown_peer(&self) -> bool {
+        let groups = &self.context.groups;
+        let meta = groups.store().meta();
+        let Ok(Ok(sessions)) = task::blocking(move || meta.sessions()).await else { return true };
+        let (live, kinds) = (self.context.members.live(), self.context.members.peer_kinds());
+        let in_session = sessions.iter().filter(|newest| newest.open).map(|newest| newest.session.node);
+        in_session.chain(live.iter().map(|peer| peer.node)).any(|node| node != groups.node() && !kinds.knows(node))
+    }
+
+    /// Waits until the kinds of all running peers are known, or the wait for them times out.
+    pub async fn discover_kinds(&self) {
+        let mut attempts = Attempts::new();
+        while attempts.elapsed() < DISCOVERY_TIMEOUT && self.has_unknown_peer().await {
+            attempts.pause().await;
+        }
+    }
+}
+
+/// The response of an activation whose kind no node runs.
+pub(crate) fn unsupported(action: &ResolvedAction) -> Response {
+    let text = format!(
+        "No live node runs the kind '{}'. Update the action to a kind that GET / lists, or ask the operator to install \
+         its runtime or map the kind in [runtimes.interpreters].",
+        action.action.exec.kind()
+    );
+    failure(ActivationStatus::DeveloperError, &text)
+}
+
+/// `None` for a blackbox action: every backend offers that kind, and decides by the image. Likewise for a built-in one.
+fn managed_kind(action: &ResolvedAction) -> Option<&str> {
+    match &action.action.exec {
+        Exec::Managed { kind, .. } => (kind != BUILTIN).then_some(kind),
+        Exec::Blackbox { .. } | Exec::Sequence { .. } => None,
+    }
+}

@@ -1,0 +1,228 @@
+//! Decides whether work still runs, and with which version, parameters and identity.
+//!
+//! Every call, rule activation, step, retry and redrive passes [`decide`] just before it starts, because anything may
+//! have changed while it waited. [`Facts::read`] does the reading, so the decision itself has no I/O.
+
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use protocol::{
+    Activation, ActivationStatus, RawJson, activation::Response, command::AcceptedWork, limits::EffectiveLimits,
+    messages,
+};
+use raft_store::mistakes::{self, Regression};
+use whisp_base::clock;
+use whisp_containers::kinds::BUILTIN;
+use whisp_entities::{
+    EntityError,
+    arguments::ArgumentsError,
+    auth::Standing,
+    resolved::{ActionType, ResolvedAction},
+};
+
+use crate::{
+    activations::record,
+    context::Context,
+    flow,
+    job::{Job, failure},
+};
+
+const LOG_TARGET: &str = "node::invoke::accepted::dispatch";
+
+/// The current state of everything that a decision depends on.
+pub(crate) struct Facts {
+    caller: Standing,
+    /// The version that the work would run now, or the response if there is none.
+    action: Result<Arc<ResolvedAction>, Response>,
+    /// Those of the invoking namespace.
+    limits: Arc<EffectiveLimits>,
+}
+
+pub(crate) enum Verdict {
+    /// The job runs this version, and its arguments now include that version's parameters.
+    Run(Arc<ResolvedAction>),
+    /// The job is replaced by the next step of a flow: of this action, or of the flow that the job is a step of.
+    Expand(Arc<ResolvedAction>),
+    Reject(Box<Rejection>),
+}
+
+/// The end of work that does not run.
+pub(crate) struct Rejection {
+    pub record: Activation,
+    pub visibility: Visibility,
+}
+
+/// Whether the end of work may leave records and usage.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Visibility {
+    Normal,
+    /// Its user is blocked or deleted.
+    Hidden,
+}
+
+impl From<Activation> for Box<Rejection> {
+    fn from(record: Activation) -> Self {
+        Self::new(Rejection { record, visibility: Visibility::Normal })
+    }
+}
+
+impl Facts {
+    /// Reads this node's replica. A caller that needs every acknowledged write catches up first.
+    pub async fn read(context: &Context, job: &Job) -> Self {
+        let (work, entities) = (&job.work, &context.entities);
+        let action = match &job.flow {
+            Some(position) if job.is_unresolved() => flow::resolve_again(entities, work, position)
+                .await
+                .map_err(|error| flow::unresolved_response(position, &work.action, &error)),
+            _ => match entities.action_for(work).await {
+                Ok(action) => {
+                    action.ok_or_else(|| failure(ActivationStatus::ApplicationError, messages::ACTION_REMOVED))
+                }
+                Err(error) => Err(unreadable(work, &error)),
+            },
+        };
+        Self::with_caller(context, job, action).await
+    }
+
+    /// The facts of a blocking call or step that has just resolved `action`. A call has just been authenticated too.
+    pub async fn of_new(context: &Context, job: &Job, action: Arc<ResolvedAction>) -> Self {
+        if job.flow.is_some() {
+            return Box::pin(Self::with_caller(context, job, Ok(action))).await;
+        }
+        let limits = context.entities.limits_in_effect(&job.work.namespace);
+        Self { caller: Standing::Active, action: Ok(action), limits }
+    }
+
+    async fn with_caller(context: &Context, job: &Job, action: Result<Arc<ResolvedAction>, Response>) -> Self {
+        let limits = context.entities.limits_in_effect(&job.work.namespace);
+        match context.keys.standing(&job.work, job.invoked_ms).await {
+            Ok(caller) => Self { caller, action, limits },
+            Err(error) => Self { caller: Standing::Active, action: Err(unreadable(&job.work, &error)), limits },
+        }
+    }
+}
+
+/// Can be repeated with newer `facts`: each decision replaces the parameters that the last one merged into `job`.
+pub(crate) fn decide(job: &mut Job, facts: Facts) -> Verdict {
+    let Facts { caller, action, limits } = facts;
+    let version = action.as_ref().ok().map(|action| action.action.version);
+    let reject = |work: &AcceptedWork, version, response, visibility| {
+        let record = record::fallback(work, version, response, clock::unix_ms());
+        Verdict::Reject(Box::new(Rejection { record, visibility }))
+    };
+    let is_stopped = match caller {
+        Standing::Active => false,
+        Standing::Blocked => true,
+        Standing::Deleted => !mistakes::has(Regression::RunsForDeletedUsers),
+    };
+    if is_stopped {
+        let response = failure(ActivationStatus::ApplicationError, messages::NAMESPACE_BLACKLISTED);
+        return reject(&job.work, version, response, Visibility::Hidden);
+    }
+    let action = match action {
+        Ok(action) => action,
+        Err(response) => return reject(&job.work, None, response, Visibility::Normal),
+    };
+
+    let is_conducting = job.flow.as_deref().is_some_and(flow::awaits_conductor);
+    let expands = match action.action_type {
+        _ if job.is_unresolved() => true,
+        ActionType::Primitive => false,
+        // A composition runs its conductor as a step.
+        ActionType::Conductor if is_conducting => false,
+        // A flow needs the caller's own input, because each of its steps merges its own parameters.
+        ActionType::Conductor | ActionType::Sequence if job.unmerged.is_some() && !is_conducting => true,
+        ActionType::Conductor | ActionType::Sequence => {
+            let response = failure(ActivationStatus::WhiskError, messages::ACTION_VERSION_MISMATCH);
+            return reject(&job.work, None, response, Visibility::Normal);
+        }
+    };
+    if let Some(unmerged) = &mut job.unmerged
+        && let Err(error) = unmerged.merge(&mut job.work, &action, expands)
+    {
+        let response = failure(ActivationStatus::ApplicationError, &error.to_string());
+        return reject(&job.work, None, response, Visibility::Normal);
+    }
+    if expands {
+        return Verdict::Expand(action);
+    }
+    match check_limits(&action, &limits) {
+        Ok(()) => Verdict::Run(action),
+        Err(text) => reject(&job.work, version, failure(ActivationStatus::ApplicationError, &text), Visibility::Normal),
+    }
+}
+
+/// Checks that the stored limits of `action` are within the `limits` of the invoking namespace.
+pub(crate) fn check_limits(action: &ResolvedAction, limits: &EffectiveLimits) -> Result<(), String> {
+    // Namespaces cannot choose the limits of built-in actions.
+    if action.action.exec.kind() == BUILTIN { Ok(()) } else { limits.check_stored(&action.action.limits) }
+}
+
+/// Whether work that was prepared for `decided` may start as it is, now that it resolves to `current`.
+pub(crate) fn is_unchanged(decided: &Arc<ResolvedAction>, current: &Arc<ResolvedAction>) -> bool {
+    Arc::ptr_eq(decided, current) || decided.revision == current.revision && decided.parameters == current.parameters
+}
+
+fn unreadable(work: &AcceptedWork, error: &EntityError) -> Response {
+    tracing::error!(target: LOG_TARGET, activation_id = %work.activation_id, %error, "failed to read action");
+    let text = match error {
+        EntityError::Refused(..) | EntityError::Corrupted(_) => messages::ACTION_VERSION_MISMATCH,
+        _ => messages::ACTION_FETCH_ERROR,
+    };
+    failure(ActivationStatus::WhiskError, text)
+}
+
+/// Marks work that was stored without its action's parameters, and so gets those that are current at its start.
+#[derive(Debug, Clone)]
+pub(crate) struct Unmerged {
+    origin: Origin,
+    /// The action whose parameters the work has now.
+    merged: Option<Arc<ResolvedAction>>,
+    /// The arguments and init parameters of the work before that, if they differ.
+    own: Option<(String, Vec<(String, String)>)>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// The input of a fire. It may not override final parameters, which an update may have added.
+    Rule,
+    /// A retryable call or step. A call was checked against final parameters at its acceptance.
+    Attempt,
+}
+
+impl Unmerged {
+    pub fn new(origin: Origin) -> Box<Self> {
+        Box::new(Self { origin, merged: None, own: None })
+    }
+
+    fn merge(
+        &mut self,
+        work: &mut AcceptedWork,
+        action: &Arc<ResolvedAction>,
+        expands: bool,
+    ) -> Result<(), ArgumentsError> {
+        if self.merged.as_ref().is_some_and(|merged| is_unchanged(merged, action)) {
+            return Ok(());
+        }
+        self.merged = None;
+        if let Some(own) = self.own.take() {
+            (work.arguments, work.init_env) = own;
+        }
+        // The input may be large, and was validated when it was loaded.
+        let merged = match self.origin {
+            _ if action.takes_payload_as_is() => None,
+            Origin::Rule => Some(action.arguments(&work.arguments)?),
+            Origin::Attempt if expands => None,
+            Origin::Attempt => Some(action.step_arguments(&RawJson::checked(&work.arguments))?),
+        };
+        if let Some(merged) = merged {
+            let init_env = [work.init_env.clone(), merged.init_env].concat();
+            let arguments = std::mem::replace(&mut work.arguments, merged.run.as_str().to_owned());
+            self.own = Some((arguments, std::mem::replace(&mut work.init_env, init_env)));
+        }
+        self.merged = Some(Arc::clone(action));
+        Ok(())
+    }
+}

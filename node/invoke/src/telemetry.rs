@@ -1,0 +1,328 @@
+//! Logging: output, format, and the transaction ID that correlates the lines of a request.
+//!
+//! Messages are constant text with fields. Parameters, results and keys are never logged.
+//!
+//! Traces are separate from logs: `protocol::trace` carries a trace with its work, `tracer` builds spans, and `export` sends
+//! them.
+
+#[doc(hidden)]
+pub mod export;
+#[doc(hidden)]
+pub mod tracer;
+
+use std::{fmt, io::IsTerminal};
+
+use protocol::{
+    TransactionId,
+    trace::{TraceContext, transaction_id},
+};
+use tokio::task::futures::TaskLocalFuture;
+use tracing::{
+    Event, Level, Metadata, Subscriber,
+    level_filters::LevelFilter,
+    span::{Attributes, Id, Record},
+    subscriber::Interest,
+};
+use tracing_subscriber::{
+    EnvFilter, Layer,
+    fmt::{
+        FmtContext, FormatEvent, FormatFields, MakeWriter,
+        format::{JsonFields, Writer},
+    },
+    layer::{Context, SubscriberExt},
+    registry::LookupSpan,
+    util::SubscriberInitExt,
+};
+
+use crate::config::LogFormat;
+
+const LOG_TARGET: &str = "node::telemetry";
+
+/// Environment variable that chooses what is logged, such as `debug` or `info,node::containers=trace`.
+pub const FILTER_VARIABLE: &str = "WHISP_LOG";
+/// Silences noise: openraft logs every election at `info`, and actix logs malformed requests as errors.
+const DEFAULT_FILTER: &str = "info,openraft=error,actix_server=warn,actix_http::h1=off";
+
+/// [`FILTER_VARIABLE`] is not a valid filter.
+#[derive(Debug, thiserror::Error)]
+#[error("{FILTER_VARIABLE}={value:?} is not a valid log filter: {reason}")]
+pub struct FilterError {
+    value: String,
+    reason: String,
+}
+
+/// Sends logs, panics among them, to stderr from now on. Once per process; a second call changes nothing.
+///
+/// # Errors
+/// [`FilterError`].
+pub fn init(format: LogFormat) -> Result<(), FilterError> {
+    let filter = filter(std::env::var(FILTER_VARIABLE).ok())?;
+    let lines = lines(format, std::io::stderr, std::io::stderr().is_terminal());
+    let done = tracing_subscriber::registry().with(WithExtra(filter)).with(lines).try_init();
+    if done.is_ok() {
+        std::panic::set_hook(Box::new(|panic| {
+            let backtrace = std::backtrace::Backtrace::capture();
+            tracing::error!(target: LOG_TARGET, %panic, %backtrace, "a thread panicked: please report this");
+        }));
+    }
+    Ok(())
+}
+
+fn filter(value: Option<String>) -> Result<EnvFilter, FilterError> {
+    let value = value.filter(|value| !value.trim().is_empty()).unwrap_or_else(|| DEFAULT_FILTER.to_owned());
+    EnvFilter::try_new(&value).map_err(|error| FilterError { value, reason: error.to_string() })
+}
+
+/// The logging context of one request.
+#[derive(Debug, Clone)]
+pub struct Transaction {
+    /// May be followed by a trace context, which log lines leave out.
+    pub id: TransactionId,
+    /// `X-OW-EXTRA-LOGGING: on`: lines at `debug` are logged, too.
+    pub extra_logging: bool,
+}
+
+tokio::task_local! {
+    // A span would be created, formatted and closed for every request, although few requests log. A task-local is read
+    // only when a line is written or a `debug` event is filtered.
+    static TRANSACTION: Option<Transaction>;
+}
+
+/// Tags the log lines of `future` with `transaction`. Spawned tasks need [`in_this_transaction`].
+pub fn in_transaction<F: Future>(transaction: Transaction, future: F) -> TaskLocalFuture<Option<Transaction>, F> {
+    TRANSACTION.scope(Some(transaction), future)
+}
+
+/// Propagates the current transaction to `future`, for spawning it as a task.
+pub fn in_this_transaction<F: Future>(future: F) -> TaskLocalFuture<Option<Transaction>, F> {
+    TRANSACTION.scope(this_transaction(), future)
+}
+
+/// The trace context of the current transaction.
+#[doc(hidden)]
+pub fn current_trace() -> Option<TraceContext> {
+    TRANSACTION.try_with(|this| TraceContext::carried_by(&this.as_ref()?.id.0)).ok().flatten()
+}
+
+fn this_transaction() -> Option<Transaction> {
+    // `try_with` fails outside a transaction scope.
+    TRANSACTION.try_with(Clone::clone).ok().flatten()
+}
+
+/// An [`EnvFilter`] that also passes Whisp's `debug` events in transactions with extra logging.
+///
+/// Source: apache/openwhisk `Logging.scala`, `debug`.
+struct WithExtra(EnvFilter);
+
+impl WithExtra {
+    fn may_be_extra(metadata: &Metadata<'_>) -> bool {
+        *metadata.level() == Level::DEBUG && metadata.target().starts_with(TARGET_PREFIX)
+    }
+}
+
+/// Targets of this program.
+const TARGET_PREFIX: &str = "node::";
+
+impl<S: Subscriber> Layer<S> for WithExtra {
+    fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
+        let interest = Layer::<S>::register_callsite(&self.0, metadata);
+        // `sometimes` makes tracing call `enabled` for each event.
+        if interest.is_never() && Self::may_be_extra(metadata) { Interest::sometimes() } else { interest }
+    }
+
+    fn enabled(&self, metadata: &Metadata<'_>, context: Context<'_, S>) -> bool {
+        let extra = || TRANSACTION.try_with(|this| this.as_ref().is_some_and(|this| this.extra_logging)) == Ok(true);
+        Layer::<S>::enabled(&self.0, metadata, context) || (Self::may_be_extra(metadata) && extra())
+    }
+
+    fn max_level_hint(&self) -> Option<LevelFilter> {
+        Layer::<S>::max_level_hint(&self.0).map(|hint| hint.max(LevelFilter::DEBUG))
+    }
+
+    fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, context: Context<'_, S>) {
+        self.0.on_new_span(attributes, id, context);
+    }
+
+    fn on_record(&self, id: &Id, values: &Record<'_>, context: Context<'_, S>) {
+        Layer::<S>::on_record(&self.0, id, values, context);
+    }
+
+    fn on_enter(&self, id: &Id, context: Context<'_, S>) {
+        self.0.on_enter(id, context);
+    }
+
+    fn on_exit(&self, id: &Id, context: Context<'_, S>) {
+        self.0.on_exit(id, context);
+    }
+
+    fn on_close(&self, id: Id, context: Context<'_, S>) {
+        Layer::<S>::on_close(&self.0, id, context);
+    }
+}
+
+/// Builds the formatting layer.
+fn lines<S, W>(format: LogFormat, writer: W, colours: bool) -> Box<dyn Layer<S> + Send + Sync>
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
+{
+    let layer = tracing_subscriber::fmt::layer().with_writer(writer);
+    let text = tracing_subscriber::fmt::format();
+    match format {
+        LogFormat::Text => {
+            let text = text.with_ansi(colours);
+            layer.with_ansi(colours).event_format(Lines { one: text, name: name_in_text }).boxed()
+        }
+        LogFormat::Json => {
+            let json = text.json().flatten_event(true).with_span_list(false);
+            layer.fmt_fields(JsonFields::new()).event_format(Lines { one: json, name: name_in_json }).boxed()
+        }
+    }
+}
+
+/// Formats an event with `one` and appends the transaction ID, if any.
+struct Lines<F> {
+    one: F,
+    /// Appends the ID to a line. The client can choose the ID, so it is quoted.
+    name: fn(&str, &str) -> String,
+}
+
+fn name_in_text(line: &str, transaction: &str) -> String {
+    format!("{line} transid={transaction:?}")
+}
+
+fn name_in_json(line: &str, transaction: &str) -> String {
+    let object = line.strip_suffix('}').unwrap_or(line);
+    format!("{object},\"transid\":{}}}", serde_json::Value::from(transaction))
+}
+
+impl<S, N, F> FormatEvent<S, N> for Lines<F>
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    N: for<'a> FormatFields<'a> + 'static,
+    F: FormatEvent<S, N>,
+{
+    fn format_event(&self, context: &FmtContext<'_, S, N>, mut writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
+        let Some(transaction) = this_transaction() else {
+            return self.one.format_event(context, writer, event);
+        };
+        let mut line = String::new();
+        self.one.format_event(context, Writer::new(&mut line), event)?;
+        writeln!(writer, "{}", (self.name)(line.trim_end_matches('\n'), transaction_id(&transaction.id.0)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{io::Write, sync::Arc};
+
+    use parking_lot::Mutex;
+
+    use super::*;
+
+    #[derive(Clone, Default)]
+    struct Buffer(Arc<Mutex<Vec<u8>>>);
+
+    impl Write for Buffer {
+        fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+            self.0.lock().write(bytes)
+        }
+
+        fn flush(&mut self) -> std::io::Result<()> {
+            Ok(())
+        }
+    }
+
+    fn transaction(extra_logging: bool) -> Transaction {
+        let id = TraceContext { trace: 1, span: 1, sampled: true }.appended_to("t\"1");
+        Transaction { id: TransactionId(id.into()), extra_logging }
+    }
+
+    #[test]
+    fn extra_logging_adds_what_is_said_at_debug_in_its_transaction_and_nowhere_else() {
+        let buffer = Buffer::default();
+        let writer = buffer.clone();
+        let filter = WithExtra(filter(None).unwrap());
+        let subscriber =
+            tracing_subscriber::registry().with(filter).with(lines(LogFormat::Text, move || writer.clone(), false));
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let speak = |number: u8| async move {
+            tracing::debug!(target: LOG_TARGET, number, "at debug");
+            tracing::trace!(target: LOG_TARGET, number, "at trace");
+            tracing::debug!(target: "openraft", number, "of another");
+            tracing::info!(target: LOG_TARGET, number, "at info");
+        };
+        tracing::subscriber::with_default(subscriber, || {
+            runtime.block_on(speak(1));
+            runtime.block_on(in_transaction(transaction(false), speak(2)));
+            runtime.block_on(in_transaction(transaction(true), async move {
+                speak(3).await;
+                tokio::spawn(in_this_transaction(speak(4))).await.unwrap();
+            }));
+            runtime.block_on(speak(5));
+        });
+        let text = String::from_utf8(buffer.0.lock().clone()).unwrap();
+        let found: Vec<&str> =
+            text.lines().filter_map(|line| line.split_once(" at ")?.1.split(" transid").next()).collect();
+        assert_eq!(
+            found,
+            [
+                "info number=1",
+                "info number=2",
+                "debug number=3",
+                "info number=3",
+                "debug number=4",
+                "info number=4",
+                "info number=5"
+            ],
+            "{text}"
+        );
+        assert!(!text.contains("of another"), "{text}");
+    }
+
+    /// Three lines: without a transaction, in one, and in a task that goes on with it.
+    fn logged(format: LogFormat) -> Vec<String> {
+        let buffer = Buffer::default();
+        let writer = buffer.clone();
+        let subscriber = tracing_subscriber::registry().with(lines(format, move || writer.clone(), false));
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        tracing::subscriber::with_default(subscriber, || {
+            runtime.block_on(in_this_transaction(async { tracing::info!(target: LOG_TARGET, "nobody asked") }));
+            runtime.block_on(in_transaction(transaction(false), async {
+                tracing::warn!(target: LOG_TARGET, activation_id = "a1", "it failed");
+                let beside = async { tracing::warn!(target: LOG_TARGET, "it failed beside") };
+                tokio::spawn(in_this_transaction(beside)).await.unwrap();
+            }));
+        });
+        String::from_utf8(buffer.0.lock().clone()).unwrap().lines().map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn lines_of_a_transaction_name_it_in_json() {
+        let lines: Vec<serde_json::Value> =
+            logged(LogFormat::Json).iter().map(|line| serde_json::from_str(line).expect(line)).collect();
+        let [outside, inside, beside] = &lines[..] else { panic!("{lines:?}") };
+        assert_eq!((&outside["message"], outside.get("transid")), (&"nobody asked".into(), None));
+        assert_eq!((&inside["level"], &inside["message"]), (&"WARN".into(), &"it failed".into()));
+        assert_eq!((&inside["activation_id"], &inside["transid"]), (&"a1".into(), &"t\"1".into()));
+        assert_eq!((&beside["message"], &beside["transid"]), (&"it failed beside".into(), &"t\"1".into()));
+    }
+
+    #[test]
+    fn lines_of_a_transaction_name_it_in_text() {
+        let lines = logged(LogFormat::Text);
+        let [outside, inside, beside] = &lines[..] else { panic!("{lines:?}") };
+        assert!(outside.ends_with(" nobody asked"), "{outside}");
+        assert!(inside.ends_with(r#" it failed activation_id="a1" transid="t\"1""#), "{inside}");
+        assert!(beside.ends_with(r#" it failed beside transid="t\"1""#), "{beside}");
+    }
+
+    #[test]
+    fn the_filter_is_the_variable_or_the_default() {
+        assert_eq!(filter(None).unwrap().to_string().len(), DEFAULT_FILTER.len());
+        assert_eq!(filter(Some(" ".into())).unwrap().to_string().len(), DEFAULT_FILTER.len());
+        assert_eq!(filter(Some("debug".into())).unwrap().to_string(), "debug");
+        let error = filter(Some("node=loudly".into())).unwrap_err().to_string();
+        assert!(error.starts_with("WHISP_LOG=\"node=loudly\" is not a valid log filter: "), "{error}");
+    }
+}

@@ -1,0 +1,117 @@
+//! Sums the usage of activations whose records are not stored, and commits it in batches.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use protocol::{
+    Activation, ShardId,
+    command::{ShardOp, ShardReply},
+    level::Feature,
+    usage::{AddUsage, BatchId, Totals, UsageKey, usage_at},
+};
+use tokio::{runtime::Handle, sync::Notify};
+use whisp_cluster::raft::Groups;
+
+const LOG_TARGET: &str = "node::usage::meter";
+
+/// How long usage is summed before it is committed, and so how much of it a crash can lose.
+const FLUSH_DELAY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// How long a stopping node waits for a leader.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+/// A row is at most about 1 KiB, so a batch fits into a log entry.
+const BATCH_ROWS: usize = 512;
+/// Beyond this many uncommitted rows in a shard, further actions of a namespace share the row [`OTHER`].
+const MAX_PENDING_ROWS: usize = 10_000;
+const OTHER: &str = "(other)";
+
+pub(crate) struct Meter {
+    groups: Groups,
+    shards: Vec<Arc<ShardMeter>>,
+}
+
+struct ShardMeter {
+    groups: Groups,
+    shard: ShardId,
+    pending: Mutex<BTreeMap<UsageKey, Totals>>,
+    added: Notify,
+    /// The last batch. Locked while one is in flight, because the shard rejects batches that arrive out of order.
+    last_batch: tokio::sync::Mutex<BatchId>,
+}
+
+impl Meter {
+    pub fn start(groups: &Groups, runtime: &Handle) -> Self {
+        let start = |shard| {
+            let meter = Arc::new(ShardMeter {
+                groups: groups.clone(),
+                shard,
+                pending: Mutex::default(),
+                added: Notify::new(),
+                last_batch: BatchId { process: rand::random(), sequence: 0 }.into(),
+            });
+            runtime.spawn(groups.stopped().run_until_cancelled_owned(Arc::clone(&meter).run()));
+            meter
+        };
+        Self { groups: groups.clone(), shards: groups.shards().map(start).collect() }
+    }
+
+    pub fn add(&self, record: &Activation) {
+        let Some((mut key, totals)) = usage_at(self.groups.feature_level(), record) else { return };
+        if self.groups.require(Feature::Usage).is_err() {
+            return;
+        }
+        let meter = &self.shards[usize::from(self.groups.shard_of(&key.namespace).0)];
+        let mut pending = meter.pending.lock();
+        if pending.is_empty() {
+            meter.added.notify_one();
+        } else if pending.len() >= MAX_PENDING_ROWS && !pending.contains_key(&key) {
+            OTHER.clone_into(&mut key.action);
+        }
+        pending.entry(key).or_default().add(&totals);
+    }
+
+    /// Commits all pending usage before shutdown.
+    pub async fn flush(&self) {
+        let flushed = join_all(self.shards.iter().map(|meter| meter.flush()));
+        if tokio::time::timeout(SHUTDOWN_TIMEOUT, flushed).await.is_err() {
+            tracing::warn!(target: LOG_TARGET, "timed out committing the usage of activations without records");
+        }
+    }
+}
+
+impl ShardMeter {
+    async fn run(self: Arc<Self>) {
+        loop {
+            self.added.notified().await;
+            tokio::time::sleep(FLUSH_DELAY).await;
+            self.flush().await;
+        }
+    }
+
+    async fn flush(&self) {
+        let mut batch = self.last_batch.lock().await;
+        let pending: Vec<_> = std::mem::take(&mut *self.pending.lock()).into_iter().collect();
+        for rows in pending.chunks(BATCH_ROWS) {
+            batch.sequence += 1;
+            self.commit(*batch, rows).await;
+        }
+    }
+
+    async fn commit(&self, batch: BatchId, rows: &[(UsageKey, Totals)]) {
+        loop {
+            if let Some(session) = self.groups.session() {
+                let op = ShardOp::AddUsage(Arc::new(AddUsage { session, batch, rows: rows.to_vec() }));
+                match self.groups.insist_shard(self.shard, op).await {
+                    Ok(ShardReply::Accepted | ShardReply::Duplicate) => return,
+                    // The next session repeats the batch.
+                    Ok(ShardReply::SessionFenced) => {}
+                    outcome => {
+                        return tracing::error!(target: LOG_TARGET, shard = %self.shard, ?outcome, "failed to commit usage");
+                    }
+                }
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! Reads the totals from the shards, then groups and prices them.
+
+use std::collections::BTreeMap;
+
+use protocol::{
+    EntityName, ShardId,
+    level::{Feature, NotFinalized},
+    peer::leader::{Found, Query},
+    usage::{Totals, UsageKey, UsageQuery},
+};
+use serde::{Deserialize, Serialize};
+use whisp_base::clock;
+use whisp_cluster::raft::{Groups, ProposeError};
+
+use super::request::{Grouping, Request, date};
+use crate::config::Prices;
+
+const PAGE_ROWS: u32 = 1000;
+const MAX_ROWS: usize = 50_000;
+const MB_MS_PER_GB_SECOND: f64 = 1024.0 * 1000.0;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Report {
+    pub from: String,
+    pub to: String,
+    pub(super) by: Grouping,
+    pub prices: Prices,
+    pub(super) rows: Vec<Row>,
+    pub(super) total: Figures,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Row {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub day: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub action: Option<String>,
+    #[serde(flatten)]
+    pub figures: Figures,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Figures {
+    pub activations: u64,
+    pub failures: u64,
+    pub cold_starts: u64,
+    pub duration_ms: u64,
+    pub billed_ms: u64,
+    pub gb_seconds: f64,
+    pub cost: f64,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum UsageError {
+    #[error("{0}")]
+    Invalid(String),
+    #[error(transparent)]
+    NotFinalized(#[from] NotFinalized),
+    #[error(transparent)]
+    Unavailable(#[from] ProposeError),
+}
+
+/// Produces reports. Cheap to clone.
+#[derive(Clone)]
+pub struct Reports {
+    groups: Groups,
+    prices: Prices,
+}
+
+type GroupKey = (Option<u32>, Option<String>, Option<String>);
+
+impl Reports {
+    pub fn new(groups: Groups, prices: Prices) -> Self {
+        Self { groups, prices }
+    }
+
+    pub async fn report(&self, request: &Request) -> Result<Report, UsageError> {
+        let ((first_day, last_day), by) = (request.days(clock::unix_ms())?, request.grouping()?);
+        let name =
+            |text| EntityName::new(text).map_err(|_| UsageError::Invalid(format!("{text:?} is not a namespace")));
+        let namespace = request.namespace.as_deref().map(name).transpose()?;
+        self.groups.require(Feature::Usage)?;
+        let shards = match &namespace {
+            Some(namespace) => vec![self.groups.shard_of(namespace)],
+            None => self.groups.shards().collect(),
+        };
+        let mut grouped = BTreeMap::new();
+        for shard in shards {
+            let query = UsageQuery { namespace: namespace.clone(), first_day, last_day, after: None, limit: PAGE_ROWS };
+            self.read(shard, query, by, &mut grouped).await?;
+        }
+        let mut total = Totals::default();
+        grouped.values().for_each(|totals| total.add(totals));
+        let row = |((day, namespace, action), totals): (GroupKey, Totals)| Row {
+            day: day.map(|day| date(day).to_string()),
+            namespace,
+            action,
+            figures: priced(&totals, &self.prices),
+        };
+        Ok(Report {
+            from: date(first_day).to_string(),
+            to: date(last_day).to_string(),
+            by,
+            prices: self.prices.clone(),
+            rows: grouped.into_iter().map(row).collect(),
+            total: priced(&total, &self.prices),
+        })
+    }
+
+    async fn read(
+        &self,
+        shard: ShardId,
+        mut query: UsageQuery,
+        by: Grouping,
+        grouped: &mut BTreeMap<GroupKey, Totals>,
+    ) -> Result<(), UsageError> {
+        loop {
+            let Found::Usage(page) = self.groups.query(shard, Query::Usage(query.clone())).await? else {
+                return Err(ProposeError::Fatal("unexpected reply to a usage query".to_owned()).into());
+            };
+            query.after = page.get(PAGE_ROWS as usize - 1).map(|(key, _)| key.clone());
+            for (UsageKey { day, namespace, action }, totals) in page {
+                let key =
+                    (by.day.then_some(day), by.namespace.then(|| namespace.to_string()), by.action.then_some(action));
+                grouped.entry(key).or_default().add(&totals);
+            }
+            if grouped.len() > MAX_ROWS {
+                let text = format!("the report has more than {MAX_ROWS} rows; choose fewer days or dimensions");
+                return Err(UsageError::Invalid(text));
+            }
+            if query.after.is_none() {
+                return Ok(());
+            }
+        }
+    }
+}
+
+fn priced(totals: &Totals, prices: &Prices) -> Figures {
+    let gb_seconds = totals.billed_mb_ms as f64 / MB_MS_PER_GB_SECOND;
+    let cost = gb_seconds * prices.per_gb_second + totals.activations as f64 / 1e6 * prices.per_million_activations;
+    Figures {
+        activations: totals.activations,
+        failures: totals.failures,
+        cold_starts: totals.cold_starts,
+        duration_ms: totals.duration_ms,
+        billed_ms: totals.billed_ms,
+        gb_seconds,
+        // Hide the error of binary floating point.
+        cost: (cost * 1e12).round() / 1e12,
+    }
+}

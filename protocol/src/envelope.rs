@@ -1,0 +1,193 @@
+//! Accepted work as its shard stores it: one versioned envelope, in which every property has a field.
+//!
+//! Clusters below feature level 3 get the same work in the [older formats](legacy), which stay readable for good:
+//! a dead letter may be redriven years after it was written. To add a field, add a variant to [`Versioned`].
+
+mod legacy;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    ActivationId, EntityName, FullyQualifiedName, Revision,
+    codec::{self, DecodeError},
+    command::AcceptedWork,
+    flow::Flow,
+    level::FeatureLevel,
+    retry::RetryTerms,
+    trace::{self, TraceContext},
+};
+
+/// The first byte of an encoded envelope. No older format begins with it.
+const TAG: u8 = 0x82;
+
+/// The revision of an [`AcceptedWork`] whose version is [`Version::Unresolved`]. No write has this log index.
+pub const UNRESOLVED: Revision = Revision(0);
+
+#[derive(Serialize, Deserialize)]
+enum Versioned<T> {
+    V1(T),
+}
+
+/// The payload of one unfinished activation or dead letter.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Envelope {
+    /// The only part that `apply` reads. It is first, so that the rest need not be decoded.
+    pub terms: Option<RetryTerms>,
+    /// `None` for work that starts with its acceptance and has no retries: no node ever reads it back.
+    pub work: Option<Work>,
+}
+
+/// What to run, for whom, and with which input.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Work {
+    /// The id at acceptance, which sealed input is bound to. Retries and redrives run under other ids.
+    pub id: ActivationId,
+    /// The name under which the action is stored, or for [`Version::Unresolved`] the name that a flow invoked.
+    pub action: FullyQualifiedName,
+    /// The package binding that the action was invoked through.
+    pub binding: Option<FullyQualifiedName>,
+    pub version: Version,
+    pub caller: Caller,
+    pub transaction_id: String,
+    pub trace: Option<TraceContext>,
+    pub cause: Option<ActivationId>,
+    pub received_ms: u64,
+    pub extra_logging: bool,
+    pub input: Input,
+    /// The position of the sequence or composition that the work is a step of.
+    pub flow: Option<Arc<Flow>>,
+}
+
+/// Which version of the action was chosen at acceptance, and by whom.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Version {
+    /// The node chose the current version, or a side of a canary.
+    Routed(Revision),
+    /// The caller chose it.
+    Pinned(Revision),
+    /// A retryable flow could not resolve its next action. Each attempt of this step tries again.
+    Unresolved,
+}
+
+/// Who invoked the work. The key itself is never stored.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Caller {
+    pub subject: String,
+    pub namespace: EntityName,
+    pub key_uuid: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Input {
+    /// As in [`AcceptedWork`]. A sealed `init_env` is the JSON array of its pairs.
+    Own { arguments: Guarded<String>, init_env: Guarded<Vec<(String, String)>> },
+    /// The [input](crate::work::FireInput) that all activations of this fire share.
+    Fire(ActivationId),
+}
+
+/// A value that is encrypted with the data key if it may hold credentials.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Guarded<T> {
+    Plain(T),
+    Sealed(#[serde(with = "codec::bytes")] Vec<u8>),
+}
+
+impl Envelope {
+    /// The bytes for a cluster at `level`.
+    ///
+    /// Work that no older format can hold gets an envelope at any level. It was read from one, so `level` is stale.
+    pub fn encode(self, level: FeatureLevel) -> Vec<u8> {
+        if self == Self::default() {
+            return Vec::new();
+        }
+        if level < FeatureLevel::APPLICATIONS
+            && let Some(bytes) = legacy::encode(&self)
+        {
+            return bytes;
+        }
+        let mut bytes = codec::encode_behind(1, &Versioned::V1(self));
+        bytes[0] = TAG;
+        bytes
+    }
+
+    /// Reads the bytes of any level.
+    ///
+    /// # Errors
+    /// [`DecodeError`] unless they came from [`Self::encode`].
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        match bytes {
+            [TAG, rest @ ..] => codec::decode(rest).map(|Versioned::V1(envelope)| envelope),
+            _ => legacy::decode(bytes),
+        }
+    }
+}
+
+/// The terms in `bytes` of any level, without decoding the work.
+pub(crate) fn terms(bytes: &[u8]) -> Option<RetryTerms> {
+    match bytes {
+        [TAG, rest @ ..] => codec::decode_prefix(rest).ok().and_then(|Versioned::V1(terms)| terms),
+        _ => RetryTerms::detach(bytes).0,
+    }
+}
+
+impl Work {
+    /// `call` with `input` in place of its own.
+    pub fn new(call: &AcceptedWork, input: Input, flow: Option<Arc<Flow>>) -> Self {
+        Self {
+            id: call.activation_id,
+            action: call.action.clone(),
+            binding: call.binding.clone(),
+            version: call.revision.into(),
+            caller: Caller {
+                subject: call.subject.clone(),
+                namespace: call.namespace.clone(),
+                key_uuid: call.key_uuid.clone(),
+            },
+            transaction_id: trace::transaction_id(&call.transaction_id).to_owned(),
+            trace: TraceContext::carried_by(&call.transaction_id),
+            cause: call.cause,
+            received_ms: call.received_ms,
+            extra_logging: call.extra_logging,
+            input,
+            flow,
+        }
+    }
+
+    /// The invocation without its input.
+    pub fn call(&self) -> AcceptedWork {
+        let id = &self.transaction_id;
+        AcceptedWork {
+            activation_id: self.id,
+            action: self.action.clone(),
+            binding: self.binding.clone(),
+            revision: match self.version {
+                Version::Routed(revision) => revision,
+                Version::Pinned(revision) => revision.pinned(),
+                Version::Unresolved => UNRESOLVED,
+            },
+            subject: self.caller.subject.clone(),
+            namespace: self.caller.namespace.clone(),
+            key_uuid: self.caller.key_uuid.clone(),
+            transaction_id: self.trace.map_or_else(|| id.clone(), |trace| trace.appended_to(id)),
+            arguments: String::new(),
+            init_env: Vec::new(),
+            cause: self.cause,
+            received_ms: self.received_ms,
+            extra_logging: self.extra_logging,
+        }
+    }
+}
+
+impl From<Revision> for Version {
+    fn from(revision: Revision) -> Self {
+        match revision {
+            UNRESOLVED => Self::Unresolved,
+            _ if revision.is_pinned() => Self::Pinned(revision.unpinned()),
+            _ => Self::Routed(revision),
+        }
+    }
+}

@@ -1,0 +1,90 @@
+use super::*;
+use crate::{
+    retry::{DeadLetterSize, RetryPolicy, WhenFull},
+    work::{StoredWork, tests::flow},
+};
+
+const ID: ActivationId = ActivationId::from_bytes([7; 16]);
+const TRACE: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
+const TERMS: RetryTerms = RetryTerms {
+    policy: Some(RetryPolicy { max: 2, backoff_ms: 3 }),
+    limit: DeadLetterSize { count: 4, bytes: 5 },
+    when_full: WhenFull::Refuse,
+};
+
+fn call(arguments: &str) -> AcceptedWork {
+    AcceptedWork {
+        activation_id: ID,
+        action: FullyQualifiedName::parse("n/a").unwrap(),
+        binding: None,
+        revision: Revision(4).pinned(),
+        subject: "s".into(),
+        namespace: EntityName::new("n").unwrap(),
+        key_uuid: "u".into(),
+        transaction_id: format!("t\n{TRACE}"),
+        arguments: arguments.into(),
+        init_env: vec![],
+        cause: None,
+        received_ms: 5,
+        extra_logging: false,
+    }
+}
+
+fn own(arguments: Guarded<String>) -> Input {
+    Input::Own { arguments, init_env: Guarded::Plain(vec![]) }
+}
+
+#[test]
+fn level_2_gets_its_released_bytes_and_every_level_reads_back_the_same() {
+    let (sealed, flow) = (|| own(Guarded::Sealed(vec![1, 2, 3])), Arc::new(flow()));
+    let step = StoredWork::Step { work: call(""), sealed_arguments: vec![1, 2, 3], flow: flow.clone() };
+    for (input, flow, released) in [
+        (own(Guarded::Plain("{}".into())), None, StoredWork::Action(call("{}"))),
+        (sealed(), None, StoredWork::Action(call(r#""AQID""#))),
+        (Input::Fire(ID), None, StoredWork::Rule { work: call(""), fire: ID }),
+        (sealed(), Some(flow), step),
+    ] {
+        let work = Work::new(&call(""), input, flow);
+        assert_eq!((&*work.transaction_id, work.version), ("t", Version::Pinned(Revision(4))));
+        for (envelope, released) in [
+            (Envelope { terms: None, work: Some(work.clone()) }, released.encode()),
+            (Envelope { terms: Some(TERMS), work: Some(work) }, TERMS.attach(&released.encode())),
+            (Envelope { terms: Some(TERMS), work: None }, TERMS.attach(&[])),
+            (Envelope::default(), Vec::new()),
+        ] {
+            assert_eq!(envelope.clone().encode(FeatureLevel::PROGRAMMING_MODEL), released);
+            for bytes in [released, envelope.clone().encode(FeatureLevel::APPLICATIONS)] {
+                assert_eq!(Envelope::decode(&bytes).unwrap(), envelope);
+                assert_eq!(RetryTerms::of(&bytes), envelope.terms);
+            }
+        }
+    }
+}
+
+#[test]
+fn an_envelope_has_its_frozen_bytes_even_at_a_stale_level() {
+    let input = Input::Own { arguments: Guarded::Plain("{}".into()), init_env: Guarded::Sealed(vec![9]) };
+    let envelope = Envelope { terms: Some(TERMS), work: Some(Work::new(&call(""), input, None)) };
+    let fields = [
+        "82 01 00000000",
+        "01 01 02000000 0300000000000000 0400000000000000 0500000000000000 00000000",
+        "01 07070707070707070707070707070707",
+        &hex::encode(&codec::encode(&call("").action)[1..]),
+        "00 01000000 0400000000000000",
+        "010000000000000073 01000000000000006e 010000000000000075 010000000000000074",
+        "01 9c31801c21eb4884dd43cd161965f70a 31332069716badb7 01",
+        "00 0500000000000000 00",
+        "00000000 00000000 02000000000000007b7d 01000000 010000000000000009",
+        "00",
+    ];
+    for level in [FeatureLevel::APPLICATIONS, FeatureLevel::PROGRAMMING_MODEL] {
+        assert_eq!(hex::encode(envelope.clone().encode(level)), fields.concat().replace(' ', ""));
+    }
+}
+
+#[test]
+fn an_unknown_version_is_an_error() {
+    let mut bytes = Envelope { terms: Some(TERMS), work: None }.encode(FeatureLevel::APPLICATIONS);
+    bytes[2] = 1;
+    assert!(Envelope::decode(&bytes).is_err());
+}
