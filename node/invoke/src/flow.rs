@@ -61,8 +61,8 @@ pub(crate) struct Transition {
 
 pub(crate) struct NextStep {
     pub job: Box<Job>,
-    /// `None` if an accepted flow with a retry policy cannot resolve it. The step then fails, and each retry
-    /// [repeats](repeat) the instruction.
+    /// `None` if an accepted flow with a retry policy cannot resolve it. Each attempt of the step then tries
+    /// again.
     pub action: Option<Arc<ResolvedAction>>,
 }
 
@@ -88,12 +88,12 @@ impl Transition {
 /// Starts the flow `action`. `work` is its invocation, whose arguments are the bare payload.
 pub(crate) async fn begin(entities: &Entities, work: &AcceptedWork, action: &ResolvedAction, mode: Mode) -> Transition {
     let flow = Flow { top: frame::open(work, action), outer: Vec::new(), steps: 0, blocking: mode == Mode::Blocking };
-    let mut interpreter = Interpreter { entities, caller: work, flow, mode, failure: None };
+    let mut interpreter = Interpreter { entities, caller: work, flow, mode, reused_id: None, failure: None };
     let first = interpreter.start(RawJson::checked(&work.arguments));
     interpreter.run(first).await
 }
 
-/// Takes back the step `work`, whose action was unresolved or has become a flow, and invokes that action again. The
+/// Takes back the step `work`, whose action is a flow by now, and invokes that action again. The
 /// arguments of `work` are the bare input, and `policy` is the step's.
 pub(crate) async fn repeat(
     entities: &Entities,
@@ -104,9 +104,16 @@ pub(crate) async fn repeat(
     flow.top.record.logs.pop();
     flow.steps = flow.steps.saturating_sub(1);
     let (name, input) = (invoked_name(&work.action, work.binding.as_ref()), RawJson::checked(&work.arguments));
-    Interpreter { entities, caller: work, flow, mode: Mode::Accepted(policy), failure: None }
-        .run(Instruction::Call(name, input))
-        .await
+    Interpreter {
+        entities,
+        caller: work,
+        flow,
+        mode: Mode::Accepted(policy),
+        reused_id: Some(work.activation_id),
+        failure: None,
+    }
+    .run(Instruction::Call(name, input))
+    .await
 }
 
 /// Continues `flow` after its step `work` has ended in `record`.
@@ -127,7 +134,7 @@ pub(crate) async fn resume(
         // A conductor must not handle this like the failure of a component.
         return abort(flow, &record.response);
     }
-    let mut interpreter = Interpreter { entities, caller: work, flow, mode, failure: None };
+    let mut interpreter = Interpreter { entities, caller: work, flow, mode, reused_id: None, failure: None };
     let next = interpreter.receive(record.response.clone());
     interpreter.run(next).await
 }
@@ -160,6 +167,13 @@ pub(crate) async fn resolve_again(
     flow: &Flow,
 ) -> Result<Arc<ResolvedAction>, EntityError> {
     resolve(entities, flow, &work.action).await
+}
+
+/// Makes the unresolved step `job` a run of `action`.
+pub(crate) fn bind_step(job: &mut Job, action: &ResolvedAction) {
+    let work = &mut job.work;
+    (work.action, work.binding, work.revision) = (action.action.fqn(), action.binding.clone(), action.revision);
+    job.flow.iter_mut().for_each(|flow| count_step(Arc::make_mut(flow), action));
 }
 
 /// Resolves `name` as the next action of the innermost frame.
@@ -211,6 +225,8 @@ struct Interpreter<'a> {
     caller: &'a AcceptedWork,
     flow: Flow,
     mode: Mode,
+    /// The id of a step that is replaced, for the frame that takes its place. The previous attempt names it.
+    reused_id: Option<ActivationId>,
     /// As in [`Transition`].
     failure: Option<Response>,
 }
@@ -235,9 +251,7 @@ impl Interpreter<'_> {
                         }
                         Ok(action) => match action.step_arguments(&input) {
                             Ok(merged) => {
-                                if !awaits_conductor(&self.flow) {
-                                    *self.components() += 1;
-                                }
+                                count_step(&mut self.flow, &action);
                                 let (arguments, init_env) = (merged.run.as_str().to_owned(), merged.init_env);
                                 let work = AcceptedWork { arguments, init_env, ..by_same_caller(self.caller, &action) };
                                 return self.into_step(work, Some(action), finished);
@@ -288,9 +302,9 @@ impl Interpreter<'_> {
     }
 
     /// Makes `work` a new invocation by the innermost frame, which logs its id.
-    fn component(&mut self, work: AcceptedWork) -> AcceptedWork {
+    fn component(&mut self, work: AcceptedWork, id: Option<ActivationId>) -> AcceptedWork {
         let now_ms = clock::unix_ms();
-        let activation_id = ActivationId::new(now_ms);
+        let activation_id = id.unwrap_or_else(|| ActivationId::new(now_ms));
         self.flow.top.record.logs.push(activation_id.to_string());
         AcceptedWork { activation_id, cause: Some(self.flow.top.record.activation_id), received_ms: now_ms, ..work }
     }
@@ -301,9 +315,7 @@ impl Interpreter<'_> {
         action: Option<Arc<ResolvedAction>>,
         finished: Vec<Activation>,
     ) -> Transition {
-        let work = self.component(work);
-        let memory_mb = action.as_ref().map(|action| action.action.limits.memory_mb);
-        self.flow.top.max_memory_mb = self.flow.top.max_memory_mb.max(memory_mb);
+        let work = self.component(work, None);
         self.flow.steps += 1;
         let job = Box::new(Job::new(work, Some(Arc::new(self.flow))));
         Transition { finished, next: Next::Step(NextStep { job, action }), failure: self.failure }
@@ -318,7 +330,8 @@ impl Interpreter<'_> {
         if frame::is_sequence(&self.flow.top) != (action.action_type == ActionType::Sequence) {
             *self.components() += 1;
         }
-        let nested = frame::open(&self.component(by_same_caller(self.caller, action)), action);
+        let id = self.reused_id.take();
+        let nested = frame::open(&self.component(by_same_caller(self.caller, action), id), action);
         self.flow.outer.push(std::mem::replace(&mut self.flow.top, nested));
         self.start(input)
     }
@@ -374,7 +387,7 @@ impl Interpreter<'_> {
     /// Runs the conductor on `result` and the saved state, unless it has run 2n + 1 times.
     fn conduct(&mut self, result: &RawJson) -> Instruction {
         let most_runs = 2 * self.limit() + 1;
-        if let Progress::Composition { conductor_runs, .. } = &mut self.counting_frame().progress {
+        if let Progress::Composition { conductor_runs, .. } = &mut counting_frame(&mut self.flow).progress {
             if *conductor_runs >= most_runs {
                 return Instruction::Fail(application_error(messages::COMPOSITION_TOO_LONG));
             }
@@ -400,19 +413,27 @@ impl Interpreter<'_> {
     }
 
     fn components(&mut self) -> &mut u32 {
-        &mut self.counting_frame().components
+        &mut counting_frame(&mut self.flow).components
     }
+}
 
-    /// The frame whose counters the innermost frame uses. Directly nested sequences share theirs. All nested
-    /// compositions do, even with a sequence in between, so that recursion cannot multiply the limit.
-    fn counting_frame(&mut self) -> &mut Frame {
-        let shared = if frame::is_sequence(&self.flow.top) {
-            self.flow.outer.iter_mut().rev().take_while(|frame| frame::is_sequence(frame)).last()
-        } else {
-            self.flow.outer.iter_mut().find(|frame| !frame::is_sequence(frame))
-        };
-        shared.unwrap_or(&mut self.flow.top)
+/// The frame whose counters the innermost frame uses. Directly nested sequences share theirs. All nested compositions
+/// do, even with a sequence in between, so that recursion cannot multiply the limit.
+fn counting_frame(flow: &mut Flow) -> &mut Frame {
+    let shared = if frame::is_sequence(&flow.top) {
+        flow.outer.iter_mut().rev().take_while(|frame| frame::is_sequence(frame)).last()
+    } else {
+        flow.outer.iter_mut().find(|frame| !frame::is_sequence(frame))
+    };
+    shared.unwrap_or(&mut flow.top)
+}
+
+/// Counts a step that runs `action` in the limits and the record of `flow`.
+fn count_step(flow: &mut Flow, action: &ResolvedAction) {
+    if !awaits_conductor(flow) {
+        counting_frame(flow).components += 1;
     }
+    flow.top.max_memory_mb = flow.top.max_memory_mb.max(Some(action.action.limits.memory_mb));
 }
 
 fn application_error(text: &str) -> Response {

@@ -128,7 +128,6 @@ pub(crate) fn decide(job: &mut Job, facts: Facts) -> Verdict {
 
     let is_conducting = job.flow.as_deref().is_some_and(flow::awaits_conductor);
     let expands = match action.action_type {
-        _ if job.is_unresolved() => true,
         ActionType::Primitive => false,
         // A composition runs its conductor as a step.
         ActionType::Conductor if is_conducting => false,
@@ -139,6 +138,9 @@ pub(crate) fn decide(job: &mut Job, facts: Facts) -> Verdict {
             return reject(&job.work, None, response, Visibility::Normal);
         }
     };
+    if job.is_unresolved() && !expands {
+        flow::bind_step(job, &action);
+    }
     if let Some(unmerged) = &mut job.unmerged
         && let Err(error) = unmerged.merge(&mut job.work, &action, expands)
     {

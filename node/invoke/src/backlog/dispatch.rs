@@ -153,7 +153,7 @@ impl Dispatcher {
                 Effect::Acquire(action) => {
                     // No other node may run the work, so this continues during shutdown.
                     let acquired = self.backlog.context.container_and_disk_space(&self.job.work, &action).await;
-                    self.hold(&action, acquired)
+                    self.hold(&action, acquired).await
                 }
                 Effect::Grant => self.ask_to_start().await,
                 Effect::Expand(action) => Box::pin(self.expand(&action)).await,
@@ -204,7 +204,7 @@ impl Dispatcher {
             return self.place_on_peer(action).await;
         }
         match scheduler.schedule(&self.job, action, Source::Shard(self.as_owned()), None).await {
-            Scheduled::Here(acquired) => self.hold(action, acquired),
+            Scheduled::Here(acquired) => self.hold(action, acquired).await,
             Scheduled::Outdated => Event::Waited,
             Scheduled::Left(_) => Event::Gone,
         }
@@ -247,13 +247,15 @@ impl Dispatcher {
         }
     }
 
-    fn hold(&mut self, action: &ResolvedAction, acquired: Result<Lease, AcquireError>) -> Event<Session> {
+    async fn hold(&mut self, action: &Arc<ResolvedAction>, acquired: Result<Lease, AcquireError>) -> Event<Session> {
         let work = &self.job.work;
         match acquired.map_err(|error| no_container(work, &error)) {
             Ok(lease) => {
                 self.held = Some(self.backlog.reserve(work, action, lease));
                 Event::Waited
             }
+            // The failure of a version that has been replaced, such as an aborted candidate, is not this work's.
+            Err(Some(_)) if !self.backlog.scheduler.is_current(&self.job, action).await => Event::Waited,
             Err(Some(response)) => Event::Failed(never_ran(work, action, response).into()),
             // It may get a container on another node or in another session.
             Err(None) => Event::Gone,

@@ -229,6 +229,7 @@ impl Invoker {
                 Scheduled::Outdated => None,
                 Scheduled::Left(outcome) => return Err(NotHere::Ended(outcome)),
                 Scheduled::Here(Err(AcquireError::Deadline)) if anywhere => return Err(NotHere::Accept),
+                Scheduled::Here(Err(AcquireError::Create(_))) if !scheduler.is_current(job, action).await => None,
                 Scheduled::Here(Err(error)) => {
                     let record = no_container(&job.work, &error).map(|response| never_ran(&job.work, action, response));
                     let ended = record.map(|record| context.end_without_run(&job.work, record));

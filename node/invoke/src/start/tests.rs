@@ -67,8 +67,13 @@ fn an_action_that_became_a_sequence_runs_only_work_that_has_its_own_input() {
     let decided = |mut job, action| outcome(decide(&mut job, facts(Standing::Active, &action)));
     assert_eq!(decided(job(Some(Origin::Attempt)), sequence()), "expand");
     assert!(decided(job(None), sequence()).contains(messages::ACTION_VERSION_MISMATCH));
+}
 
-    let mut unresolved = job(Some(Origin::Attempt));
-    unresolved.work.revision = UNRESOLVED;
-    assert_eq!(decided(unresolved, action("[]")), "expand");
+#[test]
+fn an_unresolved_step_runs_the_action_that_it_finds() {
+    let mut step = job(Some(Origin::Attempt));
+    (step.work.revision, step.work.action) =
+        (UNRESOLVED, protocol::FullyQualifiedName::parse("guest/bound/a").unwrap());
+    assert_eq!(outcome(decide(&mut step, facts(Standing::Active, &action("[]")))), "run");
+    assert_eq!((step.work.action, step.work.revision), (work().action, work().revision));
 }
