@@ -26,7 +26,11 @@ use protocol::{
 };
 
 #[doc(hidden)]
-pub use self::{canary::Weight, lookup::CANARY_ANNOTATION, rollback::Rollback};
+pub use self::{
+    canary::Weight,
+    lookup::{CANARY_ANNOTATION, PINNED_ANNOTATION},
+    rollback::Rollback,
+};
 pub(super) use self::{
     canary::{stable_version, visit_stable_versions},
     index::HistoryEdit,

@@ -30,7 +30,10 @@ use whisp_entities::{
 };
 
 use self::conductor::Continuation;
-pub(crate) use self::{frame::state_bytes, redrive::reopen};
+pub(crate) use self::{
+    frame::state_bytes,
+    redrive::{reopen, reroute_conductor},
+};
 use crate::job::{self, Job, by_same_caller, failure};
 
 const LOG_TARGET: &str = "node::invoke::flow";

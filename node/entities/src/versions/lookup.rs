@@ -34,7 +34,8 @@ use crate::{
 #[doc(hidden)]
 pub const CANARY_ANNOTATION: &str = "canary";
 /// The record annotation of an activation whose caller chose the version.
-const PINNED_ANNOTATION: &str = "pinnedRevision";
+#[doc(hidden)]
+pub const PINNED_ANNOTATION: &str = "pinnedRevision";
 /// Bytes of pinned versions that are kept in memory.
 const CACHE_BYTES: usize = 8 << 20;
 

@@ -42,6 +42,7 @@ struct Current<'a> {
     is_retryable: bool,
     /// Whether the outermost call was blocking.
     blocking: bool,
+    /// That of the flows that end with it.
     visibility: Visibility,
 }
 
@@ -133,6 +134,8 @@ impl Backlog {
         session: &Session,
     ) {
         let (blocking, is_retryable) = (flow.blocking, flow::retries::policy(&flow).is_some());
+        // A flow that has begun has its record, even if its user was blocked since.
+        let visibility = if flow.steps > 1 { Visibility::Normal } else { visibility };
         let flow = Arc::unwrap_or_clone(flow);
         let transition = flow::resume(&self.context.entities, work, flow, &record, Mode::Accepted(None)).await;
         let finish = Finish { session: session.id, record, log_parts: 0, store };
@@ -206,9 +209,8 @@ impl Backlog {
     ) -> ShardOp {
         let (context, caller) = (&self.context, current.work);
         let level = if current.blocking { context.config.store_blocking } else { context.config.store_accepted };
-        let is_visible = current.visibility == Visibility::Normal && !context.keys.is_blocked(&caller.subject);
         let flows = finished.iter().map(|record| {
-            let store = is_visible && context.stores(level, caller, record);
+            let store = current.visibility == Visibility::Normal && context.stores(level, caller, record);
             Finish { session, record: Arc::new(record.clone()), log_parts: 0, store }
         });
         let mut finished: Vec<Finish> = current.step.iter().cloned().chain(flows).collect();

@@ -5,6 +5,10 @@ use protocol::{
     flow::{Awaiting, Flow, Frame, Progress},
     retry::{DeadLetter, annotation},
 };
+use whisp_entities::{
+    resolved::ResolvedAction,
+    versions::{CANARY_ANNOTATION, PINNED_ANNOTATION},
+};
 
 /// The flows of `ended` that failed with its step, under new ids. `None` if the step's failure went to a conductor.
 ///
@@ -32,4 +36,15 @@ pub(crate) fn reopen(ended: Flow, letter: &DeadLetter, now_ms: u64) -> Option<Fl
     outermost.remove(annotation::UNCONFIRMED);
     outermost.set(annotation::REDRIVE_OF, RawJson::string(&letter.id.to_string()));
     Some(Flow { top: frames.pop()?, outer: frames, steps: ended.steps, blocking: false })
+}
+
+/// If the step of `flow` is a run of its conductor, makes `action` the version of that run and the later ones, unless
+/// the caller chose a version.
+pub(crate) fn reroute_conductor(flow: &mut Flow, action: &ResolvedAction) {
+    if super::awaits_conductor(flow) && flow.top.record.annotations.get(PINNED_ANNOTATION).is_none() {
+        let record = &mut flow.top.record;
+        record.version = action.action.version;
+        record.annotations.remove(CANARY_ANNOTATION);
+        record.annotations.0.extend(action.version_annotation());
+    }
 }

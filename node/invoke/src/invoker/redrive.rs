@@ -56,7 +56,7 @@ impl Invoker {
         let Ok(Envelope { terms: terms @ Some(_), work: Some(mut work) }) = Envelope::decode(&payload.work) else {
             return Err(ProposeError::Fatal(format!("the payload of dead letter {id} is unreadable")).into());
         };
-        work.version = self.choose_version(&work).await?;
+        self.choose_version(&mut work).await?;
         // A dead letter outlives its caller's key. The subject stays, so the work of a blocked user still does not run.
         if context.keys.credentials_of(&work.caller.key_uuid).is_none()
             && !context.keys.is_blocked(&work.caller.subject)
@@ -95,7 +95,7 @@ impl Invoker {
     }
 
     /// Chooses the version of `work` as for a new call, if its namespace may still invoke it.
-    async fn choose_version(&self, work: &Work) -> Result<Version, RedriveError> {
+    async fn choose_version(&self, work: &mut Work) -> Result<(), RedriveError> {
         let (entities, caller) = (&self.0.context.entities, &work.caller.namespace);
         let name = invoked_name(&work.action, work.binding.as_ref());
         let action = entities.resolve(caller, &name).await.map_err(missing(RedriveError::ActionGone, &name))?;
@@ -106,20 +106,19 @@ impl Invoker {
             }
             _ if action.action.fqn() != work.action => return Err(RedriveError::ActionGone(name.clone())),
             (Version::Pinned(revision), _) if !mistakes::has(Regression::RedrivesDeletedVersion) => {
-                entities
-                    .resolve_version(caller, &name, Some(Selector::Revision(revision)))
-                    .await
-                    .map_err(version_gone)?;
-            }
-            // A composition keeps its side of a canary, because its state suits only that version of the conductor.
-            (Version::Routed(_), position)
-                if !position.is_some_and(flow::awaits_conductor) && !mistakes::has(Regression::RedrivesSameVersion) =>
-            {
-                return Ok(action.routed().revision.into());
+                let pin = Some(Selector::Revision(revision));
+                entities.resolve_version(caller, &name, pin).await.map_err(version_gone)?;
             }
             _ => {}
         }
-        Ok(work.version)
+        if !mistakes::has(Regression::RedrivesSameVersion) {
+            let action = action.routed();
+            work.flow.iter_mut().for_each(|position| flow::reroute_conductor(Arc::make_mut(position), &action));
+            if let Version::Routed(revision) = &mut work.version {
+                *revision = action.revision;
+            }
+        }
+        Ok(())
     }
 
     /// Resolves a component that runs without its composition, which has already continued.
