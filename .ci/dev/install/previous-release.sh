@@ -18,10 +18,10 @@ if [[ -d $compiled/deps ]]; then
     -exec cp -a --reflink=auto -t "$scratch/target/debug/deps" {} +
 fi
 
-# The copies are reusable only with the same profile and features. Building an example enables the features of the
-# dev-dependencies, as the test build does.
-sed -n '/^\[profile\./,$p' "$root/Cargo.toml" >"$scratch/profiles.toml"
+# The copies are reusable only with the same profile and features. The profiles are the end of Cargo.toml. --examples
+# enables the features of the dev-dependencies, as the test build does.
 cd "$scratch/source" || exit
-CARGO_TARGET_DIR=$scratch/target CARGO_INCREMENTAL=0 \
-  cargo build --locked --config "$scratch/profiles.toml" --workspace --bin whisp --examples
+sed -i '/^\[profile\./,$d' Cargo.toml
+sed -n '/^\[profile\./,$p' "$root/Cargo.toml" >>Cargo.toml
+CARGO_TARGET_DIR=$scratch/target CARGO_INCREMENTAL=0 cargo build --locked --workspace --bin whisp --examples
 strip --strip-debug -o "$staging/whisp" "$scratch/target/debug/whisp"

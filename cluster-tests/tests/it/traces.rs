@@ -145,31 +145,49 @@ fn a_trace_follows_work_to_a_peer_through_sequences_and_rules() {
 
 mod slow {
     use super::*;
+    use crate::{
+        timers::restart_with,
+        upgrade::fixture::{self, Fixture},
+    };
 
     #[test]
-    fn the_previous_release_gets_the_plain_transaction_id_from_a_tracing_node() {
+    fn a_trace_follows_work_between_this_build_and_the_previous_release() {
         let previous = std::env::var_os("WHISP_PREVIOUS_BIN").map(std::path::PathBuf::from);
         let Some(previous) = previous.filter(|binary| binary.exists()) else {
             return whisp_testkit::skip("the previous release is not built; run `./dev build --previous`");
         };
         let Some(collector) = Rotel::start() else { return };
-        let mut cluster =
-            Cluster::start_like(previous, 2, Options { config: RELAXED.to_owned(), ..Options::default() });
-        let node = &mut cluster.nodes[0];
-        node.stop();
-        node.set_program(program());
-        node.configure(&format!("{RELAXED}{}", tracing(&collector)));
-        node.start_again();
-        node.api().put_action("report", "nodejs:default", REPORT, ActionOptions::default());
-        forward_from(node);
+        for upgraded in [0, 1] {
+            let like = Options { config: format!("{RELAXED}{}", tracing(&collector)), ..Options::default() };
+            let mut cluster = Cluster::start_like(previous.clone(), 2, like);
+            let node = &mut cluster.nodes[upgraded];
+            node.stop();
+            node.set_program(program());
+            node.start_again();
+            let (entry, trace) = (&cluster.nodes[0], upgraded as u32 + 1);
+            entry.api().put_action("report", "nodejs:default", REPORT, ActionOptions::default());
+            forward_from(entry);
 
-        let api = in_trace(&node.api(), 1, "01");
-        let blocking = api.invoke("report", &json!({})).expect(200);
-        for record in [blocking, node.api().record(&api.fire("report", &json!({})), TIMEOUT)] {
-            // A node with tracing would have set an empty `traceparent`.
-            assert_eq!(result(&record), &json!({ "transaction": "mine" }));
+            let api = in_trace(&entry.api(), trace, "01");
+            let blocking = api.invoke("report", &json!({})).expect(200);
+            for record in [blocking, entry.api().record(&api.fire("report", &json!({})), TIMEOUT)] {
+                assert_eq!(result(&record)["transaction"], "mine");
+            }
+            let spans = collector.wait_for("Trace ID", &trace_id(trace), 4);
+            let call = format!("{ACTIONS}@n1[tester/report@n2[]]");
+            assert_eq!(tree(&spans, CALLER_SPAN), format!("{call}, {call}"));
         }
-        let spans = collector.wait_for("Trace ID", &trace_id(1), 2);
-        assert_eq!(tree(&spans, CALLER_SPAN), format!("{ACTIONS}@n1[], {ACTIONS}@n1[]"));
+    }
+
+    /// A binary of level 1 would show the trace context as part of the transaction ID.
+    #[test]
+    fn activations_are_not_traced_at_level_1() {
+        let Some(collector) = Rotel::start() else { return };
+        let mut node = Fixture::committed().start_on_data_dir();
+        restart_with(&mut node, &format!("{}{}", fixture::CONFIG, tracing(&collector)));
+        in_trace(&node.api(), 1, "01").invoke("page", &json!({})).expect(200);
+        node.stop();
+        let spans = collector.wait_for("Trace ID", &trace_id(1), 1);
+        assert_eq!(tree(&spans, CALLER_SPAN), format!("{ACTIONS}@node-under-test[]"));
     }
 }

@@ -28,6 +28,7 @@ use super::TestNode;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const OLD: FeatureLevel = FeatureLevel::ACTIONS;
+const PREVIOUS: FeatureLevel = FeatureLevel(NEW.0 - 1);
 const NEW: FeatureLevel = FeatureLevel::NEWEST;
 const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cluster-tests/fixtures/level-1.zip");
 
@@ -184,6 +185,16 @@ fn a_node_that_is_admitted_during_finalize_is_checked_too() {
 }
 
 #[test]
+fn a_finalize_that_the_previous_release_began_is_completed_at_the_newest_level() {
+    let cluster = Cluster::start(2);
+    cluster.call(&PrepareLevel { level: PREVIOUS }).expect("it is prepared");
+    cluster.wait_for_stage(OLD, "resume_finalize");
+    cluster.finalize(0).expect("it resumes");
+    cluster.wait_for_stage(NEW, "none");
+    assert_eq!(cluster.data_versions(), [NEW; 2]);
+}
+
+#[test]
 fn a_prepared_node_admits_no_older_binary() {
     let cluster = Cluster::start(2);
     let unknown = cluster.call(&PrepareLevel { level: FeatureLevel(NEW.0 + 1) });
@@ -195,7 +206,9 @@ fn a_prepared_node_admits_no_older_binary() {
     let join = join_request();
     let refusal = cluster.call(&join).expect_err("the unversioned call is refused");
     assert!(refusal.contains(&format!("needs feature level {NEW}")), "{refusal}");
-    assert_eq!(cluster.call(&VersionedJoin { join: join.clone(), highest: OLD }), Admission::TooOld { required: NEW });
+    for highest in [OLD, PREVIOUS] {
+        assert_eq!(cluster.call(&VersionedJoin { join: join.clone(), highest }), Admission::TooOld { required: NEW });
+    }
     assert_eq!(cluster.0[0].groups.node_table().expect("the registry").value.0.len(), 2);
     assert!(matches!(cluster.call(&VersionedJoin { join, highest: NEW }), Admission::Admitted { level: NEW, .. }));
 }

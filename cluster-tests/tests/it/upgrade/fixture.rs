@@ -1,6 +1,6 @@
-//! `fixtures/level-1.zip`: a data directory and a backup that commit e7e25c8 wrote, with its responses to [`READS`].
+//! `fixtures/level-N.zip`: a data directory and a backup that a release wrote, with what a test should find in them.
 //!
-//! Regenerate it only to add content: `UPDATE_FIXTURES=1 ./dev test upgrade::slow::fresh_data`. Its keys protect nothing.
+//! [`level_1`](super::level_1) and [`level_2`](super::level_2) describe the content. Its keys protect nothing.
 
 use std::{
     fs::{self, File, Permissions},
@@ -11,36 +11,23 @@ use std::{
 
 use cluster_tests::{
     archive::Zip,
-    client::{ActionOptions, Api},
+    client::Api,
     cluster::{Cluster, with_config},
     node::{Options, TestNode},
-    wait,
 };
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{TIMEOUT, current, put_annotated, restore, start_restored, text};
+use super::{current, restore, start_restored, text};
 
-const ARCHIVE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/level-1.zip");
-/// The retention outlasts the fixture, and without a disk reserve the directory stays small.
+/// Records and idempotency keys outlast the fixture, and without a disk reserve the directory stays small.
 pub const CONFIG: &str = r#"
 min_free_disk = "0MB"
 activations.retention = "15000d"
+idempotency.ttl = "15000d"
 containers.prewarm = []
 raft.shards = 2
 "#;
-pub const PUBLIC_ACTIONS: [&str; 2] = ["tester/page", "tester/tools/page"];
-const READS: [&str; 9] = [
-    "/packages",
-    "/packages/tools",
-    "/packages/bound",
-    "/actions/tools/",
-    "/actions/bound/inside",
-    "/actions/work?code=true",
-    "/actions/large?code=true",
-    "/actions/page",
-    "/actions/private",
-];
 
 /// A node with memory for one container of the action `work`.
 pub fn options() -> Options {
@@ -50,74 +37,54 @@ pub fn options() -> Options {
 /// An unpacked fixture.
 pub struct Fixture {
     folder: TempDir,
-    expected: Value,
+    /// `key` is that of the user `tester`, and `reads` has responses by path. The other members depend on the level.
+    pub expected: Value,
+    /// The binary that opens it.
+    program: PathBuf,
 }
 
 impl Fixture {
+    /// The fixture of level 1, which refuses every feature that needs `whisp cluster finalize`.
     pub fn committed() -> Self {
+        Self::of_level(1)
+    }
+
+    pub fn of_level(level: u32) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
-        let archive = zip::ZipArchive::new(File::open(ARCHIVE).expect("the fixture exists"));
+        let archive = zip::ZipArchive::new(File::open(archive_path(level)).expect("the fixture exists"));
         archive.and_then(|mut archive| archive.extract(folder.path())).expect("a valid archive");
         // The archive does not keep the mode, and a node refuses a key that others can read.
         fs::set_permissions(folder.path().join("data/data.key"), Permissions::from_mode(0o600)).expect("a data key");
         let expected = fs::read(folder.path().join("expected.json")).expect("the expected responses");
-        Self { folder, expected: serde_json::from_slice(&expected).expect("JSON") }
+        Self { folder, expected: serde_json::from_slice(&expected).expect("JSON"), program: current() }
     }
 
-    /// Has `program` write the content, take a backup and crash.
-    pub fn written_by(program: PathBuf) -> Self {
+    /// Takes a backup of `node`, kills it and copies its data directory.
+    pub fn capture(mut node: TestNode, expected: Value) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
-        let mut node = TestNode::start(program, options());
-        let api = node.api();
-        let [other_key, blocked_key] = ["other", "blocked"].map(|name| node.create_user(name));
-        node.command(&["user", "block", "blocked"]);
-        node.command(&["limits", "set", "tester", "--invocationsPerMinute", "1", "--maxActionTimeout", "200000"]);
-        create_entities(&api);
-
-        let actions = ["work", "large", "bound/inside"];
-        let records = actions.map(|action| {
-            let record = api.invoke_to_record(action, &json!({ "from": action }));
-            assert_eq!(record["response"]["result"]["from"], action);
-            format!("/activations/{}", record["activationId"].as_str().expect("an id"))
-        });
-        let paths = READS.map(str::to_owned).into_iter().chain(records);
-        let reads: Map<String, Value> = paths.map(|path| (path.clone(), api.get(&path).expect(200))).collect();
-
-        // The first activation never ends and takes all memory, so the second is accepted but cannot start.
-        let started = folder.path().join("started");
-        let running = api.fire("work", &json!({ "simulate": { "noted_in": started, "then": "hang" } }));
-        wait::until(TIMEOUT, "the first activation to start", || started.exists());
-        let queued = api.fire("work", &json!({ "queued": true }));
         node.command(&["cluster", "backup", text(&folder.path().join("backup"))]);
         node.kill();
-
-        fs::remove_file(started).expect("the marker");
         fs::remove_file(node.data_dir().join("admin.sock")).expect("the socket");
         // RocksDB's diagnostic log describes the machine.
         fs::remove_file(node.data_dir().join("store/LOG")).expect("the log");
         copy_directory(&node.data_dir(), &folder.path().join("data"));
-        let expected = json!({
-            "key": node.key(),
-            "other_key": other_key,
-            "blocked_key": blocked_key,
-            "reads": reads,
-            "running": running,
-            "queued": queued,
-        });
-        fs::write(folder.path().join("expected.json"), format!("{expected:#}\n")).expect("a file");
-        Self { folder, expected }
+        Self { folder, expected, program: current() }
     }
 
-    pub fn replace_committed(&self) {
-        let read = |name: &str| fs::read(self.folder.path().join(name)).expect("a part of the fixture");
+    pub fn commit_as_level(&self, level: u32) {
         let zip = Zip::default().folder("data", &self.folder.path().join("data"));
-        let zip = zip.file("backup", 0o600, read("backup")).file("expected.json", 0o644, read("expected.json"));
-        fs::write(ARCHIVE, zip.bytes()).expect("the fixture is writable");
+        let zip = zip.file("backup", 0o600, fs::read(self.backup()).expect("a backup"));
+        let zip = zip.file("expected.json", 0o644, format!("{:#}\n", self.expected));
+        fs::write(archive_path(level), zip.bytes()).expect("the fixture is writable");
+    }
+
+    pub fn opened_by(self, program: PathBuf) -> Self {
+        Self { program, ..self }
     }
 
     pub fn start_on_data_dir(&self) -> TestNode {
         let fill = |data_dir: &Path| copy_directory(&self.folder.path().join("data"), data_dir);
-        let mut node = TestNode::start_on(current(), options(), fill);
+        let mut node = TestNode::start_on(self.program.clone(), options(), fill);
         node.use_key(self.text("key"));
         node
     }
@@ -125,61 +92,37 @@ impl Fixture {
     /// The first node of a cluster, restored from the backup, since the data directory has a token of its own.
     pub fn start_cluster(&self) -> Cluster {
         let fill = |data_dir: &Path| {
-            let output = restore(&current(), &self.folder.path().join("backup"), data_dir);
+            let output = restore(&self.program, &self.backup(), data_dir);
             assert!(output.status.success(), "{output:?}");
         };
-        Cluster::begin_like(current(), options(), self.text("key"), fill)
+        Cluster::begin_like(self.program.clone(), options(), self.text("key"), fill)
     }
 
     pub fn start_on_backup(&self) -> TestNode {
-        start_restored(&current(), &self.folder.path().join("backup"), self.text("key"))
+        start_restored(&self.program, &self.backup(), self.text("key"))
     }
 
-    fn text(&self, name: &str) -> &str {
+    fn backup(&self) -> PathBuf {
+        self.folder.path().join("backup")
+    }
+
+    pub fn text(&self, name: &str) -> &str {
         self.expected[name].as_str().expect("a member of expected.json")
     }
 
+    /// Checks that `api` responds as the binary that wrote the fixture did.
     #[track_caller]
-    pub fn assert_content(&self, node: &TestNode) {
-        let api = node.api();
+    pub fn assert_reads(&self, api: &Api) {
         let reads = self.expected["reads"].as_object().expect("responses by path");
-        assert_eq!(reads.len(), READS.len() + 3);
+        assert!(!reads.is_empty());
         for (path, response) in reads {
             assert_eq!(api.get(path).expect(200), *response, "{path}");
-        }
-        let namespaces = |key| Api::new(node.address(), self.text(key)).get("//api/v1/namespaces");
-        assert_eq!(namespaces("other_key").expect(200), json!(["other"]));
-        namespaces("blocked_key").expect(401);
-        assert_eq!(node.command(&["user", "get", "other"]), self.text("other_key"));
-        let limits = api.get("/limits").expect(200);
-        assert_eq!((&limits["invocationsPerMinute"], &limits["maxActionTimeout"]), (&json!(1), &json!(200_000)));
-
-        let queued = api.record(self.text("queued"), TIMEOUT);
-        assert_eq!(queued["response"]["result"], json!({ "queued": true }));
-        let lost = api.record(self.text("running"), TIMEOUT);
-        assert_eq!(lost["response"]["status"], "whisk internal error", "{lost}");
-        // These calls also show that the stored rate of one per minute stays unenforced.
-        for _ in 0..2 {
-            api.invoke("large", &json!({})).expect(200);
-            let merged = api.invoke("bound/inside", &json!({})).expect(200);
-            assert_eq!(merged["response"]["result"], json!({ "package": 1, "binding": 2, "action": 3 }));
         }
     }
 }
 
-fn create_entities(api: &Api) {
-    let parameter = |key: &str, value: u32| json!([{ "key": key, "value": value }]);
-    api.put("/packages/tools", &json!({ "parameters": parameter("package", 1) })).expect(200);
-    let binding = json!({ "namespace": "tester", "name": "tools" });
-    api.put("/packages/bound", &json!({ "binding": binding, "parameters": parameter("binding", 2) })).expect(200);
-    let inside = ActionOptions { parameters: Some(parameter("action", 3)), ..Default::default() };
-    api.put_action("tools/inside", "nodejs:20", "echo", inside);
-    api.put_action("work", "nodejs:20", "echo", ActionOptions { memory_mb: Some(512), ..Default::default() });
-    // Code above 64 KiB is stored as a blob.
-    api.put_action("large", "nodejs:20", &"echo; ".repeat(12_000), ActionOptions::default());
-    put_annotated(api, "page", "web-export", json!(true));
-    put_annotated(api, "tools/page", "web-export", json!(true));
-    put_annotated(api, "private", "web-export", json!("true"));
+fn archive_path(level: u32) -> String {
+    format!("{}/fixtures/level-{level}.zip", env!("CARGO_MANIFEST_DIR"))
 }
 
 fn copy_directory(from: &Path, to: &Path) {

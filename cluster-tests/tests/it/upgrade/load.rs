@@ -17,8 +17,10 @@ use cluster_tests::{
 };
 use serde_json::{Value, json};
 
-use super::TIMEOUT;
+use super::{TIMEOUT, put_annotated};
 
+/// Top-level settings for the nodes: every retried call becomes a dead letter.
+pub const CONFIG: &str = "dead_letters.max_count = 100000\n";
 /// Each has one request in flight.
 const CLIENTS: usize = 4;
 /// Interval of the load balancer's readiness checks.
@@ -49,12 +51,23 @@ struct Outcomes {
     failures: Vec<String>,
     /// Numbers of the requests that created an action.
     writes: Vec<usize>,
+    /// Calls of actions and sequences that must succeed.
     activations: Vec<String>,
+    fires: usize,
+    /// Calls that fail both of their attempts.
+    retried: usize,
 }
 
 impl Load {
     pub fn start(nodes: &[TestNode]) -> Self {
-        nodes[0].api().put_action("work", "nodejs:20", "echo", ActionOptions::default());
+        let api = nodes[0].api();
+        for name in ["work", "fired"] {
+            api.put_action(name, "nodejs:20", "echo", ActionOptions::default());
+        }
+        put_annotated(&api, "failing", "retry", json!({ "max": 1, "backoff": "100ms" }));
+        api.put_sequence("flow", &["work", "work"]);
+        api.put("/triggers/tick", &json!({})).expect(200);
+        api.put_rule("on-tick", "tick", "fired");
         let nodes = nodes.iter().map(|node| (node.api(), AtomicBool::new(true))).collect();
         let shared = Arc::new(Shared { nodes, ..Shared::default() });
         let repeat = |step: fn(&Shared)| {
@@ -104,9 +117,25 @@ impl Load {
                     .push(&record["statusCode"]);
             }
             let is_recorded = |id: &&String| statuses.get(id.as_str()).is_some_and(|codes| *codes == [&json!(0)]);
+            // A trigger's record has no status code, and 1 is an application error.
+            for (name, code, expected) in [
+                ("tick", Value::Null, outcomes.fires),
+                ("fired", json!(0), outcomes.fires),
+                ("failing", json!(1), 2 * outcomes.retried),
+            ] {
+                let named = || records.iter().filter(|record| record["name"] == name);
+                let counts = [named().count(), named().filter(|record| record["statusCode"] == code).count()];
+                if counts != [expected; 2] {
+                    return Err(format!(
+                        "{name} has {} records, {} with code {code}, not {expected}",
+                        counts[0], counts[1]
+                    ));
+                }
+            }
             let wrong = outcomes.activations.iter().find(|id| !is_recorded(id));
             wrong.map_or(Ok(()), |id| Err(format!("{id} has the status codes {:?}", statuses.get(id.as_str()))))
         });
+        assert_eq!(api.get("/dead-letters?count=true").expect(200)["count"], outcomes.retried);
         outcomes.served.values().sum()
     }
 }
@@ -143,13 +172,15 @@ impl Shared {
         }
     }
 
-    /// Of 20 requests, 1 creates an action, 6 read entities, 1 lists records, 4 are accepted and 8 are blocking.
+    /// Of 20 requests, 1 creates an action, 6 read entities, 1 lists records, 1 fires a trigger, 4 are accepted and 7 are
+    /// blocking. One accepted and one blocking call are of a sequence, and one accepted call is retried.
     fn send(&self, api: &Api, number: usize) -> Result<(), String> {
         let call = |method, path: &str, body: Option<&Value>, status| -> Result<Reply, String> {
             let reply = api.request(method, path, body).map_err(|error| format!("{method} {path}: {error}"))?;
             if reply.status == status { Ok(reply) } else { Err(format!("{method} {path}: {reply:?}")) }
         };
         let arguments = json!({ "n": number });
+        let action = if matches!(number % CYCLE, 10 | 13) { "/actions/flow" } else { "/actions/work" };
         match number % CYCLE {
             0 => {
                 let action = json!({ "exec": { "kind": "nodejs:20", "code": code(number) } });
@@ -162,12 +193,20 @@ impl Shared {
                 call("GET", &format!("/actions/{}", latest.as_deref().unwrap_or("work")), None, 200)?;
             }
             7 => drop(call("GET", "/activations?limit=1", None, 200)?),
-            8..12 => {
-                let id = call("POST", "/actions/work", Some(&arguments), 202)?.activation_id();
+            8 => {
+                call("POST", "/triggers/tick", Some(&arguments), 202)?;
+                self.outcomes().fires += 1;
+            }
+            9 => {
+                call("POST", "/actions/failing", Some(&json!({ "error": number })), 202)?;
+                self.outcomes().retried += 1;
+            }
+            10..13 => {
+                let id = call("POST", action, Some(&arguments), 202)?.activation_id();
                 self.outcomes().activations.push(id);
             }
             _ => {
-                let reply = call("POST", "/actions/work?blocking=true", Some(&arguments), 200)?;
+                let reply = call("POST", &format!("{action}?blocking=true"), Some(&arguments), 200)?;
                 if reply.json()["response"]["result"] != arguments {
                     return Err(format!("wrong result: {}", reply.text));
                 }

@@ -1,14 +1,15 @@
 //! Tests that run the binary of the previous release, which `./dev test --full` builds.
 
-use std::{path::PathBuf, process::Command};
+use cluster_tests::{client::annotation, cluster::RELAXED, node::Options};
+use protocol::{codec, command::MetaKey};
 
-use cluster_tests::cluster::RELAXED;
-use protocol::command::MetaKey;
+use super::{level_2::Run, load::Load, *};
 
-use super::{load::Load, *};
-
+/// The level and the version of the previous release.
+const PREVIOUS: u32 = 2;
+const PREVIOUS_VERSION: &str = "0.2.0";
 /// Requests that each of three nodes serves in each of the eleven phases of the rolling upgrade.
-const REQUESTS_PER_PHASE: usize = 610;
+const REQUESTS_PER_PHASE: usize = 305;
 
 /// The previous release's binary. Reports a skip if it was not built.
 fn previous() -> Option<PathBuf> {
@@ -48,17 +49,149 @@ fn assert_locked_out(node: &mut TestNode, previous: &Path) {
 #[test]
 fn fresh_data_of_the_previous_release_is_upgraded() {
     let Some(previous) = previous() else { return };
-    let fixture = Fixture::written_by(previous);
+    let fixture = level_2::write(TestNode::start(previous, fixture::options()));
     if std::env::var_os("UPDATE_FIXTURES").is_some() {
-        fixture.replace_committed();
+        fixture.commit_as_level(PREVIOUS);
     }
-    upgrade_single_node(&fixture, &mut fixture.start_on_data_dir());
+    level_2::upgrade(&fixture, fixture.start_on_data_dir(), Run::AfterFinalize);
+}
+
+/// A node of this build at the level of the previous release.
+fn upgraded_node(previous: &Path) -> TestNode {
+    let mut node = TestNode::start(previous.to_owned(), fixture::options());
+    restart_as(&mut node, &current());
+    node
+}
+
+#[test]
+fn the_previous_release_runs_the_work_in_a_data_directory_and_a_backup_of_this_build() {
+    let Some(previous) = previous() else { return };
+    let fixture = level_2::write(upgraded_node(&previous)).opened_by(previous);
+    for start in [Fixture::start_on_data_dir, Fixture::start_on_backup] {
+        let node = start(&fixture);
+        fixture.assert_reads(&node.api());
+        level_2::assert_work_runs(&fixture, &node);
+    }
+}
+
+/// The previous release never stores a step whose action is missing.
+#[test]
+fn the_previous_release_redrives_a_step_that_this_build_could_not_resolve() {
+    let Some(previous) = previous() else { return };
+    let mut node = upgraded_node(&previous);
+    let (api, arguments) = (node.api(), json!({ "n": 1 }));
+    for name in ["first", "second"] {
+        work::put(&api, name, json!({}), json!({}));
+    }
+    let exec = json!({ "kind": "sequence", "components": ["/_/first", "/_/second"] });
+    let annotations = json!([{ "key": "retry", "value": { "max": 0 } }]);
+    api.put("/actions/flow", &json!({ "exec": exec, "annotations": annotations })).expect(200);
+    api.delete("/actions/second").expect(200);
+    api.fire("flow", &arguments);
+    let letters = work::wait_for_dead_letters(&api, 1);
+
+    restart_as(&mut node, &previous);
+    let api = node.api();
+    work::put(&api, "second", json!({}), json!({}));
+    let record = work::redrive(&api, &letters[0]);
+    assert_eq!((&record["name"], &record["response"]["result"]), (&json!("flow"), &arguments));
+}
+
+#[track_caller]
+fn cancel(api: &Api, id: &str) {
+    let reply = api.post(&format!("/activations/{id}/cancel"), &json!({}));
+    assert!(matches!(reply.status, 200 | 202), "{}", reply.text);
+    let record = api.record(id, TIMEOUT);
+    assert_eq!(annotation(&record, "cancelled"), Some(&json!(true)), "{record}");
+}
+
+/// Occupies each of the three nodes with an activation. Returns their IDs by node.
+fn occupy(nodes: &[TestNode], api: &Api) -> [String; 3] {
+    let mut running = [const { String::new() }; 3];
+    for _ in 0..3 {
+        let id = work::hold(api);
+        let node = work::wait_for_start(nodes, &id);
+        running[node] = id;
+    }
+    running
+}
+
+/// Every node has a replica of every shard, so equal checksums show that both binaries apply a command to the same bytes.
+#[test]
+fn a_mixed_cluster_stores_equal_bytes_and_rolls_back_with_queued_work() {
+    const NEW: usize = 0;
+    const OLD: usize = 1;
+    let Some(previous) = previous() else { return };
+    let like = Options { memory: "512MB", ..with_config(&format!("containers.prewarm = []\n{RELAXED}")) };
+    let mut cluster = Cluster::start_like(previous.clone(), 3, like);
+    restart_as(&mut cluster.nodes[NEW], &current());
+    work::create_entities(&cluster.nodes[NEW].api());
+    let dead_letters = work::create_dead_letters(&cluster.nodes[NEW].api());
+
+    for (entry, victim) in [(NEW, OLD), (OLD, NEW)] {
+        println!("work is accepted by n{}, and queued, cancelled, started and lost with n{}", entry + 1, victim + 1);
+        let api = cluster.nodes[entry].api();
+        let mut running = occupy(&cluster.nodes, &api);
+        cancel(&api, &work::hold(&api));
+        let queued = work::hold(&api);
+        assert_equal_replicas(&cluster.nodes[entry]);
+        cancel(&api, &running[victim]);
+        assert_eq!(work::wait_for_start(&cluster.nodes, &queued), victim);
+        assert_equal_replicas(&cluster.nodes[entry]);
+
+        cluster.nodes[victim].kill();
+        cluster.nodes[victim].start_again();
+        assert_eq!(api.record(&queued, TIMEOUT)["response"]["status"], "whisk internal error");
+        running[victim].clear();
+        running.iter().filter(|id| !id.is_empty()).for_each(|id| cancel(&api, id));
+        assert_equal_replicas(&cluster.nodes[entry]);
+    }
+
+    println!("each version runs the work that the other has accepted");
+    cluster.nodes.iter().for_each(work::open_gate);
+    for (entry, runner) in [(NEW, OLD), (OLD, NEW)] {
+        let api = cluster.nodes[entry].api();
+        let running = occupy(&cluster.nodes, &api);
+        let queued = work::enqueue(&api);
+        assert_equal_replicas(&cluster.nodes[entry]);
+        cancel(&api, &running[runner]);
+        work::assert_succeeds(&api, &queued);
+        running.iter().for_each(|id| cancel(&api, id));
+    }
+    // Level 3 would store a tombstone.
+    cluster.nodes[NEW].create_user("leaver");
+    cluster.nodes[NEW].command(&["user", "delete", "leaver"]);
+    assert_equal_replicas(&cluster.nodes[NEW]);
+
+    println!("the new node is rolled back with queued work");
+    let running = occupy(&cluster.nodes, &cluster.nodes[NEW].api());
+    let queued = work::enqueue(&cluster.nodes[NEW].api());
+    cluster.nodes[NEW].kill();
+    cluster.nodes[NEW].set_program(previous.clone());
+    cluster.nodes[NEW].start_again();
+    let api = cluster.nodes[NEW].api();
+    work::assert_succeeds(&api, &queued);
+    work::assert_dead_letters_redrive(&api, &dead_letters);
+    running[1..].iter().for_each(|id| cancel(&api, id));
+    assert_equal_replicas(&cluster.nodes[NEW]);
+
+    println!("finalize with queued work");
+    cluster.nodes.iter_mut().for_each(|node| restart_as(node, &current()));
+    let api = cluster.nodes[0].api();
+    let running = occupy(&cluster.nodes, &api);
+    let queued = work::enqueue(&api);
+    finalize(&cluster.nodes[1]);
+    running.iter().for_each(|id| cancel(&api, id));
+    work::assert_succeeds(&api, &queued);
+    assert_equal_replicas(&cluster.nodes[0]);
+    cluster.nodes[0].stop();
+    assert_locked_out(&mut cluster.nodes[0], &previous);
 }
 
 #[test]
 fn three_nodes_go_old_new_old_new_and_are_finalized_under_load() {
     let Some(previous) = previous() else { return };
-    let mut cluster = Cluster::start(previous.clone(), 3);
+    let mut cluster = Cluster::start_like(previous.clone(), 3, with_config(&format!("{}{RELAXED}", load::CONFIG)));
     put_annotated(&cluster.nodes[0].api(), "page", "web-export", json!(true));
     let load = Load::start(&cluster.nodes);
     load.wait_for_each_node(REQUESTS_PER_PHASE);
@@ -72,11 +205,14 @@ fn three_nodes_go_old_new_old_new_and_are_finalized_under_load() {
             match (phase, number) {
                 ("upgrade", 1) => {
                     // Neither refusal may change anything, or the rollback fails.
-                    assert_refused(&try_finalize(first), "node n3 runs an older version");
-                    assert_new_features_refused(first);
+                    assert_refused(
+                        &try_finalize(first),
+                        &format!("node n3 runs whisp {PREVIOUS_VERSION} (upgrade it)"),
+                    );
                     assert_equal_replicas(first);
                 }
-                ("upgrade", 2) => drop(wait_for_stage(first, 1, "finalize")),
+                ("upgrade" | "rollback", 0) => assert_equal_replicas(first),
+                ("upgrade", 2) => drop(wait_for_stage(first, PREVIOUS, "finalize")),
                 ("rollback", 2) => assert_equal_replicas(first),
                 _ => {}
             }
@@ -84,39 +220,21 @@ fn three_nodes_go_old_new_old_new_and_are_finalized_under_load() {
     }
 
     println!("finalize");
-    assert_eq!(finalize(&cluster.nodes[1])["public_actions"], json!(["tester/page"]));
+    assert_eq!(finalize(&cluster.nodes[1])["public_actions"], json!([]));
     create_new_entities(&cluster.nodes[2]);
     cluster.nodes.iter().for_each(assert_new_features_work);
     load.wait_for_each_node(REQUESTS_PER_PHASE);
     for node in &mut cluster.nodes {
         println!("a node changes to the default timers");
-        restart_with(node, &format!("{USUAL}profile = 'default'"));
+        restart_with(node, &format!("{}{USUAL}profile = 'default'", load::CONFIG));
         load.wait_for_each_node(REQUESTS_PER_PHASE / 4);
     }
     wait_for_timers(&cluster.nodes[0], "default", true);
     let requests = load.finish();
     println!("{requests} requests, none failed");
-    assert!(requests >= 20_000, "only {requests} requests");
+    assert!(requests >= 10_000, "only {requests} requests");
     cluster.nodes.iter().for_each(|node| drop(wait_for_stage(node, NEWEST, "none")));
     assert_equal_replicas(&cluster.nodes[0]);
-}
-
-#[test]
-fn a_cluster_without_timer_settings_keeps_its_timers_until_it_is_told() {
-    let Some(previous) = previous() else { return };
-    let mut cluster = Cluster::start_like(previous, 2, with_config(USUAL));
-    cluster.launch_program(current()).wait_ready();
-    cluster.settle();
-    cluster.nodes[..2].iter_mut().for_each(|node| restart_as(node, &current()));
-    cluster.nodes.iter().for_each(|node| drop(wait_for_timers(node, "fast", false)));
-    finalize(&cluster.nodes[0]);
-    cluster.nodes.iter().for_each(|node| drop(wait_for_timers(node, "fast", true)));
-
-    cluster.nodes.iter_mut().for_each(|node| restart_with(node, &format!("{USUAL}profile = 'default'")));
-    cluster.nodes.iter().for_each(|node| drop(wait_for_timers(node, "default", true)));
-    cluster.join();
-    wait_for_timers(&cluster.nodes[3], "default", true);
-    assert_equal_replicas(&cluster.nodes[3]);
 }
 
 #[test]
@@ -131,12 +249,20 @@ fn versions_mix_until_finalize_locks_the_previous_one_out() {
     cluster.launch_program(current()).wait_ready();
     wait::eventually(TIMEOUT, "the status to show the old member", || {
         let status = cluster.nodes[1].command(&["status"]);
-        let expected = ["n1 (id 1): whisp 0.1.0, supports level 1", "next step   upgrade n1, then run `whisp cluster"];
+        let member = format!("n1 (id 1): whisp {PREVIOUS_VERSION}, supports level {PREVIOUS}");
+        let expected = [member.as_str(), "next step   upgrade n1, then run `whisp cluster"];
         if expected.iter().all(|line| status.contains(line)) { Ok(()) } else { Err(status) }
     });
-    let status = Command::new(current()).args(["status", "--data-dir"]).arg(cluster.nodes[0].data_dir()).output();
-    let status = status.expect("whisp runs");
-    assert!(String::from_utf8_lossy(&status.stdout).contains("n1 (id 1), whisp 0.1.0"), "{status:?}");
+    let on_old_node = |arguments: &[&str]| {
+        let output =
+            Command::new(current()).args(arguments).arg("--data-dir").arg(cluster.nodes[0].data_dir()).output();
+        output.expect("whisp runs")
+    };
+    let status = on_old_node(&["status"]);
+    let node = format!("n1 (id 1), whisp {PREVIOUS_VERSION}");
+    assert!(String::from_utf8_lossy(&status.stdout).contains(&node), "{status:?}");
+    let finalized = on_old_node(&["cluster", "finalize"]);
+    assert!(stderr(&finalized).contains(&format!("the node supports only feature level {PREVIOUS}")), "{finalized:?}");
 
     println!("an old node joins through a new one");
     restart_as(&mut cluster.nodes[0], &current());
@@ -182,16 +308,15 @@ fn finalize_waits_for_an_absent_node_and_resumes_after_an_interruption() {
 
     cluster.nodes[2].stop();
     assert_refused(&try_finalize(&cluster.nodes[0]), "node n3 does not answer");
-    let upgrade = wait_for_stage(&cluster.nodes[0], 1, "upgrade_nodes");
+    let upgrade = wait_for_stage(&cluster.nodes[0], PREVIOUS, "upgrade_nodes");
     assert_eq!(upgrade["advice"], "start or remove n3, then run `whisp cluster finalize`");
-    assert_eq!(upgrade["members"][0]["data_version"], 1, "a refusal changes nothing");
+    assert_eq!(upgrade["members"][0]["data_version"], PREVIOUS, "a refusal changes nothing");
 
     // The state after a finalize whose node crashed when only n3 was prepared.
     with_store(&cluster.nodes[2], |store| store.raise_data_version(FeatureLevel::NEWEST)).expect("a durable write");
     assert_locked_out(&mut cluster.nodes[2], &previous);
     cluster.nodes[2].start_again();
-    wait_for_stage(&cluster.nodes[0], 1, "resume_finalize");
-    assert_new_features_refused(&cluster.nodes[2]);
+    wait_for_stage(&cluster.nodes[0], PREVIOUS, "resume_finalize");
 
     finalize(&cluster.nodes[1]);
     create_new_entities(&cluster.nodes[0]);
@@ -216,14 +341,16 @@ fn a_node_catches_up_by_snapshot_across_finalize() {
     lagging.set_program(current());
     lagging.configure(&format!("min_free_disk = \"1000000GB\"\n{RELAXED}"));
     lagging.launch();
-    wait_for_stage(&cluster.nodes[0], 1, "finalize");
+    wait_for_stage(&cluster.nodes[0], PREVIOUS, "finalize");
     finalize(&cluster.nodes[0]);
     create_new_entities(&cluster.nodes[0]);
     cluster.nodes[2].kill();
     let level = MetaKey::Setting(FeatureLevel::SETTING.to_owned());
-    let stored =
-        with_store(&cluster.nodes[2], |store| (store.data_version(), store.meta().get(&level).expect("a read")));
-    assert_eq!(stored, (FeatureLevel::NEWEST, None), "n3 is prepared, but must not have seen the commit");
+    let stored = with_store(&cluster.nodes[2], |store| {
+        let level = store.meta().get(&level).expect("a read").expect("a stored level");
+        (store.data_version().0, codec::decode(&level.value).expect("a level"))
+    });
+    assert_eq!(stored, (NEWEST, PREVIOUS), "n3 is prepared, but must not have seen the commit");
 
     // A log keeps its last full segment, so more than two segments purge the entries of finalize.
     let padding = "x".repeat(900 << 10);
