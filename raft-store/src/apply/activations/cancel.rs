@@ -10,7 +10,7 @@ use protocol::{
     command::ShardReply,
 };
 
-use super::{Batch, ShardChange, accepted, idempotency, records};
+use super::{Batch, ShardChange, accepted, idempotency, records, run_times};
 use crate::{
     apply::{self, State},
     error::StoreError,
@@ -23,16 +23,22 @@ pub fn cancel(state: &mut impl State, now_ms: u64, op: &Cancel, batch: &mut Batc
     let (Some(unfinished), Some(record)) = (unfinished, apply::get::<IfLost>(state, &op.id)?) else {
         return Ok(ShardReply::Dropped);
     };
-    // The shard does not know when work started, so it counts from the acceptance, as for lost work.
-    let start_ms = if unfinished.started.is_some() { record.start_ms.min(now_ms) } else { now_ms };
+    let (record, ran_ms) = match unfinished.started {
+        Some(_) => {
+            let ran = run_times::until(state, record, now_ms)?;
+            let ran_ms = ran.duration_ms.unwrap_or(0);
+            (Activation { start_ms: ran.start_ms.min(now_ms), ..ran }, ran_ms)
+        }
+        None => (Activation { start_ms: now_ms, ..record }, 0),
+    };
     let enclosing = accepted::remove(state, &op.id, &unfinished)?;
-    for record in [Activation { start_ms, duration_ms: None, ..record }].into_iter().chain(enclosing) {
+    for record in [Activation { duration_ms: None, ..record }].into_iter().chain(enclosing) {
         let id = record.activation_id;
         batch.forget(&id);
         if records::has_ended(state, &id)? {
             continue;
         }
-        let record = Arc::new(cancelled(record, now_ms, now_ms - start_ms));
+        let record = Arc::new(cancelled(record, now_ms, ran_ms));
         if op.store {
             records::store(state, record, 0, None)?;
         } else {

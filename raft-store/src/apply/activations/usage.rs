@@ -4,7 +4,7 @@ use protocol::{
     Activation,
     command::ShardReply,
     level::Feature,
-    usage::{AddUsage, EXTRA_RETENTION_DAYS, Totals, UsageKey, usage_of},
+    usage::{AddUsage, EXTRA_RETENTION_DAYS, Totals, UsageKey, usage_at},
 };
 
 use super::level;
@@ -17,10 +17,11 @@ use crate::{
 /// Counts a record that is being stored.
 pub fn count(state: &mut impl State, record: &Activation) -> Result<(), StoreError> {
     // Replicas of the previous release do not count, and all replicas must hold the same state.
-    if level(state)? < Feature::Usage.required_level() {
+    let level = level(state)?;
+    if level < Feature::Usage.required_level() {
         return Ok(());
     }
-    usage_of(record).map_or(Ok(()), |(key, totals)| increase(state, &key, &totals))
+    usage_at(level, record).map_or(Ok(()), |(key, totals)| increase(state, &key, &totals))
 }
 
 /// Adds a batch, unless it or a later one of its process has been added.

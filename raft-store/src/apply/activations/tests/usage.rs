@@ -111,3 +111,41 @@ fn stored_bytes_are_frozen() {
     assert_eq!(codec::encode(&totals), words(&[1, 2, 3, 4, 5, 6]));
     assert_eq!(codec::encode(&BatchId { process: 7, sequence: 8 }), words(&[7, 8]));
 }
+
+#[test]
+fn work_that_the_shard_ends_is_billed_from_its_start_and_within_its_timeout_from_level_3() {
+    let owner = session(1, 1);
+    let cancel = || ShardOp::Cancel(protocol::cancel::Cancel { namespace: namespace(), id: id(1), store: true });
+    // The work is accepted at 0 and started at 12 s. Each case is its end, and the billed time at levels 2 and 3.
+    for (is_started, end, after_ms, billed_ms) in [
+        (true, fence(owner), 12_250, [12_300, 300]),
+        (true, fence(owner), 60_000, [60_000, 5000]),
+        (true, cancel(), 13_000, [13_000, 1000]),
+        (false, cancel(), 13_000, [100, 0]),
+    ] {
+        for (level, billed_ms) in
+            [FeatureLevel::PROGRAMMING_MODEL, FeatureLevel::APPLICATIONS].into_iter().zip(billed_ms)
+        {
+            let mut shard = Shard::default();
+            shard.run(&ShardOp::RaiseLevel(level));
+            let mut if_lost = ran(1, "nodejs:20", 0);
+            if_lost.annotations.set("limits", RawJson::checked(r#"{"memory":256,"timeout":5000}"#));
+            shard.run(&ShardOp::Accept(Arc::new(Accept {
+                owner,
+                work: vec![],
+                if_lost,
+                started: false,
+                backlog_limit: 9,
+            })));
+            let start_time =
+                |shard: &Shard| common::get::<crate::key_spaces::StartTimes>(&shard.state, &id(1)).unwrap();
+            if is_started {
+                shard.at(NOW + 12_000, &start(id(1), owner, 0));
+            }
+            assert_eq!(start_time(&shard).is_some(), is_started && level == FeatureLevel::APPLICATIONS);
+            shard.at(NOW + after_ms, &end);
+            assert_eq!(totals(&shard).map(|totals| (totals.activations, totals.billed_ms)), Some((1, billed_ms)));
+            assert_eq!(start_time(&shard), None);
+        }
+    }
+}
