@@ -17,7 +17,7 @@ pub(super) fn check(api: &Api, within: Duration) -> Option<String> {
     let deadline = Instant::now() + within;
     let yesterday = Timestamp::now().to_zoned_datetime(TimeZone::UTC).date().yesterday().expect("a recent date");
     loop {
-        let recorded = sum(&api.all_activations());
+        let recorded = sum(&api.all_records());
         let report = api.get(&format!("/usage?by=none&from={yesterday}")).expect(200);
         let totals = ["activations", "durationMs", "billedMs"].map(|name| report["total"][name].as_u64());
         if totals == recorded.map(Some) {
@@ -35,7 +35,9 @@ fn sum(records: &[Value]) -> [u64; 3] {
         let mut annotations = record["annotations"].as_array().into_iter().flatten();
         annotations.any(|annotation| annotation["key"] == "kind" && annotation["value"] != "sequence")
     };
-    let durations = records.iter().filter(is_action).map(|record| record["duration"].as_u64().unwrap_or(0));
-    durations
-        .fold([0; 3], |[count, exact, billed], ms| [count + 1, exact + ms, billed + ms.max(1).next_multiple_of(100)])
+    records.iter().filter(is_action).fold([0; 3], |[count, exact, billed], record| {
+        let (ms, response) = (record["duration"].as_u64().unwrap_or(0), &record["response"]);
+        let never_ran = ms == 0 && response["success"] == false && response["size"].is_null();
+        [count + 1, exact + ms, billed + if never_ran { 0 } else { ms.max(1).next_multiple_of(100) }]
+    })
 }
