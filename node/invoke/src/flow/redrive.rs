@@ -7,6 +7,7 @@ use protocol::{
 };
 use whisp_entities::{
     resolved::ResolvedAction,
+    retry_policy,
     versions::{CANARY_ANNOTATION, PINNED_ANNOTATION},
 };
 
@@ -19,8 +20,8 @@ pub(crate) fn reopen(ended: Flow, letter: &DeadLetter, now_ms: u64) -> Option<Fl
         letter.status == ActivationStatus::WhiskError
             || !matches!(frame.progress, Progress::Composition { awaiting: Awaiting::Component { .. }, .. })
     };
-    let mut frames: Vec<Frame> = ended.outer.into_iter().chain([ended.top]).rev().take_while(has_failed).collect();
-    frames.reverse();
+    let mut left_out: Vec<Frame> = ended.outer.into_iter().chain([ended.top]).collect();
+    let mut frames = left_out.split_off(left_out.iter().rposition(|frame| !has_failed(frame)).map_or(0, |at| at + 1));
 
     let ids: Vec<_> = frames.iter().map(|_| ActivationId::new(now_ms)).collect();
     for (depth, Frame { record, .. }) in frames.iter_mut().enumerate() {
@@ -31,6 +32,11 @@ pub(crate) fn reopen(ended: Flow, letter: &DeadLetter, now_ms: u64) -> Option<Fl
         }
     }
     let outermost = &mut frames.first_mut()?.record.annotations;
+    // The later steps keep the policy that they had from a frame that is left out.
+    let inherited = left_out.iter().rev().find_map(|frame| frame.record.annotations.get(retry_policy::ANNOTATION));
+    if let Some(policy) = inherited.filter(|_| outermost.get(retry_policy::ANNOTATION).is_none()) {
+        outermost.set(retry_policy::ANNOTATION, policy.clone());
+    }
     outermost.set("topmost", true);
     outermost.remove("causedBy");
     outermost.remove(annotation::UNCONFIRMED);
