@@ -249,7 +249,7 @@ mod tests {
         let speak = |number: u8| async move {
             tracing::debug!(target: LOG_TARGET, number, "at debug");
             tracing::trace!(target: LOG_TARGET, number, "at trace");
-            tracing::debug!(target: "openraft", number, "of another");
+            tracing::event!(target: "openraft", Level::DEBUG, number, "of another");
             tracing::info!(target: LOG_TARGET, number, "at info");
         };
         tracing::subscriber::with_default(subscriber, || {
