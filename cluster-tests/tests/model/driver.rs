@@ -1,0 +1,321 @@
+//! Performs operations on a real node, through its API and its admin socket.
+
+use std::{
+    cell::RefCell,
+    collections::BTreeMap,
+    fs,
+    io::{Read, Write},
+    os::unix::net::UnixStream,
+    path::PathBuf,
+    rc::Rc,
+    time::Duration,
+};
+
+use cluster_tests::{
+    client::{ActionOptions, Api, Reply, annotation, rule_activations},
+    node::{Options, TestNode, program},
+    wait,
+};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::{
+    entities::{action_parameters, binding_parameters, package_parameters},
+    model::{BACKLOG, Model},
+    observation::{Observation, Records, TRIGGER_PREFIX},
+    operation::{Arguments, Backoff, Body, Call, CancelBy, Definition, Index, Operation, Target},
+};
+
+pub const TIMEOUT: Duration = Duration::from_secs(30);
+const NODE_MB: u64 = 2048;
+const ACTION_MB: u64 = 128;
+/// The calls are held, so they outlast any wait.
+const BLOCKING_WAIT_MS: u32 = 50;
+
+/// Starts a node for any number of histories. `regression` names a fix to take out.
+pub fn start_node(regression: Option<&str>) -> TestNode {
+    let config = format!(
+        r#"
+        drain_timeout = "1s"
+        catalog.install = false
+        containers.prewarm = []
+        raft.shards = 1
+        activations.backlog = {BACKLOG}
+        limits.memory = {{ min = "{ACTION_MB}MB", standard = "{ACTION_MB}MB", max = "{NODE_MB}MB" }}
+        limits.timeout = {{ min = "100ms", standard = "300s", max = "300s" }}
+        "#
+    );
+    let environment = Vec::from_iter(regression.map(|name| (raft_store::mistakes::VARIABLE, name.to_owned())));
+    TestNode::start(
+        program(),
+        Options { backend: "simulated", memory: "2048MB", config, environment, ..Options::default() },
+    )
+}
+
+/// The users and files of one history.
+pub struct Driver<'a> {
+    node: &'a mut TestNode,
+    seed: u64,
+    /// Submits the work, and is blocked and deleted.
+    caller: Api,
+    /// Another user of the caller's namespace, who manages and reads it.
+    colleague: Api,
+    provider: Api,
+    /// Holds the gates, and the log of starts for each code.
+    directory: TempDir,
+    /// The operation that last filled the memory.
+    filler: Index,
+    records: Rc<RefCell<Records>>,
+    /// The activation ID of each piece of work.
+    pub ids: BTreeMap<Index, String>,
+}
+
+impl<'a> Driver<'a> {
+    pub fn new(node: &'a mut TestNode, seed: u64) -> Self {
+        let (caller, provider) = (format!("caller-{seed}"), format!("provider-{seed}"));
+        Self {
+            caller: create_user(node, &caller, &caller),
+            colleague: create_user(node, &format!("colleague-{seed}"), &caller),
+            provider: create_user(node, &provider, &provider),
+            directory: tempfile::tempdir().expect("a temporary directory"),
+            node,
+            seed,
+            filler: 0,
+            records: Rc::default(),
+            ids: BTreeMap::new(),
+        }
+    }
+
+    /// Creates a trigger and a rule for each target, which must exist.
+    pub fn create_rules(&self) {
+        for target in Target::ALL {
+            let trigger = format!("{TRIGGER_PREFIX}{target:?}");
+            self.colleague.put(&format!("/triggers/{trigger}"), &json!({})).expect(200);
+            let rule = json!({ "trigger": format!("/_/{trigger}"), "action": self.qualified(target) });
+            self.colleague.put(&format!("/rules/to-{target:?}"), &rule).expect(200);
+        }
+    }
+
+    /// Returns the node's answer, or 200 for an operation that is not a request. `model` is the state before it.
+    pub fn perform(&mut self, index: Index, operation: &Operation, model: &Model) -> Reply {
+        let caller = format!("caller-{}", self.seed);
+        let canary = |target: &Target| format!("/canaries/{}", target.path());
+        match operation {
+            Operation::Invoke(call, pin) => self.invoke(index, call, *pin, "blocking=false"),
+            Operation::InvokeBlocking(call, pin) => {
+                self.invoke(index, call, *pin, &format!("blocking=true&timeout={BLOCKING_WAIT_MS}"))
+            }
+            Operation::Fire(call) => self.fire(index, call),
+            Operation::Cancel(work, by) => self.cancel(*work, *by),
+            Operation::Redrive(work, target) => self.redrive(index, *work, *target),
+            Operation::Deploy(target, definition, weight) => {
+                let canary = weight.map(|weight| format!("&canary={}", weight as u8)).unwrap_or_default();
+                let path = format!("/actions/{}?overwrite=true{canary}", target.path());
+                self.set_gate(index, Gate::Open);
+                self.owner(*target).put(&path, &self.action(index, *target, definition))
+            }
+            Operation::Delete(target) => self.owner(*target).delete(&format!("/actions/{}", target.path())),
+            Operation::SetWeight(target, weight) => {
+                self.owner(*target).put(&canary(target), &json!({ "weight": *weight as u8 }))
+            }
+            Operation::Abort(target) => self.owner(*target).post(&canary(target), &json!({ "decision": "abort" })),
+            Operation::Promote(target) => self.owner(*target).post(&canary(target), &json!({ "decision": "promote" })),
+            Operation::Bind => {
+                let package = json!({ "namespace": format!("provider-{}", self.seed), "name": "library" });
+                let body = json!({ "binding": package, "parameters": pairs(binding_parameters(index)) });
+                self.colleague.put("/packages/binding?overwrite=true", &body)
+            }
+            Operation::Unbind => self.colleague.delete("/packages/binding"),
+            Operation::Share | Operation::Unshare => {
+                let publish = *operation == Operation::Share;
+                let body = json!({ "publish": publish, "parameters": pairs(package_parameters(index)) });
+                self.provider.put("/packages/library?overwrite=true", &body)
+            }
+            Operation::Block | Operation::Unblock => admin(
+                self.node,
+                "/users/block",
+                &json!({ "subject": caller, "blocked": *operation == Operation::Block }),
+            ),
+            Operation::DeleteUser => admin(self.node, "/users/delete", &json!({ "subject": caller })),
+            Operation::CreateUser => {
+                self.caller = create_user(self.node, &caller, &caller);
+                done()
+            }
+            Operation::Restart => self.restart(),
+            Operation::FillMemory => self.fill_memory(index, model),
+            Operation::FreeMemory => self.set_gate(self.filler, Gate::Open),
+            Operation::CloseGate(code) => self.set_gate(*code, Gate::Closed),
+            Operation::OpenGate(code) => self.set_gate(*code, Gate::Open),
+        }
+    }
+
+    pub fn observe(&self) -> Observation {
+        Observation::new(
+            self.colleague.clone(),
+            self.ids.values().cloned().collect(),
+            self.directory.path().join("starts"),
+            self.records.clone(),
+        )
+    }
+
+    fn invoke(&mut self, index: Index, call: &Call, pin: Option<u32>, query: &str) -> Reply {
+        let version = pin.map(|number| format!("&version=0.0.{number}")).unwrap_or_default();
+        let (namespace, action) = (self.namespace(call.target), call.target.path());
+        let path = format!("//api/v1/namespaces/{namespace}/actions/{action}?{query}{version}");
+        let reply = self.caller.post(&path, &json!(call.payload(index)));
+        self.ids.extend(reply.headers.get("x-openwhisk-activation-id").map(|id| (index, id.clone())));
+        reply
+    }
+
+    fn fire(&mut self, index: Index, call: &Call) -> Reply {
+        let reply =
+            self.caller.post(&format!("/triggers/{TRIGGER_PREFIX}{:?}", call.target), &json!(call.payload(index)));
+        if reply.status == 202 {
+            let record = self.colleague.record(&reply.activation_id(), TIMEOUT);
+            let id =
+                rule_activations(&record).into_values().next().unwrap_or_else(|| panic!("no activation: {record}"));
+            self.ids.insert(index, id);
+        }
+        reply
+    }
+
+    fn cancel(&self, work: Index, by: CancelBy) -> Reply {
+        let observation = self.observe();
+        let current = || observation.current_id(&self.ids[&work]).expect("the work is active");
+        let id = match by {
+            CancelBy::Work => &self.ids[&work],
+            CancelBy::CurrentAttempt => current(),
+            CancelBy::PreviousAttempt => {
+                let is_previous = |record: &&Rc<Value>| annotation(record, "nextAttempt") == Some(&json!(current()));
+                let previous = observation.records().values().find(is_previous).expect("a previous attempt");
+                previous["activationId"].as_str().expect("an ID")
+            }
+        };
+        self.colleague.post(&format!("/activations/{id}/cancel"), &json!({}))
+    }
+
+    fn redrive(&mut self, index: Index, work: Index, target: Target) -> Reply {
+        let letters = self.observe().dead_letters_of(Some(&self.ids[&work]));
+        let (id, _) = letters.iter().find(|(_, action)| action == target.name()).expect("the dead letter is listed");
+        let reply = self.caller.post(&format!("/dead-letters/{id}/redrive"), &json!({}));
+        if reply.status == 202 {
+            self.ids.insert(index, reply.activation_id());
+        }
+        reply
+    }
+
+    /// Also waits for the recovery of running attempts, which look unchanged until then.
+    fn restart(&mut self) -> Reply {
+        let running = self.observe().running_ids();
+        self.node.kill();
+        self.node.start_again();
+        for id in running {
+            self.colleague.record(&id, TIMEOUT);
+        }
+        done()
+    }
+
+    fn fill_memory(&mut self, index: Index, model: &Model) -> Reply {
+        let running = model.work.values().filter(|work| work.is_running()).count() as u64;
+        let started = self.directory.path().join(format!("filler-{index}"));
+        let script = json!({ "run": { "noted_in": started, "until": self.gate(index) } });
+        let options = ActionOptions { memory_mb: Some(NODE_MB - running * ACTION_MB), ..ActionOptions::default() };
+        self.provider.put_action("filler", "nodejs:20", &script.to_string(), options);
+        self.provider.fire("filler", &json!({}));
+        wait::until(TIMEOUT, "the filler to start", || started.exists());
+        self.filler = index;
+        done()
+    }
+
+    fn action(&self, code: Index, target: Target, definition: &Definition) -> Value {
+        let starts = self.directory.path().join("starts");
+        fs::create_dir_all(&starts).expect("a directory");
+        let script = |then: Value| {
+            let run = json!({ "noted_in": starts.join(code.to_string()), "until": self.gate(code), "then": then });
+            json!({ "kind": "nodejs:20", "code": json!({ "run": run }).to_string() })
+        };
+        let exec = match &definition.body {
+            Body::Echo => script(json!("echo")),
+            Body::Fail => script(json!({ "answer": { "status": 200, "body": { "error": "the code failed" } } })),
+            Body::Sequence(components) => {
+                let components: Vec<String> = components.iter().map(|component| self.qualified(*component)).collect();
+                json!({ "kind": "sequence", "components": components })
+            }
+        };
+        let mut annotations = Arguments::new();
+        annotations.insert("keep-versions".to_owned(), json!(if definition.keeps_history { 50 } else { 0 }));
+        if target == Target::Conductor {
+            annotations.insert("conductor".to_owned(), json!(true));
+        }
+        if let Some(retry) = definition.retry {
+            let backoff = if retry.backoff == Backoff::Zero { "0ms" } else { "1h" };
+            annotations.insert("retry".to_owned(), json!({ "max": retry.max, "backoff": backoff }));
+        }
+        json!({
+            "exec": exec,
+            "parameters": pairs(action_parameters(target, code)),
+            "annotations": pairs(annotations),
+            // An update inherits the annotations that it does not name.
+            "delAnnotations": Vec::from_iter(definition.retry.is_none().then_some("retry")),
+        })
+    }
+
+    fn set_gate(&self, code: Index, gate: Gate) -> Reply {
+        match gate {
+            Gate::Open => fs::write(self.gate(code), "").expect("the gate opens"),
+            Gate::Closed => fs::remove_file(self.gate(code)).expect("the gate closes"),
+        }
+        done()
+    }
+
+    /// A gate is open while this file exists.
+    fn gate(&self, code: Index) -> PathBuf {
+        self.directory.path().join(format!("gate-{code}"))
+    }
+
+    fn owner(&self, target: Target) -> &Api {
+        if target == Target::Shared { &self.provider } else { &self.colleague }
+    }
+
+    fn namespace(&self, target: Target) -> String {
+        format!("{}-{}", if target == Target::Shared { "provider" } else { "caller" }, self.seed)
+    }
+
+    fn qualified(&self, target: Target) -> String {
+        format!("/{}/{}", self.namespace(target), target.path())
+    }
+}
+
+enum Gate {
+    Open,
+    Closed,
+}
+
+fn done() -> Reply {
+    Reply { status: 200, headers: Default::default(), text: String::new() }
+}
+
+fn pairs(values: Arguments) -> Value {
+    values.into_iter().map(|(key, value)| json!({ "key": key, "value": value })).collect()
+}
+
+fn create_user(node: &TestNode, subject: &str, namespace: &str) -> Api {
+    let created = admin(node, "/users/create", &json!({ "subject": subject, "namespace": namespace })).expect(200);
+    Api::new(node.address(), created["credentials"].as_str().unwrap_or_else(|| panic!("no key: {created}")))
+}
+
+/// Uses the socket directly, because a `whisp user` process would cost more than the rest of an operation.
+fn admin(node: &TestNode, path: &str, body: &Value) -> Reply {
+    let mut socket = UnixStream::connect(node.data_dir().join("admin.sock")).expect("the admin socket");
+    socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+    let (body, mut response) = (body.to_string(), String::new());
+    let headers =
+        format!("Host: whisp\r\nConnection: close\r\nContent-Type: application/json\r\nContent-Length: {}", body.len());
+    socket
+        .write_all(format!("POST {path} HTTP/1.1\r\n{headers}\r\n\r\n{body}").as_bytes())
+        .expect("the request is sent");
+    socket.read_to_string(&mut response).expect("a response");
+    let (head, text) = response.split_once("\r\n\r\n").expect("a response head");
+    let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
+    Reply { status, text: text.to_owned(), ..done() }
+}

@@ -1,0 +1,277 @@
+//! The model of a node: which operations are possible, how the node may answer them, and their effect on all work.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::{
+    entities::{Choice, Entities, Unresolved},
+    execution::{Conditions, DeadLetter, Execution, Outcome, State},
+    operation::{Call, CancelBy, Index, Operation, Target},
+};
+
+/// `activations.backlog`, low enough for histories to reach.
+pub const BACKLOG: usize = 4;
+/// Blocking calls can exceed the backlog. This bound keeps all running work within the node's memory.
+const MAX_UNFINISHED: usize = 8;
+
+#[derive(Debug, Clone, Default)]
+pub struct Model {
+    pub entities: Entities,
+    pub work: BTreeMap<Index, Work>,
+    pub closed_gates: BTreeSet<Index>,
+    pub memory_is_full: bool,
+    pub user: User,
+    /// How often the user was deleted.
+    generation: u32,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub enum User {
+    #[default]
+    Active,
+    Blocked,
+    Deleted,
+}
+
+/// An invocation, a rule's activation or a redrive.
+#[derive(Debug, Clone)]
+pub struct Work {
+    /// The allowed outcomes so far; never empty. The checks remove those that the node has ruled out.
+    pub executions: Vec<Execution>,
+    /// The generation of the user that submitted it.
+    generation: u32,
+    /// False for a blocking call that keeps running after a 503.
+    is_accepted: bool,
+    pub is_blocking: bool,
+}
+
+impl Model {
+    /// The statuses with which the node may answer, the usual one first. `None` if the operation is impossible now, or
+    /// if its effect would depend on timing.
+    pub fn statuses(&self, operation: &Operation) -> Option<Vec<u16>> {
+        let ok_if = |possible: bool| possible.then(|| vec![200]);
+        let action = |target: &Target| self.entities.action(*target);
+        match operation {
+            Operation::Invoke(call, pin) => self.invocation(0, call, *pin).map(|_| self.admission(&[202], &[429])),
+            Operation::Fire(call) => self.invocation(0, call, None).map(|_| self.admission(&[202], &[429])),
+            Operation::InvokeBlocking(call, pin) => self.blocking_statuses(call, *pin),
+            Operation::Cancel(work, by) => self.cancel_statuses(self.work.get(work)?, *by),
+            Operation::Redrive(work, target) => self.redrive_statuses(*work, *target),
+            Operation::Deploy(target, definition, weight) => {
+                let is_valid = self.entities.unresolved_components(definition).is_empty();
+                ok_if(is_valid && (weight.is_none() || action(target).is_some()))
+            }
+            Operation::Delete(target) => ok_if(action(target).is_some()),
+            Operation::SetWeight(target, _) | Operation::Promote(target) => ok_if(action(target)?.canary.is_some()),
+            Operation::Abort(target) => {
+                // An abort stores the stable version again, so that must still be valid.
+                let stable = &action(target)?.canary.as_ref()?.stable;
+                self.statuses(&Operation::Deploy(*target, stable.definition.clone(), None))
+            }
+            Operation::Bind | Operation::Unshare => ok_if(self.entities.is_shared),
+            Operation::Unbind => ok_if(self.entities.binding.is_some()),
+            Operation::Share => ok_if(true),
+            Operation::Block => ok_if(self.user == User::Active),
+            Operation::Unblock => ok_if(self.user == User::Blocked),
+            Operation::DeleteUser => ok_if(self.user != User::Deleted),
+            Operation::CreateUser => ok_if(self.user == User::Deleted),
+            Operation::Restart => ok_if(self.work.values().all(|work| work.is_accepted || work.has_ended())),
+            Operation::FillMemory => ok_if(!self.memory_is_full),
+            Operation::FreeMemory => ok_if(self.memory_is_full),
+            Operation::CloseGate(code) => ok_if(!self.closed_gates.contains(code)),
+            // On a full node, queued work would race for the container that this frees.
+            Operation::OpenGate(code) => ok_if(self.closed_gates.contains(code) && !self.memory_is_full),
+        }
+    }
+
+    /// Applies an operation that the node answered with `status`, and lets all work run until it ends or must wait.
+    pub fn apply(&mut self, index: Index, operation: &Operation, status: u16) {
+        match operation {
+            _ if matches!(status, 400..500) => {}
+            Operation::Invoke(call, pin) => {
+                self.add(index, Vec::from_iter(self.invocation(index, call, *pin)));
+            }
+            Operation::InvokeBlocking(call, pin) => {
+                let mut execution = self.invocation(index, call, *pin).expect("the call is possible");
+                if let (503, State::Queued(step)) = (status, &mut execution.state) {
+                    step.retry = None;
+                }
+                let work = self.add(index, vec![execution]);
+                (work.is_blocking, work.is_accepted) = (true, status == 202);
+            }
+            Operation::Fire(call) => {
+                self.add(index, vec![Execution::fire(&self.entities, call.target, call.payload(index))]);
+            }
+            Operation::Cancel(work, _) => {
+                let executions = &mut self.work.get_mut(work).expect("known work").executions;
+                executions.iter_mut().for_each(|execution| execution.cancel(&self.entities));
+            }
+            Operation::Redrive(work, target) => {
+                let redrives =
+                    self.dead_letters(*work, *target).map(|letter| Execution::redrive(&self.entities, letter));
+                self.add(index, redrives.collect());
+                for execution in &mut self.work.get_mut(work).expect("known work").executions {
+                    execution.dead_letters.retain(|letter| letter.step.target != *target);
+                }
+            }
+            Operation::Deploy(target, definition, weight) => {
+                self.entities.deploy(index, *target, definition.clone(), *weight);
+            }
+            Operation::Delete(target) => self.entities.delete(*target),
+            Operation::SetWeight(target, weight) => self.entities.set_weight(*target, *weight),
+            Operation::Abort(target) => self.entities.abort(index, *target),
+            Operation::Promote(target) => self.entities.promote(*target),
+            Operation::Bind => self.entities.binding = Some(index),
+            Operation::Unbind => self.entities.binding = None,
+            Operation::Share => (self.entities.is_shared, self.entities.package) = (true, index),
+            Operation::Unshare => (self.entities.is_shared, self.entities.package) = (false, index),
+            Operation::Block => self.user = User::Blocked,
+            Operation::Unblock | Operation::CreateUser => self.user = User::Active,
+            Operation::DeleteUser => (self.user, self.generation) = (User::Deleted, self.generation + 1),
+            Operation::Restart => {
+                self.memory_is_full = false;
+                let executions = self.work.values_mut().flat_map(|work| &mut work.executions);
+                executions.for_each(|execution| execution.lose_node(&self.entities));
+            }
+            Operation::FillMemory => self.memory_is_full = true,
+            Operation::FreeMemory => self.memory_is_full = false,
+            Operation::CloseGate(code) => _ = self.closed_gates.insert(*code),
+            Operation::OpenGate(code) => _ = self.closed_gates.remove(code),
+        }
+        self.advance();
+    }
+
+    fn advance(&mut self) {
+        let mut all = std::mem::take(&mut self.work);
+        for work in all.values_mut() {
+            let conditions = self.conditions(work.generation);
+            for next in std::mem::take(&mut work.executions).into_iter().flat_map(|one| one.advance(conditions)) {
+                if !work.executions.contains(&next) {
+                    work.executions.push(next);
+                }
+            }
+        }
+        self.work = all;
+    }
+
+    fn conditions(&self, generation: u32) -> Conditions<'_> {
+        Conditions {
+            entities: &self.entities,
+            closed_gates: &self.closed_gates,
+            memory_is_full: self.memory_is_full,
+            is_authorized: self.user == User::Active && generation == self.generation,
+        }
+    }
+
+    fn add(&mut self, index: Index, executions: Vec<Execution>) -> &mut Work {
+        let work = Work { executions, generation: self.generation, is_accepted: true, is_blocking: false };
+        self.work.entry(index).or_insert(work)
+    }
+
+    /// The work that a call creates, if the caller can make it.
+    fn invocation(&self, index: Index, call: &Call, pin: Option<u32>) -> Option<Execution> {
+        let choice = match pin {
+            None => Choice::Open,
+            // Only the action's own namespace can choose a version.
+            Some(_) if call.target.stored() == Target::Shared => return None,
+            Some(number) => {
+                Choice::Pinned(self.entities.action(call.target)?.versions().find(|one| one.number == number)?.revision)
+            }
+        };
+        let definition = &self.entities.resolve(call.target, choice).ok()?.definition;
+        // A call of a sequence is refused if the caller cannot access the package of a component.
+        let is_forbidden =
+            self.entities.unresolved_components(definition).iter().any(|why| *why != Unresolved::Missing);
+        let is_possible = self.user == User::Active && !is_forbidden;
+        is_possible.then(|| Execution::invoke(&self.entities, call.target, choice, call.payload(index)))
+    }
+
+    /// `with_room` if the backlog has room, `when_full` if it is full, and both if the model allows either.
+    fn admission(&self, with_room: &[u16], when_full: &[u16]) -> Vec<u16> {
+        let accepted = || self.work.values().filter(|work| work.is_accepted);
+        let may_be_full = accepted().filter(|work| !work.has_ended()).count() >= BACKLOG;
+        let may_have_room = accepted().filter(|work| !work.may_have_ended()).count() < BACKLOG;
+        [if may_be_full { when_full } else { &[] }, if may_have_room { with_room } else { &[] }].concat()
+    }
+
+    fn blocking_statuses(&self, call: &Call, pin: Option<u32>) -> Option<Vec<u16>> {
+        // The call must be held before anything fails, because only failures after the wait are retried.
+        let executions = self.invocation(0, call, pin)?.advance(self.conditions(self.generation));
+        let [execution] = &executions[..] else { return None };
+        let step = execution.current_step()?;
+        let has_failed = execution.records.iter().any(|record| !matches!(record.outcome, Outcome::Success(_)));
+        if has_failed || self.work.values().filter(|work| !work.has_ended()).count() >= MAX_UNFINISHED {
+            return None;
+        }
+        let when_full: &[u16] = match step.retry {
+            _ if call.target.is_flow() => return Some(self.admission(&[202], &[0])).filter(|all| *all == [202]),
+            _ if self.memory_is_full => &[429],
+            // On a busy machine, the wait can end before the call starts.
+            Some(_) => &[503, 429],
+            None => &[202, 429],
+        };
+        Some(self.admission(&[202], when_full))
+    }
+
+    fn cancel_statuses(&self, work: &Work, by: CancelBy) -> Option<Vec<u16>> {
+        // On a full node, queued work would race for the container that this frees.
+        if work.has_ended() || (self.memory_is_full && work.is_running()) {
+            return None;
+        }
+        let is_possible = match (by, &work.executions[..]) {
+            (CancelBy::Work, _) => true,
+            (CancelBy::CurrentAttempt, [_]) => true,
+            (CancelBy::PreviousAttempt, [execution]) => execution.current_step()?.follows_record,
+            _ => false,
+        };
+        is_possible.then(|| if work.may_have_ended() { vec![200, 202, 404, 409] } else { vec![200, 202] })
+    }
+
+    fn redrive_statuses(&self, work: Index, target: Target) -> Option<Vec<u16>> {
+        let letter = self.dead_letters(work, target).next()?;
+        let is_certain = self.dead_letters(work, target).count() == self.work[&work].executions.len();
+        if self.user != User::Active
+            || !self.work[&work].has_ended()
+            || !is_certain
+            || self.work[&work].may_have_orphans()
+        {
+            return None;
+        }
+        Some(match self.entities.resolve(target, letter.step.choice) {
+            Ok(_) => self.admission(&[202], &[429]),
+            Err(Unresolved::Missing | Unresolved::Unbound) => self.admission(&[409], &[409, 429]),
+            Err(Unresolved::Forbidden) => self.admission(&[403], &[403, 429]),
+        })
+    }
+
+    /// The dead letter for `target` in each execution of `work` that has one.
+    fn dead_letters(&self, work: Index, target: Target) -> impl Iterator<Item = &DeadLetter> {
+        let executions = self.work.get(&work).into_iter().flat_map(|work| &work.executions);
+        executions.filter_map(move |execution| execution.dead_letters.iter().find(|one| one.step.target == target))
+    }
+
+    /// The operations that end all work, one at a time.
+    pub fn next_cleanup(&self) -> Option<Operation> {
+        let free = self.memory_is_full.then_some(Operation::FreeMemory);
+        let open = self.closed_gates.first().map(|code| Operation::OpenGate(*code));
+        let unfinished = self.work.iter().find(|(_, work)| !work.has_ended());
+        free.or(open).or(unfinished.map(|(index, _)| Operation::Cancel(*index, CancelBy::Work)))
+    }
+}
+
+impl Work {
+    pub fn has_ended(&self) -> bool {
+        self.executions.iter().all(|execution| execution.state == State::Ended)
+    }
+
+    fn may_have_ended(&self) -> bool {
+        self.executions.iter().any(|execution| execution.state == State::Ended)
+    }
+
+    pub fn may_have_orphans(&self) -> bool {
+        self.executions.iter().any(|execution| execution.has_orphans)
+    }
+
+    pub fn is_running(&self) -> bool {
+        self.executions.iter().any(|execution| execution.running_code().is_some())
+    }
+}
