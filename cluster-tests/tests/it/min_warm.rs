@@ -151,5 +151,7 @@ fn a_deleted_user_gives_up_its_share() {
     });
 
     node.command(&["user", "delete", "other"]);
-    wait::until(TIMEOUT, "both containers for the remaining namespace", || idle(&node, "tester/greet") == [2]);
+    wait::until(TIMEOUT, "both containers for the remaining namespace", || {
+        gauge(&node, "assigned") == 2 && gauge(&node, "warm") == 2
+    });
 }

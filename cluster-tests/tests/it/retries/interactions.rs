@@ -3,7 +3,7 @@
 use std::fs;
 
 use cluster_tests::{
-    client::{annotation, logs},
+    client::{Api, annotation, logs},
     wait,
 };
 use serde_json::{Value, json};
@@ -95,4 +95,64 @@ fn an_earlier_attempt_cancels_its_retries_even_without_a_record() {
     let second = started().lines().nth(1).unwrap().to_owned();
     api.post(&format!("/activations/{second}/cancel"), &json!({})).expect(200);
     assert_eq!(api.get("/active-activations").expect(200), json!([]));
+}
+
+/// A simulated conductor returns its input, so the payload names the component.
+fn conductor() -> Value {
+    json!({
+        "exec": { "kind": "nodejs:20", "code": "echo" },
+        "annotations": [{ "key": "conductor", "value": true }, { "key": "retry", "value": { "max": 0 } }],
+    })
+}
+
+fn letter_of(api: &Api, action: &str) -> String {
+    let letters = api.get("/dead-letters").expect(200);
+    let letter = letters.as_array().unwrap().iter().find(|letter| letter["action"] == format!("tester/{action}"));
+    letter.unwrap_or_else(|| panic!("{action} has no dead letter: {letters}"))["activationId"]
+        .as_str()
+        .unwrap()
+        .to_owned()
+}
+
+#[test]
+fn a_redrive_keeps_the_policy_of_a_composition_and_draws_its_conductor_again() {
+    let node = start("");
+    let api = node.api();
+    put_failing(&api, "one", json!(null));
+    put_failing(&api, "two", json!(null));
+    api.put_sequence("both", &["one", "two"]);
+    api.put("/actions/lead", &conductor()).expect(200);
+    api.record(&api.fire("lead", &json!({ "action": "both" })), TIMEOUT);
+
+    // The sequence continues without the composition, whose policy `two` needs.
+    put(&api, "one", json!(null), json!({}));
+    api.record(&redrive(&api, &letter_of(&api, "one")), TIMEOUT);
+    letter_of(&api, "two");
+
+    // The conductor failed too, by returning the error of `one`.
+    api.put("/actions/lead?overwrite=true&canary=100", &conductor()).expect(200);
+    let redriven = api.record(&redrive(&api, &letter_of(&api, "lead")), TIMEOUT);
+    let run = api.record(logs(&redriven).last().unwrap(), TIMEOUT);
+    assert_eq!([&redriven["version"], &run["version"]], ["0.0.2"; 2]);
+}
+
+#[test]
+fn a_sequence_that_has_begun_gets_its_record_after_its_user_is_blocked() {
+    let (node, folder) = (start(""), tempfile::tempdir().unwrap());
+    let (api, gate, notes) = (node.api(), folder.path().join("gate"), folder.path().join("notes"));
+    put(&api, "step", json!(null), json!({}));
+    api.put_sequence("once", &["step"]);
+    api.put_sequence("twice", &["step", "step"]);
+    let ids =
+        ["once", "twice"].map(|name| api.fire(name, &json!({ "simulate": { "until": gate, "noted_in": notes } })));
+    let starts = || fs::read_to_string(&notes).unwrap_or_default().lines().count();
+    wait::until(TIMEOUT, "both first steps", || starts() == 2);
+
+    node.command(&["user", "block", "tester"]);
+    fs::write(&gate, "").unwrap();
+    // The two steps that ran, the one that is refused, and both sequences.
+    wait::until(TIMEOUT, "both sequences to end", || node.metric("openwhisk_action_activations_total") >= 5.0);
+    node.command(&["user", "unblock", "tester"]);
+    assert_eq!(ids.map(|id| api.record(&id, TIMEOUT)["response"]["success"] == true), [true, false]);
+    assert_eq!(starts(), 2);
 }
