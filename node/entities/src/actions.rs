@@ -237,7 +237,12 @@ impl Entities {
                 Ok(code) => Some(code),
                 // An action with unreadable code must still be deletable.
                 Err(error) => {
-                    tracing::warn!(target: LOG_TARGET, action = %name, %error, "failed to read code of the action being deleted");
+                    tracing::warn!(
+                        target: LOG_TARGET,
+                        action = %name,
+                        %error,
+                        "failed to read code of the action being deleted"
+                    );
                     None
                 }
             },

@@ -35,7 +35,11 @@ async fn run_on_short_disk(entities: &Entities) {
             Ok((tracked, removed)) => {
                 collector = tracked;
                 if removed > 0 {
-                    tracing::info!(target: LOG_TARGET, removed, "removed unreferenced code blobs early because the disk is almost full");
+                    tracing::info!(
+                        target: LOG_TARGET,
+                        removed,
+                        "removed unreferenced code blobs early because the disk is almost full"
+                    );
                 }
             }
             Err(error) => {
@@ -53,7 +57,11 @@ async fn run_hourly(entities: &Entities) {
             Ok(0) => {}
             Ok(removed) => tracing::info!(target: LOG_TARGET, removed, "removed unreferenced code blobs"),
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, %error, "failed to remove unreferenced code blobs; retrying in an hour")
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    %error,
+                    "failed to remove unreferenced code blobs; retrying in an hour"
+                )
             }
         }
     }

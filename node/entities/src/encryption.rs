@@ -60,8 +60,9 @@ pub enum UnlockError {
 }
 
 impl Keyring {
-    /// `current`: an id of `keys`; `None` or `off` or `noop`: values are stored as they come. `keys`: base64 by id; an id
-    /// is `aes-128` or `aes-256`, as OpenWhisk knows them, or one of these with `/` and a name, for a second key of a kind.
+    /// `current`: an id of `keys`; `None` or `off` or `noop`: values are stored as they come. `keys`: base64 by id; an
+    /// id is `aes-128` or `aes-256`, as OpenWhisk knows them, or one of these with `/` and a name, for a second key of
+    /// a kind.
     ///
     /// # Errors
     /// [`KeyringError`]
@@ -100,7 +101,8 @@ impl Keyring {
         parameters
     }
 
-    /// Like [`Self::lock`], and also encrypts values of other keys again. A value that cannot be decrypted is unchanged.
+    /// Like [`Self::lock`], and also encrypts values of other keys again. A value that cannot be decrypted is
+    /// unchanged.
     pub(super) fn relock(&self, mut parameters: Parameters) -> Parameters {
         for parameter in
             parameters.0.iter_mut().filter(|parameter| self.locks() && parameter.encryption != self.current)
@@ -114,7 +116,8 @@ impl Keyring {
         self.lock(parameters)
     }
 
-    /// The value of `parameter` in the clear. One that was encrypted by other means, such as a client's own, stays as it is.
+    /// The value of `parameter` in the clear. One that was encrypted by other means, such as a client's own, stays as
+    /// it is.
     ///
     /// # Errors
     /// [`UnlockError`]

@@ -67,8 +67,8 @@ use self::{
     encryption::Keyring, limits::LimitsCache, resolve::ActionCache, stored_kinds::StoredKinds, versions::PinnedCache,
 };
 
-/// Bytes that one removal may write below half of `min_free_disk`. Deleting a rule rewrites its trigger, so deleting the
-/// rules of a large trigger could use up the reserve.
+/// Bytes that one removal may write below half of `min_free_disk`. Deleting a rule rewrites its trigger, so deleting
+/// the rules of a large trigger could use up the reserve.
 const MAX_REMOVAL_ON_FULL_DISK: u64 = 128 << 10;
 
 /// The entity caches. Created before the Raft groups, which notify them of applied changes.

@@ -64,7 +64,12 @@ impl Entities {
             None => self.read_limits(namespace),
         };
         limits.map(|(limits, _)| limits).unwrap_or_else(|error| {
-            tracing::error!(target: LOG_TARGET, %namespace, %error, "failed to read namespace limits; using system limits");
+            tracing::error!(
+                target: LOG_TARGET,
+                %namespace,
+                %error,
+                "failed to read namespace limits; using system limits"
+            );
             Arc::new(EffectiveLimits::of(&self.0.limits, None))
         })
     }

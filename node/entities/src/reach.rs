@@ -53,8 +53,8 @@ impl Reached {
     }
 
     /// [`Self::parameters`] without the encrypted ones of another namespace than `caller`, whose ciphertext `caller`
-    /// could store on an action of its own to have it decrypted. They are left out rather than masked, so that a binding
-    /// which is read and written back does not override them.
+    /// could store on an action of its own to have it decrypted. They are left out rather than masked, so that a
+    /// binding which is read and written back does not override them.
     pub fn parameters_shown_to(&self, caller: &EntityName) -> Parameters {
         let mut shown = self.home().parameters.clone();
         if self.home().namespace != *caller {

@@ -329,8 +329,8 @@ impl Invoker {
         tokio::join!(self.0.context.records.settled(), self.0.context.meter.flush());
     }
 
-    /// Stops the activations that a drain has given up on, and waits briefly for their records. Without this, a blocking
-    /// call or a stream would end with the process and leave neither a record nor usage.
+    /// Stops the activations that a drain has given up on, and waits briefly for their records. Without this, a
+    /// blocking call or a stream would end with the process and leave neither a record nor usage.
     #[doc(hidden)]
     pub async fn interrupt(&self) {
         self.0.context.active.interrupt_all();

@@ -122,7 +122,8 @@ pub(crate) fn transaction(work: &AcceptedWork) -> Transaction {
     Transaction { id: TransactionId(work.transaction_id.as_str().into()), extra_logging: work.extra_logging }
 }
 
-/// Containers are shared by one revision of an action, with the same stored init parameters, and one invoking namespace only.
+/// Containers are shared by one revision of an action, with the same stored init parameters, and one invoking namespace
+/// only.
 pub(crate) fn pool_key(work: &AcceptedWork, action: &ResolvedAction) -> PoolKey {
     PoolKey {
         namespace: work.namespace.clone(),
@@ -138,7 +139,12 @@ pub(crate) fn no_container(work: &AcceptedWork, error: &AcquireError) -> Option<
         AcquireError::Full | AcquireError::Deadline | AcquireError::ShuttingDown => return None,
         AcquireError::Create(CreateError::Developer(text)) => (ActivationStatus::DeveloperError, text.as_str()),
         AcquireError::Create(CreateError::Platform(_)) | AcquireError::TooLarge { .. } => {
-            tracing::error!(target: LOG_TARGET, activation_id = %work.activation_id, %error, "failed to start container");
+            tracing::error!(
+                target: LOG_TARGET,
+                activation_id = %work.activation_id,
+                %error,
+                "failed to start container"
+            );
             (ActivationStatus::WhiskError, messages::RESOURCE_PROVISION_ERROR)
         }
     };

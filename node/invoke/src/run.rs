@@ -107,12 +107,21 @@ async fn run_somewhere(context: &Context, job: &Job, action: &ResolvedAction, mu
             }
             Attempt::NotStarted { reason, was_dead } => (reason, was_dead),
         };
-        tracing::info!(target: LOG_TARGET, activation_id = %work.activation_id, container = lease.container.name(), %reason,
-            "container did not accept the activation");
+        tracing::info!(
+            target: LOG_TARGET,
+            activation_id = %work.activation_id,
+            container = lease.container.name(),
+            %reason,
+            "container did not accept the activation"
+        );
         attempts += usize::from(!was_dead || lease.start != StartKind::Warm);
         lease.destroy();
         if attempts == ATTEMPTS {
-            tracing::error!(target: LOG_TARGET, activation_id = %work.activation_id, "no container accepted the activation; giving up");
+            tracing::error!(
+                target: LOG_TARGET,
+                activation_id = %work.activation_id,
+                "no container accepted the activation; giving up"
+            );
             return nowhere(work, None);
         }
         lease = match Box::pin(context.container(work, action)).await {
@@ -186,8 +195,15 @@ async fn attempt(
     }
 
     let run_began_ms = clock::unix_ms();
-    tracing::debug!(target: LOG_TARGET, activation_id = %work.activation_id, action = %work.action, container = lease.container.name(),
-        start = ?lease.start, wait_ms = times.wait_ms, "activation started");
+    tracing::debug!(
+        target: LOG_TARGET,
+        activation_id = %work.activation_id,
+        action = %work.action,
+        container = lease.container.name(),
+        start = ?lease.start,
+        wait_ms = times.wait_ms,
+        "activation started"
+    );
     // The arguments may be large, so they are sent in place instead of being copied into the body.
     let mut envelope = Run {
         value: "",

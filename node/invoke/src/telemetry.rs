@@ -2,8 +2,8 @@
 //!
 //! Messages are constant text with fields. Parameters, results and keys are never logged.
 //!
-//! Traces are separate from logs: `protocol::trace` carries a trace with its work, `tracer` builds spans, and `export` sends
-//! them.
+//! Traces are separate from logs: `protocol::trace` carries a trace with its work, `tracer` builds spans, and `export`
+//! sends them.
 
 #[doc(hidden)]
 pub mod export;

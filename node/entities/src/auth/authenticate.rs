@@ -152,7 +152,11 @@ impl Authenticator {
         let credential = self.directory.credential(uuid).ok().flatten()?;
         let key = self.key.unseal(uuid, &credential.sealed);
         if key.is_none() {
-            tracing::error!(target: LOG_TARGET, uuid, "failed to decrypt a stored key: it was encrypted with a different data key");
+            tracing::error!(
+                target: LOG_TARGET,
+                uuid,
+                "failed to decrypt a stored key: it was encrypted with a different data key"
+            );
         }
         key.map(|key| format!("{uuid}:{key}"))
     }

@@ -82,7 +82,11 @@ impl Directory {
                 MetaChange::Reset => match read(&self.reader) {
                     Ok(read) => *state = read,
                     Err(error) => {
-                        tracing::error!(target: LOG_TARGET, %error, "failed to read users from the store; all logins will fail");
+                        tracing::error!(
+                            target: LOG_TARGET,
+                            %error,
+                            "failed to read users from the store; all logins will fail"
+                        );
                         *state = State { unusable: true, ..State::default() };
                     }
                 },

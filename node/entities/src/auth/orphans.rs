@@ -13,8 +13,8 @@ use whisp_gateway::GatewayError;
 use super::{UserError, Users, users::read};
 
 impl Users {
-    /// A condition that holds while a subject other than `except` keeps `namespace`; `None` if there is no such subject.
-    /// Blocked subjects count.
+    /// A condition that holds while a subject other than `except` keeps `namespace`; `None` if there is no such
+    /// subject. Blocked subjects count.
     #[doc(hidden)]
     pub async fn has_user(&self, namespace: &EntityName, except: Option<&str>) -> Result<Option<Condition>, UserError> {
         let (namespace, except) = (namespace.clone(), except.map(str::to_owned));
@@ -33,8 +33,8 @@ impl Users {
         .await
     }
 
-    /// Extends `txn`, which takes `namespace` from `subject`. If nobody else has the namespace, its APIs and domains are
-    /// deleted: they would go public again as soon as anyone got the name.
+    /// Extends `txn`, which takes `namespace` from `subject`. If nobody else has the namespace, its APIs and domains
+    /// are deleted: they would go public again as soon as anyone got the name.
     pub(super) async fn release_if_last(
         &self,
         subject: &str,

@@ -386,3 +386,44 @@ async fn the_store_never_holds_a_key() {
     }
     assert!(files > 2);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn work_outlives_a_new_key_but_not_the_deletion_of_its_user() {
+    let fixture = Fixture::new().await;
+    let uuid = |fixture: &Fixture| {
+        fixture.authenticator.owner(&EntityName::new("alice").unwrap()).unwrap().unwrap().uuid.clone()
+    };
+    let standing = async |fixture: &Fixture, key_uuid: &str, invoked_ms: u64| {
+        let work = protocol::command::AcceptedWork {
+            activation_id: protocol::ActivationId::new(invoked_ms),
+            action: protocol::FullyQualifiedName::parse("alice/a").unwrap(),
+            binding: None,
+            revision: protocol::Revision(1),
+            subject: "alice".into(),
+            namespace: EntityName::new("alice").unwrap(),
+            key_uuid: key_uuid.into(),
+            transaction_id: String::new(),
+            arguments: String::new(),
+            init_env: Vec::new(),
+            cause: None,
+            received_ms: invoked_ms,
+            extra_logging: false,
+        };
+        fixture.authenticator.standing(&work, invoked_ms).await.unwrap()
+    };
+    let rotate = NewUser { revoke: true, ..new_user("alice", None) };
+    fixture.create("alice", None).await.unwrap();
+    let first = uuid(&fixture);
+    fixture.users.create(&rotate).await.unwrap();
+    assert_eq!(standing(&fixture, &first, 1).await, Standing::Active);
+
+    fixture.users.delete("alice", None).await.unwrap();
+    assert_eq!(standing(&fixture, &first, 1).await, Standing::Deleted);
+    fixture.create("alice", None).await.unwrap();
+    let second = uuid(&fixture);
+    fixture.users.create(&rotate).await.unwrap();
+    let fixture = fixture.reopened().await;
+    assert_eq!(standing(&fixture, &first, 1).await, Standing::Deleted);
+    assert_eq!(standing(&fixture, &second, whisp_base::clock::unix_ms() + 1).await, Standing::Active);
+    fixture.groups.shutdown().await;
+}

@@ -68,8 +68,8 @@ impl Users {
     /// Makes a subject, another namespace of one, or with `revoke` a new key for one. Returns the credentials.
     ///
     /// # Errors
-    /// [`UserError`]; so for all commands. Nothing is changed then, unless it is [`UserError::Propose`], where the outcome
-    /// may be unknown.
+    /// [`UserError`]; so for all commands. Nothing is changed then, unless it is [`UserError::Propose`], where the
+    /// outcome may be unknown.
     pub async fn create(&self, new: &NewUser) -> Result<NamespaceCredentials, UserError> {
         let subject = subject_name(&new.subject)?;
         let namespace = namespace_name(new.namespace.as_deref().unwrap_or(subject))?;

@@ -106,8 +106,8 @@ impl Entities {
         .await
     }
 
-    /// Rolls back to the stable version. Like a promotion, it works on a short disk: the stable version cannot be deleted
-    /// until the canary ends.
+    /// Rolls back to the stable version. Like a promotion, it works on a short disk: the stable version cannot be
+    /// deleted until the canary ends.
     #[doc(hidden)]
     pub async fn abort_canary(&self, name: FullyQualifiedName) -> Result<RolledBack, EntityError> {
         self.write_versions(name, DiskUse::Shrinks, |entities, versions| {

@@ -34,7 +34,8 @@ impl Activations {
         }
     }
 
-    /// Records that match, without their logs and results: newest start first, without the first `skip`, at most `limit`.
+    /// Records that match, without their logs and results: newest start first, without the first `skip`, at most
+    /// `limit`.
     ///
     /// # Errors
     /// If the shard cannot be read now.

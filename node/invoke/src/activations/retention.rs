@@ -81,10 +81,20 @@ async fn drop_before(groups: &Groups, day: u32) {
         match groups.propose_shard(shard, ShardOp::DropBefore { day }).await {
             Ok(ShardReply::DroppedBefore) => {}
             Ok(reply) => {
-                tracing::warn!(target: LOG_TARGET, %shard, ?reply, "failed to delete expired records: unexpected reply");
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    %shard,
+                    ?reply,
+                    "failed to delete expired records: unexpected reply"
+                );
             }
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, %shard, %error, "failed to delete expired records; retrying in an hour");
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    %shard,
+                    %error,
+                    "failed to delete expired records; retrying in an hour"
+                );
             }
         }
     }
@@ -99,7 +109,12 @@ async fn expire_keys(groups: &Groups) {
         while more {
             let outcome = groups.propose_shard(shard, ShardOp::ExpireKeys).await;
             if let Err(error) = &outcome {
-                tracing::warn!(target: LOG_TARGET, %shard, %error, "failed to delete expired idempotency keys; retrying in an hour");
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    %shard,
+                    %error,
+                    "failed to delete expired idempotency keys; retrying in an hour"
+                );
             }
             more = matches!(outcome, Ok(ShardReply::KeysExpired { more: true }));
         }

@@ -132,7 +132,10 @@ impl Records {
         let held = Arc::clone(&self.held).try_acquire_many_owned(permits(record)).ok();
         if held.is_none() && self.dropped.inc() == 0 {
             // Only once: logs fill disks, too.
-            tracing::warn!(target: LOG_TARGET, "disk is almost full and record buffer is full; dropping records until disk space is freed");
+            tracing::warn!(
+                target: LOG_TARGET,
+                "disk is almost full and record buffer is full; dropping records until disk space is freed"
+            );
         }
         held.map(RecordPlace::Held)
     }
@@ -274,7 +277,12 @@ impl Records {
             if kept.is_empty() {
                 return Ok(());
             }
-            tracing::info!(target: LOG_TARGET, %shard, count = kept.len(), "sending records left in the outbox by the previous process");
+            tracing::info!(
+                target: LOG_TARGET,
+                %shard,
+                count = kept.len(),
+                "sending records left in the outbox by the previous process"
+            );
             for finish in kept {
                 let id = finish.record.activation_id;
                 loop {
@@ -378,7 +386,12 @@ impl Records {
                     }
                 }
                 Err(error) => {
-                    tracing::debug!(target: LOG_TARGET, %shard, %error, "failed to send outbox records to the shard leader; retrying");
+                    tracing::debug!(
+                        target: LOG_TARGET,
+                        %shard,
+                        %error,
+                        "failed to send outbox records to the shard leader; retrying"
+                    );
                     // An earlier process may have left them.
                     kept.some.store(true, Ordering::Relaxed);
                     tokio::time::sleep(RETRY_DELAY).await;
@@ -438,7 +451,12 @@ fn note(id: &ActivationId, reply: &ShardReply) {
 }
 
 fn lost(id: &ActivationId, error: &ProposeError) {
-    tracing::error!(target: LOG_TARGET, activation_id = %id, %error, "failed to write activation record; this process will not retry");
+    tracing::error!(
+        target: LOG_TARGET,
+        activation_id = %id,
+        %error,
+        "failed to write activation record; this process will not retry"
+    );
 }
 
 fn permits(record: &Activation) -> u32 {

@@ -51,8 +51,8 @@ pub(crate) struct Proposed {
 }
 
 impl Backlog {
-    /// Persists `job` and queues or starts it. The same commit binds `key`. `_permit` covers the arguments' memory until
-    /// this returns. Not cancel safe: dropping it between the two steps strands the work.
+    /// Persists `job` and queues or starts it. The same commit binds `key`. `_permit` covers the arguments' memory
+    /// until this returns. Not cancel safe: dropping it between the two steps strands the work.
     pub async fn accept(
         self: Arc<Self>,
         job: Job,

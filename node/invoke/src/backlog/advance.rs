@@ -191,7 +191,12 @@ impl Backlog {
             }
             // This is a retry of the last advance, or the activation was recorded as lost or has another owner.
             Ok(reply) => {
-                tracing::info!(target: LOG_TARGET, activation_id = %id, ?reply, "flow is finished or continues elsewhere")
+                tracing::info!(
+                    target: LOG_TARGET,
+                    activation_id = %id,
+                    ?reply,
+                    "flow is finished or continues elsewhere"
+                )
             }
             Err(error) => abandoned(id, &error),
         }
@@ -246,5 +251,10 @@ impl Current<'_> {
 
 /// The step stays started, so it is recorded as lost, and its flow as failed, when this session ends.
 fn abandoned(id: ActivationId, error: &ProposeError) {
-    tracing::error!(target: LOG_TARGET, activation_id = %id, %error, "failed to commit the end of a step; this process will not retry");
+    tracing::error!(
+        target: LOG_TARGET,
+        activation_id = %id,
+        %error,
+        "failed to commit the end of a step; this process will not retry"
+    );
 }

@@ -268,7 +268,11 @@ impl Dispatcher {
             return Event::Gone;
         }
         let Some(session) = backlog.lend_while(&mut self.held, backlog.grant(waiting)).await else {
-            tracing::info!(target: LOG_TARGET, activation_id = %waiting.id, "activation not started: reassigned or already finished");
+            tracing::info!(
+                target: LOG_TARGET,
+                activation_id = %waiting.id,
+                "activation not started: reassigned or already finished"
+            );
             return Event::Gone;
         };
         Event::Granted(session)

@@ -60,14 +60,22 @@ impl Backlog {
                 Doubt::KeyedCall(candidate) => {
                     let Waiting { id, shard, .. } = candidate.owned.waiting;
                     if backlog.may_have_committed(shard, |session| ShardOp::Withdraw { session, id }).await {
-                        tracing::info!(target: LOG_TARGET, activation_id = %id, "unconfirmed activation may have committed; scheduling it");
+                        tracing::info!(
+                            target: LOG_TARGET,
+                            activation_id = %id,
+                            "unconfirmed activation may have committed; scheduling it"
+                        );
                         backlog.launch(candidate, None);
                     }
                 }
                 Doubt::Fire { trigger, rules } => {
                     let (shard, id) = (backlog.context.groups.shard_of(&trigger.namespace), trigger.activation_id);
                     if backlog.may_have_committed(shard, |session| end_unrecorded(session, trigger)).await {
-                        tracing::info!(target: LOG_TARGET, activation_id = %id, "unconfirmed fire may have committed; scheduling its rules");
+                        tracing::info!(
+                            target: LOG_TARGET,
+                            activation_id = %id,
+                            "unconfirmed fire may have committed; scheduling its rules"
+                        );
                         // The shard has the payload, and grants a start again to the session that has it.
                         rules.into_iter().for_each(|rule| backlog.launch(Candidate { started: false, ..rule }, None));
                     }

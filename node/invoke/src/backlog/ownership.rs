@@ -47,8 +47,8 @@ impl Backlog {
         self.release_waiting_while(|| true).await
     }
 
-    /// Does the same whenever this node is short of disk space and a peer takes work. Forwarding would not do, because a
-    /// node that has stopped replicating cannot look up the action. Released work stays in the local queue, and its
+    /// Does the same whenever this node is short of disk space and a peer takes work. Forwarding would not do, because
+    /// a node that has stopped replicating cannot look up the action. Released work stays in the local queue, and its
     /// start is denied if its turn comes.
     pub async fn release_on_low_disk_space(&self) {
         let has_taker = || self.context.members.live().iter().any(|member| member.load.takes_work());

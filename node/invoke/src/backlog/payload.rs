@@ -139,7 +139,11 @@ impl Backlog {
         job.unmerged = origin.map(Unmerged::new);
         become_attempt(&mut job, waiting.id);
         let Some(input) = input else {
-            tracing::error!(target: LOG_TARGET, activation_id = %waiting.id, "failed to decrypt the input of an accepted activation");
+            tracing::error!(
+                target: LOG_TARGET,
+                activation_id = %waiting.id,
+                "failed to decrypt the input of an accepted activation"
+            );
             let response = failure(ActivationStatus::WhiskError, messages::CORRUPTED);
             let rejection = record::fallback(&job.work, None, response, clock::unix_ms()).into();
             return Some(Loaded { job, policy, rejection: Some(rejection) });

@@ -199,7 +199,8 @@ impl Invoker {
         answers.into_iter().map(Result::ok).collect()
     }
 
-    /// The peers that are live in gossip or have a session. Gossip alone misses a node that is slow or has just started.
+    /// The peers that are live in gossip or have a session. Gossip alone misses a node that is slow or has just
+    /// started.
     async fn live_peers(&self) -> BTreeSet<NodeId> {
         let groups = &self.0.context.groups;
         let mut nodes: BTreeSet<NodeId> = self.0.context.members.live().iter().map(|member| member.node).collect();

@@ -1,5 +1,5 @@
-//! Admits the events of a feed. Where a fire over HTTP would be refused or would skip a rule, because of a throttle, the
-//! backlog or a server error, a feed waits.
+//! Admits the events of a feed. Where a fire over HTTP would be refused or would skip a rule, because of a throttle,
+//! the backlog or a server error, a feed waits.
 
 use std::{sync::Arc, time::Duration};
 
@@ -183,8 +183,8 @@ fn with_payload(template: &Firing, resolved: &[ResolvedRule], payload: &RawJson)
     firing
 }
 
-/// The `__ow_headers` of `event` and the rest of it, if a header may hold a credential. The headers of a fire are stored
-/// encrypted, while its payload is the result in the trigger's record.
+/// The `__ow_headers` of `event` and the rest of it, if a header may hold a credential. The headers of a fire are
+/// stored encrypted, while its payload is the result in the trigger's record.
 fn split_secret_headers(event: &RawJson) -> Option<(RawJson, RawJson)> {
     const HEADERS: &str = "__ow_headers";
     // The search spares other events the parsing.

@@ -25,7 +25,11 @@ impl Invoker {
                 let backend = Arc::clone(&backend);
                 let Ok(kinds) = task::blocking(move || backend.kinds()).await else { continue };
                 for kind in before.iter().filter(|kind| !kinds.contains(kind)) {
-                    tracing::warn!(target: LOG_TARGET, kind, "the interpreter of a kind was removed; `whisp status` shows the remedy");
+                    tracing::warn!(
+                        target: LOG_TARGET,
+                        kind,
+                        "the interpreter of a kind was removed; `whisp status` shows the remedy"
+                    );
                 }
                 members.publish_kinds(&kinds);
                 before = kinds;

@@ -157,7 +157,12 @@ impl Reconciler {
         let granted = min_warm::grant(&demands, context.pools.memory_limit());
         let (assigned, total): (usize, usize) = (demands.iter().map(|demand| demand.count).sum(), granted.iter().sum());
         if total < assigned {
-            tracing::warn!(target: LOG_TARGET, assigned, granted = total, "`min-warm` asks for more than half of `containers.memory`");
+            tracing::warn!(
+                target: LOG_TARGET,
+                assigned,
+                granted = total,
+                "`min-warm` asks for more than half of `containers.memory`"
+            );
         }
         self.set_gauge("assigned", assigned);
         self.set_gauge("granted", total);

@@ -84,7 +84,14 @@ impl Invoker {
         match context.groups.propose_shard(context.groups.shard_of(namespace), op).await? {
             ShardReply::Accepted | ShardReply::Duplicate => {
                 let subject = &caller.subject;
-                tracing::info!(target: LOG_TARGET, %namespace, subject, dead_letter = %id, activation_id = %outermost, "dead letter redriven");
+                tracing::info!(
+                    target: LOG_TARGET,
+                    %namespace,
+                    subject,
+                    dead_letter = %id,
+                    activation_id = %outermost,
+                    "dead letter redriven"
+                );
                 context.dead_letters.redriven.inc();
                 Ok(outermost)
             }

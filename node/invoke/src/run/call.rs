@@ -9,8 +9,8 @@ use whisp_containers::{
     runtime::proxy_client::{AnswerLimits, CallOutcome, Endpoint, Observed, ProxyConnection},
 };
 
-/// Posts the parts of `body` while draining the container's output. Retries until `timeout` if the container is not listening yet.
-/// Reconnects once if needed, because some proxies close idle connections.
+/// Posts the parts of `body` while draining the container's output. Retries until `timeout` if the container is not
+/// listening yet. Reconnects once if needed, because some proxies close idle connections.
 pub(super) async fn call(
     lease: &mut Lease,
     endpoint: Endpoint,

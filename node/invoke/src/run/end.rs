@@ -19,8 +19,8 @@ pub(crate) struct Ending {
     pub store: bool,
 }
 
-/// Work deferred until after the response: collects logs, passes the container to `free` if it is reusable, and submits the record.
-/// `until` is dropped after the commit.
+/// Work deferred until after the response: collects logs, passes the container to `free` if it is reusable, and submits
+/// the record. `until` is dropped after the commit.
 pub(crate) async fn end(
     context: &Context,
     used: Used,

@@ -116,7 +116,12 @@ async fn code(
     let unprepared = |error| match error {
         CreateError::Developer(text) => failure(ActivationStatus::DeveloperError, &text),
         CreateError::Platform(reason) => {
-            tracing::error!(target: LOG_TARGET, activation_id = %work.activation_id, %reason, "failed to prepare action code");
+            tracing::error!(
+                target: LOG_TARGET,
+                activation_id = %work.activation_id,
+                %reason,
+                "failed to prepare action code"
+            );
             failure(ActivationStatus::WhiskError, messages::RESOURCE_PROVISION_ERROR)
         }
     };

@@ -156,7 +156,13 @@ impl Scheduler {
                     }
                 }
                 Err(error) if error.nothing_done() => {
-                    tracing::debug!(target: LOG_TARGET, activation_id = %work.activation_id, %node, %error, "failed to forward activation");
+                    tracing::debug!(
+                        target: LOG_TARGET,
+                        activation_id = %work.activation_id,
+                        %node,
+                        %error,
+                        "failed to forward activation"
+                    );
                     if !self.context.is_draining() && self.runs_here(action) {
                         // This node may be the partitioned one, and would time out on every peer.
                         return None;

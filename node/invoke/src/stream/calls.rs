@@ -1,5 +1,5 @@
-//! The peer calls of a forwarded stream. The node with the client pulls, one call at a time, so the client's pace reaches
-//! the action without flow control of its own.
+//! The peer calls of a forwarded stream. The node with the client pulls, one call at a time, so the client's pace
+//! reaches the action without flow control of its own.
 //!
 //! Only web actions are forwarded this way. They need feature level 2, so no older node gets these calls.
 

@@ -119,7 +119,10 @@ impl Entry {
         }
         let mut sampled = self.sampled.subscribe();
         if timeout(SAMPLE_TIMEOUT, sampled.wait_for(is_recent)).await.is_err() {
-            tracing::debug!(target: LOG_TARGET, "no sample of the cluster's usage in time; throttling by the previous one");
+            tracing::debug!(
+                target: LOG_TARGET,
+                "no sample of the cluster's usage in time; throttling by the previous one"
+            );
         }
     }
 

@@ -123,7 +123,12 @@ impl Throttle {
 
     async fn rates(&self, caller: &Identity) -> Rates {
         self.entities.rates(&caller.namespace).await.unwrap_or_else(|error| {
-            tracing::error!(target: LOG_TARGET, namespace = %caller.namespace, %error, "failed to read rate limits; not throttling");
+            tracing::error!(
+                target: LOG_TARGET,
+                namespace = %caller.namespace,
+                %error,
+                "failed to read rate limits; not throttling"
+            );
             Rates::default()
         })
     }

@@ -80,7 +80,12 @@ impl Sampler {
             match answer {
                 Ok(parts) => totals.iter_mut().zip(parts).for_each(|(total, part)| add(total, part)),
                 Err(error) => {
-                    tracing::warn!(target: LOG_TARGET, %node, %error, "throttling ignores a node's requests until it answers again");
+                    tracing::warn!(
+                        target: LOG_TARGET,
+                        %node,
+                        %error,
+                        "throttling ignores a node's requests until it answers again"
+                    );
                     let probe = probe(self.groups.peers().clone(), self.members.clone(), *node);
                     self.probes.insert(*node, AbortOnDropHandle::new(task::spawn(probe)));
                 }
@@ -136,7 +141,12 @@ async fn backlogs(groups: &Groups, counters: &[Counter]) -> Vec<u32> {
         let backlogs = sources.into_iter().map(|source| {
             let Some((shard, namespace)) = source else { return 0 };
             shard.backlog(&namespace).unwrap_or_else(|error| {
-                tracing::error!(target: LOG_TARGET, %namespace, %error, "failed to read the backlog; throttling without it");
+                tracing::error!(
+                    target: LOG_TARGET,
+                    %namespace,
+                    %error,
+                    "failed to read the backlog; throttling without it"
+                );
                 0
             })
         });

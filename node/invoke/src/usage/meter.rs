@@ -107,7 +107,12 @@ impl ShardMeter {
                     // The next session repeats the batch.
                     Ok(ShardReply::SessionFenced) => {}
                     outcome => {
-                        return tracing::error!(target: LOG_TARGET, shard = %self.shard, ?outcome, "failed to commit usage");
+                        return tracing::error!(
+                            target: LOG_TARGET,
+                            shard = %self.shard,
+                            ?outcome,
+                            "failed to commit usage"
+                        );
                     }
                 }
             }

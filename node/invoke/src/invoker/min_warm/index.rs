@@ -70,7 +70,11 @@ impl Index {
             match scanned.unwrap_or_else(|aborted| Err(aborted.to_string())) {
                 Ok(requests) => self.requests = requests,
                 Err(error) => {
-                    tracing::error!(target: LOG_TARGET, error, "failed to read the actions' minimums of warm containers; retrying");
+                    tracing::error!(
+                        target: LOG_TARGET,
+                        error,
+                        "failed to read the actions' minimums of warm containers; retrying"
+                    );
                     self.inbox.push(&MetaChange::Reset);
                 }
             }
