@@ -4,7 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use protocol::{
     Activation, ActivationId, ActivationStatus, EntityName, FullyQualifiedName, RawJson, TransactionId,
-    activation::Response, command::AcceptedWork, envelope::UNRESOLVED, flow::Flow, identity::Identity, messages,
+    activation::Response, command::AcceptedWork, envelope::UNRESOLVED, flow::Flow, identity::Identity, json::Members,
+    messages,
 };
 use whisp_base::clock;
 use whisp_containers::{AcquireError, Need, PoolKey, Pools, backend::CreateError};
@@ -69,6 +70,16 @@ impl Job {
     pub fn is_unresolved(&self) -> bool {
         self.work.revision == UNRESOLVED
     }
+}
+
+/// The member of a payload that holds the headers of an HTTP request.
+pub(crate) const HEADERS: &str = "__ow_headers";
+
+/// The members of the JSON object `payload`, if [`HEADERS`] is one of them.
+pub(crate) fn members_with_headers(payload: &str) -> Option<Members<'_>> {
+    // The search spares other payloads the parsing.
+    memchr::memmem::find(payload.as_bytes(), HEADERS.as_bytes())?;
+    Members::parse(payload).ok().filter(|members| members.get(HEADERS).is_some())
 }
 
 /// The invoking namespace and the action.

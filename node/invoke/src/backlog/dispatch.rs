@@ -43,7 +43,7 @@ pub(super) struct Dispatcher {
     policy: Option<RetryPolicy>,
     /// A container for the work. It is given back during a long wait, as there is without a leader.
     held: Option<ReservedContainer>,
-    /// The action of the last decision.
+    /// The action of the last decision. Only the injected [`Regression::KeepsFirstDecision`] reads it.
     decided: Option<Arc<ResolvedAction>>,
 }
 

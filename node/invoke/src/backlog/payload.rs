@@ -29,7 +29,7 @@ use crate::{
     FULL_PAUSE,
     activations::record::{self, Times},
     flow,
-    job::{Job, failure},
+    job::{Job, failure, members_with_headers},
     start::{Origin, Rejection, Unmerged},
 };
 
@@ -101,7 +101,8 @@ impl Backlog {
         let is_feed_or_builtin = |action: &ResolvedAction| {
             action.action.exec.kind() == BUILTIN || action.action.annotations.get(annotations::FEED).is_some()
         };
-        let has_secrets = job.flow.is_some() || action.is_some_and(is_feed_or_builtin) || has_headers(arguments);
+        let has_secrets =
+            job.flow.is_some() || action.is_some_and(is_feed_or_builtin) || members_with_headers(arguments).is_some();
         let arguments = if has_secrets && groups.require(Feature::Feeds).is_ok() {
             Guarded::Sealed(self.seal(work.activation_id, arguments))
         } else {
@@ -241,14 +242,6 @@ fn without_parameters(work: &AcceptedWork, action: &ResolvedAction) -> Option<St
         own.raw(key, value.get());
     }
     Some(own.finish())
-}
-
-/// Whether `arguments` hold the headers of an HTTP request: a web call's, or those that an action has passed on.
-fn has_headers(arguments: &str) -> bool {
-    const HEADERS: &str = "__ow_headers";
-    // The search spares other payloads the parsing.
-    memchr::memmem::find(arguments.as_bytes(), HEADERS.as_bytes()).is_some()
-        && Members::parse(arguments).is_ok_and(|members| members.get(HEADERS).is_some())
 }
 
 /// Binds sealed init parameters to their activation, and keeps them from passing as its arguments.

@@ -25,7 +25,10 @@ use super::{
     has_active_rule, parameters_json,
     rules::ResolvedRule,
 };
-use crate::throttle::Throttled;
+use crate::{
+    job::{HEADERS, members_with_headers},
+    throttle::Throttled,
+};
 
 /// Bytes of a log entry for the rules and parameters of its fires. The rest holds a batch with its position.
 const RULES_BYTES: usize = 640 << 10;
@@ -186,10 +189,7 @@ fn with_payload(template: &Firing, resolved: &[ResolvedRule], payload: &RawJson)
 /// The `__ow_headers` of `event` and the rest of it, if a header may hold a credential. The headers of a fire are
 /// stored encrypted, while its payload is the result in the trigger's record.
 fn split_secret_headers(event: &RawJson) -> Option<(RawJson, RawJson)> {
-    const HEADERS: &str = "__ow_headers";
-    // The search spares other events the parsing.
-    memchr::memmem::find(event.as_str().as_bytes(), HEADERS.as_bytes())?;
-    let members = Members::parse(event.as_str()).ok()?;
+    let members = members_with_headers(event.as_str())?;
     let headers = members.get(HEADERS)?;
     Members::parse(headers.get()).ok()?.iter().find(|(name, _)| !is_standard_header(name))?;
     let mut rest = ObjectWriter::new(String::with_capacity(event.as_str().len()));
