@@ -10,7 +10,7 @@ resetV8Flags();
 const fs = require('fs');
 const net = require('net');
 const path = require('path');
-const { createRequire } = require('module');
+const Module = require('module');
 
 const { writeSync } = fs;
 const { env } = process;
@@ -114,9 +114,13 @@ function setInitEnvironment(variables) {
 function loadText(source, main, inspect) {
     const code = source.replace(/^\uFEFF?#!/, '//');
     const file = path.join(process.cwd(), 'index.js');
-    const module = { exports: {}, filename: file, id: '.', loaded: false, children: [], paths: [] };
+    // It has no parent, but is not `require.main` either, so code under `if (require.main === module)` does not run.
+    const module = new Module(file);
+    Object.assign(module, { id: '.', filename: file, paths: Module._nodeModulePaths(process.cwd()) });
+    // Unlike one from `createRequire`, the module's own `require` follows `module.paths` and fills `module.children`.
+    const ownRequire = module._compile('return require', file);
     // The names that OpenWhisk's `eval` leaves in scope. The code has a function of its own, so it may declare them too.
-    const scope = { require: createRequire(file), module, exports: module.exports, fs, path };
+    const scope = { require: ownRequire, module, exports: module.exports, fs, path };
     const parameters = [...Object.keys(scope), '__filename', '__dirname'];
     const url = inspect?.sourceUrl(env.__WHISP_INSPECT);
     const toFunction = (body) => (inspect ? inspect.compile(parameters, body, url) : new Function(...parameters, body));
@@ -141,7 +145,9 @@ function loadText(source, main, inspect) {
             return importText(named, main).then(({ declared, exported }) => declared ?? findExport(exported, main));
         }
     }
-    return evaluate(...Object.values(scope), file, process.cwd());
+    const entry = evaluate(...Object.values(scope), file, process.cwd());
+    module.loaded = true;
+    return entry;
 }
 
 async function unpackArchive(code) {
@@ -167,7 +173,7 @@ async function loadDirectory(root, main) {
     const manifest = readManifest();
     await installDependencies(manifest);
 
-    const load = createRequire(path.join(folder, 'index.js'));
+    const load = Module.createRequire(path.join(folder, 'index.js'));
     let file;
     try {
         // The slash keeps a file beside the directory from being taken for it.

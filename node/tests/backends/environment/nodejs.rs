@@ -10,6 +10,7 @@ use super::{Action, Runtime};
 checks! {
     crate::support::Fixture::nodejs;
     scripts_have_openwhisks_globals,
+    a_script_has_a_real_module,
     single_files_may_be_modules,
     archives_may_be_modules,
     errors_of_modules_are_reported,
@@ -31,6 +32,19 @@ async fn scripts_have_openwhisks_globals(runtime: &Runtime<'_>) {
         "\u{feff}#!/usr/bin/env node\r\n'use strict';\r\nfunction main() {\r\n return { fine: this === undefined } }\r\n",
         "function main() { const { Worker } = require('worker_threads'); return new Promise((done) => \
          new Worker('0', { eval: true }).on('exit', (code) => done({ fine: code === 0 }))) }",
+    ] {
+        runtime.expect(Action::source(source), json!({"fine": true})).await;
+    }
+}
+
+async fn a_script_has_a_real_module(runtime: &Runtime<'_>) {
+    for source in [
+        "const main = () => ({ fine: module instanceof require('module') && module.require('path') === path })",
+        "const early = module.loaded; module.exports = { main: () => ({ fine: !early && module.loaded }) }",
+        "const main = () => ({ fine: module.path === __dirname && module.filename === __filename })",
+        "if (require.main === module) throw 'run as a program'; const main = () => ({ fine: !module.parent })",
+        "fs.mkdirSync('lib'); fs.writeFileSync('lib/own.js', 'exports.fine = module.parent.id === `.`');
+         module.paths.push(path.resolve('lib')); const main = () => require('own')",
     ] {
         runtime.expect(Action::source(source), json!({"fine": true})).await;
     }
