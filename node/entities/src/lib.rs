@@ -63,6 +63,8 @@ use whisp_cluster::{
 use whisp_containers::kinds::Kinds;
 use whisp_transport::liveness::Members;
 
+#[doc(hidden)]
+pub use self::sequences::component_missing;
 use self::{
     encryption::Keyring, limits::LimitsCache, resolve::ActionCache, stored_kinds::StoredKinds, versions::PinnedCache,
 };

@@ -8,6 +8,11 @@ use protocol::{EntityName, FullyQualifiedName, entity::Exec, messages};
 
 use super::{Entities, EntityError, Source, references, resolved::ResolvedAction, versions::stable_version};
 
+/// OpenWhisk's message, which clients look for, followed by the component's name.
+pub fn component_missing(component: &FullyQualifiedName) -> String {
+    format!("{} There is no action '/{component}'.", messages::SEQUENCE_COMPONENT_MISSING)
+}
+
 impl Entities {
     /// Checks that `caller` may use `components`, which need not exist.
     ///
@@ -119,7 +124,7 @@ impl<S: Source> Inliner<'_, S> {
             let extent = match (self.component(component, before + total.actions, missing)?, missing) {
                 (Some(extent), _) => extent,
                 (None, Missing::Skip) => continue,
-                (None, Missing::Refuse) => return Err(EntityError::bad_request(messages::SEQUENCE_COMPONENT_MISSING)),
+                (None, Missing::Refuse) => return Err(EntityError::bad_request(component_missing(component))),
             };
             total = Extent { actions: total.actions + extent.actions, depth: total.depth.max(extent.depth) };
             if before + total.actions > self.limit || self.enclosing.len() + total.depth > self.limit {

@@ -24,7 +24,7 @@ use protocol::{
 use raft_store::mistakes::{self, Regression};
 use whisp_base::clock;
 use whisp_entities::{
-    Entities, EntityError,
+    Entities, EntityError, component_missing,
     resolve::invoked_name,
     resolved::{ActionType, ResolvedAction},
 };
@@ -202,7 +202,7 @@ pub(crate) fn unresolved_response(flow: &Flow, name: &FullyQualifiedName, error:
     match (frame::is_sequence(&flow.top), code) {
         _ if awaits_conductor(flow) => frame::internal_error(&flow.top),
         (true, ErrorCode::Forbidden) => application_error(text),
-        (true, _) => application_error(messages::SEQUENCE_COMPONENT_MISSING),
+        (true, _) => application_error(&component_missing(name)),
         (false, ErrorCode::Forbidden) => application_error(&messages::component_not_accessible(name)),
         (false, _) => application_error(&messages::component_not_found(name)),
     }

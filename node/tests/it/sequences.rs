@@ -91,8 +91,12 @@ fn invalid_sequences_are_refused_and_not_stored() {
                      'it-sequence-other/a, it-sequence-other/private'.";
     for (components, status, text) in [
         (&[][..], 400, "No component specified for the sequence."),
-        (&["a", "missing"], 400, "Sequence component does not exist."),
-        (&["p"], 400, "Sequence component does not exist."),
+        (
+            &["a", "missing"],
+            400,
+            "Sequence component does not exist. There is no action '/it-sequence-invalid/missing'.",
+        ),
+        (&["p"], 400, "Sequence component does not exist. There is no action '/it-sequence-invalid/p'."),
         (&["nowhere/a"], 404, "The requested resource does not exist."),
         (&["a", "p/s"], 400, "Sequence may not refer to itself."),
         (&["bound/s"], 400, "Sequence may not refer to itself."),
@@ -163,7 +167,9 @@ fn a_failure_stops_all_enclosing_sequences() {
     for (deleted, ran) in [("fails", &["a", "inner"][..]), ("a", &[])] {
         user.delete(&format!("actions/{deleted}")).ok();
         for record in both_ways(&user, "outer", &json!({})) {
-            assert_fails(&record, "application error", "Sequence component does not exist.");
+            let text =
+                format!("Sequence component does not exist. There is no action '/it-sequence-failure/{deleted}'.");
+            assert_fails(&record, "application error", &text);
             assert_eq!(names(&components(&user, &record)), ran);
             assert_eq!(annotation(&record, "limits").is_null(), ran.is_empty());
         }

@@ -29,7 +29,8 @@ fn a_sequence_whose_next_action_is_missing_leaves_a_dead_letter_that_continues_i
     api.delete("/actions/second").expect(200);
 
     let flow = api.record(&api.fire("both", &json!({})), TIMEOUT);
-    assert_eq!(result(&flow), json!({ "error": "Sequence component does not exist." }));
+    let error = "Sequence component does not exist. There is no action '/tester/second'.";
+    assert_eq!(result(&flow), json!({ "error": error }));
     let last = api.record(logs(&flow)[1], TIMEOUT);
     let letter = annotation(&last, "deadLetter").and_then(Value::as_str).unwrap();
     assert_eq!(attempts(&api, letter).len(), 2);
