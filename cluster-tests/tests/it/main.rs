@@ -42,6 +42,7 @@ mod packages;
 mod power;
 mod project;
 mod prometheus;
+mod public_url;
 mod quiescence;
 mod real_functions;
 mod records;

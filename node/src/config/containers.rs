@@ -19,6 +19,17 @@ use super::{
 /// On a small machine, the default memory grows up to this size to fit the configured prewarmed containers.
 const MAX_MEMORY_FOR_PREWARM: ByteSize = ByteSize::mib(2048);
 
+/// What actions find in `__OW_API_HOST`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum ApiHost {
+    /// The address at which containers reach their own node.
+    #[default]
+    Private,
+    /// `http.public_url`.
+    Public,
+}
+
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Raw {
@@ -35,6 +46,7 @@ pub(crate) struct Raw {
     denied_networks: Vec<String>,
     network: Option<String>,
     dns: Vec<String>,
+    pub api_host: ApiHost,
     code_cache: Option<HumanSize>,
     pip_index_url: Option<String>,
     docker: docker::Raw,

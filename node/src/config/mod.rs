@@ -51,6 +51,7 @@ use whisp_invoke::config::{Prices, Tracing};
 
 pub(crate) use self::{
     address::Address,
+    containers::ApiHost,
     file::{BOOLEANS, boolean},
 };
 pub use self::{
@@ -82,6 +83,8 @@ pub(crate) struct NodeConfig {
     pub timers: TimerSettings,
     pub resources: resources::Resources,
     pub containers: Containers,
+    /// `containers.api_host`.
+    pub api_host: ApiHost,
     pub process: ProcessOptions,
     /// `None` unless `images.enabled` is set.
     pub images: Option<ImageSettings>,
@@ -203,6 +206,7 @@ impl Raw {
             raft: self.raft.checked()?,
             resources: resources::Resources::checked(&self.threads, &self.storage)?,
             limits: self.limits.checked()?,
+            api_host: self.containers.api_host,
             containers: self.containers.checked()?,
             process,
             images: self.images.checked()?,
@@ -228,6 +232,13 @@ impl Raw {
             return Err(ConfigError::invalid(
                 "min_free_disk",
                 format!("must be at least {least} MB, or 0MB to disable the check"),
+            ));
+        }
+        // A derived URL may name loopback or this host, which containers cannot reach.
+        if config.api_host == ApiHost::Public && config.public_url.is_none() {
+            return Err(ConfigError::invalid(
+                "containers.api_host",
+                "\"public\" requires http.public_url; set it to a URL that both clients and actions can reach",
             ));
         }
         // The guest key is public: whoever reaches the API with it may run code here.

@@ -68,6 +68,8 @@ fn nonsense_is_refused_by_name() {
         ("[containers]\nmemory = \"2 chairs\"", "is not a size"),
         ("[containers]\nmemory = \"64MB\"\nprewarm = []", "containers.memory"),
         ("[containers]\nmemory = \"512MB\"\nprewarm = [{ kind = \"nodejs:20\", count = 3 }]", "containers.prewarm"),
+        ("[containers]\napi_host = \"public\"", "containers.api_host: \"public\" requires http.public_url"),
+        ("[containers]\napi_host = \"https://fn.test\"", "expected `private` or `public`"),
         ("[containers]\ncreations = 0", "containers.creations"),
         ("[containers]\nprewarm_interval = \"0s\"", "containers.prewarm_interval"),
         ("[[containers.prewarm]]\nkind = \"node\"", "containers.prewarm"),

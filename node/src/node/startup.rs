@@ -31,7 +31,7 @@ use crate::{
     admin::{self, AdminState, Nodes, Reporter, StatusCollector},
     api::{self, ActivationStats, ApiState, HttpMetrics, Services, Serving},
     backup,
-    config::NodeConfig,
+    config::{ApiHost, NodeConfig},
     metrics,
 };
 
@@ -113,7 +113,12 @@ impl Node {
             kept_versions: config.versions.keep,
         });
         let api_host = backend.gateway().map_or(api_addr, |gateway| SocketAddr::new(gateway, api_addr.port()));
-        let env = vec![("__OW_API_HOST".to_owned(), format!("http://{api_host}"))];
+        let api_url = match config.api_host {
+            ApiHost::Private => format!("http://{api_host}"),
+            ApiHost::Public => public_url.clone(),
+        };
+        // Runtimes for executables pass on only the variables that begin with `__OW_`.
+        let env = vec![("__OW_API_HOST".to_owned(), api_url), ("__OW_PUBLIC_URL".to_owned(), public_url.clone())];
         let pool_config = PoolConfig {
             node: groups.node(),
             limits: (&config.containers).into(),
