@@ -3,7 +3,7 @@
 mod remote;
 
 use std::{
-    fs::File,
+    fs::{File, TryLockError},
     io::{BufReader, ErrorKind, Read},
     os::unix::fs::MetadataExt,
     path::Path,
@@ -120,14 +120,22 @@ fn no_response(target: &Target, error: &dyn std::error::Error) -> CliError {
     CliError::NoNode(format!("the node on {place} did not answer: {}", whisp_egress::describe(error)))
 }
 
+/// Whether a process has the store open. A starting node retries the lock for a second, so this cannot make it fail.
+pub fn is_locked(data_dir: &Path) -> bool {
+    let lock = File::open(data_dir.join("store/whisp.lock"));
+    lock.is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
+}
+
 fn unreachable(data_dir: &Path, error: &std::io::Error) -> CliError {
     let dir = data_dir.display();
     CliError::NoNode(match error.kind() {
         _ if !data_dir.is_dir() => format!("data directory {dir} not found; specify it with --data-dir"),
+        ErrorKind::NotFound | ErrorKind::ConnectionRefused if is_locked(data_dir) => {
+            format!("the node on {dir} is not ready: it is waiting for its cluster, starting or stopping; see its log")
+        }
         ErrorKind::NotFound | ErrorKind::ConnectionRefused => {
             format!(
-                "no node runs on {dir}, or it is still waiting for its cluster (see its log); start one with \
-                 `whisp start --data-dir {dir}`, or specify another --data-dir"
+                "no node runs on {dir}; start one with `whisp start --data-dir {dir}`, or specify another --data-dir"
             )
         }
         ErrorKind::PermissionDenied => {

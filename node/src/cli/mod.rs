@@ -28,12 +28,13 @@ mod token;
 mod usage;
 mod user;
 mod wsk;
+mod wskdeploy;
 
 use std::{ffi::OsString, process::ExitCode};
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand, error::ErrorKind};
 
-use self::target::Target;
+use self::{target::Target, wskdeploy::ExpectedNamespace};
 
 /// A clustered, OpenWhisk-compatible serverless platform.
 #[derive(Parser)]
@@ -45,7 +46,23 @@ struct Cli {
 
 /// The whole grammar, for a program called `name`.
 fn grammar(name: &'static str) -> clap::Command {
-    help::apply(Cli::command().name(name))
+    help::apply(wskdeploy::add_flags(Cli::command().name(name)))
+}
+
+/// A command line that follows [`grammar`].
+struct Parsed {
+    cli: Cli,
+    namespace: Option<ExpectedNamespace>,
+}
+
+impl FromArgMatches for Parsed {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        Ok(Self { cli: Cli::from_arg_matches(matches)?, namespace: ExpectedNamespace::find(matches)? })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|updated| *self = updated)
+    }
 }
 
 #[derive(Subcommand)]
@@ -148,16 +165,26 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let arguments: Vec<_> = arguments.into_iter().collect();
     let name = if arguments.first().is_some_and(|program| wsk::is_program_name(program)) { "wsk" } else { "whisp" };
     let root = grammar(name);
-    let wsk::CommandLine { arguments, noun } = wsk::normalize(&root, arguments);
-    let cli = match lenient::parse::<Cli>(root, arguments) {
-        Ok(cli) => cli,
+    let wsk::CommandLine { arguments, noun, is_project } = wsk::normalize(&root, arguments);
+    if is_project && arguments.iter().skip(1).all(|word| word == "-h" || word == "--help") {
+        return print_help(&wskdeploy::help(&root));
+    }
+    let Parsed { cli, namespace } = match lenient::parse(root, arguments) {
+        Ok(parsed) => parsed,
         Err(error) => {
+            let is_wsk = noun.map_or(name == "wsk", |noun| whisp_client::Command::has_subcommand(&noun));
+            if is_wsk && error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
+                return print_help(&error.to_string());
+            }
             // --help goes to stdout with exit code 0, usage errors to stderr. A closed pipe is ignored.
             let _ = error.print();
-            let is_wsk = noun.map_or(name == "wsk", |noun| whisp_client::Command::has_subcommand(&noun));
             return ExitCode::from(if is_wsk && error.use_stderr() { 1 } else { error.exit_code() as u8 });
         }
     };
+    if let Some(Err(error)) = namespace.map(|expected| expected.check()) {
+        error.report();
+        return error.exit_code().into();
+    }
     let had_a_store = matches!(cli.command, Command::Start(_) | Command::Cluster(cluster::Command::Restore(_)));
     let done = match cli.command {
         Command::Project(command) => {
@@ -201,6 +228,11 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     code.into()
 }
 
+/// A command without a verb succeeds, as in `wsk`.
+fn print_help(text: &str) -> ExitCode {
+    print_text(text.trim_end()).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+}
+
 /// Exits without running static destructors. A normal exit would destroy RocksDB's static mutexes while compaction
 /// threads use them, which aborts the process. All durable state is already on disk.
 fn exit_immediately(code: u8) -> ! {
@@ -238,7 +270,7 @@ mod tests {
 
     #[test]
     fn the_grammar_is_sound() {
-        Cli::command().debug_assert();
+        grammar("whisp").debug_assert();
     }
 
     /// Help is for people: every command and every argument that is shown says what it is.

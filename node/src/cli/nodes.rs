@@ -2,7 +2,10 @@
 
 mod drain;
 
+use std::net::SocketAddr;
+
 use clap::Subcommand;
+use serde_json::json;
 
 use super::{CliError, Target, client, print};
 use crate::admin::{Done, DrainNode, NodeInfo, NodeState, WhichNode};
@@ -44,8 +47,9 @@ pub fn run(command: Command) -> Result<(), CliError> {
         Command::Drain(command) => command.run(),
         Command::Undrain(one) => one.set_draining(false),
         Command::Remove(Removed { node, target }) => {
-            let _: Done = client::post(&target, "/nodes/remove", &WhichNode { node })?;
-            Ok(())
+            let _: Done = client::post(&target, "/nodes/remove", &WhichNode { node: node.clone() })?;
+            let text = format!("removed node {node}; its replicas move to the other nodes");
+            print(&target, &text, &json!({ "removed": node }))
         }
     }
 }
@@ -65,7 +69,7 @@ fn table(nodes: &[NodeInfo]) -> String {
             NodeState::Here => "here",
             NodeState::Live => "live",
             NodeState::Draining => "draining",
-            NodeState::Silent => "silent",
+            NodeState::Silent => "down",
         };
         let dash = |text: &str| if text.is_empty() { "-".to_owned() } else { text.to_owned() };
         rows.push([
@@ -73,7 +77,7 @@ fn table(nodes: &[NodeInfo]) -> String {
             node.name.clone(),
             state.to_owned(),
             dash(&node.address),
-            dash(&node.api_addr),
+            dash(&reachable(&node.api_addr, &node.address)),
             node.running.to_string(),
             node.queued.to_string(),
             format!("{} MB", node.memory_free_mb),
@@ -81,4 +85,49 @@ fn table(nodes: &[NodeInfo]) -> String {
         ]);
     }
     super::table::render(rows, &[5, 6, 7])
+}
+
+/// Replaces a wildcard in `listening` with the host of the node's `advertised` cluster address.
+fn reachable(listening: &str, advertised: &str) -> String {
+    match (listening.parse::<SocketAddr>(), advertised.rsplit_once(':')) {
+        // A listener on 0.0.0.0 does not serve an IPv6 address.
+        (Ok(address), Some((host, _)))
+            if address.ip().is_unspecified() && (address.is_ipv6() || !host.contains(':')) =>
+        {
+            format!("{host}:{}", address.port())
+        }
+        _ => listening.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_table_has_api_addresses_that_a_client_can_use() {
+        for (api_addr, address, state, shown) in [
+            ("0.0.0.0:3233", "10.0.0.2:3234", NodeState::Live, ["live", "10.0.0.2:3233"]),
+            ("0.0.0.0:3233", "n1.test:3234", NodeState::Live, ["live", "n1.test:3233"]),
+            ("[::]:3233", "[fd00::2]:3234", NodeState::Live, ["live", "[fd00::2]:3233"]),
+            ("0.0.0.0:3233", "[fd00::2]:3234", NodeState::Live, ["live", "0.0.0.0:3233"]),
+            ("127.0.0.1:3233", "10.0.0.2:3234", NodeState::Live, ["live", "127.0.0.1:3233"]),
+            ("0.0.0.0:3233", "", NodeState::Here, ["here", "0.0.0.0:3233"]),
+            ("", "10.0.0.2:3234", NodeState::Silent, ["down", "-"]),
+        ] {
+            let text = table(&[NodeInfo {
+                id: 1,
+                name: "n1".to_owned(),
+                address: address.to_owned(),
+                state,
+                api_addr: api_addr.to_owned(),
+                version: String::new(),
+                running: 0,
+                queued: 0,
+                memory_free_mb: 0,
+            }]);
+            let cells: Vec<_> = text.lines().nth(1).unwrap().split_whitespace().collect();
+            assert_eq!([cells[2], cells[4]], shown, "{text}");
+        }
+    }
 }

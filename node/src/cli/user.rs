@@ -66,9 +66,9 @@ pub enum Command {
     List {
         /// The namespace
         namespace: String,
-        /// Print at most N entries
-        #[arg(short, long, value_name = "N", default_value_t = 1)]
-        pick: usize,
+        /// Print at most N entries [default: 1]
+        #[arg(short, long, value_name = "N")]
+        pick: Option<usize>,
         /// Print all entries
         #[arg(short, long, conflicts_with = "pick")]
         all: bool,
@@ -141,8 +141,13 @@ pub fn run(command: Command) -> Result<(), CliError> {
             print(&target, &format!("subject: {}\nnamespace: {}", found.subject, found.namespace), &found)
         }
         Command::List { namespace, pick, all, key, target } => {
-            let query = ListUsers { namespace, pick: (!all).then_some(pick) };
-            let found: Vec<IdentityEntry> = client::post(&target, "/users/list", &query)?;
+            // The default is one entry; a second shows that the list is incomplete.
+            let query = ListUsers { namespace, pick: (!all).then_some(pick.unwrap_or(2)) };
+            let mut found: Vec<IdentityEntry> = client::post(&target, "/users/list", &query)?;
+            if !all && pick.is_none() && found.len() > 1 {
+                found.truncate(1);
+                eprintln!("whisp: the namespace has more keys than this one; list them with --all");
+            }
             let line = |entry: &IdentityEntry| {
                 if key {
                     format!("{}\n", entry.credentials)

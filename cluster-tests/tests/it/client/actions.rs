@@ -116,6 +116,20 @@ fn invocations_print_results_and_failures_like_wsk() {
 }
 
 #[test]
+fn surprising_parameters_are_pointed_out() {
+    let (node, user) = start();
+    user.ok(&words("action --kind nodejs:default create echo echo.js"));
+    let mistyped = user.run(&words("action invoke echo -p password=hunter2 -r"));
+    assert!(mistyped.code == 0 && mistyped.stderr.starts_with("warning: the key 'password=...'"), "{mistyped:?}");
+    assert!(!mistyped.stderr.contains("hunter2"), "{mistyped:?}");
+
+    let parameters = json!([{ "key": "A", "value": "x", "init": true }, { "key": "b", "value": 1 }]);
+    assert_eq!(node.api().put("/actions/echo?overwrite=true", &json!({ "parameters": parameters })).status, 200);
+    let shown: Value = serde_json::from_str(user.ok(&words("action get echo")).split_once('\n').unwrap().1).unwrap();
+    assert_eq!(shown["parameters"], parameters);
+}
+
+#[test]
 fn web_flags_set_annotations_and_keep_a_generated_secret() {
     let (node, user) = start();
     let annotations = |line: &str| object(&user.json(&words(line))["annotations"]);

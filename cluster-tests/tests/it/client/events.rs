@@ -12,7 +12,7 @@ fn rules_connect_triggers_to_actions() {
     ok("action create echo echo.js");
     assert_eq!(ok("trigger update tick -p a 1"), "ok: created trigger tick\n");
     assert_eq!(ok("trigger update tick -T a 2"), "ok: updated trigger tick\n");
-    assert_eq!(ok("rule create run tick echo"), "ok: created rule run\n");
+    assert_eq!(ok("rule create run tick echo -a owner ops"), "ok: created rule run\n");
     assert_eq!(ok("rule status run"), "ok: rule run is active\n");
 
     let fired = ok("trigger fire tick -p b 3");
@@ -32,12 +32,13 @@ fn rules_connect_triggers_to_actions() {
     ok("action create other echo.js");
     assert_eq!(ok("rule update run /tester/tick other"), "ok: updated rule run\n");
     assert_eq!(user.json(&words("rule get run action"))["name"], "other");
+    assert_eq!(object(&user.json(&words("rule get run annotations"))), json!({ "owner": "ops" }));
     assert!(user.fails(144, &words("rule create bad missing echo")).contains("Unable to create rule 'bad'"));
     assert!(user.fails(149, &words("trigger update tick -F a 1")).contains("without a feed"));
     assert!(user.fails(149, &words("trigger create both -p a 1 -T b 2")).contains("Cannot combine"));
     assert_eq!(ok("rule delete run --disable"), "ok: deleted rule run\n");
     assert_eq!(ok("trigger delete tick"), "ok: deleted trigger tick\n");
-    user.fails(148, &words("rule status run"));
+    assert!(user.fails(148, &words("rule status run")).contains("Unable to get status of rule 'run'"));
 }
 
 #[test]

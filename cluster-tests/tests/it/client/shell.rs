@@ -70,6 +70,41 @@ fn scripts_for_wsk_run_under_either_name() {
     assert_eq!(help.lines().nth(2), Some("Get started:"));
     assert!(help.contains("\nRun a node:\n  start ") && help.contains("\n  deploy "), "{help}");
     assert!(as_wsk.contains("Usage: wsk ") && as_wsk.contains("\n  action ") && !as_wsk.contains("Run a node:"));
+    for (line, part) in [
+        ("wsk", "Usage: wsk "),
+        ("whisp -i action", "\n  invoke "),
+        ("wsk project", "\n  sync "),
+        ("wsk project --help", "Usage: wsk project "),
+        ("wsk property set --auth a:b", "Run 'wsk property get --auth'"),
+    ] {
+        let printed = run("sh", &user, line);
+        assert!(printed.contains(part), "{line}: {printed}");
+    }
+}
+
+#[test]
+fn wsk_project_syncs_and_checks_the_flags_of_wskdeploy() {
+    let (node, user) = super::start();
+    let exists = |action: &str| node.api().get(&format!("/actions/p/{action}")).status == 200;
+    let declare = |action: &str| {
+        let actions = format!("{{{action}: {{function: echo.js}}}}");
+        user.write("manifest.yaml", format!("project: {{name: s, packages: {{p: {{actions: {actions}}}}}}}\n"));
+    };
+    declare("a");
+    for (line, advice) in [
+        ("project deploy --namespace other", "the key is for 'tester'"),
+        ("project deploy --config props", "WSK_CONFIG_FILE"),
+        ("project sync --projectname s", "`project.name`"),
+        ("project undeploy --projectname s", "--manifest"),
+    ] {
+        let refused = user.run(&super::words(line));
+        assert!(refused.code != 0 && refused.stderr.contains(advice) && !exists("a"), "{refused:?}");
+    }
+    user.ok(&super::words("project deploy --namespace tester"));
+    assert!(exists("a"));
+    declare("b");
+    user.ok(&super::words("project sync -n _"));
+    assert!(exists("b") && !exists("a"));
 }
 
 #[test]

@@ -112,9 +112,14 @@ impl Target {
 
     /// Gets the entity; an action comes without its code.
     pub fn get(&self) -> Result<Reply, Error> {
+        self.get_to("get")
+    }
+
+    /// Like [`Self::get`], with another `verb` in the error.
+    pub fn get_to(&self, verb: &str) -> Result<Reply, Error> {
         let route = self.name.route(self.collection);
         let route = if self.collection == Collection::Actions { route.query("code", false) } else { route };
-        self.client.send(Method::GET, &route, None).and_then(Reply::success).map_err(self.unable("get"))
+        self.client.send(Method::GET, &route, None).and_then(Reply::success).map_err(self.unable(verb))
     }
 
     pub fn find(&self) -> Result<Option<Entity>, Error> {
@@ -195,7 +200,7 @@ pub struct Field {
 
 type Members = &'static [(&'static str, Layout)];
 
-const PAIRS: Layout = Fields(&[("key", Always), ("value", Always)]);
+const PAIRS: Layout = Fields(&[("key", Always), ("value", Always), ("init", Sorted)]);
 const LIMITS: Layout = Fields(&[
     ("timeout", Sorted),
     ("memory", Sorted),

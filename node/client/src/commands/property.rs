@@ -119,12 +119,18 @@ fn set(connection: &Connection, namespace: Option<String>) -> Result<(), Error> 
         file.set(name, &value)?;
         changes.push(match flag {
             "auth" | "cert" | "key" => {
-                (flag, format!("{label} set. Run 'whisp property get --{flag}' to see the new value."))
+                (flag, format!("{label} set. Run '{} property get --{flag}' to see the new value.", program()))
             }
             _ => (flag, format!("{label} set to {}", bold(&value))),
         });
     }
     save(&file, connection, &changes)
+}
+
+/// The command that the user typed, which is `wsk` through a link of that name.
+fn program() -> &'static str {
+    let is_wsk = std::env::args_os().next().is_some_and(|program| Path::new(&program).ends_with("wsk"));
+    if is_wsk { "wsk" } else { "whisp" }
 }
 
 /// The value to store for `flag`.

@@ -1,10 +1,12 @@
 //! `whisp rule`.
 
+use serde::Serialize;
 use serde_json::json;
 
 use super::{
     entity::{Entity, Target, Write},
     listing::List,
+    values::{self, Annotations, Assignments, Pair},
 };
 use crate::{
     Collection, Connection, Error, Name,
@@ -61,6 +63,17 @@ pub struct Put {
     trigger: String,
     /// The action, as [/NAMESPACE/][PACKAGE/]NAME
     action: String,
+    #[command(flatten)]
+    annotations: Assignments<Annotations>,
+}
+
+/// The body of a PUT. The host keeps the stored annotations if there are none.
+#[derive(Serialize)]
+struct Definition {
+    trigger: String,
+    action: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    annotations: Vec<Pair>,
 }
 
 pub fn run(command: Command) -> Result<(), Error> {
@@ -71,7 +84,7 @@ pub fn run(command: Command) -> Result<(), Error> {
         Command::Disable(rule) => switch(&rule.target()?, "disable", "inactive"),
         Command::Status(rule) => {
             let target = rule.target()?;
-            let Entity { status, .. } = target.get()?.json()?;
+            let Entity { status, .. } = target.get_to("get status of")?.json()?;
             print_status(&target, &status, &format!("{} is {}", target.label(), bold(&status)))
         }
         Command::Get { rule, field, summary } => {
@@ -105,7 +118,8 @@ impl Put {
     fn run(self, write: Write) -> Result<(), Error> {
         let target = self.rule.target()?;
         let (trigger, action) = (Name::parse(&self.trigger)?.to_string(), Name::parse(&self.action)?.to_string());
-        target.done(write.verb(), &target.put(write, &json!({ "trigger": trigger, "action": action }))?)
+        let annotations = values::pairs(self.annotations.read()?);
+        target.done(write.verb(), &target.put(write, &Definition { trigger, action, annotations })?)
     }
 }
 

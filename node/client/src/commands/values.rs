@@ -10,7 +10,7 @@ use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, value_pars
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::{Error, text};
+use crate::{Error, output, text};
 
 /// Far above the 1 MB that hosts accept by default.
 const MAX_FILE_BYTES: u64 = 48 << 20;
@@ -125,6 +125,12 @@ pub fn parse_words(words: &[String]) -> Result<Values, Error> {
 }
 
 fn parse_pair(key: &str, text: &str) -> Result<(String, Box<RawValue>), Error> {
+    // What follows the `=` may be a secret.
+    if let Some((name, _)) = key.split_once('=') {
+        output::warning(format_args!(
+            "the key '{name}=...' contains '=' and took the next word as its value; to set '{name}', write a space instead"
+        ));
+    }
     // wsk puts quotes around text that is not JSON, so scripts rely on escapes such as `\n`. Text with which that
     // fails, such as `C:\dir`, is taken literally, unless it is evidently JSON with a mistake.
     let value = match (serde_json::from_str(text), serde_json::from_str::<String>(&format!("\"{text}\""))) {

@@ -16,7 +16,7 @@ use whisp_client::progress::Progress;
 use crate::{
     admin::TakeBackup,
     backup,
-    cli::{CliError, Target, client, print},
+    cli::{CliError, Target, client, print, print_text},
     config::DEFAULT_DATA_DIR,
 };
 
@@ -58,7 +58,10 @@ impl Restore {
         let size = self.file.metadata().ok().map(|metadata| metadata.len());
         let mut progress = Transfer::begin(size, true);
         let report = &mut |phase: &str, bytes| progress.report(phase, bytes);
-        backup::restore(&self.file, &self.data_dir, report).map_err(|error| CliError::Failed(error.into()))
+        backup::restore(&self.file, &self.data_dir, report).map_err(|error| CliError::Failed(error.into()))?;
+        drop(progress);
+        let (file, dir) = (self.file.display(), self.data_dir.display());
+        print_text(&format!("restored {file} into {dir}; start the new cluster's first node on that directory"))
     }
 }
 

@@ -1,11 +1,6 @@
 //! Finds the node that runs on the data directory, and reports its own warnings.
 
-use std::{
-    fs::{File, TryLockError},
-    io::ErrorKind,
-    path::Path,
-    time::Duration,
-};
+use std::{io::ErrorKind, path::Path, time::Duration};
 
 use raft_store::Timers;
 use whisp_cluster::{raft::GroupTimers, timing::TimersMs};
@@ -35,18 +30,12 @@ pub(super) fn find(data_dir: &Path) -> NodeState {
     if has_socket {
         client::get_within(&Target::local(data_dir.to_owned(), false), "/status", STATUS_TIMEOUT)
             .map_or_else(|error| NodeState::Unknown(error.to_string()), NodeState::Running)
-    } else if is_locked(data_dir) {
+    } else if client::is_locked(data_dir) {
         let dir = data_dir.display();
         NodeState::Unknown(format!("a node uses {dir} but is not ready; it may be waiting for its cluster"))
     } else {
         NodeState::Absent
     }
-}
-
-/// Whether a process has the store open. A starting node retries the lock for a second, so this cannot make it fail.
-fn is_locked(data_dir: &Path) -> bool {
-    let lock = File::open(data_dir.join("store/whisp.lock"));
-    lock.is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 
 /// The Raft timers in effect: the running node's, or else the configured ones.
@@ -89,7 +78,7 @@ pub(super) fn check(node: &NodeState, config: &NodeConfig, report: &mut Report) 
         report.warning(
             CHECK,
             format!("it knows no leader of {}", leaderless.join(", ")),
-            "start or reconnect the other nodes; `whisp node list` shows which are silent",
+            "start or reconnect the other nodes; `whisp node list` shows which are down",
         );
     }
     if status.containers.draining {

@@ -279,11 +279,27 @@ fn a_start_that_cannot_be_says_why_in_one_line() {
 }
 
 #[test]
+fn a_list_of_keys_says_when_it_is_incomplete() {
+    let node = Node::start(&[]);
+    let list = |more: &[&str]| {
+        let (code, out, error) = told(&node.ask(&[&["user", "list", "team"], more].concat()));
+        (code, out.lines().count(), error.contains("--all"))
+    };
+    assert_eq!(told(&node.ask(&["user", "create", "alice", "-ns", "team"])).0, 0);
+    assert_eq!(list(&[]), (0, 1, false));
+    assert_eq!(told(&node.ask(&["user", "create", "bobby", "-ns", "team"])).0, 0);
+    assert_eq!([list(&[]), list(&["--pick", "1"]), list(&["--all"])], [(0, 1, true), (0, 1, false), (0, 2, false)]);
+}
+
+#[test]
 fn whom_to_ask_is_said_when_nobody_answers() {
-    let dir = tempfile::tempdir().unwrap();
+    let (dir, waiting) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    // A node that waits for its cluster has its store open, and no socket yet.
+    let _store = raft_store::Store::open(&waiting.path().join("store"), raft_store::Options::default()).unwrap();
     for (path, part) in [
         (dir.path().join("nowhere"), "not found; specify it with --data-dir"),
         (dir.path().to_owned(), "no node runs on"),
+        (waiting.path().to_owned(), "is not ready: it is waiting for its cluster"),
     ] {
         for command in
             [&["status"][..], &["user", "get", "alice"], &["user", "block", "alice"], &["limits", "get", "x"]]

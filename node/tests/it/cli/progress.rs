@@ -79,7 +79,8 @@ fn backup_and_restore_draw_a_bar_and_erase_it() {
     assert!(!told(&node.ask(&["cluster", "backup", &path("c")])).2.contains('\x1b'));
 
     let (out, shown) = OnTerminal::start(path("new").as_ref(), &["cluster", "restore", &path("a")]).finish();
-    assert!(out.is_empty() && shown.contains("checked [") && is_erased(&shown), "{shown:?}");
+    assert!(out.starts_with(&format!("restored {} into {};", path("a"), path("new"))), "{out}");
+    assert!(shown.contains("checked [") && is_erased(&shown), "{shown:?}");
 }
 
 #[test]
