@@ -109,6 +109,12 @@ pub trait Source: Send + Sync {
     fn max_fires(&self, _config: &Value) -> Option<u64> {
         None
     }
+
+    /// The name of an option in `config` that nodes below feature level 3 would ignore or misread.
+    #[doc(hidden)]
+    fn needs_level_3(&self, _config: &Value) -> Option<&'static str> {
+        None
+    }
 }
 
 /// Events computed from the clock. The position is the time up to which all ticks have fired or been skipped.
