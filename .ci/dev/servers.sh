@@ -10,6 +10,7 @@ install_test_servers() {
   install_pebble
   install_registry
   install_without_service postgresql
+  install_postgres_versions
   install_couchdb
   install_observability_tools
   install_browser
@@ -65,6 +66,12 @@ install_observability_tools() {
 
 install_browser() {
   try_packages chromium || return 0
+}
+
+# Debian has one version of PostgreSQL.
+install_postgres_versions() {
+  conda_supports_host && try_packages python3-venv tzdata || return 0
+  install_server postgres "$root/.ci/tools/conda-postgres.txt"
 }
 
 # Debian has no CouchDB package.

@@ -14,7 +14,7 @@ use std::{
 
 use serde_json::{Value, json};
 
-use super::{Identity, ServerProcess, Signal, free_address, program, run};
+use super::{Identity, ServerProcess, Signal, free_address, installed, program, run};
 
 /// Owns [`DATABASE`] and has the `REPLICATION` attribute, but is no superuser.
 pub const USER: &str = "app";
@@ -23,6 +23,10 @@ pub const PASSWORD: &str = "pg-secret-4be1";
 pub const SUPERUSER: &str = "admin";
 /// Starts with the table `numbers (n bigint PRIMARY KEY)`.
 pub const DATABASE: &str = "shop";
+
+/// The oldest supported major version, for [`Postgres::start_version`].
+pub const OLDEST: u32 = 13;
+pub const NEWEST: u32 = 18;
 
 /// PostgreSQL refuses to run as root.
 const NOBODY: u32 = 65_534;
@@ -41,8 +45,27 @@ impl Postgres {
 
     /// Listens on `ip`, which nodes in other network namespaces can reach.
     pub fn start_on(ip: IpAddr) -> Option<Self> {
-        let (bin, address) = (bin_directory()?, SocketAddr::new(ip, free_address().port()));
-        let mut postgres = Self { process: ServerProcess::new("postgres"), bin, address };
+        let bin = bin_directory()?;
+        Some(Self::initialize(ServerProcess::new("postgres"), bin, ip))
+    }
+
+    /// Starts [`OLDEST`] or [`NEWEST`] instead of the system's version.
+    pub fn start_version(version: u32) -> Option<Self> {
+        let prefix = installed("postgres")?.join(format!("{version}/usr"));
+        let process = ServerProcess::new("postgres");
+        // The server's user may be unable to enter the cache. Hard links work only within a file system.
+        let copy = |option: &str| {
+            let output = Command::new("cp").arg(option).arg(&prefix).arg(process.dir()).output();
+            output.is_ok_and(|output| output.status.success())
+        };
+        assert!(copy("-al") || copy("-a"), "cannot copy {}", prefix.display());
+        let bin = process.dir().join("usr/bin");
+        Some(Self::initialize(process, bin, Ipv4Addr::LOCALHOST.into()))
+    }
+
+    fn initialize(process: ServerProcess, bin: PathBuf, ip: IpAddr) -> Self {
+        let address = SocketAddr::new(ip, free_address().port());
+        let mut postgres = Self { process, bin, address };
         give_to_server(postgres.process.dir());
         postgres.write_private("password", PASSWORD);
         let options = ["--no-sync", "--auth=scram-sha-256", "--pwfile=password", "--encoding=UTF8", "--no-locale"];
@@ -50,7 +73,8 @@ impl Postgres {
         postgres.write_private("data/pg_hba.conf", "host all all all scram-sha-256\n");
         let settings = format!(
             "listen_addresses = '{ip}'\nport = {}\nunix_socket_directories = ''\nwal_level = logical\nfsync = off\n\
-             shared_buffers = 16MB\ndynamic_shared_memory_type = mmap\nmax_replication_slots = 20\n",
+             shared_buffers = 16MB\ndynamic_shared_memory_type = mmap\nmax_replication_slots = 20\n\
+             password_encryption = 'scram-sha-256'\n",
             address.port()
         );
         postgres.write_private("data/postgresql.conf", &settings);
@@ -60,7 +84,7 @@ impl Postgres {
         );
         run(&mut postgres.psql(SUPERUSER, "postgres"), setup.as_bytes());
         postgres.sql("CREATE TABLE numbers (n bigint PRIMARY KEY)");
-        Some(postgres)
+        postgres
     }
 
     /// Starts the stopped server on the same data and port, and waits until it serves.
@@ -150,7 +174,9 @@ impl Postgres {
     }
 
     fn server_command(&self, name: &str) -> Command {
-        let mut command = Command::new(self.bin.join(name));
+        // The versions that .ci/dev/install/postgres.sh installs find their files through descriptor 9.
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", r#"exec "$0" "$@" 9<."#]).arg(self.bin.join(name));
         command.env_clear().current_dir(self.process.dir());
         if rustix::process::geteuid().is_root() {
             command.uid(NOBODY).gid(NOBODY);

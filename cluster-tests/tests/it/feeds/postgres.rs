@@ -1,11 +1,12 @@
 //! `postgres/changes` against a real server.
 
+mod schema;
 mod slow;
 
 use cluster_tests::{
     feeds::{TIMEOUT, TestFeed, dev_options},
     node::{TestNode, program},
-    servers::postgres::{PASSWORD, Postgres},
+    servers::postgres::{NEWEST, OLDEST, PASSWORD, Postgres},
     wait,
 };
 use serde_json::{Value, json};
@@ -58,7 +59,11 @@ fn assert_contains(text: &str, part: &str) {
 
 #[test]
 fn each_row_change_fires_once_and_the_slot_goes_with_the_feed() {
-    let Some(mut postgres) = Postgres::start() else { return };
+    let Some(postgres) = Postgres::start() else { return };
+    check_row_changes(postgres);
+}
+
+fn check_row_changes(mut postgres: Postgres) {
     let node = start_node();
     postgres.sql(
         r#"CREATE TYPE mood AS ENUM ('ok', 'so so');

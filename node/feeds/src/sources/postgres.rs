@@ -9,12 +9,16 @@
 //! | `config` | the parameters |
 //! | `session` | a connection, with TLS |
 //! | `publication`, `slot` | the feed's two objects on the server |
+//! | `identity` | replica identities that the feed refuses |
+//! | `membership` | tables that the publication has lost |
 //! | `stream` | the polling loop, gaps and batches |
 //! | `progress` | the position |
 //! | `decode`, `values` | `pgoutput` messages to events |
 
 mod config;
 mod decode;
+mod identity;
+mod membership;
 mod progress;
 mod publication;
 mod session;
@@ -27,7 +31,7 @@ use serde_json::Value;
 use tokio_postgres::error::SqlState;
 
 use self::{
-    config::Config,
+    config::{Config, Publication},
     progress::Progress,
     session::{Error, Session},
     slot::Slot,
@@ -92,6 +96,9 @@ impl Connector for Postgres {
         session.check_server().await?;
         // The slot decodes with the catalog of each change's time, so the publication must be the older of the two.
         publication::apply(&session).await?;
+        if let Publication::Existing(_) = session.config.publication {
+            identity::check_partitions(&session).await?;
+        }
         match Slot(&session).create().await {
             Ok(lsn) => Ok(Progress::at(lsn).to_string()),
             Err(error) => {

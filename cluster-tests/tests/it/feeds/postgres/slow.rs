@@ -116,8 +116,53 @@ fn tls_verifies_as_much_as_the_mode_says() {
 }
 
 #[test]
+fn row_changes_fire_on_the_oldest_and_the_newest_version() {
+    [OLDEST, NEWEST].into_iter().filter_map(Postgres::start_version).for_each(check_row_changes);
+}
+
+#[test]
+fn partitions_are_checked_on_the_oldest_version() {
+    let Some(postgres) = Postgres::start_version(OLDEST) else { return };
+    schema::check_partitions(&postgres);
+}
+
+#[test]
+fn a_table_that_was_replaced_while_the_node_was_down_gives_one_gap_once_it_can_be_published() {
+    let Some(postgres) = Postgres::start_version(OLDEST) else { return };
+    let mut node = start_node();
+    let feed = TestFeed::create(&node, "rows", FEED, &postgres.feed_parameters());
+    node.stop();
+    postgres.sql("INSERT INTO numbers VALUES (1); DROP TABLE numbers; CREATE TABLE numbers AS SELECT 2 AS n");
+    node.start_again();
+    let is_refused = |status: &Value| status["lastError"].to_string().contains("numbers has no replica identity");
+    assert_eq!(feed.wait_for_status("the refusal", is_refused)["gaps"], 0);
+    postgres.sql("UPDATE numbers SET n = 3; ALTER TABLE numbers ADD PRIMARY KEY (n)");
+    wait_for_sql(&postgres, "SELECT tablename FROM pg_publication_tables", "numbers");
+    postgres.write_numbers(4..5);
+    assert_eq!(numbers(&feed.wait_for_fires(2)), [1, 4]);
+    let failures = feed.wait_for_failures(1);
+    assert!(matches!(&failures[..], [gap] if gap.contains("table numbers may be missing")), "{failures:?}");
+}
+
+#[test]
+fn lost_changes_are_reported_on_the_oldest_version() {
+    let Some(postgres) = Postgres::start_version(OLDEST) else { return };
+    check_lost_changes(&postgres);
+}
+
+#[test]
+fn lost_changes_are_reported_on_the_newest_version() {
+    let Some(postgres) = Postgres::start_version(NEWEST) else { return };
+    check_lost_changes(&postgres);
+}
+
+#[test]
 fn lost_changes_are_reported_and_the_feed_goes_on() {
     let Some(postgres) = Postgres::start() else { return };
+    check_lost_changes(&postgres);
+}
+
+fn check_lost_changes(postgres: &Postgres) {
     let mut node = start_node();
     let feed = TestFeed::create(&node, "rows", FEED, &postgres.feed_parameters());
     let name = feed.read()["config"]["slot"].as_str().expect("a name").to_owned();
@@ -139,7 +184,7 @@ fn lost_changes_are_reported_and_the_feed_goes_on() {
     let sessions = format!("SELECT count(*) FROM pg_stat_activity WHERE application_name = '{name}'");
     for (n, (loss, cause)) in (0..).zip(losses) {
         node.stop();
-        wait_for_sql(&postgres, &sessions, "0");
+        wait_for_sql(postgres, &sessions, "0");
         postgres.write_numbers(1000 + n..1001 + n);
         postgres.admin_sql(&loss);
         node.start_again();

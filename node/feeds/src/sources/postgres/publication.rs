@@ -2,22 +2,13 @@
 
 use super::{
     config::Publication,
+    identity,
     session::{Error, Session, quote},
 };
 
-/// A published table, partition or child that has no replica identity. PostgreSQL would reject its updates and deletes.
-const WITHOUT_REPLICA_IDENTITY: &str = "
-    WITH RECURSIVE published(id) AS (
-        SELECT prrelid FROM pg_publication_rel JOIN pg_publication p ON p.oid = prpubid
-        WHERE pubname = $1 AND (pubupdate OR pubdelete)
-        UNION SELECT inhrelid FROM pg_inherits JOIN published ON inhparent = id
-    )
-    SELECT id::regclass::text FROM published JOIN pg_class c ON c.oid = id
-    WHERE relkind = 'r' AND relreplident <> 'f' AND NOT EXISTS (
-        SELECT FROM pg_index WHERE indrelid = id AND indisvalid AND indimmediate
-        AND (relreplident = 'd' AND indisprimary OR relreplident = 'i' AND indisreplident)
-    )
-    ORDER BY 1 LIMIT 1";
+/// From this version on, a publication that omits generated columns of a replica identity makes writes fail.
+const GENERATED_COLUMNS_VERSION: i32 = 180_000;
+const GENERATED_COLUMNS: &str = "publish_generated_columns = stored";
 
 /// Creates or changes a managed publication, or checks that the user's exists. After an error the session is unusable.
 pub(super) async fn apply(session: &Session) -> Result<(), Error> {
@@ -26,24 +17,52 @@ pub(super) async fn apply(session: &Session) -> Result<(), Error> {
         return if exists { Ok(()) } else { Err(missing(session)) };
     };
     let (name, tables) = (quote(session.publication()), resolve(session, tables).await?.join(", "));
-    let options = format!("(publish = '{}', publish_via_partition_root = true)", operations.join(", "));
-    let statement = if exists {
-        format!("ALTER PUBLICATION {name} SET TABLE {tables}; ALTER PUBLICATION {name} SET {options}")
-    } else {
-        format!("CREATE PUBLICATION {name} FOR TABLE {tables} WITH {options}")
-    };
-    // One transaction with the check, so that a rejected publication never affects the user's writes. An error ends the
-    // session, which rolls it back.
-    let client = &session.client;
-    client.batch_execute(&format!("BEGIN; {statement}")).await.map_err(Error::during("publish the tables"))?;
-    if let Some(row) = client.query_opt(WITHOUT_REPLICA_IDENTITY, &[&session.publication()]).await? {
-        let table: &str = row.try_get(0)?;
-        return Err(Error::Other(format!(
-            "table {table} has no replica identity, so publishing it would make its updates and deletes fail: add a \
-             primary key, run ALTER TABLE {table} REPLICA IDENTITY FULL, or set operations to insert"
-        )));
+    let mut options = format!("publish = '{}', publish_via_partition_root = true", operations.join(", "));
+    if session.version >= GENERATED_COLUMNS_VERSION {
+        options = format!("{options}, {GENERATED_COLUMNS}");
     }
-    Ok(client.batch_execute("COMMIT").await?)
+    let statement = if exists {
+        format!("ALTER PUBLICATION {name} SET TABLE {tables}; ALTER PUBLICATION {name} SET ({options})")
+    } else {
+        format!("CREATE PUBLICATION {name} FOR TABLE {tables} WITH ({options})")
+    };
+    change(session, &statement, "COMMIT").await
+}
+
+/// Adds the option for generated columns to a managed publication that was created without it.
+pub(super) async fn upgrade(session: &Session) -> Result<(), Error> {
+    if session.version < GENERATED_COLUMNS_VERSION || matches!(session.config.publication, Publication::Existing(_)) {
+        return Ok(());
+    }
+    let sql = "SELECT FROM pg_publication WHERE pubname = $1 AND pubgencols <> 's'";
+    if session.client.query_opt(sql, &[&session.name]).await?.is_some() {
+        let statement = format!("ALTER PUBLICATION {} SET ({GENERATED_COLUMNS})", quote(&session.name));
+        session.client.batch_execute(&statement).await.map_err(Error::during("publish generated columns"))?;
+    }
+    Ok(())
+}
+
+/// Fails if [`add`] would, and changes nothing.
+pub(super) async fn check_add(session: &Session, tables: &[String]) -> Result<(), Error> {
+    change(session, &add_statement(session, tables).await?, "ROLLBACK").await
+}
+
+/// Adds `tables` to a managed publication.
+pub(super) async fn add(session: &Session, tables: &[String]) -> Result<(), Error> {
+    change(session, &add_statement(session, tables).await?, "COMMIT").await
+}
+
+async fn add_statement(session: &Session, tables: &[String]) -> Result<String, Error> {
+    Ok(format!("ALTER PUBLICATION {} ADD TABLE {}", quote(&session.name), resolve(session, tables).await?.join(", ")))
+}
+
+/// Runs `statement` in one transaction with the check, so that a rejected publication never affects the user's writes.
+/// An error ends the session, which rolls it back.
+async fn change(session: &Session, statement: &str, end: &str) -> Result<(), Error> {
+    let sql = format!("BEGIN; SET LOCAL statement_timeout = '15s'; {statement}");
+    session.client.batch_execute(&sql).await.map_err(Error::during("publish the tables"))?;
+    identity::check(session).await?;
+    Ok(session.client.batch_execute(end).await?)
 }
 
 /// Drops a managed publication if it exists.

@@ -1,10 +1,17 @@
 //! A feed's connection to its database.
 
-use std::time::Duration;
+use std::{
+    future::poll_fn,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use native_tls::{Certificate, Protocol, TlsConnector};
 use postgres_native_tls::MakeTlsConnector;
-use tokio_postgres::{Client, NoTls, Socket, error::SqlState, tls::MakeTlsConnect};
+use tokio_postgres::{AsyncMessage, Client, NoTls, Socket, error::SqlState, tls::MakeTlsConnect};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::config::{Config, Publication, SslMode};
@@ -23,6 +30,7 @@ const MIN_SERVER_VERSION: i32 = 130_000;
 const SETTINGS: &str = "
     SET DateStyle = ISO; SET TimeZone = UTC; SET IntervalStyle = iso_8601; SET extra_float_digits = 3;
     SET bytea_output = hex; SET statement_timeout = '15s'; SET tcp_keepalives_idle = 60;
+    SET client_min_messages = warning;
     SELECT set_config('client_encoding', 'SQL_ASCII', false) WHERE current_setting('server_encoding') = 'SQL_ASCII'";
 
 #[derive(Debug, thiserror::Error)]
@@ -59,6 +67,9 @@ pub(super) struct Session {
     pub config: Config,
     /// See [`super::object_name`].
     pub name: String,
+    /// As in `server_version_num`.
+    pub version: i32,
+    skipped_publication: Arc<AtomicBool>,
     _connection: AbortOnDropHandle<()>,
 }
 
@@ -72,17 +83,24 @@ impl Session {
             _ => Some(tls_connector(&config).await?),
         };
         let options = options(&config, &name);
+        let skipped_publication = Arc::new(AtomicBool::new(false));
         let connecting = async {
             match tls {
-                None => connect(&options, NoTls).await,
-                Some(tls) => connect(&options, tls).await,
+                None => connect(&options, NoTls, skipped_publication.clone()).await,
+                Some(tls) => connect(&options, tls, skipped_publication.clone()).await,
             }
         };
         let Ok(connected) = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await else {
             return Err(Error::Other(format!("cannot {action}: no answer within {CONNECT_TIMEOUT:?}")));
         };
-        let (client, connection) = connected.map_err(Error::during(action))?;
-        Ok(Self { client, config, name, _connection: connection })
+        let (client, version, connection) = connected.map_err(Error::during(action))?;
+        Ok(Self { client, config, name, version, skipped_publication, _connection: connection })
+    }
+
+    /// Whether the server has warned, since the last call, that it skipped changes from a time without the publication.
+    /// Before version 18 that is an error.
+    pub(super) fn take_skipped_publication(&self) -> bool {
+        self.skipped_publication.swap(false, Ordering::SeqCst)
     }
 
     pub(super) fn publication(&self) -> &str {
@@ -94,11 +112,9 @@ impl Session {
 
     /// Fails if the server cannot serve a feed.
     pub(super) async fn check_server(&self) -> Result<(), Error> {
-        let sql =
-            "SELECT current_setting('server_version_num')::int, current_setting('wal_level'), pg_is_in_recovery()";
-        let row = self.client.query_one(sql, &[]).await?;
-        let (version, wal_level, is_standby): (i32, &str, bool) = (row.try_get(0)?, row.try_get(1)?, row.try_get(2)?);
-        let problem = if version < MIN_SERVER_VERSION {
+        let row = self.client.query_one("SELECT current_setting('wal_level'), pg_is_in_recovery()", &[]).await?;
+        let (wal_level, is_standby): (&str, bool) = (row.try_get(0)?, row.try_get(1)?);
+        let problem = if self.version < MIN_SERVER_VERSION {
             "the feed needs PostgreSQL 13 or later".into()
         } else if is_standby {
             "the server is a standby: connect to the primary".into()
@@ -141,16 +157,25 @@ fn options(config: &Config, application_name: &str) -> tokio_postgres::Config {
 async fn connect<T>(
     options: &tokio_postgres::Config,
     tls: T,
-) -> Result<(Client, AbortOnDropHandle<()>), tokio_postgres::Error>
+    skipped_publication: Arc<AtomicBool>,
+) -> Result<(Client, i32, AbortOnDropHandle<()>), tokio_postgres::Error>
 where
     T: MakeTlsConnect<Socket>,
     T::Stream: Send + 'static,
 {
-    let (client, connection) = options.connect(tls).await?;
+    let (client, mut connection) = options.connect(tls).await?;
     // If the connection fails, so does the client's next call.
-    let connection = AbortOnDropHandle::new(tokio::spawn(async { drop(connection.await) }));
+    let connection = AbortOnDropHandle::new(tokio::spawn(async move {
+        while let Some(Ok(message)) = poll_fn(|context| connection.poll_message(context)).await {
+            // The text depends on the server's language.
+            if matches!(message, AsyncMessage::Notice(notice) if notice.routine() == Some("LoadPublications")) {
+                skipped_publication.store(true, Ordering::SeqCst);
+            }
+        }
+    }));
     client.batch_execute(SETTINGS).await?;
-    Ok((client, connection))
+    let version = client.query_one("SELECT current_setting('server_version_num')::int", &[]).await?.try_get(0)?;
+    Ok((client, version, connection))
 }
 
 async fn tls_connector(config: &Config) -> Result<MakeTlsConnector, Error> {

@@ -17,6 +17,9 @@ pub(super) const MESSAGES_PER_FETCH: usize = 1_000;
 /// Of a larger message, the server sends only the type and the table. Hexadecimal `bytea` shrinks in the payload.
 const MAX_MESSAGE_BYTES: usize = 2 * MAX_PAYLOAD;
 
+/// The first version whose standbys can keep a copy of a logical slot.
+const FAILOVER_VERSION: i32 = 170_000;
+
 const BUSY_RETRY: Duration = Duration::from_millis(100);
 /// How often another session may be found using the slot before it is terminated.
 const BUSY_ATTEMPTS: u32 = 20;
@@ -41,7 +44,11 @@ impl Slot<'_> {
         if let Some(confirmed) = self.state().await?.confirmed {
             return Ok(confirmed);
         }
-        let sql = "SELECT lsn FROM pg_create_logical_replication_slot($1, 'pgoutput')";
+        let sql = if self.0.version >= FAILOVER_VERSION {
+            "SELECT lsn FROM pg_create_logical_replication_slot($1, 'pgoutput', failover => true)"
+        } else {
+            "SELECT lsn FROM pg_create_logical_replication_slot($1, 'pgoutput')"
+        };
         match self.0.client.query_one(sql, &[&self.0.name]).await {
             Ok(row) => Ok(row.try_get::<_, PgLsn>(0)?.into()),
             Err(error) if error.code() == Some(&SqlState::QUERY_CANCELED) => {

@@ -9,6 +9,7 @@ use tokio_postgres::{error::SqlState, types::PgLsn};
 use super::{
     config::Publication,
     decode::Decoder,
+    membership::Membership,
     progress::{NO_SLOT, Progress},
     publication,
     session::{Error, Session},
@@ -23,6 +24,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(30);
 
 pub(super) async fn run(feed: &Feed, position: &str, sink: &mut dyn Sink) -> Result<Infallible, Error> {
     let session = Session::open(feed).await?;
+    publication::upgrade(&session).await?;
     // A large transaction takes as long as it takes; a timeout would repeat it forever.
     session.client.batch_execute("SET statement_timeout = 0").await?;
     let progress = match Progress::parse(position) {
@@ -40,6 +42,7 @@ pub(super) async fn run(feed: &Feed, position: &str, sink: &mut dyn Sink) -> Res
         event_bytes: 0,
         server_time: Duration::ZERO,
         lag: None,
+        membership: Membership::default(),
     };
     loop {
         if stream.poll().await? == Poll::CaughtUp {
@@ -69,6 +72,7 @@ struct Stream<'a> {
     server_time: Duration,
     /// As last reported.
     lag: Option<u64>,
+    membership: Membership,
 }
 
 impl Stream<'_> {
@@ -77,6 +81,7 @@ impl Stream<'_> {
         self.server_time = Duration::ZERO;
         let state = slot.state().await?;
         let Some(confirmed) = self.check(&state).await? else { return Ok(Poll::More) };
+        self.restore_tables(state.end).await?;
         self.report(state.end).await;
 
         let outcome = if state.end > self.read.lsn { self.read_until(state.end).await? } else { Poll::CaughtUp };
@@ -115,19 +120,41 @@ impl Stream<'_> {
         self.start_over(cause).await.map(|()| None)
     }
 
+    /// Reports a gap for each listed table that the publication has lost, and publishes it again.
+    async fn restore_tables(&mut self, end: u64) -> Result<(), Error> {
+        let lost = self.membership.lost(self.session, end > self.read.lsn).await?;
+        if lost.is_empty() {
+            return Ok(());
+        }
+        // The gaps come before the repair, so that a crash cannot hide them. The check keeps retries from repeating them.
+        publication::check_add(self.session, &lost).await?;
+        self.events.extend(lost.iter().map(|table| {
+            Event::Gap(format!(
+                "changes to table {table} may be missing: it was replaced or removed from the publication"
+            ))
+        }));
+        self.commit().await?;
+        publication::add(self.session, &lost).await
+    }
+
     /// Reads the transactions that committed before `end`, or the first of them. The last batch stays in `events`.
     async fn read_until(&mut self, end: u64) -> Result<Poll, Error> {
         let slot = Slot(self.session);
         let started = Instant::now();
-        match slot.open_cursor(end).await {
-            // The log contains changes from a time without the publication, and no later read can get past them.
-            Err(error) if error.is(&SqlState::UNDEFINED_OBJECT) => {
-                if self.check(&slot.state().await?).await?.is_some() {
-                    self.start_over("the publication was dropped and created again").await?;
-                }
-                return Ok(Poll::More);
+        let opened = slot.open_cursor(end).await;
+        let skipped = self.session.take_skipped_publication();
+        let lacked_publication = match opened {
+            Err(error) if error.is(&SqlState::UNDEFINED_OBJECT) => true,
+            Err(error) => return Err(error),
+            Ok(()) if skipped => slot.close_cursor().await.map(|()| true)?,
+            Ok(()) => false,
+        };
+        // The log contains changes from a time without the publication, and no later read can decode them.
+        if lacked_publication {
+            if self.check(&slot.state().await?).await?.is_some() {
+                self.start_over("the publication was dropped and created again").await?;
             }
-            opened => opened?,
+            return Ok(Poll::More);
         }
         self.server_time += started.elapsed();
         // Another client may have advanced the slot between the check and the read.
