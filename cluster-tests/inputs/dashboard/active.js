@@ -1,6 +1,7 @@
 // The list of active activations. `input.id` is a running activation of the sequence `chain`, at its step `held`.
 const assert = require('node:assert/strict');
 const { controlsOf } = require('./controls');
+const { cutOff, onPhone } = require('./phone');
 const { signIn } = require('./sign-in');
 
 require('./harness').run(async (tools) => {
@@ -15,6 +16,10 @@ require('./harness').run(async (tools) => {
     assert.deepEqual(rows, [['chain', 'Running', 'At held']]);
   });
   await review('activations-active');
+  await onPhone(tools, async () => {
+    assert.deepEqual(await cutOff(page.locator('.table-scroller, td:has(time, .badge, button)')), []);
+    await tools.screenshot('activations-active-narrow');
+  });
 
   await press('Cancel chain');
   await submit();

@@ -1,8 +1,6 @@
 // Every page of actions, packages and activations passes axe-core in both themes and fits a phone's width.
-/* global document */
-const assert = require('node:assert/strict');
-
 const { checkAccessibility } = require('./accessibility');
+const { onPhone } = require('./phone');
 const { signIn } = require('./sign-in');
 
 const CODE = `// Prices an order.
@@ -12,10 +10,8 @@ function main({ items = 3, fail }) {
   return fail ? { error: 'out of stock' } : { items, total: items * 4.5, currency: 'EUR', paid: false };
 }
 `;
-const PHONE = { width: 390, height: 800 };
 
 require('./harness').run(async ({ page, open, key, api, until, screenshot }) => {
-  const desktop = page.viewportSize();
   async function check(name, ready) {
     await page.getByText(ready).filter({ visible: true }).first().waitFor();
     for (const colorScheme of ['dark', 'light']) {
@@ -23,12 +19,7 @@ require('./harness').run(async ({ page, open, key, api, until, screenshot }) => 
       await checkAccessibility(page);
     }
     await screenshot(name);
-    await page.setViewportSize(PHONE);
-    await until(async () =>
-      assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), PHONE.width, name),
-    );
-    await screenshot(`${name}-narrow`);
-    await page.setViewportSize(desktop);
+    await onPhone({ page, until }, () => screenshot(`${name}-narrow`));
   }
 
   await open('/');

@@ -28,7 +28,7 @@ require('./harness').run(async (tools) => {
   await open('/triggers');
   await until(async () => {
     const rows = Object.fromEntries((await cells('Triggers')).map(([name, ...rest]) => [name, rest.join('|')]));
-    assert.match(rows.numbers, /^PostgreSQL\|Active\|0\|0\|[\d.]+ (B|KiB)\|–$/);
+    assert.match(rows.numbers, /^PostgreSQL\|Active\|–\|0\|0\|0\|[\d.]+ (B|KiB)\|–$/);
     assert.match(rows.sensors, /\|Retrying\|.*refused/i);
   });
   await review('triggers');

@@ -100,7 +100,7 @@ require('./harness').run(async (tools) => {
   await review('rules');
   await open('/triggers?q=webhook');
   await until(async () =>
-    assert.deepEqual(await cells('Triggers'), [['order', 'Webhook', 'Active', '1', '1', '–', '–']]),
+    assert.deepEqual(await cells('Triggers'), [['order', 'Webhook', 'Active', '–', '0', '1', '1', '–', '–']]),
   );
   await page.getByRole('link', { name: 'order', exact: true }).press('Enter');
   await page.getByText(url).waitFor();

@@ -16,6 +16,15 @@ fn an_action_is_created_edited_invoked_traced_and_deleted() {
     });
 }
 
+#[test]
+fn an_executable_is_uploaded_and_its_logs_are_colored() {
+    browser::test(|browser| {
+        let mut node = start(Options::default());
+        browser.run(&node, "executables.js", json!({}));
+        node.stop();
+    });
+}
+
 mod slow {
     use super::*;
 

@@ -18,6 +18,15 @@ fn triggers_and_rules_are_created_fired_and_deleted() {
     });
 }
 
+#[test]
+fn feeds_show_their_next_fire_gaps_and_warnings() {
+    browser::test(|browser| {
+        let mut node = start(with_config(""));
+        browser.run(&node, "feed-status.js", json!({}));
+        node.stop();
+    });
+}
+
 mod slow {
     use super::*;
 

@@ -8,7 +8,9 @@ const threeDigits = new Intl.NumberFormat('en-US', { maximumSignificantDigits: 3
 const compact = new Intl.NumberFormat('en-US', { notation: 'compact', maximumSignificantDigits: 3 });
 const clock = { hour: '2-digit', minute: '2-digit', second: '2-digit', hourCycle: 'h23' } as const;
 const time = new Intl.DateTimeFormat('en-US', clock);
-const dateTime = new Intl.DateTimeFormat('en-US', { year: 'numeric', month: 'short', day: 'numeric', ...clock });
+const day = { year: 'numeric', month: 'short', day: 'numeric' } as const;
+const date = new Intl.DateTimeFormat('en-US', day);
+const dateTime = new Intl.DateTimeFormat('en-US', { ...day, ...clock });
 
 /** `12,345` */
 export function formatCount(value: Figure): string {
@@ -57,6 +59,11 @@ export function formatCost(cost: Figure, currency = ''): string {
 /** `14:03:59`, in the browser's time zone. */
 export function formatTime(ms: number): string {
   return time.format(ms);
+}
+
+/** `Jan 5, 2026`, in the browser's time zone. */
+export function formatDate(ms: number): string {
+  return date.format(ms);
 }
 
 /** `Jan 5, 2026, 14:03:59`, in the browser's time zone. */

@@ -60,6 +60,8 @@ struct PageConfig<'a> {
     version: &'static str,
     api_url: &'a str,
     dev: Option<dev::Credentials>,
+    /// The kinds for which this node refuses source code.
+    executable_kinds: Vec<&'a str>,
     #[serde(flatten)]
     capabilities: info::Capabilities<'a>,
 }
@@ -116,10 +118,12 @@ async fn route(
 fn page_config(request: &HttpRequest, state: &ApiState) -> Result<HttpResponse, ApiError> {
     let dashboard = Dashboard::of(request).ok_or_else(ApiError::no_route)?;
     let kinds = state.entities.cluster_kinds();
+    let names = kinds.families().values().flatten().map(|kind| kind.kind.as_str());
     Ok(respond::ok(&PageConfig {
         version: env!("CARGO_PKG_VERSION"),
         api_url: &dashboard.api_url,
         dev: dev::credentials(request, state),
+        executable_kinds: names.filter(|kind| kinds.needs_executable(kind)).collect(),
         capabilities: info::Capabilities::of(state, &kinds),
     }))
 }

@@ -5,6 +5,8 @@ export interface Config {
   /** The origin of the API, which serves web actions. */
   apiUrl: string;
   runtimes: Record<string, { kind: string; default: boolean; deprecated: boolean }[]>;
+  /** The kinds for which the node refuses source code. */
+  executableKinds: string[];
   dev: { key: string; adminToken: string } | null;
 }
 

@@ -20,6 +20,8 @@ export interface Column<Row> {
   cell: (row: Row) => ReactNode;
   /** In pixels. Columns without one share the rest. */
   width?: number;
+  /** Replaces `width` on narrow screens. For a column without a `width`, it is the least width there. */
+  narrowWidth?: number;
   align?: 'end';
   /** Makes the column sortable. */
   sortBy?: (row: Row) => string | number;
@@ -108,9 +110,12 @@ function Rows<Row>({ label, columns, rows: unsorted, rowKey, rowHref }: TablePro
     if (isVirtual) virtualizer.scrollToIndex(target);
   }
 
-  const widthOf = (shown: Column<Row>[]) =>
-    `${shown.reduce((sum, column) => sum + (column.width ?? MIN_COLUMN_WIDTH), 0)}px`;
-  const widths = { '--wide': widthOf(columns), '--narrow': widthOf(columns.filter((column) => !column.secondary)) };
+  const total = (widths: (number | undefined)[]) =>
+    `${widths.reduce((sum: number, width) => sum + (width ?? MIN_COLUMN_WIDTH), 0)}px`;
+  const widths = {
+    '--wide': total(columns.map(({ width }) => width)),
+    '--narrow': total(columns.map(({ secondary, narrowWidth, width }) => (secondary ? 0 : (narrowWidth ?? width)))),
+  };
   return (
     <div
       ref={scroller}
@@ -166,12 +171,13 @@ function Rows<Row>({ label, columns, rows: unsorted, rowKey, rowHref }: TablePro
 }
 
 function Header<Row>({ column, sort, onSort }: { column: Column<Row>; sort?: Sort; onSort: (sort?: Sort) => void }) {
-  const { header } = column;
+  const { header, width, narrowWidth = width } = column;
+  const widths = width === undefined ? {} : { '--width': `${width}px`, '--narrow-width': `${narrowWidth}px` };
   const direction = sort?.header === header ? sort.direction : undefined;
   const next: Sort | undefined =
     direction === 'descending' ? undefined : { header, direction: direction ? 'descending' : 'ascending' };
   return (
-    <th scope="col" className={classOf(column)} style={{ width: column.width }} aria-sort={direction}>
+    <th scope="col" className={classOf(column)} style={widths as object} aria-sort={direction}>
       {column.sortBy ? (
         <button type="button" onClick={() => onSort(next)}>
           {header}

@@ -1,7 +1,7 @@
 /** The static parts of a page. */
 import { Fragment, useEffect, type ReactNode } from 'react';
 
-import { formatDateTime, formatRelative, MISSING } from '../format';
+import { formatDate, formatDateTime, formatRelative, formatTime, MISSING } from '../format';
 import { Store, useStore } from '../store';
 import { CopyButton } from './Button';
 
@@ -143,6 +143,17 @@ export function Time({ ms }: { ms: number | null | undefined }) {
   return (
     <time dateTime={date.toISOString()} title={formatDateTime(ms)}>
       {formatRelative(ms, Date.now())}
+    </time>
+  );
+}
+
+/** A date and time for a table, where it takes two lines on narrow screens. */
+export function Timestamp({ ms }: { ms: number }) {
+  const date = new Date(ms);
+  const isToday = date.toDateString() === new Date().toDateString();
+  return (
+    <time dateTime={date.toISOString()} title={formatDateTime(ms)}>
+      <span className="day">{isToday ? 'Today' : formatDate(ms)},</span> {formatTime(ms)}
     </time>
   );
 }

@@ -9,6 +9,7 @@ import { Editor } from '../../editor';
 import { links } from '../../links';
 import { href, navigate, useRoute } from '../../router';
 import { useDraft } from './drafts';
+import { codeOf, ExecutableCard } from './Executable';
 import { webAnnotations } from './traits';
 
 /** By runtime family. A web action's response is its `body`. */
@@ -26,7 +27,7 @@ const TEMPLATES: Record<string, string> = {
 };
 
 export function NewAction() {
-  const { runtimes } = useConfig();
+  const { runtimes, executableKinds } = useConfig();
   const kinds = Object.values(runtimes).flatMap((family) =>
     family.filter(({ deprecated }) => !deprecated).map(({ kind }) => kind),
   );
@@ -34,13 +35,18 @@ export function NewAction() {
   const [kind, setKind] = useState(runtimes.nodejs?.find((runtime) => runtime.default)?.kind ?? kinds[0] ?? 'sequence');
   const [isWeb, setWeb] = useState(false);
   const [components, setComponents] = useState('');
+  const [file, setFile] = useState<File>();
   const [draft, changeDraft] = useDraft('');
   const form = useRef<HTMLFormElement>(null);
   const template = TEMPLATES[kind.split(':')[0] ?? ''] ?? '';
   const code = draft?.code ?? template;
+  const needsExecutable = executableKinds.includes(kind);
 
   const create = useWrite(async () => {
-    const exec = kind === 'sequence' ? { kind, components: qualifiedNames(components) } : { kind, code };
+    const exec =
+      kind === 'sequence'
+        ? { kind, components: qualifiedNames(components) }
+        : { kind, code: needsExecutable ? await codeOf(file) : code };
     await request('PUT', apiPath('actions', name), { body: { exec, annotations: isWeb ? webAnnotations(true) : [] } });
     changeDraft(() => undefined);
     toast(`Created ${name}`);
@@ -92,6 +98,8 @@ export function NewAction() {
               validate={(text) => (text.trim() ? undefined : 'Enter at least one action.')}
             />
           </Card>
+        ) : needsExecutable ? (
+          <ExecutableCard kind={kind} file={file} onChange={setFile} />
         ) : (
           <Card
             title="Code"

@@ -13,9 +13,10 @@ import {
   Select,
   Switch,
   Table,
+  Timestamp,
   type Column,
 } from '../../components';
-import { formatDateTime, formatDuration, formatTime, plural, shellWord } from '../../format';
+import { formatDateTime, formatDuration, plural, shellWord } from '../../format';
 import { links } from '../../links';
 import { setQueryParams, useRoute } from '../../router';
 import { RANGES } from '../overview/range';
@@ -48,9 +49,9 @@ const CHOICES: [filter: keyof Filters, label: string, options: Record<string, st
 ];
 
 const COLUMNS: Column<ActivationSummary>[] = [
-  { header: 'Name', cell: nameOf },
-  { header: 'Status', width: 156, cell: (record) => <StatusBadge record={record} /> },
-  { header: 'Started', width: 190, secondary: true, cell: (record) => <Started ms={record.start} /> },
+  { header: 'Name', narrowWidth: 100, cell: nameOf },
+  { header: 'Status', width: 156, narrowWidth: 140, cell: (record) => <StatusBadge record={record} /> },
+  { header: 'Started', width: 190, narrowWidth: 94, cell: (record) => <Timestamp ms={record.start} /> },
   { header: 'Kind', width: 130, secondary: true, cell: (record) => <span className="muted">{kindOf(record)}</span> },
   {
     // IDs begin with a timestamp, so only their ends differ.
@@ -174,9 +175,4 @@ function optionList(options: Record<string, string>) {
   return Object.entries(options)
     .map(([value, label]) => ({ value, label }))
     .sort((a, b) => Number(b.value === '') - Number(a.value === ''));
-}
-
-function Started({ ms }: { ms: number }) {
-  const isToday = new Date(ms).toDateString() === new Date().toDateString();
-  return <span title={formatDateTime(ms)}>{isToday ? `Today, ${formatTime(ms)}` : formatDateTime(ms)}</span>;
 }

@@ -40,10 +40,11 @@ const STATES: Record<ActiveActivation['state'], { label: string; tone: Tone }> =
 };
 
 const COLUMNS: Column<ActiveActivation>[] = [
-  { header: 'Name', cell: ({ name }) => name },
+  { header: 'Name', narrowWidth: 70, cell: ({ name }) => name },
   {
     header: 'State',
     width: 130,
+    narrowWidth: 104,
     cell: ({ state }) => (
       <Badge tone={STATES[state].tone} dot>
         {STATES[state].label}
@@ -51,7 +52,7 @@ const COLUMNS: Column<ActiveActivation>[] = [
     ),
   },
   { header: 'Detail', secondary: true, cell: (active) => <span className="muted">{detailOf(active)}</span> },
-  { header: 'Created', width: 150, secondary: true, cell: ({ created }) => <Time ms={created} /> },
+  { header: 'Created', width: 150, narrowWidth: 84, cell: ({ created }) => <Time ms={created} /> },
   {
     header: 'ID',
     width: 110,
@@ -70,6 +71,7 @@ export function ActiveList() {
     header: 'Cancel',
     hideHeader: true,
     width: 110,
+    narrowWidth: 90,
     align: 'end',
     cell: (active) => (
       <Button variant="quiet" aria-label={`Cancel ${active.name}`} onPress={() => choose(active)}>

@@ -3,6 +3,7 @@ import { useMemo, useState } from 'react';
 import { matcher } from '../../api/entities';
 import { Button, CopyButton, SearchField } from '../../components';
 import { formatCount, formatTime, plural } from '../../format';
+import { classOf, parseAnsi, type Span, type Style } from './ansi';
 
 const LINES_PER_STEP = 1000;
 const MAX_LINE_CHARACTERS = 10_000;
@@ -10,12 +11,24 @@ const MAX_LINE_CHARACTERS = 10_000;
 const MIN_LINES_TO_FILTER = 20;
 const LINE = /^(\d{4}-\S+)\s+(stdout|stderr): ?/;
 
-/** An activation's log lines, as text. */
+interface LogLine {
+  stamp: string;
+  stream: string;
+  spans: Span[];
+  /** The whole line without escape sequences. */
+  plain: string;
+}
+
+/** An activation's log lines, as text in their terminal colors. */
 export function Logs({ lines }: { lines: string[] }) {
   const [search, setSearch] = useState('');
   const [limit, setLimit] = useState(LINES_PER_STEP);
-  const matching = useMemo(() => lines.filter(matcher(search)), [lines, search]);
-  const text = useMemo(() => lines.join('\n'), [lines]);
+  const parsed = useMemo(() => parse(lines), [lines]);
+  const matching = useMemo(() => {
+    const matches = matcher(search);
+    return parsed.filter(({ plain }) => matches(plain));
+  }, [parsed, search]);
+  const text = useMemo(() => parsed.map(({ plain }) => plain).join('\n'), [parsed]);
   if (lines.length === 0) return <p className="card-note">The action wrote no logs.</p>;
   return (
     <>
@@ -44,10 +57,31 @@ export function Logs({ lines }: { lines: string[] }) {
   );
 }
 
-function Line({ line }: { line: string }) {
-  const [prefix = '', stamp = '', stream] = LINE.exec(line) ?? [];
+/** As in a terminal, a style lasts until it is reset, but only within its stream. */
+function parse(lines: string[]): LogLine[] {
+  const styles = new Map<string, Style>();
+  return lines.map((line) => {
+    const [prefix = '', stamp = '', stream = ''] = LINE.exec(line) ?? [];
+    const { spans, style } = parseAnsi(line.slice(prefix.length), styles.get(stream) ?? {});
+    styles.set(stream, style);
+    return { stamp, stream, spans, plain: prefix + spans.map(({ text }) => text).join('') };
+  });
+}
+
+/** The first `MAX_LINE_CHARACTERS` of a line, and how many are left out. */
+function shorten(spans: Span[]): { shown: Span[]; omitted: number } {
+  const shown: Span[] = [];
+  let room = MAX_LINE_CHARACTERS;
+  for (const { text, style } of spans) {
+    if (room > 0) shown.push({ text: text.slice(0, room), style });
+    room -= text.length;
+  }
+  return { shown, omitted: Math.max(0, -room) };
+}
+
+function Line({ line: { stamp, stream, spans } }: { line: LogLine }) {
   const ms = Date.parse(stamp);
-  const text = line.slice(prefix.length);
+  const { shown, omitted } = shorten(spans);
   return (
     <div className={stream === 'stderr' ? 'log-line stderr' : 'log-line'}>
       {!Number.isNaN(ms) && (
@@ -57,13 +91,12 @@ function Line({ line }: { line: string }) {
       )}
       {stream === 'stderr' && <span className="visually-hidden">stderr:</span>}
       <span className="log-text">
-        {text.slice(0, MAX_LINE_CHARACTERS)}
-        {text.length > MAX_LINE_CHARACTERS && (
-          <em className="muted">
-            {' '}
-            … {plural(text.length - MAX_LINE_CHARACTERS, 'more character')}; copy the logs to get all
-          </em>
-        )}
+        {shown.map(({ text, style }, index) => (
+          <span key={index} className={classOf(style)}>
+            {text}
+          </span>
+        ))}
+        {omitted > 0 && <em className="muted"> … {plural(omitted, 'more character')}; copy the logs to get all</em>}
       </span>
     </div>
   );

@@ -35,8 +35,8 @@ interface Size {
 }
 
 const COLUMNS: Column<DeadLetter>[] = [
-  { header: 'Action', cell: (letter) => letter.action, sortBy: (letter) => letter.action },
-  { header: 'Error', cell: (letter) => letter.error },
+  { header: 'Action', cell: (letter) => letter.action, sortBy: (letter) => letter.action, narrowWidth: 110 },
+  { header: 'Error', cell: (letter) => letter.error, narrowWidth: 110 },
   { header: 'Attempts', cell: (letter) => letter.attempts, width: 100, align: 'end', secondary: true },
   { header: 'Size', cell: (letter) => formatBytes(letter.size), width: 100, align: 'end', secondary: true },
   { header: 'Failed', cell: (letter) => <Time ms={letter.failed} />, sortBy: (letter) => letter.failed, width: 120 },

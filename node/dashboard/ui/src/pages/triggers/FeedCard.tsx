@@ -2,7 +2,7 @@ import { useQuery } from '@tanstack/react-query';
 import type { ReactNode } from 'react';
 
 import { Button, Card, Copyable, Facts, JsonView, Loading, Notice, Stat, Stats, Time } from '../../components';
-import { formatCount, formatDateTime } from '../../format';
+import { formatCount, formatDateTime, plural } from '../../format';
 import { invokeFeed, qualifyAction } from './feeds';
 import { formatLag, stallReason } from './feedStatus';
 import type { Feed, Incident } from './types';
@@ -46,16 +46,17 @@ export function FeedCard({ trigger, action, feed }: Props) {
           This trigger names a built-in feed, but none is running. Delete it and create it again.
         </Notice>
       )}
+      {feed && <GapNotice feed={feed} />}
       {feed && <Counters feed={feed} />}
       <Card title="Feed" actions={readButton || undefined}>
         <div className="stack">
           <Facts
             items={[
               ['Feed action', action && <code key="action">{action}</code>],
+              ['Next fire', describeNextFire(feed?.status.nextFire)],
               ...(feed && config ? settingsOf(config, feed) : []),
               ['Node', feed?.status.node],
               ['Last error', describe(feed?.status.lastError)],
-              ['Last gap', describe(feed?.status.lastGap)],
             ]}
           />
           {isAutomatic && read.isLoading && <Loading>Reading the configuration…</Loading>}
@@ -64,6 +65,17 @@ export function FeedCard({ trigger, action, feed }: Props) {
         </div>
       </Card>
     </>
+  );
+}
+
+function GapNotice({ feed }: { feed: Feed }) {
+  const { gaps, lastGap } = feed.status;
+  if (!gaps) return null;
+  return (
+    <Notice tone="warning">
+      This feed has missed events in {plural(gaps, 'gap')}.{' '}
+      {lastGap && `Last gap, ${formatDateTime(Date.parse(lastGap.date))}: ${lastGap.message}`}
+    </Notice>
   );
 }
 
@@ -91,6 +103,11 @@ function Counters({ feed }: { feed: Feed }) {
       />
     </Stats>
   );
+}
+
+function describeNextFire(date?: string) {
+  const ms = Date.parse(date ?? '');
+  return Number.isNaN(ms) ? undefined : formatDateTime(ms);
 }
 
 function describe(incident?: Incident) {

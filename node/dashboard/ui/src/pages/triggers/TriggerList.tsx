@@ -4,6 +4,7 @@ import { matcher, textAnnotation } from '../../api/entities';
 import { useList } from '../../api/queries';
 import type { Entity } from '../../api/types';
 import {
+  Badge,
   Button,
   Card,
   EmptyState,
@@ -23,6 +24,7 @@ import { FeedState, formatLag } from './feedStatus';
 import { NewTriggerDialog } from './NewTriggerDialog';
 import { sourceLabel } from './sources';
 import type { Feed, RuleSummary } from './types';
+import { FeedWarnings } from './warnings';
 
 interface Row {
   name: string;
@@ -33,12 +35,12 @@ interface Row {
 }
 
 const COLUMNS: Column<Row>[] = [
-  { header: 'Name', cell: (row) => row.name, sortBy: (row) => row.name },
+  { header: 'Name', cell: (row) => row.name, sortBy: (row) => row.name, narrowWidth: 100 },
   {
     header: 'Feed',
     cell: ({ source }) => <span title={source}>{source || MISSING}</span>,
     sortBy: (row) => row.source,
-    width: 150,
+    width: 130,
     secondary: true,
   },
   {
@@ -46,13 +48,28 @@ const COLUMNS: Column<Row>[] = [
     cell: ({ feed }) => (feed ? <FeedState feed={feed} /> : MISSING),
     sortBy: (row) => row.feed?.status.state ?? '',
     width: 120,
+    narrowWidth: 110,
+  },
+  {
+    header: 'Next fire',
+    cell: ({ feed }) => <Time ms={Date.parse(feed?.status.nextFire ?? '')} />,
+    sortBy: (row) => Date.parse(row.feed?.status.nextFire ?? '') || Number.MAX_SAFE_INTEGER,
+    width: 100,
+    secondary: true,
+  },
+  {
+    header: 'Gaps',
+    cell: (row) => <Gaps feed={row.feed} />,
+    sortBy: (row) => row.feed?.status.gaps ?? -1,
+    width: 136,
+    narrowWidth: 130,
   },
   { header: 'Rules', cell: (row) => formatCount(row.rules), width: 70, align: 'end', secondary: true },
   {
     header: 'Events',
     cell: (row) => formatCount(row.feed?.status.events),
     sortBy: (row) => row.feed?.status.events ?? -1,
-    width: 100,
+    width: 90,
     align: 'end',
     secondary: true,
   },
@@ -60,7 +77,7 @@ const COLUMNS: Column<Row>[] = [
     header: 'Lag',
     cell: ({ feed }) => (feed ? formatLag(feed) : MISSING),
     sortBy: (row) => row.feed?.status.lag ?? -1,
-    width: 140,
+    width: 120,
     align: 'end',
     secondary: true,
   },
@@ -93,6 +110,7 @@ export function TriggerList() {
         </Button>
       }
     >
+      <FeedWarnings />
       {feeds.error && !triggers.error && (
         <Notice tone="warning">The state of the feeds could not be updated. {feeds.error.message}</Notice>
       )}
@@ -131,6 +149,17 @@ export function TriggerList() {
       </Loaded>
       {isCreating && <NewTriggerDialog onClose={() => setCreating(false)} />}
     </Page>
+  );
+}
+
+/** Their number, and the time of the last. */
+function Gaps({ feed }: { feed?: Feed }) {
+  const { gaps, lastGap } = feed?.status ?? {};
+  if (!gaps) return formatCount(gaps);
+  return (
+    <span title={lastGap?.message}>
+      <Badge tone="danger">{formatCount(gaps)}</Badge> {lastGap && <Time ms={Date.parse(lastGap.date)} />}
+    </span>
   );
 }
 

@@ -14,6 +14,7 @@ import { FireCard, RecentFires } from './fires';
 import { NewRuleDialog } from './NewRuleDialog';
 import { ActionLink, RuleSwitch } from './rules';
 import type { Reference, RuleStatus, Trigger } from './types';
+import { FeedWarnings } from './warnings';
 
 interface RuleRow {
   name: string;
@@ -59,6 +60,7 @@ export function TriggerPage({ name }: { name: string }) {
         )
       }
     >
+      <FeedWarnings trigger={name} />
       <Loaded query={query} missing={missing}>
         {(trigger) => (
           <>

@@ -6,6 +6,7 @@ import { apiPath, hasStatus, request } from '../../api/http';
 import { session } from '../../api/session';
 import type { Activation } from '../../api/types';
 import type { Feed } from './types';
+import { keepWarnings } from './warnings';
 
 const PAGE_SIZE = 200;
 export const POLL_INTERVAL_MS = 3000;
@@ -36,7 +37,7 @@ export function qualifyAction(name: string): string | undefined {
   return isValid ? `/${parts.join('/')}` : undefined;
 }
 
-/** Resolves to the feed action's result, or rejects with its error. */
+/** Resolves to the feed action's result, or rejects with its error. Keeps the warnings of a change. */
 export async function invokeFeed(
   feed: string,
   trigger: string,
@@ -60,6 +61,7 @@ export async function invokeFeed(
   if (!activation.response) {
     throw new Error(`The feed action ${feed} has not finished. Its activation is ${activation.activationId}.`);
   }
+  if (lifecycleEvent !== 'READ') keepWarnings(trigger, activation.response.result);
   return activation.response.result;
 }
 

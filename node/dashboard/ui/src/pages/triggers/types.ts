@@ -38,6 +38,8 @@ export interface Feed {
     state: string;
     dateChanged: number;
     node?: string | null;
+    /** ISO 8601. Only alarms have one. */
+    nextFire?: string;
     lag?: number;
     events?: number;
     failures?: number;
