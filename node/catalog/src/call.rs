@@ -1,8 +1,8 @@
 //! What a built-in function receives and returns.
 
-use std::{cell::RefCell, rc::Rc};
+use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
 
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, value::RawValue};
 
 /// A JSON object as the result, or an application error.
 pub(crate) type Outcome = Result<Value, Failure>;
@@ -33,6 +33,8 @@ impl From<&str> for Failure {
 pub(crate) struct Call {
     /// The merged arguments, including unrelated ones such as `__ow_headers`.
     pub parameters: Map<String, Value>,
+    /// The same arguments as they were written.
+    pub written: BTreeMap<String, Box<RawValue>>,
     /// The invoking namespace.
     pub namespace: String,
     /// The URL at which other machines reach the API.
@@ -60,9 +62,28 @@ impl Call {
         self.text(name)?.ok_or_else(|| Failure::new(format!("You must specify a {name} parameter.")))
     }
 
-    /// The parameter `name` as [`display`] shows it, unless it is absent, null or empty.
+    /// The parameter `name` as text, unless it is absent or null: a string as it is, and any other value as JSON whose
+    /// numbers are as written. `wsk` sends a parameter such as `1.10` as a number, which parsing would turn into `1.1`.
+    pub(crate) fn verbatim(&self, name: &str) -> Option<String> {
+        Some(match self.get(name)? {
+            Value::String(text) => text.clone(),
+            other => self.written.get(name).and_then(|raw| exact_json(raw).ok()).unwrap_or_else(|| other.to_string()),
+        })
+    }
+
+    /// The parameters, with those in `names` replaced by their [`Call::verbatim`] text.
+    pub(crate) fn with_texts(mut self, names: &[&str]) -> Map<String, Value> {
+        for name in names {
+            if let Some(text) = self.verbatim(name) {
+                self.parameters.insert((*name).to_owned(), text.into());
+            }
+        }
+        self.parameters
+    }
+
+    /// Like [`Call::verbatim`], unless the text is empty.
     pub(crate) fn displayed(&self, name: &str) -> Option<String> {
-        self.get(name).map(display).filter(|text| !text.is_empty())
+        self.verbatim(name).filter(|text| !text.is_empty())
     }
 
     /// Adds a line to the activation's logs.
@@ -71,7 +92,53 @@ impl Call {
     }
 }
 
-/// A string as it is, and any other value as JSON. `wsk` sends a parameter such as `42` as a number.
+/// A string as it is, and any other value as JSON.
 pub(crate) fn display(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+/// Compact JSON with sorted members, so that equal keys of messages have equal bytes. Numbers keep their text.
+fn exact_json(raw: &RawValue) -> serde_json::Result<String> {
+    let json = raw.get();
+    Ok(match json.as_bytes().first() {
+        Some(b'{') => {
+            let members: BTreeMap<String, &RawValue> = serde_json::from_str(json)?;
+            let member = |(name, value)| Ok(format!("{}:{}", Value::String(name), exact_json(value)?));
+            format!("{{{}}}", members.into_iter().map(member).collect::<serde_json::Result<Vec<_>>>()?.join(","))
+        }
+        Some(b'[') => {
+            let elements: Vec<&RawValue> = serde_json::from_str(json)?;
+            format!("[{}]", elements.into_iter().map(exact_json).collect::<Result<Vec<_>, _>>()?.join(","))
+        }
+        Some(b'"') => serde_json::from_str::<Value>(json)?.to_string(),
+        _ => json.to_owned(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_that_become_text_stay_as_written() {
+        for (written, text) in [
+            ("1.10", Some("1.10")),
+            ("1e3", Some("1e3")),
+            ("-0", Some("-0")),
+            ("123456789012345678901234567890", Some("123456789012345678901234567890")),
+            (r#"{ "b": [1.10, "\u0041", null], "a": {} }"#, Some(r#"{"a":{},"b":[1.10,"A",null]}"#)),
+            (r#""""#, Some("")),
+            ("null", None),
+        ] {
+            let arguments = format!(r#"{{"key": {written} }}"#);
+            let call = Call {
+                parameters: serde_json::from_str(&arguments).unwrap(),
+                written: serde_json::from_str(&arguments).unwrap(),
+                namespace: String::new(),
+                public_url: String::new(),
+                logs: Rc::default(),
+            };
+            assert_eq!(call.with_texts(&["key", "absent"]), Map::from_iter([("key".to_owned(), text.into())]));
+        }
+    }
 }

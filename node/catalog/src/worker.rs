@@ -40,7 +40,8 @@ async fn run(request: wire::Request<'_>) -> (Value, Vec<String>) {
     let secrets = secrets.filter_map(|parameter| parameters.get(parameter.name)?.as_str());
     let secrets: Vec<String> = secrets.filter(|text| text.len() >= MIN_SECRET_LENGTH).map(str::to_owned).collect();
     let (namespace, public_url) = (request.namespace.into_owned(), request.public_url.into_owned());
-    let call = Call { parameters, namespace, public_url, logs: Rc::default() };
+    let written = serde_json::from_str(request.arguments.get()).unwrap_or_default();
+    let call = Call { parameters, written, namespace, public_url, logs: Rc::default() };
     let logs = Rc::clone(&call.logs);
     let result = function(call).await.unwrap_or_else(|Failure(mut error)| {
         redact(&mut error, &secrets);

@@ -1,7 +1,8 @@
 //! Commits the events of a stream or schedule together with its position.
 //!
 //! A batch has one position, but throttles, the backlog or the size of a log entry may admit only its first events. The
-//! commit then stores the others with the position as *deferred events*, and later commits fire them.
+//! commit then stores the others with the position as *deferred events*, and later commits fire them. A fire that
+//! holds several messages is split before a commit if it exceeds the namespace's payload limit.
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,7 +19,8 @@ use crate::{
     context::{Context, Unavailable},
     host::Refusal,
     redact::redact,
-    source::{Batch, Delivery, Event, MAX_BATCH_BYTES, MAX_BATCH_EVENTS, MAX_POSITION, Position, SourceError},
+    source::{Batch, Delivery, Event, MAX_BATCH_BYTES, MAX_BATCH_EVENTS, MAX_POSITION, Position, Source, SourceError},
+    sources::kafka::{self, Kafka},
     subscription::{Loaded, Owner, Subscription},
 };
 
@@ -75,6 +77,8 @@ pub(crate) struct Cursor<'a> {
     pending: Vec<Event>,
     /// The position after `pending`, until a commit has stored it.
     unsaved: Option<Position>,
+    /// Whether `pending` was split since the last commit, and so differs from the stored deferred events.
+    is_split: bool,
     /// The last known number of unfinished activations in the namespace.
     backlog: u32,
 }
@@ -92,7 +96,7 @@ impl<'a> Cursor<'a> {
             // If another node has committed between the two reads, either this fails or the next commit does.
             pending.drain(..pending.len().checked_sub(state.remaining as usize).ok_or(Halt::Superseded)?);
         }
-        Ok(Self { context, loaded, state, pending, unsaved: None, backlog })
+        Ok(Self { context, loaded, state, pending, unsaved: None, is_split: false, backlog })
     }
 
     /// The committed position.
@@ -134,23 +138,44 @@ impl<'a> Cursor<'a> {
         self.loaded.source.max_fires(&self.loaded.feed.config).map_or(u64::MAX, |max| max.saturating_sub(fired))
     }
 
+    /// Fits the events of the next commit to the namespace's payload limit. Returns false if that is not possible.
+    async fn fit_payload_limit(&mut self, owner: &Identity) -> Result<bool, Refusal> {
+        // Only Kafka puts several messages into one fire.
+        if self.loaded.source.name() != Kafka.name() {
+            return Ok(false);
+        }
+        let Some(limit) = self.context.host.max_payload(owner).await? else { return Ok(false) };
+        let before = self.pending.len();
+        split_oversized(&mut self.pending, kafka::split, usize::try_from(limit).unwrap_or(usize::MAX));
+        self.is_split |= self.pending.len() != before;
+        Ok(true)
+    }
+
     async fn commit_some(&mut self) -> Result<(), Halt> {
         let (context, spec) = (self.context, self.loaded.spec());
         let owner = current_owner(context, self.loaded).await?.ok_or(Halt::Superseded)?;
-        let admitted = match context.host.admit(&owner, &spec.trigger, &self.pending, self.backlog).await {
+        let is_fitted = self.fit_payload_limit(&owner).await?;
+        let next = &self.pending[..self.pending.len().min(MAX_BATCH_EVENTS)];
+        let admitted = match context.host.admit(&owner, &spec.trigger, next, self.backlog).await {
             Err(Refusal::BacklogFull { .. }) => {
                 self.backlog = context.states(spec.namespace(), Vec::new()).await?.1;
-                context.host.admit(&owner, &spec.trigger, &self.pending, self.backlog).await?
+                context.host.admit(&owner, &spec.trigger, next, self.backlog).await?
             }
             admitted => admitted?,
         };
         let counts = admitted.counts();
         let (taken, rest) = self.pending.split_at(counts.total());
+        if is_fitted && counts.failed as usize > taken.iter().filter(|event| matches!(event, Event::Failed(_))).count()
+        {
+            // The limit was lowered between the two reads, so the next attempt splits again.
+            return Ok(());
+        }
+        let is_stored = self.unsaved.is_none() && !self.is_split;
         let (events, remaining) = (counts.fired + counts.without_rules, rest.len() as u32);
         let progress = Progress {
             position: self.unsaved.as_ref().unwrap_or(&self.state.position).clone(),
             remaining,
-            deferred: if self.unsaved.is_some() && remaining > 0 { codec::encode(rest) } else { Vec::new() },
+            deferred: if is_stored || remaining == 0 { Vec::new() } else { codec::encode(rest) },
         };
         let last_gap = taken.iter().rev().find_map(|event| match event {
             Event::Gap(text) => Some(text.clone()),
@@ -161,6 +186,7 @@ impl<'a> Cursor<'a> {
             Ok(committed) => {
                 context.metrics.of(self.loaded.source).committed(counts);
                 self.pending.drain(..counts.total());
+                self.is_split = false;
                 self.backlog = committed.backlog;
                 self.state.sequence += 1;
                 self.state.events += u64::from(events);
@@ -218,6 +244,21 @@ pub(crate) async fn restore_state(context: &Arc<Context>, loaded: &Loaded) -> Re
     Ok(())
 }
 
+/// Leaves no fire above `limit` among the events that one commit can take. Later ones wait for their turn, because the
+/// texts of thousands of failures would not fit a log entry.
+fn split_oversized(events: &mut Vec<Event>, splitter: impl Fn(&RawJson, usize) -> Vec<Event>, limit: usize) {
+    let mut index = 0;
+    while index < events.len().min(MAX_BATCH_EVENTS) {
+        match &events[index] {
+            Event::Fire(payload) if payload.as_str().len() > limit => {
+                let parts = splitter(payload, limit);
+                events.splice(index..=index, parts);
+            }
+            _ => index += 1,
+        }
+    }
+}
+
 fn check_limits(batch: &Batch) -> Result<(), Halt> {
     let payload_bytes = |event: &Event| match event {
         Event::Fire(payload) => payload.as_str().len(),
@@ -262,6 +303,19 @@ mod tests {
         for text in ["", "[1]", "{\"a\":", "{}{}", &deep] {
             assert!(matches!(sanitized(fire(text)), Event::Failed(_)), "{text}");
         }
+    }
+
+    #[test]
+    fn oversized_fires_are_split_in_place_for_one_commit() {
+        let splitter = |payload: &RawJson, _| match payload.as_str() {
+            "both" => vec![fire("a"), fire("large")],
+            text => vec![Event::Failed(text.to_owned())],
+        };
+        let mut events = vec![fire("both"); MAX_BATCH_EVENTS];
+        split_oversized(&mut events, splitter, 1);
+        let (next, later) = events.split_at(MAX_BATCH_EVENTS);
+        assert!(next.chunks(2).all(|pair| pair == [fire("a"), Event::Failed("large".into())]));
+        assert_eq!(later, vec![fire("both"); MAX_BATCH_EVENTS / 2]);
     }
 
     #[test]

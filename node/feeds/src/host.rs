@@ -25,6 +25,15 @@ pub trait Host: Send + Sync {
         backlog: u32,
     ) -> Result<Box<dyn Admitted>, Refusal>;
 
+    /// The payload limit in bytes that [`Host::admit`] applies to the events of `owner`, if the host tells it.
+    ///
+    /// # Errors
+    /// [`Refusal`] if it cannot be read.
+    #[doc(hidden)]
+    async fn max_payload(&self, _owner: &Identity) -> Result<Option<u64>, Refusal> {
+        Ok(None)
+    }
+
     /// Deletes `trigger`, and with it the feed. Succeeds if it is already gone.
     ///
     /// # Errors

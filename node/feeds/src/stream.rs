@@ -19,9 +19,9 @@ const STABLE_AFTER: Duration = Duration::from_secs(60);
 pub(crate) async fn run(context: &Arc<Context>, key: Arc<str>, monitor: &Arc<Monitor>) -> Infallible {
     let mut backoff = FIRST_RETRY;
     loop {
-        let (began, mut batches) = (Instant::now(), 0);
-        let Err(halt) = connect(context, Arc::clone(&key), monitor, &mut batches).await;
-        if batches > 0 || began.elapsed() > STABLE_AFTER {
+        let (began, mut has_advanced) = (Instant::now(), false);
+        let Err(halt) = connect(context, Arc::clone(&key), monitor, &mut has_advanced).await;
+        if has_advanced || began.elapsed() > STABLE_AFTER {
             backoff = FIRST_RETRY;
         }
         match halt {
@@ -40,12 +40,13 @@ pub(crate) async fn run(context: &Arc<Context>, key: Arc<str>, monitor: &Arc<Mon
     }
 }
 
-/// One connection, from the committed position. `batches` counts those that it commits.
+/// One connection, from the committed position. `has_advanced` tells whether it committed events or left another
+/// position.
 async fn connect(
     context: &Arc<Context>,
     key: Arc<str>,
     monitor: &Arc<Monitor>,
-    batches: &mut u64,
+    has_advanced: &mut bool,
 ) -> Result<Infallible, Halt> {
     let loaded = context.read(move |context| context.load(&key)).await?.ok_or(Halt::Superseded)?;
     let mut cursor = Cursor::open(context, &loaded).await?;
@@ -53,12 +54,19 @@ async fn connect(
         monitor.connecting();
     }
     let mut stream = context.connectors.stream(loaded.source, &loaded.feed, cursor.position(), Arc::clone(monitor));
+    let (start, mut had_events) = (cursor.position().clone(), false);
     loop {
-        cursor.offer(stream.next_batch().await?)?;
-        flush(&mut cursor, monitor).await?;
+        let batch = stream.next_batch().await?;
+        let has_events = !batch.events.is_empty();
+        cursor.offer(batch)?;
+        let was_paused = flush(&mut cursor, monitor).await?;
         stream.acknowledge();
-        monitor.active();
-        *batches += 1;
+        // A source may store a position before it is connected.
+        if has_events || was_paused {
+            monitor.active();
+        }
+        had_events |= has_events;
+        *has_advanced = had_events || *cursor.position() != start;
     }
 }
 

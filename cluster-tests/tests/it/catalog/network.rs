@@ -48,6 +48,12 @@ fn slack_gets_messages_and_its_credentials_stay_out_of_errors() {
     let message = json!({ "text": "a \"b\" & ü", "channel": "#ops", "attachments": [{ "text": "more" }] });
     assert_eq!(api.invoke("team/post", &message).expect(200)["response"]["result"], json!({}));
     assert_eq!(sent(), message);
+    let host = format!("http://{}", node.address());
+    let reply = ["action", "invoke", "team/post", "-r", "-p", "text", "1.10", "-p", "thread_ts", "1700000000.001700"];
+    let mut cli = std::process::Command::new(program());
+    let output = cli.env_clear().args(reply).args(["--apihost", &host, "--auth", node.key()]).output().expect("output");
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(sent(), json!({ "text": "1.10", "thread_ts": "1700000000.001700" }));
 
     let mut arguments = json!({ "url": url("api/chat.postMessage"), "token": "xoxb-good", "text": "hi" });
     assert_eq!(invoke(&api, "slack/post", &arguments).expect(200), json!({ "channel": "C1", "ts": "1.2" }));

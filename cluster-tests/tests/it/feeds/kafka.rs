@@ -72,6 +72,17 @@ fn messages_fire_once_in_the_shapes_of_openwhisk() {
     assert_eq!(messages[15_003..], [binary]);
     assert!(kafka.consume("orders", "<%k|%s>").windows(6).any(|bytes| bytes == b"<\xff|\0\xff>"));
 
+    // Under a lower payload limit, only the message that exceeds it alone fails.
+    node.command(&["limits", "set", "tester", "--maxPayloadSize", "16 KB"]);
+    let small = format!("{}\n", "x".repeat(500)).repeat(50);
+    kafka.produce("orders", &["-p", "0"], format!("{small}{}\n{small}", "x".repeat(20_000)).as_bytes());
+    let messages = wait_for_messages(&feed, 15_104);
+    let offsets: Vec<u64> = messages[15_004..].iter().map(|message| message["offset"].as_u64().unwrap()).collect();
+    let skipped = offsets[0] + 50;
+    assert_eq!(offsets, Vec::from_iter((offsets[0]..=skipped + 50).filter(|offset| *offset != skipped)));
+    let failure = feed.wait_for_failures(3).remove(2);
+    assert!(failure.contains(&format!("offset {skipped} of partition 0")) && failure.contains("16384"), "{failure}");
+
     message["topic"] = "typo".into();
     assert_eq!(invoke(&node, "kafkaProduce", &message).expect(502)["error"], unknown);
     message["value"] = "?".into();
@@ -80,7 +91,7 @@ fn messages_fire_once_in_the_shapes_of_openwhisk() {
     assert_eq!(incomplete["error"], "You must supply all of the following parameters: brokers, value");
 
     assert!(!kafka.topics().contains(&"typo".to_owned()));
-    assert_eq!(feed.failures().len(), 2);
+    assert_eq!(feed.failures().len(), 3);
     feed.delete();
 }
 

@@ -53,6 +53,9 @@ fn messages_on_matching_topics_fire_until_the_feed_is_deleted() {
     assert_eq!(numbers(&feed.wait_for_fires(52)), Vec::from_iter(0..50));
     assert_eq!(feed.failures().len(), 4);
 
+    // Every later connection resumed the session of CREATE, so the broker replayed retained messages only once.
+    assert_eq!(subscriptions(&broker, &client_id), 1);
+
     for qos in 0..3 {
         let topic = format!("lamps/{qos}");
         let message =
@@ -81,6 +84,10 @@ fn url(broker: &Mosquitto) -> String {
 
 fn client_id(feed: &TestFeed) -> String {
     feed.read()["config"]["clientId"].as_str().expect("a client id").to_owned()
+}
+
+fn subscriptions(broker: &Mosquitto, client_id: &str) -> usize {
+    broker.log().matches(&format!("Received SUBSCRIBE from {client_id}")).count()
 }
 
 /// Waits until the broker has the client's acknowledgement of the last message that it sent, which must have QoS 1.

@@ -97,5 +97,5 @@ pub(super) static PACKAGE: Package = Package {
 };
 
 async fn produce(service: Service, call: Call) -> Outcome {
-    Ok(kafka::produce(service, &call.parameters).await?)
+    Ok(kafka::produce(service, &call.with_texts(&["key", "value"])).await?)
 }

@@ -48,5 +48,5 @@ pub(super) static PACKAGE: Package = Package {
 };
 
 async fn publish(call: Call) -> Outcome {
-    Ok(whisp_feeds::sources::mqtt::publish(&call.parameters).await?)
+    Ok(whisp_feeds::sources::mqtt::publish(&call.with_texts(&["value"])).await?)
 }

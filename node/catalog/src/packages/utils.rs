@@ -113,7 +113,7 @@ fn lines(call: &Call) -> Result<&[Value], Failure> {
 
 /// The parameter `payload` as text, which may be empty.
 pub(super) fn payload(call: &Call) -> Result<String, Failure> {
-    call.get("payload").map(display).ok_or_else(|| "You must specify a payload parameter.".into())
+    call.verbatim("payload").ok_or_else(|| "You must specify a payload parameter.".into())
 }
 
 async fn cat(call: Call) -> Outcome {

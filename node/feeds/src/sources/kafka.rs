@@ -8,6 +8,7 @@
 //! | `config` | parameters, and the librdkafka properties that they allow |
 //! | `position` | offsets, and the gaps between them and the topic |
 //! | `payload` | the JSON of a batch of messages |
+//! | `split` | its division for a lower payload limit |
 //! | `reader` | the thread that builds batches and follows their commits |
 //! | `assignment` | its consumer |
 //! | `inspector` | requests about the topic, and the cause of their failure |
@@ -22,12 +23,14 @@ mod payload;
 mod position;
 mod producer;
 mod reader;
+mod split;
 
 use async_trait::async_trait;
 pub use config::Service;
 pub use producer::produce;
 use rdkafka::Offset;
 use serde_json::{Value, json};
+pub(crate) use split::split;
 
 use self::{config::Config, inspector::Inspector, position::Offsets};
 use super::broker::{blocking, stored};

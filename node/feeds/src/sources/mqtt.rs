@@ -1,7 +1,8 @@
 //! MQTT 3.1.1: the feed `mqtt/feed` and the action `mqtt/publish`.
 //!
-//! The broker holds a feed's progress in a persistent session, so the position is empty. A message is acknowledged
-//! after its fire is committed, and the broker sends it again if the connection ends in between.
+//! The broker holds a feed's progress in a persistent session, so the position only says whether that session is
+//! known to have the subscription. A message is acknowledged after its fire is committed, and the broker sends it again
+//! if the connection ends in between.
 //!
 //! | module | purpose |
 //! | --- | --- |
@@ -77,7 +78,7 @@ impl Connector for Mqtt {
         client.subscribe(&config.topics)?;
         client.wait_for_subscription(&config.topics).await?;
         client.disconnect().await;
-        Ok(Position::new())
+        Ok(stream::position(true))
     }
 
     /// Connects under another id, which leaves the running stream connected.
@@ -88,8 +89,8 @@ impl Connector for Mqtt {
         Ok(())
     }
 
-    async fn stream(&self, feed: &Feed, _position: Position, sink: &mut dyn Sink) -> SourceError {
-        let Err(error) = stream::run(feed, sink).await;
+    async fn stream(&self, feed: &Feed, position: Position, sink: &mut dyn Sink) -> SourceError {
+        let Err(error) = stream::run(feed, &position, sink).await;
         error
     }
 

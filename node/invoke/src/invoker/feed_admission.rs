@@ -56,6 +56,10 @@ impl Host for FeedHost {
         Ok(Box::new(self.0.admit_events(owner, trigger, events, backlog).await?))
     }
 
+    async fn max_payload(&self, owner: &Identity) -> Result<Option<u64>, Refusal> {
+        self.0.max_event_bytes(owner).await.map(Some)
+    }
+
     async fn delete_trigger(&self, name: &FullyQualifiedName, rules: Rules) -> Result<(), String> {
         let entities = &self.0.0.context.entities;
         let delete = async {
@@ -72,6 +76,10 @@ impl Host for FeedHost {
 }
 
 impl Invoker {
+    async fn max_event_bytes(&self, owner: &Identity) -> Result<u64, Refusal> {
+        Ok(self.0.context.entities.limits(&owner.namespace).await.map_err(refusal)?.sizes.payload.bytes())
+    }
+
     async fn admit_events(
         &self,
         owner: &Identity,
@@ -84,7 +92,7 @@ impl Invoker {
         }
         let entities = &self.0.context.entities;
         let trigger = entities.trigger(name).await.map_err(refusal)?;
-        let max_payload = entities.limits(&owner.namespace).await.map_err(refusal)?.sizes.payload.bytes();
+        let max_payload = self.max_event_bytes(owner).await?;
         let (template, resolved) = self.template(owner, &trigger).await?;
         let invocations = template.rules.iter().filter(|(_, rule)| matches!(rule, RuleOutcome::Invoke(_))).count();
         let (allowed, is_active) = (self.0.context.config.backlog_limit, has_active_rule(&trigger));

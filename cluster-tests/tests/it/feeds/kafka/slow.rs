@@ -210,6 +210,36 @@ fn a_paused_feed_commits_nothing_and_a_backlog_needs_little_memory() {
     assert!(growth < 40 << 20, "the connector grew by {growth} bytes for a backlog of 100 MB");
 }
 
+#[test]
+fn deferred_messages_follow_a_payload_limit_that_is_lowered_again() {
+    let Some(kafka) = Kafka::start() else { return };
+    let mut node = start_node();
+    kafka.create_topic("t", 1);
+    let feed = create_feed(&node, &kafka);
+    let limit = |node: &TestNode, size, fires| {
+        node.command(&["limits", "set", "tester", "--maxPayloadSize", size, "--firesPerMinute", fires]);
+    };
+    limit(&node, "64 KB", "0");
+    node.kill();
+    kafka.produce_numbers("t", 0..10_000);
+    node.start_again();
+    feed.wait_for_state("paused");
+
+    // Each step fires some parts and stores the others, which the restarted node reads.
+    for (size, fires) in [("64 KB", "2"), ("16 KB", "3")] {
+        let before = feed.payloads().len();
+        limit(&node, size, fires);
+        feed.wait_for_fires(before + 1);
+        limit(&node, size, "0");
+        node.kill();
+        node.start_again();
+        feed.wait_for_state("paused");
+    }
+    limit(&node, "2 KB", "100000");
+    assert_eq!(numbers(&wait_for_messages(&feed, 10_000)), Vec::from_iter(0..10_000));
+    assert_eq!(feed.failures(), [""; 0]);
+}
+
 fn create_feed(node: &TestNode, kafka: &Kafka) -> TestFeed {
     TestFeed::create(node, "t", FEED, &json!({ "brokers": kafka.address(), "topic": "t", "isJSONData": true }))
 }

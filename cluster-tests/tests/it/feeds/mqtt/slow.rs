@@ -11,7 +11,7 @@ use cluster_tests::{
 };
 use serde_json::{Value, json};
 
-use super::{FEED, client_id, lines, numbers, publish, start_node, url};
+use super::{FEED, client_id, lines, numbers, publish, start_node, subscriptions, url};
 
 #[test]
 fn tls_passwords_and_client_certificates_connect_and_their_failures_name_the_cause() {
@@ -92,6 +92,21 @@ fn restarts_lose_nothing_and_a_lost_session_is_a_gap() {
     broker.publish_lines("t", &[], &lines(300..310));
     wait_for_numbers_below(&feed, 310);
     assert_eq!(feed.read()["status"]["gaps"], 1);
+
+    // The new subscription is recorded, and outlasts a restart of the node and an outage of the broker.
+    let id = client_id(&feed);
+    let before = subscriptions(&broker, &id);
+    node.kill();
+    broker.publish_lines("t", &[], &lines(310..320));
+    node.start_again();
+    wait_for_numbers_below(&feed, 320);
+    assert_eq!(subscriptions(&broker, &id), before);
+    broker.stop();
+    feed.wait_for_status("a refused connection", |status| status["lastError"].to_string().contains("refused"));
+    broker.start_again();
+    broker.publish_lines("t", &[], &lines(320..330));
+    wait_for_numbers_below(&feed, 330);
+    assert_eq!(subscriptions(&broker, &id), 0);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use reqwest::{Method, header::HeaderValue};
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use whisp_feeds::sources::couchdb::{Body, Target};
 
 use super::request::{Server, database, document, member, missing, optional, params, required};
@@ -17,11 +17,10 @@ const MAX_ATTACHMENT: usize = MAX_RESPONSE / 4 - 1024;
 pub(super) async fn write(call: Call) -> Outcome {
     let (server, target) = (Server::of(&call).await?, attachment(&call)?);
     let data = match call.get("attachment").ok_or_else(|| missing("attachment"))? {
-        Value::String(text) => text.clone().into_bytes(),
         buffer if buffer["type"] == "Buffer" => {
             Vec::deserialize(&buffer["data"]).map_err(|_| "attachment.data must be an array of bytes.")?
         }
-        other => other.to_string().into_bytes(),
+        _ => call.verbatim("attachment").unwrap_or_default().into_bytes(),
     };
     let content_type = required(&call, "contenttype")?;
     HeaderValue::from_str(&content_type).map_err(|_| "contenttype is not a valid header value.")?;

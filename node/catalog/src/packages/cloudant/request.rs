@@ -86,7 +86,7 @@ pub(super) fn missing(name: &str) -> Failure {
 /// A name. A number counts as its text, because `wsk -p docid 7` sends a number.
 pub(super) fn optional(call: &Call, name: &str) -> Result<Option<String>, Failure> {
     match call.get(name) {
-        Some(Value::Number(number)) => Ok(Some(number.to_string())),
+        Some(Value::Number(_)) => Ok(call.verbatim(name)),
         _ => Ok(call.text(name)?.map(str::to_owned)),
     }
 }

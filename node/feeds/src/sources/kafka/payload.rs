@@ -8,8 +8,8 @@ use crate::{
     sources::broker::{Encoding, Undecodable, write_base64, write_json},
 };
 
-const HEAD: &[u8] = br#"{"messages":["#;
-const TAIL: &[u8] = b"]}";
+pub(super) const HEAD: &[u8] = br#"{"messages":["#;
+pub(super) const TAIL: &[u8] = b"]}";
 
 /// The events of one batch: at most one fire, and a failure for each message that cannot be part of any.
 pub(super) struct Payload {

@@ -1,6 +1,6 @@
 //! One connection to a broker. Unlike rumqttc's event loop, it never reconnects by itself.
 
-use std::time::Duration;
+use std::{io::ErrorKind, time::Duration};
 
 use native_tls::{Certificate, Identity, TlsConnector};
 use rumqttc::{
@@ -173,6 +173,15 @@ impl Error {
     pub(super) fn is_unauthorized(&self) -> bool {
         use ConnectReturnCode::{BadUserNamePassword, NotAuthorized};
         matches!(*self.0, ConnectionError::ConnectionRefused(BadUserNamePassword | NotAuthorized))
+    }
+
+    /// Whether a failed attempt to connect cannot have created a session.
+    pub(super) fn left_no_session(&self) -> bool {
+        match &*self.0 {
+            ConnectionError::ConnectionRefused(_) => true,
+            ConnectionError::Io(cause) => cause.kind() == ErrorKind::ConnectionRefused,
+            _ => false,
+        }
     }
 
     /// The size of the packet that ended the connection by exceeding its limit.

@@ -44,6 +44,11 @@ impl Item {
         Self { event: Some(event), qos: QoS::AtMostOnce, packet_id: 0 }
     }
 
+    /// Only wakes the consumer.
+    pub(super) fn empty() -> Self {
+        Self { event: None, qos: QoS::AtMostOnce, packet_id: 0 }
+    }
+
     fn text_bytes(&self) -> usize {
         match &self.event {
             Some(Event::Fire(json)) => json.as_str().len(),

@@ -3,12 +3,12 @@
 
 use std::{
     convert::Infallible,
-    sync::atomic::{AtomicU64, Ordering},
+    sync::atomic::{AtomicBool, AtomicU64, Ordering},
     time::Duration,
 };
 
 use protocol::RawJson;
-use rumqttc::{AsyncClient, Event as Activity, Outgoing, Packet, Publish, QoS};
+use rumqttc::{AsyncClient, Event as Activity, MqttOptions, Outgoing, Packet, Publish, QoS};
 use tokio::sync::Mutex;
 
 use super::{
@@ -28,6 +28,9 @@ const MAX_STALL: Duration = Duration::from_secs(client::KEEP_ALIVE.as_secs() / 3
 /// Bounds the rate of the reconnections that are no errors, and so get no backoff.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
+/// The position of a feed whose session has its subscription.
+const SUBSCRIBED: &str = "subscribed";
+
 /// Held while a connection may read a packet above [`MAX_PACKET`], so a worker buffers one such packet at a time.
 static LARGE_PACKET: Mutex<()> = Mutex::const_new(());
 
@@ -35,6 +38,11 @@ struct Stream {
     config: Config,
     /// QoS 0 messages that found the queue full and are not reported yet.
     dropped: AtomicU64,
+    /// Whether the session is known to have the subscription. Subscribing again would make the broker queue all retained
+    /// messages, which can displace new ones.
+    is_subscribed: AtomicBool,
+    /// Whether the committed position says so.
+    is_recorded: AtomicBool,
 }
 
 /// What a connection is for.
@@ -46,32 +54,38 @@ enum Mode {
     Skip(usize),
 }
 
-pub(super) async fn run(feed: &Feed, sink: &mut dyn Sink) -> Result<Infallible, SourceError> {
-    let stream = Stream { config: stored(&feed.config)?, dropped: AtomicU64::new(0) };
+pub(super) fn position(is_subscribed: bool) -> Position {
+    if is_subscribed { SUBSCRIBED.to_owned() } else { Position::new() }
+}
+
+pub(super) async fn run(feed: &Feed, position: &str, sink: &mut dyn Sink) -> Result<Infallible, SourceError> {
+    let stream = Stream {
+        config: stored(&feed.config)?,
+        dropped: AtomicU64::new(0),
+        is_subscribed: AtomicBool::new(position == SUBSCRIBED),
+        is_recorded: AtomicBool::new(position == SUBSCRIBED),
+    };
     let mut options = client::options(&stream.config.broker, client::id(&feed.id), Session::Persistent).await?;
-    // Even a resumed session may lack the subscription, if the owner that recreated it stopped in between.
-    let mut is_subscribed = false;
     let mut mode = Mode::Normal;
     loop {
         let (_guard, limit) = match mode {
             Mode::Normal => (None, MAX_PACKET),
             Mode::Skip(_) => (Some(LARGE_PACKET.lock().await), PROTOCOL_MAX_PACKET),
         };
-        let client = Client::connect(options.set_max_packet_size(limit, MAX_PACKET).clone()).await?;
+        let client = stream.connect(options.set_max_packet_size(limit, MAX_PACKET).clone(), sink).await?;
         let queue = Queue::default();
         if !client.is_resumed {
             let text = "The MQTT broker has lost the feed's session, and the messages published since it disconnected.";
             queue.push(Item::notice(Event::Gap(text.to_owned())));
-            is_subscribed = false;
         }
-        if !is_subscribed {
+        if !stream.is_subscribed() {
             client.subscribe(&stream.config.topics)?;
         }
         sink.report(None).await;
 
         let requests = client.requests.clone();
         let receiver = async {
-            let next = stream.receive(client, mode, &queue, &mut is_subscribed).await;
+            let next = stream.receive(client, mode, &queue).await;
             queue.close();
             // The receiver's error waits for the committer, because a delivery must not be cancelled.
             Ok(next)
@@ -84,17 +98,38 @@ pub(super) async fn run(feed: &Feed, sink: &mut dyn Sink) -> Result<Infallible, 
 }
 
 impl Stream {
+    fn is_subscribed(&self) -> bool {
+        self.is_subscribed.load(Ordering::Relaxed)
+    }
+
+    /// Connecting replaces a lost session with an empty one, which the next connection would resume. So the position
+    /// does not claim the subscription until the outcome is known.
+    async fn connect(&self, options: MqttOptions, sink: &mut dyn Sink) -> Result<Client, SourceError> {
+        self.record(false, sink).await?;
+        let outcome = Client::connect(options).await;
+        let is_same_session = outcome.as_ref().map_or_else(client::Error::left_no_session, |client| client.is_resumed);
+        self.is_subscribed.fetch_and(is_same_session, Ordering::Relaxed);
+        self.record(self.is_subscribed(), sink).await?;
+        Ok(outcome?)
+    }
+
+    /// Commits the position if it changes. Without events, no throttle delays it.
+    async fn record(&self, is_subscribed: bool, sink: &mut dyn Sink) -> Result<(), SourceError> {
+        if self.is_recorded.swap(is_subscribed, Ordering::Relaxed) == is_subscribed {
+            return Ok(());
+        }
+        self.deliver(Vec::new(), sink).await
+    }
+
+    async fn deliver(&self, events: Vec<Event>, sink: &mut dyn Sink) -> Result<(), SourceError> {
+        sink.deliver(Batch { events, position: position(self.is_recorded.load(Ordering::Relaxed)) }).await
+    }
+
     /// Queues messages until the connection ends, and returns the mode of the next one.
     ///
     /// Closing the queue makes the committer disconnect after the queued messages. Later ones stay unacknowledged, so
     /// the broker sends them again on the next connection.
-    async fn receive(
-        &self,
-        mut client: Client,
-        mode: Mode,
-        queue: &Queue,
-        is_subscribed: &mut bool,
-    ) -> Result<Mode, SourceError> {
+    async fn receive(&self, mut client: Client, mode: Mode, queue: &Queue) -> Result<Mode, SourceError> {
         let mut has_skipped = false;
         loop {
             let packet = match client.next().await {
@@ -109,7 +144,8 @@ impl Stream {
             match (packet, mode) {
                 (Packet::SubAck(answer), _) => {
                     check_subscription(&answer, &self.config.topics)?;
-                    *is_subscribed = true;
+                    self.is_subscribed.store(true, Ordering::Relaxed);
+                    queue.push(Item::empty());
                 }
                 (Packet::Publish(message), _) => {
                     // Beside the payload, a packet has its topic, the topic's length and, above QoS 0, its id.
@@ -125,7 +161,7 @@ impl Stream {
                 _ => {}
             }
             // Ending before the subscription is confirmed would repeat it, and with it an oversized retained message.
-            if has_skipped && *is_subscribed {
+            if has_skipped && self.is_subscribed() {
                 queue.close();
             }
         }
@@ -148,9 +184,10 @@ impl Stream {
     /// A request that cannot be queued belongs to a connection that has ended, which the receiver reports.
     async fn commit(&self, queue: &Queue, requests: &AsyncClient, sink: &mut dyn Sink) -> Result<(), SourceError> {
         while let Some(mut items) = queue.next_batch().await {
+            self.record(self.is_subscribed(), sink).await?;
             let events: Vec<Event> = items.iter_mut().filter_map(|item| item.event.take()).collect();
             if !events.is_empty() {
-                sink.deliver(Batch { events, position: Position::new() }).await?;
+                self.deliver(events, sink).await?;
             }
             // Before the acknowledgements: they release more messages, which need the capacity that the next batch frees.
             self.report_dropped(sink).await?;
@@ -168,7 +205,7 @@ impl Stream {
             return Ok(());
         }
         let gap = Event::Gap(format!("{count} messages with QoS 0 were dropped while the feed was paused."));
-        sink.deliver(Batch { events: vec![gap], position: Position::new() }).await
+        self.deliver(vec![gap], sink).await
     }
 }
 
