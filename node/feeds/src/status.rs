@@ -5,12 +5,13 @@ use std::{collections::HashMap, ops::ControlFlow, sync::Arc, time::Duration};
 use futures_util::future::{join, join_all};
 use protocol::{EntityName, NodeId, feed::FeedState};
 use serde_json::{Value, json};
-use whisp_base::task::boxed;
+use whisp_base::{clock, task::boxed};
 
 use crate::{
     Feeds,
     context::{Context, Unavailable},
     monitor::{GetHealth, Health, State},
+    source::Delivery,
     subscription::{Owner, Subscription},
 };
 
@@ -73,9 +74,21 @@ pub(crate) async fn statuses(
         let key = feed.spec.trigger.to_string();
         let mut status = render(feed, owner, states.next().flatten(), health.remove(&key));
         status["node"] = placement.owner(&key).and_then(|node| context.changes.node_name(node)).into();
+        if status["active"] == true
+            && let Some(tick) = next_fire(context, feed)
+        {
+            status["nextFire"] = iso(tick).into();
+        }
         status
     };
     Ok(feeds.iter().map(status).collect())
+}
+
+/// The first tick after now, if `feed` is a schedule that has one.
+fn next_fire(context: &Context, feed: &Subscription) -> Option<u64> {
+    let Delivery::Schedule(schedule) = feed.spec.source()?.delivery() else { return None };
+    let (_, opened) = feed.spec.open(context).ok()?;
+    schedule.next(&opened, clock::unix_ms()).ok()
 }
 
 /// The health of the feeds `keys` on `node`. Empty if it does not answer.
