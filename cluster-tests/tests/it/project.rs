@@ -1,5 +1,6 @@
 //! The project commands: init, dev, deploy, undeploy and export.
 
+mod compatibility;
 mod deploy;
 mod dev;
 mod export;

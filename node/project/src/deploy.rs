@@ -3,7 +3,7 @@
 //! | Module | Job |
 //! | --- | --- |
 //! | `command` | `whisp deploy` and `whisp undeploy` |
-//! | `check` | Validates kinds, limits and references against the host |
+//! | `check`, `runtimes` | Validate limits, references and runtimes against the host |
 //! | `plan`, `compare`, `triggers`, `apis` | Compare each entity with the stored one and produce steps |
 //! | `removal` | Plans deletions |
 //! | `step`, `report` | The requests of a change, and how changes are shown |
@@ -15,6 +15,7 @@ mod compare;
 mod plan;
 mod removal;
 mod report;
+mod runtimes;
 mod step;
 mod triggers;
 
@@ -57,7 +58,8 @@ impl Deployer {
         let dropped: BTreeSet<Id> = self.deployed.keys().filter(|id| !current.contains_key(*id)).cloned().collect();
         let removal = (!dropped.is_empty()).then_some(Selection::Listed(&dropped));
 
-        let plan = Plan::deployment(&host, project, &Options { removal, force: false, unchanged: &unchanged })?;
+        let plan =
+            Plan::deployment(&host, project, &Options { removal, force: false, strict: false, unchanged: &unchanged })?;
         self.deployed.extend(current.keys().filter(|id| !unchanged.contains(*id)).map(|id| (id.clone(), None)));
         let mut report = plan.apply(&host, on_change)?;
         self.deployed = current;
@@ -71,6 +73,8 @@ struct Options<'a> {
     removal: Option<Selection<'a>>,
     /// Write entities even if they look unchanged.
     force: bool,
+    /// Refuse an old runtime instead of replacing it.
+    strict: bool,
     /// Entities that are known to be as the project declares them.
     unchanged: &'a BTreeSet<Id>,
 }
@@ -89,7 +93,7 @@ impl Plan {
         let removal = options.removal.map(|selection| removal::plan(host, project, selection)).transpose()?;
         let mut removal = removal.unwrap_or_default();
         let mut planner = Planner::new(host, project, options.force);
-        planner.check(&removal.steps.iter().map(Step::id).collect())?;
+        planner.check(&removal.steps.iter().map(Step::id).collect(), options.strict)?;
         let mut plan = Self::default();
         for entity in &project.entities {
             let steps = if options.unchanged.contains(&entity.id()) { Vec::new() } else { planner.steps(entity)? };
@@ -100,9 +104,12 @@ impl Plan {
         if !problems.is_empty() {
             return Err(Error::invalid(problems));
         }
+        removal.warnings.extend(plan.steps.iter().flat_map(|step| step.warnings.clone()));
+        plan.warnings.append(&mut planner.warnings);
         plan.steps.sort_by_key(|step| step.change.entity);
         plan.steps.append(&mut removal.steps);
-        Ok(Self { warnings: removal.warnings, ..plan })
+        plan.warnings.append(&mut removal.warnings);
+        Ok(plan)
     }
 
     /// The report of a dry run.

@@ -57,6 +57,7 @@ pub(crate) fn run(ExportArguments { directory, connection }: ExportArguments) ->
         host: &host,
         folder: Folder::create(&directory)?,
         packages: BTreeMap::new(),
+        bindings: BTreeMap::new(),
         counts: BTreeMap::new(),
         omitted: BTreeSet::new(),
         variables: BTreeSet::new(),
@@ -85,6 +86,8 @@ struct Exporter<'a> {
     host: &'a Host,
     folder: Folder,
     packages: BTreeMap<String, Package>,
+    /// By package of the namespace, its bindings with the keys of the parameters that they set.
+    bindings: BTreeMap<String, Vec<(String, BTreeSet<String>)>>,
     counts: BTreeMap<EntityKind, usize>,
     /// Entities that were left out, and that others therefore cannot refer to.
     omitted: BTreeSet<Id>,
@@ -146,6 +149,11 @@ impl Exporter<'_> {
             self.note_foreign(&format!("binding {name}"), &provider);
             let inherited = self.host.get_brief("packages", &provider)?.found().unwrap_or_default();
             self.describe(&mut settings, &format!("binding {name}"), &stored, &inherited.parameters);
+            if provider.namespace == self.host.namespace {
+                let own = stored.parameters.iter().filter(|parameter| !inherited.parameters.contains(parameter));
+                let keys = own.map(|parameter| parameter.key.clone()).collect();
+                self.bindings.entry(provider.entity).or_default().push((name.clone(), keys));
+            }
             self.add(EntityKind::Binding, DEFAULT_PACKAGE, &name, settings);
         }
         Ok(())

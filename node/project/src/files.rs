@@ -11,12 +11,13 @@ use whisp_client::text;
 
 use crate::{
     Error, Problem, Project,
-    manifest::{self, Context, Param, Purpose, Reading},
+    manifest::{self, Context, FORMATS, Param, Purpose, Reading},
     problem::{Location, one_line},
     yaml::{self, Node},
 };
 
 const MAX_FILE_BYTES: u64 = 32 << 20;
+const DEPLOYMENT_FILES: [&str; 2] = ["deployment.yaml", "deployment.yml"];
 
 /// The flags of wskdeploy that select a project and its inputs.
 #[derive(Clone, Default, clap::Args)]
@@ -79,8 +80,10 @@ impl ProjectFiles {
     pub(crate) fn read(&self, purpose: Purpose, paths: &mut Vec<PathBuf>) -> Result<Reading, Error> {
         paths.extend(self.manifest_candidates());
         let manifest = self.find_manifest()?;
-        let defaults = ["deployment.yaml", "deployment.yml"].map(|name| manifest.with_file_name(name));
+        let defaults = DEPLOYMENT_FILES.map(|name| manifest.with_file_name(name));
         let deployment = self.deployment.as_ref().or_else(|| defaults.iter().find(|path| path.is_file()));
+        let difference = self.difference_from_wskdeploy(deployment.map(PathBuf::as_path));
+        let deployment_file = deployment.map(|path| path.to_string_lossy().into_owned());
         paths.extend(defaults.iter().chain(&self.deployment).chain(&self.param_file).cloned());
 
         let (manifest_node, deployment, params) =
@@ -97,21 +100,48 @@ impl ProjectFiles {
         let mut reading = manifest::read(&manifest_node, deployment.as_ref(), context);
         let real_root = root.canonicalize().unwrap_or_default();
         reading.project.directory_name = real_root.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        reading.project.deployment_file = deployment_file;
+        reading.project.warnings.splice(0..0, difference);
         Ok(reading)
+    }
+
+    /// A warning if wskdeploy, which looks in the project's directory, would not read the deployment file `chosen`.
+    fn difference_from_wskdeploy(&self, chosen: Option<&Path>) -> Option<Problem> {
+        let other = DEPLOYMENT_FILES.into_iter().map(|name| self.in_project(name)).find(|path| path.is_file());
+        let real = |path: Option<&Path>| path?.canonicalize().ok();
+        if self.deployment.is_some() || real(chosen) == real(other.as_deref()) {
+            return None;
+        }
+        let cause = match (chosen, &other) {
+            (None, _) => {
+                "does not apply, because it is not beside the manifest, but wskdeploy would read it".to_owned()
+            }
+            (Some(_), None) => "applies, because it is beside the manifest, but wskdeploy would not read it".to_owned(),
+            (Some(_), Some(other)) => {
+                format!("applies, because it is beside the manifest, but wskdeploy would read `{}`", other.display())
+            }
+        };
+        let at = Location::whole(&chosen.or(other.as_deref())?.to_string_lossy());
+        Some(at.problem(format!("this file {cause}; choose a file with --deployment")))
+    }
+
+    fn in_project(&self, name: &str) -> PathBuf {
+        self.project.clone().unwrap_or_default().join(name)
     }
 
     fn manifest_candidates(&self) -> Vec<PathBuf> {
         match &self.manifest {
             Some(manifest) => vec![manifest.clone()],
-            None => {
-                ["manifest.yaml", "manifest.yml"].map(|name| self.project.clone().unwrap_or_default().join(name)).into()
-            }
+            None => ["manifest.yaml", "manifest.yml"].map(|name| self.in_project(name)).into(),
         }
     }
 
     fn find_manifest(&self) -> Result<PathBuf, Error> {
         self.manifest_candidates().into_iter().find(|path| path.is_file()).ok_or_else(|| {
-            let next_step = "create a project with `whisp init`, or name one with --project DIR";
+            let next_step = match FORMATS.iter().find(|format| self.in_project(format.file).is_file()) {
+                Some(format) => format.refusal(),
+                None => "create a project with `whisp init`, or name one with --project DIR".to_owned(),
+            };
             Error::Failed(one_line(&match (&self.manifest, &self.project) {
                 (Some(file), _) => format!("there is no file `{}`; check the path of --manifest", file.display()),
                 (None, Some(directory)) => {

@@ -7,6 +7,7 @@
 //! | `actions`, `code`, `folder` | Actions and sequences, and their files |
 //! | `triggers` | Triggers, feeds and rules |
 //! | `apis` | Routes and Swagger files |
+//! | `formats`, `protection` | Other platforms' files, and annotations that ask for protection |
 //! | `references` | Relates the entities to each other, and orders them |
 //!
 //! Source: apache/openwhisk-wskdeploy `parsers/`, `deployers/deploymentreader.go`.
@@ -16,8 +17,10 @@ mod apis;
 mod code;
 mod fields;
 mod folder;
+mod formats;
 mod inputs;
 mod overrides;
+mod protection;
 mod references;
 #[cfg(test)]
 mod tests;
@@ -33,8 +36,10 @@ use serde_json::Value;
 
 use self::overrides::{Overrides, Target};
 pub(crate) use self::{
+    formats::FORMATS,
     inputs::is_ambiguous,
     overrides::Param,
+    protection::is_secret,
     variables::{as_text, escape},
 };
 use crate::{
@@ -89,6 +94,9 @@ pub(crate) struct Reading {
 }
 
 pub(crate) fn read(manifest: &Node, deployment: Option<&Node>, context: Context<'_>) -> Reading {
+    if let Some(format) = formats::Format::of(manifest) {
+        return Reading { problems: vec![manifest.at.problem(format.refusal())], ..Reading::default() };
+    }
     let (overrides, reading) = (Overrides::default(), Reading::default());
     let mut reader = Reader { context, overrides, scope: BTreeMap::new(), expanded_bytes: 0, reading };
     reader.manifest(manifest, deployment);

@@ -21,6 +21,8 @@ pub struct Project {
     /// `project.name`, which marks the entities as this project's.
     pub(crate) declared_name: Option<String>,
     pub(crate) directory_name: String,
+    /// The deployment file that applies.
+    pub(crate) deployment_file: Option<String>,
     /// The values of `namespace` keys.
     pub(crate) namespaces: Vec<(String, Location)>,
     /// In the order of deployment.

@@ -192,7 +192,7 @@ fn problems_in_the_manifest_and_on_the_host_are_reported_together() {
       lost: {location: /whisk.system/nothing}
     actions:
       good: {code: x, runtime: nodejs}
-      old: {code: x, runtime: 'nodejs:6', limits: {memorySize: 99999}}
+      old: {code: x, runtime: 'nodejs:x', limits: {memorySize: 99999}}
       typo: {code: x, runtim: nodejs, inputs: {a: $UNSET}}
     sequences:
       steps: {actions: 'goood, plain/nothing'}
@@ -207,7 +207,7 @@ fn problems_in_the_manifest_and_on_the_host_are_reported_together() {
         "manifest.yaml:3:16: this is for the namespace `production`, but the key is for `tester`",
         "manifest.yaml:5:7: `plain` is a package on the host",
         "manifest.yaml:6:24: the host has no package `/whisk.system/nothing`",
-        "manifest.yaml:9:31: the host has no runtime `nodejs:6`; it has ",
+        "manifest.yaml:9:31: the host has no runtime `nodejs:x`; it has ",
         "manifest.yaml:9:64: `memorySize` is 99999 MB, and the namespace allows ",
         "manifest.yaml:10:23: unsupported key `runtim` in an action; did you mean `runtime`?",
         "manifest.yaml:10:51: the variable `UNSET` is not set",

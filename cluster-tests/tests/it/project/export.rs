@@ -173,6 +173,36 @@ fn a_canary_is_exported_as_its_stable_version_with_a_warning() {
 }
 
 #[test]
+fn an_export_keeps_own_parameters_and_does_not_open_an_action() {
+    let (node, mut user) = start(dev_options());
+    let api = node.api();
+    let put = |path: &str, body: Value| api.put(path, &body).expect(200);
+    let safe = pairs(json!({ "mode": "safe" }));
+    put("/packages/p", json!({ "parameters": safe }));
+    let binding = json!({ "namespace": "_", "name": "p" });
+    put("/packages/q", json!({ "binding": binding, "parameters": pairs(json!({ "mode": "fast" })) }));
+    put("/actions/p/inherits", action("x"));
+    for name in ["own", "stable"] {
+        put(&format!("/actions/p/{name}"), json!({ "exec": action("x")["exec"], "parameters": safe }));
+    }
+    put("/actions/p/stable?overwrite=true&canary=10", json!({ "exec": action("y")["exec"], "parameters": [] }));
+    let annotations = pairs(json!({ "web-export": true, "require-whisk-auth": "" }));
+    put("/actions/web", json!({ "exec": action("x")["exec"], "annotations": annotations }));
+
+    let report = user.json(&["export", "out"]);
+    let warning = "action web: the annotation require-whisk-auth is empty or not a secret; \
+                   set the variable ACTION_WEB_REQUIRE_WHISK_AUTH before you deploy";
+    assert_eq!(report["warnings"].as_array().unwrap()[1..], [warning], "{report}");
+    let key = node.create_user("receiver");
+    user.set_variable("ACTION_WEB_REQUIRE_WHISK_AUTH", "new");
+    user.ok(&["deploy", "-p", "out", "--auth", &key]);
+    let receiver = Api::new(node.address(), &key);
+    let mode = |name| receiver.invoke(name, &json!({})).expect(200)["response"]["result"]["mode"].clone();
+    assert_eq!(["q/own", "q/stable", "q/inherits"].map(mode), ["safe", "safe", "fast"]);
+    receiver.get("//api/v1/web/receiver/default/web.json").expect(401);
+}
+
+#[test]
 fn what_cannot_be_exported_is_reported() {
     let (node, mut user) = start(encrypting());
     let api = node.api();

@@ -1,54 +1,24 @@
 //! Validates a project against what the host offers and holds, before anything is written.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 
-use protocol::size::SizeText;
+use protocol::{
+    annotations::{KEEP_VERSIONS, MIN_WARM},
+    size::SizeText,
+};
 use serde::Deserialize;
 use serde_json::Value;
 use whisp_client::{Error, Route};
 
-use super::plan::Planner;
+use super::{plan::Planner, runtimes::Runtimes};
 use crate::{
     host::{Lookup, Stored},
     problem::suggestion,
     project::{Action, Entity, Id, Reference, Spec, split_package},
 };
 
-/// The kinds of a host, by family. Empty if the host does not list them.
-#[derive(Default, Deserialize)]
-pub(super) struct Runtimes(BTreeMap<String, Vec<Runtime>>);
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Runtime {
-    kind: String,
-    default: bool,
-    deprecated: bool,
-    require_main: bool,
-}
-
-impl Runtimes {
-    fn find(&self, kind: &str) -> Option<&Runtime> {
-        match kind.strip_suffix(":default") {
-            Some(family) => match self.0.get(family)?.as_slice() {
-                [only] => Some(only),
-                runtimes => runtimes.iter().find(|runtime| runtime.default),
-            },
-            None => self.0.values().flatten().find(|runtime| runtime.kind == kind),
-        }
-    }
-
-    /// The version that `family:default` stands for, if it is known.
-    pub fn resolve<'a>(&'a self, kind: &'a str) -> &'a str {
-        self.find(kind).map_or(kind, |runtime| runtime.kind.as_str())
-    }
-
-    fn usable(&self) -> String {
-        let kinds =
-            self.0.values().flatten().filter(|runtime| !runtime.deprecated).map(|runtime| runtime.kind.as_str());
-        kinds.collect::<Vec<_>>().join(", ")
-    }
-}
+const MAX_WARM: u64 = 100;
+const MAX_KEPT_VERSIONS: u64 = 50;
 
 /// Where a reference leads once the project is deployed.
 pub(super) enum Target<'a> {
@@ -69,19 +39,18 @@ impl Target<'_> {
 
 impl<'a> Planner<'a> {
     /// Adds to `self.problems`. `removed` is what the deployment will delete.
-    pub(super) fn check(&mut self, removed: &BTreeSet<Id>) -> Result<(), Error> {
+    pub(super) fn check(&mut self, removed: &BTreeSet<Id>, strict: bool) -> Result<(), Error> {
         let client = &self.host.client;
         let info = optional(client.host_info())?;
         let limits = optional(client.get(&Route::new(["namespaces", "_", "limits"])))?;
         self.runtimes = Runtimes::deserialize(&info["runtimes"]).unwrap_or_default();
+        self.check_runtimes(&limits, strict);
         let mut lengths = HashMap::new();
         for entity in &self.project.entities {
             self.check_size(entity, &limits);
+            self.check_counts(entity);
             match &entity.spec {
-                Spec::Action(action) => {
-                    self.check_kind(action, &limits);
-                    self.check_limits(action, &limits);
-                }
+                Spec::Action(action) => self.check_limits(action, &limits),
                 Spec::Binding(provider) => self.check_provider(provider, removed)?,
                 Spec::Sequence(components) => {
                     for component in components {
@@ -107,27 +76,26 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    fn check_kind(&mut self, action: &Action, limits: &Value) {
-        let (kind, runtime) = (action.kind.as_str(), self.runtimes.find(&action.kind));
-        let allowed: Vec<&str> =
-            limits["allowedKinds"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-        let message = match runtime {
-            _ if kind.is_empty() => return,
-            None if kind != "blackbox" && !self.runtimes.0.is_empty() => {
-                format!("the host has no runtime `{kind}`; it has {}", self.runtimes.usable())
+    /// The annotations that Whisp validates when an action is written.
+    fn check_counts(&mut self, entity: &Entity) {
+        let max_warm = match &entity.spec {
+            Spec::Action(action) => {
+                let instances = action.limits.iter().find(|limit| limit.kind.key == "instances");
+                instances.map_or(MAX_WARM, |limit| limit.value.min(MAX_WARM))
             }
-            Some(runtime) if runtime.deprecated => {
-                format!("the runtime `{kind}` is deprecated; the host has {}", self.runtimes.usable())
-            }
-            Some(runtime) if runtime.require_main && action.main.is_none() => {
-                format!("the runtime `{kind}` needs the key `main`")
-            }
-            _ if allowed.is_empty() || self.runtimes.0.is_empty() || allowed.contains(&self.runtimes.resolve(kind)) => {
-                return;
-            }
-            _ => format!("the namespace may not use the runtime `{kind}`, only {}", allowed.join(", ")),
+            Spec::Sequence(_) => 0,
+            _ => return,
         };
-        self.problems.push(action.kind_at.problem(message));
+        for (key, max) in [(MIN_WARM, max_warm), (KEEP_VERSIONS, MAX_KEPT_VERSIONS)] {
+            if entity.annotations.get(key).is_some_and(|value| value.as_u64().is_none_or(|count| count > max)) {
+                self.problems.push(entity.at.problem(match entity.spec {
+                    Spec::Sequence(_) if key == MIN_WARM => {
+                        format!("the annotation `{key}` does not apply to a sequence; set it on its actions")
+                    }
+                    _ => format!("the annotation `{key}` must be a whole number from 0 to {max} here, without quotes"),
+                }));
+            }
+        }
     }
 
     fn check_limits(&mut self, action: &Action, limits: &Value) {

@@ -39,11 +39,14 @@ pub struct DeployArguments {
     /// Write every entity and restart every feed, even if it looks unchanged
     #[arg(long)]
     force: bool,
+    /// Refuse an old runtime that the host lacks, instead of using its language's default
+    #[arg(long)]
+    strict: bool,
     #[command(flatten)]
     common: UndeployArguments,
 }
 
-pub(crate) fn deploy(DeployArguments { prune, force, common }: DeployArguments) -> Result<(), Error> {
+pub(crate) fn deploy(DeployArguments { prune, force, strict, common }: DeployArguments) -> Result<(), Error> {
     let Reading { project, mut problems, .. } = common.files.read(Purpose::Deploy, &mut Vec::new())?;
     let name = project.declared_name.as_deref();
     if prune && name.is_none() {
@@ -52,7 +55,7 @@ pub(crate) fn deploy(DeployArguments { prune, force, common }: DeployArguments) 
     }
     // An invalid manifest has gaps, which would look like entities to prune.
     let removal = name.filter(|_| prune && problems.is_empty()).map(Selection::Abandoned);
-    let options = Options { removal, force, unchanged: &BTreeSet::new() };
+    let options = Options { removal, force, strict, unchanged: &BTreeSet::new() };
     let (host, plan) = common.prepare(&project, problems, |host| Plan::deployment(host, &project, &options))?;
     let mut report = common.execute(&host, plan)?;
     if !common.dry_run {
@@ -78,6 +81,9 @@ impl UndeployArguments {
         mut problems: Vec<Problem>,
         plan: impl FnOnce(&Host) -> Result<Plan, Error>,
     ) -> Result<(Host, Plan), Error> {
+        if let Some(file) = project.deployment_file.as_ref().filter(|_| !self.connection.json) {
+            output::stderr_line(&one_line(&format!("using the deployment file {file}")));
+        }
         project.warnings.iter().for_each(output::warning);
         let planned = Host::open(&self.connection).map_err(Error::from).and_then(|host| {
             for (namespace, at) in project.namespaces.iter().filter(|(namespace, _)| *namespace != host.namespace) {
@@ -94,23 +100,28 @@ impl UndeployArguments {
     }
 
     fn execute(&self, host: &Host, plan: Plan) -> Result<Report, Error> {
+        // Shown first, because a failed change ends the command.
+        plan.warnings.iter().for_each(output::warning);
+        let shown = plan.warnings.len();
         if self.dry_run {
             return Ok(plan.describe());
         }
-        plan.apply(host, &mut |change: &Change| {
+        let report = plan.apply(host, &mut |change: &Change| {
             // A closed pipe must not leave the deployment half done. The summary reports other failures to write.
             if !self.connection.json {
                 let _ = output::line(&change.to_string());
             }
-        })
+        })?;
+        report.warnings.iter().skip(shown).for_each(output::warning);
+        Ok(report)
     }
 
     fn print(&self, host: &Host, project: &Project, mut report: Report) -> Result<(), Error> {
-        report.warnings.iter().for_each(output::warning);
         if self.connection.json {
             report.warnings.splice(0..0, project.warnings.iter().map(Problem::to_string));
             let mut document = json!(report);
             (document["namespace"], document["dryRun"]) = (json!(host.namespace), json!(self.dry_run));
+            document["deploymentFile"] = json!(project.deployment_file);
             return Ok(output::json(&document)?);
         }
         if self.dry_run {

@@ -7,9 +7,8 @@ use serde_json::{Map, Value, json};
 use whisp_client::{Error, Name};
 
 use super::{
-    Operation,
-    check::Runtimes,
-    compare,
+    Operation, compare,
+    runtimes::Runtimes,
     step::{Request, Step},
 };
 use crate::{
@@ -28,6 +27,7 @@ pub(super) struct Planner<'a> {
     pub runtimes: Runtimes,
     pub apis: Option<BTreeMap<String, Api>>,
     pub problems: Vec<Problem>,
+    pub warnings: Vec<String>,
     lookups: HashMap<(&'static str, Name), Lookup>,
 }
 
@@ -35,7 +35,17 @@ impl<'a> Planner<'a> {
     pub fn new(host: &'a Host, project: &'a Project, force: bool) -> Self {
         let declared = project.entities.iter().map(|entity| (entity.id(), entity)).collect();
         let (runtimes, lookups) = (Runtimes::default(), HashMap::new());
-        Self { host, project, declared, force, runtimes, apis: None, problems: Vec::new(), lookups }
+        Self {
+            host,
+            project,
+            declared,
+            force,
+            runtimes,
+            apis: None,
+            problems: Vec::new(),
+            warnings: Vec::new(),
+            lookups,
+        }
     }
 
     /// The steps that `entity` needs; none if it is stored as declared.
@@ -139,6 +149,7 @@ impl<'a> Planner<'a> {
     fn exec(&self, entity: &Entity) -> Value {
         match &entity.spec {
             Spec::Action(Action { kind, code, image, main, .. }) => {
+                let kind = &self.runtimes.current(kind).to_owned();
                 let members =
                     [("kind", Some(kind)), ("code", code.as_ref()), ("image", image.as_ref()), ("main", main.as_ref())];
                 members.into_iter().filter_map(|(member, text)| Some((member, text?.as_str()))).collect()

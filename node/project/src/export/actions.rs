@@ -25,7 +25,7 @@ impl Exporter<'_> {
         let mut sequences = Vec::new();
         for name in self.host.list("actions")?.into_keys() {
             let Some(stored) = self.fetch(EntityKind::Action, &name)? else { continue };
-            let stored = self.stable_or(&name, stored)?;
+            let (stored, revision) = self.stable_or(&name, stored)?;
             let package = split_package(&name).0;
             if stored.exec["kind"] == "sequence" {
                 sequences.push((name, stored));
@@ -35,19 +35,50 @@ impl Exporter<'_> {
                 let stored = self.host.get_brief("packages", &self.host.own(package))?.found();
                 packages.insert(package.to_owned(), stored.unwrap_or_default());
             }
-            self.action(&name, stored, &packages[package].parameters)?;
+            let inherited = self.inherited(&name, revision, &stored, &packages[package].parameters)?;
+            self.action(&name, stored, &inherited)?;
         }
         self.sequences(sequences)
     }
 
-    /// The stable version of the action if it has a canary, which a manifest cannot express; otherwise `current`.
-    fn stable_or(&mut self, name: &str, current: Stored) -> Result<Stored, Error> {
+    /// The parameters of its package that the action does not set itself. Hosts merge the two, so an equal value of its
+    /// own shows only through a binding that overrides the package's.
+    fn inherited(
+        &mut self,
+        name: &str,
+        revision: Option<u64>,
+        stored: &Stored,
+        of_package: &[Parameter],
+    ) -> Result<Vec<Parameter>, Error> {
+        let ((package, action), mut inherited) = (split_package(name), of_package.to_vec());
+        let mut undecided: Vec<&Parameter> = of_package.iter().filter(|it| stored.parameters.contains(it)).collect();
+        for (binding, keys) in self.bindings.get(package).into_iter().flatten() {
+            let overridden: Vec<&Parameter> = undecided.extract_if(.., |it| keys.contains(&it.key)).collect();
+            if overridden.is_empty() {
+                continue;
+            }
+            let mut route = host::route("actions", &self.host.own(&format!("{binding}/{action}"))).query("code", false);
+            if let Some(revision) = revision {
+                route = route.query("version", format!("r{revision}"));
+            }
+            match self.host.get(&route)?.found() {
+                Some(bound) => inherited.retain(|it| !(overridden.contains(&it) && bound.parameters.contains(it))),
+                None => self.warnings.push(format!(
+                    "action {name} cannot be read through the binding {binding}, whose inputs may now override its own"
+                )),
+            }
+        }
+        Ok(inherited)
+    }
+
+    /// The stable version of the action, with its revision, if it has a canary, which a manifest cannot express; otherwise `current`.
+    fn stable_or(&mut self, name: &str, current: Stored) -> Result<(Stored, Option<u64>), Error> {
         let action = self.host.own(name);
-        let Some(Canary { candidate, stable }) = self.host.canary(&action)? else { return Ok(current) };
+        let Some(Canary { candidate, stable }) = self.host.canary(&action)? else { return Ok((current, None)) };
         let route = host::route("actions", &action).query("version", format!("r{}", stable.revision));
         let (written, outcome) = match self.host.get(&route)?.found() {
-            Some(stored) => (stored, "the stable version was written, without the candidate"),
-            None => (current, "the candidate was written, because the stable version cannot be read"),
+            Some(stored) => ((stored, Some(stable.revision)), "the stable version was written, without the candidate"),
+            None => ((current, None), "the candidate was written, because the stable version cannot be read"),
         };
         self.warnings.push(format!(
             "action {name} has a canary (candidate {} at {}%, stable version {}): {outcome}",

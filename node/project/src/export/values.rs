@@ -1,12 +1,12 @@
 //! Writes inputs and annotations so that a manifest reads them back unchanged.
 
-use protocol::annotations::{BINDING, EXEC};
+use protocol::annotations::{BINDING, EXEC, REQUIRE_WHISK_AUTH};
 use serde_json::{Value, json};
 
 use super::Exporter;
 use crate::{
     host::{Parameter, Stored},
-    manifest::{escape, is_ambiguous},
+    manifest::{escape, is_ambiguous, is_secret},
     marker::{MARKER, WSKDEPLOY_MARKER},
     yaml::write::Mapping,
 };
@@ -44,7 +44,11 @@ impl Exporter<'_> {
         };
         let mut annotations = Mapping::default();
         for annotation in stored.annotations.iter().filter(|annotation| !is_automatic(&annotation.key)) {
-            if let Some(value) = self.value(owner, annotation) {
+            // A manifest refuses such a secret, and leaving it out would open the action.
+            if annotation.key == REQUIRE_WHISK_AUTH && !stored.exec.is_null() && !is_secret(&annotation.json()) {
+                let variable = self.new_variable(owner, "annotation", REQUIRE_WHISK_AUTH, "is empty or not a secret");
+                annotations.set(REQUIRE_WHISK_AUTH, variable);
+            } else if let Some(value) = self.value(owner, annotation) {
                 annotations.set(&annotation.key, value);
             }
         }
@@ -53,12 +57,16 @@ impl Exporter<'_> {
 
     /// A reference to a new variable, which stands for an input that the host does not reveal.
     pub(super) fn variable(&mut self, owner: &str, key: &str, cause: &str) -> Value {
+        self.new_variable(owner, "input", key, cause)
+    }
+
+    fn new_variable(&mut self, owner: &str, noun: &str, key: &str, cause: &str) -> Value {
         let words = format!("{owner} {key}").to_ascii_uppercase();
         let mut name = words.replace(|character: char| !character.is_ascii_alphanumeric(), "_");
         while !self.variables.insert(name.clone()) {
             name.push('_');
         }
-        self.warnings.push(format!("{owner}: the input {key} {cause}; set the variable {name} before you deploy"));
+        self.warnings.push(format!("{owner}: the {noun} {key} {cause}; set the variable {name} before you deploy"));
         format!("${{{name}}}").into()
     }
 

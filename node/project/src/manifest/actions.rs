@@ -9,7 +9,7 @@ use crate::{
     yaml::{Entry, Node, plain_value},
 };
 
-const ACTION_KEYS: &[&str] = &[
+pub(super) const ACTION_KEYS: &[&str] = &[
     "function",
     "code",
     "runtime",

@@ -67,9 +67,24 @@ impl Reader<'_> {
     }
 
     pub(super) fn fields<'n>(&mut self, node: Option<&'n Node>, what: &str, keys: &[&str]) -> Fields<'n> {
+        self.fields_ignoring(node, what, keys, &[])
+    }
+
+    /// Like [`Self::fields`], for a deployment file. Other keys that are among the `manifest_keys` only get a warning.
+    pub(super) fn fields_ignoring<'n>(
+        &mut self,
+        node: Option<&'n Node>,
+        what: &str,
+        keys: &[&str],
+        manifest_keys: &[&str],
+    ) -> Fields<'n> {
         let problems = self.reading.problems.len();
         let entries = self.entries(node, what);
         for Entry { key, at, .. } in entries.iter().filter(|entry| !keys.contains(&entry.key.as_str())) {
+            if manifest_keys.contains(&key.as_str()) {
+                self.warn(at, format!("`{key}` is ignored in {what}; set it in the manifest"));
+                continue;
+            }
             let next_step = match (advice(key), closest(key, keys.iter().copied())) {
                 (Some(advice), _) => advice.to_owned(),
                 (None, Some(similar)) => format!("did you mean `{similar}`?"),

@@ -8,6 +8,7 @@ use serde_json::{Map, Value};
 use super::{
     Purpose, Reader,
     overrides::Target,
+    protection::{self, is_secret},
     variables::{ExpandError, as_text},
 };
 use crate::{
@@ -203,7 +204,7 @@ impl Reader<'_> {
         if failures.is_empty() || declaration.required == Some(false) { Ok(None) } else { Err(failures) }
     }
 
-    /// The value with the variables in all its strings expanded.
+    /// The value with the variables in all its strings expanded. A string that fails stays as it is.
     fn value(&mut self, node: &Node, failures: &mut Failures) -> Value {
         match &node.content {
             Content::Plain(text) if !plain_value(text).is_string() => {
@@ -216,7 +217,7 @@ impl Reader<'_> {
             }
             Content::Plain(text) | Content::Text(text) => self.expand(text).unwrap_or_else(|error| {
                 failures.push((node.at.clone(), error));
-                Value::Null
+                text.as_str().into()
             }),
             Content::List(items) => items.iter().map(|item| self.value(item, failures)).collect(),
             Content::Map(entries) => {
@@ -240,24 +241,39 @@ impl Reader<'_> {
         for Entry { key, at, value } in merged.into_values() {
             let mut failures = Failures::new();
             let value = self.value(value, &mut failures);
-            let is_secret =
-                value.is_boolean() || value.is_number() || value.as_str().is_some_and(|text| !text.is_empty());
+            if value.is_array() || value.is_object() {
+                self.keep_as_text(&mut failures);
+            }
             match (key.as_str(), target) {
                 _ if !failures.is_empty() => self.report_failures(failures),
                 (MARKER, _) | (EXEC, Target::Action(_)) | (BINDING, Target::Package(_)) => {
                     self.warn(at, format!("the annotation `{key}` is set automatically, so this one is ignored"));
                 }
                 (FEED, Target::Trigger(_)) => self.error(at, "use the trigger's key `feed` instead of this annotation"),
-                (REQUIRE_WHISK_AUTH, Target::Action(_)) if !is_secret => {
+                (REQUIRE_WHISK_AUTH, Target::Action(_)) if !is_secret(&value) => {
                     self.error(at, "`require-whisk-auth` must be a boolean, a number or a secret that is not empty");
                 }
                 _ => {
+                    if let Some(warning) = protection::warning(key, &value, target) {
+                        self.warn(at, warning);
+                    }
                     annotations.insert(key.clone(), value);
                 }
             }
         }
         self.forgive_since(problems);
         annotations
+    }
+
+    /// Turns failures into warnings. Nested annotations often hold documentation, which wskdeploy does not expand.
+    fn keep_as_text(&mut self, failures: &mut Failures) {
+        for (at, error) in failures.extract_if(.., |(_, error)| *error != ExpandError::TooLarge) {
+            let cause = match error {
+                ExpandError::Unset(names) => format!("the variable `{}` is not set", names.join("` or `")),
+                _ => "a variable is malformed".to_owned(),
+            };
+            self.warn(&at, format!("{cause}, so this text is stored as written; write `$$` for a literal `$`"));
+        }
     }
 
     /// Drops the problems after the first `count` if only names are needed.

@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use super::{Purpose, Reader, fields::Fields};
+use super::{
+    DEPENDENCY_KEYS, PACKAGE_KEYS, PROJECT_KEYS, Purpose, Reader, actions::ACTION_KEYS, fields::Fields,
+    triggers::TRIGGER_KEYS,
+};
 use crate::{
     problem::{Location, suggestion},
     project::in_package,
@@ -95,7 +98,7 @@ impl Reader<'_> {
         }
         let top = self.fields(Some(deployment), "the deployment file", &["project", "packages"]);
         let keys = ["name", "namespace", "version", "inputs", "packages"];
-        let project = self.fields(top.get("project"), "a deployment file's `project`", &keys);
+        let project = self.fields_ignoring(top.get("project"), "a deployment file's `project`", &keys, PROJECT_KEYS);
         if let (Some(node), Some(name)) = (project.get("name"), self.string(project.get("name")))
             && let Some(declared) = self.reading.project.declared_name.clone().filter(|declared| *declared != name)
         {
@@ -108,19 +111,28 @@ impl Reader<'_> {
     pub(super) fn deployment_packages(&mut self, packages: Option<&Node>) {
         let keys = ["inputs", "annotations", "actions", "triggers", "dependencies", "namespace"];
         for package in self.entries(packages, "`packages`") {
-            let fields = self.fields(Some(&package.value), "a deployment file's package", &keys);
+            let fields = self.fields_ignoring(Some(&package.value), "a deployment file's package", &keys, PACKAGE_KEYS);
             let name = self.name(package);
             self.add_section(Target::Package(name.clone()), &package.at, &fields);
-            self.add_sections(fields.get("actions"), "action", |action| Target::Action(in_package(&name, &action)));
-            self.add_sections(fields.get("triggers"), "trigger", Target::Trigger);
-            self.add_sections(fields.get("dependencies"), "dependency", Target::Package);
+            self.add_sections(fields.get("actions"), "action", ACTION_KEYS, |action| {
+                Target::Action(in_package(&name, &action))
+            });
+            self.add_sections(fields.get("triggers"), "trigger", TRIGGER_KEYS, Target::Trigger);
+            self.add_sections(fields.get("dependencies"), "dependency", DEPENDENCY_KEYS, Target::Package);
         }
     }
 
-    fn add_sections(&mut self, node: Option<&Node>, noun: &str, target: impl Fn(String) -> Target) {
+    fn add_sections(
+        &mut self,
+        node: Option<&Node>,
+        noun: &str,
+        manifest_keys: &[&str],
+        target: impl Fn(String) -> Target,
+    ) {
         for entry in self.entries(node, "this section") {
             let what = format!("a deployment file's {noun}");
-            let fields = self.fields(Some(&entry.value), &what, &["inputs", "annotations", "namespace"]);
+            let keys = ["inputs", "annotations", "namespace"];
+            let fields = self.fields_ignoring(Some(&entry.value), &what, &keys, manifest_keys);
             let target = target(self.name(entry));
             self.add_section(target, &entry.at, &fields);
         }

@@ -105,14 +105,14 @@ fn params_override_the_deployment_file_which_overrides_the_manifest() {
     let warnings = Case { deployment: Some(""), ..Case::default() }.project("packages: {}").warnings;
     assert_eq!(lines(&warnings), ["d: the deployment file is empty, so the manifest's values apply"]);
 
-    let deployment = Some("packages:\n pp:\n  actions:\n   a: {runtime: go}");
+    let deployment = Some("packages:\n pp:\n  actions:\n   a: {runtim: go}");
     Case { deployment, params: &[("bb", "3")], ..Case::default() }.refuses(
         manifest,
         &[
             "--param: the project has no input or variable `bb`",
             "d:2:2: the manifest has no package `pp`; did you mean `p`?",
             "d:4:4: the manifest has no action `pp/a`",
-            "d:4:8: unsupported key `runtime` in a deployment file's action",
+            "d:4:8: unsupported key `runtim` in a deployment file's action",
             "m:3:15: the variable `UNSET` is not set",
             "m:3:35: the input `d` is required",
             "m:3:74: the variable `NAME` is not set",
@@ -180,6 +180,54 @@ fn every_problem_is_reported_once_with_its_line() {
     assert!(!lines(&case.read(manifest).problems).concat().contains("hunter2"));
     Case::default().refuses("", &["m: the manifest declares nothing"]);
     Case::default().refuses("- a", &["m:1:1: the manifest must be a mapping"]);
+}
+
+#[test]
+fn a_deployment_file_may_repeat_the_manifests_keys() {
+    let deployment = Some("packages:\n p:\n  version: 2.0\n  actions:\n   a: {runtime: go, inputs: {k: 2}}");
+    let manifest = "packages: {p: {actions: {a: {code: x, runtime: nodejs, inputs: {k: 1}}}}}";
+    let project = Case { deployment, ..Case::default() }.project(manifest);
+    assert_eq!(inputs(&project, "p/a"), json!({ "k": 2 }));
+    assert_eq!((&project.entities[0].version, project.actions().next().unwrap().kind), (&None, "nodejs:default"));
+    let expected = [
+        "d:3:3: `version` is ignored in a deployment file's package; set it in the manifest",
+        "d:5:8: `runtime` is ignored in a deployment file's action; set it in the manifest",
+    ];
+    assert_eq!(lines(&project.warnings), expected);
+}
+
+#[test]
+fn a_nested_annotation_keeps_text_that_does_not_expand() {
+    let project = Case::default().project("packages: {p: {annotations: {a: [{name: $column}, '${a b}', $WHO]}}}");
+    assert_eq!(project.entities[0].annotations["a"], json!([{ "name": "$column" }, "${a b}", "env"]));
+    let warnings = lines(&project.warnings);
+    assert!(warnings.len() == 2 && warnings[0].contains("`column` is not set, so this text"), "{warnings:?}");
+    let manifest = "packages:\n p:\n  annotations: {a: $NO}\n  inputs: {b: [$NO]}";
+    Case::default()
+        .refuses(manifest, &["m:3:20: the variable `NO` is not set", "m:4:16: the variable `NO` is not set"]);
+}
+
+#[test]
+fn protection_that_is_not_enforced_gets_a_warning() {
+    let warnings = |manifest: String| lines(&Case::default().project(&manifest).warnings);
+    let of_action = |annotations: &str| {
+        warnings(format!("packages:\n p:\n  actions:\n   a: {{docker: i, annotations: {{{annotations}}}}}"))
+    };
+    for key in ["require-adobe-auth", "require-gw-auth", "requre_whisk_auth", "webSecure", "disable-download"] {
+        assert!(of_action(&format!("{key}: true"))[0].contains(&format!("does not enforce the annotation `{key}`")));
+    }
+    assert_eq!(of_action("require-adobe-auth: false, require-whisk-auth: s, required: true, author: a"), [""; 0]);
+    assert!(warnings("packages: {p: {annotations: {require-whisk-auth: s}}}".into())[0].contains("on each action"));
+}
+
+#[test]
+fn the_formats_of_other_platforms_are_named() {
+    let case = Case::default();
+    for manifest in ["application: {runtimeManifest: {}}", "runtimeManifest: {}", "extensions: {a: {$include: b}}"] {
+        case.refuses(manifest, &["m:1:1: Whisp does not read the app.config.yaml of Adobe App Builder"]);
+    }
+    case.refuses("packages: [{name: p}]", &["m:1:1: Whisp does not read the project.yml of DigitalOcean Functions"]);
+    case.refuses("application: {name: a}", &["m:1:1: unsupported key `application` in the manifest; did you mean"]);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use crate::{
     yaml::Entry,
 };
 
-const TRIGGER_KEYS: &[&str] =
+pub(super) const TRIGGER_KEYS: &[&str] =
     &["feed", "inputs", "annotations", "parameters", "source", "namespace", "name", "description"];
 const RULE_KEYS: &[&str] = &["trigger", "action", "status", "annotations", "name", "rule", "description"];
 
