@@ -3,6 +3,7 @@
 mod alarms;
 mod chaos;
 mod couchdb;
+mod deploy;
 mod github;
 mod kafka;
 mod lifecycle;

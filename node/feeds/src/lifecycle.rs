@@ -4,15 +4,17 @@
 
 mod create;
 mod failure;
+mod replace;
 
 use std::{sync::Arc, time::Duration};
 
 use protocol::{
     EntityName, EntityPath, FullyQualifiedName, Revision, codec,
     command::{AuthKeyEntry, MetaKey},
+    document::Document,
     entity::Entity,
     feed::FeedId,
-    level::Feature,
+    level::{Feature, FeatureLevel},
 };
 use serde_json::{Value, json};
 use subtle::ConstantTimeEq;
@@ -23,18 +25,19 @@ use self::failure::Failure;
 use crate::{
     Feeds,
     context::{Context, Unavailable},
-    source::{Connector, Delivery, Dialect, Feed, Parameters, Request, Source},
+    source::{Delivery, Dialect, Feed, Parameters, Request, Source},
     sources,
     status::statuses,
-    subscription::{Loaded, Spec, Subscription},
+    subscription::{Loaded, Release, Spec, Subscription},
 };
 
 /// Maximum size of a feed's configuration as JSON, in bytes.
 const MAX_CONFIG: usize = 1 << 20;
 /// Maximum attempts of a write whose conditions fail. Each new rule of the trigger can cause one.
 const ATTEMPTS: usize = 256;
-/// How long DELETE waits for the release at the source, which continues afterwards.
+/// How long DELETE, or a CREATE that replaces a feed, waits for the release at the source, which continues afterwards.
 const RELEASE_WAIT: Duration = Duration::from_secs(10);
+const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// An authorized invocation of a feed action.
 struct Call<'a> {
@@ -98,20 +101,29 @@ impl<'a> Call<'a> {
     }
 
     async fn read(&self) -> Result<Value, Failure> {
-        let Loaded { subscription, feed, .. } = self.load().await?;
+        let loaded = self.load().await?;
+        let preview = self.replaces().then(|| self.preview(&loaded));
+        let Loaded { subscription, feed, .. } = loaded;
         let status = statuses(self.context, &self.trigger.path.namespace, vec![subscription]).await?.pop();
-        Ok(json!({ "config": self.source.describe(&feed, &self.context.public_url), "status": status }))
+        let mut result = json!({ "config": self.source.describe(&feed, &self.context.public_url), "status": status });
+        preview.into_iter().for_each(|preview| result["replace"] = preview);
+        Ok(result)
     }
 
     /// The position is kept. A schedule continues from now, and is enabled again if it had ended.
     async fn update(&self) -> Result<Value, Failure> {
-        let Loaded { revision, subscription, feed: current, .. } = self.load().await?;
-        let was_disabled = subscription.disabled.is_some();
+        let loaded = self.load().await?;
+        let was_disabled = loaded.subscription.disabled.is_some();
         if was_disabled && !matches!(self.source.delivery(), Delivery::Schedule(_)) {
             return Err(Failure::Refused(format!("/{} cannot be updated because it is disabled", self.trigger)));
         }
         let changed_ms = clock::unix_ms();
-        let (spec, feed) = self.configure(subscription.spec.id, Some(&current.config), changed_ms)?;
+        let (spec, feed) = if self.replaces() {
+            self.replacement(&loaded, changed_ms)?
+        } else {
+            self.configure(loaded.spec().id, self.parameters, Some(&loaded.feed.config), changed_ms)?
+        };
+        let Loaded { revision, subscription, feed: current, .. } = loaded;
         let state = self.context.state(&spec).await?.0.unwrap_or_default();
         self.context.connectors.update(self.source, &feed, &state.position).await?;
         let events_before = if was_disabled { state.events } else { subscription.events_before };
@@ -126,6 +138,7 @@ impl<'a> Call<'a> {
         self.context.replace(revision, &updated).await?.ok_or(Failure::Conflict)?;
         let mut result = self.success();
         result.extend(self.source.created(&feed, &self.context.public_url));
+        result.extend(self.replaces().then(|| ("replaced".to_owned(), true.into())));
         Ok(result.into())
     }
 
@@ -141,34 +154,60 @@ impl<'a> Call<'a> {
             };
             if let Some(deleted) = self.context.delete(revision, &spec).await? {
                 self.context.remove_state(&spec, deleted).await?;
-                self.await_release(&spec).await;
-                return Ok(self.success().into());
+                return Ok(with_warnings(self.success(), self.await_release(&spec).await));
             }
         }
         Err(Failure::Conflict)
     }
 
-    async fn await_release(&self, spec: &Spec) {
-        if self.source.connector().is_some_and(Connector::needs_release) {
-            let (mut releases, key) = (self.context.changes.releases.subscribe(), spec.release_key());
-            let released = async { releases.wait_for(|all| !all.contains_key(&key)).await.map(drop) };
-            // The feed is deleted either way.
-            let _ = tokio::time::timeout(RELEASE_WAIT, released).await;
-        }
+    /// Returns a warning if what the deleted feed created on its server is still there.
+    async fn await_release(&self, spec: &Spec) -> Option<String> {
+        spec.source()?.connector().filter(|connector| connector.needs_release())?;
+        let released = async {
+            loop {
+                let key = Release::meta_key(&spec.release_key());
+                if let Ok(None) = self.context.read_latest(move |context| context.revision(&key)).await {
+                    return;
+                }
+                tokio::time::sleep(RELEASE_POLL_INTERVAL).await;
+            }
+        };
+        tokio::time::timeout(RELEASE_WAIT, released).await.err()?;
+        let shown = spec.open(self.context).map(|(source, feed)| source.describe(&feed, &self.context.public_url));
+        let left = match shown.unwrap_or_default().get("slot").and_then(Value::as_str) {
+            Some(slot) => format!("its replication slot {slot}, which retains the server's log,"),
+            None => "what it created".to_owned(),
+        };
+        Some(format!(
+            "The previous feed has stopped, but {left} is still on its server. Whisp retries the removal for 7 days with \
+             that feed's credentials. If they are no longer valid, remove it by hand."
+        ))
     }
 
     /// Validates the parameters, and returns the feed in its stored and its decrypted form.
-    fn configure(&self, id: FeedId, current: Option<&Value>, now_ms: u64) -> Result<(Spec, Feed), Failure> {
+    fn configure(
+        &self,
+        id: FeedId,
+        parameters: &Parameters,
+        current: Option<&Value>,
+        now_ms: u64,
+    ) -> Result<(Spec, Feed), Failure> {
         let (trigger, id_text) = (self.trigger.clone(), id.to_string());
         let config = self.source.configure(&Request {
             action: self.action,
             trigger: &trigger,
             id: &id_text,
-            parameters: self.parameters,
+            parameters,
             current,
             public_url: &self.context.public_url,
             now_ms,
         })?;
+        if let Some(option) = self.source.needs_level_3(&config)
+            && !self.context.groups.has_level(FeatureLevel::APPLICATIONS)
+        {
+            let remedy = "upgrade all nodes and run `whisp cluster finalize`";
+            return Err(Failure::Refused(format!("{option} needs feature level 3: {remedy}")));
+        }
         let text = config.to_string();
         if text.len() > MAX_CONFIG {
             return Err(Failure::Refused(format!("the feed's parameters exceed {MAX_CONFIG} bytes")));
@@ -211,6 +250,16 @@ impl<'a> Call<'a> {
     fn not_found(&self) -> Failure {
         Failure::Refused(format!("could not find trigger /{} in the database", self.trigger))
     }
+}
+
+/// Appends to the member `warnings` of `result`, which exists only if there are any.
+fn with_warnings(mut result: Parameters, warnings: impl IntoIterator<Item = String>) -> Value {
+    for warning in warnings {
+        if let Value::Array(all) = result.entry("warnings").or_insert_with(|| json!([])) {
+            all.push(warning.into());
+        }
+    }
+    result.into()
 }
 
 /// Reads `name`, `/_/name` or `/namespace/name`.

@@ -1,7 +1,7 @@
 //! `whisp trigger`. The host knows nothing about feeds: the client invokes the action in the `feed` annotation.
 
 use protocol::annotations::FEED;
-use serde_json::{json, value::RawValue};
+use serde_json::{Value, json, value::RawValue};
 
 use super::{
     entity::{Definition, Entity, Target, Write},
@@ -144,6 +144,7 @@ impl Put {
                 ))?;
                 print_record(&invocation)?;
             }
+            print_notes(target, &invocation)?;
         }
         target.done("create", &reply)
     }
@@ -170,9 +171,7 @@ impl Put {
         } else {
             target.get()?
         };
-        if let Some(invocation) = invocation.filter(|_| !target.json) {
-            print_record(&invocation)?;
-        }
+        invocation.map_or(Ok(()), |invocation| report(&target, &invocation))?;
         target.done("update", &reply)
     }
 }
@@ -220,9 +219,10 @@ fn get(target: &Target, field: Option<&str>) -> Result<(), Error> {
         Ok(invocation) if target.json => {
             let mut members: Values = reply.json()?;
             members.extend(RawValue::from_string(invocation.result().to_owned()).map(|state| (FEED.to_owned(), state)));
-            output::json(&members)
+            output::json(&members)?;
+            print_notes(target, &invocation)
         }
-        Ok(invocation) => print_record(&invocation),
+        Ok(invocation) => report(target, &invocation),
         // Many feeds do not implement READ, and scripts use `get` to test whether a trigger exists.
         Err(error) => {
             output::warning(format_args!("unable to read feed {feed}: {error}"));
@@ -245,10 +245,31 @@ fn delete(target: &Target) -> Result<(), Error> {
         }
     }
     let reply = target.client.delete(&target.name.route(Collection::Triggers)).map_err(target.unable("delete"))?;
-    if let Some(invocation) = stopped.filter(|_| !target.json) {
-        print_record(&invocation)?;
-    }
+    stopped.map_or(Ok(()), |invocation| report(target, &invocation))?;
     target.done("delete", &reply)
+}
+
+fn report(target: &Target, invocation: &Invocation) -> Result<(), Error> {
+    if !target.json {
+        print_record(invocation)?;
+    }
+    print_notes(target, invocation)
+}
+
+/// Repeats what a reader must not miss in a feed's result: its warnings, its gaps and a new schedule's next fires.
+fn print_notes(target: &Target, invocation: &Invocation) -> Result<(), Error> {
+    let result: Value = serde_json::from_str(invocation.result()).unwrap_or_default();
+    let texts = |name: &str| result[name].as_array().into_iter().flatten().filter_map(Value::as_str);
+    texts("warnings").for_each(output::warning);
+    let (gaps, last) = (&result["status"]["gaps"], &result["status"]["lastGap"]);
+    if let Some((date, message)) = last["date"].as_str().zip(last["message"].as_str()) {
+        output::warning(format_args!("the feed has missed events (gaps: {gaps}), last at {date}: {message}"));
+    }
+    let fires: Vec<&str> = texts("nextFires").collect();
+    if fires.is_empty() || target.json {
+        return Ok(());
+    }
+    output::line(&output::clean(&format!("next fires: {}", fires.join(", "))))
 }
 
 fn print_record(invocation: &Invocation) -> Result<(), Error> {

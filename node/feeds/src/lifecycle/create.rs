@@ -4,7 +4,7 @@
 use std::{ops::ControlFlow, time::Duration};
 
 use protocol::{
-    EntityName, Revision,
+    EntityName, Revision, codec,
     command::{Condition, MetaKey},
     document::Document,
     entity::Collection,
@@ -13,11 +13,11 @@ use protocol::{
 use serde_json::Value;
 use whisp_base::clock;
 
-use super::{ATTEMPTS, Call, Failure};
+use super::{ATTEMPTS, Call, Failure, with_warnings};
 use crate::{
     changes::PendingRelease,
     context::{Context, Unavailable},
-    source::{Connector, Delivery, Dialect, Feed},
+    source::{Connector, Delivery, Dialect, Event, Feed},
     subscription::{Release, Spec, Stage, Subscription, after},
 };
 
@@ -28,17 +28,26 @@ const CREATE_TIMEOUT: Duration = Duration::from_secs(120);
 const REFUSED_RETRY_PERIOD: Duration = Duration::from_secs(10);
 /// Maximum number of deleted feeds of a namespace that wait for their servers.
 const MAX_REMOTE_RELEASES: usize = 100;
+const RESTARTED: &str =
+    "The feed was created again and lost its position. Events that were waiting at the source may not fire.";
 
 impl Call<'_> {
-    /// Replaces the trigger's feed, if it has one.
+    /// Replaces the trigger's feed, if it has one. A stream's lost position is a gap of the new feed.
     pub(super) async fn create(&self) -> Result<Value, Failure> {
         let now_ms = clock::unix_ms();
-        let (spec, feed) = self.configure(FeedId(rand::random()), None, now_ms)?;
-        self.documents().await?.0.ok_or_else(|| self.no_trigger())?;
+        let (spec, feed) = self.configure(FeedId(rand::random()), self.parameters, None, now_ms)?;
+        let (trigger, previous) = self.documents().await?;
+        trigger.ok_or_else(|| self.no_trigger())?;
+        let previous = previous.map(|previous| previous.value.spec);
+        let was_stream = previous
+            .as_ref()
+            .and_then(Spec::source)
+            .is_some_and(|source| matches!(source.delivery(), Delivery::Stream));
+        let gap = was_stream.then(|| RESTARTED.to_owned());
         let intent = spec.put_release(Stage::Creating { deadline_ms: after(CREATE_TIMEOUT) });
         let intent = self.context.write_if(Vec::new(), vec![intent]).await?.ok_or(Failure::Conflict)?;
 
-        if let Err((failure, release)) = self.establish(&spec, &feed, intent, now_ms).await {
+        if let Err((failure, release)) = self.establish(&spec, &feed, intent, gap.clone(), now_ms).await {
             let key = spec.release_key();
             let op = release.map_or_else(|| Release::delete(&key), |stage| spec.put_release(stage));
             // If this write fails too, the release starts at its deadline.
@@ -50,7 +59,11 @@ impl Call<'_> {
             result.insert("uuid".to_owned(), feed.id.clone().into());
         }
         result.extend(self.source.created(&feed, &self.context.public_url));
-        Ok(result.into())
+        let unreleased = match &previous {
+            Some(previous) => self.await_release(previous).await,
+            None => None,
+        };
+        Ok(with_warnings(result, gap.into_iter().chain(unreleased)))
     }
 
     /// On failure, also returns the stage of the release that is needed, if any.
@@ -59,6 +72,7 @@ impl Call<'_> {
         spec: &Spec,
         feed: &Feed,
         intent: Revision,
+        gap: Option<String>,
         now_ms: u64,
     ) -> Result<(), (Failure, Option<Stage>)> {
         self.check_limits().await.map_err(|failure| (failure, None))?;
@@ -73,7 +87,11 @@ impl Call<'_> {
             events_before: 0,
             disabled: None,
         };
-        let progress = Progress { position, remaining: 0, deferred: Vec::new() };
+        // A webhook has no cursor that would commit a deferred event.
+        let progress = match gap.filter(|_| !matches!(self.source.delivery(), Delivery::Push)) {
+            Some(gap) => Progress { position, remaining: 1, deferred: codec::encode(&[Event::Gap(gap)][..]) },
+            None => Progress { position, remaining: 0, deferred: Vec::new() },
+        };
         self.store(&subscription, intent, progress).await.map_err(|failure| (failure, Some(Stage::deleted())))
     }
 

@@ -1,7 +1,7 @@
 //! The requests that make one change.
 
 use serde_json::{Map, Value, json};
-use whisp_client::{Error, Lifecycle, Name, Route};
+use whisp_client::{Error, Invocation, Lifecycle, Name, Route};
 
 use super::{Change, Operation};
 use crate::{EntityKind, host::Host, project::Id};
@@ -9,6 +9,8 @@ use crate::{EntityKind, host::Host, project::Id};
 pub(super) struct Step {
     pub change: Change,
     pub requests: Vec<Request>,
+    /// What the user should know before the step runs.
+    pub warnings: Vec<String>,
 }
 
 pub(super) enum Request {
@@ -18,13 +20,19 @@ pub(super) enum Request {
     /// Also succeeds if the entity is gone.
     Delete(Route),
     StartFeed(Name, Map<String, Value>),
+    /// Replaces the inputs of a built-in feed, which keeps its position.
+    UpdateFeed(Name, Map<String, Value>),
     /// A failure is only a warning, because a feed whose action is gone or broken must not keep its trigger forever.
     StopFeed(Name),
 }
 
 impl Step {
     pub fn new(operation: Operation, entity: EntityKind, name: &str, requests: Vec<Request>) -> Self {
-        Self { change: Change { operation, entity, name: name.to_owned(), details: Vec::new() }, requests }
+        Self {
+            change: Change { operation, entity, name: name.to_owned(), details: Vec::new() },
+            requests,
+            warnings: Vec::new(),
+        }
     }
 
     pub fn id(&self) -> Id {
@@ -42,16 +50,40 @@ impl Step {
                     _ => {}
                 },
                 Request::StartFeed(feed, inputs) => {
-                    drop(client.feed(feed, &host.own(name), Lifecycle::Create, inputs)?)
+                    let started = client.feed(feed, &host.own(name), Lifecycle::Create, inputs)?;
+                    warnings.extend(feed_warnings(name, &started));
+                }
+                Request::UpdateFeed(feed, inputs) => {
+                    let updated = client.feed(feed, &host.own(name), Lifecycle::Update, &replacing(inputs))?;
+                    warnings.extend(feed_warnings(name, &updated));
+                    if result(&updated)["replaced"] != true {
+                        let cause = "a node of an older release kept the inputs that the manifest omits";
+                        warnings.push(format!("feed {name}: {cause}; deploy with --force after the upgrade"));
+                    }
                 }
                 Request::StopFeed(feed) => match client.feed(feed, &host.own(name), Lifecycle::Delete, &json!({})) {
                     // These mean that the host did not run the action, and will when it is asked again.
                     Err(error) if matches!(error.status(), None | Some(429 | 503)) => return Err(error),
                     Err(error) => warnings.push(format!("the feed {feed} of the trigger {name} did not stop: {error}")),
-                    Ok(_) => {}
+                    Ok(stopped) => warnings.extend(feed_warnings(name, &stopped)),
                 },
             }
         }
         Ok(())
     }
+}
+
+/// `inputs` as all of a built-in feed's parameters, for its READ or UPDATE.
+pub(super) fn replacing(inputs: &Map<String, Value>) -> Map<String, Value> {
+    inputs.clone().into_iter().chain([("replace".to_owned(), true.into())]).collect()
+}
+
+pub(super) fn result(invocation: &Invocation) -> Value {
+    serde_json::from_str(invocation.result()).unwrap_or_default()
+}
+
+fn feed_warnings(trigger: &str, invocation: &Invocation) -> Vec<String> {
+    let result = result(invocation);
+    let texts = result["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    texts.map(|text| format!("feed {trigger}: {text}")).collect()
 }

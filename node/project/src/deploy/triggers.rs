@@ -1,18 +1,18 @@
 //! Decides how triggers, feeds and rules must be written.
 //!
-//! Restarting a feed loses its position, so that happens only if its inputs differ from the digest in the trigger's
-//! marker. The digest is stored after the feed has started, so a failed start is repeated by the next deployment.
+//! A feed is written only if its inputs differ from the digest in the trigger's marker. The digest is stored afterwards,
+//! so the next deployment repeats a failed write. A restart loses the position, so a built-in feed is updated if it can be.
 
 use std::collections::BTreeSet;
 
 use protocol::annotations::FEED;
-use serde_json::json;
-use whisp_client::{Error, Name};
+use serde_json::{Value, json};
+use whisp_client::{Error, Lifecycle, Name};
 
 use super::{
     Operation, compare,
     plan::{Planner, body},
-    step::{Request, Step},
+    step::{self, Request, Step},
 };
 use crate::{
     EntityKind,
@@ -24,6 +24,8 @@ use crate::{
 
 /// The kind of Whisp's own feed actions. Their CREATE replaces a running feed, and keeps it if the new inputs are wrong.
 const BUILTIN_KIND: &str = "whisp:builtin";
+/// How a built-in feed action says that the trigger has no feed.
+const NO_FEED: &str = "could not find trigger";
 
 impl Planner<'_> {
     pub(super) fn trigger(&mut self, entity: &Entity, feed: Option<&Feed>) -> Result<Vec<Step>, Error> {
@@ -44,6 +46,7 @@ impl Planner<'_> {
             let inputs = compare::inputs(&entity.parameters, &marker, stored, &[]);
             [inputs, self.replaced_metadata(entity, &annotations, stored)].concat()
         });
+        let previous = old_feed.clone();
         let stop = old_feed.filter(|_| !is_same_feed).map(Request::StopFeed);
         let requests = stop.into_iter().chain([self.put(entity, body_with(old_digest.clone()))]).collect();
         let mut steps = Vec::from_iter(self.step(entity, details, requests));
@@ -56,21 +59,57 @@ impl Planner<'_> {
         }
         let stored_action = self.locate("actions", &feed.action, &BTreeSet::new())?.stored().unwrap_or_default();
         let start = Request::StartFeed(action.clone(), feed.inputs.clone());
+        let mut warning = None;
         let (operation, detail, mut requests) = if !is_same_feed {
+            warning = previous.map(|previous| format!("it replaces {previous}, whose waiting events will not fire"));
             (Operation::Create, action.to_string(), vec![start])
         } else if old_digest.is_none() && !self.force && self.is_running(entity, feed, &action, &stored_action) {
             (Operation::Update, "keeps running".to_owned(), Vec::new())
         } else if stored_action.exec["kind"] == BUILTIN_KIND {
-            (Operation::Update, "restart".to_owned(), vec![start])
+            let preview = self.preview(entity, feed, &action)?;
+            if preview["keepsPosition"] == true {
+                (Operation::Update, "inputs".to_owned(), vec![Request::UpdateFeed(action, feed.inputs.clone())])
+            } else {
+                warning = preview["gap"].as_str().map(|cause| {
+                    format!("it restarts because {cause}, so events that are waiting at its source will not fire")
+                });
+                (Operation::Update, "restart".to_owned(), vec![start])
+            }
         } else {
+            warning = Some("it restarts, so its provider may lose events".to_owned());
             let requests = vec![self.put(entity, body_with(None)), Request::StopFeed(action), start];
             (Operation::Update, "restart".to_owned(), requests)
         };
         requests.push(self.put(entity, body_with(Some(digest))));
         let mut step = Step::new(operation, EntityKind::Feed, &entity.name, requests);
         step.change.details.push(detail);
+        step.warnings.extend(warning.map(|warning| format!("feed {}: {warning}", entity.name)));
         steps.push(step);
         Ok(steps)
+    }
+
+    /// What a built-in feed says that its new inputs would do: the member `replace` of READ.
+    fn preview(&self, entity: &Entity, feed: &Feed, action: &Name) -> Result<Value, Error> {
+        // The feed's binding is not written yet.
+        let inputs = feed.inherited.clone().into_iter().chain(feed.inputs.clone()).collect();
+        let context = format!("feed {}", entity.name);
+        let preview = match self.host.client.feed(
+            action,
+            &self.host.own(&entity.name),
+            Lifecycle::Read,
+            &step::replacing(&inputs),
+        ) {
+            Ok(read) => step::result(&read)["replace"].take(),
+            Err(error) if error.is_not_found() || error.to_string().contains(NO_FEED) => return Ok(Value::Null),
+            Err(error) => return Err(error.context(context)),
+        };
+        match preview["invalid"].as_str() {
+            Some(cause) if feed.inherited.is_empty() => Err(Error::Failed(format!("{context}: {cause}"))),
+            // The cause may be an input that the binding is about to lose.
+            Some(_) => Ok(json!({ "gap": "its binding changes" })),
+            None if preview.is_null() => Ok(json!({ "gap": "the host's release cannot keep its position" })),
+            None => Ok(preview),
+        }
     }
 
     /// Whether a feed that another tool created reports exactly the declared inputs.
