@@ -158,6 +158,25 @@ fn slack_is_verified_and_its_retries_fire_once() {
     check_slack([&start(); 3]);
 }
 
+#[test]
+fn a_stripe_retry_fires_once_and_the_action_gets_the_exact_body() {
+    const BODY: &str = "{\n  \"id\": \"evt_1\",\n  \"amount\": 1.10\n}";
+    let node = start();
+    let parameters = json!({ "signature": "stripe", "secret": "whsec_tea", "rawBody": true });
+    let (feed, url) = create(&node, "paid", &parameters);
+    let deliver = |secret: &str, age_seconds: i64| {
+        let timestamp = jiff::Timestamp::now().as_second() - age_seconds;
+        let signature = format!("t={timestamp},v1={}", sign(secret, &format!("{timestamp}.{BODY}")));
+        post(&url, &[JSON, ("Stripe-Signature", &signature)], BODY)
+    };
+    deliver("whsec_jam", 0).expect(403);
+    let fire = node.api().record(&deliver("whsec_tea", 60).activation_id(), TIMEOUT);
+    assert_eq!(deliver("whsec_tea", 0).expect(200), json!({ "duplicate": true }));
+    let arguments = node.api().record(&rule_activations(&fire)["feed-handler"], TIMEOUT)["response"]["result"].take();
+    assert_eq!((&arguments["id"], &arguments["__ow_raw_body"]), (&json!("evt_1"), &json!(BODY)));
+    assert_eq!(feed.payloads().len(), 1);
+}
+
 mod slow {
     use cluster_tests::cluster::Cluster;
 

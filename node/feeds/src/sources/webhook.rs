@@ -1,7 +1,7 @@
 //! `webhook/receive`: a URL that fires a trigger without an API key. The node's API serves it through [`Endpoint`].
 //!
 //! - `endpoint`: turns a request into a payload and a delivery id.
-//! - `signature`: GitHub's and Slack's signatures.
+//! - `signature`: the senders' signatures.
 //! - `payload`, `form`: request bodies.
 
 mod endpoint;
@@ -16,6 +16,7 @@ use url::Url;
 
 pub use self::endpoint::{Endpoint, Headers, PATH, Received, Rejection, is_standard_header};
 pub(super) use self::signature::{Scheme, Signature};
+use super::broker::parameters::flag;
 use crate::source::{Connector, Delivery, Dialect, Feed, Invalid, Parameters, Request, Source};
 
 /// Maximum length of a string parameter in bytes.
@@ -23,7 +24,8 @@ const MAX_TEXT: usize = 2048;
 /// Maximum number of names in a list parameter.
 const MAX_NAMES: usize = 100;
 const TOKEN_LENGTHS: std::ops::RangeInclusive<usize> = 32..=128;
-const UPDATABLE: [&str; 5] = ["token", "signature", "secret", "redirect", "headers"];
+const SCHEMES: &str = "'github', 'slack', 'standard' or 'stripe'";
+const UPDATABLE: [&str; 8] = ["token", "signature", "secret", "redirect", "headers", "idHeader", "idField", "rawBody"];
 
 /// Its configuration is `{"endpoint": Endpoint}`.
 pub struct Webhook;
@@ -70,7 +72,21 @@ impl Source for Webhook {
             endpoint.redirect = url.map(String::from);
         }
         if let Some(headers) = names(parameters, "headers")? {
-            endpoint.headers = headers.into_iter().map(header_name).collect::<Result<_, _>>()?;
+            endpoint.headers =
+                headers.into_iter().map(|name| header_name("headers", name)).collect::<Result<_, _>>()?;
+        }
+        if let Some(name) = text(parameters, "idHeader")? {
+            endpoint.id_header = (!name.is_empty()).then(|| header_name("idHeader", name)).transpose()?;
+        }
+        if let Some(name) = text(parameters, "idField")? {
+            endpoint.id_field = (!name.is_empty()).then(|| name.to_owned());
+        }
+        if endpoint.id_header.is_some() && endpoint.id_field.is_some() {
+            return Err(Invalid("Set either 'idHeader' or 'idField'. An empty string removes the other.".into()));
+        }
+        endpoint.raw_body = flag(parameters, "rawBody")?.unwrap_or(endpoint.raw_body);
+        if endpoint.raw_body && endpoint.scheme() == Some(Scheme::Slack) {
+            return Err(Invalid("With 'rawBody', Slack's verification token would be stored in records.".into()));
         }
         Ok(json!({ "endpoint": endpoint }))
     }
@@ -83,6 +99,9 @@ impl Source for Webhook {
             config.insert("signature".into(), scheme);
             config.insert("headers".into(), json!(endpoint.headers));
             config.extend(endpoint.redirect.map(|redirect| ("redirect".into(), json!(redirect))));
+            config.extend(endpoint.id_header.map(|name| ("idHeader".into(), json!(name))));
+            config.extend(endpoint.id_field.map(|name| ("idField".into(), json!(name))));
+            config.extend(endpoint.raw_body.then(|| ("rawBody".into(), json!(true))));
         }
         config
     }
@@ -96,6 +115,17 @@ impl Source for Webhook {
         let Some(Endpoint { token, signature, .. }) = Endpoint::of(config) else { return Vec::new() };
         signature.map(|signature| signature.secret).into_iter().chain([token]).collect()
     }
+
+    fn needs_level_3(&self, config: &Value) -> Option<&'static str> {
+        let endpoint = Endpoint::of(config)?;
+        let options = [
+            (matches!(endpoint.scheme(), Some(Scheme::Standard | Scheme::Stripe)), "this signature"),
+            (endpoint.id_header.is_some(), "idHeader"),
+            (endpoint.id_field.is_some(), "idField"),
+            (endpoint.raw_body, "rawBody"),
+        ];
+        options.into_iter().find_map(|(is_set, name)| is_set.then_some(name))
+    }
 }
 
 /// Applies the parameters `signature` and `secret` to `current`.
@@ -106,24 +136,35 @@ fn signature(parameters: &Parameters, current: Option<Signature>) -> Result<Opti
         Some("none") => None,
         Some("github") => Some(Scheme::GitHub),
         Some("slack") => Some(Scheme::Slack),
-        Some(_) => return Err(Invalid("The parameter 'signature' must be 'github', 'slack' or 'none'.".into())),
+        Some("standard") => Some(Scheme::Standard),
+        Some("stripe") => Some(Scheme::Stripe),
+        Some(_) => return Err(Invalid(format!("The parameter 'signature' must be 'none', {SCHEMES}."))),
     };
     let Some(scheme) = scheme else {
         // Ignoring the secret would leave the user believing that requests are verified.
         return match secret {
-            Some(_) => Err(Invalid("The parameter 'secret' needs the signature 'github' or 'slack'.".into())),
+            Some(_) => Err(Invalid(format!("The parameter 'secret' needs the signature {SCHEMES}."))),
             None => Ok(None),
         };
     };
     let kept = current.filter(|current| current.scheme == scheme).map(|current| current.secret);
     let secret = secret.map(str::to_owned).or(kept).filter(|secret| !secret.is_empty());
-    Ok(Some(Signature { scheme, secret: secret.ok_or_else(|| missing("secret"))? }))
+    let signature = Signature { scheme, secret: secret.ok_or_else(|| missing("secret"))? };
+    // With one of these mistakes, every delivery would get 403.
+    let expected = match scheme {
+        Scheme::Standard if signature.key().is_none() => "whsec_ followed by Base64; public keys are not supported",
+        Scheme::Stripe if !signature.secret.strip_prefix("whsec_").is_some_and(|key| is_word(key, "+/=-_")) => {
+            "the endpoint's signing secret, which starts with whsec_, and not an API key"
+        }
+        _ => return Ok(Some(signature)),
+    };
+    Err(Invalid(format!("The parameter 'secret' must be {expected}.")))
 }
 
-fn header_name(name: &str) -> Result<String, Invalid> {
+fn header_name(parameter: &str, name: &str) -> Result<String, Invalid> {
     let name = name.to_ascii_lowercase();
     if !is_word(&name, "-_") {
-        return Err(Invalid("The parameter 'headers' must list header names.".into()));
+        return Err(Invalid(format!("The parameter '{parameter}' has an invalid header name.")));
     }
     if ["authorization", "proxy-authorization", "cookie"].contains(&name.as_str()) {
         return Err(Invalid(format!("The header '{name}' holds credentials and would be stored in records.")));

@@ -10,7 +10,7 @@ use subtle::ConstantTimeEq;
 
 use super::{
     payload::Payload,
-    signature::{SLACK_SIGNATURE, Scheme, Signature},
+    signature::{SLACK_SIGNATURE, Scheme, Signature, standard_header},
 };
 
 /// The path of every webhook, followed by `{namespace}/{trigger}/{token}`.
@@ -30,6 +30,15 @@ pub struct Endpoint {
     pub(crate) redirect: Option<String>,
     /// The lower-case names of headers that actions get in addition to the standard ones.
     pub(crate) headers: Vec<String>,
+    /// The lower-case name of the header with the delivery id, instead of the scheme's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) id_header: Option<String>,
+    /// The member of the payload with the delivery id, instead of the scheme's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) id_field: Option<String>,
+    /// Whether actions also get the body as it was sent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) raw_body: bool,
 }
 
 /// An authentic request.
@@ -59,7 +68,8 @@ pub enum Rejection {
 impl Endpoint {
     /// An endpoint with a random token.
     pub(crate) fn new(signature: Option<Signature>) -> Self {
-        Self { token: hex::encode(rand::random::<[u8; 16]>()), signature, redirect: None, headers: Vec::new() }
+        let token = hex::encode(rand::random::<[u8; 16]>());
+        Self { token, signature, redirect: None, headers: Vec::new(), id_header: None, id_field: None, raw_body: false }
     }
 
     /// The endpoint in a feed's `config`, if it has one.
@@ -99,13 +109,16 @@ impl Endpoint {
         if header("content-encoding").is_some_and(|coding| !coding.eq_ignore_ascii_case("identity")) {
             return Err(Rejection::Unsupported("A webhook does not accept compressed bodies.".into()));
         }
-        let mut payload = Payload::decode(header("content-type").as_deref(), body)?;
+        let mut payload = Payload::decode(header("content-type").as_deref(), body, self.raw_body)?;
         let redirect = self.redirect.clone().filter(|_| payload.is_form());
-        if scheme.is_some() {
+        if matches!(scheme, Some(Scheme::GitHub | Scheme::Slack)) {
             payload.unwrap_json_field()?;
         }
-        let delivery_id = match scheme {
-            None => header("idempotency-key").or_else(|| header("x-github-delivery")),
+        let standard_id = || standard_header(headers, "id").cloned();
+        let usual_id = match scheme {
+            None => header("idempotency-key").or_else(|| header("x-github-delivery")).or_else(standard_id),
+            Some(Scheme::Standard) => standard_id(),
+            Some(Scheme::Stripe) => payload.id("id"),
             Some(Scheme::GitHub) if header("x-github-event").as_deref() == Some("ping") => return Ok(Received::Ping),
             Some(Scheme::GitHub) => header("x-github-delivery").or_else(|| header("idempotency-key")),
             Some(Scheme::Slack) if payload.text("type").as_deref() == Some("url_verification") => {
@@ -119,6 +132,11 @@ impl Endpoint {
                 payload.text("event_id").or_else(|| header(SLACK_SIGNATURE).map(|hex| hex.to_ascii_lowercase()))
             }
         };
+        let delivery_id = match (&self.id_header, &self.id_field) {
+            (Some(name), _) => header(name),
+            (None, Some(name)) => payload.id(name),
+            (None, None) => usual_id,
+        };
         if delivery_id.as_ref().is_some_and(|id| id.len() > MAX_DELIVERY_ID) {
             return Err(Rejection::Malformed(format!("The delivery id is longer than {MAX_DELIVERY_ID} bytes.")));
         }
@@ -126,7 +144,7 @@ impl Endpoint {
         Ok(Received::Event { payload: payload.finish(passed)?, delivery_id, redirect })
     }
 
-    fn scheme(&self) -> Option<Scheme> {
+    pub(super) fn scheme(&self) -> Option<Scheme> {
         self.signature.as_ref().map(|signature| signature.scheme)
     }
 
@@ -140,7 +158,7 @@ impl Endpoint {
 /// record.
 #[doc(hidden)]
 pub fn is_standard_header(name: &str) -> bool {
-    ["content-type", "user-agent", "idempotency-key"].contains(&name)
+    ["content-type", "user-agent", "idempotency-key", "webhook-id", "svix-id"].contains(&name)
         || ["x-github-", "x-slack-retry-"].iter().any(|prefix| name.starts_with(prefix))
 }
 

@@ -18,10 +18,12 @@ const RESERVED_PREFIX: &str = "__ow_";
 pub(super) struct Payload {
     members: Vec<(String, RawJson)>,
     is_form: bool,
+    raw_body: Option<RawJson>,
 }
 
 impl Payload {
-    pub(super) fn decode(content_type: Option<&str>, body: &[u8]) -> Result<Self, Rejection> {
+    /// With `keeps_body`, the body is also a member, and may be of any type.
+    pub(super) fn decode(content_type: Option<&str>, body: &[u8], keeps_body: bool) -> Result<Self, Rejection> {
         let content_type = content_type.unwrap_or_default();
         let media_type = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
         let (members, is_form) = match media_type.as_str() {
@@ -33,6 +35,7 @@ impl Payload {
                 (json_members(text.strip_prefix('\u{feff}').unwrap_or(text))?, false)
             }
             text if text.starts_with("text/") => (as_body(RawJson::string(form::utf8(body)?)), false),
+            _ if keeps_body => (Vec::new(), false),
             _ => {
                 return Err(Rejection::Unsupported(
                     "The Content-Type must be application/json, application/x-www-form-urlencoded, \
@@ -41,7 +44,8 @@ impl Payload {
                 ));
             }
         };
-        Ok(Self { members, is_form })
+        let raw_body = keeps_body.then(|| form::utf8(body).map(RawJson::string)).transpose()?;
+        Ok(Self { members, is_form, raw_body })
     }
 
     pub(super) fn is_form(&self) -> bool {
@@ -61,7 +65,19 @@ impl Payload {
 
     /// The member `name`, if it is a string.
     pub(super) fn text(&self, name: &str) -> Option<String> {
-        self.members.iter().rev().find(|(key, _)| key == name)?.1.read().ok()
+        self.get(name)?.read().ok()
+    }
+
+    /// The member `name`, if it is a number or a string that is not empty.
+    pub(super) fn id(&self, name: &str) -> Option<String> {
+        match self.get(name)?.as_str() {
+            number if number.starts_with(|c: char| c == '-' || c.is_ascii_digit()) => Some(number.to_owned()),
+            _ => self.text(name).filter(|text| !text.is_empty()),
+        }
+    }
+
+    fn get(&self, name: &str) -> Option<&RawJson> {
+        self.members.iter().rev().find(|(key, _)| key == name).map(|(_, value)| value)
     }
 
     pub(super) fn remove(&mut self, name: &str) {
@@ -77,7 +93,8 @@ impl Payload {
         headers.for_each(|(name, value)| passed.string(name, value));
         let passed = passed.into_json();
         let members = self.members.iter().map(|(name, value)| (name.as_str(), value));
-        let payload = RawJson::object(members.chain([("__ow_headers", &passed)]));
+        let raw_body = self.raw_body.iter().map(|body| ("__ow_raw_body", body));
+        let payload = RawJson::object(members.chain(raw_body).chain([("__ow_headers", &passed)]));
         match payload.as_str().len() {
             ..=MAX_PAYLOAD => Ok(payload),
             size => {

@@ -1,4 +1,5 @@
-//! The signed examples are the test vectors in GitHub's and Slack's documentation.
+//! The signed examples are the test vectors in GitHub's and Slack's documentation, and the output of the npm
+//! packages `standardwebhooks` and `stripe` for our own secrets and bodies.
 
 use hmac::{Hmac, Mac};
 use proptest::prelude::*;
@@ -12,6 +13,7 @@ const JSON: (&str, &str) = ("content-type", "application/json");
 const FORM: (&str, &str) = ("content-type", "application/x-www-form-urlencoded");
 const MULTIPART: (&str, &str) = ("content-type", "multipart/form-data; boundary=\"--b;1\"");
 const NOW_SECONDS: u64 = 1_531_420_618;
+const EVENT: &str = r#"{"id": "evt_1", "n": 1.10}"#;
 const SLACK_SECRET: &str = "8f742231b10e8888abcd99yyyzzz85a5";
 
 fn configure(current: Option<&Feed>, parameters: Value) -> Result<Feed, String> {
@@ -85,7 +87,15 @@ fn update_keeps_the_url_and_read_hides_the_secret() {
 #[test]
 fn wrong_parameters_are_named() {
     for (parameters, expected) in [
-        (json!({ "signature": "stripe" }), "'signature' must be 'github', 'slack' or 'none'"),
+        (json!({ "signature": "paypal" }), "must be 'none', 'github', 'slack', 'standard' or 'stripe'"),
+        (json!({ "signature": "standard", "secret": "whpk_YQ==" }), "public keys are not supported"),
+        (json!({ "signature": "standard", "secret": "whsec_" }), "whsec_ followed by Base64"),
+        (json!({ "signature": "stripe", "secret": "sk_test_1" }), "not an API key"),
+        (json!({ "signature": "stripe", "secret": "whsec_tea\n" }), "signing secret"),
+        (json!({ "signature": "slack", "secret": "s", "rawBody": true }), "verification token"),
+        (json!({ "rawBody": "yes" }), "'rawBody' must be true or false"),
+        (json!({ "idHeader": "a b" }), "'idHeader' has an invalid header name"),
+        (json!({ "idHeader": "a", "idField": "b" }), "either 'idHeader' or 'idField'"),
         (json!({ "signature": "slack", "secret": "" }), "supply the parameter 'secret'"),
         (json!({ "signature": "slack", "secret": 1234 }), "'secret' must be a string"),
         (json!({ "secret": "hush" }), "'secret' needs the signature"),
@@ -94,7 +104,7 @@ fn wrong_parameters_are_named() {
         (json!({ "redirect": "javascript:alert(1)" }), "'redirect' must be an http or https URL"),
         (json!({ "redirect": "/thanks" }), "'redirect' must be an http or https URL"),
         (json!({ "headers": ["Authorization"] }), "holds credentials"),
-        (json!({ "headers": "a b" }), "must list header names"),
+        (json!({ "headers": "a b" }), "'headers' has an invalid header name"),
         (json!({ "headers": "a,".repeat(101) }), "at most 100 names"),
     ] {
         let error = configure(None, parameters).err().unwrap();
@@ -238,6 +248,108 @@ fn slack_events_challenges_and_interactions() {
         json!({ "type": "block_actions" })
     );
     assert_eq!(receive(&endpoint, &[FORM], "ssl_check=1&token=t"), Ok(Received::Ping));
+}
+
+#[test]
+fn a_standard_webhook_signs_its_id_and_time() {
+    const SIGNED: &str = "v1,wmSr3i20hPKU8girB8fIXpYpu+hnJKuxfRv66zY8o9w=";
+    for secret in ["whsec_YSBzZWNyZXQgb2YgMjQgYnl0ZXMgLi4u", "YSBzZWNyZXQgb2YgMjQgYnl0ZXMgLi4u\n"] {
+        let endpoint = endpoint(json!({ "signature": "standard", "secret": secret }));
+        for prefix in ["webhook", "svix"] {
+            let deliver = |id, signature: &str, body: &str, now_seconds: u64| {
+                let sent = [("id", id), ("timestamp", "1531420618"), ("signature", signature)];
+                let mut all = headers(&[JSON, ("idempotency-key", "not signed")]);
+                all.extend(sent.map(|(name, value)| (format!("{prefix}-{name}"), value.to_owned())));
+                endpoint.receive(&all, body.as_bytes(), now_seconds * 1000)
+            };
+            for signatures in [SIGNED, &format!("v1a,AAAA v1,AAAA {SIGNED}")] {
+                assert_eq!(event(deliver("msg_1", signatures, EVENT, NOW_SECONDS + 300)).1.as_deref(), Some("msg_1"));
+            }
+            for refused in [
+                deliver("msg_2", SIGNED, EVENT, NOW_SECONDS),
+                deliver("", SIGNED, EVENT, NOW_SECONDS),
+                deliver("msg_1", SIGNED, "{}", NOW_SECONDS),
+                deliver("msg_1", &SIGNED.replace("v1,", "v2,"), EVENT, NOW_SECONDS),
+                deliver("msg_1", "v1,", EVENT, NOW_SECONDS),
+                deliver("msg_1", SIGNED, EVENT, NOW_SECONDS + 301),
+                deliver("msg_1", SIGNED, EVENT, NOW_SECONDS - 301),
+            ] {
+                assert!(matches!(refused, Err(Rejection::Signature(_))), "{refused:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_stripe_event_is_identified_by_its_signed_id() {
+    const SIGNED: &str = "v1=ed5b407208121325b7138f2d848b20699b5cc417c117334d80ad8a4acbd17f3b";
+    let endpoint = endpoint(json!({ "signature": "stripe", "secret": "whsec_tea" }));
+    let deliver = |header: String, body: &str, now_seconds: u64| {
+        endpoint.receive(&headers(&[JSON, ("stripe-signature", &header)]), body.as_bytes(), now_seconds * 1000)
+    };
+    for others in ["", "v1=00,v0=00,"] {
+        let received = deliver(format!("t=1531420618,{others}{SIGNED}"), EVENT, NOW_SECONDS + 300);
+        assert_eq!(event(received).1.as_deref(), Some("evt_1"));
+    }
+    for refused in [
+        deliver(format!("t=1531420618,{SIGNED}"), EVENT, NOW_SECONDS + 301),
+        deliver(format!("t=1531420618,{SIGNED}"), "{}", NOW_SECONDS),
+        deliver(format!("t=1531421618,t=1531420618,{SIGNED}"), EVENT, NOW_SECONDS + 1000),
+        deliver(format!("t=1531420618,{}", SIGNED.replace("v1", "v0")), EVENT, NOW_SECONDS),
+        deliver(SIGNED.to_owned(), EVENT, NOW_SECONDS),
+        receive(&endpoint, &[JSON], EVENT),
+    ] {
+        assert!(matches!(refused, Err(Rejection::Signature(_))), "{refused:?}");
+    }
+}
+
+#[test]
+fn the_id_comes_from_the_chosen_header_or_field() {
+    let sent = [JSON, ("webhook-id", "usual"), ("x-event-id", "header")];
+    let body = r#"{"text": "field", "number": 12345678901234567890123, "empty": "", "null": null}"#;
+    for (parameters, expected) in [
+        (json!({}), Some("usual")),
+        (json!({ "idHeader": "X-Event-Id" }), Some("header")),
+        (json!({ "idHeader": "absent" }), None),
+        (json!({ "idField": "text" }), Some("field")),
+        (json!({ "idField": "number" }), Some("12345678901234567890123")),
+        (json!({ "idField": "empty" }), None),
+        (json!({ "idField": "null" }), None),
+    ] {
+        assert_eq!(event(receive(&endpoint(parameters), &sent, body)).1.as_deref(), expected);
+    }
+}
+
+#[test]
+fn the_raw_body_is_exact_and_may_have_any_type() {
+    let endpoint = endpoint(json!({ "rawBody": true }));
+    let body = "\u{feff}{ \"a\":\r\n1 }\n";
+    assert_eq!(event(receive(&endpoint, &[JSON], body)).0, json!({ "a": 1, "__ow_raw_body": body }));
+    assert_eq!(event(receive(&endpoint, &[FORM], "a=%31")).0, json!({ "a": "1", "__ow_raw_body": "a=%31" }));
+    let xml = [("content-type", "application/xml")];
+    assert_eq!(event(receive(&endpoint, &xml, "<a/>")).0, json!({ "__ow_raw_body": "<a/>" }));
+    assert!(matches!(receive(&endpoint, &xml, [0xff]), Err(Rejection::Malformed(_))));
+    assert!(matches!(receive(&endpoint, &[JSON], r#"{"__ow_raw_body": ""}"#), Err(Rejection::Malformed(_))));
+}
+
+#[test]
+fn options_of_level_3_are_shown_and_leave_no_trace_when_removed() {
+    let plain = configure(None, json!({})).unwrap();
+    assert_eq!(Webhook.needs_level_3(&plain.config), None);
+    for (name, value, removal) in [
+        ("idHeader", json!("x-id"), json!("")),
+        ("idField", json!("id"), json!("")),
+        ("rawBody", json!(true), json!(false)),
+    ] {
+        let feed = configure(Some(&plain), json!({ name: value })).unwrap();
+        let feed = configure(Some(&feed), json!({ "headers": "" })).unwrap();
+        assert_eq!((Webhook.needs_level_3(&feed.config), &Webhook.describe(&feed, "")[name]), (Some(name), &value));
+        assert_eq!(configure(Some(&feed), json!({ name: removal })).unwrap().config, plain.config);
+    }
+    for (scheme, is_new) in [("github", false), ("slack", false), ("standard", true), ("stripe", true)] {
+        let feed = configure(None, json!({ "signature": scheme, "secret": "whsec_YQ==" })).unwrap();
+        assert_eq!(Webhook.needs_level_3(&feed.config).is_some(), is_new, "{scheme}");
+    }
 }
 
 proptest! {
