@@ -2,7 +2,7 @@
 const assert = require('node:assert/strict');
 
 const { checkAccessibility } = require('./accessibility');
-const { onPhone } = require('./phone');
+const { cutOff, onPhone } = require('./phone');
 
 require('./harness').run(async ({ page, open, until, screenshot, input }) => {
   const row = (text) => page.getByRole('row').filter({ hasText: text });
@@ -24,7 +24,10 @@ require('./harness').run(async ({ page, open, until, screenshot, input }) => {
   await tab('Upgrade');
   await row('n3').waitFor();
   await screenshot('admin-upgrade');
-  await onPhone({ page, until }, () => screenshot('admin-upgrade-narrow'));
+  await onPhone({ page, until }, async () => {
+    await until(async () => assert.deepEqual(await cutOff(page.locator('.table-scroller, th:visible')), []));
+    await screenshot('admin-upgrade-narrow');
+  });
 
   await tab('Nodes');
   await page.getByRole('button', { name: 'Drain n2' }).click();

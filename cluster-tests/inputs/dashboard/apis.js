@@ -2,6 +2,7 @@
 const assert = require('node:assert/strict');
 const { execSync } = require('node:child_process');
 const { controlsOf } = require('./controls');
+const { cutOff, onPhone } = require('./phone');
 const { signIn } = require('./sign-in');
 
 const MARKUP = '<img src=x onerror=alert(1)>';
@@ -104,6 +105,13 @@ require('./harness').run(async (tools) => {
   await tab('Responses');
   await until(async () => assert.deepEqual((await columns('Responses', 1)).flat(), ['500', '200', '401', '200']));
   await review('api-responses');
+  const table = page.getByRole('table', { name: 'Responses' });
+  const times = table.locator('td:nth-child(1)');
+  assert.deepEqual(await cutOff(times), []);
+  await onPhone(tools, async () => {
+    await until(async () => assert.deepEqual(await cutOff(table.locator('td:nth-child(-n + 2)')), []));
+    await tools.screenshot('api-responses-phone');
+  });
   await choose('Status', '5xx');
   await until(async () => assert.deepEqual(await columns('Responses', 1, 4), [['500', MARKUP]]));
   const link = await page.getByRole('link', { name: 'Activation', exact: true }).getAttribute('href');

@@ -1,6 +1,7 @@
 // An executable is uploaded for a kind that the node cannot compile. Its logs have colors, and its pages fit a phone.
 /* global getComputedStyle */
 const assert = require('node:assert/strict');
+const { execFileSync } = require('node:child_process');
 const fs = require('node:fs');
 
 const { checkAccessibility } = require('./accessibility');
@@ -24,6 +25,16 @@ ${LINES.map(([line]) => `  printf '%s\\n' '${line.replaceAll('^', '\x1b')}'`).jo
   echo '{"error":"out of stock"}' >&3
 done
 `;
+
+/** A zip file whose executable `exec` is the script `text`. */
+function zipOf(text) {
+  const program = `import io, sys, zipfile
+entry, buffer = zipfile.ZipInfo('exec'), io.BytesIO()
+entry.external_attr = 0o100755 << 16
+with zipfile.ZipFile(buffer, 'w') as archive: archive.writestr(entry, sys.stdin.read())
+sys.stdout.buffer.write(buffer.getvalue())`;
+  return execFileSync('python3', ['-c', program], { input: text });
+}
 
 require('./harness').run(async (tools) => {
   const { page, open, key, api, until, screenshot } = tools;
@@ -58,6 +69,12 @@ require('./harness').run(async (tools) => {
   await sees('deployed as an archive or a binary');
   assert.equal((await api('GET', 'actions/binary')).exec.code, binary.toString('base64'));
 
+  await begin('zipped');
+  await upload('action.zip', zipOf(`#!/bin/sh\nwhile read -r request; do echo '{"from":"the zip"}' >&3; done\n`));
+  await sees('Created zipped');
+  await press('Invoke');
+  await sees('the zip');
+
   await begin('colors');
   await upload('colors.sh', SCRIPT);
   await sees('Created colors');
@@ -84,7 +101,7 @@ require('./harness').run(async (tools) => {
     await cells.first().waitFor();
     await onPhone(tools, async () => {
       const statusAndTime = cells.filter({ hasText: /Application error|\d\d:\d\d:\d\d/ });
-      assert.equal(await statusAndTime.count(), 2);
+      assert.equal(await statusAndTime.count(), route === '/activations' ? 3 : 2);
       await until(async () => assert.deepEqual(await cutOff(statusAndTime), []));
       await screenshot('activations-phone');
     });

@@ -3,10 +3,22 @@ import { formatCount, MISSING } from '../../format';
 import type { MemberVersion, Upgrade } from './types';
 
 const COLUMNS: Column<MemberVersion>[] = [
-  { header: 'Node', cell: (member) => member.name },
-  { header: 'Version', cell: (member) => member.version ?? MISSING },
-  { header: 'Supports level', cell: (member) => formatCount(member.highest_level), align: 'end', width: 140 },
-  { header: 'Data format', cell: (member) => formatCount(member.data_version), align: 'end', width: 140 },
+  { header: 'Node', cell: (member) => member.name, narrowWidth: 100 },
+  { header: 'Version', cell: (member) => member.version ?? MISSING, narrowWidth: 100 },
+  {
+    header: 'Supports level',
+    cell: (member) => formatCount(member.highest_level),
+    align: 'end',
+    width: 140,
+    narrowWidth: 124,
+  },
+  {
+    header: 'Data format',
+    cell: (member) => formatCount(member.data_version),
+    align: 'end',
+    width: 140,
+    secondary: true,
+  },
 ];
 
 export function UpgradeState({ upgrade }: { upgrade: Upgrade }) {

@@ -2,8 +2,8 @@ import { useState } from 'react';
 
 import { apiPath } from '../../api/http';
 import { useApi } from '../../api/queries';
-import { Badge, Card, CopyButton, EmptyState, Loaded, Switch, Table, type Column } from '../../components';
-import { formatDateTime, formatDuration, MISSING } from '../../format';
+import { Badge, Card, CopyButton, EmptyState, Loaded, Switch, Table, Timestamp, type Column } from '../../components';
+import { formatDuration, MISSING } from '../../format';
 import { links } from '../../links';
 import { useQueryParam } from '../../router';
 import { useKeyNames, type Api } from './api';
@@ -36,7 +36,7 @@ export function Responses({ api }: { api: Api }) {
   const keyName = useKeyNames(api);
 
   const columns: Column<LoggedResponse>[] = [
-    { header: 'Time', cell: (row) => formatDateTime(row.time), width: 190, secondary: true },
+    { header: 'Time', cell: (row) => <Timestamp ms={row.time} />, width: 190, narrowWidth: 94 },
     { header: 'Status', cell: (row) => <Status status={row.status} />, width: 76 },
     {
       header: 'Request',
