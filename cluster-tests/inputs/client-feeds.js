@@ -28,7 +28,7 @@ async function create() {
   await ow.rules.create({ name: 'ticking', trigger: 'tick', action: 'echo' });
   await fails(ow.feeds.create(feed), 502, /missing the cron parameter/);
   const { response } = await ow.feeds.create({ ...feed, params: { cron: '* * * * * *', trigger_payload: { round: 1 } } });
-  assert.deepEqual(response.result, { status: 'success' });
+  assert.deepEqual([response.result.status, response.result.nextFires.length], ['success', 3]);
   await fired(1);
 }
 

@@ -28,10 +28,10 @@ func main() {
 	fmt.Println("refused", err != nil && strings.Contains(err.Error(), "greater than zero"))
 	deleteTrigger()
 	insertTrigger()
-	fmt.Println("create", must(lifecycle("CREATE", object{"minutes": 5})))
+	fmt.Println("create", must(lifecycle("CREATE", object{"minutes": 5}))["status"])
 
 	// wsk trigger update and get.
-	fmt.Println("update", must(lifecycle("UPDATE", object{"minutes": 7})))
+	fmt.Println("update", must(lifecycle("UPDATE", object{"minutes": 7}))["status"])
 	read := must(lifecycle("READ", object{}))
 	fmt.Println("read", read["config"].(object)["minutes"], read["status"].(object)["active"])
 	deleteTrigger()

@@ -34,6 +34,17 @@ require('./harness').run(async (tools) => {
   await expectAlerts(['orders: <b>DELETE</b> left a slot']);
   await press('Dismiss');
 
+  await press('New trigger');
+  await choose('Feed', 'Cron schedule');
+  await fill({ Name: 'yearly', 'Cron pattern': '0 0 1 1 *' });
+  await submit();
+  await until(async () => assert.match((await alerts()).join(), /^yearly: the cron pattern's month '1' means feb/));
+  assert.match(await page.locator('dt:text-is("Next fire") + dd').textContent(), /^Feb 1, \d{4}, 00:00:00$/);
+  await press('Dismiss');
+  await press('Delete');
+  await submit();
+  await page.getByText('No triggers yet').waitFor();
+
   const year = new Date().getUTCFullYear() + 2;
   await press('New trigger');
   await choose('Feed', 'Another feed action');
@@ -45,15 +56,15 @@ require('./harness').run(async (tools) => {
   await submit();
   await page.getByRole('heading', { name: 'launch' }).waitFor();
   await expectAlerts([]);
+  const nextFire = page.locator('dt:text-is("Next fire") + dd');
+  assert.equal(await nextFire.textContent(), `Mar 4, ${year}, 05:06:07`);
 
   // An alarm has a gap only after an outage of ten minutes, so the node's status is replaced.
   const lastGap = { message: 'Skipped <i>3</i> ticks.', date: new Date(Date.now() - 2.5 * HOUR_MS).toISOString() };
   const feeds = await api('GET', 'feeds');
-  Object.assign(feeds[0].status, { gaps: 2, lastGap, nextFire: `${year}-03-04T05:06:07Z` });
+  Object.assign(feeds[0].status, { gaps: 2, lastGap });
   await page.route('**/namespaces/_/feeds?*', (route) => route.fulfill({ json: feeds }));
   await until(async () => assert.match((await alerts()).join(), /in 2 gaps\. Last gap, .*: Skipped <i>3<\/i> ticks/));
-  const nextFire = page.locator('dt:text-is("Next fire") + dd');
-  assert.equal(await nextFire.textContent(), `Mar 4, ${year}, 05:06:07`);
   await review('trigger-gaps');
 
   await open('/triggers');

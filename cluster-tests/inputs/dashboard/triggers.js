@@ -75,7 +75,7 @@ require('./harness').run(async (tools) => {
 
   // A feed that is refused leaves no trigger, and a name that is taken leaves its owner alone.
   await create('nightly', 'Cron schedule', { 'Cron pattern': 'every night' });
-  await submitAndFail(/^cron pattern 'every night' is not valid$/);
+  await submitAndFail(/^cron pattern 'every night' is not valid: it needs 5 or 6 fields and has 2/);
   await review('trigger-new');
   await fill({ Name: 'sign up & in', 'Cron pattern': '0 3 * * *' });
   await submitAndFail('is taken');

@@ -58,16 +58,16 @@ fn feeds_follow_the_life_of_their_trigger() {
     user.fails(148, &words("trigger create yearly --feed missing"));
     assert_eq!(user.ok(&words("trigger list")), "triggers\n");
 
-    let created = user.ok(&with_cron(create, "0 0 1 1 *"));
+    let created = user.ok(&with_cron(create, "0 0 1 jan *"));
     assert!(created.starts_with("ok: invoked /whisk.system/alarms/alarm with id "), "{created}");
-    assert!(created.ends_with("}\nok: created trigger yearly\n"), "{created}");
+    assert!(created.contains("}\nnext fires: ") && created.ends_with("Z\nok: created trigger yearly\n"), "{created}");
     let record: Value = serde_json::from_str(&user.ok(&words("trigger get yearly"))).unwrap();
-    assert_eq!(record["response"]["result"]["config"]["cron"], "0 0 1 1 *");
+    assert_eq!(record["response"]["result"]["config"]["cron"], "0 0 1 jan *");
 
-    user.ok(&with_cron("trigger update yearly -a note x -p", "0 0 2 1 *"));
+    user.ok(&with_cron("trigger update yearly -a note x -p", "0 0 2 jan *"));
     user.fails(246, &with_cron("trigger update yearly -T own 2 -F", "never"));
     let trigger = user.json(&words("trigger get yearly"));
-    assert_eq!(trigger["feed"]["config"]["cron"], "0 0 2 1 *");
+    assert_eq!(trigger["feed"]["config"]["cron"], "0 0 2 jan *");
     assert_eq!(object(&trigger["parameters"]), json!({ "own": 1 }));
     assert_eq!(object(&trigger["annotations"]), json!({ "feed": "/whisk.system/alarms/alarm", "note": "x" }));
 

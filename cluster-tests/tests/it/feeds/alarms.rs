@@ -1,6 +1,7 @@
 //! Alarms on a real node. Calendars, clock changes and long outages are tested in simulated time, in `whisp-feeds`.
 
 use cluster_tests::{
+    client_command::ClientCommand,
     feeds::{TIMEOUT, TestFeed, dev_options},
     node::{TestNode, program},
     wait,
@@ -21,7 +22,8 @@ fn create_soon(feed: &TestFeed, parameters: impl Fn(i64) -> Value) -> i64 {
         let date = now_ms() + delay_ms;
         let reply = feed.invoke("CREATE", &parameters(date));
         if !reply.text.contains("must be in the future") {
-            assert_eq!(reply.expect(200), json!({ "status": "success" }));
+            let result = reply.expect(200);
+            assert!(result["status"] == "success" && result["nextFires"][0].is_string(), "{result}");
             return date;
         }
     }
@@ -31,6 +33,7 @@ fn create_soon(feed: &TestFeed, parameters: impl Fn(i64) -> Value) -> i64 {
 fn reason_when_disabled(feed: &TestFeed) -> Value {
     let status = feed.wait_for_state("disabled");
     assert_eq!((&status["active"], &status["reason"]["kind"]), (&json!(false), &json!("AUTO")));
+    assert_eq!(status.get("nextFire"), None);
     status["reason"]["message"].clone()
 }
 
@@ -41,7 +44,8 @@ fn each_kind_of_alarm_fires_and_ends() {
 
     let cron = TestFeed::new(&node, "cron", "alarms/alarm");
     let refused = cron.invoke("CREATE", &json!({ "cron": "0 0 1 12 *" })).expect(502);
-    assert_eq!(refused, json!({ "error": { "error": "cron pattern '0 0 1 12 *' is not valid" } }));
+    let cause = refused["error"]["error"].as_str().unwrap();
+    assert!(cause.starts_with("cron pattern '0 0 1 12 *' is not valid: the month field takes 0 to 11"), "{cause}");
     let parameters =
         json!({ "cron": "* * * * * *", "timezone": "Asia/Kathmandu", "maxTriggers": 2, "trigger_payload": { "n": 1 } });
     cron.succeeds("CREATE", &parameters);
@@ -96,6 +100,76 @@ fn ticks_that_fall_into_an_outage_fire_after_it() {
     }
 }
 
+#[test]
+fn a_schedule_is_explained_and_survives_update_export_and_deploy() {
+    let node = start();
+    let user = ClientCommand::new(&node);
+    let alarm = "/whisk.system/alarms/alarm";
+    let daily = TestFeed::create(&node, "daily", "alarms/alarm", &json!({ "cron": "@daily" }));
+    let read = || user.json(&["trigger", "get", "yearly"])["feed"].take();
+    let warning = "the cron pattern's month '1' means feb";
+
+    let inputs = ["-p", "cron", "0 9 2 1 *", "-p", "timezone", "Asia/Tokyo", "-p", "startDate", "2100-01-01"];
+    let created = user.run(&[&["trigger", "create", "yearly", "--feed", alarm], &inputs[..]].concat());
+    let fires = "next fires: 2100-02-02T09:00:00+09:00, 2101-02-02T09:00:00+09:00, 2102-02-02T09:00:00+09:00\n";
+    assert!(created.stdout.contains(fires) && created.stderr.contains(warning), "{created:#?}");
+    assert_eq!(read()["status"]["nextFire"], "2100-02-02T00:00:00Z");
+    let updated = user.run(&["trigger", "update", "yearly", "-p", "cronDialect", "standard"]);
+    assert!(updated.stdout.contains("next fires: 2100-01-02T09") && updated.stderr.is_empty(), "{updated:#?}");
+    user.ok(&["trigger", "update", "yearly", "-p", "cron", "0 9 25 12 *"]);
+
+    let configs = || [read()["config"].take(), daily.read()["config"].take()];
+    let before = configs();
+    assert_eq!(before[1]["cron"], "@daily");
+    user.ok(&["export", "exported"]);
+    for trigger in ["daily", "yearly"] {
+        user.ok(&["trigger", "delete", trigger]);
+    }
+    let deploy = || user.json(&["deploy", "-p", "exported"]);
+    deploy();
+    assert_eq!((configs(), deploy()["changes"].take()), (before, json!([])));
+    let listed = node.api().get("/feeds").expect(200);
+    assert_eq!(listed[1]["status"]["nextFire"], "2100-12-25T00:00:00Z");
+
+    let triggers = json!({ "numeric": { "feed": alarm, "inputs": { "cron": "0 0 1 1 *" } } });
+    user.write("manifest.yaml", json!({ "packages": { "default": { "triggers": triggers } } }).to_string());
+    let deployed = user.run(&["deploy"]);
+    assert!(deployed.stderr.contains(&format!("feed numeric: {warning}")), "{deployed:#?}");
+}
+
+#[test]
+fn a_paused_alarm_shows_its_next_tick() {
+    let node = start();
+    let feed = TestFeed::new(&node, "tick", "alarms/alarm");
+    node.command(&["limits", "set", "tester", "--firesPerMinute", "0"]);
+    feed.succeeds("CREATE", &json!({ "cron": "* * * * * *" }));
+    feed.wait_for_state("paused");
+    let before = now_ms();
+    let next: jiff::Timestamp = feed.read()["status"]["nextFire"].as_str().unwrap().parse().unwrap();
+    assert!((before..=now_ms() + 1000).contains(&next.as_millisecond()), "{next}");
+}
+
+#[test]
+fn a_binding_or_the_package_limits_cron_fields() {
+    let node = start();
+    let feed = TestFeed::create(&node, "tick", "alarms/alarm", &json!({ "cron": "@yearly" }));
+    let user = ClientCommand::new(&node);
+    let message = "cron pattern is limited to 5 fields with 1 minute as the finest granularity";
+    let assert_refused = |action| {
+        let error = user.fails(246, &["trigger", "create", "fast", "--feed", action, "-p", "cron", "* * * * * *"]);
+        assert!(error.contains(message), "{error}");
+        node.api().get("/triggers/fast").expect(404);
+    };
+    user.ok(&["package", "bind", "/whisk.system/alarms", "coarse", "-p", "limitCronFields", "true"]);
+    assert_refused("coarse/alarm");
+
+    let operator = ClientCommand::with_key(&node, &node.create_user("whisk.system"));
+    operator.ok(&["package", "update", "alarms", "--shared", "yes", "-p", "limitCronFields", "true"]);
+    assert_refused("/whisk.system/alarms/alarm");
+    assert_eq!(feed.fails("UPDATE", &json!({ "cron": "*/5 * * * * *" })), message);
+    feed.succeeds("UPDATE", &json!({ "cron": "0 0 9 * * *" }));
+}
+
 mod slow {
     use std::{fs, os::unix::fs::symlink};
 
@@ -103,7 +177,24 @@ mod slow {
     use whisp_testkit::skip;
 
     use super::*;
-    use crate::clients::{User, stdout};
+    use crate::{
+        clients::{User, stdout},
+        upgrade::fixture::Fixture,
+    };
+
+    #[test]
+    fn only_the_standard_dialect_waits_for_feature_level_3() {
+        let node = Fixture::of_level(2).start_on_data_dir();
+        let feed = TestFeed::create(&node, "tick", "alarms/alarm", &json!({ "cron": "@yearly" }));
+        let standard = json!({ "cron": "0 0 25 12 *", "cronDialect": "standard" });
+        for event in ["CREATE", "UPDATE"] {
+            let error = feed.fails(event, &standard);
+            assert!(error.starts_with("cronDialect standard needs feature level 3"), "{error}");
+        }
+        assert_eq!(feed.read()["config"]["cron"], "@yearly");
+        node.command(&["cluster", "finalize", "--yes"]);
+        feed.succeeds("UPDATE", &standard);
+    }
 
     const MANIFEST: &str = "
 service: clock

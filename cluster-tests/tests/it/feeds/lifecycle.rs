@@ -69,7 +69,7 @@ fn the_npm_client_and_wsks_requests_manage_a_built_in_feed() {
     assert_eq!(printed, "create\nupdate\nremoval\n");
     assert_eq!(
         stdout(&mut user.program(go)),
-        "refused true\ndelete false\ncreate map[status:success]\nupdate map[status:success]\nread 7 true\ndelete true\n"
+        "refused true\ndelete false\ncreate success\nupdate success\nread 7 true\ndelete true\n"
     );
     user.assert_namespace_is_empty();
     assert_eq!(listed(&user.node.api(), ""), [""; 0]);

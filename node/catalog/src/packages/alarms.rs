@@ -15,12 +15,20 @@ pub(super) static PACKAGE: Package = Package {
             name: "alarm",
             description: "Fires whenever a cron pattern matches",
             parameters: &[
-                Parameter::required("cron", "[second] minute hour day month weekday; months are 0-11 or jan-dec"),
+                Parameter::required(
+                    "cron",
+                    "[second] minute hour day month weekday; months are 0-11 or jan-dec. Or a macro such as @daily",
+                ),
+                Parameter::optional(
+                    "cronDialect",
+                    "openwhisk (default), or standard for months 1-12 and Sunday as 0 or 7",
+                ),
                 Parameter::optional("timezone", "An IANA time zone; the default is UTC"),
                 PAYLOAD,
                 START,
                 STOP,
                 Parameter::optional("maxTriggers", "The number of fires after which the feed is disabled"),
+                Parameter::optional("limitCronFields", "true refuses a pattern whose second is not 0"),
                 Parameter::optional("strict", "Has no effect, because fires are never delayed to spread load"),
             ],
             sample_input: r#"{"cron": "0 9 * * mon", "timezone": "Asia/Tokyo", "trigger_payload": {"job": "report"}}"#,

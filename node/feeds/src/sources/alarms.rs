@@ -2,23 +2,31 @@
 //!
 //! - `parameters`: validation of CREATE and UPDATE.
 //! - `timing`: an alarm's ticks, and the policy for late ones.
-//! - `cron`, `date`: OpenWhisk's cron dialect and date formats.
+//! - `cron`, `field`, `date`: cron patterns and date formats.
 //!
 //! Source: apache/openwhisk-package-alarms `action/alarmWebAction.js`, `provider/lib/`.
 
 mod cron;
 mod date;
+mod field;
 mod parameters;
 #[cfg(test)]
 mod tests;
 mod timing;
 
+use jiff::tz::TimeZone;
 use protocol::RawJson;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use self::timing::{Kind, Ticks, Timing};
+use self::{
+    cron::CronDialect,
+    timing::{Kind, Ticks, Timing},
+};
 use crate::source::{Connector, Delivery, Dialect, End, Event, Feed, Invalid, Parameters, Request, Schedule, Source};
+
+/// The number of `nextFires` in the results of CREATE and UPDATE.
+const NEXT_FIRES: usize = 3;
 
 /// Its configuration is `{"payload": object, "timing": Timing}`.
 pub struct Alarms;
@@ -69,14 +77,40 @@ impl Source for Alarms {
             members.push(("startDate", json!(timing.start.map(|date| date.given))));
             members.push(("stopDate", json!(timing.stop.map(|date| date.given))));
             members.extend(match timing.kind {
-                Kind::Cron { pattern, timezone, max_fires } => {
-                    vec![("cron", json!(pattern)), ("timezone", json!(timezone)), ("maxTriggers", json!(max_fires))]
+                Kind::Cron { pattern, shorthand, dialect, timezone, max_fires } => {
+                    vec![
+                        ("cron", json!(shorthand.unwrap_or(pattern))),
+                        ("cronDialect", json!(dialect)),
+                        ("timezone", json!(timezone)),
+                        ("maxTriggers", json!(max_fires)),
+                    ]
                 }
                 Kind::Interval { minutes } => vec![("minutes", json!(minutes))],
                 Kind::Once { date, delete } => vec![("date", date.given), ("deleteAfterFire", json!(delete))],
             });
         }
         members.into_iter().filter(|(_, value)| !value.is_null()).map(|(name, value)| (name.into(), value)).collect()
+    }
+
+    fn created(&self, feed: &Feed, _public_url: &str) -> Parameters {
+        let Ok(timing) = timing_of(&feed.config) else { return Parameters::new() };
+        let Ok(ticks) = Ticks::of(&timing) else { return Parameters::new() };
+        let (mut zone, mut warnings) = (TimeZone::UTC, Vec::new());
+        if let Kind::Cron { pattern, dialect, timezone, .. } = &timing.kind {
+            zone = cron::time_zone(timezone.as_deref()).unwrap_or(zone);
+            warnings.extend(cron::month_warning(pattern).filter(|_| dialect.is_none()));
+        }
+        let limit = self.max_fires(&feed.config).and_then(|limit| usize::try_from(limit).ok());
+        let fires: Vec<String> = std::iter::successors(ticks.after(timing.configured_ms), |tick| ticks.after(*tick))
+            .take(limit.map_or(NEXT_FIRES, |limit| limit.min(NEXT_FIRES)))
+            .map(|tick| date::display_in(tick, &zone))
+            .collect();
+        if fires.is_empty() {
+            let name = if matches!(timing.kind, Kind::Once { .. }) { "date" } else { "stopDate" };
+            warnings.push(format!("the alarm has no fire left and will be disabled. Set a later {name}"));
+        }
+        let warnings = (!warnings.is_empty()).then(|| ("warnings".to_owned(), warnings.into()));
+        warnings.into_iter().chain([("nextFires".to_owned(), fires.into())]).collect()
     }
 
     fn secrets(&self, _config: &Value) -> Vec<String> {
@@ -89,6 +123,12 @@ impl Source for Alarms {
             Timing { kind: Kind::Cron { max_fires, .. }, stop: None, .. } => max_fires,
             _ => None,
         }
+    }
+
+    fn needs_level_3(&self, config: &Value) -> Option<&'static str> {
+        let is_standard =
+            matches!(timing_of(config).ok()?.kind, Kind::Cron { dialect: Some(CronDialect::Standard), .. });
+        is_standard.then_some("cronDialect standard")
     }
 }
 

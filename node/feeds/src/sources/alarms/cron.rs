@@ -1,7 +1,4 @@
-//! Translates the dialect of the npm package `cron` 1.8.2, which OpenWhisk uses, to croner's.
-//!
-//! It numbers months from 0, has no weekday 7, and knows no `L`, `W`, `#`, `?`, year or `@` macro. If both day fields
-//! exclude some value, a day has to match only one of them.
+//! Cron patterns in two dialects, evaluated by croner. Neither knows `L`, `W`, `#`, `?` or a year.
 
 use croner::{
     Cron,
@@ -11,54 +8,74 @@ use jiff::{
     Timestamp,
     tz::{TimeZone, TimeZoneDatabase},
 };
+use serde::{Deserialize, Serialize};
+
+use super::{
+    field::{Field, MONTH_NAMES, Term},
+    timing::shorten,
+};
 
 /// Maximum length of a pattern in bytes: enough to list every value of every field.
 const MAX_PATTERN: usize = 1000;
 const DAYS_IN_MONTH: [u16; 12] = [31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
-
-struct Field {
-    max: u16,
-    /// The names of the values from 0.
-    names: &'static [&'static str],
-    /// Added to a value to get croner's.
-    shift: u16,
-}
-
-const FIELDS: [Field; 6] = [
-    Field { max: 59, names: &[], shift: 0 },
-    Field { max: 59, names: &[], shift: 0 },
-    Field { max: 23, names: &[], shift: 0 },
-    Field { max: 31, names: &[], shift: 0 },
-    Field {
-        max: 11,
-        names: &["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"],
-        shift: 1,
-    },
-    Field { max: 6, names: &["sun", "mon", "tue", "wed", "thu", "fri", "sat"], shift: 0 },
+/// Each pattern means the same in both dialects.
+const MACROS: [(&str, &str); 7] = [
+    ("@yearly", "0 0 1 jan *"),
+    ("@annually", "0 0 1 jan *"),
+    ("@monthly", "0 0 1 * *"),
+    ("@weekly", "0 0 * * sun"),
+    ("@daily", "0 0 * * *"),
+    ("@midnight", "0 0 * * *"),
+    ("@hourly", "0 * * * *"),
 ];
 
-/// A cron pattern in a time zone. It matches at least once in eight years.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum CronDialect {
+    /// The npm package `cron` 1.8.2. It numbers months from 0 and has no weekday 7. If both day fields exclude some
+    /// value, a day has to match only one of them.
+    #[default]
+    OpenWhisk,
+    /// Vixie cron. If neither day field starts with `*`, a day has to match only one of them.
+    Standard,
+}
+
+/// A cron pattern in a time zone. It matches at least once in 40 years.
 pub(super) struct Pattern {
     cron: Cron,
     zone: TimeZone,
 }
 
 impl Pattern {
-    /// `None` if `text` is invalid or matches no date.
-    pub(super) fn parse(text: &str, zone: TimeZone) -> Option<Self> {
-        let translated = translate(text)?;
-        // Like Vixie cron, treat `30 2,14 * * *` as fixed times, which a clock change neither skips nor repeats.
-        let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard);
-        let mut cron = parser.dom_and_dow(true).build().parse(&translated).ok()?;
-        let (days, months) = (cron.pattern.days.values(), cron.pattern.months.values());
-        // croner would decide this by a literal `*`, but OpenWhisk also takes `1-31` for an unrestricted field.
-        if days.len() < 31 && cron.pattern.days_of_week.values().len() < 7 {
-            cron = parser.dom_and_dow(false).build().parse(&translated).ok()?;
-        } else if months.iter().all(|month| days.iter().all(|day| *day > DAYS_IN_MONTH[usize::from(month - 1)])) {
-            // croner would search up to the year 5000 for 30 February.
-            return None;
+    /// Fails with the cause and remedy if `text` is invalid or matches no date. A macro must be [expanded](expand).
+    pub(super) fn parse(text: &str, dialect: CronDialect, zone: TimeZone) -> Result<Self, String> {
+        let [second, minute, hour, day, month, weekday] = fields(text)?;
+        let mut translated = Vec::new();
+        for (field, text) in [(Field::SECOND, second), (Field::MINUTE, minute), (Field::HOUR, hour)] {
+            translated.push(field.terms(text)?.iter().map(Term::text).collect::<Vec<_>>().join(","));
         }
-        Some(Self { cron, zone })
+        let (month_field, weekday_field) = match dialect {
+            CronDialect::OpenWhisk => (Field::OPENWHISK_MONTH, Field::OPENWHISK_WEEKDAY),
+            CronDialect::Standard => (Field::MONTH, Field::WEEKDAY),
+        };
+        let (days, months) = (Field::DAY.indices(day)?, month_field.indices(month)?);
+        let weekdays = weekday_field.indices(weekday)?;
+        let needs_both_days = match dialect {
+            CronDialect::OpenWhisk => days.len() == 31 || weekdays.len() == 7,
+            CronDialect::Standard => day.starts_with('*') || weekday.starts_with('*'),
+        };
+        // croner would search up to the year 5000 for 30 February.
+        if needs_both_days && months.iter().all(|month| days[0] >= DAYS_IN_MONTH[usize::from(*month)]) {
+            let (day, months) = (days[0] + 1, month_names(&months));
+            return Err(format!("there is no day {day} in {months}. Change the day of month or the month field"));
+        }
+        for (indices, first, count) in [(days, 1, 31), (months, 1, 12), (weekdays, 0, 7)] {
+            let list = || indices.iter().map(|index| (index + first).to_string()).collect::<Vec<_>>().join(",");
+            translated.push(if needs_both_days && indices.len() == count { "*".to_owned() } else { list() });
+        }
+        // Like Vixie cron, treat `30 2,14 * * *` as fixed times, which a clock change neither skips nor repeats.
+        let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).dom_and_dow(needs_both_days);
+        Ok(Self { cron: parser.build().parse(&translated.join(" ")).map_err(|error| error.to_string())?, zone })
     }
 
     /// The first match after `after_ms`.
@@ -77,43 +94,48 @@ pub(super) fn time_zone(name: Option<&str>) -> Option<TimeZone> {
     }
 }
 
-/// croner checks what remains: field minima, reversed ranges and steps of zero.
-fn translate(text: &str) -> Option<String> {
-    let mut fields: Vec<&str> = text.split_whitespace().take(FIELDS.len() + 1).collect();
-    if fields.len() == 5 {
-        fields.insert(0, "0");
-    }
-    if fields.len() != FIELDS.len() || text.len() > MAX_PATTERN {
-        return None;
-    }
-    let translated = fields
-        .iter()
-        .zip(&FIELDS)
-        .map(|(text, field)| Some(text.split(',').map(|term| field.term(term)).collect::<Option<Vec<_>>>()?.join(",")));
-    Some(translated.collect::<Option<Vec<_>>>()?.join(" "))
+/// The pattern that a macro such as `@daily` stands for.
+pub(super) fn expand(text: &str) -> Option<&'static str> {
+    let is_named = |name: &str| text.len() <= MAX_PATTERN && name.eq_ignore_ascii_case(text.trim());
+    MACROS.iter().find(|(name, _)| is_named(name)).map(|(_, pattern)| *pattern)
 }
 
-impl Field {
-    fn term(&self, term: &str) -> Option<String> {
-        let (range, step) = match term.split_once('/') {
-            Some((range, step)) => (range, format!("/{}", number(step)?)),
-            None => (term, String::new()),
-        };
-        Some(match range.split_once('-') {
-            Some((first, last)) => format!("{}-{}{step}", self.value(first)?, self.value(last)?),
-            None if range == "*" => format!("*{step}"),
-            None if step.is_empty() => self.value(range)?.to_string(),
-            // The end is spelled out because croner's weekdays run to 7.
-            None => format!("{}-{}{step}", self.value(range)?, self.max + self.shift),
-        })
-    }
-
-    fn value(&self, text: &str) -> Option<u16> {
-        let named = (0..).zip(self.names).find(|(_, name)| name.eq_ignore_ascii_case(text)).map(|(value, _)| value);
-        named.or_else(|| number(text)).filter(|value| *value <= self.max).map(|value| value + self.shift)
-    }
+/// OpenWhisk's test for `limitCronFields`, which also refuses a single second other than 0.
+pub(super) fn has_seconds(text: &str) -> bool {
+    fields(text).is_ok_and(|[second, ..]| second != "0")
 }
 
-fn number(text: &str) -> Option<u16> {
-    text.parse().ok().filter(|_| !text.starts_with('+'))
+/// Says what the months of `text` mean in OpenWhisk's dialect, if any is a number. `*/3` is the same in both dialects.
+pub(super) fn month_warning(text: &str) -> Option<String> {
+    let [.., month, _] = fields(text).ok()?;
+    let is_numeric = |term: &str| term.split('/').next().is_some_and(|range| range.contains(char::is_numeric));
+    let months = Field::OPENWHISK_MONTH.indices(month).ok().filter(|_| month.split(',').any(is_numeric))?;
+    let (month, names) = (shorten(month), month_names(&months));
+    Some(format!(
+        "the cron pattern's month '{month}' means {names}, because OpenWhisk counts months from 0. Write month names \
+         (jan to dec), or set cronDialect to standard, in which January is 1"
+    ))
+}
+
+fn month_names(indices: &[u16]) -> String {
+    indices.iter().map(|index| MONTH_NAMES[usize::from(*index)]).collect::<Vec<_>>().join(",")
+}
+
+/// The six fields, from the second to the day of week.
+fn fields(text: &str) -> Result<[&str; 6], String> {
+    if text.len() > MAX_PATTERN {
+        return Err(format!("it is longer than {MAX_PATTERN} bytes. Use ranges and steps"));
+    }
+    if text.trim_start().starts_with('@') {
+        return Err(format!("it is not one of {}", MACROS.map(|(name, _)| name).join(", ")));
+    }
+    match text.split_whitespace().collect::<Vec<_>>()[..] {
+        [minute, hour, day, month, weekday] => Ok(["0", minute, hour, day, month, weekday]),
+        [second, minute, hour, day, month, weekday] => Ok([second, minute, hour, day, month, weekday]),
+        ref other => Err(format!(
+            "it needs 5 or 6 fields and has {}. Write '[second] minute hour day-of-month month day-of-week', such as \
+             '0 9 * * mon-fri', or a macro such as @daily",
+            other.len()
+        )),
+    }
 }

@@ -34,6 +34,15 @@ fn parse_text(text: &str) -> Option<Timestamp> {
     text.parse().ok().or_else(civil).or_else(|| DateTimeParser::new().parse_timestamp(text).ok())
 }
 
+/// `ms` in ISO 8601, in whole seconds and with the offset of `zone`.
+pub(super) fn display_in(ms: u64, zone: &TimeZone) -> String {
+    match Timestamp::from_second((ms / 1000).cast_signed()) {
+        Ok(instant) if zone.to_offset(instant).is_zero() => instant.to_string(),
+        Ok(instant) => instant.display_with_offset(zone.to_offset(instant)).to_string(),
+        Err(_) => ms.to_string(),
+    }
+}
+
 /// `ms` in ISO 8601, for messages.
 pub(super) fn display(ms: u64) -> String {
     let instant = i64::try_from(ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());

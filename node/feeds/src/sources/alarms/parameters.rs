@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{
+    cron::{self, CronDialect},
     date::Date,
     timing::{DeleteAfterFire, Kind, MINUTE_MS, Ticks, Timing, compile, shorten},
 };
@@ -30,9 +31,12 @@ pub(super) fn create(request: &Request<'_>) -> Result<Timing, Invalid> {
             Timing { start: Some(Date { given: json!(ms), ms }), ..timing(Kind::Interval { minutes }) }
         }
         _ => {
-            let (pattern, timezone) = (text(required("cron", "alarms")?), given(request, "timezone").map(text));
-            compile(&pattern, timezone.as_deref())?;
-            let kind = Kind::Cron { pattern, timezone, max_fires: max_fires(request)? };
+            let (pattern, shorthand) = expanded(required("cron", "alarms")?);
+            let dialect = given(request, "cronDialect").map(cron_dialect).transpose()?;
+            let timezone = given(request, "timezone").map(text);
+            compile(&pattern, dialect, timezone.as_deref())?;
+            check_granularity(request)?;
+            let kind = Kind::Cron { pattern, shorthand, dialect, timezone, max_fires: max_fires(request)? };
             Timing { strict: strict(request).unwrap_or(false), ..timing(kind) }
         }
     };
@@ -79,14 +83,18 @@ pub(super) fn update(request: &Request<'_>, mut timing: Timing) -> Result<Timing
                 *current = minutes(value)?;
             }
         }
-        Kind::Cron { pattern, timezone, .. } => {
+        Kind::Cron { pattern, shorthand, dialect, timezone, .. } => {
             if let Some(value) = changed("cron") {
-                *pattern = text(value);
+                (*pattern, *shorthand) = expanded(value);
+            }
+            if let Some(value) = changed("cronDialect") {
+                *dialect = Some(cron_dialect(value)?);
             }
             if let Some(value) = changed("timezone") {
                 *timezone = Some(text(value));
             }
-            compile(pattern, timezone.as_deref())?;
+            compile(pattern, *dialect, timezone.as_deref())?;
+            check_granularity(request)?;
             new_strict = strict(request);
         }
     }
@@ -146,6 +154,32 @@ fn invalid(message: &str) -> Invalid {
 fn integer(value: &Value) -> Option<i64> {
     let number = value.as_f64().or_else(|| value.as_str()?.trim().parse().ok())?;
     (number.fract() == 0.0).then_some(number as i64)
+}
+
+/// The pattern of the parameter `cron`, and the macro if it is one.
+fn expanded(value: &Value) -> (String, Option<String>) {
+    let given = text(value);
+    match cron::expand(&given) {
+        Some(pattern) => (pattern.to_owned(), Some(given)),
+        None => (given, None),
+    }
+}
+
+fn cron_dialect(value: &Value) -> Result<CronDialect, Invalid> {
+    match text(value).trim().to_ascii_lowercase().as_str() {
+        "openwhisk" => Ok(CronDialect::OpenWhisk),
+        "standard" => Ok(CronDialect::Standard),
+        _ => Err(invalid("cronDialect parameter must be one of [openwhisk, standard].")),
+    }
+}
+
+/// As in OpenWhisk, `limitCronFields` is not stored, and applies only to the pattern of the same request.
+fn check_granularity(request: &Request<'_>) -> Result<(), Invalid> {
+    let is_limited = given(request, "limitCronFields").is_some_and(|value| !text(value).eq_ignore_ascii_case("false"));
+    if is_limited && given(request, "cron").is_some_and(|pattern| cron::has_seconds(&text(pattern))) {
+        return Err(invalid("cron pattern is limited to 5 fields with 1 minute as the finest granularity"));
+    }
+    Ok(())
 }
 
 fn minutes(value: &Value) -> Result<u64, Invalid> {

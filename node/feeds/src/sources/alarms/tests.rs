@@ -1,5 +1,7 @@
 //! Alarms in simulated time.
 
+mod readable;
+
 use jiff::{Timestamp, tz::TimeZone};
 use proptest::prelude::*;
 use protocol::FullyQualifiedName;
@@ -84,15 +86,15 @@ fn patterns_mean_what_they_mean_in_openwhisk() {
 #[test]
 fn invalid_and_impossible_patterns_are_refused() {
     let invalid = "0 0 1 12 *|0 0 * * 7|* * * *|* * * * * * *|*/0 * * * *|5-3 * * * *|/5 * * * *|1* * * * *|0 0 L * *|\
-                   0 0 ? * *|0 0 * * 5#2|@daily|0 0 0 * *|1,,2 * * * *|+1 * * * *|60 * * * *|0 0 * * monday";
+                   0 0 ? * *|0 0 * * 5#2|@reboot|0 0 0 * *|1,,2 * * * *|+1 * * * *|60 * * * *|0 0 * * monday";
     // OpenWhisk accepts these, and fires on 1 February, on 1 April and June, only on Friday, and in minute 1.
     let misread = "0 0 30 feb *|0 0 31 3,5 *|0 0 * * fri-sun|mon * * * *";
     for pattern in invalid.split('|').chain(misread.split('|')) {
-        let error = configure("alarm", None, &json!({ "cron": pattern }), NOW).err();
-        assert_eq!(error, Some(format!("cron pattern '{pattern}' is not valid")));
+        let error = configure("alarm", None, &json!({ "cron": pattern }), NOW).err().unwrap();
+        assert!(error.starts_with(&format!("cron pattern '{pattern}' is not valid: ")), "{error}");
     }
     let long = configure("alarm", None, &json!({ "cron": "1,".repeat(500) + "1 * * * *" }), NOW).err().unwrap();
-    assert!(long.ends_with("…' is not valid") && long.len() < 300, "{long}");
+    assert!(long.contains("…' is not valid: it is longer than 1000 bytes") && long.len() < 350, "{long}");
     // 2100 is no leap year.
     assert_eq!(
         Alarms.next(&create("alarm", json!({ "cron": "0 0 29 feb *" })), ms("2096-03-01")),
@@ -119,9 +121,10 @@ fn create_reports_the_first_problem_in_openwhisks_words() {
         ("interval", json!({ "minutes": 1e30 }), "the minutes parameter must not be greater than 5256000"),
         ("interval", json!({ "minutes": 1, "maxTriggers": 1, "stopDate": past }), "maxTriggers is not supported for the interval trigger feed"),
         ("alarm", json!({ "cron": "" }), "alarms trigger feed is missing the cron parameter"),
-        ("alarm", json!({ "cron": 5 }), "cron pattern '5' is not valid"),
-        ("alarm", json!({ "cron": "x", "timezone": "Mars/Olympus" }), "Invalid timezone."),
-        ("alarm", json!({ "cron": cron, "timezone": "Etc/Unknown" }), "Invalid timezone."),
+        ("alarm", json!({ "cron": 5 }), "cron pattern '5' is not valid: it needs 5 or 6 fields and has 1. Write '[second] minute hour day-of-month month day-of-week', such as '0 9 * * mon-fri', or a macro such as @daily"),
+        ("alarm", json!({ "cron": cron, "cronDialect": "quartz" }), "cronDialect parameter must be one of [openwhisk, standard]."),
+        ("alarm", json!({ "cron": "x", "timezone": "Mars/Olympus" }), "Invalid timezone. Use an IANA name such as Europe/Berlin, not 'Mars/Olympus'"),
+        ("alarm", json!({ "cron": cron, "timezone": "Etc/Unknown" }), "Invalid timezone. Use an IANA name such as Europe/Berlin, not 'Etc/Unknown'"),
         ("alarm", json!({ "cron": cron, "maxTriggers": "many" }), "the maxTriggers parameter must be an integer"),
         ("alarm", json!({ "cron": cron, "startDate": past, "stopDate": "x" }), "startDate parameter '2029-12-31' must be in the future"),
         ("alarm", json!({ "cron": cron, "maxTriggers": 1, "stopDate": day2 }), "maxTriggers is not allowed when the stopDate parameter is specified"),
@@ -159,7 +162,7 @@ fn read_has_openwhisks_members_and_update_changes_only_those_given() {
     assert_eq!(Alarms.next(&alarm, ms(NOW)), Ok(ms("2030-01-02")));
 
     assert_eq!(update(&alarm, json!({ "minutes": 1 })).err().unwrap(), "no updatable parameters were specified");
-    assert_eq!(update(&alarm, json!({ "cron": "x" })).err().unwrap(), "cron pattern 'x' is not valid");
+    assert!(update(&alarm, json!({ "cron": "x" })).err().unwrap().starts_with("cron pattern 'x' is not valid: "));
     assert_eq!(
         update(&alarm, json!({ "startDate": "2030-02-01" })).err().unwrap(),
         "startDate parameter '2030-02-01' must be less than the stopDate parameter '2030-02-01'"
@@ -244,6 +247,7 @@ fn a_long_outage_leaves_one_gap_but_a_once_still_fires() {
 fn the_stored_form_stays_readable() {
     let stored = [
         r#"{"kind":{"cron":{"pattern":"0 9 * * *","timezone":"Asia/Tokyo","max_fires":3}},"strict":true,"configured_ms":1}"#,
+        r#"{"kind":{"cron":{"pattern":"0 0 * * *","shorthand":"@daily","dialect":"standard"}},"configured_ms":1}"#,
         r#"{"kind":{"interval":{"minutes":5}},"start":{"given":7,"ms":7},"stop":{"given":9,"ms":9},"configured_ms":1}"#,
         r#"{"kind":{"once":{"date":{"given":"x","ms":7},"delete":"rules"}},"configured_ms":1}"#,
     ];

@@ -4,7 +4,7 @@ use protocol::RawJson;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    cron::{self, Pattern},
+    cron::{self, CronDialect, Pattern},
     date::{self, Date},
 };
 use crate::source::{End, Event, Invalid, MAX_BATCH_BYTES, MAX_BATCH_EVENTS};
@@ -35,6 +35,12 @@ pub(super) struct Timing {
 pub(super) enum Kind {
     Cron {
         pattern: String,
+        /// The macro that `pattern` was expanded from, for READ. Nodes that know no macros run `pattern`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        shorthand: Option<String>,
+        /// Present if the user chose one.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        dialect: Option<CronDialect>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         timezone: Option<String>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -68,7 +74,7 @@ pub(super) struct Ticks<'a> {
 impl<'a> Ticks<'a> {
     pub(super) fn of(timing: &'a Timing) -> Result<Self, Invalid> {
         let pattern = match &timing.kind {
-            Kind::Cron { pattern, timezone, .. } => Some(compile(pattern, timezone.as_deref())?),
+            Kind::Cron { pattern, dialect, timezone, .. } => Some(compile(pattern, *dialect, timezone.as_deref())?),
             Kind::Interval { .. } | Kind::Once { .. } => None,
         };
         Ok(Self { timing, pattern })
@@ -140,9 +146,13 @@ pub(super) fn initialization_error(cause: &str) -> End {
     End::Disable(format!("Automatically disabled after receiving error on trigger initialization: {cause}"))
 }
 
-pub(super) fn compile(pattern: &str, timezone: Option<&str>) -> Result<Pattern, Invalid> {
-    let zone = cron::time_zone(timezone).ok_or_else(|| Invalid("Invalid timezone.".into()))?;
-    Pattern::parse(pattern, zone).ok_or_else(|| Invalid(format!("cron pattern '{}' is not valid", shorten(pattern))))
+pub(super) fn compile(pattern: &str, dialect: Option<CronDialect>, timezone: Option<&str>) -> Result<Pattern, Invalid> {
+    let zone = cron::time_zone(timezone).ok_or_else(|| {
+        let name = shorten(timezone.unwrap_or_default());
+        Invalid(format!("Invalid timezone. Use an IANA name such as Europe/Berlin, not '{name}'"))
+    })?;
+    Pattern::parse(pattern, dialect.unwrap_or_default(), zone)
+        .map_err(|cause| Invalid(format!("cron pattern '{}' is not valid: {cause}", shorten(pattern))))
 }
 
 /// The start of a user's `text`, for a message.

@@ -30,11 +30,11 @@ export const SOURCES: Source[] = [
         label: 'Cron pattern',
         placeholder: '0 9 * * mon-fri',
         description:
-          'Second (optional), minute, hour, day, month, weekday. Write months as jan to dec: numbers start at 0.',
+          'Second (optional), minute, hour, day, month, weekday; or @daily. Write months as jan to dec: numbers start at 0.',
       },
       { parameter: 'timezone', label: 'Time zone', placeholder: 'UTC', isOptional: true },
     ],
-    example: PAYLOAD,
+    example: '{"cronDialect": "standard", "trigger_payload": {"job": "report"}}',
   },
   {
     label: 'Interval',
