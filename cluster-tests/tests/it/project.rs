@@ -1,5 +1,6 @@
 //! The project commands: init, dev, deploy, undeploy and export.
 
+mod apis;
 mod compatibility;
 mod deploy;
 mod dev;

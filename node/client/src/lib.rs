@@ -9,6 +9,7 @@
 //! | `name` | [`Name`] and [`Scope`]: qualified names |
 //! | [`source`] | a file, archive or folder becomes the code of an action |
 //! | [`text`] | reading the files that users write |
+//! | `yaml`, `problem`, `swagger` | YAML with locations, and API documents; shared with the project commands |
 //! | [`output`], [`progress`] | the terminal |
 //! | `error` | [`Error`]: one line and an exit code |
 //!
@@ -20,10 +21,16 @@ mod connection;
 mod error;
 mod name;
 pub mod output;
+#[doc(hidden)]
+pub mod problem;
 pub mod progress;
 mod properties;
 pub mod source;
+#[doc(hidden)]
+pub mod swagger;
 pub mod text;
+#[doc(hidden)]
+pub mod yaml;
 
 pub use self::{
     client::{Client, Collection, Invocation, Lifecycle, Method, Outcome, Reply, Route},

@@ -5,8 +5,9 @@
 //! | `gateway` | [`Gateway`], which holds the parts together |
 //! | `manage` | creating, reading and deleting APIs |
 //! | `request` | OpenWhisk's `apidoc` argument |
+//! | `preview` | what a creation would store, for deployments |
 //! | `stored` | the replicated documents |
-//! | `swagger` | validating, compiling and editing Swagger documents |
+//! | `swagger` | converting, validating, compiling and editing Swagger documents |
 //! | `table`, `router` | the routing table in memory, and one API's path templates |
 //! | [`domains`] | custom host names |
 //! | [`policy`] | keys, tokens, rate limits and sharing |
@@ -21,6 +22,7 @@ mod error;
 mod gateway;
 mod manage;
 pub mod policy;
+mod preview;
 mod request;
 mod router;
 mod stored;
@@ -37,3 +39,5 @@ pub use self::{
     table::{Api, Matched, Resolution},
     usage::Recorder,
 };
+#[doc(hidden)]
+pub use self::{preview::preview, swagger::import::normalize};

@@ -26,7 +26,7 @@ use crate::{
     stored::{ApiCount, StoredApi, api_key, split_key},
     swagger::{
         edit::{self, Endpoint},
-        paths,
+        import, paths,
     },
 };
 
@@ -98,9 +98,7 @@ impl Gateway {
     async fn import(&self, caller: &Identity, mut swagger: Value, origin: String) -> Result<Exported, GatewayError> {
         let namespace = caller.namespace.clone();
         let prepared = blocking(move || {
-            let definition = Definition::compile(&swagger, &namespace)?;
-            swagger["basePath"] = Value::from(&*definition.base_path);
-            edit::complete(&mut swagger, &definition, &origin);
+            let definition = import::prepare(&mut swagger, &namespace, &origin)?;
             Ok((swagger, definition))
         });
         let (swagger, Definition { base_path, policy, .. }) = prepared.await?;
@@ -248,6 +246,16 @@ pub async fn release_namespace(groups: &Groups, namespace: &EntityName) -> Resul
     Err(GatewayError::Contended)
 }
 
+/// The JSON text of a valid document, and its routes.
+pub(crate) fn storable(swagger: &Value, namespace: &EntityName) -> Result<(String, Definition), String> {
+    let json = swagger.to_string();
+    if json.len() > MAX_SWAGGER_BYTES {
+        return Err(format!("The API would have {} bytes; the limit is {MAX_SWAGGER_BYTES}.", json.len()));
+    }
+    check_complexity(&json)?;
+    Ok((json, Definition::compile(swagger, namespace)?))
+}
+
 type Entry = (String, Versioned<StoredApi>);
 
 /// The APIs of a namespace as stored on this node, and the transactions that change them.
@@ -278,12 +286,7 @@ impl StoredApis {
 
     /// Validates `swagger` and stores it under its base path.
     fn put(&self, gateway: &Gateway, swagger: &Value) -> Result<MetaTxn, GatewayError> {
-        let json = swagger.to_string();
-        if json.len() > MAX_SWAGGER_BYTES {
-            return Err(format!("The API would have {} bytes; the limit is {MAX_SWAGGER_BYTES}.", json.len()).into());
-        }
-        check_complexity(&json)?;
-        let Definition { base_path, title, segments, .. } = Definition::compile(swagger, &self.namespace)?;
+        let (json, Definition { base_path, title, segments, .. }) = storable(swagger, &self.namespace)?;
         let key = api_key(&self.namespace, &base_path);
         let old = self.entries.iter().find(|(other, _)| *other == key).map(|(_, stored)| &stored.value);
         let api = StoredApi {

@@ -3,16 +3,16 @@
 use protocol::{EntityName, EntityPath, FullyQualifiedName};
 use serde_json::Value;
 
-use crate::swagger::{self, ResponseType, edit::Endpoint, target::WEB_PREFIX};
+use crate::swagger::{self, ResponseType, edit::Endpoint, import::normalize, target::WEB_PREFIX};
 
 /// A parsed JSON object takes about 700 bytes, however short its text is.
-const MAX_OBJECTS: usize = 50_000;
+pub(crate) const MAX_OBJECTS: usize = 50_000;
 
 /// A request to create or change an API.
 pub struct Creation(pub(crate) Form);
 
 pub(crate) enum Form {
-    /// Replaces the API with the document's base path.
+    /// Replaces the API with the document's base path. The document is [`normalize`]d.
     Swagger { swagger: Value, origin: String },
     /// Adds an operation to the API with the base path or name `api`. `title` names it if it is new.
     Endpoint { api: String, title: Option<String>, endpoint: Box<Endpoint> },
@@ -51,6 +51,7 @@ impl Creation {
             if swagger.get("openapi").is_none() {
                 require(&swagger, "swagger", &["basePath", "paths", "info"], ".")?;
             }
+            let swagger = normalize(swagger).map_err(|reason| format!("{}{reason}", Self::FAILURE))?;
             return Ok(Self(Form::Swagger { swagger, origin: origin.to_owned() }));
         }
         require(&apidoc, "apidoc", &["gatewayBasePath", "gatewayPath", "gatewayMethod"], "")?;

@@ -1,5 +1,6 @@
 //! Validates a Swagger 2.0 document and compiles it into routes.
 //!
+//! - `import`, `openapi`: the form in which a document is stored, and OpenAPI 3.
 //! - `paths`: base paths and path templates.
 //! - `assembly`: the steps in `x-ibm-configuration`, which name each operation's action.
 //! - `target`: web action URLs.
@@ -11,6 +12,8 @@
 mod assembly;
 mod cors;
 pub(crate) mod edit;
+pub(crate) mod import;
+mod openapi;
 pub(crate) mod paths;
 pub(crate) mod target;
 #[cfg(test)]
@@ -69,7 +72,7 @@ impl Definition {
     /// Compiles the document of an API of `namespace`.
     pub(crate) fn compile(swagger: &Value, namespace: &EntityName) -> Result<Self, String> {
         if swagger.get("openapi").is_some() || swagger.get("swagger").is_some_and(|version| !is_version_2(version)) {
-            return Err("Only Swagger 2.0 documents are supported.".to_owned());
+            return Err("Only Swagger 2.0 documents and those with 'openapi' 3.0 or 3.1 are supported.".to_owned());
         }
         let base_path = paths::base_path(text(&swagger["basePath"], "basePath")?)?;
         let configuration = configuration(swagger)?;

@@ -7,7 +7,7 @@ use std::{
 };
 
 use serde_json::Value;
-use whisp_client::text;
+use whisp_client::{swagger, text};
 
 use crate::{
     Error, Problem, Project,
@@ -102,7 +102,20 @@ impl ProjectFiles {
         reading.project.directory_name = real_root.file_name().unwrap_or_default().to_string_lossy().into_owned();
         reading.project.deployment_file = deployment_file;
         reading.project.warnings.splice(0..0, difference);
+        match purpose {
+            Purpose::Deploy => reading.project.warnings.extend(self.joined_params()),
+            // The next word may be `--dry-run`, and nothing else would stop the deletion.
+            Purpose::Undeploy => reading.problems.extend(self.joined_params()),
+        }
         Ok(reading)
+    }
+
+    /// Points out each `--param KEY=VALUE`. What follows the `=` may be a secret.
+    fn joined_params(&self) -> impl Iterator<Item = Problem> {
+        self.param.iter().step_by(2).filter_map(|key| key.split_once('=')).map(|(name, _)| {
+            let cause = format!("the key `{name}=...` contains `=` and took the next word as its value");
+            Location::whole("--param").problem(format!("{cause}; to set `{name}`, write a space instead"))
+        })
     }
 
     /// A warning if wskdeploy, which looks in the project's directory, would not read the deployment file `chosen`.
@@ -181,8 +194,13 @@ fn read_yaml(path: &Path) -> Result<Node, Problem> {
     yaml::parse(&name, &read_text(path, &name)?)
 }
 
+/// Reads a Swagger or OpenAPI file. Problems call it `name`.
+pub(crate) fn read_api(path: &Path, name: &str) -> Result<Value, Problem> {
+    swagger::parse(name, &read_text(path, name)?)
+}
+
 /// Reads JSON or YAML without expanding variables. Problems call the file `name`.
-pub(crate) fn read_document(path: &Path, name: &str) -> Result<Value, Problem> {
+fn read_document(path: &Path, name: &str) -> Result<Value, Problem> {
     let text = read_text(path, name)?;
     serde_json::from_str(&text).or_else(|_| yaml::parse(name, &text).map(|node| node.to_json()))
 }

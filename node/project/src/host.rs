@@ -217,6 +217,15 @@ impl Host {
         Ok(rows.into_iter().map(|row| (base_path(&row.value), row.value)).collect())
     }
 
+    /// Whether the host has a route of Whisp's gateway that OpenWhisk lacks.
+    pub fn has_whisp_gateway(&self) -> Result<bool, Error> {
+        match self.client.get(&Route::new(["namespaces", &self.namespace, "apis"])) {
+            Ok(_) => Ok(true),
+            Err(error) if matches!(error.status(), Some(400 | 403..=405)) => Ok(false),
+            Err(error) => Err(error.context("cannot list the APIs")),
+        }
+    }
+
     /// A management action of the gateway. OpenWhisk's takes the tenant from `spaceguid`.
     pub fn gateway(&self, action: &str) -> Route {
         let tenant = self.client.key().split(':').next().unwrap_or_default();

@@ -71,6 +71,7 @@ fn routes_are_created_listed_exported_and_deleted() {
     assert_eq!(whisp.json(&words("api get Library --full"))["gwApiUrl"], format!("{url}/library"));
 
     let document = whisp.json(&words("api get /library"));
+    assert_eq!(document["paths"]["/books/{id}"]["put"]["parameters"][0]["description"], "Default description for 'id'");
     let (as_json, as_yaml) = (ok("api get /library"), ok("api get /library --format YAML"));
     assert!(as_yaml.contains("basePath: /library\n"), "{as_yaml}");
     for (name, text) in [("a.json", as_json), ("a.yaml", as_yaml)] {
@@ -96,7 +97,7 @@ fn routes_are_created_listed_exported_and_deleted() {
         (1, "api create /a fetch shop/books", "'fetch' is not a valid API verb"),
         (1, "api create /a/{id} get shop/books", "add --response-type http"),
         (1, "api create /a get", "Expected [BASE_PATH] PATH VERB ACTION"),
-        (1, "api create -c broken.yml", "line "),
+        (1, "api create -c broken.yml", "broken.yml:"),
         (1, "api create -c partial.json", "it has no 'basePath'"),
         (2, "api create -c absent.json", "does not exist"),
         (1, "api get /absent", "API does not exist for basepath /absent"),

@@ -91,3 +91,16 @@ fn a_dry_run_finds_the_actions_that_the_host_would_refuse() {
     user.write("manifest.yaml", manifest("code: '#!/bin/sh', runtime: go", 0, 50));
     user.ok(&["deploy"]);
 }
+
+#[test]
+fn a_param_with_an_equals_sign_is_pointed_out() {
+    let (node, user) = start(dev_options());
+    user.write("manifest.yaml", "packages: {p: {inputs: {token: x}}}");
+    user.ok(&["deploy"]);
+    let before = snapshot(&node.api());
+    for command in ["deploy", "undeploy"] {
+        let text = problems(&user, &[command, "--param", "token=hunter2", "--dry-run"]);
+        assert!(text.contains("to set `token`, write a space instead") && !text.contains("hunter2"), "{text}");
+    }
+    assert_eq!(snapshot(&node.api()), before);
+}

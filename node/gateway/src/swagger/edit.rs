@@ -10,6 +10,7 @@ use serde_json::{Map, Value, json};
 use super::{
     CONFIGURATION, Definition, Operation, ResponseType,
     assembly::{HEADER_PREFIX, SWITCH},
+    import::add_slashes,
     is_operation,
     target::{REQUEST_PATH, WEB_PREFIX},
 };
@@ -42,6 +43,7 @@ pub(crate) fn new_document(base_path: &str, title: &str) -> Value {
 /// members, so that replacing an action does not lift a policy.
 pub(crate) fn add(swagger: &mut Value, endpoint: &Endpoint) {
     let Endpoint { path, method, action, response_type, .. } = endpoint;
+    let path = &stored_path(swagger, path);
     let (verb, mut operation) = take(swagger, path, method).unwrap_or_else(|| {
         (method.to_lowercase(), json!({ "responses": { "default": { "description": "Default response" } } }))
     });
@@ -110,6 +112,7 @@ fn x_openwhisk(action: &FullyQualifiedName, url: &str) -> Value {
 /// # Errors
 /// OpenWhisk's text if there is no such path or operation.
 pub(crate) fn remove(swagger: &mut Value, path: &str, verb: Option<&str>) -> Result<(), String> {
+    let path = &stored_path(swagger, path);
     let verbs = |swagger: &Value| -> Vec<String> {
         let names = swagger["paths"][path].as_object().into_iter().flat_map(Map::keys);
         names.filter(|name| is_operation(name)).cloned().collect()
@@ -132,6 +135,12 @@ pub(crate) fn remove(swagger: &mut Value, path: &str, verb: Option<&str>) -> Res
         paths.remove(path);
     }
     Ok(())
+}
+
+/// The key of `path`, with or without its slash. Earlier releases stored paths without one, and callers may name them so.
+fn stored_path(swagger: &mut Value, path: &str) -> String {
+    // A document with both forms of a path keeps them apart.
+    if add_slashes(swagger).is_err() || path.starts_with('/') { path.to_owned() } else { format!("/{path}") }
 }
 
 /// Removes an operation and its case. Returns its key in the path, and its value.

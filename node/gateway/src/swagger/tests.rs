@@ -119,6 +119,38 @@ fn a_minimal_document_is_completed_for_clients() {
 }
 
 #[test]
+fn paths_get_a_leading_slash() {
+    let get = json!({ "get": {} });
+    let with = |paths: Value| json!({ "basePath": "/", "info": {}, "paths": paths });
+    let old = with(json!({ "time": get, "": get, "/a": get, "x-note": 1 }));
+    let expected = with(json!({ "/time": get, "/": get, "/a": get, "x-note": 1 }));
+    assert_eq!(import::normalize(old.clone()), Ok(expected));
+    let both = with(json!({ "time": get, "/time": { "put": {} } }));
+    assert!(import::normalize(both.clone()).unwrap_err().starts_with("The paths 'time' and '/time' are the same."));
+
+    // Documents that an earlier release stored.
+    for path in ["time", "/time"] {
+        let (mut old, mut both) = (old.clone(), both.clone());
+        edit::remove(&mut old, path, Some("GET")).unwrap();
+        assert_eq!(summary(&old), ["GET /", "GET /a"]);
+        edit::remove(&mut both, path, None).unwrap();
+        assert_eq!(summary(&both), [if path == "time" { "PUT /time" } else { "GET time" }]);
+    }
+    let mut old = old;
+    edit::add(&mut old, &endpoint("GET", "/time", "/me/a", Value::Null));
+    assert_eq!(summary(&old), ["GET /", "GET /a", "GET /time me/a []"]);
+}
+
+#[test]
+fn a_document_fits_into_a_listing() {
+    let nested = |levels| (0..levels).fold(json!(1), |inner, _| json!({ "x-a": inner }));
+    let deepest = import::normalize(nested(120)).unwrap();
+    let listing = json!({ "apis": [{ "value": { "apidoc": deepest } }] });
+    assert_eq!(serde_json::from_str::<Value>(&listing.to_string()).unwrap(), listing);
+    assert!(import::normalize(nested(121)).unwrap_err().contains("more than 120 levels"));
+}
+
+#[test]
 fn a_wrong_document_is_refused_with_the_cause() {
     let step = format!("{CASES}/0/execute/0");
     let (url, header) = (format!("{step}/invoke/target-url"), format!("{CASES}/0/execute/1/set-variable/actions/0"));

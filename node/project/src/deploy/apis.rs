@@ -1,7 +1,10 @@
-//! Decides how routes and Swagger documents must be written.
+//! Decides how routes and Swagger documents must be written, and whether the gateway would accept them.
 
 use serde_json::{Value, json};
-use whisp_client::Error;
+use whisp_client::{
+    Error,
+    swagger::{foreign_targets, path_parameters},
+};
 
 use super::{
     compare,
@@ -47,19 +50,24 @@ impl Planner<'_> {
         if !route.secret.is_null() {
             apidoc["action"]["secureKey"] = route.secret.clone();
         }
-        if route.path.contains('{') {
-            let names = route.path.split('/').filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'));
-            apidoc["pathParameters"] =
-                names.map(|name| json!({ "name": name, "in": "path", "required": true, "type": "string" })).collect();
+        let parameters = path_parameters(&route.path);
+        if !parameters.is_empty() {
+            apidoc["pathParameters"] = parameters.into();
         }
         let create = host.gateway("createApi.http").query("responsetype", &route.response);
-        Ok(self.step(entity, details, vec![Request::Post(create, json!({ "apidoc": apidoc }))]))
+        let step = self.step(entity, details, vec![Request::Post(create, json!({ "apidoc": apidoc }))]);
+        if step.is_some() {
+            self.check_creation(entity, &route.base_path, apidoc, Some(&route.response))?;
+        }
+        Ok(step)
     }
 
     pub(super) fn api(&mut self, entity: &Entity, document: &Value) -> Result<Option<Step>, Error> {
         let host = self.host;
         let digest = Some(marker::digest("", document));
         let marker = Marker { name: self.project.declared_name.clone(), digest, ..Marker::default() };
+        let warnings = foreign_targets(document, &host.namespace);
+        self.warnings.extend(warnings.into_iter().map(|warning| entity.at.problem(warning).to_string()));
         let mut document = document.clone();
         swagger::retarget(&mut document, "_", &host.namespace, host.client.host());
         document[SWAGGER_MARKER] = json!(marker);
@@ -73,8 +81,37 @@ impl Planner<'_> {
                     .all(|member| contains(&stored[member], &document[member]));
             Vec::from_iter((!is_same).then(|| "document".to_owned()))
         });
-        let body = json!({ "apidoc": { "namespace": host.namespace, "swagger": document.to_string() } });
-        Ok(self.step(entity, details, vec![Request::Post(host.gateway("createApi.http"), body)]))
+        let apidoc = json!({ "namespace": host.namespace, "swagger": document.to_string() });
+        let create = Request::Post(host.gateway("createApi.http"), json!({ "apidoc": apidoc }));
+        let step = self.step(entity, details, vec![create]);
+        if step.is_some() {
+            self.check_creation(entity, &entity.name, apidoc, None)?;
+        }
+        Ok(step)
+    }
+
+    /// Runs the gateway's own validation on a creation, after the earlier ones for the same API.
+    fn check_creation(
+        &mut self,
+        entity: &Entity,
+        base_path: &str,
+        apidoc: Value,
+        response: Option<&str>,
+    ) -> Result<(), Error> {
+        let host = self.host;
+        let before = match self.previews.get(base_path) {
+            Some(document) => Some(document.clone()),
+            None => self.stored_document(base_path)?.cloned(),
+        };
+        match whisp_gateway::preview(apidoc, response, &host.namespace, host.client.host(), before) {
+            Ok(after) => drop(self.previews.insert(base_path.to_owned(), after)),
+            Err(cause) if host.has_whisp_gateway()? => {
+                self.problems.push(entity.at.problem(format!("the gateway would refuse `{}`: {cause}", entity.name)));
+            }
+            // OpenWhisk's gateway has other rules, and judges for itself.
+            Err(_) => {}
+        }
+        Ok(())
     }
 
     fn stored_document(&mut self, base_path: &str) -> Result<Option<&Value>, Error> {

@@ -26,6 +26,8 @@ pub(super) struct Planner<'a> {
     pub force: bool,
     pub runtimes: Runtimes,
     pub apis: Option<BTreeMap<String, Api>>,
+    /// The documents that the steps so far lead to, by base path.
+    pub previews: HashMap<String, Value>,
     pub problems: Vec<Problem>,
     pub warnings: Vec<String>,
     lookups: HashMap<(&'static str, Name), Lookup>,
@@ -42,6 +44,7 @@ impl<'a> Planner<'a> {
             force,
             runtimes,
             apis: None,
+            previews: HashMap::new(),
             problems: Vec::new(),
             warnings: Vec::new(),
             lookups,

@@ -1,10 +1,12 @@
-//! The routes under a package's `apis`, and the Swagger files in the project's `config`.
+//! The routes under a package's `apis`, and the Swagger and OpenAPI files in the project's `config`.
+
+use std::path::Path;
 
 use serde_json::Value;
 
-use super::Reader;
+use super::{Purpose, Reader};
 use crate::{
-    files::read_document,
+    files::read_api,
     problem::Location,
     project::{Entity, Route, Spec, route_name},
     swagger::METHODS,
@@ -79,15 +81,24 @@ impl Reader<'_> {
         format!("/{}", path.trim_matches('/'))
     }
 
+    /// The document in a Swagger or OpenAPI file, as the gateway stores it.
+    fn swagger(&self, path: &Path, file: &str) -> Result<Value, String> {
+        let document = read_api(path, file).map_err(|problem| problem.to_string())?;
+        if self.context.purpose == Purpose::Undeploy && document["openapi"].is_null() {
+            return Ok(document);
+        }
+        whisp_gateway::normalize(document).map_err(|cause| format!("{file}: {cause}"))
+    }
+
     pub(super) fn swagger_files(&mut self, node: Option<&Node>) {
         for item in Self::items(node) {
             let Some(file) = self.string(Some(item)) else { continue };
             let path = self.context.root.join(&file);
             self.reading.paths.push(path.clone());
-            let document = match read_document(&path, &file) {
+            let document = match self.swagger(&path, &file) {
                 Ok(document) => document,
-                Err(problem) => {
-                    self.error(&item.at, format!("cannot use the Swagger file: {}: {}", problem.at, problem.message));
+                Err(cause) => {
+                    self.error(&item.at, format!("cannot use the Swagger file: {cause}"));
                     continue;
                 }
             };
@@ -100,7 +111,7 @@ impl Reader<'_> {
                 }
                 _ => self.error(
                     &item.at,
-                    format!("`{file}` must be Swagger 2.0, with `info`, `paths` and a `basePath` that starts with `/`"),
+                    format!("`{file}` must be OpenAPI 3, or Swagger 2.0 with `info`, `paths` and a `basePath` that starts with `/`"),
                 ),
             }
         }

@@ -160,6 +160,8 @@ impl Reader<'_> {
             self.error(&section.at, format!("the manifest has no {noun} `{name}`{similar}"));
         }
         for (key, param) in std::mem::take(&mut self.context.params).into_iter().filter(|(_, param)| !param.is_used) {
+            // What follows a `=` may be a secret.
+            let key = key.split_once('=').map_or_else(|| key.clone(), |(name, _)| format!("{name}=..."));
             let message = format!("the project has no input or variable `{key}`");
             if param.is_from_file { self.warn(&param.at, message) } else { self.error(&param.at, message) }
         }

@@ -1,15 +1,16 @@
-//! `api create`: one operation from arguments, or a whole API from a Swagger file.
+//! `api create`: one operation from arguments, or a whole API from a Swagger or OpenAPI file.
 
-use std::{
-    collections::BTreeSet,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use protocol::annotations::{REQUIRE_WHISK_AUTH, WEB_EXPORT};
 use serde_json::{Value, json};
 
 use super::management::{self, Selection, check_path, general, join, parse_verb};
-use crate::{Client, Collection, Connection, DEFAULT_NAMESPACE, Error, Method, Name, Route, output, text};
+use crate::{
+    Client, Collection, Connection, DEFAULT_NAMESPACE, Error, Method, Name, Route, output,
+    swagger::{self, path_parameters},
+    text,
+};
 
 /// The largest request that a Whisp host accepts for an API.
 const MAX_SWAGGER_BYTES: u64 = 4 << 20;
@@ -25,7 +26,7 @@ pub struct Arguments {
     /// Name of the API [default: its base path]
     #[arg(short = 'n', long, value_name = "NAME")]
     apiname: Option<String>,
-    /// Swagger 2.0 document that replaces the API; YAML if its name ends in .yaml or .yml, else JSON
+    /// Swagger 2.0 or OpenAPI 3 document, in JSON or YAML, that replaces the API
     #[arg(short, long, value_name = "FILE")]
     config_file: Option<PathBuf>,
     /// How the action's result becomes the response; path parameters need http
@@ -59,9 +60,13 @@ impl Arguments {
     }
 
     fn import(&self, file: &Path) -> Result<(), Error> {
-        let swagger = read_swagger(file).map_err(|error| error.context("Unable to parse swagger file"))?;
-        let apidoc = json!({ "namespace": DEFAULT_NAMESPACE, "swagger": swagger });
-        let operations = Selection::default().operations(&self.create(&self.connection.client()?, &apidoc)?);
+        let document = read_swagger(file).map_err(|error| error.context("Unable to parse swagger file"))?;
+        let client = self.connection.client()?;
+        let namespace = client.namespace().map_err(|error| general("Unable to create API", error))?;
+        let apidoc = json!({ "namespace": DEFAULT_NAMESPACE, "swagger": document.to_string() });
+        let created = self.create(&client, &apidoc)?;
+        swagger::foreign_targets(&document, &namespace).iter().for_each(output::warning);
+        let operations = Selection::default().operations(&created);
         if self.connection.json {
             return output::json(&operations);
         }
@@ -77,10 +82,10 @@ impl Arguments {
             [api, path, verb, action] if !api.is_empty() => (api.as_str(), path, verb, action),
             _ => return refuse("Expected [BASE_PATH] PATH VERB ACTION, such as: /library /books get books"),
         };
-        if !parameters(api).is_empty() {
+        if !path_parameters(api).is_empty() {
             return refuse("The base path cannot have parameters; move them to the path.");
         }
-        if !parameters(path).is_empty() && !self.response_type.eq_ignore_ascii_case("http") {
+        if !path_parameters(path).is_empty() && !self.response_type.eq_ignore_ascii_case("http") {
             return refuse(
                 "A response type of 'http' is required when using path parameters; add --response-type http",
             );
@@ -117,9 +122,9 @@ impl Arguments {
         if api.starts_with('/') {
             apidoc["id"] = format!("API:{DEFAULT_NAMESPACE}:{api}").into();
         }
-        if !parameters(path).is_empty() {
-            let describe = |name| json!({ "name": name, "in": "path", "required": true, "type": "string" });
-            apidoc["pathParameters"] = parameters(path).into_iter().map(describe).collect();
+        let parameters = path_parameters(path);
+        if !parameters.is_empty() {
+            apidoc["pathParameters"] = parameters.into();
         }
         let created = self.create(&client, &apidoc)?;
         if self.connection.json {
@@ -133,12 +138,6 @@ impl Arguments {
 fn print_created(path: &str, verb: &str, action: &str, url: &str) -> Result<(), Error> {
     let target = if action.is_empty() { String::new() } else { format!(" for action {}", output::bold(action)) };
     output::ok(format_args!("created API {} {verb}{target}\n{}", output::clean(path), output::clean(url)))
-}
-
-/// The names of the `{parameter}` segments of `path`.
-fn parameters(path: &str) -> BTreeSet<&str> {
-    let names = path.split('/').filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'));
-    names.filter(|name| !name.is_empty()).collect()
 }
 
 /// Checks that `name` is a web action, and returns the secret that the gateway must send to it.
@@ -157,19 +156,15 @@ fn web_secret(client: &Client, name: &Name) -> Result<Option<Value>, Error> {
     Ok(annotation(REQUIRE_WHISK_AUTH))
 }
 
-/// The document in `file` as JSON text. The host validates its contents.
-fn read_swagger(file: &Path) -> Result<String, Error> {
-    let invalid = |reason: String| Error::Failed(format!("'{}': {reason}", file.display()));
-    let text = text::read(file, MAX_SWAGGER_BYTES)?;
-    let is_yaml = file.extension().is_some_and(|it| it.eq_ignore_ascii_case("yaml") || it.eq_ignore_ascii_case("yml"));
-    let document: Value = if is_yaml {
-        // A snippet would span lines, and could show a secret.
-        serde_saphyr::from_str(&text).map_err(|error| invalid(error.without_snippet().to_string()))?
-    } else {
-        serde_json::from_str(&text).map_err(|error| invalid(error.to_string()))?
+/// The document in `file`. The host validates its contents.
+fn read_swagger(file: &Path) -> Result<Value, Error> {
+    let document = swagger::parse(&file.to_string_lossy(), &text::read(file, MAX_SWAGGER_BYTES)?);
+    let document = document.map_err(|problem| Error::Failed(problem.to_string()))?;
+    let reason = match ["swagger", "basePath", "info", "paths"].into_iter().find(|member| document[member].is_null()) {
+        Some(_) if !document["openapi"].is_null() => return Ok(document),
+        Some("swagger") => "it has no 'swagger' or 'openapi'".to_owned(),
+        Some(missing) => format!("it has no '{missing}'"),
+        None => return Ok(document),
     };
-    match ["swagger", "basePath", "info", "paths"].into_iter().find(|member| document[member].is_null()) {
-        Some(missing) => Err(invalid(format!("it has no '{missing}'; `whisp api get` prints a complete document"))),
-        None => Ok(document.to_string()),
-    }
+    Err(Error::Failed(format!("'{}': {reason}; `whisp api get` prints a complete document", file.display())))
 }

@@ -1,0 +1,51 @@
+//! Brings an imported document into the form in which it is stored.
+
+use protocol::EntityName;
+use serde_json::Value;
+
+use super::{Definition, edit, is_extension, openapi};
+
+/// Leaves room for the envelope of `getApi` within the 128 levels to which clients parse.
+const MAX_DEPTH: usize = 120;
+
+/// `document` as Swagger 2.0 whose paths begin with a slash. It may be OpenAPI 3.
+///
+/// # Errors
+/// The text for the document's author.
+#[doc(hidden)]
+pub fn normalize(document: Value) -> Result<Value, String> {
+    let mut swagger = if document["openapi"].is_null() { document } else { openapi::convert(&document)? };
+    if depth(&swagger) > MAX_DEPTH {
+        return Err(format!("The document is nested more than {MAX_DEPTH} levels deep."));
+    }
+    add_slashes(&mut swagger)?;
+    Ok(swagger)
+}
+
+fn depth(value: &Value) -> usize {
+    match value {
+        Value::Array(elements) => 1 + elements.iter().map(depth).max().unwrap_or(0),
+        Value::Object(members) => 1 + members.values().map(depth).max().unwrap_or(0),
+        _ => 0,
+    }
+}
+
+/// Gives each path a leading slash, because clients append it to the API's URL. Changes nothing if it fails.
+pub(super) fn add_slashes(swagger: &mut Value) -> Result<(), String> {
+    let Some(Value::Object(paths)) = swagger.get_mut("paths") else { return Ok(()) };
+    let lacks_slash = |path: &str| !path.starts_with('/') && !is_extension(path);
+    if let Some(path) = paths.keys().find(|path| lacks_slash(path) && paths.contains_key(&format!("/{path}"))) {
+        return Err(format!("The paths '{path}' and '/{path}' are the same. Put their operations under '/{path}'."));
+    }
+    let renamed = |(path, item): (String, Value)| (if lacks_slash(&path) { format!("/{path}") } else { path }, item);
+    *paths = std::mem::take(paths).into_iter().map(renamed).collect();
+    Ok(())
+}
+
+/// Compiles a [`normalize`]d document, and adds what clients need. `origin` is the scheme and host of actions' URLs.
+pub(crate) fn prepare(swagger: &mut Value, namespace: &EntityName, origin: &str) -> Result<Definition, String> {
+    let definition = Definition::compile(swagger, namespace)?;
+    swagger["basePath"] = Value::from(&*definition.base_path);
+    edit::complete(swagger, &definition, origin);
+    Ok(definition)
+}
