@@ -125,7 +125,9 @@ impl<'a> Call<'a> {
         };
         let Loaded { revision, subscription, feed: current, .. } = loaded;
         let state = self.context.state(&spec).await?.0.unwrap_or_default();
-        self.context.connectors.update(self.source, &feed, &state.position).await?;
+        let mut change = feed.clone();
+        self.source.add_previous(&mut change.config, &current.config);
+        self.context.connectors.update(self.source, &change, &state.position).await?;
         let events_before = if was_disabled { state.events } else { subscription.events_before };
         let ticks_after_ms = match self.source.delivery() {
             // A tick that is due but has not fired yet must not be skipped.

@@ -115,6 +115,10 @@ pub trait Source: Send + Sync {
     fn needs_level_3(&self, _config: &Value) -> Option<&'static str> {
         None
     }
+
+    /// Adds to `config` what [`Connector::update`] must know about the `previous` one. The result is not stored.
+    #[doc(hidden)]
+    fn add_previous(&self, _config: &mut Value, _previous: &Value) {}
 }
 
 /// Events computed from the clock. The position is the time up to which all ticks have fired or been skipped.

@@ -40,6 +40,9 @@ use crate::source::{
     Connector, Delivery, Dialect, Feed, Invalid, Parameters, Position, Request, Sink, Source, SourceError,
 };
 
+/// In the configuration of an UPDATE, the `tables` that the feed had.
+const PREVIOUS_TABLES: &str = "previousTables";
+
 pub struct Postgres;
 
 impl Source for Postgres {
@@ -84,6 +87,10 @@ impl Source for Postgres {
         Parameters::from_iter([("slot".into(), name), ("publication".into(), publication)])
     }
 
+    fn add_previous(&self, config: &mut Value, previous: &Value) {
+        config[PREVIOUS_TABLES] = previous["tables"].clone();
+    }
+
     fn secrets(&self, config: &Value) -> Vec<String> {
         config["password"].as_str().map(str::to_owned).into_iter().collect()
     }
@@ -95,7 +102,7 @@ impl Connector for Postgres {
         let session = Session::open(feed).await?;
         session.check_server().await?;
         // The slot decodes with the catalog of each change's time, so the publication must be the older of the two.
-        publication::apply(&session).await?;
+        publication::apply(&session, &[]).await?;
         if let Publication::Existing(_) = session.config.publication {
             identity::check_partitions(&session).await?;
         }
@@ -110,7 +117,8 @@ impl Connector for Postgres {
     }
 
     async fn update(&self, feed: &Feed, _position: &Position) -> Result<(), SourceError> {
-        Ok(publication::apply(&Session::open(feed).await?).await?)
+        let previous: Vec<String> = serde_json::from_value(feed.config[PREVIOUS_TABLES].clone()).unwrap_or_default();
+        Ok(publication::apply(&Session::open(feed).await?, &previous).await?)
     }
 
     async fn stream(&self, feed: &Feed, position: Position, sink: &mut dyn Sink) -> SourceError {

@@ -145,6 +145,30 @@ fn a_table_that_was_replaced_while_the_node_was_down_gives_one_gap_once_it_can_b
 }
 
 #[test]
+fn an_update_does_not_hide_the_gap_of_a_replaced_table() {
+    let Some(postgres) = Postgres::start_version(OLDEST) else { return };
+    let node = start_node();
+    let feed = TestFeed::create(&node, "rows", FEED, &postgres.feed_parameters());
+    postgres.admin_sql(&format!(
+        "ALTER ROLE {USER} PASSWORD 'rotated-secret';
+         SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = '{USER}'"
+    ));
+    feed.wait_for_state("retrying");
+    postgres.admin_sql(&format!(
+        "SET ROLE {USER}; DROP TABLE numbers; CREATE TABLE numbers (n int PRIMARY KEY); INSERT INTO numbers VALUES (1);
+         CREATE TABLE added (n int PRIMARY KEY)"
+    ));
+    feed.succeeds("UPDATE", &json!({"password": "rotated-secret", "tables": "public.numbers, added"}));
+    postgres.admin_sql("INSERT INTO added VALUES (2)");
+    feed.wait_for_failures(1);
+    wait_for_sql(&postgres, "SELECT count(*) FROM pg_publication_tables", "2");
+    postgres.admin_sql("INSERT INTO numbers VALUES (3)");
+    assert_eq!(numbers(&feed.wait_for_fires(2)), [2, 3]);
+    let failures = feed.failures();
+    assert!(matches!(&failures[..], [gap] if gap.contains("table public.numbers may be missing")), "{failures:?}");
+}
+
+#[test]
 fn lost_changes_are_reported_on_the_oldest_version() {
     let Some(postgres) = Postgres::start_version(OLDEST) else { return };
     check_lost_changes(&postgres);

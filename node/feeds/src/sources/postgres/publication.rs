@@ -11,22 +11,36 @@ const GENERATED_COLUMNS_VERSION: i32 = 180_000;
 const GENERATED_COLUMNS: &str = "publish_generated_columns = stored";
 
 /// Creates or changes a managed publication, or checks that the user's exists. After an error the session is unusable.
-pub(super) async fn apply(session: &Session) -> Result<(), Error> {
+///
+/// A table that `previous` listed too and that the publication has lost stays out of it, so that the stream reports the
+/// gap.
+pub(super) async fn apply(session: &Session, previous: &[String]) -> Result<(), Error> {
     let exists = exists(session).await?;
     let Publication::Managed { tables, operations } = &session.config.publication else {
         return if exists { Ok(()) } else { Err(missing(session)) };
     };
-    let (name, tables) = (quote(session.publication()), resolve(session, tables).await?.join(", "));
+    let (name, listed) = (quote(session.publication()), resolve(session, tables).await?.join(", "));
+    let lost = resolve(session, &lost(session, tables, previous).await?).await?.join(", ");
     let mut options = format!("publish = '{}', publish_via_partition_root = true", operations.join(", "));
     if session.version >= GENERATED_COLUMNS_VERSION {
         options = format!("{options}, {GENERATED_COLUMNS}");
     }
     let statement = if exists {
-        format!("ALTER PUBLICATION {name} SET TABLE {tables}; ALTER PUBLICATION {name} SET ({options})")
+        format!("ALTER PUBLICATION {name} SET TABLE {listed}; ALTER PUBLICATION {name} SET ({options})")
     } else {
-        format!("CREATE PUBLICATION {name} FOR TABLE {tables} WITH ({options})")
+        format!("CREATE PUBLICATION {name} FOR TABLE {listed} WITH ({options})")
     };
-    change(session, &statement, "COMMIT").await
+    let omit = if lost.is_empty() { String::new() } else { format!("ALTER PUBLICATION {name} DROP TABLE {lost};") };
+    change(session, &statement, &format!("{omit} COMMIT")).await
+}
+
+/// Those of `tables` that `previous` names too, in any spelling, and that the existing publication lacks.
+async fn lost(session: &Session, tables: &[String], previous: &[String]) -> Result<Vec<String>, Error> {
+    let sql = "SELECT name FROM pg_publication p, unnest($2::text[]) AS name
+               WHERE pubname = $1 AND to_regclass(name) IN (SELECT to_regclass(old) FROM unnest($3::text[]) AS old)
+               AND NOT EXISTS (SELECT FROM pg_publication_rel WHERE prpubid = p.oid AND prrelid = to_regclass(name))";
+    let rows = session.client.query(sql, &[&session.name, &tables, &previous]).await;
+    Ok(rows.map_err(Error::during("look up the tables"))?.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>()?)
 }
 
 /// Adds the option for generated columns to a managed publication that was created without it.

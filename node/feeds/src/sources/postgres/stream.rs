@@ -237,7 +237,7 @@ async fn replace_slot(session: &Session, sink: &mut dyn Sink) -> Result<Progress
     Slot(session).drop().await?;
     session.check_server().await?;
     if !publication::exists(session).await? {
-        publication::apply(session).await?;
+        publication::apply(session, &[]).await?;
     }
     let progress = Progress::at(Slot(session).create().await?);
     sink.deliver(Batch { events: Vec::new(), position: progress.to_string() }).await?;
