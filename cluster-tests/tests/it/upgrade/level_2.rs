@@ -153,3 +153,16 @@ fn a_backup_keeps_level_2_and_its_work_runs_before_finalize() {
     node.command(&["cluster", "backup", text(&backup)]);
     assert_eq!(backup_version(&backup), 2);
 }
+
+#[test]
+fn a_new_feed_option_is_refused_before_finalize() {
+    let node = Fixture::of_level(2).start_on_data_dir();
+    let (hook, option) = (TestFeed::new(&node, "new-hook", "webhook/receive"), json!({ "rawBody": true }));
+    let refusal = hook.fails("CREATE", &option);
+    assert!(refusal.contains("rawBody needs feature level 3"), "{refusal}");
+    wait_for_stage(&node, 2, "finalize");
+    finalize(&node);
+    wait_for_stage(&node, NEWEST, "none");
+    hook.succeeds("CREATE", &option);
+    assert_eq!(hook.read()["config"]["rawBody"], true);
+}
