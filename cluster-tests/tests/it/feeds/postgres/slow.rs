@@ -149,6 +149,7 @@ fn an_update_does_not_hide_the_gap_of_a_replaced_table() {
     let Some(postgres) = Postgres::start_version(OLDEST) else { return };
     let node = start_node();
     let feed = TestFeed::create(&node, "rows", FEED, &postgres.feed_parameters());
+    wait_for_sql(&postgres, "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'", "1");
     postgres.admin_sql(&format!(
         "ALTER ROLE {USER} PASSWORD 'rotated-secret';
          SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = '{USER}'"
