@@ -36,10 +36,13 @@ impl Table {
     /// When a subject last lost a namespace.
     #[doc(hidden)]
     pub const DELETED_USERS: Self = Self(16);
+    /// The host names of apps.
+    #[doc(hidden)]
+    pub const APP_HOSTS: Self = Self(17);
 
     pub(crate) const fn required_level(self) -> FeatureLevel {
         match self {
-            Self::DELETED_USERS => FeatureLevel::APPLICATIONS,
+            Self::DELETED_USERS | Self::APP_HOSTS => FeatureLevel::APPLICATIONS,
             _ => FeatureLevel::PROGRAMMING_MODEL,
         }
     }

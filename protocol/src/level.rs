@@ -24,7 +24,7 @@ impl FeatureLevel {
     pub const ACTIONS: Self = Self(1);
     /// Every [`Feature`], and rolling changes of Raft timers.
     pub const PROGRAMMING_MODEL: Self = Self(2);
-    /// Envelopes for work, the start times of accepted work, and a list of deleted users.
+    /// Envelopes for work, the start times of accepted work, a list of deleted users, and apps.
     #[doc(hidden)]
     pub const APPLICATIONS: Self = Self(3);
     /// The highest level that this build supports, and the level of a new cluster.

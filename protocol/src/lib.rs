@@ -12,6 +12,8 @@ pub mod activation;
 #[doc(hidden)]
 pub mod annotations;
 pub mod api_usage;
+#[doc(hidden)]
+pub mod app;
 pub mod cancel;
 pub mod cluster;
 pub mod codec;

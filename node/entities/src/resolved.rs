@@ -13,6 +13,7 @@ use std::{
 use bytes::Bytes;
 use protocol::{
     EntityName, FullyQualifiedName, RawJson, Revision, annotations,
+    app::App,
     entity::{Action, ActionLimits, Exec, Parameters},
 };
 use serde_json::json;
@@ -53,6 +54,9 @@ pub struct ResolvedAction {
     pub pace: Arc<Pace>,
     #[doc(hidden)]
     pub action_type: ActionType,
+    /// Set if the action is an app, which takes HTTP requests instead of invocations.
+    #[doc(hidden)]
+    pub app: Option<Arc<App>>,
     pub(super) role: Role,
 }
 
@@ -118,11 +122,17 @@ impl ResolvedAction {
         inherited: Option<&Parameters>,
         binding: Option<FullyQualifiedName>,
     ) -> Self {
-        let parameters = match inherited {
+        let mut parameters = match inherited {
             None => action.parameters.clone(),
             Some(inherited) => inherited.overlaid_by(&action.parameters),
         };
+        let app = App::of(&action).ok().flatten().map(Arc::new);
+        if app.is_some() {
+            // An app has no arguments, so all of its parameters are environment variables.
+            parameters.0.iter_mut().for_each(|parameter| parameter.init = true);
+        }
         Self {
+            app,
             recorded: Recorded::of(&action, binding.as_ref()),
             full_name: format!("/{}", action.fqn()),
             version: action.version.to_string(),

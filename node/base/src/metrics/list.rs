@@ -177,6 +177,11 @@ metrics! {
         "Streamed bodies of actions by how they ended: completed, disconnected, failed or timed_out";
     STREAMS_OPEN: Gauge "whisp_streams_open" [] "Streamed bodies that actions on this node are producing";
     STREAM_BYTES: Counter "whisp_stream_bytes_total" [] "Bytes of streamed bodies read from actions on this node";
+    APP_REQUESTS: Counter "whisp_app_requests_total" ["status"]
+        "Requests to apps that this node received, by class of status: 1xx to 5xx";
+    APP_DURATION: Histogram "whisp_app_request_seconds" [] "Time from a request to an app until its response begins";
+    APP_STREAMS: Gauge "whisp_app_streams_open" []
+        "WebSockets and event streams of apps that clients hold on this node";
     STATUS: Counter "openwhisk_action_status_total" ["kind", "status"]
         "Activations by outcome: success, application_error, action_developer_error or whisk_internal_error";
 }
