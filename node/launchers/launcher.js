@@ -126,7 +126,7 @@ function loadText(source, main, inspect) {
     const toFunction = (body) => (inspect ? inspect.compile(parameters, body, url) : new Function(...parameters, body));
     const compile = (keyword) => toFunction(`return (${keyword} () { ${code}
 ;try {
-    return ${main};
+    return ${toSymbol(main, '')};
 } catch (e) {
     if (e.name === 'ReferenceError') return module.exports.${main} || exports.${main};
     throw e;
@@ -142,12 +142,23 @@ function loadText(source, main, inspect) {
             const { MODULE_SYNTAX, importText } = require('./es-modules.js');
             if (!MODULE_SYNTAX.test(error.message)) throw error;
             const named = inspect ? code + inspect.sourceUrlComment(url) : code;
-            return importText(named, main).then(({ declared, exported }) => declared ?? findExport(exported, main));
+            const imported = importText(named, toSymbol(main, '"use strict";'));
+            return imported.then(({ declared, exported }) => declared ?? findExport(exported, main));
         }
     }
     const entry = evaluate(...Object.values(scope), file, process.cwd());
     module.loaded = true;
     return entry;
+}
+
+// A reserved word, such as `default` or `delete`, can only name an export, so an undeclared symbol stands in for it.
+function toSymbol(main, directive) {
+    try {
+        if (main !== 'main') new Function(`${directive} return ${main};`);
+        return main;
+    } catch {
+        return '__whispUndeclared';
+    }
 }
 
 async function unpackArchive(code) {
@@ -293,7 +304,7 @@ async function run(message, connection) {
     }
     let result;
     try {
-        result = await pending;
+        result = toWebResult(await pending);
         if (result === undefined) result = {};
         else if (isStream(result?.body)) result = await stream(result, connection);
     } catch (error) {
@@ -317,6 +328,13 @@ async function run(message, connection) {
     if (!allowConcurrent && status === 'running') status = 'ready';
     await flushOutput();
     return answer;
+}
+
+// Without `web-strict`, bytes are serialized as under OpenWhisk. `instanceof Response` would load all of `fetch`.
+function toWebResult(result) {
+    if (result?.[Symbol.toStringTag] === 'Response') return require('./responses.js').toResult(result);
+    const isBytes = ArrayBuffer.isView(result?.body) || result?.body instanceof ArrayBuffer;
+    return isBytes && env.__WHISP_WEB_STRICT ? require('./responses.js').streamBytes(result) : result;
 }
 
 function isStream(body) {

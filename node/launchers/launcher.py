@@ -25,12 +25,14 @@ from importlib.util import module_from_spec, spec_from_file_location
 # The action must not see this directory or its modules.
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, HERE)
+import whisp_async as coroutines
 import whisp_layout as layout
 import whisp_process as process
 import whisp_stream as streams
 
 sys.path[:] = [path for path in sys.path if path != HERE]
-del sys.modules["whisp_layout"], sys.modules["whisp_process"], sys.modules["whisp_stream"], sys.path_importer_cache[HERE]
+del sys.modules["whisp_async"], sys.modules["whisp_layout"], sys.modules["whisp_process"], sys.modules["whisp_stream"]
+del sys.path_importer_cache[HERE]
 
 NO_BINARY = "The action failed to generate or locate a binary. See logs for details."
 CANNOT_START = "Cannot start action. Check logs for details."
@@ -235,10 +237,7 @@ class Launcher:
             raise Refusal(500, "no action defined yet")
         try:
             result = self.call(json.loads(body))
-            chunks = None
-            if isinstance(result, dict) and hasattr(result.get("body"), "__next__"):
-                result = dict(result)
-                chunks = result.pop("body")
+            result, chunks = self.split_body(result)
             text = ENCODE(result)
             answer = text.encode("utf-8") + b"\n"
         except SystemExit:
@@ -258,6 +257,16 @@ class Launcher:
             except ValueError:
                 raise Refusal(502, NO_DICTIONARY)
         return answer
+
+    def split_body(self, result):
+        """The result without its body and an iterator over that body, or the whole result and None."""
+        body = result.get("body") if isinstance(result, dict) else None
+        if not (isinstance(body, streams.BYTES) or hasattr(body, "__next__") or hasattr(body, "__anext__")):
+            return result, None
+        head = {key: value for key, value in result.items() if key != "body"}
+        if isinstance(body, streams.BYTES):
+            return streams.with_type(head), iter([body])
+        return head, body if hasattr(body, "__next__") else coroutines.iterate(body)
 
     def stream(self, head, chunks):
         """Sends the result ahead of its body, then the body. If the action exits, the stream gets no end."""
@@ -284,7 +293,8 @@ class Launcher:
                 os.environ["__OW_" + key.upper()] = value
                 self.context[key] = value
         try:
-            return self.main(payload)
+            result = self.main(payload)
+            return coroutines.complete(result) if hasattr(type(result), "__await__") else result
         except Exception as error:
             return {"error": str(error) + self.log_error(error, end="\n")}
 

@@ -10,10 +10,19 @@ from __future__ import annotations
 import socket
 from collections.abc import Iterator
 
+BYTES = (bytes, bytearray, memoryview)
 DATA = b"D"
 END = b"E"
 # Longer payloads are written in place instead of being copied behind their header.
 MAX_COPIED = 16 << 10
+
+
+def with_type(head: dict[str, object]) -> dict[str, object]:
+    """Keeps bytes of no named type from being served as HTML, the default of web actions."""
+    headers = head.get("headers", {})
+    if not isinstance(headers, dict) or any(str(name).lower() == "content-type" for name in headers):
+        return head
+    return {**head, "headers": {**headers, "content-type": "application/octet-stream"}}
 
 
 def begin(connection: socket.socket, head: bytes) -> None:
@@ -43,7 +52,7 @@ def end(connection: socket.socket, outcome: bytes) -> None:
 def to_bytes(chunk: object) -> bytes:
     if isinstance(chunk, str):
         return chunk.encode("utf-8")
-    if isinstance(chunk, (bytes, bytearray, memoryview)):
+    if isinstance(chunk, BYTES):
         return bytes(chunk)
     raise TypeError(f"A chunk of a streamed body must be a string or bytes, but has type '{type(chunk).__name__}'.")
 

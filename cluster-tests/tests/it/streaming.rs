@@ -1,6 +1,7 @@
 //! Streamed responses of real Node.js and Python actions, whose code is `inputs/stream.js` and `inputs/stream.py`.
 
 mod collected;
+mod responses;
 mod routes;
 mod wire;
 

@@ -37,6 +37,7 @@ use crate::{
     job::{failure, need},
     telemetry::{in_this_transaction, tracer::Tracer},
     usage::Meter,
+    web,
 };
 
 const LOG_TARGET: &str = "node::invoke";
@@ -58,6 +59,7 @@ pub(crate) struct Context {
     pub meter: Meter,
     pub dead_letters: DeadLetters,
     pub tracer: Option<Tracer>,
+    pub check_web_result: web::Check,
     pub active: ActiveTable,
     /// The runtime for tasks that are not tied to an HTTP worker.
     pub background: Handle,

@@ -105,6 +105,7 @@ pub struct Setup {
     pub dead_letters: DeadLetters,
     /// `None` if tracing is off.
     pub tracer: Option<Tracer>,
+    pub check_web_result: crate::web::Check,
 }
 
 struct Inner {
@@ -116,7 +117,7 @@ struct Inner {
 
 impl Invoker {
     #[doc(hidden)]
-    pub fn start(Setup { parts, dead_letters, tracer }: Setup) -> Self {
+    pub fn start(Setup { parts, dead_letters, tracer, check_web_result }: Setup) -> Self {
         let Parts { config, groups, entities, keys, pools, remote, records, metrics, background } = parts;
         let Remote { members, draining } = remote;
         let throttle = Throttle::start(groups.clone(), entities.clone(), members.clone(), &background);
@@ -136,6 +137,7 @@ impl Invoker {
             metrics,
             dead_letters,
             tracer,
+            check_web_result,
             background,
             draining,
         });
@@ -203,7 +205,8 @@ impl Invoker {
                 DetachOnDrop::new(self.accept(Job::new(work, None), action, permit), &context.tasks).await
             }
             (_, Some(deadline)) => {
-                DetachOnDrop::new(self.clone().run_flow(work, action, deadline), &context.tasks).await
+                let check = stream.map(|_| context.check_web_result);
+                DetachOnDrop::new(self.clone().run_flow(work, action, deadline, check), &context.tasks).await
             }
             (_, None) => {
                 DetachOnDrop::new(Arc::clone(&self.0.backlog).accept_flow(work, action, None), &context.tasks).await

@@ -34,6 +34,8 @@ pub mod telemetry;
 pub mod throttle;
 #[doc(hidden)]
 pub mod usage;
+#[doc(hidden)]
+pub mod web;
 
 use std::time::Duration;
 

@@ -63,6 +63,7 @@ use whisp_cluster::raft::{Freshness, PROPOSE_TIMEOUT};
 use whisp_invoke::telemetry::{Transaction, in_transaction};
 
 pub(crate) use self::tls::{Handshakes, TlsListener};
+pub(crate) use self::web::unsendable;
 pub(crate) use self::{
     activation_stats::ActivationStats,
     active::CancellationMetrics,

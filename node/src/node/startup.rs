@@ -150,6 +150,7 @@ impl Node {
             parts,
             dead_letters: DeadLetters::register(groups.clone(), config.dead_letters, &mut registry),
             tracer: telemetry::start_tracing(&config, &mut registry).await?,
+            check_web_result: crate::api::unsendable,
         });
         // Kinds must be known before any work is placed.
         task::spawn_on(work.handle(), invoker.publish_kinds(Arc::clone(&backend)));

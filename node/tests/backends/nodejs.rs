@@ -317,3 +317,22 @@ async fn malformed_requests_are_bad_requests() {
     running.destroy().await;
     fixture.stop().await;
 }
+
+#[tokio::test]
+async fn a_reserved_word_names_an_export_of_a_single_file() {
+    let fixture = Fixture::start().await;
+    let subject = subject(&fixture);
+    for (code, main) in [
+        ("export default function () { return { ok: 1 } }", "default"),
+        ("export default { run: () => ({ ok: 1 }) }", "default.run"),
+        ("const run = () => ({ ok: 1 }); export { run as public }", "public"),
+        ("exports.default = () => ({ ok: 1 })", "default"),
+        ("module.exports = { delete: () => ({ ok: 1 }) }", "delete"),
+    ] {
+        let expected = (ActivationStatus::Success, json!({"ok": 1}));
+        assert_eq!(once(&subject, text(code), main, json!({})).await, expected, "{code}");
+    }
+    let (_, result) = once(&subject, text("export const other = 1"), "default", json!({})).await;
+    assert!(result.to_string().contains("entrypoint 'default' is not a function"), "{result}");
+    fixture.stop().await;
+}

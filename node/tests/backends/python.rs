@@ -102,6 +102,8 @@ async fn results_of_every_form() {
         ("def main(args): return {'x': object()}", DeveloperError, json!({"error": "command exited"})),
         ("def main(args): raise Exception('planned é')", ApplicationError, json!({"error": "planned é"})),
         ("def main(args): return args['missing']", ApplicationError, json!({"error": "'missing'"})),
+        ("import asyncio\nasync def main(args): return await asyncio.sleep(0, [1])", Success, json!([1])),
+        ("async def main(args): raise Exception('planned')", ApplicationError, json!({"error": "planned"})),
         ("def main(args): raise KeyboardInterrupt", DeveloperError, json!({"error": "command exited"})),
         ("import os\ndef main(args): os._exit(0)", DeveloperError, json!({"error": "command exited"})),
         ("import os\ndef main(args): os.kill(os.getpid(), 11)", DeveloperError, json!({"error": "command exited"})),

@@ -4,6 +4,7 @@ mod access;
 mod arguments;
 mod replicas;
 mod responses;
+mod strict;
 mod wire;
 
 use serde_json::{Value, json};

@@ -30,6 +30,7 @@ use crate::{
     },
     start::{self, Facts, Verdict, Visibility},
     telemetry::in_this_transaction,
+    web,
 };
 
 /// A call that has queued for this long is decided again. A container's own start does not count, or an action that is
@@ -162,7 +163,12 @@ impl Invoker {
         };
 
         let (Ran { response, times, used }, acceptance) = self.run_until(&job, &action, lease, deadline, early).await;
-        let record = Arc::new(record::record(&job.work, &action, response, &times));
+        let mut record = record::record(&job.work, &action, response, &times);
+        // Only web calls with the extension `.http` accept a stream. One that became accepted work got 202 or a stream.
+        if job.stream.is_some() && matches!(acceptance, Acceptance::None) {
+            web::explain(&mut record, &action, context.check_web_result);
+        }
+        let record = Arc::new(record);
         let store = context.stores(context.config.store_blocking, &job.work, &record);
         // Respond first; logs, record and container are handled in the background.
         let invoker = self.clone();

@@ -14,17 +14,20 @@ use crate::{
         retries::{Unconfirmed, mark_unconfirmed},
     },
     job::{Job, by_same_caller},
+    web,
 };
 
 const LOG_TARGET: &str = "node::invoke::flow::blocking";
 
 impl Invoker {
     /// Runs the flow `action`. Not cancel safe: dropping it between two steps leaves the flow without a record.
+    /// `check` is set if the result is to become an HTTP response.
     pub(super) async fn run_flow(
         self,
         work: AcceptedWork,
         action: Arc<ResolvedAction>,
         deadline: Instant,
+        check: Option<web::Check>,
     ) -> Result<Invoked, InvocationError> {
         let (context, id) = (&self.0.context, work.activation_id);
         // Steps register themselves. This entry keeps the flow listed between them.
@@ -37,7 +40,12 @@ impl Invoker {
                 context.end_without_run(&work, record);
             }
             let (job, action) = match transition.next {
-                Next::End(record) => return Ok(context.end_without_run(&work, *record)),
+                Next::End(mut record) => {
+                    if let Some(check) = check {
+                        web::explain(&mut record, &action, check);
+                    }
+                    return Ok(context.end_without_run(&work, *record));
+                }
                 Next::Step(NextStep { job, action }) => (job, action),
             };
             let (position, action) = job.flow.clone().zip(action).expect("a blocking flow has only resolved steps");

@@ -101,7 +101,8 @@ async fn collect_logs<F: FnOnce(Option<Lease>)>(
         (logs, Held::Container(used, free))
     };
     if !logs.lines.is_empty() {
-        Arc::make_mut(&mut record).logs = logs.lines;
+        // The node's own lines stay last.
+        Arc::make_mut(&mut record).logs.splice(..0, logs.lines);
     }
     context.metrics.ended(&record);
     (record, held)

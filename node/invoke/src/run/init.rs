@@ -23,7 +23,7 @@ use whisp_containers::{
 use whisp_entities::resolved::ResolvedAction;
 
 use super::{Attempt, api_key, call::call, loss, not_started, unreadable};
-use crate::{activations::record::Times, context::Context, job::failure};
+use crate::{activations::record::Times, context::Context, job::failure, web};
 
 const LOG_TARGET: &str = "node::invoke::run::init";
 
@@ -164,6 +164,9 @@ fn body(
     context("__OW_DEADLINE", (clock::unix_ms() + u64::from(stored.limits.timeout_ms)).to_string());
     if let Some(key) = api_key {
         context("__OW_API_KEY", key.to_owned());
+    }
+    if web::Rules::of(stored) == web::Rules::Strict {
+        context(web::STRICT_VARIABLE, "true".to_owned());
     }
     let init = |code| Init { name: stored.name.as_str(), main: stored.exec.main(), code, env: &env }.body();
     match code {

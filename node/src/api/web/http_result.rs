@@ -16,15 +16,14 @@ use base64::{
 };
 use protocol::json::Members;
 use serde_json::Value;
-use whisp_invoke::media_type::MediaType;
+use whisp_invoke::{media_type::MediaType, web::Rules};
 
 use super::{
-    output::{Entity, HTML, JSON, OutputError, Reply, string},
+    flaw::Flaw,
+    output::{Entity, HTML, JSON, Reply, string},
     pretty::pretty,
 };
 use crate::api::respond::{ACTIVATION_ID, REQUEST_ID, STALE};
-
-const INVALID: OutputError = OutputError::Invalid("message/http");
 
 /// A 1xx is never a final response: the client would take the next response on the connection for this one.
 const STATUSES: RangeInclusive<f64> = 200.0..=599.0;
@@ -44,15 +43,17 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 
 /// # Errors
 /// `result` is not a valid response, or its body does not fit its content type.
-pub fn transcode(result: &str) -> Result<Reply, OutputError> {
-    reply(result, |members, content_type| {
-        let body = members.optional("body").map(|body| body.get()).filter(|body| *body != r#""""#);
-        body.map(|body| entity(body, media_type(content_type)?)).transpose()
-    })
+pub fn transcode(result: &str, rules: Rules) -> Result<Reply, Flaw> {
+    reply(result, |members, content_type| Ok(content(members, content_type, rules)?.map(Content::into_entity)))
+}
+
+/// The error of [`transcode`], without the work of indenting a body.
+pub fn flaw(result: &str, rules: Rules) -> Option<Flaw> {
+    reply(result, |members, content_type| content(members, content_type, rules).map(|_| None)).err()
 }
 
 /// Like [`transcode`] for a result whose body follows as a stream. The entity is empty, and typed like a string.
-pub fn transcode_head(head: &str) -> Result<Reply, OutputError> {
+pub fn transcode_head(head: &str) -> Result<Reply, Flaw> {
     reply(head, |_, content_type| {
         let content_type = media_type(content_type)?.map_or(HTML.into(), |media| media.of_response().into());
         Ok(Some(Entity { content_type, body: Bytes::new() }))
@@ -62,11 +63,11 @@ pub fn transcode_head(head: &str) -> Result<Reply, OutputError> {
 /// `entity` gets the result's members and its `Content-Type`.
 fn reply(
     result: &str,
-    entity: impl FnOnce(&Members<'_>, Option<&str>) -> Result<Option<Entity>, OutputError>,
-) -> Result<Reply, OutputError> {
-    let members = Members::parse(result).map_err(|_| INVALID)?;
+    entity: impl FnOnce(&Members<'_>, Option<&str>) -> Result<Option<Entity>, Flaw>,
+) -> Result<Reply, Flaw> {
+    let members = Members::parse(result).map_err(|_| Flaw::NoObject)?;
     let headers = members.get("headers").map(|headers| Headers::parse(headers.get())).transpose()?.unwrap_or_default();
-    let status = members.get("statusCode").map(|code| status(code.get()).ok_or(INVALID)).transpose()?;
+    let status = members.get("statusCode").map(|code| status(code.get()).ok_or(Flaw::Status)).transpose()?;
     let entity = entity(&members, headers.content_type.as_deref())?;
 
     let status = status.unwrap_or(if entity.is_some() { StatusCode::OK } else { StatusCode::NO_CONTENT });
@@ -96,38 +97,38 @@ struct Headers {
 }
 
 impl Headers {
-    fn parse(json: &str) -> Result<Self, OutputError> {
+    fn parse(json: &str) -> Result<Self, Flaw> {
         let mut headers = Self::default();
-        for (name, value) in Members::parse(json).map_err(|_| INVALID)?.iter() {
-            let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| INVALID)?;
+        for (name, value) in Members::parse(json).map_err(|_| Flaw::Headers)?.iter() {
+            let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| Flaw::HeaderName(format!("{name:?}")))?;
             match value.get() {
                 // The text, as parsing would round long numbers.
                 number if number.starts_with(|first: char| first == '-' || first.is_ascii_digit()) => {
                     headers.add_line(&name, number)?;
                 }
-                other => headers.add(&name, &serde_json::from_str(other).map_err(|_| INVALID)?)?,
+                other => headers.add(&name, &serde_json::from_str(other).map_err(|_| invalid_value(&name))?)?,
             }
         }
         Ok(headers)
     }
 
     /// An array gives one line per element, because `Set-Cookie` values cannot be joined. serde_json limits the depth.
-    fn add(&mut self, name: &HeaderName, value: &Value) -> Result<(), OutputError> {
+    fn add(&mut self, name: &HeaderName, value: &Value) -> Result<(), Flaw> {
         match value {
             Value::String(text) => self.add_line(name, text),
             Value::Number(_) | Value::Bool(_) => self.add_line(name, &value.to_string()),
             Value::Array(values) => values.iter().try_for_each(|value| self.add(name, value)),
-            Value::Null | Value::Object(_) => Err(INVALID),
+            Value::Null | Value::Object(_) => Err(invalid_value(name)),
         }
     }
 
-    fn add_line(&mut self, name: &HeaderName, text: &str) -> Result<(), OutputError> {
+    fn add_line(&mut self, name: &HeaderName, text: &str) -> Result<(), Flaw> {
         self.bytes += name.as_str().len() + ": \r\n".len() + text.len();
         if self.bytes > MAX_HEADERS {
-            return Err(INVALID);
+            return Err(Flaw::HeadersTooLarge(MAX_HEADERS));
         }
         // This rejects line breaks and other control characters, so a value cannot split the response.
-        let value = HeaderValue::from_bytes(text.as_bytes()).map_err(|_| INVALID)?;
+        let value = HeaderValue::from_bytes(text.as_bytes()).map_err(|_| invalid_value(name))?;
         if *name == CONTENT_TYPE {
             self.content_type.get_or_insert_with(|| text.to_owned());
         } else if !FRAMING.contains(&name.as_str()) && ![REQUEST_ID, ACTIVATION_ID, STALE].contains(name) {
@@ -137,31 +138,61 @@ impl Headers {
     }
 }
 
-fn media_type(content_type: Option<&str>) -> Result<Option<MediaType>, OutputError> {
-    content_type.map(|header| MediaType::parse(header).ok_or(OutputError::UnknownType)).transpose()
+fn invalid_value(name: &HeaderName) -> Flaw {
+    Flaw::HeaderValue(name.to_string())
 }
 
-/// Encodes the JSON value `body`, which is neither `null` nor an empty string.
-fn entity(body: &str, media: Option<MediaType>) -> Result<Entity, OutputError> {
-    let (content_type, body): (Cow<'static, str>, Bytes) = match (string(body), media) {
-        (Some(text), None) => (HTML.into(), text.into()),
-        (Some(text), Some(media)) => (media.of_response().into(), decode(text, &media)?),
-        (None, None) => (JSON.into(), pretty(body).into()),
-        (None, Some(media)) if media.is_json() => (media.of_response().into(), pretty(body).into()),
-        (None, Some(_)) => return Err(OutputError::TypeMismatch),
-    };
-    Ok(Entity { content_type, body })
+fn media_type(content_type: Option<&str>) -> Result<Option<MediaType>, Flaw> {
+    content_type.map(|header| MediaType::parse(header).ok_or(Flaw::ContentType)).transpose()
 }
 
-fn decode(text: String, media: &MediaType) -> Result<Bytes, OutputError> {
-    if media.is_json() {
-        // Early OpenWhisk releases required JSON in base64, so whatever looks like base64 is still decoded.
+/// A body that fits its content type.
+enum Content<'a> {
+    Bytes(Cow<'static, str>, Bytes),
+    Json(Cow<'static, str>, &'a str),
+}
+
+impl Content<'_> {
+    fn into_entity(self) -> Entity {
+        match self {
+            Self::Bytes(content_type, body) => Entity { content_type, body },
+            Self::Json(content_type, json) => Entity { content_type, body: pretty(json).into() },
+        }
+    }
+}
+
+/// `None` if the body is absent, `null` or an empty string.
+fn content<'a>(members: &Members<'a>, content_type: Option<&str>, rules: Rules) -> Result<Option<Content<'a>>, Flaw> {
+    let body = members.optional("body").map(|body| body.get()).filter(|body| *body != r#""""#);
+    let Some(body) = body else { return Ok(None) };
+    Ok(Some(match (string(body), media_type(content_type)?) {
+        (Some(text), None) => Content::Bytes(HTML.into(), text.into()),
+        (Some(text), Some(media)) => Content::Bytes(media.of_response().into(), decode(text, &media, rules)?),
+        (None, None) => Content::Json(JSON.into(), body),
+        (None, Some(media)) if media.is_json() => Content::Json(media.of_response().into(), body),
+        (None, Some(media)) => return Err(Flaw::NoString(media.of_response())),
+    }))
+}
+
+fn decode(text: String, media: &MediaType, rules: Rules) -> Result<Bytes, Flaw> {
+    let is_strict = rules == Rules::Strict;
+    if media.is_text() && (is_strict || !media.is_json()) {
+        Ok(text.into())
+    } else if media.is_json() || is_strict && is_readable(media) {
+        // Whatever looks like base64 is decoded: early OpenWhisk releases required it for JSON, and a stream of such a
+        // type arrives in it from the last step of a sequence.
         let trimmed = text.trim();
         let decoded = (!trimmed.is_empty() && trimmed.len().is_multiple_of(4)).then(|| BASE64.decode(trimmed).ok());
         Ok(decoded.flatten().map_or_else(|| text.into(), Bytes::from))
-    } else if media.is_text() {
-        Ok(text.into())
     } else {
-        BASE64.decode(text).map(Bytes::from).map_err(|_| OutputError::TypeMismatch)
+        BASE64.decode(text).map(Bytes::from).map_err(|_| Flaw::NotBase64(media.of_response()))
     }
+}
+
+/// Whether the type is text in practice, although OpenWhisk may count it as binary.
+fn is_readable(media: &MediaType) -> bool {
+    let header = media.of_response();
+    let essence = header.split(';').next().unwrap_or_default();
+    let suffixes = ["+xml", "yaml", "toml", "javascript", "ndjson", "jsonl"];
+    essence.starts_with("text/") || suffixes.iter().any(|suffix| essence.ends_with(suffix))
 }

@@ -6,12 +6,13 @@
 //! - `forwarded`: what the API gateway changes in a request.
 //! - `target`: the owner, the action and its web annotations.
 //! - `input`: the request as the action's arguments.
-//! - `output`, `http_result`: the action's result as a response.
+//! - `output`, `http_result`: the action's result as a response. `flaw`: why it is none.
 //! - `stream`: a body that the action is still producing.
 //! - `media`, `pretty`: content negotiation, and indented JSON.
 //!
 //! Source: apache/openwhisk `WebActions.scala`, `docs/webactions.md`.
 
+mod flaw;
 mod forwarded;
 mod http_result;
 mod input;
@@ -43,11 +44,14 @@ use whisp_invoke::{
     Invocation, InvocationError, Invoked,
     stream::{Answered, Opened},
     throttle::Permit,
+    web::Rules,
 };
 
 pub(super) use self::forwarded::Forwarded;
+pub(crate) use self::output::unsendable;
 use self::{
     input::{Content, Input},
+    output::OutputError,
     stream::StreamedBody,
     target::{SECRET_HEADER, Target},
     url::{Extension, WebUrl},
@@ -71,7 +75,7 @@ const NOT_READY: &str = "Response not yet ready.";
 ///
 /// The action's response · 200 preflight · 202 still running · 400 bad request, action failure or invalid result ·
 /// 401 `require-whisk-auth` · 403 private provider · 404 missing or not exported · 405 · 406 · 413 · 415 · 429 ·
-/// 503.
+/// 500 action failure or invalid result with `web-strict` · 503.
 pub async fn answer(
     request: &HttpRequest,
     path: &str,
@@ -178,8 +182,8 @@ impl WebCall<'_> {
         drop(received);
         let response = match arguments {
             Ok(arguments) => match self.invoke(target, arguments, url.extension, permit).await {
-                Ok(Answered::Whole(Invoked::Done(record))) => self.result(&record, url.extension)?,
-                Ok(Answered::Stream(opened)) => self.streamed(opened)?,
+                Ok(Answered::Whole(Invoked::Done(record))) => self.result(&record, url.extension, target.rules)?,
+                Ok(Answered::Stream(opened)) => self.streamed(opened, target.rules)?,
                 Ok(Answered::Whole(Invoked::Accepted(id))) => {
                     let mut response = indented(self.error_shaped(StatusCode::ACCEPTED, NOT_READY));
                     respond::name_activation(&mut response, &id);
@@ -266,20 +270,20 @@ impl WebCall<'_> {
     ///
     /// # Errors
     /// 406 if the client does not accept its content type.
-    fn result(&self, record: &Activation, extension: Extension) -> Result<HttpResponse, ApiError> {
-        let mut response = match output::transcode(&record.response, extension) {
+    fn result(&self, record: &Activation, extension: Extension, rules: Rules) -> Result<HttpResponse, ApiError> {
+        let mut response = match output::transcode(&record.response, extension, rules) {
             Ok(reply) => reply.negotiate(self.request.headers(), None)?,
-            Err(error) => self.refusal(&error.into()),
+            Err(error) => self.refusal(&error.refusal(rules)),
         };
         respond::name_activation(&mut response, &record.activation_id);
         Ok(response)
     }
 
     /// Like [`Self::result`] for an activation that has opened a stream. A response without that body cancels it.
-    fn streamed(&self, Opened { activation_id, head, body }: Opened) -> Result<HttpResponse, ApiError> {
+    fn streamed(&self, Opened { activation_id, head, body }: Opened, rules: Rules) -> Result<HttpResponse, ApiError> {
         let mut response = match http_result::transcode_head(&head) {
             Ok(reply) => reply.negotiate(self.request.headers(), Some(StreamedBody::new(body, self.request)))?,
-            Err(error) => self.refusal(&error.into()),
+            Err(flaw) => self.refusal(&OutputError::from(flaw).refusal(rules)),
         };
         respond::name_activation(&mut response, &activation_id);
         Ok(response)

@@ -11,6 +11,7 @@ use actix_web::{
     web::Bytes,
 };
 use protocol::{ActivationStatus, ErrorCode, activation::Response, json::Members};
+use whisp_invoke::web::{Rules, Unsendable};
 
 use super::{http_result, media, pretty::pretty, stream::StreamedBody, url::Extension};
 use crate::api::error::ApiError;
@@ -51,10 +52,14 @@ pub enum OutputError {
     UnknownType,
 }
 
-impl From<OutputError> for ApiError {
-    fn from(error: OutputError) -> Self {
-        let code = if error == OutputError::MissingProperty { ErrorCode::NotFound } else { ErrorCode::BadRequest };
-        Self::new(code, error.to_string())
+impl OutputError {
+    /// What the caller gets.
+    pub fn refusal(self, rules: Rules) -> ApiError {
+        match (rules, self) {
+            (Rules::Strict, _) => ApiError::new(ErrorCode::Internal, Self::ActionFailed.to_string()),
+            (Rules::OpenWhisk, Self::MissingProperty) => ApiError::new(ErrorCode::NotFound, self.to_string()),
+            (Rules::OpenWhisk, _) => ApiError::bad_request(self.to_string()),
+        }
     }
 }
 
@@ -62,18 +67,12 @@ impl From<OutputError> for ApiError {
 ///
 /// # Errors
 /// [`OutputError`]
-pub fn transcode(response: &Response, extension: Extension) -> Result<Reply, OutputError> {
-    let result = response.result.as_ref().map_or("{}", |result| result.as_str().trim());
-    let value = match response.status {
-        ActivationStatus::Success => result,
-        ActivationStatus::ApplicationError => {
-            let error = Members::parse(result).ok().and_then(|members| members.get("error"));
-            error.ok_or(OutputError::MissingProperty)?.get()
-        }
-        ActivationStatus::DeveloperError | ActivationStatus::WhiskError => return Err(OutputError::ActionFailed),
-    };
-    let (content_type, body) = match extension {
-        Extension::Http => return http_result::transcode(value),
+pub fn transcode(response: &Response, extension: Extension, rules: Rules) -> Result<Reply, OutputError> {
+    let value = value(response, rules)?;
+    // The other extensions would send an error with the status 200.
+    let is_strict_error = rules == Rules::Strict && response.status != ActivationStatus::Success;
+    let (content_type, body) = match if is_strict_error { Extension::Http } else { extension } {
+        Extension::Http => return Ok(http_result::transcode(value, rules)?),
         Extension::Json if value.starts_with(['{', '[']) => (JSON, pretty(value)),
         Extension::Json => return Err(OutputError::Invalid(JSON)),
         Extension::Html => (HTML, content(value, "html").and_then(string).ok_or(OutputError::Invalid("text/html"))?),
@@ -85,6 +84,37 @@ pub fn transcode(response: &Response, extension: Extension) -> Result<Reply, Out
     };
     let entity = Entity { content_type: content_type.into(), body: body.into() };
     Ok(Reply { status: StatusCode::OK, headers: Vec::new(), entity: Some(entity) })
+}
+
+/// Why [`transcode`] fails for `.http`, unless the record says so already.
+pub fn unsendable(response: &Response, rules: Rules) -> Option<Unsendable> {
+    let value = value(response, rules).ok()?;
+    if response.status != ActivationStatus::Success && !value.starts_with('{') {
+        return None;
+    }
+    let reason = http_result::flaw(value, rules)?.to_string();
+    let status = if rules == Rules::Strict { StatusCode::INTERNAL_SERVER_ERROR } else { StatusCode::BAD_REQUEST };
+    Some(Unsendable { status: status.as_u16(), reason })
+}
+
+/// The JSON that the response is made from.
+fn value(response: &Response, rules: Rules) -> Result<&str, OutputError> {
+    let result = response.result.as_ref().map_or("{}", |result| result.as_str().trim());
+    match response.status {
+        ActivationStatus::Success => Ok(result),
+        ActivationStatus::ApplicationError => {
+            let error = Members::parse(result).ok().and_then(|members| members.get("error"));
+            let error = error.ok_or(OutputError::MissingProperty)?.get();
+            if rules == Rules::Strict && !is_response(error) { Err(OutputError::ActionFailed) } else { Ok(error) }
+        }
+        ActivationStatus::DeveloperError | ActivationStatus::WhiskError => Err(OutputError::ActionFailed),
+    }
+}
+
+/// Whether the action meant `error` for its caller. The exceptions of HTTP clients have a `statusCode` too, beside the
+/// headers and body of another server.
+fn is_response(error: &str) -> bool {
+    Members::parse(error).is_ok_and(|members| members.get("statusCode").is_some() && members.get("stack").is_none())
 }
 
 /// An object's `body`, or else its member `fallback`. Any other value is its own content.
@@ -123,7 +153,8 @@ impl Reply {
             let text = format!("Resource representation is only available with these types:\n{content_type}");
             return Err(ApiError::new(ErrorCode::NotAcceptable, text));
         }
-        let content_type = HeaderValue::from_bytes(content_type.as_bytes()).map_err(|_| OutputError::UnknownType)?;
+        let content_type = HeaderValue::from_bytes(content_type.as_bytes())
+            .map_err(|_| ApiError::bad_request(OutputError::UnknownType.to_string()))?;
         response.headers_mut().insert(CONTENT_TYPE, content_type);
         Ok(match stream {
             Some(stream) => response.set_body(stream).map_into_boxed_body(),
@@ -140,7 +171,7 @@ mod tests {
 
     fn body(status: ActivationStatus, result: &str, extension: Extension) -> Result<Bytes, OutputError> {
         let response = Response { status, result: Some(RawJson::checked(result)), size: None };
-        transcode(&response, extension).map(|reply| reply.entity.unwrap().body)
+        transcode(&response, extension, Rules::OpenWhisk).map(|reply| reply.entity.unwrap().body)
     }
 
     #[test]

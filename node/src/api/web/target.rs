@@ -11,6 +11,7 @@ use protocol::{
 use subtle::ConstantTimeEq;
 use whisp_cluster::{blobs::files::sha256, entities::decode};
 use whisp_entities::{EntityError, resolved::ResolvedAction};
+use whisp_invoke::web::Rules;
 
 use crate::api::{ApiState, body::blocking, error::ApiError};
 
@@ -25,6 +26,7 @@ pub struct Target {
     pub is_raw: bool,
     /// `web-custom-options`: the action handles OPTIONS and CORS.
     pub has_custom_options: bool,
+    pub rules: Rules,
 }
 
 impl Target {
@@ -38,6 +40,7 @@ impl Target {
                 owner,
                 is_raw: annotations::is_raw_http(&action.action.annotations),
                 has_custom_options: annotations::has_web_custom_options(&action.action.annotations),
+                rules: Rules::of(&action.action),
                 action,
             }),
             Err(EntityError::Refused(ErrorCode::Forbidden, _)) => {

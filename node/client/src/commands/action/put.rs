@@ -33,7 +33,8 @@ pub struct Put {
     /// Run the action in this Docker image
     #[arg(long, value_name = "IMAGE")]
     docker: Option<String>,
-    /// SOURCE is an executable, or an archive or folder with one named exec
+    /// SOURCE is an executable that runs once per activation and prints its result, or an archive or folder with one
+    /// named exec. For one that loops over stdin and writes to descriptor 3, use --kind go:default
     #[arg(long)]
     native: bool,
     /// SOURCE is a comma-separated list of actions that run one after another
@@ -142,7 +143,9 @@ impl Put {
             (None, None, Some(kind)) => (kind, None),
             (None, None, None) => {
                 return Err(Error::Usage(format!(
-                    "Unable to tell the kind of '{}'; add --kind, such as --kind nodejs:default, or --native",
+                    "Unable to tell the kind of '{}'; add --kind, such as --kind nodejs:default. An executable needs \
+                     --kind go:default if it loops over stdin and writes results to descriptor 3, or --native if it \
+                     runs once per activation and prints its result",
                     path.unwrap_or(Path::new("")).display()
                 )));
             }

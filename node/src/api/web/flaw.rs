@@ -1,0 +1,41 @@
+//! Why a result is no valid response for the extension `.http`.
+
+use super::output::OutputError;
+
+/// The texts are for the action's author, in the record. The caller gets an [`OutputError`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Flaw {
+    #[error("the result is not an object")]
+    NoObject,
+    #[error("`statusCode` is not a whole number from 200 to 599")]
+    Status,
+    #[error("`headers` is not an object")]
+    Headers,
+    #[error("{0:.64} is not a valid header name")]
+    HeaderName(String),
+    #[error("the header {0:.64} is not a string, number, boolean or array of these, or has a control character")]
+    HeaderValue(String),
+    #[error("the headers exceed {0} bytes")]
+    HeadersTooLarge(usize),
+    #[error("the Content-Type is not of the form type/subtype")]
+    ContentType,
+    #[error("a body of the type {0:.64} must be in base64, or be a stream")]
+    NotBase64(String),
+    #[error("a body of the type {0:.64} must be a string or a stream; send bytes in base64")]
+    NoString(String),
+}
+
+impl From<Flaw> for OutputError {
+    fn from(flaw: Flaw) -> Self {
+        match flaw {
+            Flaw::NoObject
+            | Flaw::Status
+            | Flaw::Headers
+            | Flaw::HeaderName(_)
+            | Flaw::HeaderValue(_)
+            | Flaw::HeadersTooLarge(_) => Self::Invalid("message/http"),
+            Flaw::ContentType => Self::UnknownType,
+            Flaw::NotBase64(_) | Flaw::NoString(_) => Self::TypeMismatch,
+        }
+    }
+}
