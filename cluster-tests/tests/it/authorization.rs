@@ -108,6 +108,12 @@ fn api_table() -> Vec<Row> {
         ("DELETE", "~/actions/{packageName}/{actionName}", none(), OWNER),
         ("DELETE", "~/packages/{packageName}", none(), OWNER),
 
+        ("GET", "~/apps", none(), OWNER),
+        ("GET", "~/apps/{actionName}", none(), owner(404)),
+        ("GET", "~/apps/{packageName}/{actionName}", none(), owner(404)),
+        ("GET", "~/hosts", none(), OWNER),
+        ("PUT DELETE", "~/hosts/{host}", json!({ "action": "a" }), OWNER),
+
         ("GET", "~/apis", none(), OWNER),
         ("GET", "~/apiusage", none(), OWNER),
         ("GET", "~/apilogs", none(), OWNER),
@@ -143,6 +149,8 @@ fn admin_table(key: &str) -> Vec<Row> {
         ("GET POST", "/throttling", json!({ "on": false }), ADMIN),
         ("POST", "/domains/grant", json!({ "domain": "third.test", "namespace": "third" }), ADMIN),
         ("GET", "/domains", none(), ADMIN),
+        ("GET", "/domains/hosts", none(), ADMIN),
+        ("POST", "/domains/release", json!({ "host": "absent" }), admin(400)),
         ("GET", "/images", none(), ADMIN),
         ("POST", "/images/pull", json!({ "kind": "java:8" }), admin(400)),
         ("POST", "/images/remove", json!({ "kind": "java:8" }), admin(400)),
@@ -269,6 +277,7 @@ fn prepare(node: &TestNode, other: &str) -> Vec<(&'static str, String)> {
         ("{actionName}", "a"),
         ("{triggerName}", "t"),
         ("{ruleName}", "r"),
+        ("{host}", "h"),
         ("{entityName}", "a"),
     ];
     let fixed = fixed.into_iter().map(|(name, value)| (name, value.to_owned()));

@@ -1,16 +1,20 @@
-//! Custom domains: host names that an operator grants to a namespace, and that then serve only its APIs.
+//! Custom domains: host names that an operator grants to a namespace, and that then serve only its APIs or one app.
 
 use protocol::{
     EntityName,
-    command::{Condition, MetaTxn},
+    command::{Condition, MetaOp, MetaTxn},
     document::{Document, Table},
-    level::Feature,
+    level::{Feature, FeatureLevel},
 };
 use serde::{Deserialize, Serialize};
 use whisp_base::{clock, task::boxed};
 use whisp_cluster::raft::{Groups, PROPOSE_TIMEOUT};
 
-use crate::{GatewayError, error::blocking};
+use crate::{
+    GatewayError,
+    error::blocking,
+    hosts::{Claim, HostNames, stored::claim_key},
+};
 
 /// Per cluster. Every node keeps a certificate for each.
 const MAX_DOMAINS: usize = 1000;
@@ -32,12 +36,6 @@ impl Document for Grant {
 /// Why it is no domain name. IP addresses and single labels are refused, since they address nodes.
 pub fn parse(text: &str) -> Result<String, GatewayError> {
     let domain = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
-    let is_label = |label: &str| {
-        (1..=63).contains(&label.len())
-            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
-            && !label.starts_with('-')
-            && !label.ends_with('-')
-    };
     let has_suffix = domain.rsplit_once('.').is_some_and(|(_, last)| !last.bytes().all(|byte| byte.is_ascii_digit()));
     if domain.len() <= 253 && has_suffix && domain.split('.').all(is_label) {
         return Ok(domain);
@@ -47,6 +45,13 @@ pub fn parse(text: &str) -> Result<String, GatewayError> {
          Punycode for letters outside ASCII",
         text.escape_debug()
     )))
+}
+
+pub(crate) fn is_label(text: &str) -> bool {
+    (1..=63).contains(&text.len())
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+        && !text.starts_with('-')
+        && !text.ends_with('-')
 }
 
 /// All grants, by domain.
@@ -71,6 +76,27 @@ pub async fn grant(
     namespace: EntityName,
     has_user: Condition,
 ) -> Result<Grant, GatewayError> {
+    grant_among(groups, &HostNames::default(), domain, namespace, has_user).await
+}
+
+/// [`grant`], which also refuses the cluster's own `names` and the labels of other namespaces' apps.
+///
+/// # Errors
+/// [`GatewayError`].
+#[doc(hidden)]
+#[boxed]
+pub async fn grant_among(
+    groups: &Groups,
+    names: &HostNames,
+    domain: &str,
+    namespace: EntityName,
+    has_user: Condition,
+) -> Result<Grant, GatewayError> {
+    if names.is_own(domain) {
+        return Err(
+            format!("{domain} is a name of the cluster itself; a granted domain serves nothing but APIs").into()
+        );
+    }
     let grants = list(groups).await?;
     groups.require(Feature::Apis)?;
     match grants.iter().find(|(other, _)| other == domain) {
@@ -81,8 +107,20 @@ pub async fn grant(
         None if grants.len() >= MAX_DOMAINS => return Err(format!("a cluster can have {MAX_DOMAINS} domains").into()),
         None => {}
     }
+    let mut conditions = vec![Grant::unchanged(domain, None), has_user];
+    if let Some(label) = names.label_of(domain).filter(|_| groups.has_level(FeatureLevel::APPLICATIONS)) {
+        let (reader, key) = (groups.clone(), claim_key(label));
+        let claim = blocking(move || Ok(reader.document::<Claim>(&key)?)).await?;
+        conditions.push(Claim::unchanged(&claim_key(label), claim.as_ref().map(|claim| claim.revision)));
+        let is_foreign = |claim: &Claim| claim.namespace != namespace || claim.action.is_none();
+        if let Some(Claim { namespace, .. }) = claim.map(|claim| claim.value).filter(is_foreign) {
+            let text =
+                format!("{domain} was claimed by the namespace {namespace}; first run `whisp domain release {label}`");
+            return Err(text.into());
+        }
+    }
     let grant = Grant { namespace, granted_ms: clock::unix_ms() };
-    let written = groups.write_if(vec![Grant::unchanged(domain, None), has_user], vec![grant.put(domain)]).await?;
+    let written = groups.write_if(conditions, vec![grant.put(domain)]).await?;
     written.map(|_| grant).ok_or(GatewayError::Contended)
 }
 
@@ -92,9 +130,10 @@ pub async fn grant(
 /// [`GatewayError`], also if it is not granted.
 #[boxed]
 pub async fn revoke(groups: &Groups, domain: &str) -> Result<(), GatewayError> {
+    // The feature level must be current, because it says whether the domain can be bound.
+    groups.up_to_date(PROPOSE_TIMEOUT).await?;
     groups.require(Feature::Apis)?;
-    let written =
-        groups.write_if(vec![Condition::Exists(Grant::meta_key(domain))], vec![Grant::delete(domain)]).await?;
+    let written = groups.write_if(vec![Condition::Exists(Grant::meta_key(domain))], removal(groups, domain)).await?;
     written.map(drop).ok_or_else(|| format!("{domain} is not granted to any namespace").into())
 }
 
@@ -103,10 +142,16 @@ pub(crate) fn revoke_all(groups: &Groups, namespace: &EntityName, txn: &mut Meta
     for (domain, grant) in groups.documents::<Grant>("")? {
         if grant.value.namespace == *namespace {
             txn.conditions.push(Grant::unchanged(&domain, Some(grant.revision)));
-            txn.ops.push(Grant::delete(&domain));
+            txn.ops.extend(removal(groups, &domain));
         }
     }
     Ok(())
+}
+
+/// Deletes a grant with its binding to an app.
+fn removal(groups: &Groups, domain: &str) -> Vec<MetaOp> {
+    let binding = groups.has_level(FeatureLevel::APPLICATIONS).then(|| Claim::delete(&claim_key(domain)));
+    [Grant::delete(domain)].into_iter().chain(binding).collect()
 }
 
 #[cfg(test)]

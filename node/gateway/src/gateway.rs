@@ -14,6 +14,7 @@ use whisp_cluster::{data_key::DataKey, raft::Groups};
 
 use crate::{
     Api, Recorder, Resolution,
+    hosts::HostNames,
     policy::{Policies, Target},
     stored::{StoredApi, api_key},
     swagger::paths,
@@ -38,7 +39,8 @@ pub(crate) struct Inner {
     pub config: GatewayConfig,
     pub groups: Groups,
     pub key: DataKey,
-    table: Arc<RoutingTable>,
+    pub names: HostNames,
+    pub table: Arc<RoutingTable>,
     policies: Policies,
     recorder: Recorder,
     /// The write locks of the namespaces that have writers on this node.
@@ -55,13 +57,26 @@ impl Gateway {
         work: &Handle,
         registry: &mut Registry,
     ) -> Self {
+        Self::start_with(config, HostNames::default(), groups, key, policies, work, registry)
+    }
+
+    #[doc(hidden)]
+    pub fn start_with(
+        config: GatewayConfig,
+        names: HostNames,
+        groups: Groups,
+        key: DataKey,
+        policies: Policies,
+        work: &Handle,
+        registry: &mut Registry,
+    ) -> Self {
         let routes = Gauge::default();
         list::GATEWAY_ROUTES.register(registry, routes.clone());
         let table = Arc::new(RoutingTable::new(groups.store().meta(), key.clone(), routes));
         let observer = Arc::clone(&table);
         groups.observe_meta(move |changes| observer.observe(changes));
         let recorder = Recorder::new(groups.clone(), work.clone(), registry);
-        Self(Arc::new(Inner { config, groups, key, table, policies, recorder, writers: Mutex::default() }))
+        Self(Arc::new(Inner { config, groups, key, names, table, policies, recorder, writers: Mutex::default() }))
     }
 
     /// After a drain, stores the remaining usage.
@@ -133,6 +148,12 @@ impl Gateway {
 
     pub fn domains(&self, namespace: &EntityName) -> Vec<String> {
         self.0.table.domains(namespace)
+    }
+
+    /// The domains of `namespace` that are not bound to an app.
+    #[doc(hidden)]
+    pub fn api_domains(&self, namespace: &EntityName) -> Vec<String> {
+        self.domains(namespace).into_iter().filter(|domain| self.app_at(domain).is_none()).collect()
     }
 
     /// The lock that queues this node's writes for `namespace`, so that they conflict only with other nodes' writes.

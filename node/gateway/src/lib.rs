@@ -10,6 +10,7 @@
 //! | `swagger` | converting, validating, compiling and editing Swagger documents |
 //! | `table`, `router` | the routing table in memory, and one API's path templates |
 //! | [`domains`] | custom host names |
+//! | `hosts` | the host names of apps |
 //! | [`policy`] | keys, tokens, rate limits and sharing |
 //! | `usage` | counting calls and storing the counts |
 //!
@@ -20,6 +21,8 @@
 pub mod domains;
 mod error;
 mod gateway;
+#[doc(hidden)]
+pub mod hosts;
 mod manage;
 pub mod policy;
 mod preview;
@@ -40,4 +43,4 @@ pub use self::{
     usage::Recorder,
 };
 #[doc(hidden)]
-pub use self::{preview::preview, swagger::import::normalize};
+pub use self::{hosts::AppHost, preview::preview, swagger::import::normalize};

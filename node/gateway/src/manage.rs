@@ -21,6 +21,7 @@ use crate::{
     Creation, Definition, Gateway, GatewayError, MAX_SWAGGER_BYTES, domains,
     error::blocking,
     gateway::select,
+    hosts,
     policy::{self, ApiId},
     request::{Form, check_complexity},
     stored::{ApiCount, StoredApi, api_key, split_key},
@@ -36,7 +37,7 @@ const MAX_NAMESPACE_BYTES: usize = 16 << 20;
 const MAX_NAMESPACE_SEGMENTS: u32 = 100_000;
 /// Attempts of one write. It fails only when another write has succeeded, so this is a count and not a timeout, which
 /// a slow disk would exhaust.
-const MAX_ATTEMPTS: u32 = 200;
+pub(crate) const MAX_ATTEMPTS: u32 = 200;
 /// Writes of one namespace that may queue on a node.
 const MAX_QUEUED: usize = 256;
 /// `/api/v1` is the REST API.
@@ -49,9 +50,9 @@ pub struct Exported {
     pub swagger: String,
 }
 
-/// A caller's exclusive right, on this node, to change the APIs of its namespace.
+/// A caller's exclusive right, on this node, to change the APIs and host names of its namespace.
 pub struct Turn {
-    caller: Identity,
+    pub(crate) caller: Identity,
     _lock: OwnedMutexGuard<()>,
 }
 
@@ -234,6 +235,7 @@ pub async fn release_namespace(groups: &Groups, namespace: &EntityName) -> Resul
             let mut txn = MetaTxn { conditions, ops };
             txn.conditions.push(ApiCount::unchanged(apis.namespace.as_str(), None));
             domains::revoke_all(&reader, &apis.namespace, &mut txn)?;
+            hosts::retire_all(&reader, &apis.namespace, &mut txn)?;
             Ok((txn, 0))
         });
         let (txn, apis_left) = planned.await?;

@@ -1,4 +1,4 @@
-//! The routing table: the compiled APIs and the custom domains of all namespaces, as of the last applied entry.
+//! The routing table: the compiled APIs, custom domains and apps' hosts of all namespaces, as of the last applied entry.
 
 use std::{
     borrow::Cow,
@@ -13,12 +13,13 @@ use std::{
 use parking_lot::RwLock;
 use percent_encoding::percent_decode_str;
 use prometheus_client::metrics::gauge::Gauge;
-use protocol::{EntityName, Revision, codec, command::MetaKey, document::Table};
+use protocol::{EntityName, FullyQualifiedName, Revision, codec, command::MetaKey, document::Table};
 use raft_store::{MetaChange, MetaReader, StoreError};
 use whisp_cluster::data_key::DataKey;
 
 use crate::{
     domains::Grant,
+    hosts::{AppHost, Claim, HostNames, Route, stored::CLAIMS},
     policy::ApiId,
     stored::{StoredApi, split_key},
     swagger::{Definition, Operation, paths::MAX_SEGMENTS},
@@ -69,6 +70,8 @@ pub(crate) struct RoutingTable {
     state: RwLock<State>,
     /// Spares every request the lock while no domain is granted.
     has_domains: AtomicBool,
+    /// The same for the host names of apps.
+    has_hosts: AtomicBool,
     routes: Gauge,
     reader: MetaReader,
     key: DataKey,
@@ -79,13 +82,16 @@ struct State {
     /// By namespace and base path.
     apis: HashMap<String, HashMap<String, Arc<Api>>>,
     domains: HashMap<String, EntityName>,
+    /// By label or domain.
+    hosts: HashMap<String, Route>,
     routes: usize,
 }
 
 impl RoutingTable {
     /// An empty table, which loads itself when it observes [`MetaChange::Reset`].
     pub fn new(reader: MetaReader, key: DataKey, routes: Gauge) -> Self {
-        Self { state: RwLock::default(), has_domains: AtomicBool::new(false), routes, reader, key }
+        let (has_domains, has_hosts) = Default::default();
+        Self { state: RwLock::default(), has_domains, has_hosts, routes, reader, key }
     }
 
     /// Finds the longest match for an undecoded `path` among the APIs of `namespace`. Of equally long ones, the one
@@ -151,6 +157,33 @@ impl RoutingTable {
         domains
     }
 
+    pub fn has_hosts(&self) -> bool {
+        self.has_hosts.load(Ordering::Acquire)
+    }
+
+    /// What serves `host`, which has a dot and is not a name of the cluster.
+    pub fn app_at(&self, host: &str, names: &HostNames) -> Option<AppHost> {
+        let (state, label) = (self.state.read(), names.label_of(host));
+        let labelled = label.and_then(|label| state.hosts.get(label));
+        let route = match state.domains.get(host) {
+            // A label that was claimed under another apps domain cannot take a granted domain.
+            Some(owner) => state.hosts.get(host).or(labelled).filter(|route| route.namespace == *owner)?,
+            // Clients may address the API by any name under `localhost`.
+            None if labelled.is_none() => return label.filter(|_| !names.is_local()).map(|_| AppHost::Unbound),
+            None => labelled?,
+        };
+        Some(route.action.clone().map_or(AppHost::Unbound, AppHost::Bound))
+    }
+
+    /// The labels and domains that lead to actions of `namespace`, sorted.
+    pub fn hosts(&self, namespace: &EntityName) -> Vec<(String, Arc<FullyQualifiedName>)> {
+        let state = self.state.read();
+        let owned = state.hosts.iter().filter(|(_, route)| route.namespace == *namespace);
+        let mut hosts: Vec<_> = owned.filter_map(|(host, route)| Some((host.clone(), route.action.clone()?))).collect();
+        hosts.sort();
+        hosts
+    }
+
     /// Follows what was applied. Documents are compiled outside the lock, so that calls do not wait for that.
     pub fn observe(&self, changes: &[MetaChange]) {
         for change in changes {
@@ -167,6 +200,12 @@ impl RoutingTable {
                 }
                 MetaChange::Deleted(MetaKey::Document(Table::DOMAINS, domain)) => {
                     self.update(|state| state.set_domain(domain, None));
+                }
+                MetaChange::Put { key: MetaKey::Document(Table::APP_HOSTS, key), value, .. } => {
+                    self.update(|state| state.set_host(key, Some(value)));
+                }
+                MetaChange::Deleted(MetaKey::Document(Table::APP_HOSTS, key)) => {
+                    self.update(|state| state.set_host(key, None));
                 }
                 MetaChange::Reset => {
                     let loaded = self.load().unwrap_or_else(|error| {
@@ -185,6 +224,7 @@ impl RoutingTable {
         let mut state = self.state.write();
         let _replaced = change(&mut state);
         self.has_domains.store(!state.domains.is_empty(), Ordering::Release);
+        self.has_hosts.store(!state.hosts.is_empty(), Ordering::Release);
         self.routes.set(state.routes as i64);
         drop(state);
     }
@@ -197,6 +237,10 @@ impl RoutingTable {
         })?;
         self.reader.visit_documents(Table::DOMAINS, "", &mut |domain, stored| {
             state.set_domain(&domain, Some(&stored.value));
+            ControlFlow::Continue(())
+        })?;
+        self.reader.visit_documents(Table::APP_HOSTS, CLAIMS, &mut |key, stored| {
+            state.set_host(&key, Some(&stored.value));
             ControlFlow::Continue(())
         })?;
         Ok(state)
@@ -230,6 +274,16 @@ impl State {
             self.apis.remove(namespace);
         }
         replaced
+    }
+
+    fn set_host(&mut self, key: &str, bytes: Option<&[u8]>) {
+        let Some(host) = key.strip_prefix(CLAIMS) else { return };
+        self.hosts.remove(host);
+        match bytes.map(codec::decode::<Claim>) {
+            Some(Ok(claim)) => drop(self.hosts.insert(host.to_owned(), claim.into())),
+            Some(Err(error)) => tracing::error!(target: LOG_TARGET, host, %error, "failed to load an app's host name"),
+            None => {}
+        }
     }
 
     fn set_domain(&mut self, domain: &str, bytes: Option<&[u8]>) {

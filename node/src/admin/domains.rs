@@ -1,25 +1,24 @@
-//! Custom domains of the API gateway.
+//! Custom domains of the API gateway, and the host names of apps.
 //!
 //! | request | response |
 //! | --- | --- |
 //! | `GET /domains` | list of [`Domain`] |
 //! | `POST /domains/grant` [`GrantDomain`] | [`Domain`] |
 //! | `POST /domains/revoke` [`RevokeDomain`] | `{}` |
+//! | `GET /domains/hosts` | list of [`Host`] |
+//! | `POST /domains/release` [`ReleaseHost`] | `{}` |
 
-use actix_web::{
-    http::Uri,
-    web::{Data, Json, ServiceConfig, get, post},
-};
+use actix_web::web::{Data, Json, ServiceConfig, get, post};
 use protocol::EntityName;
 use serde::{Deserialize, Serialize};
 use whisp_entities::auth::UserError;
 use whisp_gateway::{
     GatewayError,
     domains::{self, Grant},
+    hosts::{self, Claim, HostError},
 };
 
 use super::{AdminState, Answer, Done};
-use crate::config::NodeConfig;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Domain {
@@ -42,25 +41,30 @@ pub(crate) struct RevokeDomain {
     pub domain: String,
 }
 
-/// The host names at which clients reach the cluster itself. Granting one would cut them off from the REST API.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct OwnHosts(Vec<String>);
+/// A label, or a domain that is bound to an app.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Host {
+    pub host: String,
+    pub namespace: EntityName,
+    /// `None` for a label whose namespace lost its last user.
+    pub action: Option<String>,
+    /// Milliseconds since the epoch.
+    pub claimed: u64,
+}
 
-impl OwnHosts {
-    pub fn of(config: &NodeConfig, public_url: &str) -> Self {
-        let public = public_url.parse::<Uri>().ok().and_then(|url| url.host().map(str::to_owned));
-        let certified = config.tls.iter().map(|tls| &tls.certificates).flat_map(|certificates| {
-            certificates.names.iter().chain(certificates.acme.iter().flat_map(|acme| &acme.domains))
-        });
-        Self(certified.cloned().chain(public).collect())
-    }
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ReleaseHost {
+    pub host: String,
 }
 
 pub(super) fn routes(config: &mut ServiceConfig) {
     config
         .route("/domains", get().to(list))
         .route("/domains/grant", post().to(grant))
-        .route("/domains/revoke", post().to(revoke));
+        .route("/domains/revoke", post().to(revoke))
+        .route("/domains/hosts", get().to(list_hosts))
+        .route("/domains/release", post().to(release));
 }
 
 async fn list(admin: Data<AdminState>) -> Answer<Vec<Domain>> {
@@ -70,20 +74,34 @@ async fn list(admin: Data<AdminState>) -> Answer<Vec<Domain>> {
 
 async fn grant(admin: Data<AdminState>, request: Json<GrantDomain>) -> Answer<Domain> {
     let domain = domains::parse(&request.domain)?;
-    if admin.own_hosts.0.iter().any(|host| host.eq_ignore_ascii_case(&domain)) {
-        let text = format!("{domain} is a name of the cluster itself; a granted domain serves nothing but APIs");
-        return Err(GatewayError::Refused(text).into());
-    }
     let name = &request.namespace;
     let namespace = EntityName::new(name).map_err(|error| UserError::NamespaceIllegal(name.clone(), error))?;
     let has_user =
         admin.users.has_user(&namespace, None).await?.ok_or_else(|| UserError::NoIdentities(name.clone()))?;
-    let grant = domains::grant(&admin.nodes.groups, &domain, namespace, has_user).await?;
+    let grant = domains::grant_among(&admin.nodes.groups, &admin.host_names, &domain, namespace, has_user).await?;
     Ok(Json(described(domain, grant)))
 }
 
 async fn revoke(admin: Data<AdminState>, request: Json<RevokeDomain>) -> Answer<Done> {
     domains::revoke(&admin.nodes.groups, &domains::parse(&request.domain)?).await?;
+    Ok(Json(Done {}))
+}
+
+async fn list_hosts(admin: Data<AdminState>) -> Answer<Vec<Host>> {
+    let described = |(host, Claim { namespace, action, claimed_ms })| Host {
+        host,
+        namespace,
+        action: action.map(|action| format!("/{action}")),
+        claimed: claimed_ms,
+    };
+    Ok(Json(hosts::list(&admin.nodes.groups).await?.into_iter().map(described).collect()))
+}
+
+async fn release(admin: Data<AdminState>, request: Json<ReleaseHost>) -> Answer<Done> {
+    hosts::release(&admin.nodes.groups, &admin.host_names, &request.host).await.map_err(|error| match error {
+        HostError::Taken(text) | HostError::Missing(text) => GatewayError::Refused(text),
+        HostError::Other(error) => error,
+    })?;
     Ok(Json(Done {}))
 }
 

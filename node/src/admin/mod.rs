@@ -84,7 +84,7 @@ pub(crate) struct AdminState {
     pub registry: Arc<Registry>,
     pub usage: Reports,
     pub tls: Option<tls::TlsSource>,
-    pub own_hosts: domains::OwnHosts,
+    pub host_names: whisp_gateway::hosts::HostNames,
     pub dashboard_url: Option<String>,
 }
 

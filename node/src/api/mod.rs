@@ -11,6 +11,7 @@ mod activation_search;
 mod activation_stats;
 mod activations;
 mod active;
+mod app_list;
 mod body;
 mod collections;
 mod connection;
@@ -26,6 +27,7 @@ pub mod framing;
 mod gateway;
 mod health;
 mod hooks;
+mod hosts;
 mod idempotency;
 mod info;
 mod invoke;
@@ -306,6 +308,9 @@ async fn resource(
         (&Method::POST, ["activations", id, "cancel"]) => active::cancel(call, namespace, id).await,
         (_, ["dead-letters", rest @ ..]) => dead_letters::route(call, namespace, rest).await,
         (&Method::GET, ["activationstats"]) => activation_stats::get(call, namespace).await,
+
+        (&Method::GET, ["apps", rest @ ..]) => app_list::get(call, namespace, rest).await,
+        (_, ["hosts", rest @ ..]) => hosts::route(call, namespace, rest, body).await,
 
         (&Method::GET, ["apis"]) => gateway::reports::apis(call, namespace),
         (&Method::GET, ["apiusage"]) => gateway::reports::usage(call, namespace).await,

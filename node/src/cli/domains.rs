@@ -5,16 +5,16 @@ use clap::Subcommand;
 use super::{CliError, Target, client, print, table};
 use crate::admin::{
     Done,
-    domains::{Domain, GrantDomain, RevokeDomain},
+    domains::{Domain, GrantDomain, Host, ReleaseHost, RevokeDomain},
 };
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Serve a namespace's APIs, and nothing else, on a host name
+    /// Give a namespace a host name for its APIs or one of its apps
     Grant {
         /// Host name, such as api.example.com
         domain: String,
-        /// Namespace whose APIs the domain serves
+        /// Namespace that gets the domain
         namespace: String,
         #[command(flatten)]
         target: Target,
@@ -25,6 +25,15 @@ pub enum Command {
     Revoke {
         /// Host name
         domain: String,
+        #[command(flatten)]
+        target: Target,
+    },
+    /// List the labels and domains of all apps
+    Hosts(Target),
+    /// Take a host name from its app, so that any namespace can claim the label
+    Release {
+        /// Label, or domain that is bound to an app
+        host: String,
         #[command(flatten)]
         target: Target,
     },
@@ -44,6 +53,18 @@ pub fn run(command: Command) -> Result<(), CliError> {
         }
         Command::Revoke { domain, target } => {
             let _: Done = client::post(&target, "/domains/revoke", &RevokeDomain { domain })?;
+            Ok(())
+        }
+        Command::Hosts(target) => {
+            let hosts: Vec<Host> = client::get(&target, "/domains/hosts")?;
+            let rows = hosts.iter().map(|Host { host, namespace, action, .. }| {
+                [host.clone(), namespace.to_string(), action.as_deref().unwrap_or("(retired)").to_owned()]
+            });
+            let header = ["HOST", "NAMESPACE", "APP"].map(String::from);
+            print(&target, &table::render(std::iter::once(header).chain(rows), &[]), &hosts)
+        }
+        Command::Release { host, target } => {
+            let _: Done = client::post(&target, "/domains/release", &ReleaseHost { host })?;
             Ok(())
         }
     }

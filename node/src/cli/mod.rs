@@ -87,7 +87,7 @@ enum Command {
     Limits(limits::Command),
     /// Report activations, run time and cost by day, namespace and action
     Usage(usage::Arguments),
-    /// Grant, list and revoke the custom domains of namespaces' APIs
+    /// Manage namespaces' custom domains and the host names of apps
     #[command(subcommand)]
     Domain(domains::Command),
     /// List, drain and remove cluster nodes

@@ -15,7 +15,7 @@ use whisp_invoke::{config::Prices, usage::Reports};
 
 use super::config::{Config, Settings};
 use crate::{
-    admin::{AdminState, Nodes, NodesError, Refusal, Status, StatusCollector, domains::OwnHosts, start_server},
+    admin::{AdminState, Nodes, NodesError, Refusal, Status, StatusCollector, start_server},
     backup,
     config::NodeConfig,
 };
@@ -59,7 +59,7 @@ pub fn serve(data_dir: &Path, admin: Admin) -> std::io::Result<Server> {
         status: Arc::new(admin.status.collector()),
         registry: admin.registry,
         tls: None,
-        own_hosts: OwnHosts::default(),
+        host_names: Default::default(),
         dashboard_url: None,
     };
     start_server(data_dir, state)

@@ -6,6 +6,7 @@ use std::{
 };
 
 use serde::Deserialize;
+use whisp_gateway::hosts::{DEFAULT_APPS_DOMAIN, parse_apps_domain};
 
 use super::{ConfigError, HumanDuration, IpNetwork, machine::cores, resources::MAX_THREADS};
 
@@ -40,6 +41,7 @@ pub(crate) struct Raw {
     trusted_proxies: Vec<String>,
     shutdown_delay: Option<HumanDuration>,
     public_url: Option<String>,
+    apps_domain: Option<String>,
 }
 
 /// Settings for running behind a load balancer.
@@ -72,6 +74,13 @@ impl Raw {
         });
         let invalid = || ConfigError::invalid("http.public_url", "must be a URL such as https://functions.example.com");
         Ok(Some(url.ok_or_else(invalid)?.as_str().trim_end_matches('/').to_owned()))
+    }
+
+    pub fn apps_domain(&self) -> Result<String, ConfigError> {
+        let reason =
+            "must be a domain name of up to 189 characters, such as apps.example.com, without a scheme, port or `*.`";
+        parse_apps_domain(self.apps_domain.as_deref().unwrap_or(DEFAULT_APPS_DOMAIN).trim())
+            .ok_or_else(|| ConfigError::invalid("http.apps_domain", reason))
     }
 
     pub fn checked(self) -> Result<Http, ConfigError> {

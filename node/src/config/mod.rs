@@ -76,6 +76,8 @@ pub(crate) struct NodeConfig {
     pub proxy: Proxy,
     /// `http.public_url`.
     pub public_url: Option<String>,
+    /// `http.apps_domain`.
+    pub apps_domain: String,
     pub tls: Option<tls::Tls>,
     pub dashboard: Option<dashboard::Dashboard>,
     pub cluster: Cluster,
@@ -198,6 +200,7 @@ impl Raw {
             drain_timeout: self.drain_timeout.map_or(Duration::from_secs(310), Duration::from),
             proxy: self.http.proxy()?,
             public_url: self.http.public_url()?,
+            apps_domain: self.http.apps_domain()?,
             http: self.http.checked()?,
             dashboard: self.dashboard.checked(dev, tls.as_ref())?,
             tls,

@@ -1,16 +1,43 @@
 //! Starts the API gateway.
 
+use std::net::SocketAddr;
+
 use prometheus_client::registry::Registry;
-use whisp_gateway::{Gateway, GatewayConfig, policy::Policies};
+use whisp_gateway::{Gateway, GatewayConfig, hosts::HostNames, policy::Policies};
 
-use super::Shared;
+use super::{
+    Shared,
+    tls::{Tls, machine_names},
+};
 
-pub(super) fn start(shared: &Shared<'_>, registry: &mut Registry) -> Gateway {
+pub(super) fn start(shared: &Shared<'_>, names: HostNames, registry: &mut Registry) -> Gateway {
     let config = GatewayConfig {
         max_apis: shared.config.gateway.max_apis,
         public_url: shared.public_url.to_owned(),
         is_public_url_configured: shared.config.public_url.is_some(),
     };
     let policies = Policies::start(shared.groups, shared.members.clone(), shared.egress.clone(), shared.work);
-    Gateway::start(config, shared.groups.clone(), shared.key.clone(), policies, shared.work, registry)
+    Gateway::start_with(config, names, shared.groups.clone(), shared.key.clone(), policies, shared.work, registry)
+}
+
+pub(super) fn host_names(shared: &Shared<'_>, api_addr: SocketAddr, tls: Option<&Tls>) -> HostNames {
+    let (config, public_url) = (shared.config, url::Url::parse(shared.public_url).ok());
+    let certificates = config.tls.as_ref().map(|tls| &tls.certificates);
+    let is_trusted = certificates.is_some_and(|it| !it.files.is_empty() || it.acme.is_some());
+    let prefers_tls = is_trusted || public_url.as_ref().is_some_and(|url| url.scheme() == "https");
+    let mut names = HostNames {
+        apps_domain: config.apps_domain.clone(),
+        own: public_url.as_ref().and_then(url::Url::host_str).map(str::to_owned).into_iter().collect(),
+        http_port: api_addr.port(),
+        https_port: tls.filter(|_| prefers_tls).map(|tls| tls.source.address.port()),
+    };
+    if let Some(certificates) = certificates {
+        names.own.extend(certificates.names.iter().cloned());
+        names.own.extend(certificates.acme.iter().flat_map(|acme| acme.domains.iter().cloned()));
+    }
+    // An operator may grant a machine's name on purpose, but no user may take it as a label.
+    let machine = machine_names(config).into_iter().filter_map(|name| whisp_tls::host_name(&name));
+    let under_apps_domain: Vec<_> = machine.filter(|name| names.label_of(name).is_some()).collect();
+    names.own.extend(under_apps_domain);
+    names
 }

@@ -188,7 +188,7 @@ impl Node {
         };
         let feeds = feeds::start(&shared, &mut registry);
         catalog::start(&shared, catalog, &feeds).await;
-        let gateway = gateway::start(&shared, &mut registry);
+        let gateway = gateway::start(&shared, gateway::host_names(&shared, api_addr, tls.as_ref()), &mut registry);
         let usage = Reports::new(groups.clone(), config.prices.clone());
 
         // The admin socket, then the public API.
@@ -230,7 +230,7 @@ impl Node {
             status: Arc::new(status),
             registry: Arc::clone(&registry),
             usage: usage.clone(),
-            own_hosts: admin::domains::OwnHosts::of(&config, &public_url),
+            host_names: gateway.host_names().clone(),
             dashboard_url: dashboard.as_ref().map(|dashboard| dashboard.url(tls_source.as_ref())),
             tls: tls_source,
         };

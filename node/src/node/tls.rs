@@ -26,6 +26,7 @@ pub(super) struct Bound {
     socket: OwnedFd,
     address: SocketAddr,
     config: TlsConfig,
+    apps_domain: Option<String>,
 }
 
 pub(super) struct Tls {
@@ -43,8 +44,9 @@ pub(super) fn bind(config: &NodeConfig) -> Result<Option<Bound>, NodeError> {
     let socket = super::bind(tls.addr)?;
     let address = rustix::net::getsockname(&socket).and_then(SocketAddr::try_from);
     let address = address.map_err(|error| NodeError::io("cannot get the TLS address")(error.into()))?;
+    let apps_domain = Some(config.apps_domain.clone());
     let config = TlsConfig { names: own_names(config, tls), ..tls.certificates.clone() };
-    Ok(Some(Bound { socket, address, config }))
+    Ok(Some(Bound { socket, address, config, apps_domain }))
 }
 
 impl Bound {
@@ -55,7 +57,8 @@ impl Bound {
         work: &Runtime,
         registry: &mut Registry,
     ) -> Result<Tls, NodeError> {
-        let certificates = Box::pin(Certificates::start(self.config, groups.clone(), key.clone(), work.handle())).await;
+        let certificates =
+            Certificates::start_with(self.config, self.apps_domain, groups.clone(), key.clone(), work.handle()).await;
         let certificates = certificates.map_err(|error| NodeError::io("cannot start TLS")(io::Error::other(error)))?;
         certificates.register_metrics(registry);
         let source = TlsSource { address: self.address, certificates };
@@ -94,13 +97,18 @@ fn https_url(tls_addr: SocketAddr, public_name: Option<String>, api_addr: Socket
     })
 }
 
+/// The node's name, its host's name, and the host that it advertises to its peers.
+pub(super) fn machine_names(config: &NodeConfig) -> Vec<String> {
+    let advertised = config.cluster.advertise_addr.rsplit_once(':').map(|(host, _)| host.to_owned());
+    [config.node_name.clone(), config::host_name()].into_iter().chain(advertised).collect()
+}
+
 /// The names and addresses by which clients may reach this node.
 fn own_names(config: &NodeConfig, tls: &config::tls::Tls) -> Vec<String> {
     let public_url = config.public_url.as_deref().and_then(|url| url::Url::parse(url).ok());
-    let mut candidates = vec![config.node_name.clone(), config::host_name()];
+    let mut candidates = machine_names(config);
     candidates.extend(tls.certificates.names.iter().cloned());
     candidates.extend(public_url.as_ref().and_then(url::Url::host_str).map(str::to_owned));
-    candidates.extend(config.cluster.advertise_addr.rsplit_once(':').map(|(host, _)| host.to_owned()));
     candidates.extend(["localhost", "127.0.0.1", "::1"].map(str::to_owned));
     let addresses = if tls.addr.ip().is_unspecified() { interface_addresses() } else { vec![tls.addr.ip()] };
     candidates.extend(addresses.iter().map(IpAddr::to_string));

@@ -37,6 +37,9 @@ fn template(path: &str) -> String {
         ["triggers", "t"] => "triggers/{triggerName}".to_owned(),
         ["dead-letters", _] => "dead-letters/{activationId}".to_owned(),
         ["dead-letters", _, "redrive"] => "dead-letters/{activationId}/redrive".to_owned(),
+        ["apps", "a"] => "apps/{actionName}".to_owned(),
+        ["apps", "p", "a"] => "apps/{packageName}/{actionName}".to_owned(),
+        ["hosts", "h"] => "hosts/{host}".to_owned(),
         ["apikeys", "k"] => "apikeys/{keyId}".to_owned(),
         ["rules", "r"] => "rules/{ruleName}".to_owned(),
         ["packages", "p"] => "packages/{packageName}".to_owned(),
@@ -80,7 +83,7 @@ fn it_has_every_route_and_no_other() {
     user.action("w", &json!({"exec": {"kind": "nodejs:20", "code": "echo"}, "annotations": exported}));
     let concrete = |path: &str| {
         let path = path.replace("{webNamespace}", "it-openapi").replace("{webPackage}", "default");
-        let path = path.replace("{webAction}", "w").replace("{webPath}", "x");
+        let path = path.replace("{webAction}", "w").replace("{webPath}", "x").replace("{host}", "h");
         let path = path.replace("{hookNamespace}", "it-openapi").replace("{hookToken}", id);
         let path = path.replace("{triggerName}", "t").replace("{ruleName}", "r").replace("{keyId}", "k");
         let path = path.replace("{namespace}", "_").replace("{activationId}", id).replace("{entityName}", "x");

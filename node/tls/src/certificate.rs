@@ -89,6 +89,11 @@ impl Certificate {
         self.not_after - self.not_before
     }
 
+    /// Whether it is valid and not due for renewal.
+    pub fn is_fresh(&self, now: i64) -> bool {
+        (self.not_before..self.renew_at()).contains(&now)
+    }
+
     /// Renewal is due when a third of the lifetime remains.
     pub fn renew_at(&self) -> i64 {
         self.not_after - self.lifetime() / 3

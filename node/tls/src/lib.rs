@@ -7,11 +7,13 @@
 //! | `served` | the certificates in use, selection by SNI, status and metrics |
 //! | `files` | the operator's certificates, reloaded when their files change |
 //! | `authority` | the cluster's own CA |
+//! | `apps` | its certificates for the hosts under the apps domain |
 //! | `acme` | orders and renews certificates, once per cluster |
 //! | `managed` | keeps ACME's certificates and those of the cluster's CA in use |
-//! | `cluster` | the replicated state that the last three share |
+//! | `cluster` | the replicated state that `authority`, `acme` and `managed` share |
 
 mod acme;
+mod apps;
 mod authority;
 mod certificate;
 mod cluster;
@@ -53,10 +55,29 @@ impl Certificates {
     /// One of the operator's certificates is unusable. Other failures are retried and appear in [`Self::status`].
     #[boxed]
     pub async fn start(config: TlsConfig, groups: Groups, key: DataKey, runtime: &Handle) -> Result<Self, TlsError> {
+        Self::start_with(config, None, groups, key, runtime).await
+    }
+
+    /// [`Self::start`], with certificates for the hosts directly under `apps_domain`.
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn start_with(
+        config: TlsConfig,
+        apps_domain: Option<String>,
+        groups: Groups,
+        key: DataKey,
+        runtime: &Handle,
+    ) -> Result<Self, TlsError> {
         // instant-acme uses the process's default provider.
         whisp_egress::install_crypto_provider();
-        let served = Arc::new(Served::default());
+        let served = Arc::new(Served { apps_domain, has_acme: config.acme.is_some(), ..Served::default() });
         let files = Files::load(&config.files, Arc::clone(&served))?;
+        if let Some(problem) = served.apps_problem() {
+            tracing::warn!(target: "node::tls", "{problem}");
+        }
         let builder = ServerConfig::builder_with_provider(certificate::provider().into());
         let mut server_config =
             builder.with_safe_default_protocol_versions()?.with_no_client_auth().with_cert_resolver(served.clone());

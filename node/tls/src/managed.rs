@@ -9,6 +9,7 @@ use whisp_cluster::data_key::DataKey;
 use crate::{
     TlsError,
     acme::documents::{DomainState, states},
+    apps::{self, OnDemand},
     authority::Authority,
     certificate::{Certificate, Source, now},
     cluster::{Cluster, MAX_SLEEP, RETRY_DELAY},
@@ -55,7 +56,7 @@ impl Managed {
     }
 
     async fn next(&mut self, previous: &ManagedSet) -> Result<ManagedSet, TlsError> {
-        let Cluster { config, groups, key, .. } = &self.cluster;
+        let Cluster { config, groups, key, served, .. } = &self.cluster;
         let authority = Authority::load_or_create(groups, key).await?;
         let states = match &config.acme {
             Some(acme) => states(groups, acme).await?,
@@ -64,6 +65,15 @@ impl Managed {
         let domains = self.cluster.domains().await?;
         let own = OwnCertificates { authority, key, now: now() };
         let mut next = ManagedSet { node: Some(own.get(previous.node.as_ref(), &config.names)?), ..Default::default() };
+        match served.apps_domain.as_deref().map(apps::wildcard) {
+            Some(Some(wildcard)) if served.is_covered_by_operator(&wildcard) => {}
+            Some(Some(wildcard)) => next.apps = Some(own.get(previous.apps.as_ref(), &[wildcard])?),
+            Some(None) => {
+                let new = || OnDemand::new(own.authority.clone(), key.clone());
+                next.on_demand = Some(previous.on_demand.clone().unwrap_or_else(new));
+            }
+            None => {}
+        }
         let mut revisions = BTreeMap::new();
         for domain in domains {
             let (state, in_use) = (states.get(&domain), previous.by_domain.get(&domain));
@@ -100,9 +110,7 @@ impl OwnCertificates<'_> {
     /// Keeps `in_use` if it is from the cluster's CA and not due for renewal; otherwise issues a certificate.
     fn get(&self, in_use: Option<&Certificate>, names: &[String]) -> Result<Certificate, TlsError> {
         match in_use {
-            Some(it) if it.source == Source::ClusterCa && (it.not_before..it.renew_at()).contains(&self.now) => {
-                Ok(it.clone())
-            }
+            Some(it) if it.source == Source::ClusterCa && it.is_fresh(self.now) => Ok(it.clone()),
             _ => self.authority.issue(self.key, names, self.now),
         }
     }

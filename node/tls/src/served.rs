@@ -19,7 +19,10 @@ use rustls::{
 use serde::{Deserialize, Serialize};
 use whisp_base::metrics::list;
 
-use crate::certificate::{Certificate, Source, format_time, now};
+use crate::{
+    apps::{self, OnDemand},
+    certificate::{Certificate, Source, format_time, now},
+};
 
 /// A certificate is reported as about to expire in the last tenth of its lifetime, but no earlier than this.
 const MAX_EXPIRY_WARNING: i64 = 14 * 86_400;
@@ -53,6 +56,10 @@ pub(crate) struct ManagedSet {
     pub by_domain: BTreeMap<String, Certificate>,
     /// From the cluster's CA, for this node's own names and addresses.
     pub node: Option<Certificate>,
+    /// From the cluster's CA, the wildcard of the apps domain.
+    pub apps: Option<Certificate>,
+    /// Instead of `apps`, for an apps domain that can have no wildcard.
+    pub on_demand: Option<Arc<OnDemand>>,
     pub problems: Vec<String>,
 }
 
@@ -60,6 +67,8 @@ pub(crate) struct ManagedSet {
 pub(crate) struct Served {
     pub files: RwLock<FileSet>,
     pub managed: RwLock<ManagedSet>,
+    pub apps_domain: Option<String>,
+    pub has_acme: bool,
 }
 
 impl Served {
@@ -72,12 +81,29 @@ impl Served {
             // An expired certificate tells the client more than one from a CA that it does not know.
             of_operator.clone().find(|it| it.not_after >= now).or_else(|| of_operator.clone().next()).or(managed_one)
         });
-        let selected = for_host.or(files.certificates.first()).or(managed.node.as_ref());
+        let is_app = |host: &&str| host.split_once('.').is_some_and(|(_, it)| Some(it) == self.apps_domain.as_deref());
+        let for_app = host.filter(is_app).filter(|_| for_host.is_none()).and_then(|host| match &managed.on_demand {
+            Some(on_demand) => on_demand.get(host, now),
+            None => managed.apps.clone(),
+        });
+        let selected = for_host.or(for_app.as_ref()).or(files.certificates.first()).or(managed.node.as_ref());
         selected.map(|certificate| Arc::clone(&certificate.key))
     }
 
     pub fn is_covered_by_operator(&self, host: &str) -> bool {
         self.files.read().certificates.iter().any(|certificate| certificate.covers(host))
+    }
+
+    /// An operator with neither certificate files nor ACME relies on the cluster's CA on purpose.
+    pub fn apps_problem(&self) -> Option<String> {
+        let wildcard = apps::wildcard(self.apps_domain.as_ref()?)?;
+        let has_others = self.has_acme || !self.files.read().certificates.is_empty();
+        (has_others && !self.is_covered_by_operator(&wildcard)).then(|| {
+            format!(
+                "no certificate file covers {wildcard} (http.apps_domain), so apps get a certificate from the cluster's \
+                 CA, which browsers do not trust; ACME orders no wildcards, so add one to tls.certificates"
+            )
+        })
     }
 
     /// The first name in the operator's certificates that is not a wildcard.
@@ -89,6 +115,7 @@ impl Served {
     pub fn status(&self, now: i64) -> Status {
         let mut problems = self.files.read().problems.clone();
         problems.extend_from_slice(&self.managed.read().problems);
+        problems.extend(self.apps_problem());
         let certificates = self.all();
         problems.extend(certificates.iter().filter_map(|certificate| expiry_problem(certificate, now)));
         let describe = |it: Certificate| CertificateStatus {
@@ -101,7 +128,8 @@ impl Served {
 
     fn all(&self) -> Vec<Certificate> {
         let (files, managed) = (self.files.read(), self.managed.read());
-        files.certificates.iter().chain(managed.by_domain.values()).chain(&managed.node).cloned().collect()
+        let of_cluster = managed.by_domain.values().chain(&managed.node).chain(&managed.apps);
+        files.certificates.iter().chain(of_cluster).cloned().collect()
     }
 }
 
@@ -155,7 +183,7 @@ mod tests {
         let is = |host, now, expected: &Certificate| Arc::ptr_eq(&served.select(host, now).unwrap(), &expected.key);
 
         let by_domain = [("c.test".to_owned(), ordered.clone())].into();
-        *served.managed.write() = ManagedSet { by_domain, node: Some(node.clone()), problems: Vec::new() };
+        *served.managed.write() = ManagedSet { by_domain, node: Some(node.clone()), ..ManagedSet::default() };
         assert!(is(None, 2000, &node) && is(Some("other.test"), 2000, &node) && is(Some("c.test"), 2000, &ordered));
 
         served.files.write().certificates = vec![first.clone(), wildcard.clone(), newer.clone()];
@@ -163,6 +191,27 @@ mod tests {
         assert!(is(Some("n1"), 2000, &node) && is(Some("c.test"), 2000, &ordered));
         assert!(is(Some("x.b.test"), 2000, &wildcard) && is(Some("x.b.test"), 4000, &newer));
         assert!(is(Some("y.b.test"), 4000, &wildcard));
+    }
+
+    #[test]
+    fn apps_get_the_clusters_wildcard_and_a_warning_until_a_file_covers_them() {
+        let served = Served { apps_domain: Some("apps.test".to_owned()), ..Served::default() };
+        let [node, own] =
+            [["api.apps.test"], ["*.apps.test"]].map(|names| certificate(Source::ClusterCa, &names, 9000));
+        let [other, wildcard] = [["a.apps.test"], ["*.apps.test"]].map(|names| certificate(Source::File, &names, 9000));
+        let is = |host, expected: &Certificate| Arc::ptr_eq(&served.select(Some(host), 2000).unwrap(), &expected.key);
+        *served.managed.write() =
+            ManagedSet { node: Some(node.clone()), apps: Some(own.clone()), ..Default::default() };
+        assert!(is("shop.apps.test", &own) && is("api.apps.test", &node) && is("a.shop.apps.test", &node));
+        assert_eq!(served.status(2000).problems, [""; 0]);
+
+        served.files.write().certificates.push(other.clone());
+        assert!(is("shop.apps.test", &own) && is("a.apps.test", &other));
+        assert!(served.status(2000).problems[0].starts_with("no certificate file covers *.apps.test"));
+
+        served.files.write().certificates.push(wildcard.clone());
+        assert!(is("shop.apps.test", &wildcard));
+        assert_eq!(served.status(2000).problems, [""; 0]);
     }
 
     #[test]

@@ -34,7 +34,7 @@ impl Users {
     }
 
     /// Extends `txn`, which takes `namespace` from `subject`. If nobody else has the namespace, its APIs and domains
-    /// are deleted: they would go public again as soon as anyone got the name.
+    /// are deleted and its labels retired: they would go public again as soon as anyone got the name.
     pub(super) async fn release_if_last(
         &self,
         subject: &str,

@@ -98,7 +98,7 @@ pub(super) async fn answer(
 }
 
 /// The host and port that the client addressed, if they are well-formed.
-fn authority(request: &HttpRequest) -> Option<&str> {
+pub(super) fn authority(request: &HttpRequest) -> Option<&str> {
     let authority = match request.uri().authority() {
         Some(authority) => authority.as_str(),
         None => request.headers().get(HOST)?.to_str().ok()?,

@@ -25,7 +25,7 @@ const MAX_LOG_LIMIT: u32 = 1000;
 pub fn apis(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(&namespace, &namespace)?;
     let gateway = &call.state.services()?.gateway;
-    let (origin, domains) = (origin(call.request(), gateway), gateway.domains(&namespace));
+    let (origin, domains) = (origin(call.request(), gateway), gateway.api_domains(&namespace));
     let operation = |operation: &Operation| {
         json!({
             "operation": operation.name,
