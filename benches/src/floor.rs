@@ -143,13 +143,7 @@ impl Interpreter {
         let mut command = self.command(&socket);
         let start = Instant::now();
         let _process = Owned::spawn(&mut command, Signal::KILL)?;
-        let mut client = loop {
-            match Client::open(&address).await {
-                Ok(client) => break client,
-                Err(_) if start.elapsed() < START_LIMIT => std::thread::sleep(RETRY),
-                Err(error) => return Err(error).context("the bare server does not start"),
-            }
-        };
+        let mut client = connect_when_listening(&address).await?;
         let status = client.call(&request).await?.status;
         let took = start.elapsed();
         std::fs::remove_file(&socket)?;
@@ -157,6 +151,18 @@ impl Interpreter {
             bail!("the bare server answered {status}");
         }
         Ok(took)
+    }
+}
+
+/// Connects to a server that is starting.
+pub(crate) async fn connect_when_listening(address: &Address) -> anyhow::Result<Client> {
+    let start = Instant::now();
+    loop {
+        match Client::open(address).await {
+            Ok(client) => return Ok(client),
+            Err(_) if start.elapsed() < START_LIMIT => std::thread::sleep(RETRY),
+            Err(error) => return Err(error).context("the bare server does not start"),
+        }
     }
 }
 

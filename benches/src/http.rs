@@ -59,14 +59,19 @@ impl Client {
         Ok(Client { stream: connect(address).await?, inbox: Vec::with_capacity(16 * 1024) })
     }
 
+    /// Sends a part of a request, whose rest follows in [`Self::call`].
+    pub(crate) async fn send(&mut self, part: &[u8]) -> io::Result<()> {
+        self.stream.write_all(part).await?;
+        self.stream.flush().await
+    }
+
     /// Sends `request`, as [`request`] writes it, and reads the whole answer.
     ///
     /// # Errors
     /// If the connection breaks, or the answer is not HTTP/1.1 with a `Content-Length`. The client cannot be used again.
     pub async fn call(&mut self, request: &[u8]) -> io::Result<Answer<'_>> {
         self.inbox.clear();
-        self.stream.write_all(request).await?;
-        self.stream.flush().await?;
+        self.send(request).await?;
         loop {
             if self.stream.read_buf(&mut self.inbox).await? == 0 {
                 return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the server closed the connection"));

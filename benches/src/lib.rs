@@ -3,7 +3,7 @@
 //! - [`sections`]: one file per benchmark, with its targets
 //! - [`comparison`]: interleaved rounds of several systems; [`profile`]: where their CPU time goes
 //! - [`whisp`], [`cluster`]: the nodes under test, as real processes
-//! - [`floor`]: bare interpreters that answer the same call without a platform (`floors/bare.{js,py}`)
+//! - [`floor`]: bare interpreters that answer the same call without a platform (`floors/bare.{js,py}`, `floors/app.mjs`)
 //! - [`peers`]: nginx, workerd and etcd; [`docker`]: a container without a platform; [`kafka`]: a broker and kcat
 //! - [`load`]: closed and open loops of clients, which call an [`endpoint`] through [`http`] or [`chunked`]
 //! - [`machine`], [`process`]: facts about the machine and its disk, and child processes

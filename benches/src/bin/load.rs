@@ -35,7 +35,8 @@ const REPORT_FILE: &str = "bench.json";
 struct Arguments {
     #[command(subcommand)]
     command: Option<Command>,
-    /// What to measure [default: warm payload waiting cold docker image streaming actions cluster scaling idle memory]
+    /// What to measure [default: warm payload waiting cold docker image streaming apps actions cluster scaling idle
+    /// memory]
     #[arg(value_name = "BENCHMARK")]
     questions: Vec<Question>,
     /// Also measure accept, entities, history, model, alarms, kafka, tls and gateway

@@ -1,4 +1,5 @@
-//! nginx as a reverse proxy, with what makes it fast: a worker per core, no access log and no reconnections.
+//! nginx as a reverse proxy or file server, with what makes it fast: a worker per core, no access log and no
+//! reconnections.
 
 use std::{fs, path::Path};
 
@@ -13,8 +14,30 @@ use crate::{http::Address, process::clean_command};
 /// # Errors
 /// If it is installed but does not start.
 pub async fn start(folder: &Path, upstream: &Address, pem: Option<&Path>) -> anyhow::Result<Option<(Server, String)>> {
-    let Some(version) = version("nginx", "-v", folder) else { return Ok(None) };
     let Address::Tcp(upstream) = upstream else { bail!("nginx needs a plain TCP upstream") };
+    let upstream = format!("upstream origin {{ server {upstream}; keepalive 64; keepalive_requests 100000000; }}");
+    let location =
+        r#"location / { proxy_pass http://origin; proxy_http_version 1.1; proxy_set_header Connection ""; }"#;
+    launch(folder, &upstream, location, pem).await
+}
+
+/// Starts nginx with the files in `root`, which it keeps open. The small `page.html` is sent with its head in one
+/// write; other files use `sendfile`.
+pub(crate) async fn serve_files(folder: &Path, root: &Path) -> anyhow::Result<Option<(Server, String)>> {
+    let locations = format!(
+        "root {root:?}; location / {{ sendfile on; tcp_nopush on; }} location = /page.html {{ sendfile off; }}"
+    );
+    launch(folder, "open_file_cache max=100;", &locations, None).await
+}
+
+/// `http` and `server`: directives for the blocks of these names.
+async fn launch(
+    folder: &Path,
+    http: &str,
+    server: &str,
+    pem: Option<&Path>,
+) -> anyhow::Result<Option<(Server, String)>> {
+    let Some(version) = version("nginx", "-v", folder) else { return Ok(None) };
     let address = whisp_testkit::free_address();
     let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
     let temporary = temporary.map(|name| format!("{name}_temp_path nginx.tmp;")).concat();
@@ -28,11 +51,8 @@ pub async fn start(folder: &Path, upstream: &Address, pem: Option<&Path>) -> any
         "daemon off; pid nginx.pid; worker_processes auto; events {{}}
         http {{
             access_log off; keepalive_requests 100000000; {temporary}
-            upstream origin {{ server {upstream}; keepalive 64; keepalive_requests 100000000; }}
-            server {{
-                {listen}
-                location / {{ proxy_pass http://origin; proxy_http_version 1.1; proxy_set_header Connection \"\"; }}
-            }}
+            {http}
+            server {{ {listen} {server} }}
         }}"
     );
     fs::write(folder.join("nginx.conf"), config)?;

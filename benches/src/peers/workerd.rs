@@ -10,6 +10,11 @@ use crate::process::clean_command;
 /// # Errors
 /// If it is installed but does not start.
 pub async fn start(folder: &Path) -> anyhow::Result<Option<(Server, String)>> {
+    start_worker(folder, include_str!("worker.mjs")).await
+}
+
+/// Like [`start`], with the module `source`.
+pub(crate) async fn start_worker(folder: &Path, source: &str) -> anyhow::Result<Option<(Server, String)>> {
     let Some(version) = version("workerd", "--version", folder) else { return Ok(None) };
     let address = whisp_testkit::free_address();
     let config = format!(
@@ -23,7 +28,7 @@ pub async fn start(folder: &Path) -> anyhow::Result<Option<(Server, String)>> {
         );"#
     );
     fs::write(folder.join("workerd.capnp"), config)?;
-    fs::write(folder.join("worker.mjs"), include_str!("worker.mjs"))?;
+    fs::write(folder.join("worker.mjs"), source)?;
     let mut command = clean_command("workerd", folder);
     command.args(["serve", "workerd.capnp"]);
     Ok(Some((Server::start(command, address, &folder.join("workerd.log")).await?, version)))

@@ -3,6 +3,7 @@
 mod accept;
 mod actions;
 mod alarms;
+mod apps;
 mod baseline;
 pub(crate) mod cluster;
 mod cold;
@@ -78,6 +79,8 @@ pub enum Question {
     Streaming,
     /// Cold starts of a cached OCI image without Docker, against Docker's
     Image,
+    /// A Node.js server and static files against nginx and workerd; uploads, WebSockets and waking from zero
+    Apps,
     /// Warm calls and 202s against those of another build; needs --baseline
     Baseline,
     /// Whether memory stays flat under 30 minutes of load; runs only if named
@@ -86,7 +89,7 @@ pub enum Question {
 
 impl Question {
     /// What runs if none is named.
-    pub const DEFAULT: [Question; 12] = [
+    pub const DEFAULT: [Question; 13] = [
         Question::Warm,
         Question::Payload,
         Question::Waiting,
@@ -94,6 +97,7 @@ impl Question {
         Question::Docker,
         Question::Image,
         Question::Streaming,
+        Question::Apps,
         Question::Actions,
         Question::Cluster,
         Question::Scaling,
@@ -102,7 +106,7 @@ impl Question {
     ];
 
     /// What `--all` runs: everything except the soak and the comparison with another build.
-    pub const ALL: [Question; 20] = [
+    pub const ALL: [Question; 21] = [
         Question::Warm,
         Question::Payload,
         Question::Waiting,
@@ -110,6 +114,7 @@ impl Question {
         Question::Docker,
         Question::Image,
         Question::Streaming,
+        Question::Apps,
         Question::Actions,
         Question::Cluster,
         Question::Scaling,
@@ -157,6 +162,7 @@ impl Question {
             Question::Actions => actions::measure(bench, options).await,
             Question::Streaming => streaming::measure(bench, options).await,
             Question::Image => image::measure(bench).await,
+            Question::Apps => apps::measure(bench, options).await,
             Question::Baseline => baseline::measure(bench, options).await,
             Question::Soak => soak::measure(bench, options).await,
         }

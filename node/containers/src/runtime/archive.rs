@@ -6,6 +6,7 @@
 //! | `archive/input.rs` | buffers the archive and records I/O errors |
 //! | `archive/zip_reader.rs`, `archive/tar_reader.rs` | decode the entries of each format |
 //! | `archive/destination.rs` | creates files, directories and links within the limits |
+//! | `archive/listing.rs` | lists a directory of a zip in the node itself, for static files |
 //! | `archive/failure.rs` | error messages, and whether the archive or the machine is at fault |
 //!
 //! Symbolic links are created with any target but never followed. Leading slashes are dropped, and the last of several
@@ -14,6 +15,8 @@
 mod destination;
 mod failure;
 mod input;
+#[doc(hidden)]
+pub mod listing;
 mod tar_reader;
 mod zip_reader;
 

@@ -41,19 +41,20 @@ pub(super) fn extract(mut input: impl Read + Seek, destination: &mut Destination
             destination.add_directory(name)?;
             continue;
         }
-        if listed.encrypted() {
-            return Err(Failure::entry(name, "is encrypted; create the zip without a password"));
-        }
-        let method = listed.compression();
-        if !matches!(method, CompressionMethod::Stored | CompressionMethod::Deflated) {
-            let method = if method == CompressionMethod::DEFLATE64 { "Deflate64" } else { "an unsupported method" };
-            return Err(Failure::entry(
-                name,
-                format!("is compressed with {method}; create the zip with plain Deflate"),
-            ));
-        }
+        check_method(name, listed.encrypted(), listed.compression())?;
         let mut entry = archive.by_index(index).map_err(|error| Failure::corrupt_entry(name, error))?;
         add_entry(&mut entry, name, &names, destination)?;
+    }
+    Ok(())
+}
+
+pub(super) fn check_method(name: &[u8], is_encrypted: bool, method: CompressionMethod) -> Result<(), Failure> {
+    if is_encrypted {
+        return Err(Failure::entry(name, "is encrypted; create the zip without a password"));
+    }
+    if !matches!(method, CompressionMethod::Stored | CompressionMethod::Deflated) {
+        let method = if method == CompressionMethod::DEFLATE64 { "Deflate64" } else { "an unsupported method" };
+        return Err(Failure::entry(name, format!("is compressed with {method}; create the zip with plain Deflate")));
     }
     Ok(())
 }
@@ -88,7 +89,7 @@ fn add_entry(
 }
 
 /// How the tool that wrote an archive spells names. The `zip` crate has already decoded them from UTF-8 or CP437.
-struct Names {
+pub(super) struct Names {
     /// Some name has `/` between its components, so a backslash in an entry from Unix is an ordinary character.
     uses_slashes: bool,
     /// The macOS Finder decomposes accented letters (NFD). macOS finds such a file under either spelling, but Linux
@@ -97,7 +98,7 @@ struct Names {
 }
 
 impl Names {
-    fn of(archive: &ZipArchive<impl Read + Seek>) -> Self {
+    pub(super) fn of(archive: &ZipArchive<impl Read + Seek>) -> Self {
         let has_slash = |name: &[u8]| name.split_last().is_some_and(|(_, rest)| rest.contains(&b'/'));
         Self {
             uses_slashes: archive.file_names_raw().any(has_slash),
@@ -105,7 +106,7 @@ impl Names {
         }
     }
 
-    fn decode(&self, name: &str, system: System) -> String {
+    pub(super) fn decode(&self, name: &str, system: System) -> String {
         let name = self.compose(name);
         if self.uses_slashes && system == System::Unix { name.into_owned() } else { name.replace('\\', "/") }
     }

@@ -1,0 +1,163 @@
+//! The response for a file: its content coding, preconditions and byte range.
+//!
+//! Files have no `Last-Modified`, because archives are made without times. Conditions on dates therefore do not apply.
+//!
+//! Source: RFC 9110, sections 12.5.3, 13 and 14.
+
+use std::ops::Range;
+
+use actix_web::{
+    HttpResponse,
+    http::{
+        Method, StatusCode,
+        header::{
+            ACCEPT_ENCODING, ACCEPT_RANGES, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_RANGE, CONTENT_TYPE, ETAG,
+            HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH, IF_RANGE, RANGE, VARY, X_CONTENT_TYPE_OPTIONS,
+        },
+    },
+};
+
+use super::{
+    Request,
+    content::Body,
+    metadata::REVALIDATE,
+    site::{File, Representation},
+};
+
+/// A representation and its `Content-Encoding`.
+type Coded<'a> = (&'a Representation, Option<&'static str>);
+
+/// 200 · 206 · 304 · 412 · 416.
+pub(super) fn file(file: &File, request: Request<'_>) -> HttpResponse {
+    let (headers, size) = (request.headers, file.identity.content.size());
+    // Ranges refer to the uncompressed file, which is what players and download tools expect.
+    let range = requested_range(request, &file.identity);
+    let coded @ (chosen, _) = if range.is_some() { (&file.identity, None) } else { negotiate(file, headers) };
+    let etag = chosen.etag.as_bytes();
+    if headers.contains_key(IF_MATCH) && !items(headers, IF_MATCH).any(|tag| tag == "*" || tag.as_bytes() == etag) {
+        return plain(StatusCode::PRECONDITION_FAILED);
+    }
+    let is_cached = |tag: &str| tag == "*" || tag.strip_prefix("W/").unwrap_or(tag).as_bytes() == etag;
+    let mut response = match range {
+        _ if items(headers, IF_NONE_MATCH).any(is_cached) => HttpResponse::new(StatusCode::NOT_MODIFIED),
+        None => with_content(StatusCode::OK, file, coded, 0..chosen.content.size(), request),
+        Some(range) if range.is_empty() => {
+            return with_range(plain(StatusCode::RANGE_NOT_SATISFIABLE), format!("bytes */{size}"));
+        }
+        Some(range) => {
+            let text = format!("bytes {}-{}/{size}", range.start, range.end - 1);
+            with_range(with_content(StatusCode::PARTIAL_CONTENT, file, coded, range, request), text)
+        }
+    };
+    let headers = response.headers_mut();
+    headers.insert(ETAG, chosen.etag.clone());
+    headers.insert(ACCEPT_RANGES, const { HeaderValue::from_static("bytes") });
+    add_caching(headers, file, file.cache_control.clone());
+    response
+}
+
+/// A 404 with `page` as its body. Conditions and ranges do not apply to an error.
+pub(super) fn not_found(page: &File, request: Request<'_>) -> HttpResponse {
+    let coded @ (chosen, _) = negotiate(page, request.headers);
+    let mut response = with_content(StatusCode::NOT_FOUND, page, coded, 0..chosen.content.size(), request);
+    add_caching(response.headers_mut(), page, REVALIDATE);
+    response
+}
+
+/// A response that only names its status.
+pub(super) fn plain(status: StatusCode) -> HttpResponse {
+    let mut response = HttpResponse::build(status);
+    response.content_type("text/plain; charset=utf-8").insert_header((CACHE_CONTROL, REVALIDATE));
+    response.body(format!("{status}\n"))
+}
+
+fn with_content(
+    status: StatusCode,
+    file: &File,
+    (chosen, coding): Coded<'_>,
+    range: Range<u64>,
+    request: Request<'_>,
+) -> HttpResponse {
+    let is_head = request.method == Method::HEAD;
+    let body = if is_head { Body::omitted(range.end - range.start) } else { Body::new(&chosen.content, range) };
+    let mut response = HttpResponse::with_body(status, body).map_into_boxed_body();
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, file.content_type.clone());
+    headers.insert(X_CONTENT_TYPE_OPTIONS, const { HeaderValue::from_static("nosniff") });
+    if let Some(coding) = coding {
+        headers.insert(CONTENT_ENCODING, HeaderValue::from_static(coding));
+    }
+    response
+}
+
+fn with_range(mut response: HttpResponse, range: String) -> HttpResponse {
+    response.headers_mut().insert(CONTENT_RANGE, HeaderValue::try_from(range).expect("a range is ASCII"));
+    response
+}
+
+fn add_caching(headers: &mut HeaderMap, file: &File, cache_control: HeaderValue) {
+    headers.insert(CACHE_CONTROL, cache_control);
+    if file.gzip.is_some() || file.brotli.is_some() {
+        headers.insert(VARY, const { HeaderValue::from_static("Accept-Encoding") });
+    }
+}
+
+/// The coding with the highest weight, and of equal ones the smallest. Without an acceptable one, the plain file.
+fn negotiate<'a>(file: &'a File, headers: &HeaderMap) -> Coded<'a> {
+    let mut best = (&file.identity, None);
+    if file.gzip.is_none() && file.brotli.is_none() {
+        return best;
+    }
+    let mut weights = [("identity", None), ("gzip", None), ("br", None), ("*", None)];
+    for (name, weight) in weighted(headers, ACCEPT_ENCODING) {
+        if let Some((_, slot)) = weights.iter_mut().find(|(known, _)| name.eq_ignore_ascii_case(known)) {
+            *slot = Some(weight);
+        }
+    }
+    let [identity, gzip, brotli, _] = weights.map(|(_, weight)| weight.or(weights[3].1).unwrap_or(0.0));
+    let mut best_weight = identity;
+    for (representation, coding, weight) in [(&file.gzip, "gzip", gzip), (&file.brotli, "br", brotli)] {
+        if let Some(representation) = representation.as_ref().filter(|_| weight > 0.0 && weight >= best_weight) {
+            (best, best_weight) = ((representation, Some(coding)), weight);
+        }
+    }
+    best
+}
+
+/// The single range to send, which is empty if it cannot be satisfied. `None` asks for the whole file, as do several
+/// ranges and invalid ones.
+fn requested_range(request: Request<'_>, of: &Representation) -> Option<Range<u64>> {
+    let (unit, range) = request.headers.get(RANGE)?.to_str().ok()?.split_once('=')?;
+    let has_changed = request.headers.get(IF_RANGE).is_some_and(|tag| tag != of.etag);
+    let size = of.content.size();
+    if request.method != Method::GET || !unit.eq_ignore_ascii_case("bytes") || has_changed || size == 0 {
+        return None;
+    }
+    let number = |text: &str| {
+        let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+        is_number.then(|| text.parse().unwrap_or(u64::MAX))
+    };
+    match range.trim().split_once('-')? {
+        ("", suffix) => Some(size.saturating_sub(number(suffix)?)..size),
+        (first, "") => Some(number(first)?..size),
+        (first, last) => {
+            let (first, last) = (number(first)?, number(last)?);
+            (first <= last).then_some(first..last.min(size - 1) + 1)
+        }
+    }
+}
+
+/// The elements of a list header.
+fn items(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
+    headers.get_all(name).filter_map(|line| line.to_str().ok()).flat_map(|line| line.split(',')).map(str::trim)
+}
+
+/// The elements of an `Accept` or `Accept-Encoding` header, with their weights.
+pub(super) fn weighted(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = (&str, f32)> {
+    items(headers, name).map(|item| {
+        let mut parts = item.split(';').map(str::trim);
+        let name = parts.next().unwrap_or_default();
+        let weight = parts.find_map(|part| part.strip_prefix(['q', 'Q'])?.strip_prefix('=')?.parse().ok());
+        (name, weight.unwrap_or(1.0))
+    })
+}
