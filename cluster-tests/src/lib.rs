@@ -8,6 +8,7 @@
 //! | [`slow_disks`] | slow fsyncs for them |
 //! | [`chaos`] | a cluster under load while everything fails, and what must hold nevertheless |
 //! | [`client`] | the API over HTTP |
+//! | [`apps`] | apps as the API deploys them, and their visitors |
 //! | [`client_command`] | the program as a client, with a private home |
 //! | [`background`] | a command that keeps running while the test reads its output |
 //! | [`transcript`] | the commands of a Markdown page, and the output that it shows |
@@ -24,6 +25,7 @@
 //!
 //! `WHISP_BIN` names another program to test, such as the release binary.
 
+pub mod apps;
 pub mod archive;
 pub mod background;
 pub mod chaos;

@@ -152,6 +152,23 @@ impl Postgres {
         self.sql_as(SUPERUSER, DATABASE, script)
     }
 
+    /// Changes the password of [`USER`] and ends its sessions until `feed` has been refused. A session that was still
+    /// authenticating is not listed yet, and survives the first round.
+    #[track_caller]
+    pub fn rotate_password(&self, password: &str, feed: &crate::feeds::TestFeed) {
+        self.admin_sql(&format!("ALTER ROLE {USER} PASSWORD '{password}'"));
+        feed.wait_for_status("the old password to fail", |status| {
+            let is_refused = status["state"] == "retrying"
+                && status["lastError"].to_string().contains("password authentication failed");
+            if !is_refused {
+                self.admin_sql(&format!(
+                    "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = '{USER}'"
+                ));
+            }
+            is_refused
+        });
+    }
+
     #[track_caller]
     pub fn sql_as(&self, user: &str, database: &str, script: &str) -> String {
         String::from_utf8_lossy(&run(&mut self.psql(user, database), script.as_bytes())).trim_end().to_owned()

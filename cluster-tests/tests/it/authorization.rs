@@ -111,6 +111,10 @@ fn api_table() -> Vec<Row> {
         ("GET", "~/apps", none(), OWNER),
         ("GET", "~/apps/{actionName}", none(), owner(404)),
         ("GET", "~/apps/{packageName}/{actionName}", none(), owner(404)),
+        ("POST", "~/rollouts/{actionName}", none(), owner(404)),
+        ("POST", "~/rollouts/{packageName}/{actionName}", none(), owner(404)),
+        ("GET", "~/appstats/{actionName}", none(), owner(404)),
+        ("GET", "~/appstats/{packageName}/{actionName}", none(), owner(404)),
         ("GET", "~/hosts", none(), OWNER),
         ("PUT DELETE", "~/hosts/{host}", json!({ "action": "a" }), OWNER),
 

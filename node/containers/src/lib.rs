@@ -10,11 +10,14 @@
 //! | [`min_warm`] | the annotation that keeps containers initialized, and its fair shares |
 //! | `unpooled` | containers that need no memory and bypass the queue |
 //! | [`backend`] | process, Docker and simulated containers |
+//! | `app` | containers whose process is an HTTP server |
 //! | [`runtime`], [`logs`] | the action-proxy protocol and activation logs |
 //! | [`config`], [`manifest`], [`kinds`] | settings and available runtimes |
 //! | [`metrics`], [`report`] | observability |
 
 pub mod action_actor;
+#[doc(hidden)]
+pub mod app;
 pub mod backend;
 pub mod config;
 pub mod container;

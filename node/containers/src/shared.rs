@@ -17,6 +17,7 @@ use tokio::{
 };
 
 use crate::{
+    app::AppServer,
     backend::{BinaryCode, CollectedLogs, Connection, Container, CreateError, LogRequest, Loss, PreparedCode},
     logs::ConcurrentLogs,
     runtime::{Endpoint, proxy_client::ProxyConnection},
@@ -29,6 +30,7 @@ const COMMAND_CAPACITY: usize = 16;
 pub(crate) struct Common {
     name: String,
     logs: Option<Arc<ConcurrentLogs>>,
+    app: Option<Arc<AppServer>>,
     commands: mpsc::Sender<Command>,
     /// Idle connections, at most as many as the peak number of users.
     connections: Mutex<Vec<ProxyConnection>>,
@@ -54,8 +56,9 @@ impl Common {
     pub fn new(container: Box<dyn Container>, runtime: &Handle) -> Arc<Self> {
         let (commands, taken) = mpsc::channel(COMMAND_CAPACITY);
         let (name, logs) = (container.name().to_owned(), container.concurrent_logs().cloned());
+        let app = container.app().cloned();
         runtime.spawn(own(container, taken));
-        Arc::new(Self { name, logs, commands, connections: Mutex::default() })
+        Arc::new(Self { name, logs, app, commands, connections: Mutex::default() })
     }
 
     /// Takes an idle connection.
@@ -126,6 +129,10 @@ fn gone() -> io::Error {
 impl Container for Part {
     fn name(&self) -> &str {
         &self.0.name
+    }
+
+    fn app(&self) -> Option<&Arc<AppServer>> {
+        self.0.app.as_ref()
     }
 
     async fn prepare_code(&mut self, code: BinaryCode<'_>) -> Result<PreparedCode, CreateError> {

@@ -3,6 +3,7 @@
 //! Writes use optimistic concurrency: each is conditional on the revision it read, and the loser of a race gets a
 //! conflict.
 
+mod apps;
 mod put;
 
 use bytes::Bytes;

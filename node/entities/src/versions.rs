@@ -3,6 +3,7 @@
 //! - `index`: edits of an action's history, as part of a transaction.
 //! - `history`: listing and deleting versions.
 //! - `rollback`, `canary`: the operations that return an earlier version to service, and `checks` for both.
+//! - `rollout`: ends the canary of an app's version once that has been probed.
 //! - `lookup`: which version an activation runs.
 //!
 //! Only an action's own namespace may read its history or choose a version.
@@ -13,6 +14,7 @@ mod history;
 mod index;
 mod lookup;
 mod rollback;
+mod rollout;
 
 use std::{fmt, str::FromStr};
 
@@ -30,6 +32,7 @@ pub use self::{
     canary::Weight,
     lookup::{CANARY_ANNOTATION, PINNED_ANNOTATION},
     rollback::Rollback,
+    rollout::Verdict,
 };
 pub(super) use self::{
     canary::{stable_version, visit_stable_versions},

@@ -32,6 +32,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use prometheus_client::registry::Registry;
 use protocol::{ActivationId, command::AcceptedWork};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -55,6 +56,7 @@ pub use self::{
 use crate::{
     FULL_PAUSE, Invocation, InvocationError, InvokeConfig, Invoked,
     activations::{dead_letters::DeadLetters, metrics::ActivationMetrics, store::Records},
+    apps::{AppLimits, Apps},
     backlog::Backlog,
     context::{ARGUMENT_BYTES, ActiveTable, Context, DetachOnDrop},
     job::Job,
@@ -244,6 +246,12 @@ impl Invoker {
         permit: Option<OwnedSemaphorePermit>,
     ) -> impl Future<Output = Result<Invoked, InvocationError>> + use<> {
         Arc::clone(&self.0.backlog).accept(job, Some(action), permit, None)
+    }
+
+    /// Starts serving apps, with at most `max_connections` connections to them in use. Call it once.
+    #[doc(hidden)]
+    pub fn start_apps(&self, limits: AppLimits, max_connections: usize, registry: &mut Registry) -> Apps {
+        Apps::start(Arc::clone(&self.0.context), Arc::clone(&self.0.scheduler), limits, max_connections, registry)
     }
 
     #[doc(hidden)]

@@ -119,13 +119,12 @@ pub(crate) fn need(pools: &Pools, work: &AcceptedWork, action: &ResolvedAction) 
         protocol::entity::Exec::Blackbox { image, .. } => Some(image.clone()),
         _ => None,
     };
-    Need {
-        key: pool_key(work, action),
-        kind: action.action.exec.kind().to_owned(),
-        image,
-        memory: protocol::ByteSize::mib(action.action.limits.memory_mb.into()),
-        slots: pools.slots(action.action.exec.kind(), action.action.limits.concurrency),
-    }
+    let (kind, limits) = (action.action.exec.kind(), &action.action.limits);
+    let (kind, slots) = match action.app {
+        Some(_) => (format!("{}{kind}", whisp_containers::app::KIND_PREFIX), limits.concurrency.max(1) as usize),
+        None => (kind.to_owned(), pools.slots(kind, limits.concurrency)),
+    };
+    Need { key: pool_key(work, action), kind, image, memory: protocol::ByteSize::mib(limits.memory_mb.into()), slots }
 }
 
 /// The logging context of `work`.

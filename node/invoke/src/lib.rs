@@ -8,12 +8,14 @@
 //! | `Context` | What all of them share: shutdown, memory and disk budgets, records, usage and traces |
 //!
 //! Before any work starts, `start` decides whether it runs and as what. `run` then runs it on a container, and `flow`
-//! finds the next step of a sequence or composition.
+//! finds the next step of a sequence or composition. `apps` connects HTTP requests to the containers of apps.
 
 // The path of a call nests more futures than the default allows when their layout is computed.
 #![recursion_limit = "256"]
 
 pub mod activations;
+#[doc(hidden)]
+pub mod apps;
 mod backlog;
 mod compat;
 pub mod config;

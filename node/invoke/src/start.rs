@@ -126,6 +126,11 @@ pub(crate) fn decide(job: &mut Job, facts: Facts) -> Verdict {
         Err(response) => return reject(&job.work, None, response, Visibility::Normal),
     };
 
+    if action.app.is_some() {
+        let response = failure(ActivationStatus::ApplicationError, crate::apps::NOT_INVOCABLE);
+        return reject(&job.work, version, response, Visibility::Normal);
+    }
+
     let is_conducting = job.flow.as_deref().is_some_and(flow::awaits_conductor);
     let expands = match action.action_type {
         ActionType::Primitive => false,

@@ -17,6 +17,7 @@ use tokio::{
 };
 
 use crate::{
+    connectivity::InnerPolicy,
     control::Order,
     host::Shared,
     image::{ImageProcess, ImageSetup, ImageStartError},
@@ -302,6 +303,31 @@ impl Sandbox {
             return false;
         }
         self.pidfd().is_some_and(|pidfd| !crate::prepared::ended_within(pidfd, std::time::Duration::ZERO))
+    }
+
+    /// Whether its loopback interface is its own instead of the host's.
+    #[doc(hidden)]
+    pub fn has_own_network(&self) -> bool {
+        matches!(self.kind, Some(Kind::Prepared(_))) && self.shared.network.inner_policy() != InnerPolicy::Host
+    }
+
+    /// Sends SIGTERM to the spawned payload and its descendants. Init ignores it.
+    #[doc(hidden)]
+    pub async fn terminate(&self) {
+        let root = match &self.kind {
+            Some(Kind::Prepared(sandbox)) => Some(sandbox.pid),
+            Some(Kind::Plain(plain)) => plain.process().map(|(pid, _)| pid),
+            None => None,
+        };
+        let Some(root) = root.filter(|_| self.is_alive()) else { return };
+        let signal = move || {
+            for pid in watch::descendants(root) {
+                // SAFETY: a call without pointers. The list is fresh, and a process of the tree is ours to stop.
+                unsafe { libc::kill(pid, libc::SIGTERM) };
+            }
+        };
+        // This fails only while the runtime shuts down, which kills the container anyway.
+        let _ = spawn_blocking(signal).await;
     }
 
     /// Suspends all processes of the container.

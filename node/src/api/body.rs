@@ -1,14 +1,18 @@
 //! Request bodies: content type checks, decompression, size limits and the shared memory budget.
 
 use std::{
+    cell::{Cell, RefCell},
     collections::HashMap,
+    rc::Rc,
     sync::{Arc, Weak},
+    task::{Context, Poll, ready},
     time::Duration,
 };
 
 use actix_web::{
     HttpRequest,
     dev::Payload,
+    error::PayloadError,
     http::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap},
     web::{self, Bytes, BytesMut, Data},
 };
@@ -142,6 +146,22 @@ pub struct Body {
     content_type: ContentType,
     encoding: ContentEncoding,
     declared: Option<u64>,
+    /// Takes the place of `payload` after [`Self::stream`].
+    stream: Option<Rc<BodyStream>>,
+}
+
+/// A body that is read piece by piece, possibly while the response is sent.
+pub struct BodyStream {
+    payload: RefCell<Payload>,
+    is_unread: Cell<bool>,
+}
+
+impl BodyStream {
+    pub fn poll_next(&self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, PayloadError>>> {
+        let next = ready!(self.payload.borrow_mut().poll_next_unpin(cx));
+        self.is_unread.set(next.is_some());
+        Poll::Ready(next)
+    }
 }
 
 enum ContentType {
@@ -193,7 +213,16 @@ impl Body {
         let declared = headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
         let is_unread = !matches!(payload, Payload::None);
         let encoding = if is_unread { ContentEncoding::of(headers) } else { ContentEncoding::Identity };
-        Self { payload, is_unread, budget, content_type: content_type(headers), encoding, declared }
+        Self { payload, is_unread, budget, content_type: content_type(headers), encoding, declared, stream: None }
+    }
+
+    /// The body as it arrives, without limits of size or time.
+    pub fn stream(&mut self) -> Rc<BodyStream> {
+        let stream = self.stream.get_or_insert_with(|| {
+            let (payload, is_unread) = (Payload::take(&mut self.payload), std::mem::take(&mut self.is_unread));
+            Rc::new(BodyStream { payload: RefCell::new(payload), is_unread: Cell::new(is_unread) })
+        });
+        Rc::clone(stream)
     }
 
     pub fn budget(&self) -> &BodyBudget {
@@ -202,7 +231,7 @@ impl Body {
 
     /// True if it was not read to its end.
     pub fn is_unread(&self) -> bool {
-        self.is_unread
+        self.is_unread || self.stream.as_ref().is_some_and(|stream| stream.is_unread.get())
     }
 
     /// Discards buffered body data and returns whether more is expected.

@@ -4,7 +4,8 @@
 //! rejects invalid HTTP with an empty body. With pipelining, it frames responses according to the latest request. This
 //! wrapper limits the time and size of every head, disconnects stalled clients, gives every rejection the API's error
 //! body, and passes on a request only after the previous response has been written. When a response's body fails,
-//! actix-http discards what it has not written yet; here that is sent first.
+//! actix-http discards what it has not written yet; here that is sent first. After a WebSocket handshake it
+//! takes the socket away from actix-http, whose buffers would cost an idle connection more than the rest together.
 
 use std::{
     cell::{Cell, RefCell},
@@ -19,6 +20,7 @@ use actix_web::{
     body::{BodySize, BoxBody, MessageBody},
     web::Bytes,
 };
+use futures_util::future::LocalBoxFuture;
 use protocol::ErrorCode;
 use rustix::net::sockopt::set_socket_linger;
 use tokio::{
@@ -41,7 +43,7 @@ pub struct Timeouts {
 }
 
 /// The request state of one connection, updated by the handlers.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Requests {
     begun: Cell<u64>,
     open: Cell<u32>,
@@ -60,6 +62,28 @@ pub struct Requests {
     unframed: Cell<bool>,
     /// Wakes the connection if it paused reading until a response is sent.
     waiting: RefCell<Option<Waker>>,
+    upgrade: RefCell<Upgrade>,
+}
+
+/// A connection that has left HTTP.
+pub struct Upgraded {
+    pub stream: Stream,
+    /// The head of the response that switches protocols.
+    pub unsent: Bytes,
+    /// What the client has sent after its request.
+    pub unread: Bytes,
+    pub _counted: OpenConnection,
+}
+
+/// Serves a connection that has left HTTP.
+pub type UpgradeHandler = Box<dyn FnOnce(Upgraded) -> LocalBoxFuture<'static, ()>>;
+
+#[derive(Default)]
+enum Upgrade {
+    #[default]
+    None,
+    Wanted(UpgradeHandler),
+    Done(LocalBoxFuture<'static, ()>),
 }
 
 impl Requests {
@@ -73,6 +97,19 @@ impl Requests {
     /// The connection's task is woken when this becomes true.
     pub fn has_read_eof(&self) -> bool {
         self.read_eof.get()
+    }
+
+    /// Passes the socket to `handler` when actix-http writes the next response, which must have the status 101.
+    pub fn upgrade(&self, handler: UpgradeHandler) {
+        self.upgrade.replace(Upgrade::Wanted(handler));
+    }
+
+    /// What serves the connection after actix-http has given it up.
+    pub fn take_upgraded(&self) -> Option<LocalBoxFuture<'static, ()>> {
+        match self.upgrade.take() {
+            Upgrade::Done(served) => Some(served),
+            Upgrade::None | Upgrade::Wanted(_) => None,
+        }
     }
 
     /// Whether every request that has begun is answered and its response written.
@@ -95,7 +132,6 @@ impl Requests {
 }
 
 /// A request that is being answered.
-#[derive(Debug)]
 pub struct OpenRequest(Rc<Requests>);
 
 impl OpenRequest {
@@ -159,8 +195,8 @@ impl Drop for Answer {
 
 /// A client connection with timeouts and size limits.
 pub struct Guarded {
-    stream: Stream,
-    _counted: OpenConnection,
+    /// `None` after an upgrade.
+    socket: Option<(Stream, OpenConnection)>,
     timeouts: Timeouts,
     requests: Rc<Requests>,
     /// The number of requests begun before `request`.
@@ -181,8 +217,7 @@ pub struct Guarded {
 impl Guarded {
     pub fn new(stream: Stream, timeouts: Timeouts, counted: OpenConnection) -> Self {
         Self {
-            stream,
-            _counted: counted,
+            socket: Some((stream, counted)),
             timeouts,
             requests: Rc::default(),
             seen: 0,
@@ -201,11 +236,15 @@ impl Guarded {
     }
 
     pub fn is_encrypted(&self) -> bool {
-        matches!(self.stream, Stream::Tls(_))
+        matches!(self.socket, Some((Stream::Tls(_), _)))
     }
 
     pub fn requests(&self) -> Rc<Requests> {
         Rc::clone(&self.requests)
+    }
+
+    fn stream(&mut self) -> io::Result<Pin<&mut Stream>> {
+        self.socket.as_mut().map(|(stream, _)| Pin::new(stream)).ok_or_else(upgraded)
     }
 
     /// Whether the head timeout has expired. It does not run between requests.
@@ -220,7 +259,7 @@ impl Guarded {
     /// Reads buffered pipelined bytes if there are any, otherwise from the socket.
     fn read(&mut self, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if self.next.is_empty() {
-            return Pin::new(&mut self.stream).poll_read(cx, buffer);
+            return self.stream()?.poll_read(cx, buffer);
         }
         let fits = self.next.len().min(buffer.remaining());
         buffer.put_slice(&self.next.split_to(fits));
@@ -234,7 +273,7 @@ impl Guarded {
             return Poll::Pending;
         }
         let before = buffer.filled().len();
-        ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
+        ready!(self.stream()?.poll_read(cx, buffer))?;
         let come = &buffer.filled()[before..];
         if come.is_empty() {
             self.requests.read_eof.set(true);
@@ -267,7 +306,8 @@ impl Guarded {
 
     /// Drives the lingering close. Ready if it has finished or none was started.
     fn poll_linger(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        self.linger.as_mut().map_or(Poll::Ready(()), |linger| linger.poll(&mut self.stream, cx))
+        let lingering = self.linger.as_mut().zip(self.socket.as_mut());
+        lingering.map_or(Poll::Ready(()), |(linger, (stream, _))| linger.poll(stream, cx))
     }
 }
 
@@ -322,7 +362,14 @@ impl AsyncWrite for Guarded {
             ready!(this.poll_linger(cx));
             return Poll::Ready(Ok(bytes.len()));
         }
-        let written = Pin::new(&mut this.stream).poll_write(cx, bytes);
+        if let Upgrade::Wanted(handler) = this.requests.upgrade.take()
+            && let Some((stream, _counted)) = this.socket.take()
+        {
+            let (unsent, unread) = (Bytes::copy_from_slice(bytes), std::mem::take(&mut this.next));
+            this.requests.upgrade.replace(Upgrade::Done(handler(Upgraded { stream, unsent, unread, _counted })));
+            return Poll::Ready(Err(upgraded()));
+        }
+        let written = this.stream()?.poll_write(cx, bytes);
         this.time_write(cx, written)
     }
 
@@ -331,9 +378,10 @@ impl AsyncWrite for Guarded {
         this.requests.flushed();
         if this.resets_on_close != this.requests.unframed.get() {
             this.resets_on_close = !this.resets_on_close;
-            set_socket_linger(this.stream.socket(), this.resets_on_close.then_some(Duration::ZERO))?;
+            let linger = this.resets_on_close.then_some(Duration::ZERO);
+            set_socket_linger(this.stream()?.socket(), linger)?;
         }
-        let flushed = Pin::new(&mut this.stream).poll_flush(cx);
+        let flushed = this.stream()?.poll_flush(cx);
         ready!(this.time_write(cx, flushed))?;
         if this.requests.aborting.get() {
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the response's body failed")));
@@ -344,9 +392,14 @@ impl AsyncWrite for Guarded {
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         ready!(this.poll_linger(cx));
-        let closed = Pin::new(&mut this.stream).poll_shutdown(cx);
+        let closed = this.stream()?.poll_shutdown(cx);
         this.time_write(cx, closed)
     }
+}
+
+/// Makes actix-http drop a connection whose socket has been passed on.
+fn upgraded() -> io::Error {
+    io::Error::new(io::ErrorKind::ConnectionAborted, "the connection has switched protocols")
 }
 
 /// The error that `output` begins with. Outside a handler's response, actix-http writes only `100 Continue` and its

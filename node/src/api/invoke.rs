@@ -87,6 +87,9 @@ pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> R
 /// Rejects an action of a deprecated kind, and a sequence whose components the caller may not invoke.
 async fn check_runnable(call: &Call, action: &ResolvedAction) -> Result<(), ApiError> {
     let (entities, kind) = (&call.state.entities, action.action.exec.kind());
+    if action.app.is_some() {
+        return Err(ApiError::bad_request(whisp_invoke::apps::NOT_INVOCABLE));
+    }
     if entities.kinds().is_deprecated(kind) {
         return Err(ApiError::bad_request(messages::runtime_deprecated(kind)));
     }

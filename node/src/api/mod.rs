@@ -12,6 +12,7 @@ mod activation_stats;
 mod activations;
 mod active;
 mod app_list;
+mod apps;
 mod body;
 mod collections;
 mod connection;
@@ -69,11 +70,12 @@ pub(crate) use self::web::unsendable;
 pub(crate) use self::{
     activation_stats::ActivationStats,
     active::CancellationMetrics,
+    apps::AppService,
     dashboard::{Dashboard, DashboardListener},
     exposition::{metrics_response, serve_metrics},
     idempotency::Idempotency,
     listeners::Listeners,
-    server::start_server,
+    server::{descriptors, start_server},
     state::{ApiState, Services},
 };
 use self::{
@@ -148,10 +150,12 @@ async fn answer_as(
     let under_api = request.uri().path().strip_prefix(BASE).filter(|rest| rest.is_empty() || rest.starts_with('/'));
     let outcome = if is_uri_too_long(&request) {
         Err(ApiError::uri_too_long())
-    } else if let Some((route, admin)) = remote_admin::route(&request, &state) {
-        return Box::pin(remote_admin::answer(&request, route, admin, None, body, &transaction)).await;
     } else if let Some(token) = tls::challenge_token(&request) {
         Box::pin(tls::answer_challenge(token, &state)).await
+    } else if let Some(host) = apps::claims(&request, &state) {
+        return Box::pin(apps::answer(&request, host, body, &state, &transaction)).await;
+    } else if let Some((route, admin)) = remote_admin::route(&request, &state) {
+        return Box::pin(remote_admin::answer(&request, route, admin, None, body, &transaction)).await;
     } else if let Some(claim) = gateway::claims(&request, &state)
         && let Some(response) =
             Box::pin(gateway::answer(&request, claim, body, &state, &transaction, received_ms)).await
@@ -310,6 +314,7 @@ async fn resource(
         (&Method::GET, ["activationstats"]) => activation_stats::get(call, namespace).await,
 
         (&Method::GET, ["apps", rest @ ..]) => app_list::get(call, namespace, rest).await,
+        (_, ["rollouts" | "appstats", ..]) => apps::route(call, namespace, path).await,
         (_, ["hosts", rest @ ..]) => hosts::route(call, namespace, rest, body).await,
 
         (&Method::GET, ["apis"]) => gateway::reports::apis(call, namespace),

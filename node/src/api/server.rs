@@ -1,10 +1,13 @@
 //! The HTTP server.
 
-use std::{net::TcpListener, time::Duration};
+use std::{
+    net::{SocketAddr, TcpListener},
+    time::Duration,
+};
 
 use actix_http::{Extensions, HttpService, error::DispatchError};
 use actix_server::ServerBuilder;
-use actix_service::{Service, ServiceFactoryExt, fn_service, map_config};
+use actix_service::{Service, ServiceFactoryExt, apply_fn_factory, fn_service, map_config};
 use actix_web::{
     App,
     dev::{AppConfig, Server},
@@ -105,6 +108,18 @@ pub(crate) fn start_server(
                     }
                 })
                 .h1(map_config(app, |()| AppConfig::default()));
+            // An upgraded connection continues in the same future, so that it still counts against the limit.
+            let http = apply_fn_factory(http, |(connection, peer): (Guarded, Option<SocketAddr>), http| {
+                let requests = connection.requests();
+                let served = Box::pin(http.call((connection, peer)));
+                async move {
+                    let outcome = served.await;
+                    let Some(upgraded) = requests.take_upgraded() else { return outcome };
+                    drop(requests);
+                    upgraded.await;
+                    Ok(())
+                }
+            });
             let (metrics, acceptor) = (metrics.clone(), acceptor.clone());
             // actix-server counts a connection against its limit from here on, which includes the handshake.
             fn_service(move |stream: TcpStream| {
@@ -142,7 +157,7 @@ fn connections_per_worker(config: &Http, descriptors: u64) -> usize {
 }
 
 /// The open file limit, which the node has already raised as far as it can.
-fn descriptors() -> u64 {
+pub(crate) fn descriptors() -> u64 {
     rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 

@@ -6,6 +6,7 @@
 
 mod activations;
 mod address;
+mod apps;
 mod auth;
 mod catalog;
 mod cluster;
@@ -99,6 +100,7 @@ pub(crate) struct NodeConfig {
     pub feeds: whisp_feeds::Limits,
     pub catalog: catalog::Catalog,
     pub gateway: gateway::Gateway,
+    pub apps: apps::Apps,
     pub versions: versions::Versions,
     pub dead_letters: DeadLetterSize,
     pub prices: Prices,
@@ -154,6 +156,7 @@ pub(crate) struct Raw {
     feeds: feeds::Raw,
     catalog: catalog::Catalog,
     gateway: gateway::Gateway,
+    apps: apps::Raw,
     versions: versions::Versions,
     dead_letters: dead_letters::Raw,
     usage: usage::Raw,
@@ -221,6 +224,7 @@ impl Raw {
             feeds: self.feeds.checked()?,
             catalog: self.catalog,
             gateway: self.gateway.checked()?,
+            apps: self.apps.checked()?,
             versions: self.versions.checked()?,
             dead_letters: self.dead_letters.checked()?,
             prices: self.usage.checked()?,

@@ -189,6 +189,9 @@ impl Node {
         let feeds = feeds::start(&shared, &mut registry);
         catalog::start(&shared, catalog, &feeds).await;
         let gateway = gateway::start(&shared, gateway::host_names(&shared, api_addr, tls.as_ref()), &mut registry);
+        // Clients' connections may take half of the file descriptors, and the store needs some too.
+        let app_connections = usize::try_from(api::descriptors() / 8 * 3).unwrap_or(usize::MAX);
+        let apps = invoker.start_apps(config.apps.limits, app_connections, &mut registry);
         let usage = Reports::new(groups.clone(), config.prices.clone());
 
         // The admin socket, then the public API.
@@ -267,6 +270,7 @@ impl Node {
             services: Some(Services {
                 activation_stats: ActivationStats::new(&config),
                 admin: admin::remote::Remote::new(admin.clone(), backend.gateway().is_some_and(|ip| ip.is_loopback())),
+                apps: api::AppService { apps, max_body: config.apps.max_body },
                 cancellations,
                 idempotency,
                 feeds: feeds.clone(),

@@ -32,13 +32,15 @@ fn template(path: &str) -> String {
         ["actions", "p", ""] => "actions/{packageName}/".to_owned(),
         ["actions", "p", _] => "actions/{packageName}/{actionName}".to_owned(),
         ["actions", "a"] => "actions/{actionName}".to_owned(),
-        [collection @ ("versions" | "canaries"), "a"] => format!("{collection}/{{actionName}}"),
-        [collection @ ("versions" | "canaries"), "p", "a"] => format!("{collection}/{{packageName}}/{{actionName}}"),
+        [collection @ ("versions" | "canaries" | "apps" | "rollouts" | "appstats"), "a"] => {
+            format!("{collection}/{{actionName}}")
+        }
+        [collection @ ("versions" | "canaries" | "apps" | "rollouts" | "appstats"), "p", "a"] => {
+            format!("{collection}/{{packageName}}/{{actionName}}")
+        }
         ["triggers", "t"] => "triggers/{triggerName}".to_owned(),
         ["dead-letters", _] => "dead-letters/{activationId}".to_owned(),
         ["dead-letters", _, "redrive"] => "dead-letters/{activationId}/redrive".to_owned(),
-        ["apps", "a"] => "apps/{actionName}".to_owned(),
-        ["apps", "p", "a"] => "apps/{packageName}/{actionName}".to_owned(),
         ["hosts", "h"] => "hosts/{host}".to_owned(),
         ["apikeys", "k"] => "apikeys/{keyId}".to_owned(),
         ["rules", "r"] => "rules/{ruleName}".to_owned(),

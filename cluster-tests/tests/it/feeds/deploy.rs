@@ -4,7 +4,7 @@ use cluster_tests::{
     client_command::ClientCommand,
     feeds::{TestFeed, dev_options},
     node::{TestNode, program},
-    servers::postgres::{Postgres, USER},
+    servers::postgres::Postgres,
 };
 use serde_json::{Value, json};
 
@@ -31,15 +31,8 @@ fn a_new_password_keeps_the_backlog_and_a_restart_is_reported() {
     deploy(&user, ACTION, &inputs, &[]);
     feed.wait_for_state("active");
     let slot = feed.read()["config"]["slot"].as_str().unwrap().to_owned();
-    let rotate = |password: &str| {
-        postgres.admin_sql(&format!(
-            "ALTER ROLE {USER} PASSWORD '{password}';
-             SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = '{USER}'"
-        ));
-        feed.wait_for_state("retrying");
-    };
 
-    rotate("second");
+    postgres.rotate_password("second", &feed);
     postgres.admin_sql("INSERT INTO numbers SELECT generate_series(1, 20)");
     inputs["password"] = "second".into();
     inputs.as_object_mut().unwrap().remove("operations");
@@ -50,7 +43,7 @@ fn a_new_password_keeps_the_backlog_and_a_restart_is_reported() {
     assert_eq!((&read["config"]["slot"], &read["status"]["gaps"]), (&json!(slot), &json!(0)));
     assert_eq!(read["config"]["operations"], json!(["insert", "update", "delete", "truncate"]));
 
-    rotate("third");
+    postgres.rotate_password("third", &feed);
     (inputs["password"], inputs["host"]) = ("third".into(), "localhost".into());
     let planned = deploy(&user, ACTION, &inputs, &["--dry-run"])["warnings"].to_string();
     assert!(planned.contains("it restarts because its host changes"), "{planned}");

@@ -17,6 +17,7 @@
 //! | `docker/metrics.rs` | call latencies and failures |
 //! | `docker/removal.rs` | removal of containers, including orphans |
 
+mod app;
 mod arguments;
 mod container;
 pub(super) mod credentials;
@@ -40,7 +41,7 @@ use std::{
 };
 
 use async_trait::async_trait;
-use bollard::query_parameters::CreateContainerOptionsBuilder;
+use bollard::{models::ContainerCreateBody, query_parameters::CreateContainerOptionsBuilder};
 use protocol::{ByteSize, messages};
 use sha2::{Digest, Sha256};
 use tokio::runtime::Handle;
@@ -210,7 +211,18 @@ impl DockerBackend {
 }
 
 impl Shared {
-    async fn create(&self, spec: ContainerSpec) -> Result<DockerContainer, CreateError> {
+    /// Creates the container in a task, so that it is still dropped and removed if the caller is cancelled. A shell
+    /// `command` replaces the image's own.
+    async fn create_detached(
+        self: Arc<Self>,
+        spec: ContainerSpec,
+        command: Option<String>,
+    ) -> Result<DockerContainer, CreateError> {
+        let created = self.engine.runtime().clone().spawn(async move { self.create(spec, command).await });
+        created.await.unwrap_or_else(|aborted| Err(CreateError::Platform(aborted.to_string())))
+    }
+
+    async fn create(&self, spec: ContainerSpec, command: Option<String>) -> Result<DockerContainer, CreateError> {
         let image = self.images.of(&spec)?;
         let pulled = if image.always_pulled { self.pulls.pull(&image.name).await } else { Ok(()) };
         match &pulled {
@@ -223,7 +235,9 @@ impl Shared {
         }
         let name = format!("wsk{}_{}", self.instance, spec.name.strip_prefix("wsk").unwrap_or(&spec.name));
         let claim = self.removal.claim(name);
-        let (claim, error) = match self.create_and_start(&spec, &image, claim.name()).await {
+        let mut body = arguments(&self.common, &spec, &image.name);
+        body.entrypoint = command.map(|command| vec!["/bin/sh".to_owned(), "-c".to_owned(), command]);
+        let (claim, error) = match self.create_and_start(&body, &image, claim.name()).await {
             Ok(()) => match DockerContainer::new(self.parts(claim, &image)).await {
                 Ok(container) => return Ok(container),
                 Err(failed) => failed,
@@ -258,12 +272,12 @@ impl Shared {
         })
     }
 
-    async fn create_and_start(&self, spec: &ContainerSpec, image: &Image, name: &str) -> Result<(), EngineError> {
-        match self.create_container(spec, image, name).await {
+    async fn create_and_start(&self, body: &ContainerCreateBody, image: &Image, name: &str) -> Result<(), EngineError> {
+        match self.create_container(body.clone(), name).await {
             // Like `docker run`, pull a missing image once, whatever the pull policy.
             Err(error) if error.is_not_found() && !image.always_pulled => {
                 self.pulls.pull(&image.name).await?;
-                self.create_container(spec, image, name).await?;
+                self.create_container(body.clone(), name).await?;
             }
             created => created?,
         }
@@ -276,9 +290,8 @@ impl Shared {
         }
     }
 
-    async fn create_container(&self, spec: &ContainerSpec, image: &Image, name: &str) -> Result<(), EngineError> {
+    async fn create_container(&self, body: ContainerCreateBody, name: &str) -> Result<(), EngineError> {
         let options = CreateContainerOptionsBuilder::new().name(name).build();
-        let body = arguments(&self.common, spec, &image.name);
         let created = self
             .engine
             .call(Call::Create, |docker| async move { docker.create_container(Some(options), body).await.map(drop) });
@@ -328,12 +341,10 @@ impl Backend for DockerBackend {
 
     async fn create(&self, spec: ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
         let shared = Arc::clone(&self.shared);
-        // Spawned so that, if the caller is cancelled, the container is still dropped and removed once it exists.
-        let created = self.shared.engine.runtime().spawn(async move { shared.create(spec).await });
-        match created.await {
-            Ok(created) => created.map(|container| Box::new(container) as Box<dyn Container>),
-            Err(aborted) => Err(CreateError::Platform(aborted.to_string())),
+        if spec.kind.starts_with(crate::app::KIND_PREFIX) {
+            return app::create(shared, spec);
         }
+        Ok(Box::new(shared.create_detached(spec, None).await?))
     }
 
     async fn shutdown(&self) {

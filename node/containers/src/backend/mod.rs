@@ -105,6 +105,12 @@ pub enum PreparedCode {
 pub trait Container: Send + Sync {
     fn name(&self) -> &str;
 
+    /// The server, if this is an app's container. It replaces the methods for code, connections and logs.
+    #[doc(hidden)]
+    fn app(&self) -> Option<&Arc<crate::app::AppServer>> {
+        None
+    }
+
     /// Offers binary code before `/init`, so that the backend can provide it from a cache. Call it once, or a second
     /// time after [`PreparedCode::NeedsBytes`].
     ///

@@ -7,13 +7,14 @@
 //! | `process/cache.rs`, `process/job.rs` | a bounded disk cache, and the sandboxed programs that fill it |
 //! | `process/code.rs` | unpacked archives and installed requirements |
 //! | `process/images.rs` | OCI images, which replace the launchers and the host's interpreters |
-//! | `process/container.rs` | one container |
+//! | `process/container.rs`, `process/app.rs` | one container of an action, and of an app |
 //! | `process/files.rs`, `process/launch.rs` | the launchers and how they are started |
 //! | `process/launcher_socket.rs` | the socket to its launcher |
 //! | `process/output.rs` | its stdout and stderr pipes |
 //! | `process/zygotes.rs` | fork servers, one per Python version |
 //! | `runtimes.rs`, `interpreters.rs` | interpreters and stock libraries |
 
+mod app;
 mod cache;
 mod code;
 mod container;
@@ -405,6 +406,9 @@ impl Backend for ProcessBackend {
     }
 
     async fn create(&self, spec: ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
+        if let Some(kind) = spec.kind.strip_prefix(crate::app::KIND_PREFIX) {
+            return self.create_app(kind, &spec).await;
+        }
         if let Some(images) = self.images_for(&spec.kind, spec.image.as_deref()) {
             return images.create(&spec).await;
         }

@@ -24,7 +24,7 @@ const REFUSALS: u32 = 3;
 /// Approximate CPU time, on both nodes together, of forwarding one activation.
 const FORWARD_COST: Duration = Duration::from_millis(1);
 /// Number of forwarded activations that cost about as much as one cold start.
-const FORWARDS_PER_START: u32 = 64;
+pub const FORWARDS_PER_START: u32 = 64;
 /// Maximum factor by which competition for cores is assumed to stretch a run. Activations that wait for I/O do not
 /// compete, so their number alone must not make a long action brief.
 const MAX_STRETCH: usize = 8;

@@ -31,6 +31,10 @@ pub struct Weight(u8);
 impl Weight {
     /// Completes "it must be".
     pub const EXPECTED: &str = "a whole percentage from 0 to 100";
+
+    pub(super) const fn percent(self) -> u8 {
+        self.0
+    }
 }
 
 impl FromStr for Weight {

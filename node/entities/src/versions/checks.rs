@@ -4,6 +4,7 @@
 use protocol::{
     RawJson,
     annotations::{self, FINAL, PROVIDE_API_KEY, REQUIRE_WHISK_AUTH, WEB_CUSTOM_OPTIONS, WEB_EXPORT},
+    app,
     entity::{Action, Exec},
     messages,
 };
@@ -36,6 +37,7 @@ impl Entities {
 
 /// The annotations that decide what callers and code may do, as the web routes and the invoker interpret them.
 pub(super) struct Access<'a> {
+    is_app: bool,
     is_exported: bool,
     required_auth: Option<&'a str>,
     has_custom_options: bool,
@@ -47,6 +49,7 @@ impl<'a> Access<'a> {
     pub fn of(action: &'a Action) -> Self {
         let given = &action.annotations;
         Self {
+            is_app: given.get(app::ANNOTATION).is_some(),
             is_exported: annotations::is_web_exported(given),
             required_auth: annotations::required_web_auth(given).map(RawJson::as_str),
             has_custom_options: annotations::has_web_custom_options(given),
@@ -59,6 +62,7 @@ impl<'a> Access<'a> {
     pub fn wider_than(&self, current: &Self) -> Vec<&'static str> {
         let changes_auth = current.required_auth.is_some() && self.required_auth != current.required_auth;
         names([
+            (app::ANNOTATION, self.is_app && !current.is_app),
             (WEB_EXPORT, self.is_exported && !current.is_exported),
             (REQUIRE_WHISK_AUTH, self.is_exported && changes_auth),
             (WEB_CUSTOM_OPTIONS, self.is_exported && current.has_custom_options && !self.has_custom_options),
@@ -71,6 +75,7 @@ impl<'a> Access<'a> {
     /// the more permissive version of a canary, so both must agree on these.
     pub fn differences_for_callers(&self, other: &Self) -> Vec<&'static str> {
         names([
+            (app::ANNOTATION, self.is_app != other.is_app),
             (WEB_EXPORT, self.is_exported != other.is_exported),
             (REQUIRE_WHISK_AUTH, self.required_auth != other.required_auth),
             (WEB_CUSTOM_OPTIONS, self.has_custom_options != other.has_custom_options),
@@ -88,6 +93,7 @@ mod tests {
     use super::*;
 
     const PRIVATE: Access<'static> = Access {
+        is_app: false,
         is_exported: false,
         required_auth: None,
         has_custom_options: false,
@@ -106,6 +112,7 @@ mod tests {
             (PUBLIC, Access { has_custom_options: true, ..PUBLIC }, vec![WEB_CUSTOM_OPTIONS]),
             (PRIVATE, Access { is_final: true, ..PRIVATE }, vec![FINAL]),
             (Access { provides_api_key: true, ..PRIVATE }, PRIVATE, vec![PROVIDE_API_KEY]),
+            (Access { is_app: true, ..PRIVATE }, PRIVATE, vec![app::ANNOTATION]),
             (PRIVATE, SECURED, vec![]),
             (SECURED, PUBLIC, vec![]),
             (SECURED, SECURED, vec![]),

@@ -82,6 +82,9 @@ pub(crate) async fn warm_up(
     action: &ResolvedAction,
     lease: &mut Lease,
 ) -> Result<(), String> {
+    if action.app.is_some() {
+        return crate::apps::start::start(context, work, action, lease).await.map_err(|failure| failure.cause);
+    }
     let api_key = api_key(context, work, action);
     match initialize(context, work, action, lease, api_key.as_deref(), Times::default()).await {
         Ok(_) => Ok(()),

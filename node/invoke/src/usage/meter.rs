@@ -57,7 +57,12 @@ impl Meter {
     }
 
     pub fn add(&self, record: &Activation) {
-        let Some((mut key, totals)) = usage_at(self.groups.feature_level(), record) else { return };
+        if let Some((key, totals)) = usage_at(self.groups.feature_level(), record) {
+            self.add_totals(key, &totals);
+        }
+    }
+
+    pub fn add_totals(&self, mut key: UsageKey, totals: &Totals) {
         if self.groups.require(Feature::Usage).is_err() {
             return;
         }
@@ -68,7 +73,7 @@ impl Meter {
         } else if pending.len() >= MAX_PENDING_ROWS && !pending.contains_key(&key) {
             OTHER.clone_into(&mut key.action);
         }
-        pending.entry(key).or_default().add(&totals);
+        pending.entry(key).or_default().add(totals);
     }
 
     /// Commits all pending usage before shutdown.

@@ -149,12 +149,7 @@ fn an_update_does_not_hide_the_gap_of_a_replaced_table() {
     let Some(postgres) = Postgres::start_version(OLDEST) else { return };
     let node = start_node();
     let feed = TestFeed::create(&node, "rows", FEED, &postgres.feed_parameters());
-    wait_for_sql(&postgres, "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'", "1");
-    postgres.admin_sql(&format!(
-        "ALTER ROLE {USER} PASSWORD 'rotated-secret';
-         SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = '{USER}'"
-    ));
-    feed.wait_for_state("retrying");
+    postgres.rotate_password("rotated-secret", &feed);
     postgres.admin_sql(&format!(
         "SET ROLE {USER}; DROP TABLE numbers; CREATE TABLE numbers (n int PRIMARY KEY); INSERT INTO numbers VALUES (1);
          CREATE TABLE added (n int PRIMARY KEY)"
@@ -336,12 +331,7 @@ fn update_changes_tables_and_password_and_keeps_the_position() {
     postgres.sql("INSERT INTO log VALUES (1); UPDATE log SET n = 100");
     assert_eq!(feed.wait_for_fires(1)[0]["table"], "log");
 
-    postgres.admin_sql(&format!(
-        "ALTER ROLE {USER} PASSWORD 'rotated-secret';
-         SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = '{USER}'"
-    ));
-    let is_refused = |status: &Value| status["lastError"].to_string().contains("password authentication failed");
-    feed.wait_for_status("the old password to fail", is_refused);
+    postgres.rotate_password("rotated-secret", &feed);
     postgres.admin_sql("INSERT INTO numbers VALUES (2)");
     feed.succeeds("UPDATE", &json!({"password": "rotated-secret"}));
     assert_eq!(numbers(&feed.wait_for_fires(2)), [1, 2]);

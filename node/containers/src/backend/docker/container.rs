@@ -56,6 +56,8 @@ pub(super) struct DockerContainer {
     engine: Engine,
     claim: Claim,
     network: String,
+    /// Where its server listens.
+    pub port: u16,
     /// `None` if the container had exited before its first inspection.
     incarnation: Option<Incarnation>,
     logs: LogQueue,
@@ -107,6 +109,7 @@ impl DockerContainer {
             engine,
             claim,
             network,
+            port: PORT,
             incarnation: None,
             logs: LogQueue::new(logs),
             sentinelled,
@@ -140,8 +143,13 @@ impl DockerContainer {
         inspected.await.map(|found| State::of(found, &self.network))
     }
 
+    /// `None` while it runs, or if the engine does not answer.
+    pub async fn exit_code(&self) -> Option<i64> {
+        self.state().await.ok().filter(|state| !state.running)?.exit_code
+    }
+
     fn address(&self) -> Option<SocketAddr> {
-        self.incarnation.as_ref().map(|incarnation| SocketAddr::new(incarnation.address, PORT))
+        self.incarnation.as_ref().map(|incarnation| SocketAddr::new(incarnation.address, self.port))
     }
 
     /// Fails if the container has exited or restarted.

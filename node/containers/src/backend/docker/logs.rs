@@ -100,7 +100,7 @@ pub(super) enum End {
 
 /// Reading failed before the end of the log.
 #[derive(Debug)]
-struct Broken;
+pub(super) struct Broken;
 
 /// One record of the log driver: a line of output, or 16 KiB of a longer one.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -320,7 +320,7 @@ async fn next_of(file: &mut LogFile, has_exited: bool) -> Option<Result<Entry, B
 }
 
 /// All entries of `container` from the first one on, as they are written.
-fn follow(engine: &Engine, container: String) -> mpsc::Receiver<Result<Entry, Broken>> {
+pub(super) fn follow(engine: &Engine, container: String) -> mpsc::Receiver<Result<Entry, Broken>> {
     let (sender, entries) = mpsc::channel(STREAM_CAPACITY);
     let client = engine.clone();
     engine.runtime().spawn(async move {

@@ -24,7 +24,7 @@ use prometheus_client::registry::Registry;
 use protocol::{ByteSize, messages};
 use whisp_base::task::boxed;
 use whisp_images::{PullError, Reference};
-use whisp_sandbox::SandboxHost;
+use whisp_sandbox::{Sandbox, SandboxHost};
 
 use self::{
     container::Starter,
@@ -50,6 +50,15 @@ pub struct Images {
     starter: Starter,
     /// Why the last pull for a kind failed. Users see only an internal error, so the operator gets a warning.
     failures: Mutex<BTreeMap<String, PullError>>,
+}
+
+/// Protects the files of a mounted image from eviction.
+pub(super) struct MountedImage(Cached);
+
+impl MountedImage {
+    pub fn config(&self) -> &whisp_images::RunConfig {
+        &self.0.record.config
+    }
 }
 
 /// What [`Images`] needs from the back end.
@@ -116,6 +125,17 @@ impl Images {
     }
 
     pub(super) async fn create(&self, spec: &ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
+        let (image, cached) = self.image_of(spec).await?;
+        Ok(Box::new(self.starter.start(spec, &image, cached).await?))
+    }
+
+    /// A sandbox with the image of `spec` mounted, in which nothing runs yet.
+    pub(super) async fn mount(&self, spec: &ContainerSpec) -> Result<(Sandbox, MountedImage), CreateError> {
+        let (_, cached) = self.image_of(spec).await?;
+        Ok((self.starter.sandbox(spec, &cached).await?, MountedImage(cached)))
+    }
+
+    async fn image_of(&self, spec: &ContainerSpec) -> Result<(Image, Cached), CreateError> {
         let image = self.names.of(spec)?;
         let cached = self.obtain(&image).await;
         if !image.is_user_image {
@@ -127,7 +147,7 @@ impl Images {
             }
             error => CreateError::Platform(format!("cannot pull {}: {error}", image.name)),
         })?;
-        Ok(Box::new(self.starter.start(spec, &image, cached).await?))
+        Ok((image, cached))
     }
 
     /// Applies the pull policy.

@@ -54,16 +54,21 @@ pub(super) struct Starter {
 }
 
 impl Starter {
+    pub async fn sandbox(&self, spec: &ContainerSpec, cached: &Cached) -> Result<Sandbox, CreateError> {
+        let mut sandbox = self.host.create(sandbox_spec(spec)).await.map_err(platform)?;
+        if mount(&mut sandbox, cached.files.path()).await.map_err(platform)? == Mounted::Foreign {
+            cached.files.make_world_writable().await.map_err(platform)?;
+        }
+        Ok(sandbox)
+    }
+
     pub async fn start(
         &self,
         spec: &ContainerSpec,
         image: &Image,
         cached: Cached,
     ) -> Result<ImageContainer, CreateError> {
-        let mut sandbox = self.host.create(sandbox_spec(spec)).await.map_err(platform)?;
-        if mount(&mut sandbox, cached.files.path()).await.map_err(platform)? == Mounted::Foreign {
-            cached.files.make_world_writable().await.map_err(platform)?;
-        }
+        let mut sandbox = self.sandbox(spec, &cached).await?;
         let (output, writers) = Output::new(self.log_capacity).map_err(platform)?;
         let config = &cached.record.config;
         let payload = Payload {

@@ -1,0 +1,5 @@
+//! Apps: actions that speak HTTP.
+
+mod cluster;
+mod http;
+mod lifecycle;

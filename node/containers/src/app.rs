@@ -1,0 +1,280 @@
+//! Containers of apps. An app's process is an HTTP server itself, so its container has no action proxy.
+//!
+//! A backend creates the container without a process, because the command and the environment belong to the action.
+//! [`AppServer::start`] then takes the place of `/init`, and [`AppServer::connect`] that of `/run`.
+
+mod idle;
+
+use std::{
+    collections::VecDeque,
+    convert::Infallible,
+    io,
+    sync::{Arc, OnceLock},
+    time::{Duration, Instant},
+};
+
+use async_trait::async_trait;
+use parking_lot::Mutex;
+use protocol::app::App;
+use tokio::{net::TcpStream, runtime::Handle};
+use tokio_util::sync::CancellationToken;
+use whisp_base::task;
+
+use self::idle::IdleConnections;
+use crate::{
+    backend::{BinaryCode, CollectedLogs, Connection, Container, CreateError, LogRequest, Loss, PreparedCode},
+    logs::Stream,
+    runtime::Endpoint,
+};
+
+/// Precedes the action's kind in the [`Need`](crate::Need) of an app, so that no prewarmed container matches it.
+pub const KIND_PREFIX: &str = "app/";
+
+/// The time between SIGTERM and SIGKILL.
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+/// How much of the end of the output is kept for the report of a failed start.
+const TAIL_BYTES: usize = 8 << 10;
+/// A starting server is polled at this fraction of its start time so far, within the bounds below.
+const POLL_DIVISOR: u32 = 32;
+const MIN_POLL: Duration = Duration::from_millis(1);
+const MAX_POLL: Duration = Duration::from_millis(50);
+
+/// Receives a container's output, in pieces that need not be lines. It must not block.
+pub type OutputSink = Box<dyn FnMut(Stream, &[u8]) + Send>;
+
+/// What to run in an app's container.
+#[derive(Debug, Clone)]
+pub struct Launch {
+    pub app: Arc<App>,
+    /// The action's name, without its namespace and package.
+    pub name: String,
+    /// The most requests that the container gets at once.
+    pub concurrency: u32,
+    /// Later entries replace earlier ones and the backend's defaults.
+    pub env: Vec<(String, String)>,
+}
+
+/// The backend's part of an app's container. Dropping it kills the container.
+#[async_trait]
+pub(crate) trait AppProcess: Send + Sync + 'static {
+    /// As [`Container::prepare_code`], but never [`PreparedCode::Inline`] if the container needs the code.
+    async fn prepare_code(&self, code: BinaryCode<'_>) -> Result<PreparedCode, CreateError>;
+
+    /// Returns the port on which the process is expected to listen.
+    async fn spawn(&self, launch: &Launch) -> Result<u16, CreateError>;
+
+    /// Passes on the output until the process has exited. Returns how, as a predicate: "exited with code 1".
+    async fn run(&self, output: &mut OutputSink) -> String;
+
+    async fn connect(&self, port: u16) -> io::Result<TcpStream>;
+
+    async fn set_paused(&self, is_paused: bool) -> io::Result<()>;
+
+    /// Resumes the process if necessary, and sends SIGTERM.
+    async fn terminate(&self);
+
+    async fn remove(&self);
+}
+
+/// The HTTP server in one container, shared by the requests that it serves.
+pub struct AppServer {
+    process: Box<dyn AppProcess>,
+    /// Set once the process is spawned.
+    port: OnceLock<u16>,
+    idle: IdleConnections,
+    tail: Arc<Mutex<VecDeque<u8>>>,
+    exit: OnceLock<String>,
+    exited: CancellationToken,
+    /// Cancelled when the pool gives the container up.
+    removed: CancellationToken,
+    runtime: Handle,
+}
+
+impl AppServer {
+    /// Offers the app's archive. Call it once, or a second time after [`PreparedCode::NeedsBytes`].
+    ///
+    /// # Errors
+    /// The container must not be used.
+    pub async fn prepare_code(&self, code: BinaryCode<'_>) -> Result<PreparedCode, CreateError> {
+        self.process.prepare_code(code).await
+    }
+
+    /// Spawns the server and waits up to `timeout` until its port accepts a connection.
+    ///
+    /// # Errors
+    /// The container must not be used. [`Self::last_output`] has the details of a developer error.
+    pub async fn start(
+        self: &Arc<Self>,
+        launch: &Launch,
+        output: OutputSink,
+        timeout: Duration,
+    ) -> Result<(), CreateError> {
+        let port = self.process.spawn(launch).await?;
+        self.port.get_or_init(|| port);
+        let watch = self.removed.clone().run_until_cancelled_owned(Arc::clone(self).watch(output));
+        task::spawn_on(&self.runtime, async move { watch.await.unwrap_or_default() });
+        let began = Instant::now();
+        let listening = async {
+            while self.process.connect(port).await.is_err() {
+                tokio::time::sleep((began.elapsed() / POLL_DIVISOR).clamp(MIN_POLL, MAX_POLL)).await;
+            }
+        };
+        let cause = tokio::select! {
+            () = listening => return Ok(()),
+            exit = self.exited() => format!("The app {exit} before it listened on port {port}."),
+            () = tokio::time::sleep(timeout) => format!(
+                "The app did not listen on port {port} of 127.0.0.1 or 0.0.0.0 within {} s. Make it use $PORT, or name \
+                 its port.",
+                timeout.as_secs()
+            ),
+        };
+        Err(CreateError::Developer(cause))
+    }
+
+    async fn watch(self: Arc<Self>, mut sink: OutputSink) {
+        let tail = Arc::clone(&self.tail);
+        let mut output: OutputSink = Box::new(move |stream, bytes| {
+            sink(stream, bytes);
+            let mut tail = tail.lock();
+            tail.extend(&bytes[bytes.len().saturating_sub(TAIL_BYTES)..]);
+            let excess = tail.len().saturating_sub(TAIL_BYTES);
+            tail.drain(..excess);
+        });
+        let exit = self.process.run(&mut output).await;
+        if !self.idle.is_closed() {
+            let is_mid_line = self.tail.lock().back().is_some_and(|last| *last != b'\n');
+            output(
+                Stream::Stderr,
+                format!("{}whisp: the app {exit}\n", if is_mid_line { "\n" } else { "" }).as_bytes(),
+            );
+        }
+        self.exit.get_or_init(|| exit);
+        self.exited.cancel();
+    }
+
+    /// How the process ended, as a predicate, if it has.
+    pub fn exit(&self) -> Option<&str> {
+        self.exit.get().map(String::as_str)
+    }
+
+    /// Waits for [`Self::exit`].
+    pub async fn exited(&self) -> &str {
+        self.exited.cancelled().await;
+        self.exit().unwrap_or_default()
+    }
+
+    /// The last lines of the output.
+    pub fn last_output(&self) -> Vec<String> {
+        let mut tail = self.tail.lock();
+        // The first line of a full buffer has lost its beginning.
+        let cut = usize::from(tail.len() == TAIL_BYTES && tail.iter().filter(|byte| **byte == b'\n').count() > 1);
+        String::from_utf8_lossy(tail.make_contiguous()).lines().skip(cut).map(str::to_owned).collect()
+    }
+
+    /// A new connection, registered with the current runtime.
+    ///
+    /// # Errors
+    /// If the server is not listening.
+    pub async fn connect(&self) -> io::Result<TcpStream> {
+        let stream = self.process.connect(*self.port.get().ok_or(io::ErrorKind::NotConnected)?).await?;
+        stream.set_nodelay(true)?;
+        Ok(stream)
+    }
+
+    /// A connection of the current runtime that has been idle for less than `max_idle`.
+    pub fn take_idle(&self, max_idle: Duration) -> Option<TcpStream> {
+        self.idle.take(max_idle)
+    }
+
+    /// Keeps a connection of the current runtime for another request.
+    pub fn put_idle(&self, connection: TcpStream) {
+        self.idle.put(connection);
+    }
+}
+
+/// The pool's handle to an [`AppServer`].
+pub(crate) struct AppContainer {
+    name: String,
+    server: Arc<AppServer>,
+}
+
+impl AppContainer {
+    pub fn boxed(name: String, process: impl AppProcess) -> Box<dyn Container> {
+        let server = AppServer {
+            process: Box::new(process),
+            port: OnceLock::new(),
+            idle: IdleConnections::default(),
+            tail: Arc::default(),
+            exit: OnceLock::new(),
+            exited: CancellationToken::new(),
+            removed: CancellationToken::new(),
+            runtime: Handle::current(),
+        };
+        Box::new(Self { name, server: Arc::new(server) })
+    }
+}
+
+impl Drop for AppContainer {
+    fn drop(&mut self) {
+        // Ends the task that would otherwise keep the process.
+        self.server.removed.cancel();
+    }
+}
+
+#[async_trait]
+impl Container for AppContainer {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn app(&self) -> Option<&Arc<AppServer>> {
+        Some(&self.server)
+    }
+
+    async fn connect(&mut self) -> io::Result<Connection> {
+        Err(io::Error::new(io::ErrorKind::NotConnected, "an app has no action proxy"))
+    }
+
+    async fn drain_logs(&mut self) -> Infallible {
+        std::future::pending().await
+    }
+
+    async fn collect_logs(&mut self, _: LogRequest) -> CollectedLogs {
+        CollectedLogs::default()
+    }
+
+    async fn why_lost(&mut self, _: Endpoint) -> Loss {
+        Loss::Unexplained
+    }
+
+    async fn pause(&mut self) -> io::Result<()> {
+        // The server's keep-alive timers would expire together as soon as it resumes.
+        self.server.idle.clear();
+        self.server.process.set_paused(true).await
+    }
+
+    async fn resume(&mut self) -> io::Result<()> {
+        self.server.process.set_paused(false).await
+    }
+
+    async fn destroy(self: Box<Self>) {
+        let server = &self.server;
+        // Servers wait for their open connections before they exit.
+        server.idle.close();
+        if server.port.get().is_some() && server.exit().is_none() {
+            server.process.terminate().await;
+            // After a timeout, the removal kills it.
+            let _ = tokio::time::timeout(STOP_TIMEOUT, server.exited()).await;
+        }
+        server.removed.cancel();
+        server.process.remove().await;
+    }
+}
+
+/// `env` with only the last value of each variable.
+pub(crate) fn distinct(env: impl IntoIterator<Item = (String, String)>) -> Vec<(String, String)> {
+    env.into_iter().collect::<std::collections::BTreeMap<_, _>>().into_iter().collect()
+}
+
+/// The predicate for a process that was killed at its memory limit.
+pub(crate) const OUT_OF_MEMORY: &str = "exceeded its memory limit";

@@ -1,0 +1,107 @@
+//! An app in a Docker container. The container is created only with its command and environment, which Docker cannot
+//! change later.
+
+use std::{
+    io,
+    sync::{Arc, OnceLock},
+};
+
+use async_trait::async_trait;
+use bollard::query_parameters::KillContainerOptionsBuilder;
+use protocol::app::{DEFAULT_PORT, NATIVE_IMAGE};
+use tokio::{net::TcpStream, sync::Mutex};
+
+use super::{Shared, container::DockerContainer, engine::Call, logs};
+use crate::{
+    app::{AppContainer, AppProcess, Launch, OUT_OF_MEMORY, OutputSink, distinct},
+    backend::{BinaryCode, Connection, Container, ContainerSpec, CreateError, Loss, PreparedCode},
+    runtime::Endpoint,
+};
+
+const LOG_TARGET: &str = "node::containers::backend::docker::app";
+
+pub(super) fn create(shared: Arc<Shared>, spec: ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
+    if spec.image.as_deref().is_none_or(|image| image == NATIVE_IMAGE) {
+        return Err(CreateError::Developer(
+            "This node's Docker backend runs only apps that are images, because OpenWhisk's runtime images cannot \
+             start a server. Deploy the app with --image, or use the process backend."
+                .to_owned(),
+        ));
+    }
+    let name = spec.name.clone();
+    Ok(AppContainer::boxed(name, DockerApp { shared, spec, container: Mutex::default(), name: OnceLock::new() }))
+}
+
+struct DockerApp {
+    shared: Arc<Shared>,
+    spec: ContainerSpec,
+    container: Mutex<Option<DockerContainer>>,
+    /// The container's name in the engine.
+    name: OnceLock<String>,
+}
+
+fn absent() -> io::Error {
+    io::Error::new(io::ErrorKind::NotConnected, "the container does not exist")
+}
+
+#[async_trait]
+impl AppProcess for DockerApp {
+    async fn prepare_code(&self, _: BinaryCode<'_>) -> Result<PreparedCode, CreateError> {
+        Ok(PreparedCode::Inline)
+    }
+
+    async fn spawn(&self, launch: &Launch) -> Result<u16, CreateError> {
+        let port = launch.app.port.unwrap_or(DEFAULT_PORT);
+        let env = distinct([&self.spec.env[..], &launch.env, &[("PORT".to_owned(), port.to_string())]].concat());
+        let spec = ContainerSpec { env, ..self.spec.clone() };
+        let mut container = Arc::clone(&self.shared).create_detached(spec, launch.app.command.clone()).await?;
+        container.port = port;
+        self.name.get_or_init(|| container.name().to_owned());
+        *self.container.lock().await = Some(container);
+        Ok(port)
+    }
+
+    async fn run(&self, output: &mut OutputSink) -> String {
+        let mut entries = logs::follow(&self.shared.engine, self.name.get().cloned().unwrap_or_default());
+        while let Some(Ok(entry)) = entries.recv().await {
+            output(entry.stream, &entry.message);
+        }
+        let mut container = self.container.lock().await;
+        let Some(container) = container.as_mut() else { return "was removed".to_owned() };
+        match (container.why_lost(Endpoint::Run).await, container.exit_code().await) {
+            (Loss::OutOfMemory, _) => OUT_OF_MEMORY.to_owned(),
+            (_, Some(code)) => format!("exited with code {code}"),
+            (_, None) => "was stopped because the Docker engine no longer sent its output".to_owned(),
+        }
+    }
+
+    async fn connect(&self, _: u16) -> io::Result<TcpStream> {
+        match self.container.lock().await.as_mut().ok_or_else(absent)?.connect().await? {
+            Connection::Tcp(stream) => TcpStream::from_std(stream),
+            Connection::Unix(_) => Err(io::ErrorKind::Unsupported.into()),
+        }
+    }
+
+    async fn set_paused(&self, is_paused: bool) -> io::Result<()> {
+        let mut container = self.container.lock().await;
+        let container = container.as_mut().ok_or_else(absent)?;
+        if is_paused { container.pause().await } else { container.resume().await }
+    }
+
+    async fn terminate(&self) {
+        let name = self.name.get().cloned().unwrap_or_default();
+        // The engine resumes a paused container to deliver a stop signal.
+        let options = KillContainerOptionsBuilder::new().signal("SIGTERM").build();
+        let kill = |docker: bollard::Docker| async move { docker.kill_container(&name, Some(options)).await };
+        if let Err(error) = self.shared.engine.call(Call::Remove, kill).await {
+            tracing::debug!(target: LOG_TARGET, container = self.name.get(), %error, "failed to send SIGTERM");
+        }
+    }
+
+    async fn remove(&self) {
+        let container = self.container.lock().await.take();
+        if let Some(container) = container {
+            Box::new(container).destroy().await;
+        }
+    }
+}

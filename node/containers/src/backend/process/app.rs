@@ -1,0 +1,282 @@
+//! An app's process in a sandbox, whose root is the host's or an image's. The node reaches its port through sockets of
+//! the sandbox's own network namespace, so no firewall rule is needed.
+
+mod command;
+
+use std::{
+    fs::File,
+    io,
+    net::{Ipv4Addr, SocketAddr, TcpListener},
+    os::fd::OwnedFd,
+    path::PathBuf,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use async_trait::async_trait;
+use parking_lot::Mutex;
+use protocol::app::{DEFAULT_PORT, NATIVE_IMAGE};
+use tokio::{
+    net::{TcpSocket, TcpStream},
+    sync::RwLock,
+};
+use whisp_base::task;
+use whisp_sandbox::{CODE_DIR, ImageProcess, ImageStartError, Payload, Sandbox};
+
+use self::command::Host;
+use super::{
+    ProcessBackend,
+    cache::Layer,
+    code::{CodeCache, CodeError, Launcher, Python},
+    container::{destroy, killed_for_memory},
+    images::MountedImage,
+    platform, sandbox_spec, text,
+};
+use crate::{
+    app::{AppContainer, AppProcess, Launch, OUT_OF_MEMORY, OutputSink, distinct},
+    backend::{BinaryCode, Container, ContainerSpec, CreateError, PreparedCode, interpreters::Language},
+    logs::{Stream, pipes::Pipes},
+    runtime::archive::{self, Format},
+};
+
+const LOG_TARGET: &str = "node::containers::backend::process::app";
+
+impl ProcessBackend {
+    /// `kind` is the action's.
+    pub(super) async fn create_app(&self, kind: &str, spec: &ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
+        let (sandbox, root) = match spec.image.as_deref().filter(|image| *image != NATIVE_IMAGE) {
+            Some(image) => {
+                let needs_images = || {
+                    CreateError::Developer(format!(
+                        "The image '{image}' needs Docker or the [images] setting, and this node uses neither."
+                    ))
+                };
+                let (sandbox, image) = self.images.as_ref().ok_or_else(needs_images)?.mount(spec).await?;
+                (sandbox, Root::Image(image))
+            }
+            None => self.on_host(kind, spec).await?,
+        };
+        let process = SandboxedApp {
+            name: spec.name.clone(),
+            sandbox: RwLock::new(Some(sandbox)),
+            root,
+            env: spec.env.clone(),
+            code: Mutex::default(),
+            pipes: OnceLock::new(),
+            is_paused: AtomicBool::new(false),
+        };
+        Ok(AppContainer::boxed(spec.name.clone(), process))
+    }
+
+    async fn on_host(&self, kind: &str, spec: &ContainerSpec) -> Result<(Sandbox, Root), CreateError> {
+        let interpreter = self.runtimes.interpreters().get(kind);
+        if interpreter.is_none() && spec.image.is_none() {
+            return Err(CreateError::Developer(format!("This node has no interpreter for apps of the kind '{kind}'.")));
+        }
+        self.runtimes.check(kind)?;
+        let env = self.runtimes.environment(kind);
+        let launcher = match interpreter {
+            None => Launcher::Executable,
+            Some(node) if node.language == Language::Node => Launcher::Node,
+            Some(python) => Launcher::Python(Python { program: text(&python.program)?, env: env.clone() }),
+        };
+        let sandbox = self.host.create(sandbox_spec(spec)).await.map_err(platform)?;
+        let code = if self.code.is_some() { PathBuf::from(CODE_DIR) } else { sandbox.work_dir().join("app") };
+        let host = Host { interpreter: interpreter.cloned(), code: text(&code)?, memory: spec.memory, env };
+        Ok((sandbox, Root::Host { host, launcher, cache: self.code.clone() }))
+    }
+}
+
+enum Root {
+    /// `cache` is `None` without a sandbox.
+    Host {
+        host: Host,
+        launcher: Launcher,
+        cache: Option<Arc<CodeCache>>,
+    },
+    Image(MountedImage),
+}
+
+struct SandboxedApp {
+    name: String,
+    /// `None` after the removal.
+    sandbox: RwLock<Option<Sandbox>>,
+    root: Root,
+    env: Vec<(String, String)>,
+    code: Mutex<Code>,
+    pipes: OnceLock<Pipes>,
+    is_paused: AtomicBool,
+}
+
+#[derive(Default)]
+struct Code {
+    /// The mounted layers, held to protect them from eviction.
+    layers: Vec<Arc<Layer>>,
+    /// A message that precedes the app's output.
+    note: Option<String>,
+}
+
+fn removed() -> io::Error {
+    io::Error::new(io::ErrorKind::NotConnected, "the container was removed")
+}
+
+fn bad_archive(reason: impl std::fmt::Display) -> CreateError {
+    CreateError::Developer(format!("The app's archive cannot be unpacked: {reason}"))
+}
+
+/// Unpacks `code` for a node without a sandbox, which has no cache.
+async fn unpack(code: BinaryCode<'_>, directory: PathBuf) -> Result<PreparedCode, CreateError> {
+    let Some(bytes) = code.bytes.cloned() else { return Ok(PreparedCode::NeedsBytes) };
+    let format = Format::of(&bytes).ok_or_else(|| bad_archive("it is not a zip"))?;
+    let unpack = move || {
+        std::fs::create_dir(&directory).map_err(platform)?;
+        archive::unpack(format, io::Cursor::new(bytes), &directory, archive::Limits::default()).map_err(bad_archive)
+    };
+    task::blocking(unpack).await.map_err(platform)??;
+    Ok(PreparedCode::Directory(CODE_DIR))
+}
+
+/// Chooses the port of a sandbox that shares the host's network, where other processes listen too.
+fn free_port(wanted: Option<u16>) -> Result<u16, CreateError> {
+    let bound = TcpListener::bind((Ipv4Addr::LOCALHOST, wanted.unwrap_or(0))).and_then(|socket| socket.local_addr());
+    bound.map(|address| address.port()).map_err(|error| match wanted {
+        Some(port) => CreateError::Developer(format!(
+            "Port {port} is not free ({error}), and this node's containers share the host's network. Make the app \
+             listen on $PORT."
+        )),
+        None => platform(error),
+    })
+}
+
+#[async_trait]
+impl AppProcess for SandboxedApp {
+    async fn prepare_code(&self, code: BinaryCode<'_>) -> Result<PreparedCode, CreateError> {
+        let (launcher, cache) = match &self.root {
+            Root::Image(_) => return Ok(PreparedCode::Inline),
+            Root::Host { host, cache: None, .. } => return unpack(code, host.code.clone().into()).await,
+            Root::Host { launcher, cache: Some(cache), .. } => (launcher, cache),
+        };
+        if code.bytes.is_some_and(|bytes| Format::of(bytes).is_none()) {
+            return Err(bad_archive("it is not a zip"));
+        }
+        let mut sandbox = self.sandbox.write().await;
+        match cache.provide(sandbox.as_mut().ok_or_else(removed).map_err(platform)?, launcher, code).await {
+            Ok(provided) if provided.code == PreparedCode::Inline => {
+                Err(platform("apps need the code cache, which is full or unavailable; see `whisp status`"))
+            }
+            Ok(provided) => {
+                *self.code.lock() = Code { layers: provided.layers, note: provided.note };
+                Ok(provided.code)
+            }
+            Err(CodeError::Refused(reason)) => Err(bad_archive(reason)),
+            Err(CodeError::Platform(reason)) => Err(CreateError::Platform(reason)),
+        }
+    }
+
+    async fn spawn(&self, launch: &Launch) -> Result<u16, CreateError> {
+        let mut sandbox = self.sandbox.write().await;
+        let sandbox = sandbox.as_mut().ok_or_else(removed).map_err(platform)?;
+        sandbox.seal_mounts();
+        let port = match sandbox.has_own_network() {
+            true => launch.app.port.unwrap_or(DEFAULT_PORT),
+            false => free_port(launch.app.port)?,
+        };
+        let own = [&self.env[..], &launch.env, &[("PORT".to_owned(), port.to_string())]].concat();
+        let (pipes, writers) = Pipes::new().map_err(platform)?;
+        self.pipes.get_or_init(|| pipes);
+        let null = || File::open("/dev/null").map(OwnedFd::from).map_err(platform);
+        let (stdin, connection) = (null()?, null()?);
+        let payload =
+            |argv, env| Payload { argv, env, stdin, stdout: writers.stdout, stderr: writers.stderr, connection };
+        match &self.root {
+            Root::Host { host, .. } => {
+                let env = distinct(host.environment().into_iter().chain(own));
+                sandbox.spawn(payload(host.command(launch)?, env)).await.map_err(platform)?;
+            }
+            Root::Image(image) => {
+                let config = image.config();
+                let argv = launch.app.command.as_deref().map_or_else(|| config.argv.clone(), command::in_shell);
+                let process = ImageProcess { user: config.user.clone(), work_dir: config.work_dir.clone() };
+                sandbox.spawn_in_image(payload(argv, config.environment(&own)), process).await.map_err(|error| {
+                    match error {
+                        ImageStartError::Invalid(cause) => {
+                            CreateError::Developer(format!("The app's image cannot be started: {cause:.500}."))
+                        }
+                        error => platform(error),
+                    }
+                })?;
+            }
+        }
+        Ok(port)
+    }
+
+    async fn run(&self, output: &mut OutputSink) -> String {
+        let sandbox = self.sandbox.read().await;
+        let (Some(sandbox), Some(pipes)) = (sandbox.as_ref(), self.pipes.get()) else {
+            return "was removed".to_owned();
+        };
+        let note = self.code.lock().note.take();
+        if let Some(note) = note {
+            output(Stream::Stderr, format!("whisp: {note}\n").as_bytes());
+        }
+        let read = async {
+            while pipes.readable().await.is_ok() {
+                pipes.read_available(&mut *output);
+            }
+        };
+        tokio::select! {
+            () = sandbox.exited() => {}
+            // The app would block once its pipes are full.
+            () = read => return "was stopped because its output could not be read".to_owned(),
+        }
+        pipes.read_available(output);
+        match sandbox.exit_code() {
+            _ if killed_for_memory(sandbox).await => OUT_OF_MEMORY.to_owned(),
+            Some(code) => format!("exited with code {code}"),
+            None => "exited".to_owned(),
+        }
+    }
+
+    async fn connect(&self, port: u16) -> io::Result<TcpStream> {
+        let socket = match self.sandbox.read().await.as_ref().ok_or_else(removed)? {
+            sandbox if sandbox.has_own_network() => {
+                TcpSocket::from_std_stream(sandbox.tcp_socket().await.map_err(io::Error::other)?.into())
+            }
+            // Another process may have taken the port since.
+            sandbox if !sandbox.is_alive() => return Err(removed()),
+            _ => TcpSocket::new_v4()?,
+        };
+        socket.connect(SocketAddr::from((Ipv4Addr::LOCALHOST, port))).await
+    }
+
+    async fn set_paused(&self, is_paused: bool) -> io::Result<()> {
+        let sandbox = self.sandbox.read().await;
+        let sandbox = sandbox.as_ref().ok_or_else(removed)?;
+        // Set first: a call that fails may have frozen some processes.
+        self.is_paused.store(true, Ordering::SeqCst);
+        if is_paused { sandbox.freeze().await } else { sandbox.thaw().await }?;
+        self.is_paused.store(is_paused, Ordering::SeqCst);
+        Ok(())
+    }
+
+    async fn terminate(&self) {
+        if self.is_paused.load(Ordering::SeqCst)
+            && let Err(error) = self.set_paused(false).await
+        {
+            tracing::warn!(target: LOG_TARGET, container = self.name, %error, "failed to resume app before stopping it");
+        }
+        if let Some(sandbox) = self.sandbox.read().await.as_ref() {
+            sandbox.terminate().await;
+        }
+    }
+
+    async fn remove(&self) {
+        let sandbox = self.sandbox.write().await.take();
+        if let Some(sandbox) = sandbox {
+            destroy(&self.name, sandbox, self.is_paused.load(Ordering::SeqCst)).await;
+        }
+        self.code.lock().layers.clear();
+    }
+}

@@ -1,0 +1,74 @@
+//! The command line and environment of an app that runs on the host's interpreters. No I/O.
+
+use protocol::{ByteSize, app::Form};
+
+use crate::{
+    app::Launch,
+    backend::{
+        CreateError,
+        interpreters::{Interpreter, Language},
+        process::{launch::node_options, text},
+    },
+};
+
+/// Runs its arguments in the directory `$0`.
+const ENTER: &str = r#"cd "$0" && exec "$@""#;
+/// Makes `python` and `python3` name the kind's interpreter, which is `$1`. A host may have only `python3.11`.
+const LINK_PYTHON: &str = r#"mkdir "$TMPDIR/.bin" && ln -s "$1" "$TMPDIR/.bin/python" &&
+    ln -s "$1" "$TMPDIR/.bin/python3" && PATH="$TMPDIR/.bin:$PATH" && shift"#;
+
+/// What the host provides. Paths are as the container sees them.
+pub(super) struct Host {
+    /// `None` for an executable.
+    pub interpreter: Option<Interpreter>,
+    /// The directory of the unpacked archive.
+    pub code: String,
+    pub memory: ByteSize,
+    /// The environment of actions of the same kind.
+    pub env: Vec<(String, String)>,
+}
+
+pub(super) fn in_shell(command: &str) -> Vec<String> {
+    ["/bin/sh", "-c", command].map(str::to_owned).into()
+}
+
+impl Host {
+    pub fn command(&self, launch: &Launch) -> Result<Vec<String>, CreateError> {
+        let command = match (launch.app.form, &launch.app.command) {
+            (Form::Server, Some(command)) => in_shell(command),
+            (form, _) => return Err(CreateError::Developer(format!("The form {} cannot run here.", form.as_str()))),
+        };
+        let enter = match self.interpreter.as_ref().filter(|found| found.language == Language::Python) {
+            Some(python) => {
+                [in_shell(&format!("{LINK_PYTHON} && {ENTER}")), vec![self.code.clone(), text(&python.program)?]]
+            }
+            None => [in_shell(ENTER), vec![self.code.clone()]],
+        };
+        Ok([enter.concat(), command].concat())
+    }
+
+    /// The defaults, which the app's own variables replace. A later entry replaces an earlier one.
+    pub fn environment(&self) -> Vec<(String, String)> {
+        let (code, mut env) = (&self.code, self.env.clone());
+        let inherited = |name: &str| self.env.iter().find(|(other, _)| other == name).map(|(_, value)| value.clone());
+        let mut set = |name: &str, value: String| env.push((name.to_owned(), value));
+        let joined =
+            |own: String, name: &str| [Some(own), inherited(name)].into_iter().flatten().collect::<Vec<_>>().join(":");
+        match &self.interpreter {
+            None => {}
+            Some(node) if node.language == Language::Node => {
+                let own = node.program.parent().unwrap_or(&node.program).display();
+                set("PATH", joined(format!("{code}/node_modules/.bin:{own}"), "PATH"));
+                set("NODE_ENV", "production".to_owned());
+                let heap = node_options(self.memory).into_iter().filter(|option| option.starts_with("--max-"));
+                set("NODE_OPTIONS", heap.collect::<Vec<_>>().join(" "));
+            }
+            Some(_) => {
+                set("PATH", joined(format!("{code}/.whisp-packages/bin"), "PATH"));
+                set("PYTHONPATH", joined(format!("{code}/.whisp-packages"), "__WHISP_LIBRARIES"));
+                set("PYTHONUNBUFFERED", "1".to_owned());
+            }
+        }
+        env
+    }
+}

@@ -1,0 +1,61 @@
+//! What a `PUT` checks if the action is an app.
+
+use protocol::{
+    app::{self, App, DEFAULT_CONCURRENCY, Form},
+    entity::Action,
+    level::FeatureLevel,
+    limits::EffectiveLimits,
+};
+
+use crate::{Entities, EntityError};
+
+/// The parameters reach the container as its environment, in one message.
+const MAX_ENVIRONMENT: u64 = 64 << 10;
+
+impl Entities {
+    /// Checks `action`, whose new parameters are not encrypted yet. If it becomes an app and `has_concurrency` is
+    /// false, it gets the default concurrency of apps.
+    pub(super) fn plan_app(
+        &self,
+        action: &mut Action,
+        stored: Option<&Action>,
+        has_concurrency: bool,
+        limits: &EffectiveLimits,
+    ) -> Result<(), EntityError> {
+        let Some(app) = App::of(action).map_err(EntityError::bad_request)? else { return Ok(()) };
+        if !self.0.groups.has_level(FeatureLevel::APPLICATIONS) {
+            return Err(EntityError::bad_request(
+                "Apps need feature level 3. Upgrade every node, then run `whisp cluster finalize`.",
+            ));
+        }
+        check(&app, action).map_err(EntityError::bad_request)?;
+        if !has_concurrency && stored.is_none_or(|stored| stored.annotations.get(app::ANNOTATION).is_none()) {
+            action.limits.concurrency =
+                DEFAULT_CONCURRENCY.max(limits.min_action_concurrency).min(limits.max_action_concurrency);
+        }
+        Ok(())
+    }
+}
+
+fn check(app: &App, action: &Action) -> Result<(), String> {
+    if app.form == Form::Static && whisp_containers::min_warm::of(action).is_ok_and(|count| count > 0) {
+        return Err("A static app has no containers, so it cannot have 'min-warm'.".to_owned());
+    }
+    let plain = || action.parameters.0.iter().filter(|parameter| parameter.encryption.is_none());
+    if plain().map(|parameter| (parameter.key.len() + parameter.value.as_str().len()) as u64).sum::<u64>()
+        > MAX_ENVIRONMENT
+    {
+        return Err(format!("An app's parameters are its environment, which may have {MAX_ENVIRONMENT} bytes."));
+    }
+    for parameter in plain() {
+        let name = &*parameter.key;
+        if name == "PORT" {
+            return Err("Whisp sets the variable PORT. To choose the port, set the app's `port`.".to_owned());
+        }
+        let has_nul = parameter.value.read::<String>().is_ok_and(|text| text.contains('\0'));
+        if name.is_empty() || name.contains(['=', '\0']) || has_nul {
+            return Err(format!("The parameter {name:?} cannot be an environment variable of an app."));
+        }
+    }
+    Ok(())
+}

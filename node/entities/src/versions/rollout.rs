@@ -1,0 +1,52 @@
+//! Ends the rollout of an app's version, which has been probed.
+
+use protocol::{FullyQualifiedName, Revision, entity::history::Canary};
+
+use super::Weight;
+use crate::{DiskUse, Entities, EntityError};
+
+/// What happens to the canary of a probed version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[doc(hidden)]
+pub enum Verdict {
+    Promote,
+    Shift(Weight),
+    Abort,
+}
+
+impl Entities {
+    /// Applies `verdict` to the canary of `name`, provided that its candidate is still `probed`. Without a canary,
+    /// the version serves already and stays.
+    ///
+    /// # Errors
+    /// 409 if another version has replaced it.
+    #[doc(hidden)]
+    pub async fn end_rollout(
+        &self,
+        name: FullyQualifiedName,
+        probed: Revision,
+        verdict: Verdict,
+    ) -> Result<(), EntityError> {
+        self.write_versions(name, DiskUse::Shrinks, move |entities, mut versions| {
+            if versions.id.revision != probed {
+                let current = versions.id.version;
+                return Err(EntityError::conflict(format!("Version {current} has replaced this one.")));
+            }
+            match (versions.edit.history.canary, verdict) {
+                (Some(canary), Verdict::Abort) => {
+                    return Ok(((), entities.plan_rollback(versions, canary.stable, true)?.1));
+                }
+                (Some(_), Verdict::Promote) => versions.edit.end_canary(),
+                (Some(canary), Verdict::Shift(weight)) => {
+                    versions.edit.history.canary = Some(Canary { weight: weight.percent(), ..canary });
+                }
+                (None, Verdict::Shift(_)) => {
+                    return Err(EntityError::conflict("The app has no canary, so this version gets all requests."));
+                }
+                (None, Verdict::Promote | Verdict::Abort) => {}
+            }
+            Ok(((), versions.into_txn()))
+        })
+        .await
+    }
+}

@@ -1,0 +1,195 @@
+//! Connects requests to apps. An app is an action, so its containers come from the same pools and placement; but a
+//! request is a byte stream to a server instead of an activation, and never becomes accepted work.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | `place`, `start` | find a container here or on a peer, and start its server |
+//! | `upstream`, `tunnel` | the connection to it, which passes through the peer if necessary |
+//! | `streams` | limit and end long-lived responses and WebSockets |
+//! | `report`, `stats` | count requests, and record failures and a sample |
+
+mod place;
+mod report;
+pub(crate) mod start;
+mod stats;
+mod streams;
+mod tunnel;
+mod upstream;
+
+use std::{sync::Arc, time::Duration};
+
+use prometheus_client::registry::Registry;
+use protocol::{
+    ActivationId, ErrorCode, FullyQualifiedName, app::App, command::AcceptedWork, identity::Identity, messages,
+};
+use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
+use whisp_base::clock;
+use whisp_entities::{EntityError, resolved::ResolvedAction, versions::Selector};
+
+use self::{place::FailedStarts, report::Metrics, stats::Stats, streams::OpenStreams, tunnel::Tunnels};
+pub use self::{
+    place::Reuse,
+    report::Served,
+    stats::AppStats,
+    streams::{Activity, StreamPermit},
+    upstream::{Location, Upstream, poll_chunk},
+};
+use crate::{context::Context, scheduler::Scheduler};
+
+/// The error for an invocation of an app.
+pub const NOT_INVOCABLE: &str = "This action is an app, which takes HTTP requests at its URL instead of invocations.";
+
+/// The least time that a server gets to start, however short its action's timeout is.
+const MIN_START_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Limits of one node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct AppLimits {
+    /// WebSockets and event streams. One namespace may have half of them.
+    pub max_streams: usize,
+    /// How long a response body or WebSocket may carry no data.
+    pub idle_timeout: Duration,
+    /// How long streams stay open once their node drains.
+    pub drain_grace: Duration,
+}
+
+/// The apps of a node. Cheap to clone.
+#[derive(Clone)]
+pub struct Apps(Arc<Inner>);
+
+struct Inner {
+    context: Arc<Context>,
+    scheduler: Arc<Scheduler>,
+    limits: AppLimits,
+    /// One permit for each connection to an app that is in use.
+    connections: Arc<Semaphore>,
+    failed_starts: FailedStarts,
+    streams: OpenStreams,
+    tunnels: Tunnels,
+    stats: Stats,
+    metrics: Metrics,
+}
+
+/// The version of an app that serves one request.
+#[derive(Debug, Clone)]
+pub struct Target {
+    /// The app runs as this identity, and is charged to it.
+    pub owner: Arc<Identity>,
+    pub action: Arc<ResolvedAction>,
+    pub app: Arc<App>,
+}
+
+/// Why a request got no response from its app.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Failure {
+    pub kind: FailureKind,
+    /// A sentence for the app's owner. Clients must not see it.
+    pub cause: String,
+    /// The last lines of a server that did not start.
+    pub output: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FailureKind {
+    /// There is no such app, or its user is gone.
+    NotFound,
+    /// The platform could not pass the request on.
+    Unavailable,
+    DidNotStart,
+    /// The app closed the connection, or sent something other than HTTP.
+    Crashed,
+    TimedOut,
+}
+
+impl Failure {
+    pub fn new(kind: FailureKind, cause: impl Into<String>) -> Self {
+        Self { kind, cause: cause.into(), output: Vec::new() }
+    }
+
+    fn unavailable(cause: impl ToString) -> Self {
+        Self::new(FailureKind::Unavailable, cause.to_string())
+    }
+}
+
+impl Target {
+    /// The limit for the wait for a response's head.
+    pub fn timeout(&self) -> Duration {
+        Duration::from_millis(self.action.action.limits.timeout_ms.into())
+    }
+
+    /// Stands for one request where an activation is expected.
+    fn work(&self) -> AcceptedWork {
+        let now_ms = clock::unix_ms();
+        AcceptedWork {
+            activation_id: ActivationId::new(now_ms),
+            action: self.action.action.fqn(),
+            binding: None,
+            revision: self.action.revision,
+            subject: self.owner.subject.clone(),
+            namespace: self.owner.namespace.clone(),
+            key_uuid: self.owner.uuid.clone(),
+            transaction_id: String::new(),
+            arguments: String::new(),
+            init_env: Vec::new(),
+            cause: None,
+            received_ms: now_ms,
+            extra_logging: false,
+        }
+    }
+}
+
+/// The limit for the start of a server of `action`, and for a request's wait for a container.
+fn start_timeout(action: &ResolvedAction) -> Duration {
+    Duration::from_millis(action.action.limits.timeout_ms.into()).max(MIN_START_TIMEOUT)
+}
+
+impl Apps {
+    /// Begins to answer peers. At most `max_connections` connections to apps are in use at once.
+    pub(crate) fn start(
+        context: Arc<Context>,
+        scheduler: Arc<Scheduler>,
+        limits: AppLimits,
+        max_connections: usize,
+        registry: &mut Registry,
+    ) -> Self {
+        let apps = Self(Arc::new(Inner {
+            context,
+            scheduler,
+            limits,
+            connections: Arc::new(Semaphore::new(max_connections.min(Semaphore::MAX_PERMITS))),
+            failed_starts: FailedStarts::default(),
+            streams: OpenStreams::default(),
+            tunnels: Tunnels::default(),
+            stats: Stats::default(),
+            metrics: Metrics::register(registry),
+        }));
+        apps.serve_tunnels();
+        apps.serve_stats();
+        apps
+    }
+
+    /// The version of the app `name` for one request: `pin`, or else the current or stable one.
+    ///
+    /// # Errors
+    /// [`FailureKind::NotFound`] or [`FailureKind::Unavailable`].
+    pub async fn target(&self, name: &FullyQualifiedName, pin: Option<Selector>) -> Result<Target, Failure> {
+        let action = self.0.context.entities.resolve_version(&name.path.namespace, name, pin).await;
+        self.target_of(action.map(ResolvedAction::routed).map_err(|error| match error {
+            EntityError::Refused(ErrorCode::NotFound | ErrorCode::Forbidden | ErrorCode::Conflict, _) => not_found(),
+            error => Failure::unavailable(error),
+        })?)
+    }
+
+    fn target_of(&self, action: Arc<ResolvedAction>) -> Result<Target, Failure> {
+        let owner = self.0.context.keys.owner(&action.action.path.namespace);
+        let owner = owner.map_err(|error| Failure::unavailable(error.message()))?.ok_or_else(not_found)?;
+        // Through a binding, another namespace's app would run as its provider.
+        let app = action.app.clone().filter(|_| action.binding.is_none()).ok_or_else(not_found)?;
+        Ok(Target { owner, action, app })
+    }
+}
+
+fn not_found() -> Failure {
+    Failure::new(FailureKind::NotFound, messages::RESOURCE_DOES_NOT_EXIST)
+}

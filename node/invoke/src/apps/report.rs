@@ -1,0 +1,160 @@
+//! Accounts for a request that has ended: metrics, statistics and usage for each, and a record for few.
+
+use std::time::Duration;
+
+use prometheus_client::{
+    metrics::{
+        counter::Counter,
+        family::Family,
+        gauge::Gauge,
+        histogram::{Histogram, exponential_buckets},
+    },
+    registry::Registry,
+};
+use protocol::{
+    ActivationStatus, RawJson,
+    activation::Response,
+    command::AcceptedWork,
+    usage::{BILLING_UNIT_MS, DAY_MS, Totals, UsageKey},
+};
+use serde_json::json;
+use whisp_base::{clock, metrics::list};
+
+use super::{
+    Apps, Failure, FailureKind, Target,
+    stats::{CLASSES, Sample, class},
+};
+use crate::activations::record::{Times, record};
+
+/// A record keeps this many characters of the path, and never the query, which may hold secrets.
+const MAX_PATH: usize = 256;
+
+pub(super) struct Metrics {
+    requests: [Counter; CLASSES.len()],
+    latency: Histogram,
+    pub streams: Gauge,
+}
+
+impl Metrics {
+    pub fn register(registry: &mut Registry) -> Self {
+        let family = Family::<[(&str, &str); 1], Counter>::default();
+        let metrics = Self {
+            requests: CLASSES.map(|class| family.get_or_create_owned(&[("status", class)])),
+            latency: Histogram::new(exponential_buckets(0.000_25, 2.0, 19)),
+            streams: Gauge::default(),
+        };
+        list::APP_REQUESTS.register(registry, family);
+        list::APP_DURATION.register(registry, metrics.latency.clone());
+        list::APP_STREAMS.register(registry, metrics.streams.clone());
+        metrics
+    }
+}
+
+/// What became of one request.
+#[derive(Debug)]
+pub struct Served<'a> {
+    pub method: &'a str,
+    pub path: &'a str,
+    pub transaction_id: &'a str,
+    /// The status that the client got.
+    pub status: u16,
+    /// From its arrival to the head of the response.
+    pub latency: Duration,
+    /// How long it held a container, including the start. `None` if it got none.
+    pub busy: Option<Duration>,
+    pub start_time: Option<Duration>,
+    /// Set if the response is not the app's, or was cut short.
+    pub failure: Option<&'a Failure>,
+}
+
+impl Served<'_> {
+    fn outcome(&self) -> ActivationStatus {
+        match self.failure.map(|failure| failure.kind) {
+            None if self.status < 500 => ActivationStatus::Success,
+            None => ActivationStatus::ApplicationError,
+            Some(FailureKind::Unavailable | FailureKind::NotFound) => ActivationStatus::WhiskError,
+            Some(FailureKind::DidNotStart | FailureKind::Crashed | FailureKind::TimedOut) => {
+                ActivationStatus::DeveloperError
+            }
+        }
+    }
+
+    fn duration_ms(&self) -> u64 {
+        self.busy.map_or(0, |busy| busy.as_millis() as u64)
+    }
+}
+
+impl Apps {
+    /// Accounts for a request that was meant for a container.
+    pub fn served(&self, target: &Target, served: &Served<'_>) {
+        let (now_ms, outcome) = (clock::unix_ms(), served.outcome());
+        let is_failure = outcome != ActivationStatus::Success;
+        let is_cold = served.start_time.is_some();
+        let sample = Sample { status: served.status, latency: served.latency, is_cold, is_failure: Some(is_failure) };
+        if self.count(target, &sample, now_ms) {
+            // The record brings its own usage.
+            return self.record(target, served, now_ms);
+        }
+        let duration_ms = served.duration_ms();
+        let billed_ms = served.busy.map_or(0, |_| duration_ms.div_ceil(BILLING_UNIT_MS).max(1) * BILLING_UNIT_MS);
+        let totals = Totals {
+            activations: 1,
+            failures: is_failure.into(),
+            cold_starts: is_cold.into(),
+            duration_ms,
+            billed_ms,
+            billed_mb_ms: billed_ms * u64::from(target.action.action.limits.memory_mb),
+        };
+        self.meter(target, now_ms, &totals);
+    }
+
+    /// Accounts for a request that the node answered from the app's static files. It is counted but not billed.
+    pub fn served_file(&self, target: &Target, status: u16, latency: Duration) {
+        let now_ms = clock::unix_ms();
+        self.count(target, &Sample { status, latency, is_cold: false, is_failure: None }, now_ms);
+        self.meter(target, now_ms, &Totals { activations: 1, failures: (status >= 500).into(), ..Totals::default() });
+    }
+
+    /// Returns whether the request gets a record.
+    fn count(&self, target: &Target, sample: &Sample, now_ms: u64) -> bool {
+        self.0.metrics.requests[class(sample.status)].inc();
+        self.0.metrics.latency.observe(sample.latency.as_secs_f64());
+        self.0.stats.add(&target.action.full_name, target.action.action.version, sample, now_ms)
+    }
+
+    fn meter(&self, target: &Target, now_ms: u64, totals: &Totals) {
+        let action = target.action.full_name.trim_start_matches('/').to_owned();
+        let key = UsageKey { day: (now_ms / DAY_MS) as u32, namespace: target.owner.namespace.clone(), action };
+        self.0.context.meter.add_totals(key, totals);
+    }
+
+    fn record(&self, target: &Target, served: &Served<'_>, now_ms: u64) {
+        let path: String = served.path.chars().take(MAX_PATH).collect();
+        let mut result = json!({ "method": served.method, "path": path, "statusCode": served.status });
+        match served.failure {
+            Some(Failure { cause, output, .. }) => {
+                result["error"] = json!(cause);
+                if !output.is_empty() {
+                    result["output"] = json!(output);
+                }
+            }
+            None if served.status >= 500 => result["error"] = json!(format!("The app answered {}.", served.status)),
+            None => {}
+        }
+        let result = RawJson::from(result);
+        // A size marks the response as a container's, which decides whether a failure is billed.
+        let size = served.busy.map(|_| result.as_str().len() as _);
+        let response = Response { status: served.outcome(), result: Some(result), size };
+        let times = Times {
+            start_ms: now_ms.saturating_sub(served.duration_ms()),
+            end_ms: now_ms,
+            wait_ms: 0,
+            init_ms: served.start_time.map(|time| time.as_millis() as u64),
+            timed_out: served.failure.is_some_and(|failure| failure.kind == FailureKind::TimedOut),
+        };
+        let work = AcceptedWork { transaction_id: served.transaction_id.to_owned(), ..target.work() };
+        // The caller may be a destructor on a runtime that is shutting down.
+        let _runtime = self.0.context.background.enter();
+        self.0.context.end_without_run(&work, record(&work, &target.action, response, &times));
+    }
+}

@@ -1,0 +1,300 @@
+//! The last hour of each app's requests, in the memory of the nodes that received them. It also rations records.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    time::Duration,
+};
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use protocol::{
+    FullyQualifiedName,
+    entity::SemVer,
+    peer::{Lane, PeerCall},
+};
+use serde::{Deserialize, Serialize};
+use whisp_base::clock;
+
+use super::Apps;
+
+pub(super) const CLASSES: [&str; 5] = ["1xx", "2xx", "3xx", "4xx", "5xx"];
+
+/// Counts are kept for [`PERIODS`] periods of this length.
+const PERIOD_MS: u64 = 5 * 60_000;
+const PERIODS: u64 = 12;
+/// Latencies are counted in steps of a quarter of an octave, from 1 us.
+const STEPS_PER_OCTAVE: f64 = 4.0;
+const STEPS: usize = 120;
+/// Of each version's requests, a node records one success and [`FAILURES_PER_WINDOW`] failures in this time.
+const RECORD_WINDOW_MS: u64 = 60_000;
+const FAILURES_PER_WINDOW: u32 = 20;
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The index in [`CLASSES`].
+pub(super) fn class(status: u16) -> usize {
+    usize::from(status / 100).clamp(1, CLASSES.len()) - 1
+}
+
+pub(super) struct Sample {
+    pub status: u16,
+    pub latency: Duration,
+    pub is_cold: bool,
+    /// `None` for a request that never gets a record.
+    pub is_failure: Option<bool>,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+struct Counts {
+    statuses: [u64; CLASSES.len()],
+    cold_starts: u64,
+    /// By step. Sparse, as most apps use a dozen.
+    latencies: BTreeMap<u8, u64>,
+}
+
+impl Counts {
+    fn add(&mut self, other: &Self) {
+        self.statuses.iter_mut().zip(other.statuses).for_each(|(sum, count)| *sum += count);
+        self.cold_starts += other.cold_starts;
+        other.latencies.iter().for_each(|(step, count)| *self.latencies.entry(*step).or_default() += count);
+    }
+
+    /// The middle of the step that holds the quantile.
+    fn quantile_ms(&self, quantile: f64) -> f64 {
+        let mut rank = (self.latencies.values().sum::<u64>() as f64 * quantile).ceil() as u64;
+        let step = self.latencies.iter().find(|(_, count)| {
+            rank = rank.saturating_sub(**count);
+            rank == 0
+        });
+        step.map_or(0.0, |(step, _)| ((f64::from(*step) + 0.5) / STEPS_PER_OCTAVE).exp2().round() / 1e3)
+    }
+}
+
+/// One version of one app.
+#[derive(Default)]
+struct Row {
+    /// By period since the epoch, oldest first.
+    periods: Vec<(u64, Counts)>,
+    record_window: u64,
+    recorded_successes: u32,
+    recorded_failures: u32,
+}
+
+impl Row {
+    fn add(&mut self, sample: &Sample, now_ms: u64) {
+        let period = now_ms / PERIOD_MS;
+        if self.periods.last().is_none_or(|(last, _)| *last != period) {
+            self.periods.push((period, Counts::default()));
+        }
+        let Some((_, counts)) = self.periods.last_mut() else { return };
+        counts.statuses[class(sample.status)] += 1;
+        counts.cold_starts += u64::from(sample.is_cold);
+        let step = ((sample.latency.as_micros().max(1) as f64).log2() * STEPS_PER_OCTAVE) as usize;
+        *counts.latencies.entry(step.min(STEPS) as u8).or_default() += 1;
+    }
+
+    fn take_record(&mut self, is_failure: bool, now_ms: u64) -> bool {
+        if now_ms.abs_diff(self.record_window) >= RECORD_WINDOW_MS {
+            (self.record_window, self.recorded_successes, self.recorded_failures) = (now_ms, 0, 0);
+        }
+        let (taken, allowed) = match is_failure {
+            true => (&mut self.recorded_failures, FAILURES_PER_WINDOW),
+            false => (&mut self.recorded_successes, 1),
+        };
+        *taken = taken.saturating_add(1);
+        *taken <= allowed
+    }
+}
+
+/// Only versions that had a request within the hour take memory.
+#[derive(Default)]
+pub(super) struct Stats(Mutex<Table>);
+
+#[derive(Default)]
+struct Table {
+    /// By the action's full name.
+    apps: HashMap<String, BTreeMap<SemVer, Row>>,
+    expired_in: u64,
+}
+
+impl Table {
+    fn expire(&mut self, now_ms: u64) {
+        let now = now_ms / PERIOD_MS;
+        if std::mem::replace(&mut self.expired_in, now) != now {
+            self.apps.retain(|_, versions| {
+                versions.values_mut().for_each(|row| row.periods.retain(|(period, _)| period.abs_diff(now) < PERIODS));
+                versions.retain(|_, row| !row.periods.is_empty());
+                !versions.is_empty()
+            });
+        }
+    }
+}
+
+impl Stats {
+    /// Returns whether the request gets a record.
+    pub fn add(&self, app: &str, version: SemVer, sample: &Sample, now_ms: u64) -> bool {
+        let mut table = self.0.lock();
+        table.expire(now_ms);
+        let versions = match table.apps.get_mut(app) {
+            Some(versions) => versions,
+            None => table.apps.entry(app.to_owned()).or_default(),
+        };
+        let row = versions.entry(version).or_default();
+        row.add(sample, now_ms);
+        sample.is_failure.is_some_and(|is_failure| row.take_record(is_failure, now_ms))
+    }
+
+    fn of(&self, app: &str, now_ms: u64) -> Vec<(SemVer, Counts)> {
+        let mut table = self.0.lock();
+        table.expire(now_ms);
+        let sum = |(version, row): (&SemVer, &Row)| {
+            let mut sum = Counts::default();
+            row.periods.iter().for_each(|(_, counts)| sum.add(counts));
+            (*version, sum)
+        };
+        table.apps.get(app).into_iter().flatten().map(sum).collect()
+    }
+}
+
+/// Asks a node for its part of an app's statistics.
+#[derive(Serialize, Deserialize)]
+struct GetStats(FullyQualifiedName);
+
+impl PeerCall for GetStats {
+    const ID: u16 = 213;
+    const LANE: Lane = Lane::Invocations;
+    type Answer = NodeStats;
+}
+
+#[derive(Serialize, Deserialize)]
+struct NodeStats {
+    versions: Vec<(SemVer, Counts)>,
+    containers: usize,
+    open_streams: usize,
+}
+
+/// An app's statistics as the API shows them.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct AppStats {
+    /// Milliseconds since the epoch. A node that has restarted since has lost its counts.
+    since: u64,
+    /// How many nodes answered.
+    nodes: usize,
+    /// The names of those that did not.
+    missing_nodes: Vec<String>,
+    /// Newest first.
+    versions: Vec<VersionStats>,
+    containers: usize,
+    open_streams: usize,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct VersionStats {
+    version: SemVer,
+    requests: u64,
+    statuses: BTreeMap<&'static str, u64>,
+    cold_starts: u64,
+    p50_ms: f64,
+    p99_ms: f64,
+}
+
+impl Apps {
+    pub(super) fn serve_stats(&self) {
+        let (context, apps) = (&self.0.context, self.clone());
+        context
+            .groups
+            .peers()
+            .serve(&context.background, move |_, GetStats(name)| std::future::ready(apps.own_stats(&name)));
+    }
+
+    fn own_stats(&self, name: &FullyQualifiedName) -> NodeStats {
+        let action = name.to_string();
+        let pools = self.0.context.pools.report().actions.into_iter().filter(|pool| pool.action == action);
+        NodeStats {
+            versions: self.0.stats.of(&format!("/{action}"), clock::unix_ms()),
+            containers: pools.map(|pool| pool.idle + pool.paused + pool.busy).sum(),
+            open_streams: self.0.streams.of(name),
+        }
+    }
+
+    /// Sums the statistics of all nodes.
+    pub async fn stats(&self, name: &FullyQualifiedName) -> AppStats {
+        let (groups, call) = (&self.0.context.groups, GetStats(name.clone()));
+        let nodes = groups.node_table().map(|table| table.value.0).unwrap_or_default();
+        let ask = nodes
+            .into_iter()
+            .filter(|entry| entry.node != groups.node())
+            .map(async |entry| groups.peers().call(entry.node, &call, PEER_TIMEOUT).await.map_err(|_| entry.name));
+        let since = (clock::unix_ms() / PERIOD_MS + 1).saturating_sub(PERIODS) * PERIOD_MS;
+        let (mut stats, mut versions) = (AppStats { since, ..AppStats::default() }, BTreeMap::<SemVer, Counts>::new());
+        for answer in join_all(ask).await.into_iter().chain([Ok(self.own_stats(name))]) {
+            match answer {
+                Err(node) => stats.missing_nodes.push(node),
+                Ok(node) => {
+                    stats.nodes += 1;
+                    stats.containers += node.containers;
+                    stats.open_streams += node.open_streams;
+                    node.versions
+                        .iter()
+                        .for_each(|(version, counts)| versions.entry(*version).or_default().add(counts));
+                }
+            }
+        }
+        let shown = |(version, counts): (SemVer, Counts)| VersionStats {
+            version,
+            requests: counts.statuses.iter().sum(),
+            statuses: CLASSES.into_iter().zip(counts.statuses).collect(),
+            cold_starts: counts.cold_starts,
+            p50_ms: counts.quantile_ms(0.5),
+            p99_ms: counts.quantile_ms(0.99),
+        };
+        AppStats { versions: versions.into_iter().rev().map(shown).collect(), ..stats }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const START_MS: u64 = 1000 * PERIOD_MS;
+
+    fn add(stats: &Stats, status: u16, latency_ms: u64, after_ms: u64) -> bool {
+        let sample = Sample {
+            status,
+            latency: Duration::from_millis(latency_ms),
+            is_cold: false,
+            is_failure: Some(status >= 500),
+        };
+        stats.add("/a/b", SemVer::FIRST, &sample, START_MS + after_ms)
+    }
+
+    #[test]
+    fn quantiles_are_within_a_tenth() {
+        let stats = Stats::default();
+        (1..=1000).for_each(|latency_ms| _ = add(&stats, 200, latency_ms, 0));
+        let [(_, counts)] = &stats.of("/a/b", START_MS)[..] else { panic!("one version") };
+        for (quantile, exact) in [(0.5, 500.0), (0.99, 990.0)] {
+            assert!((counts.quantile_ms(quantile) / exact - 1.0).abs() < 0.1, "{}", counts.quantile_ms(quantile));
+        }
+    }
+
+    #[test]
+    fn counts_expire_after_an_hour() {
+        let stats = Stats::default();
+        add(&stats, 200, 1, 0);
+        add(&stats, 404, 1, PERIOD_MS);
+        let statuses =
+            |periods| stats.of("/a/b", START_MS + periods * PERIOD_MS).pop().map(|(_, counts)| counts.statuses);
+        assert_eq!([11, 12, 13].map(statuses), [Some([0, 1, 0, 1, 0]), Some([0, 0, 0, 1, 0]), None]);
+        assert!(stats.0.lock().apps.is_empty());
+    }
+
+    #[test]
+    fn failures_and_successes_have_their_own_share_of_records() {
+        let stats = Stats::default();
+        let recorded = |status, after_ms| (0..100).filter(|_| add(&stats, status, 1, after_ms)).count();
+        assert_eq!([recorded(200, 0), recorded(502, 1), recorded(200, RECORD_WINDOW_MS - 1)], [1, 20, 0]);
+        assert_eq!([recorded(502, RECORD_WINDOW_MS), recorded(200, RECORD_WINDOW_MS)], [20, 1]);
+    }
+}

@@ -1,0 +1,138 @@
+//! Limits and ends long-lived responses and WebSockets.
+
+use std::{cell::Cell, collections::HashMap, time::Duration};
+
+use parking_lot::Mutex;
+use protocol::{EntityName, FullyQualifiedName};
+use tokio::time::Instant;
+
+use super::{Apps, Failure, FailureKind, Location, Target};
+
+/// How often a stream checks whether it must end.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The open streams, by namespace and app.
+#[derive(Default)]
+pub(super) struct OpenStreams(Mutex<Counts>);
+
+#[derive(Default)]
+struct Counts {
+    all: usize,
+    namespaces: HashMap<EntityName, HashMap<FullyQualifiedName, usize>>,
+}
+
+impl OpenStreams {
+    fn open(&self, app: &FullyQualifiedName, max: usize) -> bool {
+        let mut counts = self.0.lock();
+        let own: usize = counts.namespaces.get(&app.path.namespace).map_or(0, |apps| apps.values().sum());
+        if counts.all >= max || own >= max.div_ceil(2) {
+            return false;
+        }
+        counts.all += 1;
+        *counts.namespaces.entry(app.path.namespace.clone()).or_default().entry(app.clone()).or_default() += 1;
+        true
+    }
+
+    fn close(&self, app: &FullyQualifiedName) {
+        let mut counts = self.0.lock();
+        counts.all -= 1;
+        let Some(apps) = counts.namespaces.get_mut(&app.path.namespace) else { return };
+        match apps.get_mut(app) {
+            Some(count @ 2..) => *count -= 1,
+            _ => drop(apps.remove(app)),
+        }
+        if apps.is_empty() {
+            counts.namespaces.remove(&app.path.namespace);
+        }
+    }
+
+    pub fn of(&self, app: &FullyQualifiedName) -> usize {
+        self.0.lock().namespaces.get(&app.path.namespace).and_then(|apps| apps.get(app).copied()).unwrap_or(0)
+    }
+}
+
+/// Counts a WebSocket or event stream as open.
+pub struct StreamPermit {
+    apps: Apps,
+    app: FullyQualifiedName,
+}
+
+impl Drop for StreamPermit {
+    fn drop(&mut self) {
+        self.apps.0.streams.close(&self.app);
+        self.apps.0.metrics.streams.dec();
+    }
+}
+
+/// Whether a stream has carried data since its supervisor last looked.
+#[derive(Debug, Default)]
+pub struct Activity(Cell<bool>);
+
+impl Activity {
+    pub fn note(&self) {
+        self.0.set(true);
+    }
+}
+
+impl Apps {
+    /// # Errors
+    /// If the node or the app's namespace has its limit of streams.
+    pub fn open_stream(&self, target: &Target) -> Result<StreamPermit, Failure> {
+        let app = target.action.action.fqn();
+        if !self.0.streams.open(&app, self.0.limits.max_streams) {
+            return Err(Failure::unavailable("The node has as many open streams as apps.max_streams allows."));
+        }
+        self.0.metrics.streams.inc();
+        Ok(StreamPermit { apps: self.clone(), app })
+    }
+
+    /// Returns when a response body or WebSocket must be closed: it is idle, its app is gone, or a drain has outlasted
+    /// the grace period. A drain waits for a body that is not `open_ended`.
+    pub async fn supervise(&self, target: &Target, location: Location, open_ended: bool, activity: &Activity) {
+        let (context, limits) = (&self.0.context, &self.0.limits);
+        let is_draining = || match location {
+            Location::Here => context.is_draining(),
+            Location::Peer(node) => context.members.live().iter().any(|peer| peer.node == node && peer.load.draining),
+        };
+        // If a draining node got the stream, no other could take it.
+        let mut is_last_resort = is_draining();
+        let (mut active_at, mut draining_since) = (Instant::now(), None);
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL.min(limits.idle_timeout / 2)).await;
+            let now = Instant::now();
+            if activity.0.take() {
+                active_at = now;
+            }
+            is_last_resort &= is_draining();
+            let is_leaving = open_ended && (context.is_stopping() || is_draining() && !is_last_resort);
+            draining_since = is_leaving.then(|| draining_since.unwrap_or(now));
+            if now - active_at >= limits.idle_timeout
+                || draining_since.is_some_and(|since| now - since >= limits.drain_grace)
+            {
+                return;
+            }
+            // Boxed, because thousands of idle streams hold this future.
+            let current = Box::pin(self.target(&target.action.action.fqn(), None)).await;
+            if current.is_err_and(|failure| failure.kind == FailureKind::NotFound) {
+                return;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_namespace_gets_half_of_the_streams() {
+        let streams = OpenStreams::default();
+        let [a1, a2, b, c] = ["a/1", "a/2", "b/1", "c/1"].map(|name| FullyQualifiedName::parse(name).unwrap());
+        assert_eq!([&a1, &a2, &a1, &b, &b, &c].map(|app| streams.open(app, 4)), [true, true, false, true, true, false]);
+        streams.close(&b);
+        assert_eq!((streams.of(&b), streams.open(&c, 4)), (1, true));
+        [&a1, &a2, &b, &c].into_iter().for_each(|app| streams.close(app));
+        let counts = streams.0.lock();
+        assert_eq!((counts.all, counts.namespaces.len()), (0, 0));
+    }
+}

@@ -1,0 +1,224 @@
+//! Forwards a connection to an app's server on a peer. The peer leases the container and copies bytes; only the node
+//! with the client speaks HTTP. `tunnel/link.rs` carries the bytes.
+
+mod link;
+
+use std::{
+    collections::HashMap,
+    io,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::{Duration, Instant},
+};
+
+use parking_lot::Mutex;
+use protocol::{
+    NodeId,
+    app::Form,
+    command::AcceptedWork,
+    peer::{Lane, PeerCall},
+};
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncRead, DuplexStream, ReadBuf};
+use whisp_base::task;
+use whisp_containers::app::AppServer;
+use whisp_transport::peers::Peers;
+
+use self::link::{Link, Segment};
+use super::{Apps, Failure, Reuse, Target, Upstream, upstream::CHUNK};
+
+const LOG_TARGET: &str = "node::invoke::apps::tunnel";
+
+/// How long the peer waits to reach the sender's applied index.
+const CATCH_UP: Duration = Duration::from_millis(500);
+/// Extra time for the peer to report a start that has failed at the deadline.
+const GRACE: Duration = Duration::from_secs(3);
+const INSPECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the peer waits for the process to be seen as exited.
+const EXIT_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// Asks a peer to connect the tunnel `id` to a server of the app that `work` names.
+#[derive(Debug, Serialize, Deserialize)]
+struct Open {
+    id: u64,
+    work: AcceptedWork,
+    form: Form,
+    /// The index of `meta` that the peer must have applied.
+    applied: u64,
+    wait_ms: u64,
+}
+
+impl PeerCall for Open {
+    const ID: u16 = 210;
+    const LANE: Lane = Lane::Invocations;
+    type Answer = Opened;
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+enum Opened {
+    Connected {
+        start_time: Option<Duration>,
+    },
+    /// Another node may serve the request.
+    Declined,
+    Failed(Failure),
+}
+
+/// Asks for the state of the server at the end of a tunnel.
+#[derive(Debug, Serialize, Deserialize)]
+struct Inspect(u64);
+
+impl PeerCall for Inspect {
+    const ID: u16 = 212;
+    const LANE: Lane = Lane::Invocations;
+    type Answer = Option<Inspected>;
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Inspected {
+    pub exit: Option<String>,
+    pub output: Vec<String>,
+}
+
+/// This node's ends of open tunnels, by the random id that both ends share.
+#[derive(Default)]
+pub(super) struct Tunnels(Mutex<HashMap<u64, End>>);
+
+struct End {
+    link: Arc<Link>,
+    /// `None` on the client's node.
+    server: Option<Arc<AppServer>>,
+}
+
+/// The client's end of a tunnel. Dropping it closes both.
+pub(super) struct Tunnel {
+    pub node: NodeId,
+    pub start_time: Option<Duration>,
+    pub pipe: DuplexStream,
+    link: Arc<Link>,
+    peers: Peers,
+}
+
+impl Tunnel {
+    /// Tells a lost tunnel from the end of the server's data.
+    pub fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        ready!(Pin::new(&mut self.pipe).poll_read(cx, buffer))?;
+        let is_lost = buffer.filled().len() == before && !self.link.has_ended_cleanly();
+        Poll::Ready(if is_lost { Err(io::ErrorKind::ConnectionReset.into()) } else { Ok(()) })
+    }
+
+    pub async fn inspect(&self) -> Option<Inspected> {
+        self.peers.call(self.node, &Inspect(self.link.id), INSPECT_TIMEOUT).await.ok()?
+    }
+}
+
+impl Drop for Tunnel {
+    fn drop(&mut self) {
+        self.link.close();
+    }
+}
+
+impl Apps {
+    /// `None` if `node` does not serve the request.
+    pub(super) async fn open_tunnel(
+        &self,
+        target: &Target,
+        node: NodeId,
+        deadline: Instant,
+    ) -> Result<Option<Tunnel>, Failure> {
+        let groups = &self.0.context.groups;
+        let (pipe, inner) = tokio::io::duplex(CHUNK);
+        let link = self.start_link(rand::random(), node, inner, None);
+        // Exists before the call, so that the peer's end is closed even if this future is dropped.
+        let mut tunnel = Tunnel { node, start_time: None, pipe, link, peers: groups.peers().clone() };
+        // A revision is readable shortly before its index counts as applied.
+        let applied = groups.store().meta().applied().max(target.action.revision.unpinned().0);
+        let wait = deadline.saturating_duration_since(Instant::now());
+        let open = Open {
+            id: tunnel.link.id,
+            work: target.work(),
+            form: target.app.form,
+            applied,
+            wait_ms: wait.as_millis() as u64,
+        };
+        match groups.peers().call(node, &open, wait + GRACE).await {
+            Ok(Opened::Connected { start_time }) => {
+                tunnel.link.connected();
+                tunnel.start_time = start_time;
+                Ok(Some(tunnel))
+            }
+            Ok(Opened::Declined) => Ok(None),
+            Ok(Opened::Failed(failure)) => Err(failure),
+            Err(error) => {
+                tracing::debug!(target: LOG_TARGET, %node, %error, "failed to open tunnel to app");
+                Ok(None)
+            }
+        }
+    }
+
+    /// Copies between `io` and the other end, on `node`, until either closes the tunnel.
+    fn start_link(&self, id: u64, node: NodeId, io: impl link::Io, server: Option<Arc<AppServer>>) -> Arc<Link> {
+        let (link, pump) = Link::new(id, node, self.0.context.groups.peers().clone(), io);
+        self.0.tunnels.0.lock().insert(id, End { link: Arc::clone(&link), server });
+        let apps = self.clone();
+        task::spawn_on(&self.0.context.background, async move {
+            pump.await;
+            apps.0.tunnels.0.lock().remove(&id);
+        });
+        link
+    }
+
+    pub(super) fn serve_tunnels(&self) {
+        let (peers, runtime) = (self.0.context.groups.peers(), &self.0.context.background);
+        let apps = self.clone();
+        peers.serve(runtime, move |caller, open: Open| apps.clone().accept(caller.node, open));
+        let apps = self.clone();
+        peers.serve(runtime, move |_, segment: Segment| {
+            let link = apps.0.tunnels.0.lock().get(&segment.id).map(|end| Arc::clone(&end.link));
+            std::future::ready(link.is_some_and(|link| link.receive(segment.content)))
+        });
+        let apps = self.clone();
+        peers.serve(runtime, move |_, Inspect(id)| {
+            let server = apps.0.tunnels.0.lock().get(&id).and_then(|end| end.server.clone());
+            async move {
+                let server = server?;
+                let exit = tokio::time::timeout(EXIT_TIMEOUT, server.exited()).await.ok().map(str::to_owned);
+                Some(Inspected { exit, output: server.last_output() })
+            }
+        });
+    }
+
+    async fn accept(self, sender: Option<NodeId>, open: Open) -> Opened {
+        let Some(sender) = sender else { return Opened::Declined };
+        match self.connect_for_peer(&open).await {
+            None => Opened::Declined,
+            Some(Err(failure)) => Opened::Failed(failure),
+            Some(Ok(upstream)) => {
+                let (start_time, server) = (upstream.start_time(), upstream.server());
+                self.start_link(open.id, sender, upstream, server).connected();
+                Opened::Connected { start_time }
+            }
+        }
+    }
+
+    /// `None` if this node lacks the version or a container for it.
+    async fn connect_for_peer(&self, open: &Open) -> Option<Result<Upstream, Failure>> {
+        let context = &self.0.context;
+        let deadline = Instant::now() + Duration::from_millis(open.wait_ms);
+        let permits = self.permits().ok().filter(|_| !context.is_stopping())?;
+        context.groups.applied(open.applied, CATCH_UP).await.ok()?;
+        let action = context.entities.action_for(&open.work).await.ok()??;
+        let target = self.target_of(action).ok()?;
+        // The version may have been replaced since. Its successor can take the request if that looks the same.
+        if target.app.form != open.form {
+            return None;
+        }
+        if !self.0.scheduler.runs_here(&target.action) {
+            return None;
+        }
+        let slot = self.acquire_here(&target, deadline).await.ok()?;
+        Some(self.connect_here(&target, Some(slot), Reuse::Never, deadline, permits).await)
+    }
+}

@@ -1,0 +1,215 @@
+//! One request's connection to an app's server, with what it holds on the way.
+
+use std::{
+    io,
+    mem::MaybeUninit,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use protocol::NodeId;
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::TcpStream,
+    sync::OwnedSemaphorePermit,
+};
+use tokio_util::task::task_tracker::TaskTrackerToken;
+use whisp_containers::{Lease, app::AppServer};
+
+use super::tunnel::Tunnel;
+
+/// The most bytes that one read takes.
+pub(super) const CHUNK: usize = 64 << 10;
+/// How long a process may take to be seen as exited after its connection has closed.
+const EXIT_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// Reads what is available; empty at the end. The buffer exists only during the call, so an idle connection has none.
+pub fn poll_chunk(from: &mut (impl AsyncRead + Unpin), cx: &mut Context<'_>) -> Poll<io::Result<Bytes>> {
+    let mut buffer = [const { MaybeUninit::uninit() }; CHUNK];
+    let mut buffer = ReadBuf::uninit(&mut buffer);
+    ready!(Pin::new(from).poll_read(cx, &mut buffer))?;
+    Poll::Ready(Ok(Bytes::copy_from_slice(buffer.filled())))
+}
+
+/// A request's share of a container. Unlike a lease, it keeps the container when it is dropped, because a client that
+/// disconnects says nothing about the server's health.
+pub(super) struct Slot {
+    /// `None` once it was passed on.
+    lease: Option<Lease>,
+    /// Set if the container was started for this request.
+    start_time: Option<Duration>,
+}
+
+impl Slot {
+    pub fn new(lease: Lease) -> Self {
+        Self { lease: Some(lease), start_time: None }
+    }
+
+    pub fn started(lease: Lease, start_time: Duration) -> Self {
+        Self { lease: Some(lease), start_time: Some(start_time) }
+    }
+
+    pub fn is_started(&self) -> bool {
+        self.lease.as_ref().is_some_and(|lease| lease.initialized)
+    }
+
+    pub fn start_time(&self) -> Option<Duration> {
+        self.start_time
+    }
+
+    fn server(&self) -> Option<&Arc<AppServer>> {
+        self.lease.as_ref()?.container.app()
+    }
+
+    fn running_server(&self) -> Option<&Arc<AppServer>> {
+        self.server().filter(|server| server.exit().is_none())
+    }
+
+    pub fn take_idle(&self, max_idle: Duration) -> Option<TcpStream> {
+        self.running_server()?.take_idle(max_idle)
+    }
+
+    pub async fn connect(&self) -> io::Result<TcpStream> {
+        self.running_server().ok_or(io::ErrorKind::NotConnected)?.connect().await
+    }
+
+    pub fn into_lease(mut self) -> Lease {
+        self.lease.take().expect("a slot has its lease until it is consumed")
+    }
+
+    /// Destroys the container once its other requests have ended.
+    pub fn destroy(self) {
+        self.into_lease().destroy();
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        let is_running = self.running_server().is_some();
+        match self.lease.take() {
+            Some(lease) if !lease.initialized => lease.hand_back(),
+            Some(lease) if is_running => lease.give_back(),
+            dead => drop(dead),
+        }
+    }
+}
+
+/// What a connection holds of its node.
+pub(super) struct Permits {
+    pub _connection: OwnedSemaphorePermit,
+    /// A drain waits for it.
+    pub _under_way: TaskTrackerToken,
+}
+
+/// The node whose container serves a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Location {
+    Here,
+    Peer(NodeId),
+}
+
+/// A connection to an app's server. Its container counts as busy until it is dropped.
+pub struct Upstream {
+    route: Route,
+    /// The connection has served a request before, so the server may have closed it since.
+    pub is_reused: bool,
+    _permits: Permits,
+}
+
+enum Route {
+    Local(TcpStream, Box<Slot>),
+    Remote(Tunnel),
+}
+
+impl Upstream {
+    pub(super) fn local(stream: TcpStream, slot: Slot, is_reused: bool, permits: Permits) -> Self {
+        Self { route: Route::Local(stream, Box::new(slot)), is_reused, _permits: permits }
+    }
+
+    pub(super) fn remote(tunnel: Tunnel, permits: Permits) -> Self {
+        Self { route: Route::Remote(tunnel), is_reused: false, _permits: permits }
+    }
+
+    pub fn location(&self) -> Location {
+        match &self.route {
+            Route::Local(..) => Location::Here,
+            Route::Remote(tunnel) => Location::Peer(tunnel.node),
+        }
+    }
+
+    /// How long the server took to start, if it was started for this connection.
+    pub fn start_time(&self) -> Option<Duration> {
+        match &self.route {
+            Route::Local(_, slot) => slot.start_time,
+            Route::Remote(tunnel) => tunnel.start_time,
+        }
+    }
+
+    /// Keeps the connection for another request. Its last exchange must be complete.
+    pub fn keep(self) {
+        if let Route::Local(stream, slot) = self.route
+            && let Some(server) = slot.running_server()
+        {
+            server.put_idle(stream);
+        }
+    }
+
+    /// How the server's process ended, as a predicate, if that is why the connection has closed.
+    pub async fn exit(&self) -> Option<String> {
+        match &self.route {
+            Route::Local(_, slot) => {
+                tokio::time::timeout(EXIT_TIMEOUT, slot.server()?.exited()).await.ok().map(str::to_owned)
+            }
+            Route::Remote(tunnel) => tunnel.inspect().await.and_then(|inspected| inspected.exit),
+        }
+    }
+
+    /// The last lines that the server has written.
+    pub async fn last_output(&self) -> Vec<String> {
+        match &self.route {
+            Route::Local(_, slot) => slot.server().map(|server| server.last_output()),
+            Route::Remote(tunnel) => tunnel.inspect().await.map(|inspected| inspected.output),
+        }
+        .unwrap_or_default()
+    }
+
+    /// The server, if it runs on this node.
+    pub(super) fn server(&self) -> Option<Arc<AppServer>> {
+        match &self.route {
+            Route::Local(_, slot) => slot.server().cloned(),
+            Route::Remote(_) => None,
+        }
+    }
+}
+
+impl AsyncRead for Upstream {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        match &mut self.get_mut().route {
+            Route::Local(stream, _) => Pin::new(stream).poll_read(cx, buffer),
+            Route::Remote(tunnel) => tunnel.poll_read(cx, buffer),
+        }
+    }
+}
+
+impl AsyncWrite for Upstream {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        match &mut self.get_mut().route {
+            Route::Local(stream, _) => Pin::new(stream).poll_write(cx, bytes),
+            Route::Remote(tunnel) => Pin::new(&mut tunnel.pipe).poll_write(cx, bytes),
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match &mut self.get_mut().route {
+            Route::Local(stream, _) => Pin::new(stream).poll_shutdown(cx),
+            Route::Remote(tunnel) => Pin::new(&mut tunnel.pipe).poll_shutdown(cx),
+        }
+    }
+}

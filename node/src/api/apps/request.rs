@@ -1,0 +1,231 @@
+//! The head of a request as an app's server gets it. No I/O.
+//!
+//! The head is written anew from what actix-http has parsed, with the framing that the node itself will use. So the
+//! server cannot disagree with the node about where a request ends.
+
+use std::{io::Write, net::IpAddr};
+
+use actix_web::{
+    http::{
+        Method,
+        header::{CONNECTION, CONTENT_LENGTH, HeaderMap, TRANSFER_ENCODING, UPGRADE},
+    },
+    web::Bytes,
+};
+use whisp_gateway::policy::is_identity_header;
+
+/// The fetch launcher's header for work that continues after a response.
+pub(super) const WAIT_UNTIL: &str = "x-whisp-wait-until";
+
+/// What follows the head.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Content {
+    None,
+    Sized(u64),
+    Chunked,
+    WebSocket,
+}
+
+impl Content {
+    /// `headers` have passed actix-http, which refuses contradictory framing.
+    ///
+    /// # Errors
+    /// Why the request cannot be passed on.
+    pub fn of(method: &Method, headers: &HeaderMap) -> Result<Self, &'static str> {
+        let length = headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.trim().parse().ok());
+        let content = match length {
+            _ if headers.contains_key(TRANSFER_ENCODING) => Self::Chunked,
+            Some(length) => Self::Sized(length),
+            None => Self::None,
+        };
+        match (method, has_token(headers, &UPGRADE, "websocket")) {
+            (&Method::CONNECT, _) => Err("Apps do not take CONNECT requests."),
+            (_, false) => Ok(content),
+            (&Method::GET, true) if !content.has_body() => Ok(Self::WebSocket),
+            (_, true) => Err("A WebSocket handshake must be a GET request without a body."),
+        }
+    }
+
+    pub const fn has_body(self) -> bool {
+        matches!(self, Self::Sized(1..) | Self::Chunked)
+    }
+}
+
+fn has_token(headers: &HeaderMap, name: &actix_web::http::header::HeaderName, token: &str) -> bool {
+    headers.get_all(name).any(|value| lists(value.as_bytes(), token))
+}
+
+/// Whether the comma-separated `list` has `token`.
+pub(super) fn lists(list: &[u8], token: &str) -> bool {
+    list.split(|byte| *byte == b',').any(|item| item.trim_ascii().eq_ignore_ascii_case(token.as_bytes()))
+}
+
+/// Whether a header concerns only one connection (RFC 9110, 7.6.1).
+pub(super) fn is_hop_by_hop(name: &str) -> bool {
+    matches!(
+        name,
+        "connection" | "keep-alive" | "proxy-connection" | "te" | "trailer" | "transfer-encoding" | "upgrade"
+    )
+}
+
+/// Whether only the node may set a header. CGI-style servers read `_` as `-`.
+fn is_reserved(name: &str) -> bool {
+    if name.contains('_') {
+        return is_reserved(&name.replace('_', "-"));
+    }
+    matches!(name, "host" | "content-length" | "expect" | "forwarded" | "x-real-ip" | "x-request-id" | "proxy")
+        || name.starts_with("x-forwarded-")
+        || name.starts_with("x-whisp-")
+        || is_hop_by_hop(name)
+        || is_identity_header(name)
+}
+
+pub(super) struct Head<'a> {
+    pub method: &'a Method,
+    pub target: &'a str,
+    pub headers: &'a HeaderMap,
+    pub content: Content,
+    /// The host and port that the client addressed.
+    pub authority: &'a str,
+    pub scheme: &'a str,
+    pub client: IpAddr,
+    pub request_id: &'a str,
+    /// Headers that replace the client's and the node's. The first of a name counts.
+    pub replaced: &'a [(&'a str, &'a str)],
+}
+
+impl Head<'_> {
+    pub fn encode(&self) -> Bytes {
+        let mut head = Vec::with_capacity(512);
+        for part in [self.method.as_str(), " ", self.target, " HTTP/1.1\r\n"] {
+            head.extend_from_slice(part.as_bytes());
+        }
+        let mut put = |name: &str, value: &[u8]| {
+            for part in [name.as_bytes(), b": ", value, b"\r\n"] {
+                head.extend_from_slice(part);
+            }
+        };
+        let is_replaced = |name: &str| self.replaced.iter().any(|(other, _)| *other == name);
+        let client = self.client.to_string();
+        let (before, after) = if self.client.is_ipv6() { ("for=\"[", "]\"") } else { ("for=", "") };
+        let forwarded = [before, &client, after, ";host=\"", self.authority, "\";proto=", self.scheme].concat();
+        let own = [
+            ("host", self.authority),
+            ("forwarded", &forwarded),
+            ("x-forwarded-for", &client),
+            ("x-forwarded-host", self.authority),
+            ("x-forwarded-proto", self.scheme),
+            ("x-request-id", self.request_id),
+        ];
+        own.into_iter().filter(|(name, _)| !is_replaced(name)).for_each(|(name, value)| put(name, value.as_bytes()));
+        for (index, (name, value)) in self.replaced.iter().enumerate() {
+            let is_first = self.replaced[..index].iter().all(|(earlier, _)| earlier != name);
+            let is_framing = *name == "content-length" || is_hop_by_hop(name);
+            // A value may come from a token's claims. A line break in it must not begin another header.
+            if is_first && !is_framing && !value.contains(['\r', '\n', '\0']) {
+                put(name, value.as_bytes());
+            }
+        }
+        let has_options = self.headers.contains_key(CONNECTION);
+        for (name, value) in self.headers {
+            let name = name.as_str();
+            if !(is_reserved(name) || is_replaced(name) || has_options && has_token(self.headers, &CONNECTION, name)) {
+                put(name, value.as_bytes());
+            }
+        }
+        // Writing to a vector cannot fail.
+        let _ = match self.content {
+            Content::None => write!(head, "\r\n"),
+            Content::Sized(length) => write!(head, "content-length: {length}\r\n\r\n"),
+            Content::Chunked => write!(head, "transfer-encoding: chunked\r\n\r\n"),
+            Content::WebSocket => write!(head, "connection: Upgrade\r\nupgrade: websocket\r\n\r\n"),
+        };
+        head.into()
+    }
+}
+
+/// A request of the node's own, without a body. `headers` are complete lines.
+pub(super) fn own(target: &str, headers: &str) -> Bytes {
+    format!("GET {target} HTTP/1.1\r\nhost: localhost\r\n{headers}\r\n").into()
+}
+
+#[cfg(test)]
+mod tests {
+    use actix_web::http::header::{HeaderName, HeaderValue};
+
+    use super::*;
+
+    fn headers(lines: &[(&'static str, &'static str)]) -> HeaderMap {
+        let mut headers = HeaderMap::new();
+        for (name, value) in lines {
+            headers.append(HeaderName::from_static(name), HeaderValue::from_static(value));
+        }
+        headers
+    }
+
+    fn encode(given: &[(&'static str, &'static str)], replaced: &[(&str, &str)]) -> Vec<String> {
+        let headers = headers(given);
+        let head = Head {
+            method: &Method::POST,
+            target: "/a%20b?c",
+            headers: &headers,
+            content: Content::of(&Method::POST, &headers).unwrap(),
+            authority: "shop.test:8",
+            scheme: "https",
+            client: "2001:db8::1".parse().unwrap(),
+            request_id: "id",
+            replaced,
+        };
+        let head = String::from_utf8(head.encode().into()).unwrap();
+        head.strip_suffix("\r\n\r\n").unwrap().split("\r\n").map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn a_client_cannot_set_or_remove_the_nodes_headers() {
+        let forged = [
+            ("connection", "x-forwarded-for, x-private"),
+            ("x-private", "1"),
+            ("x-forwarded-for", "10.0.0.1"),
+            ("x_forwarded_proto", "http"),
+            ("x-forwarded-prefix", "//elsewhere"),
+            ("forwarded", "for=10.0.0.1"),
+            ("x-oidc-sub", "admin"),
+            (WAIT_UNTIL, "1"),
+            ("upgrade", "h2c"),
+            ("expect", "100-continue"),
+            ("cookie", "a=1"),
+            ("cookie", "b=2"),
+            ("content-length", "3"),
+        ];
+        let expected = [
+            "POST /a%20b?c HTTP/1.1",
+            "host: shop.test:8",
+            r#"forwarded: for="[2001:db8::1]";host="shop.test:8";proto=https"#,
+            "x-forwarded-for: 2001:db8::1",
+            "x-forwarded-host: shop.test:8",
+            "x-forwarded-proto: https",
+            "x-request-id: id",
+            "cookie: a=1",
+            "cookie: b=2",
+            "content-length: 3",
+        ];
+        assert_eq!(encode(&forged, &[]), expected);
+    }
+
+    #[test]
+    fn a_replaced_header_appears_once_and_never_changes_the_framing() {
+        let replaced = [("a", "1"), ("a", "2"), ("x-request-id", "other"), ("b", "x\r\nc: d"), ("content-length", "9")];
+        let head = encode(&[("a", "0"), ("b", "0"), ("transfer-encoding", "chunked")], &replaced);
+        assert_eq!(head[6..], ["a: 1", "x-request-id: other", "transfer-encoding: chunked"]);
+    }
+
+    #[test]
+    fn only_a_get_without_a_body_is_a_websocket_handshake() {
+        let of = |method, given: &[_]| Content::of(&method, &headers(given)).ok();
+        assert_eq!(of(Method::GET, &[("upgrade", "WebSocket")]), Some(Content::WebSocket));
+        assert_eq!(of(Method::GET, &[("upgrade", "h2c")]), Some(Content::None));
+        assert_eq!(of(Method::GET, &[("upgrade", "websocket"), ("content-length", "1")]), None);
+        assert_eq!(of(Method::POST, &[("upgrade", "websocket")]), None);
+        assert_eq!(of(Method::CONNECT, &[]), None);
+    }
+}

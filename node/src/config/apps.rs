@@ -1,0 +1,44 @@
+//! `[apps]`: limits of requests to apps.
+
+use std::time::Duration;
+
+use protocol::ByteSize;
+use serde::Deserialize;
+use whisp_invoke::apps::AppLimits;
+
+use super::{ConfigError, HumanDuration, HumanSize};
+
+const MAX_DURATION: Duration = Duration::from_secs(24 * 3600);
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Apps {
+    /// The largest request body.
+    pub max_body: ByteSize,
+    pub limits: AppLimits,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct Raw {
+    max_body: Option<HumanSize>,
+    max_streams: Option<usize>,
+    idle_timeout: Option<HumanDuration>,
+    drain_grace: Option<HumanDuration>,
+}
+
+impl Raw {
+    pub fn checked(&self) -> Result<Apps, ConfigError> {
+        let limits = AppLimits {
+            max_streams: self.max_streams.unwrap_or(20_000),
+            idle_timeout: self.idle_timeout.map_or(Duration::from_secs(300), Duration::from),
+            drain_grace: self.drain_grace.map_or(Duration::from_secs(10), Duration::from),
+        };
+        if !(Duration::from_secs(1)..=MAX_DURATION).contains(&limits.idle_timeout) {
+            return Err(ConfigError::invalid("apps.idle_timeout", "must be 1s to 24h"));
+        }
+        if limits.drain_grace > MAX_DURATION {
+            return Err(ConfigError::invalid("apps.drain_grace", "must be at most 24h"));
+        }
+        Ok(Apps { max_body: self.max_body.map_or(ByteSize::mib(1024), ByteSize::from), limits })
+    }
+}
