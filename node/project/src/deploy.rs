@@ -4,11 +4,12 @@
 //! | --- | --- |
 //! | `command` | `whisp deploy` and `whisp undeploy` |
 //! | `check`, `runtimes` | Validate limits, references and runtimes against the host |
-//! | `plan`, `compare`, `triggers`, `apis` | Compare each entity with the stored one and produce steps |
+//! | `plan`, `compare`, `triggers`, `apis`, `apps` | Compare each entity with the stored one and produce steps |
 //! | `removal` | Plans deletions |
 //! | `step`, `report` | The requests of a change, and how changes are shown |
 
 mod apis;
+mod apps;
 mod check;
 pub(crate) mod command;
 mod compare;
@@ -27,6 +28,7 @@ pub use self::report::{Change, Endpoint, Operation, Report};
 use self::{plan::Planner, removal::Selection, step::Step};
 use crate::{
     Error, Problem, Project,
+    app::hosts::Hosts,
     host::Host,
     project::{Id, Spec},
     swagger,
@@ -136,11 +138,18 @@ impl Plan {
     }
 }
 
-/// The URLs of the project's web actions and routes.
+/// The URLs of the project's web actions, apps and routes.
 fn endpoints(host: &Host, project: &Project) -> Result<Vec<Endpoint>, Error> {
     let web_actions = project.actions().filter(|action| action.web);
     let mut endpoints: Vec<Endpoint> =
         web_actions.map(|action| Endpoint { name: action.name.to_owned(), url: host.web_url(action.name) }).collect();
+    let mut apps = project.entities.iter().filter(|entity| entity.app().is_some()).peekable();
+    if apps.peek().is_some() {
+        let hosts = Hosts::read(host)?;
+        for name in apps.map(|app| &app.name) {
+            endpoints.extend(hosts.of(name).map(|claim| Endpoint { name: name.clone(), url: claim.url.clone() }));
+        }
+    }
     let gateway_entities =
         project.entities.iter().filter(|entity| matches!(entity.spec, Spec::Route(_) | Spec::Api(_)));
     let declared: BTreeSet<&str> = gateway_entities.map(|entity| entity.name.as_str()).collect();

@@ -83,13 +83,13 @@ pub struct Arguments {
     supervise: Option<PathBuf>,
 }
 
-pub fn run(arguments: Arguments) -> Result<(), Error> {
+pub fn run(mut arguments: Arguments) -> Result<(), Error> {
     if let Some(directory) = arguments.supervise {
         return supervisor::run(&Scratch(directory));
     }
-    let manifest = arguments.files.manifest_path()?;
-    let directory = manifest.parent().unwrap_or(&manifest);
-    let scratch = Scratch::of(&directory.canonicalize().map_err(|error| Error::io("open", directory, error))?)?;
+    let directory;
+    (arguments.files, directory) = arguments.files.or_app()?;
+    let scratch = Scratch::of(&directory.canonicalize().map_err(|error| Error::io("open", &directory, error))?)?;
     let done = if arguments.env { print_environment(&scratch) } else { develop(&arguments, &scratch) };
     match done {
         Err(Error::Client(whisp_client::Error::OutputClosed)) => Ok(()),

@@ -2,11 +2,12 @@
 //!
 //! | Module | Job |
 //! | --- | --- |
-//! | `actions`, `triggers` | Turn entities into sections of the manifest |
+//! | `actions`, `apps`, `triggers` | Turn entities into sections of the manifest |
 //! | `values` | Writes inputs and annotations so that they read back unchanged |
 //! | `folder` | Names and creates the files |
 
 mod actions;
+mod apps;
 mod folder;
 mod triggers;
 mod values;
@@ -99,6 +100,7 @@ struct Exporter<'a> {
 #[derive(Default)]
 struct Package {
     settings: Mapping,
+    apps: Mapping,
     sections: BTreeMap<EntityKind, Mapping>,
 }
 
@@ -111,7 +113,8 @@ impl Exporter<'_> {
         let swagger_files = self.apis()?;
 
         let (mut project, mut packages, mut manifest) = (Mapping::default(), Mapping::default(), Mapping::default());
-        for (name, Package { mut settings, mut sections }) in std::mem::take(&mut self.packages) {
+        for (name, Package { mut settings, apps, mut sections }) in std::mem::take(&mut self.packages) {
+            settings.section("apps", apps);
             for (kind, key) in SECTIONS {
                 settings.section(key, sections.remove(&kind).unwrap_or_default());
             }

@@ -11,6 +11,8 @@ use whisp_client::{swagger, text};
 
 use crate::{
     Error, Problem, Project,
+    app::bundle,
+    init::project_name,
     manifest::{self, Context, FORMATS, Param, Purpose, Reading},
     problem::{Location, one_line},
     yaml::{self, Node},
@@ -37,11 +39,51 @@ pub struct ProjectFiles {
     /// JSON or YAML object with values as for --param
     #[arg(short = 'P', long, value_name = "FILE")]
     param_file: Option<PathBuf>,
+    /// Whether a folder without a manifest is one app.
+    #[arg(skip)]
+    is_app: bool,
 }
 
 impl ProjectFiles {
     pub fn in_directory(directory: impl Into<PathBuf>) -> Self {
         Self { project: Some(directory.into()), ..Self::default() }
+    }
+
+    /// These files, or the project's folder as one app if it has no manifest. Also returns the project's directory.
+    ///
+    /// # Errors
+    /// If the folder is neither.
+    pub(crate) fn or_app(&self) -> Result<(Self, PathBuf), Error> {
+        let missing = match self.manifest_path() {
+            Ok(manifest) => return Ok((self.clone(), manifest.parent().unwrap_or(&manifest).to_owned())),
+            Err(missing) => missing,
+        };
+        let (directory, has_other_format) =
+            (absolute(&self.in_project("."))?, FORMATS.iter().any(|format| self.in_project(format.file).is_file()));
+        if self.manifest.is_some() || has_other_format {
+            return Err(missing);
+        }
+        match bundle::recognize(&directory) {
+            Ok(()) => Ok((Self { is_app: true, ..self.clone() }, directory)),
+            Err(cause) if cause.starts_with("found no app") => Err(missing),
+            Err(cause) => Err(Error::Failed(one_line(&format!(
+                "{}, in a manifest.yaml with `apps`",
+                manifest::with_keys(&cause)
+            )))),
+        }
+    }
+
+    /// The manifest that declares the project's folder as an app.
+    fn app_manifest(&self) -> Result<Node, Problem> {
+        let directory = self.in_project(".").canonicalize().unwrap_or_default();
+        let name = project_name(&directory.file_name().unwrap_or_default().to_string_lossy());
+        let mut manifest = yaml::parse(&name, &format!("apps: {{\"{name}\": }}"))?;
+        if let yaml::Content::Map(top) = &mut manifest.content
+            && let yaml::Content::Map(apps) = &mut top[0].value.content
+        {
+            apps[0].at = Location::whole(&name);
+        }
+        Ok(manifest)
     }
 
     /// The manifest's absolute path.
@@ -79,15 +121,18 @@ impl ProjectFiles {
     /// If one of those is missing or cannot be parsed.
     pub(crate) fn read(&self, purpose: Purpose, paths: &mut Vec<PathBuf>) -> Result<Reading, Error> {
         paths.extend(self.manifest_candidates());
-        let manifest = self.find_manifest()?;
+        let (manifest, manifest_node) = match self.find_manifest() {
+            Ok(manifest) => (manifest.clone(), read_yaml(&manifest)),
+            Err(_) if self.is_app => (self.in_project("manifest.yaml"), self.app_manifest()),
+            Err(missing) => return Err(missing),
+        };
         let defaults = DEPLOYMENT_FILES.map(|name| manifest.with_file_name(name));
         let deployment = self.deployment.as_ref().or_else(|| defaults.iter().find(|path| path.is_file()));
         let difference = self.difference_from_wskdeploy(deployment.map(PathBuf::as_path));
         let deployment_file = deployment.map(|path| path.to_string_lossy().into_owned());
         paths.extend(defaults.iter().chain(&self.deployment).chain(&self.param_file).cloned());
 
-        let (manifest_node, deployment, params) =
-            (read_yaml(&manifest), deployment.map(|path| read_yaml(path)).transpose(), self.params());
+        let (deployment, params) = (deployment.map(|path| read_yaml(path)).transpose(), self.params());
         let (manifest_node, deployment, params) = match (manifest_node, deployment, params) {
             (Ok(manifest), Ok(deployment), Ok(params)) => (manifest, deployment, params),
             (first, second, third) => {

@@ -10,7 +10,6 @@ use whisp_client::output;
 
 use crate::{Error, project::DEFAULT_PACKAGE};
 
-const MANIFEST: &str = "manifest.yaml";
 /// `whisp deploy` also reads a manifest by this name, which the new one would hide.
 const OTHER_MANIFEST: &str = "manifest.yml";
 /// What stands for the project's name in a template.
@@ -24,7 +23,7 @@ pub struct Arguments {
     /// Directory of the project, created if it is missing. It also names the project and its package
     #[arg(value_name = "DIR", default_value = ".")]
     directory: PathBuf,
-    /// Language of the first action
+    /// A function in nodejs or python, or an app
     #[arg(short, long, value_enum, default_value_t = Template::Nodejs)]
     template: Template,
     /// Print the output as JSON
@@ -38,20 +37,33 @@ enum Template {
     Nodejs,
     #[value(alias = "py")]
     Python,
+    /// An app with Hono and TypeScript
+    Hono,
+    /// An app with FastAPI
+    Fastapi,
+    /// An app with Go's net/http
+    #[value(alias = "golang")]
+    Go,
+    /// A static site
+    Static,
+}
+
+/// The path and contents of each file of a template.
+macro_rules! files {
+    ($template:literal: $($file:literal),*) => {
+        &[$(($file, include_str!(concat!("../templates/", $template, "/", $file)))),*]
+    };
 }
 
 impl Template {
-    /// Paths and contents.
-    fn files(self) -> [(&'static str, &'static str); 2] {
+    fn files(self) -> &'static [(&'static str, &'static str)] {
         match self {
-            Self::Nodejs => [
-                (MANIFEST, include_str!("../templates/nodejs/manifest.yaml")),
-                ("actions/greet.js", include_str!("../templates/nodejs/actions/greet.js")),
-            ],
-            Self::Python => [
-                (MANIFEST, include_str!("../templates/python/manifest.yaml")),
-                ("actions/greet.py", include_str!("../templates/python/actions/greet.py")),
-            ],
+            Self::Nodejs => files!("nodejs": "manifest.yaml", "actions/greet.js"),
+            Self::Python => files!("python": "manifest.yaml", "actions/greet.py"),
+            Self::Hono => files!("hono": "manifest.yaml", "package.json", "tsconfig.json", "src/index.ts"),
+            Self::Fastapi => files!("fastapi": "manifest.yaml", "requirements.txt", "main.py"),
+            Self::Go => files!("go": "manifest.yaml", "go.mod", "main.go"),
+            Self::Static => files!("static": "manifest.yaml", "public/index.html", "public/style.css"),
         }
     }
 }
@@ -59,7 +71,7 @@ impl Template {
 pub fn run(Arguments { directory, template, json }: Arguments) -> Result<(), Error> {
     let is_here = directory == Path::new(".");
     let path_of = |file: &str| if is_here { PathBuf::from(file) } else { directory.join(file) };
-    let files = template.files().map(|(file, text)| (path_of(file), text));
+    let files: Vec<(PathBuf, &str)> = template.files().iter().map(|(file, text)| (path_of(file), *text)).collect();
     let mut reserved = files.iter().map(|(path, _)| path.clone()).chain([path_of(OTHER_MANIFEST)]);
     if let Some(taken) = reserved.find(|path| path.symlink_metadata().is_ok()) {
         let taken = output::clean(&taken.display().to_string()).into_owned();
@@ -79,7 +91,7 @@ pub fn run(Arguments { directory, template, json }: Arguments) -> Result<(), Err
         }
     }
 
-    let created = files.map(|(path, _)| path.display().to_string());
+    let created: Vec<String> = files.iter().map(|(path, _)| path.display().to_string()).collect();
     if json {
         return Ok(output::json(&serde_json::json!({ "name": name, "files": created }))?);
     }
@@ -98,7 +110,7 @@ fn create(path: &Path, text: &str) -> io::Result<()> {
 }
 
 /// A package name that needs no escaping in a URL or a shell.
-fn project_name(directory: &str) -> String {
+pub(crate) fn project_name(directory: &str) -> String {
     let words = directory.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').filter(|word| !word.is_empty());
     let mut name = words.collect::<Vec<_>>().join("-");
     name.truncate(MAX_NAME_LENGTH);
@@ -150,6 +162,23 @@ mod tests {
                 assert_eq!((project.name(), actions), (name, vec![format!("{name}/greet").as_str()]));
                 assert!(project.warnings().is_empty());
             }
+        }
+    }
+
+    /// The Go template needs a compiler, and is run by the tests of apps.
+    #[test]
+    fn each_app_template_has_its_form() {
+        for (template, form) in [(Template::Hono, "fetch"), (Template::Fastapi, "asgi"), (Template::Static, "static")] {
+            let parent = tempfile::tempdir().unwrap();
+            let directory = parent.path().join("2027");
+            run(Arguments { directory: directory.clone(), template, json: true }).unwrap();
+            let project = ProjectFiles::in_directory(directory).load().unwrap();
+            let app = &project.entities[0];
+            assert_eq!(
+                (app.name.as_str(), &app.annotations[protocol::app::ANNOTATION]["form"]),
+                ("2027", &form.into())
+            );
+            assert!(project.warnings().is_empty());
         }
     }
 

@@ -6,12 +6,14 @@
 //! | `yaml`, `manifest` | Parse and validate a manifest |
 //! | `project` | [`Project`]: the entities that it declares |
 //! | `deploy` | `whisp deploy` and `undeploy`, and the [`Deployer`] |
+//! | `app` | `whisp app`, and what deploys a manifest's apps |
 //! | `export` | `whisp export` |
 //! | `init`, `dev` | `whisp init` and `whisp dev` |
 //! | `host`, `feed`, `swagger` | Read the entities, feeds and APIs of a host |
 //! | `marker` | The annotation that a deployment leaves for the next one |
 //! | `error`, `problem` | [`Error`], and each [`Problem`] with its line |
 
+mod app;
 mod deploy;
 mod dev;
 mod error;
@@ -27,6 +29,8 @@ mod project;
 mod swagger;
 mod yaml;
 
+#[doc(hidden)]
+pub use self::app::AppCommand;
 pub use self::{
     deploy::{Change, Deployer, Endpoint, Operation, Report},
     error::Error,

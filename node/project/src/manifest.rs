@@ -5,6 +5,7 @@
 //! | `fields`, `variables` | Keys and scalars, and the variables in them |
 //! | `inputs`, `overrides` | Inputs and annotations, and their replacements from the deployment file and `--param` |
 //! | `actions`, `code`, `folder` | Actions and sequences, and their files |
+//! | `apps` | Apps |
 //! | `triggers` | Triggers, feeds and rules |
 //! | `apis` | Routes and Swagger files |
 //! | `formats`, `protection` | Other platforms' files, and annotations that ask for protection |
@@ -14,6 +15,7 @@
 
 mod actions;
 mod apis;
+mod apps;
 mod code;
 mod fields;
 mod folder;
@@ -36,6 +38,7 @@ use serde_json::Value;
 
 use self::overrides::{Overrides, Target};
 pub(crate) use self::{
+    apps::with_keys,
     formats::FORMATS,
     inputs::is_ambiguous,
     overrides::Param,
@@ -48,9 +51,10 @@ use crate::{
     yaml::{Entry, Node},
 };
 
-const PROJECT_KEYS: &[&str] = &["name", "namespace", "version", "inputs", "packages", "config"];
+const PROJECT_KEYS: &[&str] = &["name", "namespace", "version", "inputs", "packages", "apps", "config"];
 const PACKAGE_KEYS: &[&str] = &[
     "actions",
+    "apps",
     "sequences",
     "triggers",
     "rules",
@@ -117,18 +121,21 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     fn manifest(&mut self, manifest: &Node, deployment: Option<&Node>) {
-        let top = self.fields(Some(manifest), "the manifest", &["project", "packages"]);
+        let top = self.fields(Some(manifest), "the manifest", &["project", "packages", "apps"]);
         let project = self.fields(top.get("project"), "`project`", PROJECT_KEYS);
         self.reading.project.declared_name = self.string(project.get("name")).filter(|name| !name.is_empty());
-        let overridden_packages = deployment.and_then(|deployment| self.deployment_project(deployment));
+        let overridden = deployment.map(|deployment| self.deployment_project(deployment)).unwrap_or_default();
         self.scope_inputs(project.get("inputs"), &Target::Project);
         self.namespace(project.get("namespace"));
-        self.deployment_packages(overridden_packages);
+        self.deployment_entities(&overridden);
 
         let packages = self.packages(top.get("packages"), project.get("packages"));
-        if packages.is_none() && project.get("config").is_none() && top.is_understood() && project.is_understood() {
-            self.error(&manifest.at, "the manifest declares nothing; add `packages`");
+        let apps = [top.get("apps"), project.get("apps")];
+        let is_empty = packages.or(project.get("config")).is_none() && apps.iter().all(Option::is_none);
+        if is_empty && top.is_understood() && project.is_understood() {
+            self.error(&manifest.at, "the manifest declares nothing; add `packages` or `apps`");
         }
+        apps.into_iter().for_each(|apps| self.apps(DEFAULT_PACKAGE, apps));
         for package in self.entries(packages, "`packages`") {
             let project_scope = self.scope.clone();
             self.package(package);
@@ -164,6 +171,7 @@ impl Reader<'_> {
         for action in self.entries(fields.get("actions"), "`actions`") {
             self.action(&name, action);
         }
+        self.apps(&name, fields.get("apps"));
         for sequence in self.entries(fields.get("sequences"), "`sequences`") {
             self.sequence(&name, sequence);
         }

@@ -162,6 +162,13 @@ impl Entity {
         (self.kind().collection(), self.name.clone())
     }
 
+    pub fn app(&self) -> Option<&App> {
+        match &self.spec {
+            Spec::Action(action) => action.app.as_ref(),
+            _ => None,
+        }
+    }
+
     pub fn is_web(&self) -> bool {
         self.annotations.get(WEB_EXPORT) == Some(&Value::Bool(true))
     }
@@ -194,6 +201,17 @@ pub(crate) struct Action {
     pub limits: Vec<Limit>,
     #[serde(skip)]
     pub source: Option<PathBuf>,
+    pub app: Option<App>,
+}
+
+/// What an app has beyond its action.
+#[derive(Serialize)]
+pub(crate) struct App {
+    /// Labels and domains. `None` keeps those that it has, and gives a new app its name.
+    pub hosts: Option<Vec<String>>,
+    pub needs_build: bool,
+    /// Its form, and why.
+    pub detected: String,
 }
 
 #[derive(Serialize)]

@@ -4,6 +4,7 @@ use clap::Command;
 
 pub(super) const GET_STARTED: &str = "  whisp init hello && cd hello    Create a project
   whisp dev                       Run it on a temporary node, and redeploy on every save
+  whisp app deploy NAME           Deploy the web project in this folder, and print its URL
 
   whisp start                     Run a node that keeps its data (the package does this for you)
   whisp setup --example           Create a user, save its key and deploy an action (package: use sudo)
@@ -20,7 +21,7 @@ for most refusals, such as 148 for 404.";
 
 /// Headings, with the subcommands under each.
 const CLIENT_GROUPS: [(&str, &[&str]); 2] = [
-    ("Develop a project", &["init", "dev", "deploy", "undeploy", "export"]),
+    ("Develop a project", &["init", "dev", "deploy", "undeploy", "export", "app"]),
     (
         "Work with a namespace (compatible with wsk)",
         &["action", "activation", "logs", "package", "trigger", "rule", "dlq", "api", "list", "namespace", "property"],

@@ -69,6 +69,9 @@ impl FromArgMatches for Parsed {
 enum Command {
     #[command(flatten)]
     Project(Box<whisp_project::Command>),
+    /// Deploy and manage web apps, which run unchanged at their own host name
+    #[command(subcommand)]
+    App(Box<whisp_project::AppCommand>),
     #[command(flatten)]
     Client(Box<whisp_client::Command>),
     /// Run a node until it is stopped by Ctrl-C or SIGTERM
@@ -188,6 +191,11 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let had_a_store = matches!(cli.command, Command::Start(_) | Command::Cluster(cluster::Command::Restore(_)));
     let done = match cli.command {
         Command::Project(command) => {
+            let Err(error) = command.run() else { return ExitCode::SUCCESS };
+            error.report();
+            return error.exit_code().into();
+        }
+        Command::App(command) => {
             let Err(error) = command.run() else { return ExitCode::SUCCESS };
             error.report();
             return error.exit_code().into();

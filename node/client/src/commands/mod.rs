@@ -15,6 +15,8 @@ mod package;
 mod property;
 mod rule;
 mod summary;
+#[doc(hidden)]
+pub mod table;
 mod trigger;
 mod values;
 

@@ -43,12 +43,17 @@ enum Entry {
     Link(String),
 }
 
+/// Decides whether a folder's entry is added. It gets the entry's name below the folder, its path, and whether
+/// [`IGNORE_FILE`] or the defaults include or exclude it, if they mention it.
+type Selector<'a> = &'a mut dyn FnMut(&str, &Path, Option<bool>) -> Result<bool, Error>;
+
 /// The state of adding one folder.
 struct Walk<'a> {
     root: PathBuf,
     /// The folder's name in the archive, with a trailing slash unless it is empty.
     prefix: &'a str,
     ignored: Gitignore,
+    select: Selector<'a>,
     /// The real paths of the directories being read, for detecting cycles.
     ancestors: Vec<PathBuf>,
 }
@@ -62,6 +67,12 @@ impl Archive {
     /// # Errors
     /// If something is unreadable or a limit is exceeded.
     pub fn add(&mut self, path: &Path, name: &str) -> Result<(), Error> {
+        self.add_selected(path, name, &mut |_, _, is_listed| Ok(is_listed != Some(false)))
+    }
+
+    /// Like [`Self::add`], but `select` has the last word on each entry of a folder.
+    #[doc(hidden)]
+    pub fn add_selected(&mut self, path: &Path, name: &str, select: Selector<'_>) -> Result<(), Error> {
         let root = fs::canonicalize(path).map_err(|error| Error::unreadable(path, &error))?;
         let segments: Vec<&str> = name.split('/').filter(|segment| !matches!(*segment, "" | ".")).collect();
         if segments.contains(&"..") || segments.is_empty() && !root.is_dir() {
@@ -71,7 +82,8 @@ impl Archive {
             return self.insert(segments.join("/"), Entry::File(root));
         }
         let prefix: String = segments.iter().flat_map(|segment| [*segment, "/"]).collect();
-        let mut walk = Walk { ignored: ignore_rules(&root)?, root: root.clone(), prefix: &prefix, ancestors: vec![] };
+        let (ignored, ancestors) = (ignore_rules(&root)?, Vec::new());
+        let mut walk = Walk { ignored, select, root: root.clone(), prefix: &prefix, ancestors };
         self.add_directory(&mut walk, &root, "")
     }
 
@@ -114,7 +126,8 @@ impl Archive {
         for child in fs::read_dir(directory).map_err(unreadable)? {
             let child = child.map_err(unreadable)?;
             let name = format!("{relative}{}", child.file_name().to_string_lossy());
-            if walk.ignored.matched(&name, child.path().is_dir()).is_ignore() {
+            let rule = walk.ignored.matched(&name, child.path().is_dir());
+            if !(walk.select)(&name, &child.path(), (!rule.is_none()).then(|| rule.is_whitelist()))? {
                 continue;
             }
             // Unpackers read a backslash as a separator.

@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     Error, Problem, Project, ProjectFiles,
+    app::hosts::Hosts,
     host::Host,
     manifest::{Purpose, Reading},
     problem::{Location, one_line},
@@ -61,7 +62,16 @@ pub(crate) fn deploy(DeployArguments { prune, force, strict, common }: DeployArg
     if !common.dry_run {
         report.urls = endpoints(&host, &project)?;
     }
-    common.print(&host, &project, report)
+    let changed = || report.changes.iter().filter(|change| change.operation == Operation::Create);
+    let mut new_apps =
+        project.entities.iter().filter(|it| it.app().is_some() && changed().any(|new| new.name == it.name));
+    let note = match new_apps.next().filter(|_| !common.dry_run) {
+        Some(app) => Hosts::read(&host)?.local_note(&app.name),
+        None => None,
+    };
+    common.print(&host, &project, report)?;
+    note.into_iter().for_each(output::stderr_line);
+    Ok(())
 }
 
 pub(crate) fn undeploy(arguments: UndeployArguments) -> Result<(), Error> {

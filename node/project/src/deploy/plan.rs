@@ -55,6 +55,7 @@ impl<'a> Planner<'a> {
     pub fn steps(&mut self, entity: &Entity) -> Result<Vec<Step>, Error> {
         let step = match &entity.spec {
             Spec::Package { .. } | Spec::Binding(_) => self.package(entity)?,
+            Spec::Action(Action { app: Some(app), .. }) => self.app(entity, app)?,
             Spec::Action(_) | Spec::Sequence(_) => self.action(entity)?,
             Spec::Trigger(feed) => return self.trigger(entity, feed.as_ref()),
             Spec::Rule { trigger, action, active } => self.rule(entity, trigger, action, *active)?,
@@ -92,22 +93,34 @@ impl<'a> Planner<'a> {
         Ok(self.step(entity, Some(details), vec![self.put(entity, body)]))
     }
 
-    fn action(&mut self, entity: &Entity) -> Result<Option<Step>, Error> {
+    /// The stored action of the same name, and its package.
+    pub fn stored_action(&mut self, entity: &Entity) -> Result<Option<(Stored, Stored)>, Error> {
         let package = match split_package(&entity.name).0 {
             DEFAULT_PACKAGE => Some(Stored::default()),
             name => self.lookup("packages", &self.host.own(name))?.found().filter(|stored| stored.provider().is_none()),
         };
         let stored = if package.is_some() { self.stored(entity)? } else { None };
+        Ok(stored.zip(package))
+    }
+
+    fn action(&mut self, entity: &Entity) -> Result<Option<Step>, Error> {
+        let stored = self.stored_action(entity)?;
+        Ok(self.action_step(entity, stored.as_ref()))
+    }
+
+    /// `stored` is the outcome of [`Self::stored_action`].
+    pub fn action_step(&mut self, entity: &Entity, stored: Option<&(Stored, Stored)>) -> Option<Step> {
         let marker = Marker { annotations: entity.annotations.keys().cloned().collect(), ..self.marker(entity) };
-        let Some((stored, package)) = stored.zip(package) else {
+        let Some((stored, package)) = stored else {
             let body = self.action_body(entity, &entity.annotations, &marker);
-            return Ok(self.step(entity, None, vec![self.put(entity, body)]));
+            return self.step(entity, None, vec![self.put(entity, body)]);
         };
+        self.check_replacement(entity, stored);
 
         let mut details = match &entity.spec {
             Spec::Action(action) => {
-                let mut details = compare::executable(action, self.runtimes.resolve(&action.kind), &stored);
-                details.extend(compare::inputs(&entity.parameters, &marker, &stored, &package.parameters));
+                let mut details = compare::executable(action, self.runtimes.resolve(&action.kind), stored);
+                details.extend(compare::inputs(&entity.parameters, &marker, stored, &package.parameters));
                 details
             }
             _ => {
@@ -118,7 +131,7 @@ impl<'a> Planner<'a> {
         let mut removed = Marker::read(stored_annotations.get(MARKER)).annotations;
         removed.retain(|key| !entity.annotations.contains_key(key) && stored_annotations.contains_key(key));
         details.extend(compare::annotations(&entity.annotations, &stored_annotations, &removed));
-        details.extend(self.metadata(entity, &stored));
+        details.extend(self.metadata(entity, stored));
         if details.is_empty() && Marker::read(stored_annotations.get(MARKER)).annotations != marker.annotations {
             details.push("annotations".to_owned());
         }
@@ -137,7 +150,7 @@ impl<'a> Planner<'a> {
             }
         }
         requests.insert(0, self.put(entity, body));
-        Ok(self.step(entity, Some(details), requests))
+        self.step(entity, Some(details), requests)
     }
 
     fn action_body(&self, entity: &Entity, annotations: &Map<String, Value>, marker: &Marker) -> Value {

@@ -11,6 +11,10 @@ use super::{
 };
 use crate::{
     EntityKind, Project,
+    app::{
+        hosts::{Hosts, stays_reserved},
+        is_app,
+    },
     host::{self, Host, Stored},
     marker::{self, SWAGGER_MARKER},
     project::{Entity, Id, Spec, split_package},
@@ -47,10 +51,14 @@ pub(super) fn plan(host: &Host, project: &Project, selection: Selection<'_>) -> 
     for (name, stored) in host.list("triggers")? {
         remover.entity(EntityKind::Trigger, &name, &stored);
     }
+    let apps: Vec<String> = actions.iter().filter(|(_, stored)| is_app(stored)).map(|(name, _)| name.clone()).collect();
     actions.retain(|name, stored| {
         let is_sequence = stored.annotation_map().get(EXEC).is_some_and(|kind| kind == "sequence");
         !remover.entity(if is_sequence { EntityKind::Sequence } else { EntityKind::Action }, name, stored)
     });
+    for app in apps.iter().filter(|app| !actions.contains_key(*app)) {
+        remover.plan.warnings.extend(Hosts::read(host)?.of(app).map(|claim| stays_reserved(&claim.host)));
+    }
     for (name, stored) in host.list("packages")? {
         let kind = if stored.provider().is_some() { EntityKind::Binding } else { EntityKind::Package };
         let remaining = actions.keys().find(|action| split_package(action).0 == name);

@@ -4,7 +4,12 @@ use serde_json::{Map, Value, json};
 use whisp_client::{Error, Invocation, Lifecycle, Name, Route};
 
 use super::{Change, Operation};
-use crate::{EntityKind, host::Host, project::Id};
+use crate::{
+    EntityKind,
+    app::{hosts, release::Release},
+    host::Host,
+    project::Id,
+};
 
 pub(super) struct Step {
     pub change: Change,
@@ -17,6 +22,11 @@ pub(super) enum Request {
     /// Creates or replaces an entity.
     Put(Route, Value),
     Post(Route, Value),
+    /// Puts a new version of an app into service, if there is one, and gives the app these host names.
+    App {
+        release: Option<Release>,
+        claims: Vec<String>,
+    },
     /// Also succeeds if the entity is gone.
     Delete(Route),
     StartFeed(Name, Map<String, Value>),
@@ -45,6 +55,11 @@ impl Step {
             match request {
                 Request::Put(route, body) => drop(client.put(&route.clone().query("overwrite", true), body)?),
                 Request::Post(route, body) => drop(client.post(route, body)?),
+                Request::App { release, claims } => {
+                    hosts::claim_for(host, name, claims, || {
+                        release.as_ref().map(|release| release.run(host)).transpose()
+                    })?;
+                }
                 Request::Delete(route) => match client.delete(route) {
                     Err(error) if !error.is_not_found() => return Err(error),
                     _ => {}

@@ -101,13 +101,16 @@ impl Inspector {
 
 /// The Node.js action that `wanted` names, with or without its package. Empty stands for the only one.
 pub(super) fn select(project: &Project, wanted: &str) -> Result<String, Error> {
-    let all: Vec<&str> = project.actions().filter(|it| it.kind.starts_with("nodejs")).map(|it| it.name).collect();
+    let mut all: Vec<&str> = project.actions().filter(|it| it.kind.starts_with("nodejs")).map(|it| it.name).collect();
+    all.retain(|name| !project.entities.iter().any(|entity| entity.name == *name && entity.app().is_some()));
     let fits = |name: &&str| wanted.is_empty() || name.rsplit('/').next() == Some(wanted);
     let matching: Vec<&str> = all.iter().copied().filter(fits).collect();
     let problem = match matching.as_slice() {
         _ if all.contains(&wanted) => return Ok(wanted.to_owned()),
         [only] => return Ok((*only).to_owned()),
-        _ if all.is_empty() => "--inspect needs a Node.js action, and the project has none".to_owned(),
+        _ if all.is_empty() => {
+            "--inspect needs a Node.js action, and the project has none; it does not open apps".to_owned()
+        }
         [] => format!("--inspect: `{wanted}` is not a Node.js action of the project; choose one of {}", all.join(", ")),
         several => format!("choose the action to debug with --inspect ACTION: {}", several.join(", ")),
     };

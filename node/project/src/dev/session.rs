@@ -12,7 +12,11 @@ use whisp_client::{
 };
 
 use super::{inspect::Inspector, libraries, node::Node, watch::Watch};
-use crate::{Change, Deployer, Error, Project, ProjectFiles};
+use crate::{
+    Change, Deployer, Error, Project, ProjectFiles,
+    app::hosts::default_label,
+    project::{Action, Spec},
+};
 
 /// The interval between requests for new activations. A change to a file ends the wait early.
 const LOG_POLL: Duration = Duration::from_millis(150);
@@ -101,6 +105,7 @@ impl<'a> Session<'a> {
         if let Some(Err(error)) = self.inspector.as_mut().map(|inspector| inspector.prepare(&mut project)) {
             output::warning(error);
         }
+        use_labels(&mut project);
         let mut changes = Vec::new();
         let report = self.deployer.deploy(&project, &mut |change: &Change| changes.push(change.clone()));
         // Changes are reported even if a later one failed.
@@ -145,5 +150,17 @@ impl<'a> Session<'a> {
             Ok(())
         })?;
         inspector.as_mut().map_or(Ok(()), |inspector| inspector.keep_open(&self.client))
+    }
+}
+
+/// Gives each app a label and no domain, because none is granted on this node.
+fn use_labels(project: &mut Project) {
+    for entity in &mut project.entities {
+        if let Spec::Action(Action { app: Some(app), .. }) = &mut entity.spec
+            && let Some(hosts) = &mut app.hosts
+        {
+            hosts.retain(|host| !host.contains('.'));
+            hosts.extend(hosts.is_empty().then(|| default_label(&entity.name)));
+        }
     }
 }

@@ -11,6 +11,7 @@ use whisp_client::{Name, source};
 use super::Exporter;
 use crate::{
     EntityKind, Error,
+    app::is_app,
     host::{self, Canary, Parameter, Stored},
     manifest::escape,
     project::{DEFAULT_PACKAGE, LIMITS, split_package},
@@ -36,7 +37,10 @@ impl Exporter<'_> {
                 packages.insert(package.to_owned(), stored.unwrap_or_default());
             }
             let inherited = self.inherited(&name, revision, &stored, &packages[package].parameters)?;
-            self.action(&name, stored, &inherited)?;
+            match is_app(&stored) {
+                true => self.app(&name, stored, &inherited)?,
+                false => self.action(&name, stored, &inherited)?,
+            }
         }
         self.sequences(sequences)
     }

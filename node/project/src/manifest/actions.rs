@@ -111,7 +111,7 @@ impl Reader<'_> {
         }
     }
 
-    fn limits(&mut self, node: Option<&Node>) -> Vec<Limit> {
+    pub(super) fn limits(&mut self, node: Option<&Node>) -> Vec<Limit> {
         let fields = self.fields(node, "`limits`", &LIMITS.each_ref().map(|kind| kind.key));
         let limits = LIMITS.iter().filter_map(|kind| {
             let node = fields.get(kind.key)?;

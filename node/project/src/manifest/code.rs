@@ -25,6 +25,7 @@ impl Reader<'_> {
             main: self.string(fields.get("main")).filter(|main| !main.is_empty()),
             limits: Vec::new(),
             source: None,
+            app: None,
         };
         if let (Some(_), Some(code)) = (function, fields.get("code")) {
             self.error(&code.at, "an action has either `function` or `code`; remove one");
@@ -74,7 +75,7 @@ impl Reader<'_> {
         Some(NATIVE_IMAGE.to_owned())
     }
 
-    fn source_path(&mut self, node: &Node) -> Option<PathBuf> {
+    pub(super) fn source_path(&mut self, node: &Node) -> Option<PathBuf> {
         if self.context.purpose == Purpose::Undeploy {
             return None;
         }

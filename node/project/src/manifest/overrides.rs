@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 use super::{
-    DEPENDENCY_KEYS, PACKAGE_KEYS, PROJECT_KEYS, Purpose, Reader, actions::ACTION_KEYS, fields::Fields,
+    DEPENDENCY_KEYS, PACKAGE_KEYS, PROJECT_KEYS, Purpose, Reader, actions::ACTION_KEYS, apps::APP_KEYS, fields::Fields,
     triggers::TRIGGER_KEYS,
 };
 use crate::{
     problem::{Location, suggestion},
-    project::in_package,
+    project::{DEFAULT_PACKAGE, in_package},
     yaml::{Entry, Node},
 };
 
@@ -46,6 +46,7 @@ pub(super) enum Target {
     Package(String),
     /// Also a sequence.
     Action(String),
+    App(String),
     Trigger(String),
     /// What a deployment file has no section for.
     None,
@@ -57,6 +58,7 @@ impl Target {
             Self::Project | Self::None => ("project", ""),
             Self::Package(name) => ("package", name),
             Self::Action(name) => ("action", name),
+            Self::App(name) => ("app", name),
             Self::Trigger(name) => ("trigger", name),
         }
     }
@@ -90,14 +92,21 @@ impl Overrides {
     }
 }
 
+/// The parts of a deployment file whose names may use the project's inputs.
+#[derive(Default)]
+pub(super) struct Entities<'n> {
+    packages: Option<&'n Node>,
+    apps: [Option<&'n Node>; 2],
+}
+
 impl Reader<'_> {
-    /// Reads the deployment file except its packages, which it returns: their names may use the project's inputs.
-    pub(super) fn deployment_project<'n>(&mut self, deployment: &'n Node) -> Option<&'n Node> {
+    /// Reads the deployment file except its packages and apps, which it returns.
+    pub(super) fn deployment_project<'n>(&mut self, deployment: &'n Node) -> Entities<'n> {
         if deployment.is_null() {
             self.warn(&deployment.at, "the deployment file is empty, so the manifest's values apply");
         }
-        let top = self.fields(Some(deployment), "the deployment file", &["project", "packages"]);
-        let keys = ["name", "namespace", "version", "inputs", "packages"];
+        let top = self.fields(Some(deployment), "the deployment file", &["project", "packages", "apps"]);
+        let keys = ["name", "namespace", "version", "inputs", "packages", "apps"];
         let project = self.fields_ignoring(top.get("project"), "a deployment file's `project`", &keys, PROJECT_KEYS);
         if let (Some(node), Some(name)) = (project.get("name"), self.string(project.get("name")))
             && let Some(declared) = self.reading.project.declared_name.clone().filter(|declared| *declared != name)
@@ -105,20 +114,32 @@ impl Reader<'_> {
             self.error(&node.at, format!("this file is for the project `{name}`, but the manifest's is `{declared}`"));
         }
         self.add_section(Target::Project, &deployment.at, &project);
-        self.packages(top.get("packages"), project.get("packages"))
+        let packages = self.packages(top.get("packages"), project.get("packages"));
+        Entities { packages, apps: [top.get("apps"), project.get("apps")] }
     }
 
-    pub(super) fn deployment_packages(&mut self, packages: Option<&Node>) {
-        let keys = ["inputs", "annotations", "actions", "triggers", "dependencies", "namespace"];
-        for package in self.entries(packages, "`packages`") {
+    pub(super) fn deployment_entities(&mut self, entities: &Entities<'_>) {
+        entities.apps.into_iter().for_each(|apps| self.app_sections(DEFAULT_PACKAGE, apps));
+        let keys = ["inputs", "annotations", "actions", "apps", "triggers", "dependencies", "namespace"];
+        for package in self.entries(entities.packages, "`packages`") {
             let fields = self.fields_ignoring(Some(&package.value), "a deployment file's package", &keys, PACKAGE_KEYS);
             let name = self.name(package);
             self.add_section(Target::Package(name.clone()), &package.at, &fields);
             self.add_sections(fields.get("actions"), "action", ACTION_KEYS, |action| {
                 Target::Action(in_package(&name, &action))
             });
+            self.app_sections(&name, fields.get("apps"));
             self.add_sections(fields.get("triggers"), "trigger", TRIGGER_KEYS, Target::Trigger);
             self.add_sections(fields.get("dependencies"), "dependency", DEPENDENCY_KEYS, Target::Package);
+        }
+    }
+
+    fn app_sections(&mut self, package: &str, node: Option<&Node>) {
+        for entry in self.entries(node, "`apps`") {
+            let keys = ["env", "annotations"];
+            let fields = self.fields_ignoring(Some(&entry.value), "a deployment file's app", &keys, APP_KEYS);
+            let target = Target::App(in_package(package, &self.name(entry)));
+            self.add_section(target, &entry.at, &fields);
         }
     }
 
@@ -140,7 +161,8 @@ impl Reader<'_> {
 
     fn add_section(&mut self, target: Target, at: &Location, fields: &Fields<'_>) {
         self.namespace(fields.get("namespace"));
-        let inputs = self.entries(fields.get("inputs"), "`inputs`").to_vec();
+        let key = if matches!(target, Target::App(_)) { "env" } else { "inputs" };
+        let inputs = self.entries(fields.get(key), &format!("`{key}`")).to_vec();
         let annotations = self.entries(fields.get("annotations"), "`annotations`").to_vec();
         if let Some(first) = self.overrides.sections.insert(target, Section { at: at.clone(), inputs, annotations }) {
             self.error(at, format!("this entity already has a section, at {}", first.at));

@@ -24,6 +24,9 @@ pub(super) fn warning(key: &str, value: &Value, target: &Target) -> Option<Strin
         Target::Action(_) if asks_for_authentication => {
             "so it keeps nobody from calling a web action; use `require-whisk-auth`, or check callers in the code"
         }
+        Target::App(_) if asks_for_authentication => {
+            "so it keeps nobody from calling the app; check callers in the code"
+        }
         Target::Package(_) if asks_for_authentication => {
             "as it is on a package; set `require-whisk-auth` on each action"
         }

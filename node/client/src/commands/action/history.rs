@@ -1,5 +1,6 @@
 //! `whisp action history` and `rollback`.
 
+use protocol::app::ANNOTATION;
 use serde_json::{Value, json};
 
 use crate::{
@@ -7,10 +8,13 @@ use crate::{
     commands::{
         activation::time,
         api::reports::{cell, print_table, time_cell},
-        entity::Target,
+        entity::{Entity, Target},
     },
     output::{self, bold},
 };
+
+/// The period that a host counts an app's requests for.
+const APP_PERIOD_MS: u64 = 3_600_000;
 
 #[derive(Debug, clap::Args)]
 pub struct History {
@@ -68,7 +72,7 @@ impl Rollback {
     }
 }
 
-/// The action's route in `collection`, which is `versions` or `canaries`.
+/// The action's route in `collection`, such as `versions` or `canaries`.
 pub(super) fn route(target: &Target, collection: &str) -> Route {
     let name = &target.name;
     let segments = ["namespaces", name.namespace.as_str(), collection].into_iter();
@@ -84,10 +88,8 @@ pub(super) fn require_versions(target: &Target) -> Result<(), Error> {
 pub(super) fn with_stats(target: &Target, since_ms: u64) -> Result<Vec<Value>, Error> {
     let unable = || target.unable("get the history of");
     let mut versions: Vec<Value> = target.client.get_as(&route(target, "versions")).map_err(unable())?;
-    let stats = Route::new(["namespaces", target.name.namespace.as_str(), "activationstats"]);
-    let stats = stats.query("name", target.name.relative()).query("since", since_ms);
     // The history matters most during an outage, when the records may be out of reach.
-    let stats = target.client.get(&stats).unwrap_or_else(|error| {
+    let stats = stats(target, since_ms).unwrap_or_else(|error| {
         output::warning(format_args!("activations are not counted: {error}"));
         Value::Null
     });
@@ -100,6 +102,32 @@ pub(super) fn with_stats(target: &Target, since_ms: u64) -> Result<Vec<Value>, E
         version.insert("stats".to_owned(), figures.unwrap_or_default());
     }
     Ok(versions)
+}
+
+/// The response of `activationstats`. Only failures and a sample of an app's requests have records, so an app's
+/// counters take their place.
+fn stats(target: &Target, since_ms: u64) -> Result<Value, Error> {
+    let action: Entity = target.client.get_as(&target.name.route(Collection::Actions).query("code", false))?;
+    if !action.annotations.iter().any(|pair| pair.key == ANNOTATION) {
+        let stats = Route::new(["namespaces", target.name.namespace.as_str(), "activationstats"]);
+        return target.client.get(&stats.query("name", target.name.relative()).query("since", since_ms));
+    }
+    let stats = target.client.get(&route(target, "appstats"))?;
+    if since_ms.abs_diff(time::ago(APP_PERIOD_MS)) > 60_000 {
+        output::warning("an app's figures always cover the last hour");
+    }
+    if stats["missingNodes"].as_array().is_some_and(|nodes| !nodes.is_empty()) {
+        output::warning(format_args!("the figures lack the nodes {}", cell(&stats["missingNodes"])));
+    }
+    let versions = stats["versions"].as_array().into_iter().flatten().map(|version| {
+        json!({
+            "version": version["version"],
+            "activations": version["requests"],
+            "failures": version["statuses"]["5xx"].as_u64().unwrap_or(0),
+            "duration": { "p50": version["p50Ms"], "p99": version["p99Ms"] },
+        })
+    });
+    Ok(json!({ "versions": versions.collect::<Value>() }))
 }
 
 pub(super) fn print(versions: &[Value]) -> Result<(), Error> {

@@ -1,0 +1,241 @@
+//! `whisp app deploy`.
+
+use std::path::{Path, PathBuf};
+
+use protocol::{
+    annotations::MIN_WARM,
+    app::{ANNOTATION, App, Form},
+};
+use serde_json::{Map, Value, json};
+use whisp_client::{
+    Connection,
+    commands::table::cell,
+    output::{self, bold},
+};
+
+use super::{
+    bundle::{self, BUILD_ANNOTATION, Bundle},
+    environment::{self, Changes},
+    hosts::{self, Hosts},
+    is_app, own_name,
+    release::Release,
+    settings::Settings,
+};
+use crate::{
+    Error,
+    host::{Host, Lookup, Parameter, Stored},
+    problem::one_line,
+    project::{DEFAULT_PACKAGE, split_package},
+};
+
+const HOSTS: &str = "Host names (kept by later deployments)";
+const LIMITS: &str = "Limits (kept by later deployments)";
+
+#[derive(clap::Args)]
+pub struct Arguments {
+    /// The app, as [PACKAGE/]NAME
+    name: String,
+    /// Folder of the project, an executable or a zip file [default: the current folder]
+    #[arg(value_name = "DIR")]
+    source: Option<PathBuf>,
+    /// Send only this percentage of requests to the new version, until `whisp action canary promote`
+    #[arg(long, value_name = "PERCENT", value_parser = weight)]
+    canary: Option<u8>,
+    /// Show what was detected and which files would be uploaded, without contacting the host
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    settings: Settings,
+    #[command(flatten)]
+    environment: environment::Flags,
+    /// Serve the app at this label under the host's apps domain [default for a new app: its name]
+    #[arg(long, value_name = "LABEL", value_parser = hosts::label, help_heading = HOSTS)]
+    host: Vec<String>,
+    /// Serve the app at this domain, which an operator has granted to the namespace
+    #[arg(long, value_parser = hosts::domain, help_heading = HOSTS)]
+    domain: Vec<String>,
+    /// Give the app no host name, so that only the gateway reaches it
+    #[arg(long, conflicts_with_all = ["host", "domain"], help_heading = HOSTS)]
+    no_host: bool,
+    /// Memory of each container, in megabytes
+    #[arg(short, long, value_name = "MB", help_heading = LIMITS)]
+    memory: Option<u32>,
+    /// Longest wait for the start of a response, in milliseconds
+    #[arg(short, long, value_name = "MS", help_heading = LIMITS)]
+    timeout: Option<u32>,
+    /// Requests that one container serves at a time [default for a new app: 100]
+    #[arg(short, long, value_name = "N", help_heading = LIMITS)]
+    concurrency: Option<u32>,
+    /// Containers that stay ready without requests
+    #[arg(long, value_name = "N", help_heading = LIMITS)]
+    min_warm: Option<u32>,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+fn weight(text: &str) -> Result<u8, &'static str> {
+    let percent = text.strip_suffix('%').unwrap_or(text).parse().ok();
+    percent.filter(|percent| *percent <= 100).ok_or("expected a whole percentage from 0 to 100")
+}
+
+impl Arguments {
+    pub(super) fn run(self) -> Result<(), Error> {
+        let variables = self.environment.read().map_err(failed)?;
+        if self.dry_run {
+            return self.describe(&self.bundle(&variables)?);
+        }
+        let host = Host::open(&self.connection)?;
+        let name = own_name(&host, &self.name)?;
+        let hosts = Hosts::read(&host)?;
+        let (stored, inherited) = self.stored(&host, &name)?;
+        let wanted = [self.host.as_slice(), &self.domain].concat();
+        let wanted = (self.no_host || !wanted.is_empty()).then_some(wanted.as_slice());
+        let claims = hosts.missing(&host, &name, wanted, stored.is_some())?.map_err(failed)?;
+        let bundle = self.bundle(&variables)?;
+
+        let mut body = self.body(&bundle, stored.as_ref());
+        let own = stored.iter().flat_map(|stored| &stored.parameters).filter(|it| !inherited.contains(it));
+        if let Some(parameters) = variables.apply(&own.cloned().collect::<Vec<_>>()) {
+            body["parameters"] = parameters;
+        }
+        stored.iter().flat_map(|stored| changed_settings(stored, &bundle.app)).for_each(output::warning);
+        let is_update = stored.is_some();
+        let release = Release { name: name.clone(), body, build: bundle.needs_build, is_update, weight: self.canary };
+        let started = hosts::claim_for(&host, &name, &claims, || release.run(&host))?;
+
+        let hosts = Hosts::read(&host).map_err(|error| error.context(format_args!("app {name} is deployed")))?;
+        let urls: Vec<&str> = hosts.of(&name).map(|claim| claim.url.as_str()).collect();
+        if self.connection.json {
+            let mut document = summary(&name, &bundle);
+            (document["namespace"], document["canary"]) = (json!(host.namespace), json!(self.canary));
+            (document["version"], document["startMs"]) = (json!(started.version), json!(started.start_ms));
+            (document["url"], document["urls"]) = (json!(urls.first()), json!(urls));
+            return Ok(output::json(&document)?);
+        }
+        let share = self.canary.map(|weight| format!(" for {weight}% of its requests")).unwrap_or_default();
+        output::ok(format_args!("deployed version {} of app {}{share}", bold(&started.version), bold(&name)))?;
+        urls.iter().try_for_each(|url| output::line(&output::clean(url)))?;
+        if self.canary.is_some() {
+            note(&format!("End the canary with `whisp action canary promote {name}` or `abort`."));
+        }
+        if urls.is_empty() {
+            note(&format!("The app has no host name; `whisp app host add {name} LABEL` gives it one."));
+        }
+        hosts.local_note(&name).into_iter().for_each(note);
+        Ok(())
+    }
+
+    /// Prepares the upload, and says what was chosen.
+    fn bundle(&self, variables: &Changes) -> Result<Bundle, Error> {
+        let source = self.source.as_deref().unwrap_or(Path::new("."));
+        if self.settings.image.is_some() && self.source.is_some() && self.settings.files.is_none() {
+            return Err(failed("an image brings its own files; leave out DIR, or add --static".to_owned()));
+        }
+        let bundle = bundle::prepare(source, &self.settings).map_err(failed)?;
+        note(&format!("Detected {}, because {}.", bundle.description(), bundle.reason));
+        if !bundle.ignored.is_empty() {
+            note(&format!("Left out by .gitignore: {}.", bundle.ignored));
+        }
+        bundle.warnings.iter().for_each(output::warning);
+        if ["manifest.yaml", "manifest.yml"].iter().any(|file| source.join(file).is_file()) {
+            output::warning("this command does not read the folder's manifest; `whisp deploy` does");
+        }
+        let has_limits =
+            self.limits().iter().any(|(_, limit)| limit.is_some()) || self.min_warm.is_some_and(|it| it > 0);
+        bundle.check_use(has_limits, variables.sets_any()).map_err(failed)?;
+        Ok(bundle)
+    }
+
+    fn describe(&self, bundle: &Bundle) -> Result<(), Error> {
+        if self.connection.json {
+            let mut document = summary(&self.name, bundle);
+            document["files"] = json!(bundle.files);
+            return Ok(output::json(&document)?);
+        }
+        Ok(bundle.files.iter().try_for_each(|file| output::line(&format!("would upload {}", one_line(file))))?)
+    }
+
+    /// The app that is replaced, and the parameters of its package.
+    fn stored(&self, host: &Host, name: &str) -> Result<(Option<Stored>, Vec<Parameter>), Error> {
+        let inherited = match split_package(name).0 {
+            DEFAULT_PACKAGE => Vec::new(),
+            package => match host.get_brief("packages", &host.own(package))?.found() {
+                Some(stored) => stored.parameters,
+                None => {
+                    return Err(failed(format!(
+                        "there is no package `{package}`; run `whisp package create {package}`"
+                    )));
+                }
+            },
+        };
+        let cause = match host.get_brief("actions", &host.own(name))? {
+            Lookup::Found(stored) if is_app(&stored) => return Ok((Some(*stored), inherited)),
+            Lookup::Found(_) => {
+                format!("`{name}` is a plain action; choose another name, or run `whisp action delete {name}`")
+            }
+            Lookup::OtherKind => format!("`{name}` is a package, trigger or rule; choose another name"),
+            _ if self.canary.is_some() => {
+                format!("a canary needs an earlier version, and there is no app `{name}` yet")
+            }
+            _ => return Ok((None, inherited)),
+        };
+        Err(failed(cause))
+    }
+
+    fn limits(&self) -> [(&'static str, Option<u32>); 3] {
+        [("memory", self.memory), ("timeout", self.timeout), ("concurrency", self.concurrency)]
+    }
+
+    /// The action without its parameters. The host keeps the limits and annotations that are left out.
+    fn body(&self, bundle: &Bundle, stored: Option<&Stored>) -> Value {
+        let mut annotations = bundle.annotations();
+        annotations.extend(self.min_warm.map(|count| (MIN_WARM.to_owned(), json!(count))));
+        let mut exec = bundle.exec();
+        // The app stays on its version of the language.
+        if let Some(kind) = stored.and_then(|stored| stored.exec["kind"].as_str())
+            && self.settings.kind.is_none()
+            && bundle.kind.strip_suffix("default").is_some_and(|family| kind.starts_with(family))
+        {
+            exec["kind"] = kind.into();
+        }
+        let mut removed = Vec::from_iter((!annotations.contains_key(BUILD_ANNOTATION)).then_some(BUILD_ANNOTATION));
+        removed.extend((bundle.app.form == Form::Static).then_some(MIN_WARM));
+        let annotations: Value =
+            annotations.into_iter().map(|(key, value)| json!({ "key": key, "value": value })).collect();
+        let limits = self.limits().into_iter().filter_map(|(member, limit)| Some((member.to_owned(), json!(limit?))));
+        json!({ "exec": exec, "annotations": annotations, "limits": limits.collect::<Map<_, _>>(), "delAnnotations": removed })
+    }
+}
+
+/// A warning for each setting of the `stored` app that `app` lacks, most likely because its flag was forgotten.
+fn changed_settings(stored: &Stored, app: &App) -> Vec<String> {
+    let (old, new) = (stored.annotation_map().remove(ANNOTATION).unwrap_or_default(), json!(app));
+    if old["form"] != new["form"] {
+        return vec![format!("the form changes from {} to {}", cell(&old["form"]), app.form.as_str())];
+    }
+    let flags = [
+        ("/port", "port"),
+        ("/probe", "probe"),
+        ("/sticky", "sticky"),
+        ("/static", "static"),
+        ("/static/fallback", "spa"),
+    ];
+    let lost = flags.into_iter().filter(|(member, _)| old.pointer(member).is_some() && new.pointer(member).is_none());
+    lost.map(|(_, flag)| format!("the previous version had --{flag} and this one does not; repeat the flag to keep it"))
+        .collect()
+}
+
+fn summary(name: &str, bundle: &Bundle) -> Value {
+    json!({
+        "name": name, "form": bundle.app.form, "kind": bundle.kind, "settings": bundle.app, "build": bundle.build,
+        "reason": bundle.reason, "warnings": bundle.warnings,
+    })
+}
+
+fn note(text: &str) {
+    output::stderr_line(&one_line(text));
+}
+
+fn failed(cause: String) -> Error {
+    Error::Failed(cause)
+}

@@ -1,0 +1,272 @@
+//! The host names of a namespace's apps, and `whisp app host`.
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+use whisp_client::{
+    Connection, Error, Route,
+    commands::table::{cell, print_table},
+    output::{self, bold},
+};
+
+use super::{is_app, own_name};
+use crate::host::Host;
+
+const MAX_LABEL: usize = 63;
+
+#[derive(clap::Subcommand)]
+pub enum Command {
+    /// List the namespace's host names, with the app that each leads to
+    List(Connection),
+    /// Serve an app at a label under the apps domain, or at a granted domain
+    Add {
+        /// The app, as [PACKAGE/]NAME
+        app: String,
+        /// A label such as shop, or a domain such as shop.example.com
+        #[arg(value_parser = label_or_domain)]
+        host: String,
+        /// Take the name from another app of the namespace
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        connection: Connection,
+    },
+    /// Release a host name, so that any namespace can take the label
+    Remove {
+        /// A label or a domain
+        #[arg(value_parser = label_or_domain)]
+        host: String,
+        #[command(flatten)]
+        connection: Connection,
+    },
+}
+
+/// A host name of the namespace.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Claim {
+    /// A label or a domain.
+    pub host: String,
+    /// `[package/]name`, which need not exist.
+    action: String,
+    pub url: String,
+    is_local: bool,
+}
+
+impl Claim {
+    /// A label can also be written in full.
+    pub fn is(&self, name: &str) -> bool {
+        self.host == name || self.url.split(['/', ':']).nth(3) == Some(name)
+    }
+}
+
+pub(crate) struct Hosts(Vec<Claim>);
+
+impl Hosts {
+    /// # Errors
+    /// Also if the host has no apps.
+    pub fn read(host: &Host) -> Result<Self, Error> {
+        let mut claims: Vec<Claim> = super::list(host, "hosts")?;
+        // An app that has a domain is known by it.
+        claims.sort_by_key(|claim| !claim.host.contains('.'));
+        Ok(Self(claims))
+    }
+
+    pub fn of<'a>(&'a self, app: &'a str) -> impl Iterator<Item = &'a Claim> {
+        self.0.iter().filter(move |claim| claim.action == app)
+    }
+
+    /// The names that a deployment of `app` must claim, or why it must not proceed. Without `wanted`, only a new app gets
+    /// one: an app that has no host name is private on purpose.
+    pub fn missing(
+        &self,
+        host: &Host,
+        app: &str,
+        wanted: Option<&[String]>,
+        exists: bool,
+    ) -> Result<Result<Vec<String>, String>, Error> {
+        let mut names = match (wanted, self.of(app).next()) {
+            (Some([]), Some(claim)) => {
+                let name = &claim.host;
+                return Ok(Err(format!(
+                    "the host name `{name}` leads to `{app}`; first run `whisp app host remove {name}`"
+                )));
+            }
+            (Some(names), _) => names.to_vec(),
+            (None, None) if !exists => vec![default_label(app)],
+            (None, _) => Vec::new(),
+        };
+        names.retain(|name| !self.of(app).any(|claim| claim.is(name)));
+        for name in &names {
+            if let Some(other) = self.other_user(host, app, name)? {
+                let next_step = format!("choose another one, or first run `whisp app host remove {name}`");
+                return Ok(Err(format!("the host name `{name}` leads to the app `{other}`; {next_step}")));
+            }
+        }
+        Ok(Ok(names))
+    }
+
+    /// The existing app other than `app` that has the host name `name`.
+    fn other_user(&self, host: &Host, app: &str, name: &str) -> Result<Option<&str>, Error> {
+        let Some(claim) = self.0.iter().find(|claim| claim.is(name) && claim.action != app) else { return Ok(None) };
+        let stored = host.get_brief("actions", &host.own(&claim.action))?.found();
+        Ok(stored.filter(is_app).map(|_| claim.action.as_str()))
+    }
+
+    /// What to say if only this machine can reach `app`.
+    pub fn local_note(&self, app: &str) -> Option<&'static str> {
+        (self.of(app).next().is_some() && self.of(app).all(|claim| claim.is_local)).then_some(LOCAL)
+    }
+}
+
+const LOCAL: &str =
+    "A name under localhost works only on the node's machine. For public use, set `http.apps_domain` on the nodes.";
+
+/// Gives `app` the host `names` if `deploy` succeeds.
+///
+/// Labels are claimed first, because only that tells whether they are free, and are given back after a failure. Domains
+/// come last, because one may be serving the namespace's APIs.
+pub(crate) fn claim_for<T>(
+    host: &Host,
+    app: &str,
+    names: &[String],
+    deploy: impl FnOnce() -> Result<T, Error>,
+) -> Result<T, Error> {
+    let (domains, labels): (Vec<&String>, Vec<&String>) = names.iter().partition(|name| name.contains('.'));
+    let before = if labels.is_empty() { Hosts(Vec::new()) } else { Hosts::read(host)? };
+    let mut claimed = Vec::new();
+    let reserved = labels.into_iter().try_for_each(|label| claim(host, label, app).map(|_| claimed.push(label)));
+    let deployed = reserved.and_then(|()| deploy()).inspect_err(|_| {
+        for label in claimed {
+            let undone = match before.0.iter().find(|claim| claim.is(label)) {
+                Some(earlier) => claim(host, label, &earlier.action),
+                None => release(host, label),
+            };
+            undone.err().into_iter().for_each(output::warning);
+        }
+    })?;
+    for domain in domains {
+        claim(host, domain, app).map_err(|error| error.context(format_args!("app {app} is deployed")))?;
+    }
+    Ok(deployed)
+}
+
+fn claim(host: &Host, name: &str, app: &str) -> Result<Value, Error> {
+    let claimed = host.client.put(&route(host, name), &json!({ "action": app })).map_err(|mut error| {
+        if let Error::Api(api) = &mut error
+            && api.status == 409
+        {
+            api.hint = Some("name it with --host, or with `hosts` in a manifest".to_owned());
+        }
+        error.context(format_args!("cannot claim the host name {name}"))
+    });
+    let claimed: Value = claimed?.json()?;
+    claimed["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str).for_each(output::warning);
+    Ok(claimed)
+}
+
+pub(super) fn release(host: &Host, name: &str) -> Result<Value, Error> {
+    let released = host.client.delete(&route(host, name));
+    released.map_err(|error| error.context(format_args!("cannot release the host name {name}")))?.json()
+}
+
+pub(crate) fn stays_reserved(name: &str) -> String {
+    format!("the host name {name} stays reserved for this namespace; `whisp app host remove {name}` releases it")
+}
+
+fn route(host: &Host, name: &str) -> Route {
+    Route::new(["namespaces", &host.namespace, "hosts", name])
+}
+
+/// The label that resembles `[package/]name`.
+pub(crate) fn default_label(app: &str) -> String {
+    let words = app.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+    let mut label = words.collect::<Vec<_>>().join("-").to_ascii_lowercase();
+    label.truncate(MAX_LABEL);
+    if label.is_empty() { "app".to_owned() } else { label.trim_end_matches('-').to_owned() }
+}
+
+pub(super) fn label(text: &str) -> Result<String, &'static str> {
+    let is_valid = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+        && (1..=MAX_LABEL).contains(&text.len())
+        && text.trim_matches('-') == text;
+    match is_valid {
+        true => Ok(text.to_ascii_lowercase()),
+        false if text.contains('.') => Err("a label has no dot; for a domain, use --domain"),
+        false => Err("a label has 1 to 63 letters, digits and hyphens, with no hyphen first or last"),
+    }
+}
+
+pub(super) fn domain(text: &str) -> Result<String, &'static str> {
+    let text = text.strip_suffix('.').unwrap_or(text);
+    match text.contains('.') && text.split('.').all(|part| label(part).is_ok()) {
+        true => Ok(text.to_ascii_lowercase()),
+        false => Err("write a domain like shop.example.com, without a scheme or a port"),
+    }
+}
+
+pub(crate) fn label_or_domain(text: &str) -> Result<String, &'static str> {
+    if text.contains('.') { domain(text) } else { label(text) }
+}
+
+impl Command {
+    pub(super) fn run(self) -> Result<(), crate::Error> {
+        match self {
+            Self::List(connection) => {
+                let hosts: Vec<Value> = super::list(&Host::open(&connection)?, "hosts")?;
+                if connection.json {
+                    return Ok(output::json(&hosts)?);
+                }
+                let row = |host: &Value| ["host", "action", "url"].map(|member| cell(&host[member])).into();
+                Ok(print_table(&["HOST", "APP", "URL"], hosts.iter().map(row))?)
+            }
+            Self::Add { app, host, force, connection } => add(&connection, &app, &host, force),
+            Self::Remove { host, connection } => {
+                let released = release(&Host::open(&connection)?, &host)?;
+                match connection.json {
+                    true => Ok(output::json(&released)?),
+                    false => Ok(output::ok(format_args!("released the host name {}", bold(&host)))?),
+                }
+            }
+        }
+    }
+}
+
+fn add(connection: &Connection, app: &str, name: &str, force: bool) -> Result<(), crate::Error> {
+    let host = Host::open(connection)?;
+    let (app, hosts) = (own_name(&host, app)?, Hosts::read(&host)?);
+    if !host.get_brief("actions", &host.own(&app))?.found().is_some_and(|stored| is_app(&stored)) {
+        return Err(crate::Error::Failed(format!("there is no app `{app}`; `whisp app list` shows the apps")));
+    }
+    if let Some(other) = hosts.other_user(&host, &app, name)?.filter(|_| !force) {
+        return Err(crate::Error::Failed(format!(
+            "the host name `{name}` leads to the app `{other}`; --force moves it"
+        )));
+    }
+    let claimed = claim(&host, name, &app)?;
+    if connection.json {
+        return Ok(output::json(&claimed)?);
+    }
+    output::ok(format_args!("app {} is at {}", bold(&app), cell(&claimed["url"])))?;
+    if claimed["isLocal"] == true {
+        output::stderr_line(LOCAL);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_app_name_gives_a_valid_label() {
+        let long = format!("{}_b", "a".repeat(62));
+        for (app, expected) in [("Shop", "shop"), ("my pkg/a_b.c-", "my-pkg-a-b-c"), ("_", "app"), (&long, &long[..62])]
+        {
+            assert_eq!(label(&default_label(app)), Ok(expected.to_owned()));
+        }
+        assert_eq!(label_or_domain("WWW.Shop.test."), Ok("www.shop.test".to_owned()));
+        for wrong in ["", "..", "-a", "a_b", "https://a.test", "a.test:80", "a/b"] {
+            assert!(label_or_domain(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! What a user may say about how an app runs. Detection fills in the rest.
+
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use protocol::app::Form;
+
+const FORMS: [Form; 6] = [Form::Server, Form::Fetch, Form::Asgi, Form::Wsgi, Form::Lambda, Form::Static];
+pub(crate) const INDEX: &str = "index.html";
+const HEADING: &str = "How it runs (detected unless given)";
+
+/// The flags of `whisp app deploy`. A manifest has keys of the same names.
+#[derive(Debug, Clone, Default, clap::Args)]
+pub(crate) struct Settings {
+    /// Shell command that starts a server, which should listen on $PORT
+    #[arg(long, value_name = "CMD", help_heading = HEADING)]
+    pub command: Option<String>,
+    /// OCI image of a server, instead of a folder
+    #[arg(long, value_name = "REF", conflicts_with_all = ["kind", "entry", "build"], help_heading = HEADING)]
+    pub image: Option<String>,
+    /// What kind of program the app is
+    #[arg(long, help_heading = HEADING)]
+    #[arg(value_parser = PossibleValuesParser::new(FORMS.map(Form::as_str)).try_map(|name| form(&name).ok_or("unknown form")))]
+    pub form: Option<Form>,
+    /// What to load: src/index.ts (fetch), main:app (ASGI, WSGI), index.handler (Lambda) or ./cmd/api (Go)
+    #[arg(long, help_heading = HEADING)]
+    pub entry: Option<String>,
+    /// Language or runtime: nodejs, python, go, native, or a version such as nodejs:20
+    #[arg(long, help_heading = HEADING)]
+    pub kind: Option<String>,
+    /// Where the server listens if it ignores $PORT
+    #[arg(long, help_heading = HEADING)]
+    pub port: Option<u16>,
+    /// Path that must answer below 400 before a new version gets requests
+    #[arg(long, value_name = "PATH", help_heading = HEADING)]
+    pub probe: Option<String>,
+    /// Send all requests to one node, for sessions in memory
+    #[arg(long, overrides_with = "no_sticky", help_heading = HEADING)]
+    pub sticky: bool,
+    /// Spread requests over the nodes, even for Socket.IO
+    #[arg(long, help_heading = HEADING)]
+    pub no_sticky: bool,
+    /// Directory inside the app's folder whose files the nodes serve themselves
+    #[arg(long = "static", value_name = "DIR", help_heading = HEADING)]
+    pub files: Option<String>,
+    /// Answer pages that do not exist with index.html, or with FILE
+    #[arg(long, value_name = "FILE", num_args = 0..=1, require_equals = true, default_missing_value = INDEX)]
+    #[arg(overrides_with = "no_spa", help_heading = HEADING)]
+    pub spa: Option<String>,
+    /// Answer pages that do not exist with 404
+    #[arg(long, help_heading = HEADING)]
+    pub no_spa: bool,
+    /// Shell command that builds the app on the host, after its dependencies are installed
+    #[arg(long, value_name = "CMD", overrides_with = "no_build", help_heading = HEADING)]
+    pub build: Option<String>,
+    /// Do not run the `build` script of package.json
+    #[arg(long, help_heading = HEADING)]
+    pub no_build: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Language {
+    NodeJs,
+    Python,
+    /// Compiled here, and then [`Self::Native`].
+    Go,
+    /// Executables, static sites and images.
+    Native,
+}
+
+impl Language {
+    /// The value of `--kind` that selects it.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::NodeJs => "nodejs",
+            Self::Python => "python",
+            Self::Go => "go",
+            Self::Native => "native",
+        }
+    }
+}
+
+impl Settings {
+    /// The language that `kind` names.
+    pub fn language(&self) -> Result<Option<Language>, String> {
+        let Some(kind) = &self.kind else { return Ok(None) };
+        Ok(Some(match kind.split_once(':').map_or((kind.as_str(), false), |(family, _)| (family, true)) {
+            ("nodejs", _) => Language::NodeJs,
+            ("python", _) => Language::Python,
+            ("go", false) => Language::Go,
+            ("native", false) => Language::Native,
+            _ => {
+                return Err(format!("an app cannot have the kind `{kind}`; use nodejs, python, go, native or --image"));
+            }
+        }))
+    }
+}
+
+pub(crate) fn form(name: &str) -> Option<Form> {
+    FORMS.into_iter().find(|form| form.as_str().eq_ignore_ascii_case(name))
+}
+
+/// Fails unless `name` can be that of an environment variable that a user sets.
+pub(crate) fn check_variable(name: &str) -> Result<(), String> {
+    let is_word = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+    if !is_word || !name.starts_with(|c: char| !c.is_ascii_digit()) {
+        // The text may be a secret that was typed in the wrong place.
+        return Err("a variable's name has only letters, digits and `_`, and does not start with a digit".to_owned());
+    }
+    match name {
+        "PORT" => Err("Whisp sets PORT itself; use --port for a server that listens elsewhere".to_owned()),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,179 @@
+//! Apps. Their keys are named after the flags of `whisp app deploy`.
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
+
+use protocol::{
+    annotations::{CONDUCTOR, FEED, MIN_WARM, REQUIRE_WHISK_AUTH, RETRY, WEB_EXPORT},
+    app::{ANNOTATION, Form},
+};
+use serde_json::Value;
+
+use super::{Purpose, Reader, fields::Fields, overrides::Target, variables::as_text};
+use crate::{
+    app::{
+        bundle::{self, BUILD_ANNOTATION},
+        hosts,
+        settings::{self, INDEX, Settings},
+    },
+    project::{Action, App, Entity, Input, Inputs, Spec, in_package},
+    yaml::{Entry, Node, plain_value},
+};
+
+pub(super) const APP_KEYS: &[&str] = &[
+    "source",
+    "image",
+    "form",
+    "command",
+    "entry",
+    "kind",
+    "port",
+    "probe",
+    "sticky",
+    "static",
+    "spa",
+    "build",
+    "env",
+    "hosts",
+    "limits",
+    "annotations",
+    "description",
+];
+
+impl Reader<'_> {
+    pub(super) fn apps(&mut self, package: &str, node: Option<&Node>) {
+        for entry in self.entries(node, "`apps`") {
+            self.app(package, entry);
+        }
+    }
+
+    fn app(&mut self, package: &str, entry: &Entry) {
+        let fields = self.fields(Some(&entry.value), "an app", APP_KEYS);
+        let name = in_package(package, &self.name(entry));
+        let target = Target::App(name.clone());
+
+        let problems = self.reading.problems.len();
+        let parameters = self.environment(fields.get("env"), &target);
+        let mut annotations = self.annotations(fields.get("annotations"), &target);
+        for key in [ANNOTATION, BUILD_ANNOTATION, WEB_EXPORT, REQUIRE_WHISK_AUTH, CONDUCTOR, FEED, RETRY] {
+            if annotations.remove(key).is_some() {
+                self.error(&entry.at, format!("an app cannot be given the annotation `{key}`; remove it"));
+            }
+        }
+        let mut app = App { hosts: self.hosts(fields.get("hosts")), needs_build: false, detected: String::new() };
+        let mut action = Action {
+            kind: String::new(),
+            kind_at: fields.get("kind").map_or(&entry.at, |node| &node.at).clone(),
+            code: None,
+            image: None,
+            main: None,
+            limits: self.limits(fields.get("limits")),
+            source: None,
+            app: None,
+        };
+        let before_settings = self.reading.problems.len();
+        let settings = self.settings(&fields);
+        let source = self.app_source(&fields, &settings);
+        // Detection would report the gaps that a mistake leaves.
+        let is_sound = fields.is_understood() && self.reading.problems.len() == before_settings;
+        if let Some(source) = source.filter(|_| is_sound && self.context.purpose == Purpose::Deploy) {
+            let has_limits = !action.limits.is_empty() || annotations.contains_key(MIN_WARM);
+            let prepared = bundle::prepare(&source, &settings);
+            match prepared.and_then(|it| it.check_use(has_limits, !parameters.is_empty()).map(|()| it)) {
+                Ok(bundle) => {
+                    bundle.warnings.iter().for_each(|warning| self.warn(&entry.at, with_keys(warning)));
+                    annotations.extend(bundle.annotations());
+                    app.detected = format!("{}, because {}", bundle.description(), bundle.reason);
+                    app.needs_build = bundle.needs_build;
+                    (action.kind, action.code, action.image) = (bundle.kind, bundle.code, bundle.image);
+                }
+                Err(cause) => self.error(&entry.at, with_keys(&cause)),
+            }
+            action.source = Some(source);
+        }
+        self.forgive_since(problems);
+        let spec = Spec::Action(Action { app: Some(app), ..action });
+        self.add(Entity { parameters, annotations, ..Entity::new(name, &entry.at, spec) });
+    }
+
+    fn settings(&mut self, fields: &Fields<'_>) -> Settings {
+        let forms = "server, fetch, asgi, wsgi, lambda or static";
+        let (sticky, spa, build) =
+            (self.boolean(fields.get("sticky")), self.switch(fields.get("spa")), self.switch(fields.get("build")));
+        if let (Some(Err(true)), Some(node)) = (&build, fields.get("build")) {
+            self.error(&node.at, "expected a command such as `npm run build`, or `false`");
+        }
+        Settings {
+            // The shell expands the variables of a command, above all `$PORT`.
+            command: self.literal(fields.get("command")).map(str::to_owned),
+            image: self.string(fields.get("image")),
+            form: self.parsed::<Form>(fields.get("form"), forms, settings::form),
+            entry: self.string(fields.get("entry")),
+            kind: self.string(fields.get("kind")).map(|kind| kind.to_lowercase()),
+            port: self.parsed(fields.get("port"), "a port from 1024 to 65535", |text| text.parse().ok()),
+            probe: self.string(fields.get("probe")),
+            sticky: sticky == Some(true),
+            no_sticky: sticky == Some(false),
+            files: self.string(fields.get("static")),
+            no_spa: spa == Some(Err(false)),
+            spa: spa.and_then(|spa| spa.map_or_else(|is_on| is_on.then(|| INDEX.to_owned()), Some)),
+            no_build: build == Some(Err(false)),
+            build: build.and_then(Result::ok),
+        }
+    }
+
+    /// A text as it was written, or else a boolean.
+    fn switch(&mut self, node: Option<&Node>) -> Option<Result<String, bool>> {
+        let text = self.literal(node)?;
+        Some(plain_value(text).as_bool().map_or_else(|| Ok(text.to_owned()), Err))
+    }
+
+    /// The app's folder or file. An image needs one only for its static files.
+    fn app_source(&mut self, fields: &Fields<'_>, settings: &Settings) -> Option<PathBuf> {
+        let is_used = settings.image.is_none() || settings.files.is_some();
+        match fields.get("source") {
+            Some(node) if is_used => self.source_path(node),
+            Some(node) => {
+                self.error(&node.at, "an image brings its own files; remove `source`, or add `static`");
+                None
+            }
+            None => {
+                self.reading.paths.extend(is_used.then(|| self.context.root.to_owned()));
+                Some(Path::to_owned(self.context.root))
+            }
+        }
+    }
+
+    /// Every value is text as it was written, so that `1.10` and `no` arrive unchanged.
+    fn environment(&mut self, node: Option<&Node>, target: &Target) -> Inputs {
+        let (entries, overrides) = (self.entries(node, "`env`"), self.overrides.inputs(target));
+        let merged: BTreeMap<&str, &Entry> = entries.iter().chain(&overrides).map(|it| (&*it.key, it)).collect();
+        let mut variables = Inputs::new();
+        for Entry { key, at, value } in merged.into_values() {
+            if let Err(cause) = settings::check_variable(key) {
+                self.error(at, with_keys(&cause));
+            }
+            let param = self.context.params.get_mut(key).map(|param| as_text(param.take()));
+            if let Some(text) = param.or_else(|| self.string(Some(value))) {
+                variables.insert(key.clone(), Input { value: Value::String(text), init: false });
+            }
+        }
+        variables
+    }
+
+    fn hosts(&mut self, node: Option<&Node>) -> Option<Vec<String>> {
+        let expected = "a label such as `shop` or a domain such as `shop.example.com`; `hosts: []` gives the app none";
+        let parse = |text: &str| hosts::label_or_domain(text).ok().filter(|_| !plain_value(text).is_boolean());
+        let names = Self::items(Some(node?)).iter().filter_map(|item| self.parsed(Some(item), expected, parse));
+        Some(names.collect())
+    }
+}
+
+/// `message`, with the manifest's keys in place of the flags that it names.
+pub(crate) fn with_keys(message: &str) -> String {
+    let flags = [("--env or --env-file", "`env`"), ("--no-build", "`build: false`")];
+    let message = flags.into_iter().fold(message.to_owned(), |message, (flag, key)| message.replace(flag, key));
+    APP_KEYS.iter().fold(message, |message, key| message.replace(&format!(" --{key}"), &format!(" `{key}`")))
+}
