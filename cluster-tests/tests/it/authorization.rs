@@ -118,6 +118,7 @@ fn api_table() -> Vec<Row> {
         ("GET", "~/hosts", none(), OWNER),
         ("PUT DELETE", "~/hosts/{host}", json!({ "action": "a" }), OWNER),
 
+        ("GET", "~/builds", none(), OWNER),
         ("GET", "~/apis", none(), OWNER),
         ("GET", "~/apiusage", none(), OWNER),
         ("GET", "~/apilogs", none(), OWNER),

@@ -149,7 +149,7 @@ fn a_corrupt_archive_gets_the_runtimes_error_and_leaves_nothing() {
 const METADATA: &str = "Metadata-Version: 2.1\nName: tiny\nVersion: 1\n";
 const TINY: &str = "def main(args):\n    return {'module': __file__}\n";
 
-fn wheel() -> Vec<u8> {
+pub fn wheel() -> Vec<u8> {
     Zip::default()
         .file("tiny.py", 0o644, TINY)
         .file("tiny-1.dist-info/METADATA", 0o644, METADATA)

@@ -6,6 +6,7 @@ mod authorization;
 mod backup;
 mod balancer;
 mod bindings;
+mod builds;
 mod cancellation;
 mod catalog;
 mod chaos;

@@ -31,6 +31,8 @@ use crate::{Error, output, progress::Progress};
 
 /// Longer than the minute for which a host holds a blocking invocation.
 const TIMEOUT: Duration = Duration::from_secs(120);
+/// The most that a host allows for a build and for its wait in the queue.
+const BUILD_TIMEOUT: Duration = Duration::from_secs(2 * 3600);
 /// A request's timeout grows by a second for this many bytes of its body.
 const MIN_UPLOAD_RATE: u64 = 32 << 10;
 /// Uploads of this size get a progress bar.
@@ -129,9 +131,14 @@ impl Client {
     /// Creates an entity, or with `.query("overwrite", true)` also replaces it. A large body gets a progress bar on a
     /// terminal.
     pub fn put(&self, route: &Route, body: &impl Serialize) -> Result<Reply, Error> {
+        self.put_unchecked(route, body)?.success()
+    }
+
+    /// Like [`Self::put`], but returns the response whatever its status.
+    pub(crate) fn put_unchecked(&self, route: &Route, body: &impl Serialize) -> Result<Reply, Error> {
         let json = to_json(body)?;
         if json.len() < LARGE_UPLOAD {
-            return self.send(Method::PUT, route, Some(json))?.success();
+            return self.send(Method::PUT, route, Some(json));
         }
         // A host that rejects the key closes the connection in mid-upload, which would hide the reason.
         self.namespace()?;
@@ -139,7 +146,7 @@ impl Client {
         let (label, length) = (format!("uploading {}", name.decode_utf8_lossy()), json.len() as u64);
         let progress = Progress::bytes(&label, Some(length), self.options.progress);
         let body = Body::sized(progress.wrap_read(Cursor::new(json)), length);
-        self.execute(Method::PUT, &self.url(route), Some((length, body)))?.success()
+        self.execute(Method::PUT, &self.url(route), Some((length, body)))
     }
 
     pub fn post(&self, route: &Route, body: &impl Serialize) -> Result<Reply, Error> {
@@ -199,7 +206,8 @@ impl Client {
             request = request.header("Idempotency-Key", key);
         }
         if let Some((length, body)) = body {
-            let timeout = TIMEOUT + Duration::from_secs(length / MIN_UPLOAD_RATE);
+            let builds = url.split(['?', '&']).any(|pair| pair == "build=true");
+            let timeout = TIMEOUT + Duration::from_secs(length / MIN_UPLOAD_RATE) + BUILD_TIMEOUT * u32::from(builds);
             request = request.header(CONTENT_TYPE, "application/json").timeout(timeout).body(body);
         }
         let started = Instant::now();

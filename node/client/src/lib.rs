@@ -8,6 +8,7 @@
 //! | `client` | [`Client`]: requests, paged listings, invocations and feeds |
 //! | `name` | [`Name`] and [`Scope`]: qualified names |
 //! | [`source`] | a file, archive or folder becomes the code of an action |
+//! | `build` | asking the host to install and compile that code |
 //! | [`text`] | reading the files that users write |
 //! | `yaml`, `problem`, `swagger` | YAML with locations, and API documents; shared with the project commands |
 //! | [`output`], [`progress`] | the terminal |
@@ -15,6 +16,8 @@
 //!
 //! The client works with any OpenWhisk host, so entities stay JSON instead of becoming the node's types.
 
+#[doc(hidden)]
+pub mod build;
 mod client;
 pub mod commands;
 mod connection;

@@ -28,12 +28,14 @@ const LANGUAGES: [(&str, &str); 9] = [
     ("balx", "ballerina:default"),
 ];
 /// The files that reveal the kind of a folder, strongest evidence first.
-const ENTRY_POINTS: [(&str, &str); 5] = [
+const ENTRY_POINTS: [(&str, &str); 7] = [
     ("__main__.py", "python:default"),
     ("package.json", "nodejs:default"),
     ("index.js", "nodejs:default"),
     ("index.php", "php:default"),
     ("main.rb", "ruby:default"),
+    ("index.ts", "nodejs:default"),
+    ("src/index.ts", "nodejs:default"),
 ];
 
 /// The code of an action.
@@ -90,7 +92,7 @@ pub fn load(path: &Path) -> Result<Code, Error> {
 /// The default kind for a file's extension.
 pub fn kind_of(path: &Path) -> Option<&'static str> {
     let extension = match extension(path).as_str() {
-        "cjs" | "mjs" => "js".to_owned(),
+        "cjs" | "mjs" | "ts" | "cts" | "mts" => "js".to_owned(),
         other => other.to_owned(),
     };
     LANGUAGES.iter().find(|(known, _)| *known == extension).map(|(_, kind)| *kind)

@@ -4,6 +4,8 @@
 //! conflict.
 
 mod apps;
+#[doc(hidden)]
+pub mod build;
 mod put;
 
 use bytes::Bytes;

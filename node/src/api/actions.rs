@@ -14,11 +14,12 @@ use protocol::{
 use whisp_containers::kinds::BUILTIN;
 use whisp_entities::{
     Entities,
-    actions::{ActionWithCode, ActionsHome, PutAction},
+    actions::{ActionWithCode, ActionsHome, PutAction, build::as_text},
 };
 
 use super::{
     body::{Body, BodyPermit, MAX_BODY, ReadBody, blocking},
+    builds,
     error::ApiError,
     extract::{Call, Paging},
     large,
@@ -62,7 +63,7 @@ async fn list_of(call: &Call, home: ActionsHome, paging: Paging) -> Result<HttpR
 
 fn summary(entity: &Entity) -> serde_json::Result<Option<String>> {
     let Entity::Action(action) = entity else { return Ok(None) };
-    serde_json::to_string(&ActionSummary::from(action)).map(Some)
+    serde_json::to_string(&ActionSummary::from(as_text(action).as_ref().unwrap_or(action))).map(Some)
 }
 
 /// `GET …/actions/[{package}/]{name}?code=&version=`: 200 · 403 · 404 · 409 something else by that name.
@@ -78,6 +79,7 @@ pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, 
     // Reserve memory before loading the code: many clients may request large code at once.
     let size = code.map_or(0, |code| code.size) + resolved.parameters.size() + resolved.action.annotations.size();
     let permit = call.bodies.reserve(&call.caller.namespace, size).await?;
+    let _reading = builds::admit_read(code.map_or(0, |code| code.size)).await;
     let code = if with_code { entities.code(&resolved).await? } else { None };
     let found = ActionWithCode {
         action: resolved.action.clone(),
@@ -88,8 +90,8 @@ pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, 
     shown(found, !with_code, permit).await
 }
 
-/// `PUT …/actions/[{package}/]{name}?overwrite=&canary=`: 200 the stored action · 400 · 403 · 404 no such package · 409 already
-/// exists, wrong entity type, no code during a canary, or concurrent update · 413.
+/// `PUT …/actions/[{package}/]{name}?overwrite=&canary=&build=`: 200 the stored action · 400 · 403 · 404 no such package ·
+/// 409 already exists, wrong entity type, no code during a canary, or concurrent update · 413 · 429 too many builds.
 pub async fn put(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
     let entities = &call.state.entities;
     entities.check_home(&call.caller.namespace, &name).await?;
@@ -102,13 +104,20 @@ pub async fn put(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Resu
     };
     let overwrite = call.query.boolean("overwrite", false);
     let decoding = entities.clone();
-    let (put, mut permit) = body.decode(move |body| decode(body, &decoding, sizes, overwrite)).await?;
+    let (mut put, mut permit) = body.decode(move |body| decode(body, &decoding, sizes, overwrite)).await?;
+    let canary = versions::canary_weight(call)?;
+    if entities.needs_build(&name, &mut put, call.query.boolean("build", false)?).await? {
+        return Box::pin(builds::put(call, name, put, canary, permit)).await;
+    }
+    let mut _reading = None;
     if put.content.exec.is_none() {
         // The response includes the stored code.
         drop(permit);
-        permit = call.bodies.reserve(&call.caller.namespace, entities.code_size(&name).await?).await?;
+        let size = entities.code_size(&name).await?;
+        permit = call.bodies.reserve(&call.caller.namespace, size).await?;
+        _reading = builds::admit_read(size).await;
     }
-    let written = entities.put_version(name, put, versions::canary_weight(call)?).await?;
+    let written = entities.put_version(name, put, canary).await?;
     shown(written, false, permit).await
 }
 
@@ -117,7 +126,9 @@ pub async fn delete(call: &Call, name: FullyQualifiedName) -> Result<HttpRespons
     let entities = &call.state.entities;
     entities.check_home(&call.caller.namespace, &name).await?;
     // Reserve memory first: the request must not fail after the deletion.
-    let permit = call.bodies.reserve(&call.caller.namespace, entities.code_size(&name).await?).await?;
+    let size = entities.code_size(&name).await?;
+    let permit = call.bodies.reserve(&call.caller.namespace, size).await?;
+    let _reading = builds::admit_read(size).await;
     shown(entities.delete_action(name).await?, false, permit).await
 }
 
@@ -162,13 +173,13 @@ fn is_builtin(members: &Members<'_>) -> bool {
 
 /// Renders the action. `with_binding` includes the binding it was resolved through. `permit` is held until the response
 /// is sent; small responses need none.
-async fn shown(
+pub(super) async fn shown(
     found: ActionWithCode,
     with_binding: bool,
     permit: Option<BodyPermit>,
 ) -> Result<HttpResponse, ApiError> {
     let write = move || -> Result<String, ApiError> {
-        let ActionWithCode { action, code, merged, binding } = &found;
+        let ActionWithCode { action, code, merged, binding } = &found.as_sent();
         let document = ActionDocument::new(action, code.as_deref()).map_err(|error| {
             tracing::error!(action = %action.fqn(), %error, "failed to build action document");
             ApiError::new(ErrorCode::Internal, messages::CORRUPTED)

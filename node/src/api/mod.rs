@@ -14,6 +14,7 @@ mod active;
 mod app_list;
 mod apps;
 mod body;
+pub(crate) mod builds;
 mod collections;
 mod connection;
 mod dashboard;
@@ -279,6 +280,8 @@ async fn resource(
             let name = call.entity(namespace, Some(package), name)?;
             action(call, name, body).await
         }
+
+        (&Method::GET, ["builds"]) => builds::get(call, &namespace),
 
         (&Method::GET, ["packages"] | ["packages", ""]) => packages::list(call, namespace).await,
         (method, ["packages", name]) if !name.is_empty() => {

@@ -30,6 +30,7 @@ pub(crate) struct Services {
     pub activation_stats: super::ActivationStats,
     pub admin: crate::admin::remote::Remote,
     pub apps: super::AppService,
+    pub builds: super::builds::Builds,
     pub cancellations: super::CancellationMetrics,
     pub feeds: whisp_feeds::Feeds,
     pub idempotency: super::Idempotency,

@@ -49,6 +49,7 @@ pub(crate) struct Raw {
     pub api_host: ApiHost,
     code_cache: Option<HumanSize>,
     pip_index_url: Option<String>,
+    npm_registry_url: Option<String>,
     docker: docker::Raw,
 }
 
@@ -89,6 +90,20 @@ impl Raw {
             Some(url) if !url.contains("://") || url.contains(char::is_control) => {
                 Err(ConfigError::invalid("containers.pip_index_url", "must be a URL such as https://pypi.org/simple"))
             }
+            url => Ok(url.clone()),
+        }
+    }
+
+    pub fn npm_registry_url(&self) -> Result<Option<String>, ConfigError> {
+        let is_url = |url: &str| {
+            ["http://", "https://"].iter().any(|scheme| url.strip_prefix(scheme).is_some_and(|rest| !rest.is_empty()))
+                && url.bytes().all(|byte| byte.is_ascii_graphic())
+        };
+        match &self.npm_registry_url {
+            Some(url) if !is_url(url) => Err(ConfigError::invalid(
+                "containers.npm_registry_url",
+                "must be a URL such as https://registry.npmjs.org",
+            )),
             url => Ok(url.clone()),
         }
     }

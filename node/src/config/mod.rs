@@ -8,6 +8,7 @@ mod activations;
 mod address;
 mod apps;
 mod auth;
+mod builds;
 mod catalog;
 mod cluster;
 mod containers;
@@ -151,6 +152,7 @@ pub(crate) struct Raw {
     parameter_storage: parameter_storage::Raw,
     auth: auth::Raw,
     development: development::Raw,
+    builds: builds::Raw,
     egress: egress::Raw,
     images: images::Raw,
     feeds: feeds::Raw,
@@ -189,6 +191,8 @@ impl Raw {
         let mut process = ProcessOptions::default();
         process.network = self.containers.network_options()?;
         process.pip_index_url = self.containers.pip_index_url()?;
+        process.npm_registry_url = self.containers.npm_registry_url()?;
+        process.builds = self.builds.checked()?;
         process.code_cache = self.containers.code_cache()?;
         process.runtimes = self.runtimes.checked(&data_dir)?;
         self.development.apply(dev, &mut process)?;

@@ -90,6 +90,7 @@ impl Node {
             None => None,
         };
         let public_url = tls::public_url(&config, api_addr, tls.as_ref());
+        let builds = api::builds::Builds { builder: backend.builder(), key: key.clone() };
         let (catalog, backend) = catalog::wrap(backend, &egress, &config, &public_url);
         let kinds = Kinds::new(&manifest, &backend.kinds())
             .with_executables_only(backend.executables_only())
@@ -271,6 +272,7 @@ impl Node {
                 activation_stats: ActivationStats::new(&config),
                 admin: admin::remote::Remote::new(admin.clone(), backend.gateway().is_some_and(|ip| ip.is_loopback())),
                 apps: api::AppService { apps, max_body: config.apps.max_body },
+                builds,
                 cancellations,
                 idempotency,
                 feeds: feeds.clone(),

@@ -72,6 +72,7 @@ pub const ROUTES: &[(&str, &str, bool)] = &[
     ("GET", "hosts", true),
     ("PUT", "hosts/h", true),
     ("DELETE", "hosts/h", true),
+    ("GET", "builds", true),
     ("GET", "apis", true),
     ("GET", "apiusage", true),
     ("GET", "apilogs", true),

@@ -37,6 +37,12 @@ pub trait Backend: Send + Sync + 'static {
         None
     }
 
+    /// What builds actions when they are deployed, or a clause that says why nothing does.
+    #[doc(hidden)]
+    fn builder(&self) -> Result<Arc<process::builds::Builder>, &'static str> {
+        Err("builds need the process backend")
+    }
+
     /// Host address at which containers reach the API, if it differs from the API's listen address.
     fn gateway(&self) -> Option<std::net::IpAddr> {
         None

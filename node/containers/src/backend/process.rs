@@ -5,7 +5,8 @@
 //! | file | contents |
 //! | --- | --- |
 //! | `process/cache.rs`, `process/job.rs` | a bounded disk cache, and the sandboxed programs that fill it |
-//! | `process/code.rs` | unpacked archives and installed requirements |
+//! | `process/code.rs` | unpacked archives, and dependencies that are installed at the first start |
+//! | `process/builds.rs` | installing and compiling at deployment |
 //! | `process/images.rs` | OCI images, which replace the launchers and the host's interpreters |
 //! | `process/container.rs`, `process/app.rs` | one container of an action, and of an app |
 //! | `process/files.rs`, `process/launch.rs` | the launchers and how they are started |
@@ -15,6 +16,8 @@
 //! | `runtimes.rs`, `interpreters.rs` | interpreters and stock libraries |
 
 mod app;
+#[doc(hidden)]
+pub mod builds;
 mod cache;
 mod code;
 mod container;
@@ -41,7 +44,8 @@ use whisp_base::task::{self, boxed};
 use whisp_sandbox::{NetworkOptions, Payload, SandboxConfig, SandboxError, SandboxHost, SandboxSpec};
 
 use self::{
-    code::{CodeCache, Jobs, Launcher, Python},
+    builds::{BuildOptions, Builder},
+    code::{CodeCache, Jobs, Launcher, Registries},
     container::ProcessContainer,
     files::Files,
     images::{ImageOptions, Images},
@@ -73,6 +77,10 @@ pub struct ProcessOptions {
     pub code_cache: Option<ByteSize>,
     /// The package index for `requirements.txt`. Default: pip's.
     pub pip_index_url: Option<String>,
+    /// The registry for `package.json`. Default: npm's.
+    pub npm_registry_url: Option<String>,
+    #[doc(hidden)]
+    pub builds: BuildOptions,
     /// Free disk space below which the node refuses writes.
     pub min_free_disk: Option<ByteSize>,
     /// Lets Node.js actions open an inspector on loopback, as `launchers/inspect.js` describes. For development only.
@@ -135,6 +143,8 @@ pub struct ProcessBackend {
     runtimes: Runtimes,
     /// `None` without a sandbox.
     code: Option<Arc<CodeCache>>,
+    /// `None` without a sandbox.
+    builder: Option<Arc<Builder>>,
     images: Option<Images>,
     /// Free disk space that the caches leave to the store.
     reserve: ByteSize,
@@ -195,9 +205,12 @@ impl ProcessBackend {
             program: host.visible(&files.program),
         };
         let reserve = ByteSize(options.min_free_disk.map_or(0, ByteSize::bytes).saturating_add(DISK_MARGIN.bytes()));
+        let registries = Registries { npm: options.npm_registry_url, pip: options.pip_index_url };
+        let jobs = Arc::new(Jobs::new(Arc::clone(&host), &launchers.program, registries));
+        let by_kind = runtimes.interpreters().iter();
+        let by_kind = by_kind.map(|(kind, found)| (kind.clone(), Launcher::of(found, runtimes.environment(kind))));
+        let builder = sandboxed.then(|| Arc::new(Builder::new(Arc::clone(&jobs), by_kind.collect(), options.builds)));
         let open_cache = || {
-            let jobs =
-                Jobs::new(Arc::clone(&host), &launchers.program, &inside(files::INSTALLER.0), options.pip_index_url);
             let capacity = options.code_cache.unwrap_or(DEFAULT_CODE_CACHE);
             CodeCache::open(&config.state_dir.join("code"), capacity, reserve, jobs).map(Arc::new)
         };
@@ -213,7 +226,19 @@ impl ProcessBackend {
             zygotes.warm(python.clone());
         }
         let (log_capacity, inspect) = (config.log_capacity, options.inspect);
-        Ok(Self { host, runtimes, code, images: None, reserve, launchers, zygotes, log_capacity, socket_dir, inspect })
+        Ok(Self {
+            host,
+            runtimes,
+            code,
+            builder,
+            images: None,
+            reserve,
+            launchers,
+            zygotes,
+            log_capacity,
+            socket_dir,
+            inspect,
+        })
     }
 
     /// Runs blackbox actions and the selected kinds in their images from now on.
@@ -241,6 +266,11 @@ impl ProcessBackend {
     /// The sandboxes: where containers find the API, and where the node must listen for them.
     pub fn sandboxes(&self) -> &SandboxHost {
         &self.host
+    }
+
+    fn launcher(&self, kind: &str) -> Launcher {
+        let interpreter = self.runtimes.interpreters().get(kind);
+        interpreter.map_or(Launcher::Executable, |found| Launcher::of(found, self.runtimes.environment(kind)))
     }
 
     /// What runs `spec`: program and arguments, or a zygote's interpreter.
@@ -286,13 +316,7 @@ impl ProcessBackend {
 
     async fn try_create(&self, spec: &ContainerSpec) -> Result<Box<dyn Container>, Failure> {
         let start = self.command(spec)?;
-        let launcher = match start {
-            Start::Fork(python) => {
-                Launcher::Python(Python { program: text(&python.program)?, env: self.runtimes.environment(&spec.kind) })
-            }
-            Start::Spawn(_) if self.runtimes.interpreters().contains_key(&spec.kind) => Launcher::Node,
-            Start::Spawn(_) => Launcher::Executable,
-        };
+        let launcher = self.launcher(&spec.kind);
         let mut sandbox = self.host.create(sandbox_spec(spec)).await.map_err(platform)?;
         let (launcher_socket, theirs) = match &self.socket_dir {
             Some(socket_dir) if self.is_concurrent(spec) => socket_dir.listener(),
@@ -302,7 +326,7 @@ impl ProcessBackend {
         let new_output = if self.is_concurrent(spec) { Output::tagged } else { Output::new };
         let (output, writers) = new_output(self.log_capacity).map_err(platform)?;
         let stdin: OwnedFd = std::fs::File::open("/dev/null").map_err(platform)?.into();
-        let may_inspect = self.inspect && matches!(launcher, Launcher::Node);
+        let may_inspect = self.inspect && matches!(launcher, Launcher::Node(_));
         let mut env = [self.runtimes.environment(&spec.kind), spec.env.clone()].concat();
         env.extend(may_inspect.then(|| (launch::MAY_INSPECT.to_owned(), "true".to_owned())));
         let payload =
@@ -387,6 +411,10 @@ impl Backend for ProcessBackend {
 
     fn images(&self) -> Option<&Images> {
         self.images.as_ref()
+    }
+
+    fn builder(&self) -> Result<Arc<Builder>, &'static str> {
+        self.builder.clone().ok_or("builds need the sandbox, which --unsafe-no-sandbox disables")
     }
 
     fn overlaps(&self, kind: &str) -> bool {

@@ -3,11 +3,14 @@
 //! [`proxy_client`] sends a request and reports how far it got, [`outcome`] maps that to an activation response, and
 //! [`whisp_base::http1`] parses HTTP framing. [`zygote`] controls the Python fork server.
 //!
-//! [`archive`] and [`launch_exec`] are programs of the `whisp` binary that run *inside* containers: see [`run_helper`].
+//! [`archive`], `build_job` and [`launch_exec`] are programs of the `whisp` binary that run *inside* sandboxes: see
+//! [`run_helper`].
 
 use std::process::ExitCode;
 
 pub mod archive;
+#[doc(hidden)]
+pub mod build_job;
 mod busy_poll;
 pub(crate) mod connection;
 pub mod launch_exec;
@@ -26,6 +29,7 @@ pub fn run_helper(arguments: &[String]) -> Option<ExitCode> {
         Some((program, _)) if program == whisp_sandbox::INIT_COMMAND => Some(whisp_sandbox::init_main()),
         Some((program, _)) if program == whisp_sandbox::MOUNT_COMMAND => Some(whisp_sandbox::mount_main()),
         Some((program, rest)) if program == "unpack" => Some(archive::main(rest)),
+        Some((program, rest)) if program == "run-build" => Some(build_job::main(rest)),
         Some((program, rest)) if program == "launch-exec" => Some(launch_exec::main(rest)),
         _ => None,
     }

@@ -262,7 +262,9 @@ fn merge(
         Some(stored) => {
             let mut kept = stored.annotations.clone();
             let gone: HashSet<&str> = settings.del_annotations.iter().map(String::as_str).collect();
-            kept.0.retain(|annotation| !gone.contains(&*annotation.key));
+            // The record of a build stays exactly as long as the code that it describes.
+            let is_kept = |key: &str| if key == super::build::BUILT { exec.is_none() } else { !gone.contains(key) };
+            kept.0.retain(|annotation| is_kept(&annotation.key));
             kept.overlaid_by(&given)
         }
     };

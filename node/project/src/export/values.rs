@@ -40,7 +40,7 @@ impl Exporter<'_> {
         let is_automatic = |key: &str| match key {
             EXEC => !stored.exec.is_null(),
             BINDING => stored.provider().is_some(),
-            _ => [MARKER, WSKDEPLOY_MARKER].contains(&key),
+            _ => [MARKER, WSKDEPLOY_MARKER, whisp_client::build::BUILT_ANNOTATION].contains(&key),
         };
         let mut annotations = Mapping::default();
         for annotation in stored.annotations.iter().filter(|annotation| !is_automatic(&annotation.key)) {

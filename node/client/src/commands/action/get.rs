@@ -11,6 +11,7 @@ use serde_json::json;
 
 use crate::{
     Collection, Connection, Error, Method, Name, Reply, Route,
+    build::BUILT_ANNOTATION,
     commands::{
         entity::{Entity, Target},
         summary,
@@ -90,13 +91,15 @@ fn print_url(target: &Target) -> Result<(), Error> {
 }
 
 fn save(target: &Target, action: &Reply, path: Option<PathBuf>) -> Result<(), Error> {
-    let Entity { exec, .. } = action.json()?;
+    let action: Entity = action.json()?;
+    let (exec, is_built) = (&action.exec, action.annotations.iter().any(|pair| pair.key == BUILT_ANNOTATION));
     let code = match (exec.kind.as_str(), &exec.code) {
         ("sequence", _) => return Err(Error::Usage("Cannot save action sequences".to_owned())),
         ("blackbox", None) => return Err(Error::Usage("Cannot save Docker images".to_owned())),
         (_, code) => code.as_deref().unwrap_or_default(),
     };
     let (bytes, extension) = source::unpack(&exec.kind, code, exec.binary)?;
+    let extension = if is_built && !exec.binary { ".ts" } else { &extension };
     // The file name comes from the command line, so that a host cannot choose where to write.
     let path = path.unwrap_or_else(|| format!("{}{extension}", target.name.entity).into());
     let failed = |error: std::io::Error| {

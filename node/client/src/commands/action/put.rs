@@ -6,6 +6,7 @@ use protocol::annotations::{FINAL, RAW_HTTP, REQUIRE_WHISK_AUTH, WEB_EXPORT};
 
 use crate::{
     Collection, Connection, Error, Name,
+    build::{self, BUILD_ANNOTATION, BUILT_ANNOTATION, Need},
     commands::{
         entity::{Definition, Entity, Exec, Target, Write},
         values::{Annotations, Assignments, Pair, Parameters, Values, pairs, raw},
@@ -117,11 +118,24 @@ impl Put {
             secure(secret, &stored.unwrap_or_default(), &mut annotations, &mut definition.del_annotations)?;
         }
         definition.annotations = pairs(annotations);
-        let Some(weight) = canary else { return target.done(write.verb(), &target.put(write, &definition)?) };
-        // A host without versions would ignore the weight and send all invocations to the new code.
-        super::history::require_versions(&target)?;
-        let route = target.name.route(Collection::Actions).query("overwrite", true).query("canary", weight);
-        target.done(write.verb(), &target.client.put(&route, &definition).map_err(target.unable(write.verb()))?)
+        let mut route = target.name.route(Collection::Actions).query("overwrite", write == Write::Update);
+        if let Some(weight) = canary {
+            // A host without versions would ignore the weight and send all invocations to the new code.
+            super::history::require_versions(&target)?;
+            route = route.query("canary", weight);
+        }
+        let mut warnings = Vec::new();
+        let stored = build::put(&target.client, &route, &definition, self.need(&definition), &mut warnings);
+        warnings.iter().for_each(output::warning);
+        target.done(write.verb(), &stored.map_err(target.unable(write.verb()))?)
+    }
+
+    fn need(&self, definition: &Definition) -> Need {
+        let Some(Exec { kind, code: Some(code), main, .. }) = &definition.exec else { return Need::Nothing };
+        if definition.annotations.iter().any(|pair| [BUILD_ANNOTATION, BUILT_ANNOTATION].contains(&pair.key.as_str())) {
+            return Need::Compilation;
+        }
+        Need::of(kind, main.as_deref(), code, self.source.as_deref().filter(|_| !self.copy).map(Path::new))
     }
 
     fn limits(&self) -> Values {

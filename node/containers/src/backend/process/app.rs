@@ -29,14 +29,14 @@ use self::command::Host;
 use super::{
     ProcessBackend,
     cache::Layer,
-    code::{CodeCache, CodeError, Launcher, Python},
+    code::{CodeCache, CodeError, Launcher},
     container::{destroy, killed_for_memory},
     images::MountedImage,
     platform, sandbox_spec, text,
 };
 use crate::{
     app::{AppContainer, AppProcess, Launch, OUT_OF_MEMORY, OutputSink, distinct},
-    backend::{BinaryCode, Container, ContainerSpec, CreateError, PreparedCode, interpreters::Language},
+    backend::{BinaryCode, Container, ContainerSpec, CreateError, PreparedCode},
     logs::{Stream, pipes::Pipes},
     runtime::archive::{self, Format},
 };
@@ -77,11 +77,7 @@ impl ProcessBackend {
         }
         self.runtimes.check(kind)?;
         let env = self.runtimes.environment(kind);
-        let launcher = match interpreter {
-            None => Launcher::Executable,
-            Some(node) if node.language == Language::Node => Launcher::Node,
-            Some(python) => Launcher::Python(Python { program: text(&python.program)?, env: env.clone() }),
-        };
+        let launcher = self.launcher(kind);
         let sandbox = self.host.create(sandbox_spec(spec)).await.map_err(platform)?;
         let code = if self.code.is_some() { PathBuf::from(CODE_DIR) } else { sandbox.work_dir().join("app") };
         let host = Host { interpreter: interpreter.cloned(), code: text(&code)?, memory: spec.memory, env };

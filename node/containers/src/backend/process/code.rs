@@ -1,15 +1,16 @@
 //! Provides action code to containers from a disk cache, so that code does not count as their memory.
 //!
-//! An archive is unpacked once per hash, and a Python action's `requirements.txt` is installed once per hash, namespace
+//! An archive is unpacked once per hash, and the dependencies that it lacks are installed once per hash, namespace
 //! and kind. Containers mount the results as overlay layers. Whenever the cache cannot help, the launcher unpacks the
 //! archive into the container's scratch space instead.
-//! `code/jobs.rs` has the sandboxes that fill a layer.
+//! `code/jobs.rs` has the sandboxes that fill a layer, and `code/missing.rs` finds what to install.
 
 mod jobs;
+mod missing;
 
 use std::{
     io,
-    path::{Path, PathBuf},
+    path::Path,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -19,10 +20,13 @@ use sha2::{Digest, Sha256};
 use whisp_base::task;
 use whisp_sandbox::{CODE_DIR, CodeMount, Mounted, Sandbox};
 
-pub(super) use self::jobs::{Jobs, Python};
+pub(super) use self::jobs::{BuildJob, Jobs, Registries, Toolchain};
 use super::cache::{Cache, Disk, Durability, FillError, Layer, Policy};
 use crate::{
-    backend::{BinaryCode, PreparedCode},
+    backend::{
+        BinaryCode, PreparedCode,
+        interpreters::{Interpreter, Language},
+    },
     runtime::archive::Format,
 };
 
@@ -36,9 +40,20 @@ const FILL_TIMEOUT: Duration = Duration::from_secs(600);
 /// Which launcher a container runs.
 #[derive(Debug, Clone)]
 pub(super) enum Launcher {
-    Node,
-    Python(Python),
+    Node(Toolchain),
+    Python(Toolchain),
     Executable,
+}
+
+impl Launcher {
+    /// The launcher of `interpreter`, whose containers have the variables `env`.
+    pub fn of(interpreter: &Interpreter, env: Vec<(String, String)>) -> Self {
+        let toolchain = Toolchain { program: interpreter.program.to_string_lossy().into_owned(), env };
+        match interpreter.language {
+            Language::Node => Self::Node(toolchain),
+            Language::Python => Self::Python(toolchain),
+        }
+    }
 }
 
 /// Why a container did not get its code.
@@ -73,7 +88,7 @@ pub(super) struct CodeCache {
 
 impl CodeCache {
     /// Opens the cache in `directory`. It stays below `capacity` and leaves `reserve` free on the disk.
-    pub fn open(directory: &Path, capacity: ByteSize, reserve: ByteSize, jobs: Jobs) -> io::Result<Self> {
+    pub fn open(directory: &Path, capacity: ByteSize, reserve: ByteSize, jobs: Arc<Jobs>) -> io::Result<Self> {
         let policy = Policy {
             content: "code",
             capacity: capacity.bytes(),
@@ -83,14 +98,14 @@ impl CodeCache {
                            containers.code_cache or free disk space",
         };
         let cache = Cache::start(Disk::open(directory, reserve.bytes(), Durability::UntilReboot)?, policy)?;
-        Ok(Self { cache, jobs: Arc::new(jobs), unsupported: OnceLock::new() })
+        Ok(Self { cache, jobs, unsupported: OnceLock::new() })
     }
 
     pub fn warnings(&self) -> Vec<String> {
         let unsupported = self.unsupported.get().map(|reason| {
             format!(
                 "overlay mounts fail ({reason}), so archives are unpacked into each container's memory and \
-                 requirements.txt is ignored: load the `overlay` kernel module and keep the data directory on ext4, \
+                 dependencies are not installed at first start: load the `overlay` kernel module and keep the data directory on ext4, \
                  XFS or Btrfs"
             )
         });
@@ -135,31 +150,34 @@ impl CodeCache {
             Err(FillError::NoSpace) => return Ok(PreparedCode::Inline.into()),
         };
         let mut provided = Provided { code: PreparedCode::Directory(CODE_DIR), layers: vec![layer], note: None };
-        if let Launcher::Python(python) = launcher {
-            // An archive may bundle its packages as well as list them, so a failed installation is not fatal.
-            match self.requirements(&provided.layers[0], python, &hash, code.namespace).await {
-                Ok(packages) => provided.layers.splice(0..0, packages).for_each(drop),
-                Err(error) => provided.note = Some(format!("requirements.txt was not installed: {error}")),
+        // An archive may bundle its packages as well as list them, so a failed installation is not fatal.
+        match self.dependencies(&provided.layers[0], launcher, &hash, code.namespace).await {
+            Ok(packages) => provided.layers.splice(0..0, packages).for_each(drop),
+            Err(error) if matches!(launcher, Launcher::Node(_)) => {
+                provided.note = Some(format!("the dependencies in package.json were not installed: {error}"));
             }
+            Err(error) => provided.note = Some(format!("requirements.txt was not installed: {error}")),
         }
         self.mount(sandbox, provided).await
     }
 
-    /// The layer with the packages that `code` lists, if it lists any.
-    async fn requirements(
+    /// The layer with the packages that `code` lists, if it lacks any.
+    async fn dependencies(
         &self,
         code: &Arc<Layer>,
-        python: &Python,
+        launcher: &Launcher,
         hash: &str,
         namespace: &str,
     ) -> Result<Option<Arc<Layer>>, FillError> {
+        let (Launcher::Node(toolchain) | Launcher::Python(toolchain)) = launcher else { return Ok(None) };
+        let find = if matches!(launcher, Launcher::Node(_)) { missing::node_modules } else { missing::requirements };
         let root = code.path().to_owned();
-        let project = task::blocking(move || project_with_requirements(&root)).await;
+        let project = task::blocking(move || find(&root)).await;
         let Some(project) = project.map_err(FillError::failed)? else { return Ok(None) };
         // Installation runs the archive's own build scripts, so its result is never shared between namespaces.
-        let key = hex::encode(Sha256::digest(format!("{hash}\0{namespace}\0{}", python.program)));
-        let (jobs, code, python) = (Arc::clone(&self.jobs), Arc::clone(code), python.clone());
-        let install = |into| async move { jobs.install(&python, &code, &project, into).await };
+        let key = hex::encode(Sha256::digest(format!("{hash}\0{namespace}\0{}", toolchain.program)));
+        let (jobs, code, launcher) = (Arc::clone(&self.jobs), Arc::clone(code), launcher.clone());
+        let install = |into| async move { jobs.install(&launcher, &code, &project, into).await };
         self.cache.fill(&format!("{key}r"), install).await.map(Some)
     }
 
@@ -188,22 +206,4 @@ async fn mount_layers(sandbox: &mut Sandbox, layers: &[Arc<Layer>]) -> io::Resul
         _ => {}
     }
     Ok(None)
-}
-
-/// The directory, relative to `root`, of a project that has requirements and no virtualenv. Follows no links.
-fn project_with_requirements(root: &Path) -> Option<PathBuf> {
-    let has = |project: &Path, name: &str| root.join(project).join(name).symlink_metadata().is_ok();
-    let mut project = PathBuf::new();
-    if !["__main__.py", "main__.py", "exec"].iter().any(|name| has(&project, name)) {
-        // The archive may hold the project's directory instead of its contents.
-        let mut directories = root.read_dir().ok()?.flatten().filter(|entry| {
-            let name = entry.file_name();
-            entry.file_type().is_ok_and(|kind| kind.is_dir())
-                && name != "__MACOSX"
-                && !name.as_encoded_bytes().starts_with(b".")
-        });
-        project = directories.next().filter(|_| directories.next().is_none())?.file_name().into();
-    }
-    let requirements = root.join(&project).join("requirements.txt").symlink_metadata().ok()?;
-    (requirements.len() > 0 && !has(&project, "virtualenv")).then_some(project)
 }

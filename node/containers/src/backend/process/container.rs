@@ -63,7 +63,7 @@ impl ProcessContainer {
     fn unpack_error(&self, format: Format) -> String {
         let format = if format == Format::Zip { "Zip" } else { "Tar GZ" };
         match self.launcher {
-            Launcher::Node => {
+            Launcher::Node(_) => {
                 format!(
                     "Initialization has failed due to: There was an error uncompressing the action {format} archive."
                 )
@@ -162,7 +162,7 @@ impl Container for ProcessContainer {
             return Loss::OutOfMemory;
         }
         // V8 aborts with this message if it reaches its heap limit before the container reaches its memory limit.
-        if matches!(self.launcher, Launcher::Node) && self.output.recently_logged("JavaScript heap out of memory") {
+        if matches!(self.launcher, Launcher::Node(_)) && self.output.recently_logged("JavaScript heap out of memory") {
             return Loss::OutOfMemory;
         }
         // The Python launcher is both action and proxy, whereas OpenWhisk's runtime has a separate proxy process.

@@ -11,8 +11,14 @@ use whisp_sandbox::ReadOnlyPath;
 
 use super::{StartError, launch};
 
-pub(super) const INSTALLER: (&str, &str) =
-    ("install_requirements.py", include_str!("../../../../launchers/install_requirements.py"));
+/// The scripts that install and build.
+const JOB_SCRIPTS: [(&str, &str); 5] = [
+    ("build.js", include_str!("../../../../launchers/build.js")),
+    ("build-packages.js", include_str!("../../../../launchers/build-packages.js")),
+    ("build-typescript.js", include_str!("../../../../launchers/build-typescript.js")),
+    ("build.py", include_str!("../../../../launchers/build.py")),
+    ("install_requirements.py", include_str!("../../../../launchers/install_requirements.py")),
+];
 
 /// Host paths of the launchers and of the `whisp` binary.
 #[derive(Debug)]
@@ -56,7 +62,7 @@ impl Files {
 }
 
 fn scripts() -> impl Iterator<Item = (&'static str, &'static str)> {
-    launch::FILES.iter().copied().chain([INSTALLER])
+    launch::FILES.iter().copied().chain(JOB_SCRIPTS)
 }
 
 /// Replaces `path` atomically, because a container may be starting from it. The mode does not depend on the umask.

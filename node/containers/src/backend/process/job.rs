@@ -1,4 +1,4 @@
-//! Runs a program to its end in a sandbox, to fill a cache.
+//! Runs a program to its end in a sandbox, to fill a cache or build an action.
 
 use std::{fs::File, os::fd::OwnedFd, time::Duration};
 
@@ -46,11 +46,11 @@ impl Job {
             sandbox.exited().await;
         };
         let timed_out = tokio::time::timeout(timeout, finished).await.is_err();
-        let mut output = String::from_utf8_lossy(&tail).into_owned();
+        let mut output = String::from_utf8_lossy(&tail).trim_end().to_owned();
         if timed_out {
-            output.push_str(&format!("stopped after the time limit of {} s", timeout.as_secs()));
+            output.push_str(&format!("\nstopped after the time limit of {} s", timeout.as_secs()));
         } else if sandbox.killed_for_memory() {
-            output.push_str("stopped at the memory limit");
+            output.push_str("\nstopped at the memory limit");
         }
         let code = sandbox.exit_code().filter(|_| !timed_out);
         sandbox.destroy().await;

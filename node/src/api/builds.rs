@@ -1,0 +1,93 @@
+//! Builds: `PUT …/actions/{name}?build=true` and `GET …/builds`. Not in OpenWhisk.
+
+use std::{sync::Arc, time::Instant};
+
+use actix_web::HttpResponse;
+use protocol::{EntityName, FullyQualifiedName};
+use serde_json::json;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use whisp_cluster::data_key::DataKey;
+use whisp_containers::backend::process::builds::{BuildError, Builder};
+use whisp_entities::{actions::PutAction, versions::Weight};
+
+use super::{
+    actions,
+    body::{BodyPermit, MAX_BODY},
+    error::{self, ApiError},
+    extract::Call,
+    respond,
+};
+
+/// Serializes the reads of outputs that are larger than what the budget for bodies counts.
+static LARGE_READS: Semaphore = Semaphore::const_new(1);
+
+pub(crate) struct Builds {
+    /// Or why the backend has none.
+    pub builder: Result<Arc<Builder>, &'static str>,
+    pub key: DataKey,
+}
+
+/// `GET …/builds`: 200 whether this node builds · 403. Clients ask first, because other hosts ignore `build=true`.
+pub fn get(call: &Call, namespace: &EntityName) -> Result<HttpResponse, ApiError> {
+    call.must_own(namespace, namespace)?;
+    Ok(respond::ok(&match builder(call).map(Builder::options) {
+        Ok(options) => json!({
+            "available": true,
+            "timeoutMs": options.timeout.as_millis() as u64,
+            "maxOutputBytes": options.max_output.bytes(),
+        }),
+        Err(error) => json!({ "available": false, "reason": error.into_text() }),
+    }))
+}
+
+/// Builds the code of `put` and stores the output. Beyond [`actions::put`]: 400 with `output` if the build fails · 429.
+pub async fn put(
+    call: &Call,
+    name: FullyQualifiedName,
+    put: PutAction,
+    canary: Option<Weight>,
+    body: Option<BodyPermit>,
+) -> Result<HttpResponse, ApiError> {
+    let (entities, builder, namespace) = (&call.state.entities, builder(call)?, &call.caller.namespace);
+    let pending = entities.plan_build(name.clone(), put, canary, call.state.services()?.builds.key.clone()).await?;
+    // From here on the queue bounds the memory, and other requests need not wait for a build.
+    drop(body);
+    let permit = builder.admit(namespace.as_str()).await.map_err(|error| refusal(&error))?;
+    let started = Instant::now();
+    let output = match entities.earlier_output(&pending).await {
+        Some(output) => output.into(),
+        None => match builder.build(&permit, &pending.plan, pending.source.clone()).await {
+            Ok(output) => {
+                let elapsed_ms = started.elapsed().as_millis() as u64;
+                tracing::info!(action = %name, bytes = output.len(), elapsed_ms, "built action");
+                output
+            }
+            Err(error) => {
+                let BuildError::Failed(output) = &error else { return Err(refusal(&error)) };
+                let body = json!({ "error": error.to_string(), "code": call.transaction, "output": output });
+                return Ok(respond::json(error::status(error.code()), &body));
+            }
+        },
+    };
+    let body = call.bodies.reserve(namespace, pending.source.len() as u64).await?;
+    let written = entities.put_version(name, pending.finish(output), canary).await?;
+    actions::shown(written, false, body).await
+}
+
+/// Waits until code of `size` bytes may be read. Only a build's output can be large enough to wait.
+pub async fn admit_read(size: u64) -> Option<SemaphorePermit<'static>> {
+    // The semaphore is never closed.
+    if size > MAX_BODY.bytes() { LARGE_READS.acquire().await.ok() } else { None }
+}
+
+fn builder(call: &Call) -> Result<&Builder, ApiError> {
+    call.state.entities.check_build_level()?;
+    let builder = call.state.services()?.builds.builder.as_deref();
+    builder.map_err(|reason| {
+        ApiError::bad_request(format!("This node cannot build because {reason}. Upload code that is already built."))
+    })
+}
+
+fn refusal(error: &BuildError) -> ApiError {
+    ApiError::new(error.code(), error.to_string())
+}
