@@ -1,5 +1,6 @@
 //! Apps: actions that speak HTTP.
 
 mod cluster;
+mod files;
 mod http;
 mod lifecycle;

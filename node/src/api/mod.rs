@@ -71,7 +71,10 @@ pub(crate) use self::web::unsendable;
 pub(crate) use self::{
     activation_stats::ActivationStats,
     active::CancellationMetrics,
-    apps::AppService,
+    apps::{
+        AppService,
+        files::{Files as AppFiles, Storage as AppStorage},
+    },
     dashboard::{Dashboard, DashboardListener},
     exposition::{metrics_response, serve_metrics},
     idempotency::Idempotency,

@@ -15,6 +15,9 @@ pub(crate) struct Apps {
     /// The largest request body.
     pub max_body: ByteSize,
     pub limits: AppLimits,
+    /// The memory and disk space for unpacked static files.
+    pub static_memory: ByteSize,
+    pub static_disk: ByteSize,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -24,6 +27,8 @@ pub(super) struct Raw {
     max_streams: Option<usize>,
     idle_timeout: Option<HumanDuration>,
     drain_grace: Option<HumanDuration>,
+    static_memory: Option<HumanSize>,
+    static_disk: Option<HumanSize>,
 }
 
 impl Raw {
@@ -39,6 +44,18 @@ impl Raw {
         if limits.drain_grace > MAX_DURATION {
             return Err(ConfigError::invalid("apps.drain_grace", "must be at most 24h"));
         }
-        Ok(Apps { max_body: self.max_body.map_or(ByteSize::mib(1024), ByteSize::from), limits })
+        let static_memory = self.static_memory.map_or(ByteSize::mib(256), ByteSize::from);
+        let static_disk = self.static_disk.map_or(ByteSize::mib(2048), ByteSize::from);
+        for (key, size) in [("apps.static_memory", static_memory), ("apps.static_disk", static_disk)] {
+            if size < ByteSize::mib(1) {
+                return Err(ConfigError::invalid(key, "must be at least 1MB"));
+            }
+        }
+        Ok(Apps {
+            static_memory,
+            static_disk,
+            max_body: self.max_body.map_or(ByteSize::mib(1024), ByteSize::from),
+            limits,
+        })
     }
 }

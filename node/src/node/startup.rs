@@ -193,6 +193,15 @@ impl Node {
         // Clients' connections may take half of the file descriptors, and the store needs some too.
         let app_connections = usize::try_from(api::descriptors() / 8 * 3).unwrap_or(usize::MAX);
         let apps = invoker.start_apps(config.apps.limits, app_connections, &mut registry);
+        let app_files = api::AppFiles::new(api::AppStorage {
+            memory: config.apps.static_memory,
+            disk: config.apps.static_disk,
+            directory: data_dir.clone(),
+            is_disk_short: Box::new({
+                let store = groups.store().clone();
+                move || store.space().is_short()
+            }),
+        });
         let usage = Reports::new(groups.clone(), config.prices.clone());
 
         // The admin socket, then the public API.
@@ -271,7 +280,7 @@ impl Node {
             services: Some(Services {
                 activation_stats: ActivationStats::new(&config),
                 admin: admin::remote::Remote::new(admin.clone(), backend.gateway().is_some_and(|ip| ip.is_loopback())),
-                apps: api::AppService { apps, max_body: config.apps.max_body },
+                apps: api::AppService { apps, files: app_files, max_body: config.apps.max_body },
                 builds,
                 cancellations,
                 idempotency,

@@ -20,7 +20,7 @@ mod site;
 mod tests;
 mod unpack;
 
-use std::{path::PathBuf, sync::Arc};
+use std::{path::PathBuf, sync::Arc, time::Instant};
 
 use actix_web::{
     HttpResponse,
@@ -34,12 +34,19 @@ use protocol::{
     ByteSize,
     app::{Form, StaticFiles},
 };
-use whisp_entities::{Entities, ResolvedAction};
+use whisp_entities::Entities;
+use whisp_invoke::apps::{Failure, FailureKind, Target};
 
 use self::{
     cache::{Cache, Key},
     site::{Route, Site},
 };
+use super::{
+    AppService, Incoming,
+    proxy::proxy,
+    report::{self, Report},
+};
+use crate::api::body::Body;
 
 /// The static files of all apps on this node.
 pub(crate) struct Files(Arc<Cache>);
@@ -57,7 +64,7 @@ pub(crate) struct Storage {
 
 /// What matters of a request.
 #[derive(Clone, Copy)]
-pub(super) struct Request<'a> {
+struct Request<'a> {
     pub method: &'a Method,
     /// The path and query as the app sees them.
     pub target: &'a str,
@@ -74,74 +81,77 @@ pub(super) enum FilesError {
     Unavailable(String),
 }
 
+impl From<FilesError> for Failure {
+    fn from(error: FilesError) -> Self {
+        let kind = match error {
+            FilesError::Invalid(_) => FailureKind::DidNotStart,
+            FilesError::Unavailable(_) => FailureKind::Unavailable,
+        };
+        Self::new(kind, format!("The static files cannot be served: {error}."))
+    }
+}
+
+/// Answers a request for an app that has the static `files`, from them or from its container.
+pub(super) async fn serve(
+    incoming: &Incoming<'_>,
+    service: &AppService,
+    target: &Target,
+    files: &StaticFiles,
+    body: &mut Body,
+) -> HttpResponse {
+    let (arrived, is_alone) = (Instant::now(), target.app.form == Form::Static);
+    let request =
+        Request { method: incoming.request.method(), target: incoming.target, headers: incoming.request.headers() };
+    let site = || service.files.site(&incoming.state.entities, target, files);
+    let may_be_file = request.is_read() && !request.is_upgrade();
+    if is_alone || may_be_file {
+        let found = match site().await {
+            Ok(site) if is_alone => Some(answer_alone(&site, files, request)),
+            Ok(site) => existing(&site, request),
+            Err(error) => return Report::begin(incoming, service.apps.clone(), target.clone()).refuse(error.into()),
+        };
+        if let Some(response) = found {
+            service.apps.served_file(target, response.status().as_u16(), arrived.elapsed());
+            return response;
+        }
+    }
+    // Boxed, so that a file does not pay for the proxy's state.
+    let response = Box::pin(proxy(incoming, service, target.clone(), body)).await;
+    if response.status() != StatusCode::NOT_FOUND || !may_be_file || !request.asks_for_html() {
+        return response;
+    }
+    // The site is looked up again, because holding it while the app works would keep it from being freed.
+    match site().await {
+        Ok(site) => fallback(&site, files, request).unwrap_or(response),
+        Err(error) => report::respond(&error.into(), incoming.transaction),
+    }
+}
+
 impl Files {
     pub fn new(storage: Storage) -> Self {
         Self(Arc::new(Cache::new(storage)))
     }
 
-    /// The response to `request`, or `None` if it is for the app's container.
-    pub(super) async fn answer(
-        &self,
-        entities: &Entities,
-        action: &Arc<ResolvedAction>,
-        request: Request<'_>,
-    ) -> Result<Option<HttpResponse>, FilesError> {
-        let Some((form, files)) = files_of(action) else { return Ok(None) };
-        if form == Form::Static {
-            let site = self.site(entities, action, files).await?;
-            return Ok(Some(answer_alone(&site, files, request)));
-        }
-        if !request.is_read() || request.is_upgrade() {
-            return Ok(None);
-        }
-        let site = self.site(entities, action, files).await?;
-        Ok(existing(&site, request))
-    }
-
-    /// The fallback that replaces a 404 of the app's container, if there is one for `request`.
-    pub(super) async fn fallback(
-        &self,
-        entities: &Entities,
-        action: &Arc<ResolvedAction>,
-        request: Request<'_>,
-    ) -> Result<Option<HttpResponse>, FilesError> {
-        let Some((_, files)) = files_of(action) else { return Ok(None) };
-        if files.fallback.is_none() || !request.is_read() || !request.asks_for_html() {
-            return Ok(None);
-        }
-        let site = self.site(entities, action, files).await?;
-        Ok(fallback(&site, files, request))
-    }
-
     /// Loads the files of a version that is being rolled out, if it has any.
-    pub(super) async fn check(&self, entities: &Entities, action: &Arc<ResolvedAction>) -> Result<(), FilesError> {
-        let Some((form, files)) = files_of(action) else { return Ok(()) };
-        let site = self.site(entities, action, files).await?;
-        check(&site, form, files).map_err(FilesError::Invalid)
+    pub(super) async fn check(&self, entities: &Entities, target: &Target) -> Result<(), FilesError> {
+        let Some(files) = &target.app.files else { return Ok(()) };
+        let site = self.site(entities, target, files).await?;
+        check(&site, target.app.form, files).map_err(FilesError::Invalid)
     }
 
-    async fn site(
-        &self,
-        entities: &Entities,
-        action: &Arc<ResolvedAction>,
-        files: &StaticFiles,
-    ) -> Result<Arc<Site>, FilesError> {
+    async fn site(&self, entities: &Entities, target: &Target, files: &StaticFiles) -> Result<Arc<Site>, FilesError> {
         let no_archive = || FilesError::Invalid("the app has no archive".to_owned());
-        let code = action.action.exec.code().ok_or_else(no_archive)?;
+        let code = target.action.action.exec.code().ok_or_else(no_archive)?;
         let read_archive = || {
-            let (entities, action) = (entities.clone(), Arc::clone(action));
+            let (entities, action) = (entities.clone(), Arc::clone(&target.action));
             async move {
                 let archive = entities.code(&action).await;
-                archive.map_err(|error| FilesError::Unavailable(error.text().to_string()))?.ok_or_else(no_archive)
+                let unreadable = |error| FilesError::Unavailable(format!("the archive cannot be read ({error})"));
+                archive.map_err(|error| unreadable(error.text().to_owned()))?.ok_or_else(no_archive)
             }
         };
         self.0.get(Key { archive: code.sha256, dir: files.dir.clone() }, read_archive).await
     }
-}
-
-fn files_of(action: &ResolvedAction) -> Option<(Form, &StaticFiles)> {
-    let app = action.app.as_ref()?;
-    Some((app.form, app.files.as_ref()?))
 }
 
 fn check(site: &Site, form: Form, files: &StaticFiles) -> Result<(), String> {

@@ -6,11 +6,13 @@
 //! - `request`, `response`: the heads as the server and the client get them.
 //! - `exchange`: both directions of the connection to the server.
 //! - `download`, `websocket`: what follows the head.
+//! - `files`: static files, which the node serves itself.
 //! - `report`: the request's outcome, for statistics and for the client.
 //! - `rollout`: probes and promotes a version.
 
 mod download;
 mod exchange;
+pub(super) mod files;
 mod proxy;
 mod report;
 mod request;
@@ -28,6 +30,7 @@ use super::{ApiState, body::Body, error::ApiError, extract::Call, gateway, respo
 /// What serves apps on a node.
 pub(crate) struct AppService {
     pub apps: Apps,
+    pub files: files::Files,
     /// The largest request body.
     pub max_body: ByteSize,
 }
@@ -94,9 +97,8 @@ pub(super) async fn serve(incoming: &Incoming<'_>, body: &mut Body) -> HttpRespo
         Ok(target) => target,
         Err(failure) => return report::respond(&failure, incoming.transaction),
     };
-    // Static files are answered here. The form `static` has nothing else.
-    if target.app.form == protocol::app::Form::Static {
-        return report::no_app(incoming.transaction);
+    if let Some(files) = &target.app.files {
+        return files::serve(incoming, service, &target, files, body).await;
     }
     proxy::proxy(incoming, service, target, body).await
 }

@@ -34,7 +34,7 @@ pub(super) async fn roll_out(
     let weight: Option<Weight> = call.query.parsed_unless_absent("weight", Weight::EXPECTED)?;
     let probed = async {
         let target = service.apps.target(&name, Some(Selector::Revision(revision))).await?;
-        // The app's static files are checked here.
+        service.files.check(&call.state.entities, &target).await?;
         if target.app.form == Form::Static {
             return Ok(Duration::ZERO);
         }

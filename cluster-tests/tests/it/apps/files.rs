@@ -1,0 +1,111 @@
+//! Static files, alone and beside a server.
+
+use cluster_tests::{
+    apps::{TIMEOUT, Visitor, definition, deploy, roll_out},
+    archive::Zip,
+    cluster::{Cluster, RELAXED},
+    node::{Options, TestNode, program},
+    wait,
+};
+use protocol::app::NATIVE_IMAGE;
+use reqwest::{Method, blocking::Response};
+use serde_json::{Value, json};
+
+const CONFIG: &str = "[containers]\nprewarm = []\n[apps]\nstatic_disk = \"16MB\"\n";
+const HTML: (&str, &str) = ("accept", "text/html,*/*;q=0.8");
+const SERVER: &str = "require('http').createServer((request, response) => {
+  response.statusCode = request.url.startsWith('/missing') ? 404 : 200
+  response.end(`app: ${request.method} ${request.url}`)
+}).on('upgrade', (_, socket) => socket.end('HTTP/1.1 403 Forbidden\\r\\ncontent-length: 0\\r\\n\\r\\n'))
+  .listen(process.env.PORT)";
+
+fn pages(index: &str) -> Zip {
+    let files = [("index.html", index), ("docs/index.html", "docs"), ("404.html", "lost"), (".env", "secret")];
+    files.into_iter().fold(Zip::default(), |zip, (name, text)| zip.file(&format!("dist/{name}"), 0o644, text))
+}
+
+fn site(files: Zip, settings: Value) -> Value {
+    let mut site = definition("blackbox", files, json!({ "form": "static", "static": settings }));
+    site["exec"]["image"] = NATIVE_IMAGE.into();
+    site
+}
+
+fn send(visitor: &Visitor, method: Method, path: &str, headers: &[(&str, &str)]) -> Response {
+    let request = visitor.request(method, path);
+    headers.iter().fold(request, |request, (name, value)| request.header(*name, *value)).send().unwrap()
+}
+
+/// The status and the body.
+fn text(response: Response) -> String {
+    format!("{} {}", response.status().as_u16(), response.text().unwrap())
+}
+
+#[test]
+fn every_node_serves_a_site_and_a_broken_version_is_not_promoted() {
+    let options = Options { config: format!("{RELAXED}\n{CONFIG}"), ..Options::default() };
+    let cluster = Cluster::start_like(program(), 3, options);
+    let api = cluster.nodes[0].api();
+    // Large enough to be replicated as a blob and served from the disk.
+    let script: String = (0..200_000).map(|number| format!("{number};")).collect();
+    let dist = json!({ "dir": "dist" });
+    deploy(&api, "site", &site(pages("one").file("dist/app.js", 0o644, &script), dist.clone()));
+    let visitors: Vec<_> = cluster.nodes.iter().map(|node| Visitor::new(node.address(), "site")).collect();
+    let get = |node: usize, path: &str, headers: &[(&str, &str)]| send(&visitors[node], Method::GET, path, headers);
+
+    let head = send(&visitors[0], Method::HEAD, "/app.js", &[]);
+    assert_eq!(head.headers()["content-length"], script.len().to_string());
+    assert_eq!(head.headers()["content-type"], "text/javascript; charset=utf-8");
+    let etag = head.headers()["etag"].to_str().unwrap();
+    assert_eq!(text(get(1, "/app.js", &[("if-none-match", etag)])), "304 ");
+    assert_eq!(text(get(2, "/app.js", &[("range", "bytes=-7"), ("if-range", etag)])), "206 199999;");
+    assert!(get(1, "/app.js", &[]).text().unwrap() == script);
+    let gzip = get(2, "/app.js", &[("accept-encoding", "gzip")]);
+    assert_eq!(gzip.headers()["content-encoding"], "gzip");
+    assert!(gzip.bytes().unwrap().len() < script.len() / 2);
+    assert_eq!(get(0, "/docs?a=1", &[]).headers()["location"], "./docs/?a=1");
+    assert_eq!(text(get(0, "/.env", &[HTML])), "404 lost");
+    assert_eq!(visitors[0].request(Method::POST, "/").body("form").send().unwrap().status(), 405);
+    let stats = api.get("/appstats/site").expect(200);
+    let statuses = &stats["versions"][0]["statuses"];
+    assert_eq!([&statuses["2xx"], &statuses["3xx"], &statuses["4xx"], &stats["containers"]], [4, 2, 2, 0], "{stats}");
+
+    for (broken, cause) in [
+        (site(pages("two"), json!({ "dir": "build" })), "no directory `build`"),
+        (site(pages("two"), json!({ "dir": "dist", "fallback": "app.html" })), "the fallback `app.html`"),
+        (site(pages("two").file("dist/big", 0o644, vec![0; 17 << 20]), dist), "`apps.static_disk` of 16 MB"),
+    ] {
+        let error = roll_out(&api, "site", &broken).expect(502)["error"].to_string();
+        assert!(error.contains(cause), "{error}");
+        assert_eq!(text(get(1, "/", &[])), "200 one");
+    }
+    roll_out(&api, "site", &site(pages("two"), json!({ "dir": "dist", "fallback": "index.html" }))).expect(200);
+    assert_eq!(text(get(2, "/users/7", &[HTML])), "200 two");
+    assert_eq!(text(get(2, "/app.js", &[])), "404 lost");
+
+    api.delete("/actions/site").expect(200);
+    wait::until(TIMEOUT, "the site to be gone", || get(2, "/", &[]).status() == 404);
+}
+
+#[test]
+fn files_answer_before_a_server_and_the_fallback_after_it() {
+    let node = TestNode::start(program(), Options { config: CONFIG.to_owned(), ..Options::default() });
+    let settings = json!({ "dir": "dist", "fallback": "index.html" });
+    let app = json!({ "form": "server", "command": "node server.js", "static": settings });
+    deploy(&node.api(), "shop", &definition("nodejs:default", pages("page").file("server.js", 0o644, SERVER), app));
+    let visitor = Visitor::new(node.address(), "shop");
+    for (method, path, headers, expected) in [
+        (Method::GET, "/", &[][..], "200 page"),
+        (Method::GET, "/docs/", &[], "200 docs"),
+        (Method::POST, "/", &[], "200 app: POST /"),
+        (Method::GET, "/server.js", &[HTML], "200 app: GET /server.js"),
+        (Method::GET, "/.env", &[], "200 app: GET /.env"),
+        (Method::GET, "/missing", &[HTML], "200 page"),
+        (Method::HEAD, "/missing", &[HTML], "200 "),
+        (Method::GET, "/missing", &[], "404 app: GET /missing"),
+        (Method::POST, "/missing", &[HTML], "404 app: POST /missing"),
+    ] {
+        assert_eq!(text(send(&visitor, method.clone(), path, headers)), expected, "{method} {path} {headers:?}");
+    }
+    let (_, head) = visitor.upgrade("/");
+    assert!(head.starts_with("HTTP/1.1 403"), "the server gets a WebSocket at the path of a page: {head}");
+}
