@@ -1,4 +1,5 @@
-// Sends a result whose `body` is an iterable or a stream, chunk by chunk. `launcher.js` requires this file only for those.
+// Sends a result whose `body` is an iterable or a stream, chunk by chunk. `launcher.js` requires this file only for those,
+// and `fetch.js` reads bodies with it.
 //
 // The protocol is described in `node/containers/src/runtime/proxy_client/stream.rs`.
 const { AsyncResource } = require('async_hooks');
@@ -164,4 +165,4 @@ function toBytes(chunk) {
     throw new TypeError(`A chunk of a streamed body must be a string or bytes, but has type '${type}'.`);
 }
 
-module.exports = { ResponseStream };
+module.exports = { ResponseStream, toBytes, toSource };

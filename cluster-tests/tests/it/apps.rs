@@ -2,5 +2,6 @@
 
 mod cluster;
 mod files;
+mod forms;
 mod http;
 mod lifecycle;

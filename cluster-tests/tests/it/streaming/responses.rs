@@ -37,6 +37,8 @@ fn responses_bytes_and_exceptions_reach_the_client_as_meant() {
     ] {
         api.put_action(name, kind, code, ActionOptions { annotations: Some(annotations), ..Default::default() });
     }
+    // The client needs a TLS provider even for plain HTTP. An error means that one is installed.
+    let _ = https::provider().install_default();
     let http = Client::builder().no_proxy().redirect(Policy::none()).timeout(TIMEOUT).build().unwrap();
     let get = |name: &str, mode: &str| {
         http.get(format!("http://{}/api/v1/web/tester/default/{name}?mode={mode}", node.address())).send().unwrap()

@@ -1,7 +1,7 @@
 //! What a `PUT` checks if the action is an app.
 
 use protocol::{
-    app::{self, App, DEFAULT_CONCURRENCY, Form},
+    app::{self, App, Base, DEFAULT_CONCURRENCY, Form},
     entity::Action,
     level::FeatureLevel,
     limits::EffectiveLimits,
@@ -30,8 +30,10 @@ impl Entities {
         }
         check(&app, action).map_err(EntityError::bad_request)?;
         if !has_concurrency && stored.is_none_or(|stored| stored.annotations.get(app::ANNOTATION).is_none()) {
-            action.limits.concurrency =
-                DEFAULT_CONCURRENCY.max(limits.min_action_concurrency).min(limits.max_action_concurrency);
+            // Such a handler takes one request at a time, so more containers must start instead.
+            let is_serial = app.form == Form::Lambda && Base::of(&action.exec) == Some(Base::Python);
+            let wanted = if is_serial { 1 } else { DEFAULT_CONCURRENCY };
+            action.limits.concurrency = wanted.max(limits.min_action_concurrency).min(limits.max_action_concurrency);
         }
         Ok(())
     }

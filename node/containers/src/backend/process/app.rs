@@ -80,15 +80,16 @@ impl ProcessBackend {
         let launcher = self.launcher(kind);
         let sandbox = self.host.create(sandbox_spec(spec)).await.map_err(platform)?;
         let code = if self.code.is_some() { PathBuf::from(CODE_DIR) } else { sandbox.work_dir().join("app") };
-        let host = Host { interpreter: interpreter.cloned(), code: text(&code)?, memory: spec.memory, env };
-        Ok((sandbox, Root::Host { host, launcher, cache: self.code.clone() }))
+        let launchers = self.launchers.node.with_file_name("");
+        let host = Host { interpreter: interpreter.cloned(), code: text(&code)?, launchers, memory: spec.memory, env };
+        Ok((sandbox, Root::Host { host: Box::new(host), launcher, cache: self.code.clone() }))
     }
 }
 
 enum Root {
     /// `cache` is `None` without a sandbox.
     Host {
-        host: Host,
+        host: Box<Host>,
         launcher: Launcher,
         cache: Option<Arc<CodeCache>>,
     },
@@ -188,7 +189,7 @@ impl AppProcess for SandboxedApp {
             |argv, env| Payload { argv, env, stdin, stdout: writers.stdout, stderr: writers.stderr, connection };
         match &self.root {
             Root::Host { host, .. } => {
-                let env = distinct(host.environment().into_iter().chain(own));
+                let env = distinct(host.environment(launch).into_iter().chain(own));
                 sandbox.spawn(payload(host.command(launch)?, env)).await.map_err(platform)?;
             }
             Root::Image(image) => {

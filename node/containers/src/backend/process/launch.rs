@@ -16,6 +16,18 @@ pub(super) const FILES: &[(&str, &str)] = &[
     ("whisp_layout.py", include_str!("../../../../launchers/whisp_layout.py")),
     ("whisp_process.py", include_str!("../../../../launchers/whisp_process.py")),
     ("zygote.py", include_str!("../../../../launchers/zygote.py")),
+    // The forms of apps.
+    ("app-server.js", include_str!("../../../../launchers/app-server.js")),
+    ("wait-until.js", include_str!("../../../../launchers/wait-until.js")),
+    ("fetch.js", include_str!("../../../../launchers/fetch.js")),
+    ("lambda.js", include_str!("../../../../launchers/lambda.js")),
+    ("lambda-event.js", include_str!("../../../../launchers/lambda-event.js")),
+    ("whisp_app.py", include_str!("../../../../launchers/whisp_app.py")),
+    ("whisp_asgi.py", include_str!("../../../../launchers/whisp_asgi.py")),
+    ("whisp_wsgi.py", include_str!("../../../../launchers/whisp_wsgi.py")),
+    ("whisp_http.py", include_str!("../../../../launchers/whisp_http.py")),
+    ("whisp_lambda.py", include_str!("../../../../launchers/whisp_lambda.py")),
+    ("whisp_lambda_event.py", include_str!("../../../../launchers/whisp_lambda_event.py")),
 ];
 
 /// The variable that lets `launcher.js` load `inspect.js`.

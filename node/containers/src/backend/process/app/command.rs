@@ -1,5 +1,7 @@
 //! The command line and environment of an app that runs on the host's interpreters. No I/O.
 
+use std::path::PathBuf;
+
 use protocol::{ByteSize, app::Form};
 
 use crate::{
@@ -23,6 +25,8 @@ pub(super) struct Host {
     pub interpreter: Option<Interpreter>,
     /// The directory of the unpacked archive.
     pub code: String,
+    /// The directory of the launchers.
+    pub launchers: PathBuf,
     pub memory: ByteSize,
     /// The environment of actions of the same kind.
     pub env: Vec<(String, String)>,
@@ -36,7 +40,7 @@ impl Host {
     pub fn command(&self, launch: &Launch) -> Result<Vec<String>, CreateError> {
         let command = match (launch.app.form, &launch.app.command) {
             (Form::Server, Some(command)) => in_shell(command),
-            (form, _) => return Err(CreateError::Developer(format!("The form {} cannot run here.", form.as_str()))),
+            _ => self.launcher(launch)?,
         };
         let enter = match self.interpreter.as_ref().filter(|found| found.language == Language::Python) {
             Some(python) => {
@@ -47,8 +51,29 @@ impl Host {
         Ok([enter.concat(), command].concat())
     }
 
+    /// The command line of a form whose server is one of the launchers.
+    fn launcher(&self, Launch { app, concurrency, .. }: &Launch) -> Result<Vec<String>, CreateError> {
+        let unsupported = || CreateError::Developer(format!("The form {} cannot run here.", app.form.as_str()));
+        let (interpreter, entry) = self.interpreter.as_ref().zip(app.entry.clone()).ok_or_else(unsupported)?;
+        let (script, arguments) = match (app.form, interpreter.language) {
+            (Form::Fetch, Language::Node) => ("fetch.js", vec![entry]),
+            (Form::Lambda, Language::Node) => ("lambda.js", vec![entry]),
+            (Form::Lambda, Language::Python) => ("whisp_lambda.py", vec![entry]),
+            (Form::Asgi, Language::Python) => ("whisp_asgi.py", vec![entry]),
+            (Form::Wsgi, Language::Python) => ("whisp_wsgi.py", vec![concurrency.to_string(), entry]),
+            _ => return Err(unsupported()),
+        };
+        let mut command = vec![text(&interpreter.program)?];
+        if interpreter.language == Language::Python {
+            // Bytecode files would count as the container's memory.
+            command.push("-B".to_owned());
+        }
+        command.push(text(&self.launchers.join(script))?);
+        Ok([command, arguments].concat())
+    }
+
     /// The defaults, which the app's own variables replace. A later entry replaces an earlier one.
-    pub fn environment(&self) -> Vec<(String, String)> {
+    pub fn environment(&self, launch: &Launch) -> Vec<(String, String)> {
         let (code, mut env) = (&self.code, self.env.clone());
         let inherited = |name: &str| self.env.iter().find(|(other, _)| other == name).map(|(_, value)| value.clone());
         let mut set = |name: &str, value: String| env.push((name.to_owned(), value));
@@ -68,6 +93,10 @@ impl Host {
                 set("PYTHONPATH", joined(format!("{code}/.whisp-packages"), "__WHISP_LIBRARIES"));
                 set("PYTHONUNBUFFERED", "1".to_owned());
             }
+        }
+        if launch.app.form == Form::Lambda {
+            set("AWS_LAMBDA_FUNCTION_NAME", launch.name.clone());
+            set("AWS_LAMBDA_FUNCTION_MEMORY_SIZE", self.memory.as_mib().to_string());
         }
         env
     }

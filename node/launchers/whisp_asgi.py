@@ -1,0 +1,62 @@
+"""Runs an app of the form `asgi` under uvicorn.
+
+Usage: python whisp_asgi.py [FOLDER/]MODULE:ATTRIBUTE
+
+Must run on Python 3.8.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import whisp_app as app
+
+
+def guard(application: Any) -> Callable[..., Awaitable[None]]:
+    """Answers 502 if `application` raises before it has responded."""
+
+    async def guarded(scope: dict[str, Any], receive: object, send: Callable[[object], Awaitable[None]]) -> None:
+        if scope["type"] != "http":
+            await application(scope, receive, send)
+            return
+        has_begun = False
+
+        def observe(message: object) -> Awaitable[None]:
+            nonlocal has_begun
+            has_begun = True
+            return send(message)
+
+        try:
+            await application(scope, receive, observe)
+        except Exception:
+            if has_begun:
+                raise
+            app.report(scope["method"], scope["path"])
+            await send({"type": "http.response.start", "status": 502, "headers": [(b"content-type", b"text/plain")]})
+            await send({"type": "http.response.body", "body": app.BAD_GATEWAY})
+
+    return guarded
+
+
+def main(entry: str) -> None:
+    app.enter()
+    uvicorn = app.require("uvicorn", "asgi")
+    uvicorn.run(
+        guard(app.load_application(entry, ("scope", "receive", "send"))),
+        host=app.HOST,
+        port=app.PORT,
+        # Not `$WEB_CONCURRENCY`: the node scales by containers.
+        workers=1,
+        forwarded_allow_ips=app.HOST,
+        timeout_keep_alive=app.IDLE_TIMEOUT_SECONDS,
+        h11_max_incomplete_event_size=app.MAX_HEAD_BYTES,
+        server_header=False,
+        access_log=False,
+        log_level="warning",
+    )
+
+
+if __name__ == "__main__":
+    main(sys.argv.pop())

@@ -1,0 +1,127 @@
+"""Runs a Python app of the form `lambda`: a handler for AWS Lambda function URLs.
+
+Usage: python whisp_lambda.py FILE.FUNCTION
+
+As on AWS, the handler runs on the main thread, one request at a time, and a timeout ends the process.
+
+Must run on Python 3.8.
+"""
+
+from __future__ import annotations
+
+import os
+import queue
+import signal
+import socket
+import sys
+import threading
+import time
+from collections.abc import Awaitable, Callable
+from concurrent.futures import Future, wait
+
+import whisp_app as app
+import whisp_async as coroutines
+import whisp_http as http
+import whisp_lambda_event as events
+
+# The process gives up this long before the node does, so that the node sends no further request to a stuck handler.
+DEADLINE_MARGIN_SECONDS = 0.05
+# The node's probe of a new version has no deadline.
+PROBE_TIMEOUT_SECONDS = 60
+
+
+class Context:
+    """The second argument of a handler."""
+
+    def __init__(self, request_id: str, deadline: float) -> None:
+        self.aws_request_id = request_id
+        self.function_name = os.environ["AWS_LAMBDA_FUNCTION_NAME"]
+        self.function_version = "$LATEST"
+        self.invoked_function_arn = f"arn:aws:lambda:whisp:000000000000:function:{self.function_name}"
+        self.memory_limit_in_mb = os.environ["AWS_LAMBDA_FUNCTION_MEMORY_SIZE"]
+        self.log_group_name = f"/aws/lambda/{self.function_name}"
+        self.log_stream_name = "$LATEST"
+        self.identity = None
+        self.client_context = None
+        self._deadline = deadline
+
+    def get_remaining_time_in_millis(self) -> int:
+        return max(0, int((self._deadline - time.time()) * 1000))
+
+
+class Call:
+    """A request on its way to the main thread."""
+
+    def __init__(self, request: http.Request) -> None:
+        self.request = request
+        given = request.headers.get(events.DEADLINE)
+        self.deadline = int(given[0]) / 1000 - DEADLINE_MARGIN_SECONDS if given else time.time() + PROBE_TIMEOUT_SECONDS
+        self.response: Future[http.Response] = Future()
+
+
+class Runner:
+    def __init__(self, handler: Callable[[object, Context], object]) -> None:
+        self.handler = handler
+        # `None` makes the main thread check whether it may stop. Only this kind of queue is safe in a signal handler.
+        self.calls: queue.SimpleQueue[Call | None] = queue.SimpleQueue()
+        self.unanswered: set[Call] = set()
+        self.is_stopping = False
+
+    def handle(self, request: http.Request) -> None:
+        """Runs on the request's thread."""
+        call = Call(request)
+        self.unanswered.add(call)
+        self.calls.put(call)
+        if wait([call.response], call.deadline - time.time()).done:
+            request.respond(call.response.result())
+        elif call.response.cancel():
+            request.respond(http.refusal(504))
+        else:
+            os.write(2, b"The handler exceeded the timeout, so its container is replaced.\n")
+            request.respond(http.refusal(504), is_last=True)
+            os._exit(1)
+        self.unanswered.remove(call)
+        if self.is_stopping:
+            self.calls.put(None)
+
+    def stop(self, *_: object) -> None:
+        self.is_stopping = True
+        self.calls.put(None)
+
+    def run(self) -> None:
+        while self.unanswered or not self.is_stopping:
+            call = self.calls.get()
+            if call is not None and call.response.set_running_or_notify_cancel():
+                call.response.set_result(self.invoke(call))
+
+    def invoke(self, call: Call) -> http.Response:
+        try:
+            event = events.to_event(call.request)
+            # Adapters such as Mangum expect a current event loop.
+            if "asyncio" in sys.modules:
+                coroutines.current_loop()
+            result = self.handler(event, Context(event["requestContext"]["requestId"], call.deadline))
+            return events.to_response(coroutines.complete(result) if isinstance(result, Awaitable) else result)
+        except Exception:  # noqa: BLE001
+            app.report(call.request.method, call.request.target.partition("?")[0])
+            return http.refusal(502)
+
+
+def main(entry: str) -> None:
+    app.enter()
+    module, _, function = entry.replace("/", ".").rpartition(".")
+    if not module or not function:
+        raise app.EntryError(f"the entry '{entry}' must be FILE.FUNCTION, such as lambda_function.lambda_handler.")
+    handler = app.load(module, function)
+    if not app.accepts(handler, 2):
+        raise app.EntryError(f"'{entry}' cannot be called with (event, context).")
+    runner = Runner(handler)
+    signal.signal(signal.SIGTERM, runner.stop)
+    listener = socket.create_server((app.HOST, app.PORT), backlog=socket.SOMAXCONN)
+    listener.settimeout(None)
+    threading.Thread(target=http.serve, args=(listener, runner.handle), daemon=True).start()
+    runner.run()
+
+
+if __name__ == "__main__":
+    main(sys.argv.pop())
