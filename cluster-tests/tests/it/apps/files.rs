@@ -3,6 +3,7 @@
 use cluster_tests::{
     apps::{TIMEOUT, Visitor, definition, deploy, roll_out},
     archive::Zip,
+    client_command::ClientCommand,
     cluster::{Cluster, RELAXED},
     node::{Options, TestNode, program},
     wait,
@@ -11,7 +12,7 @@ use protocol::app::NATIVE_IMAGE;
 use reqwest::{Method, blocking::Response};
 use serde_json::{Value, json};
 
-const CONFIG: &str = "[containers]\nprewarm = []\n[apps]\nstatic_disk = \"16MB\"\n";
+const CONFIG: &str = "[containers]\nprewarm = []\n[apps]\nstatic_disk = \"4MB\"\n";
 const HTML: (&str, &str) = ("accept", "text/html,*/*;q=0.8");
 const SERVER: &str = "require('http').createServer((request, response) => {
   response.statusCode = request.url.startsWith('/missing') ? 404 : 200
@@ -72,7 +73,7 @@ fn every_node_serves_a_site_and_a_broken_version_is_not_promoted() {
     for (broken, cause) in [
         (site(pages("two"), json!({ "dir": "build" })), "no directory `build`"),
         (site(pages("two"), json!({ "dir": "dist", "fallback": "app.html" })), "the fallback `app.html`"),
-        (site(pages("two").file("dist/big", 0o644, vec![0; 17 << 20]), dist), "`apps.static_disk` of 16 MB"),
+        (site(pages("two").file("dist/big", 0o644, vec![0; 5 << 20]), dist), "`apps.static_disk` of 4 MB"),
     ] {
         let error = roll_out(&api, "site", &broken).expect(502)["error"].to_string();
         assert!(error.contains(cause), "{error}");
@@ -108,4 +109,13 @@ fn files_answer_before_a_server_and_the_fallback_after_it() {
     }
     let (_, head) = visitor.upgrade("/");
     assert!(head.starts_with("HTTP/1.1 403"), "the server gets a WebSocket at the path of a page: {head}");
+
+    ClientCommand::new(&node).json(&["api", "create", "/shop", "/{proxy+}", "any", "shop"]);
+    let gateway = Visitor::new(node.address(), "gateway");
+    for (path, page) in [("/api/tester/shop", "200 page"), ("/api/tester/shop/docs", "200 docs")] {
+        let redirect = gateway.get(path);
+        let to = redirect.url().join(redirect.headers()["location"].to_str().unwrap()).unwrap();
+        assert_eq!(to.as_str(), gateway.url(&format!("{path}/")));
+        assert_eq!(text(gateway.get(to.path())), page);
+    }
 }

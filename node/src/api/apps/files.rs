@@ -68,6 +68,8 @@ struct Request<'a> {
     pub method: &'a Method,
     /// The path and query as the app sees them.
     pub target: &'a str,
+    /// The path as the client sent it, which includes a gateway's base path.
+    pub client_path: &'a str,
     pub headers: &'a HeaderMap,
 }
 
@@ -100,8 +102,9 @@ pub(super) async fn serve(
     body: &mut Body,
 ) -> HttpResponse {
     let (arrived, is_alone) = (Instant::now(), target.app.form == Form::Static);
-    let request =
-        Request { method: incoming.request.method(), target: incoming.target, headers: incoming.request.headers() };
+    let Incoming { request, target: path_and_query, .. } = *incoming;
+    let (method, headers, client_path) = (request.method(), request.headers(), request.uri().path());
+    let request = Request { method, target: path_and_query, client_path, headers };
     let site = || service.files.site(&incoming.state.entities, target, files);
     let may_be_file = request.is_read() && !request.is_upgrade();
     if is_alone || may_be_file {
@@ -175,7 +178,7 @@ fn answer_alone(site: &Site, files: &StaticFiles, request: Request<'_>) -> HttpR
         return response;
     }
     // A missing script or image must fail as such, instead of being parsed as HTML.
-    let is_page = || request.asks_for_html() || !request.last_segment().contains('.');
+    let is_page = || request.asks_for_html() || !last_segment(request.path()).contains('.');
     let found = existing(site, request).or_else(|| is_page().then(|| fallback(site, files, request))?);
     found.unwrap_or_else(|| match site.file("404.html") {
         Some(page) => respond::not_found(page, request),
@@ -191,15 +194,18 @@ fn existing(site: &Site, request: Request<'_>) -> Option<HttpResponse> {
         return None;
     }
     match site.route(&path)? {
-        Route::File(file) => Some(respond::file(file, request)),
-        Route::Directory => add_slash(request),
+        // The gateway maps its bare base path to an index, whose relative links would then leave the site.
+        Route::File(file) if !raw.ends_with('/') || request.client_path.ends_with('/') => {
+            Some(respond::file(file, request))
+        }
+        Route::File(_) | Route::Directory => add_slash(request),
     }
 }
 
 /// The location is relative, so it stays on the client's host and below any prefix that a gateway has removed.
 fn add_slash(request: Request<'_>) -> Option<HttpResponse> {
     let query = &request.target[request.path().len()..];
-    let location = HeaderValue::try_from(format!("./{}/{query}", request.last_segment())).ok()?;
+    let location = HeaderValue::try_from(format!("./{}/{query}", last_segment(request.client_path))).ok()?;
     // Temporary, because the next version may have a file here.
     let mut response = respond::plain(StatusCode::TEMPORARY_REDIRECT);
     response.headers_mut().insert(LOCATION, location);
@@ -216,13 +222,13 @@ fn fallback(site: &Site, files: &StaticFiles, request: Request<'_>) -> Option<Ht
     Some(response)
 }
 
+fn last_segment(path: &str) -> &str {
+    path.rsplit('/').next().unwrap_or_default()
+}
+
 impl Request<'_> {
     fn path(&self) -> &str {
         self.target.split_once('?').map_or(self.target, |(path, _)| path)
-    }
-
-    fn last_segment(&self) -> &str {
-        self.path().rsplit('/').next().unwrap_or_default()
     }
 
     fn is_read(&self) -> bool {

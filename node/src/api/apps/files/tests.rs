@@ -71,7 +71,12 @@ fn header_map(headers: &[(&str, &str)]) -> HeaderMap {
 }
 
 fn send(site: &Site, fallback: Option<&str>, method: Method, target: &str, headers: &[(&str, &str)]) -> HttpResponse {
-    answer_alone(site, &settings(fallback), Request { method: &method, target, headers: &header_map(headers) })
+    let client_path = target.split('?').next().unwrap();
+    answer_alone(
+        site,
+        &settings(fallback),
+        Request { method: &method, target, client_path, headers: &header_map(headers) },
+    )
 }
 
 fn get(site: &Site, target: &str, headers: &[(&str, &str)]) -> HttpResponse {
