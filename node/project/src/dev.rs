@@ -6,6 +6,7 @@
 //! | `ports` | Loopback ports |
 //! | `node`, `supervisor` | The node, and the process that cleans up after it |
 //! | `session` | The loop that deploys and prints logs |
+//! | `apps` | Host names and ports of apps on this node |
 //! | `watch` | Changes to the project's files |
 //! | `inspect`, `relay` | The debugger |
 //! | `libraries` | The stock libraries, which outlive the node |
@@ -13,6 +14,7 @@
 //!
 //! Nothing here reads `.wskprops` or the client's variables, so no request can reach the user's configured host.
 
+mod apps;
 mod inspect;
 mod libraries;
 mod node;

@@ -205,6 +205,8 @@ fn develop(user: &mut ClientCommand) -> (Background, String) {
 #[test]
 fn dev_runs_a_folder_without_a_manifest() {
     let mut user = ClientCommand::unconfigured(program());
+    // Two versions cannot both listen there.
+    let server = |mark| server(mark).replace("process.env.PORT", "3000");
     user.write("hello/server.js", server("one"));
     let (mut dev, url) = develop(&mut user);
     assert_eq!(answer(&url)["mark"], "one");

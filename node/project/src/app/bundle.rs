@@ -6,6 +6,7 @@ use protocol::app::{ANNOTATION, App, Form, NATIVE_IMAGE};
 use serde_json::{Map, Value, json};
 use tempfile::TempDir;
 use whisp_client::{
+    build::BUILD_ANNOTATION,
     output,
     source::{self, Archive},
 };
@@ -17,7 +18,6 @@ use super::{
     upload::{self, Upload},
 };
 
-pub(crate) const BUILD_ANNOTATION: &str = "whisp-build";
 /// The shell's empty command. Without any, a host runs the `build` script of `package.json`.
 pub(crate) const NO_BUILD: &str = ":";
 

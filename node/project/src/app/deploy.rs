@@ -9,12 +9,13 @@ use protocol::{
 use serde_json::{Map, Value, json};
 use whisp_client::{
     Connection,
+    build::BUILD_ANNOTATION,
     commands::table::cell,
     output::{self, bold},
 };
 
 use super::{
-    bundle::{self, BUILD_ANNOTATION, Bundle},
+    bundle::{self, Bundle},
     environment::{self, Changes},
     hosts::{self, Hosts},
     is_app, own_name,

@@ -89,10 +89,8 @@ impl Choice {
 
     /// Takes the port that the server's code has as a constant.
     fn listen_on(&mut self, (port, file): (u16, String)) {
-        if port != protocol::app::DEFAULT_PORT {
-            self.app.port = Some(port);
-            self.reasons.push(format!("{file} listens on port {port} instead of $PORT"));
-        }
+        self.app.port = Some(port);
+        self.reasons.push(format!("{file} listens on port {port} instead of $PORT"));
     }
 
     /// Overrides what was detected with `settings`, and validates the outcome.

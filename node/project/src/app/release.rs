@@ -2,7 +2,11 @@
 
 use serde::Deserialize;
 use serde_json::Value;
-use whisp_client::{Error, Method, output};
+use whisp_client::{
+    Error, Method,
+    build::{self, Need},
+    output,
+};
 
 use crate::host::{self, Host};
 
@@ -42,7 +46,8 @@ impl Release {
         // Without `overwrite`, an action that has appeared since the check is not replaced.
         let route =
             if self.is_update { action.clone().query("overwrite", true).query("canary", 0) } else { action.clone() };
-        let stored = client.put(&if self.build { route.query("build", true) } else { route }, &self.body);
+        let need = if self.build { Need::Compilation } else { Need::Nothing };
+        let stored = build::put(client, &route, &self.body, need, &mut Vec::new());
         let Started { version, .. } = stored.map_err(|error| error.context("nothing was stored"))?.json()?;
 
         let rollout = host::route("rollouts", &name).query("version", &version);

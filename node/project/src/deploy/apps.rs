@@ -2,7 +2,7 @@
 
 use protocol::app::ANNOTATION;
 use serde_json::{Map, Value, json};
-use whisp_client::Error;
+use whisp_client::{Error, build::BUILD_ANNOTATION};
 
 use super::{
     Operation,
@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     EntityKind,
-    app::{bundle::BUILD_ANNOTATION, hosts::Hosts, is_app, release::Release},
+    app::{hosts::Hosts, is_app, release::Release},
     host::Stored,
     project::{App, Entity},
 };

@@ -11,12 +11,8 @@ use whisp_client::{
     output,
 };
 
-use super::{inspect::Inspector, libraries, node::Node, watch::Watch};
-use crate::{
-    Change, Deployer, Error, Project, ProjectFiles,
-    app::hosts::default_label,
-    project::{Action, Spec},
-};
+use super::{apps, inspect::Inspector, libraries, node::Node, watch::Watch};
+use crate::{Change, Deployer, Error, Project, ProjectFiles};
 
 /// The interval between requests for new activations. A change to a file ends the wait early.
 const LOG_POLL: Duration = Duration::from_millis(150);
@@ -105,7 +101,7 @@ impl<'a> Session<'a> {
         if let Some(Err(error)) = self.inspector.as_mut().map(|inspector| inspector.prepare(&mut project)) {
             output::warning(error);
         }
-        use_labels(&mut project);
+        apps::adapt(&mut project);
         let mut changes = Vec::new();
         let report = self.deployer.deploy(&project, &mut |change: &Change| changes.push(change.clone()));
         // Changes are reported even if a later one failed.
@@ -150,17 +146,5 @@ impl<'a> Session<'a> {
             Ok(())
         })?;
         inspector.as_mut().map_or(Ok(()), |inspector| inspector.keep_open(&self.client))
-    }
-}
-
-/// Gives each app a label and no domain, because none is granted on this node.
-fn use_labels(project: &mut Project) {
-    for entity in &mut project.entities {
-        if let Spec::Action(Action { app: Some(app), .. }) = &mut entity.spec
-            && let Some(hosts) = &mut app.hosts
-        {
-            hosts.retain(|host| !host.contains('.'));
-            hosts.extend(hosts.is_empty().then(|| default_label(&entity.name)));
-        }
     }
 }

@@ -5,16 +5,12 @@ use protocol::{
     app::{ANNOTATION, App, Form, NATIVE_IMAGE},
 };
 use serde_json::Value;
-use whisp_client::source;
+use whisp_client::{build::BUILD_ANNOTATION, source};
 
 use super::Exporter;
 use crate::{
     EntityKind, Error,
-    app::{
-        bundle::{BUILD_ANNOTATION, NO_BUILD},
-        hosts::Hosts,
-        settings::check_variable,
-    },
+    app::{bundle::NO_BUILD, hosts::Hosts, settings::check_variable},
     host::{Parameter, Stored},
     manifest::{as_text, escape},
     project::{LIMITS, split_package},

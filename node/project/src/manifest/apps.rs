@@ -10,12 +10,12 @@ use protocol::{
     app::{ANNOTATION, Form},
 };
 use serde_json::Value;
+use whisp_client::build::BUILD_ANNOTATION;
 
 use super::{Purpose, Reader, fields::Fields, overrides::Target, variables::as_text};
 use crate::{
     app::{
-        bundle::{self, BUILD_ANNOTATION},
-        hosts,
+        bundle, hosts,
         settings::{self, INDEX, Settings},
     },
     project::{Action, App, Entity, Input, Inputs, Spec, in_package},

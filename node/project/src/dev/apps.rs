@@ -1,0 +1,41 @@
+//! Adapts a project's apps to a node that has no domains and whose containers share the machine's ports.
+
+use protocol::app::ANNOTATION;
+
+use crate::{
+    Project,
+    app::hosts::default_label,
+    project::{Entity, Input, Spec},
+};
+
+/// A Node.js module that moves a server from the port `FIXED` to `$PORT`. It has no spaces, as part of `NODE_OPTIONS`.
+const MOVE_PORT: &str = "import{Server}from'node:net';const{listen}=Server.prototype;\
+    Server.prototype.listen=function(...a){const[own]=[Number(process.env.PORT)];\
+    if(a[0]==FIXED)a[0]=own;else{if(Object(a[0]).port==FIXED)a[0]={...a[0],port:own}}return(listen.apply(this,a))}";
+
+pub(super) fn adapt(project: &mut Project) {
+    for entity in &mut project.entities {
+        let Spec::Action(action) = &mut entity.spec else { continue };
+        let Some(app) = &mut action.app else { continue };
+        if let Some(hosts) = &mut app.hosts {
+            hosts.retain(|host| !host.contains('.'));
+            hosts.extend(hosts.is_empty().then(|| default_label(&entity.name)));
+        }
+        if action.kind.starts_with("nodejs") {
+            free_port(entity);
+        } else if let Some(port) = entity.annotations.get(ANNOTATION).and_then(|app| app.get("port")) {
+            let cause = format!("a new version cannot start while the previous one has port {port} of this machine");
+            project.warnings.push(entity.at.problem(format!("{cause}; listen on $PORT to redeploy on save")));
+        }
+    }
+}
+
+/// A new version starts beside the previous one, so the two need different ports.
+fn free_port(entity: &mut Entity) {
+    let Some(port) = entity.annotations.get_mut(ANNOTATION).and_then(|app| app.as_object_mut()?.remove("port")) else {
+        return;
+    };
+    let own = entity.parameters.get("NODE_OPTIONS").and_then(|input| input.value.as_str()).unwrap_or_default();
+    let options = format!("--import=data:text/javascript,{} {own}", MOVE_PORT.replace("FIXED", &port.to_string()));
+    entity.parameters.insert("NODE_OPTIONS".to_owned(), Input { value: options.into(), init: false });
+}
