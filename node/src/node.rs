@@ -246,13 +246,15 @@ impl Node {
         self.feeds.stop().await;
         self.gateway.stop(drained).await;
         telemetry::stop_tracing(&self.invoker).await;
-        let Self { pools, egress, groups, members, raft, work, .. } = self;
+        let Self { invoker, pools, egress, groups, members, raft, work, .. } = self;
         // The workers' cgroups were claimed after the backend's and may lie inside them.
         egress.shutdown().await;
         let left = pools.shutdown(if drained { LEASE_GRACE } else { Duration::ZERO }).await;
         if drained && left > 0 {
             tracing::warn!(bytes = left, "containers were still in use and were killed");
         }
+        invoker.flush_logs().await;
+        drop(invoker);
         members.stop().await;
         on(&raft, async move { groups.shutdown().await }).await;
         drop(work);

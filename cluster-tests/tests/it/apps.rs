@@ -5,3 +5,4 @@ mod files;
 mod forms;
 mod http;
 mod lifecycle;
+pub mod logs;

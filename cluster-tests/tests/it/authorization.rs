@@ -94,6 +94,9 @@ fn api_table() -> Vec<Row> {
         ("POST", "~/activations/{activationId}/cancel", none(), owner(409)),
         ("GET", "~/active-activations", none(), OWNER),
         ("GET", "~/activationsearch", none(), OWNER),
+        ("GET", "~/livelogs", none(), OWNER),
+        // It names no text to find.
+        ("GET", "~/logsearch", none(), owner(400)),
         ("GET", "~/activationstats", none(), OWNER),
         ("GET DELETE", "~/dead-letters", none(), OWNER),
         ("GET DELETE", "~/dead-letters/{activationId}", none(), owner(404)),

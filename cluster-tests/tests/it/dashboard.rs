@@ -3,6 +3,7 @@
 mod actions;
 mod active;
 mod admin;
+mod apps;
 mod browser;
 mod dead_letters;
 mod events;

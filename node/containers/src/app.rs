@@ -4,6 +4,7 @@
 //! [`AppServer::start`] then takes the place of `/init`, and [`AppServer::connect`] that of `/run`.
 
 mod idle;
+mod pacing;
 
 use std::{
     collections::VecDeque,
@@ -20,7 +21,7 @@ use tokio::{net::TcpStream, runtime::Handle};
 use tokio_util::sync::CancellationToken;
 use whisp_base::task;
 
-use self::idle::IdleConnections;
+use self::{idle::IdleConnections, pacing::Pacer};
 use crate::{
     backend::{BinaryCode, CollectedLogs, Connection, Container, CreateError, LogRequest, Loss, PreparedCode},
     logs::Stream,
@@ -132,15 +133,17 @@ impl AppServer {
     }
 
     async fn watch(self: Arc<Self>, mut sink: OutputSink) {
-        let tail = Arc::clone(&self.tail);
+        let (tail, pacer) = (Arc::clone(&self.tail), Arc::new(Pacer::default()));
+        let counter = Arc::clone(&pacer);
         let mut output: OutputSink = Box::new(move |stream, bytes| {
+            counter.count(bytes.len());
             sink(stream, bytes);
             let mut tail = tail.lock();
             tail.extend(&bytes[bytes.len().saturating_sub(TAIL_BYTES)..]);
             let excess = tail.len().saturating_sub(TAIL_BYTES);
             tail.drain(..excess);
         });
-        let exit = self.process.run(&mut output).await;
+        let exit = pacer.run(self.process.run(&mut output)).await;
         if !self.idle.is_closed() {
             let is_mid_line = self.tail.lock().back().is_some_and(|last| *last != b'\n');
             output(

@@ -7,18 +7,23 @@
 
 mod concurrent;
 mod frames;
+mod live;
 mod pending;
 pub(crate) mod pipes;
 
 use std::{
     collections::VecDeque,
+    sync::Arc,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use memchr::{memchr, memmem};
+use parking_lot::Mutex;
 use protocol::{ByteSize, messages};
 use time::UtcDateTime;
 
+#[doc(hidden)]
+pub use self::live::{LiveLog, LogWatcher};
 pub use self::{concurrent::ConcurrentLogs, pending::PendingLogs};
 
 /// How to collect the logs of one activation.
@@ -75,8 +80,10 @@ impl Stream {
 pub struct LogBuffer {
     /// Driver bytes that may be kept: the largest log limit of any action.
     capacity: u64,
+    /// The lines that precede `lines`, while others may read them.
+    shared: Option<Arc<Mutex<live::Shared>>>,
     lines: VecDeque<Line>,
-    /// Driver bytes of `lines`.
+    /// Driver bytes of all these lines.
     kept: u64,
     /// The capacity was exceeded, so all further lines are dropped.
     overflowed: bool,
@@ -99,6 +106,7 @@ impl LogBuffer {
     pub fn new(capacity: ByteSize) -> Self {
         Self {
             capacity: capacity.bytes(),
+            shared: None,
             lines: VecDeque::new(),
             kept: 0,
             overflowed: false,
@@ -162,7 +170,9 @@ impl LogBuffer {
 
     /// Whether one of the last 100 uncollected lines contains `text`.
     pub(crate) fn recently_logged(&self, text: &str) -> bool {
-        self.lines.iter().rev().take(100).any(|line| line.text.contains(text))
+        let shared = self.shared.as_ref().map(|shared| shared.lock());
+        let lines = shared.iter().flat_map(|shared| &shared.lines).chain(&self.lines);
+        lines.rev().take(100).any(|line| line.text.contains(text))
     }
 
     /// Whether `stream` has had its sentinel since the last collection.
@@ -200,6 +210,7 @@ impl LogBuffer {
                 }
             }
         }
+        self.unshare();
         let lines = std::mem::take(&mut self.lines);
         let overflowed = std::mem::take(&mut self.overflowed);
         self.kept = 0;

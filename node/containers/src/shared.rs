@@ -19,7 +19,7 @@ use tokio::{
 use crate::{
     app::AppServer,
     backend::{BinaryCode, CollectedLogs, Connection, Container, CreateError, LogRequest, Loss, PreparedCode},
-    logs::ConcurrentLogs,
+    logs::{ConcurrentLogs, LiveLog, LogWatcher},
     runtime::{Endpoint, proxy_client::ProxyConnection},
 };
 
@@ -148,6 +148,12 @@ impl Container for Part {
     fn begin_activation(&mut self, id: ActivationId) {
         if let Some(logs) = &self.0.logs {
             logs.begin(id);
+        }
+    }
+
+    fn watch_logs(&mut self, watcher: Arc<dyn LogWatcher>) {
+        if let Some(logs) = &self.0.logs {
+            watcher.attach(LiveLog::concurrent(Arc::clone(logs), watcher.activation()));
         }
     }
 

@@ -35,6 +35,7 @@ use crate::{
     activations::{dead_letters::DeadLetters, metrics::ActivationMetrics, store::Records},
     config::{InvokeConfig, StoreLevel},
     job::{failure, need},
+    logs::{AppLogs, RunningLogs},
     telemetry::{in_this_transaction, tracer::Tracer},
     usage::Meter,
     web,
@@ -61,6 +62,9 @@ pub(crate) struct Context {
     pub tracer: Option<Tracer>,
     pub check_web_result: web::Check,
     pub active: ActiveTable,
+    pub running_logs: RunningLogs,
+    /// `None` in a program that has no data directory.
+    pub app_logs: Option<AppLogs>,
     /// The runtime for tasks that are not tied to an HTTP worker.
     pub background: Handle,
     /// Every invocation under way; a drain waits for it.

@@ -7,6 +7,7 @@
 //! | `fire`, `rules` | persist a trigger fire and the activations of its rules |
 //! | `feed_admission`, `feed_commit` | do the same for a batch of a feed's events, together with its position |
 //! | `redrive`, `cancel` | accept a dead letter again, and list or stop active work |
+//! | `logs` | follow and search logs on all nodes |
 //! | `serve`, `serve_streams` | run what peers forward |
 //! | `kinds`, `min_warm` | background tasks for this node's kinds and warm containers |
 
@@ -18,6 +19,7 @@ mod fire;
 mod flows;
 mod idempotency;
 mod kinds;
+mod logs;
 mod min_warm;
 mod redrive;
 mod rules;
@@ -60,6 +62,7 @@ use crate::{
     backlog::Backlog,
     context::{ARGUMENT_BYTES, ActiveTable, Context, DetachOnDrop},
     job::Job,
+    logs::{AppLogs, RunningLogs},
     scheduler::Scheduler,
     stream::{self, Answered, First, Sink},
     telemetry::tracer::Tracer,
@@ -107,6 +110,7 @@ pub struct Setup {
     pub dead_letters: DeadLetters,
     /// `None` if tracing is off.
     pub tracer: Option<Tracer>,
+    pub app_logs: Option<AppLogs>,
     pub check_web_result: crate::web::Check,
 }
 
@@ -119,13 +123,18 @@ struct Inner {
 
 impl Invoker {
     #[doc(hidden)]
-    pub fn start(Setup { parts, dead_letters, tracer, check_web_result }: Setup) -> Self {
+    pub fn start(Setup { parts, dead_letters, tracer, app_logs, check_web_result }: Setup) -> Self {
         let Parts { config, groups, entities, keys, pools, remote, records, metrics, background } = parts;
         let Remote { members, draining } = remote;
         let throttle = Throttle::start(groups.clone(), entities.clone(), members.clone(), &background);
+        if let Some(logs) = &app_logs {
+            whisp_base::task::spawn_on(&background, logs.clone().run(groups.clone()));
+        }
         let context = Arc::new(Context {
             meter: Meter::start(&groups, &background),
             active: ActiveTable::default(),
+            running_logs: RunningLogs::default(),
+            app_logs,
             tasks: TaskTracker::new(),
             arguments: Arc::new(Semaphore::new(ARGUMENT_BYTES)),
             stopping: CancellationToken::new(),

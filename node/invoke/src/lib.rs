@@ -25,6 +25,8 @@ mod flow;
 mod invoker;
 mod job;
 #[doc(hidden)]
+pub mod logs;
+#[doc(hidden)]
 pub mod media_type;
 mod run;
 mod scheduler;

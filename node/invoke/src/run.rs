@@ -89,6 +89,7 @@ async fn run_somewhere(context: &Context, job: &Job, action: &ResolvedAction, mu
     let mut attempts = 0;
     let mut stream: Option<Summary> = None;
     loop {
+        lease.container.watch_logs(active.log_watcher());
         let (attempted, is_cancelled) = tokio::select! {
             biased;
             () = active.cancelled() => (cancelled(work, start_ms, stopped(context, &active)), true),

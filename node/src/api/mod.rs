@@ -35,6 +35,7 @@ mod info;
 mod invoke;
 mod large;
 mod listeners;
+mod logs;
 mod metrics;
 mod namespaces;
 mod operations;
@@ -313,6 +314,8 @@ async fn resource(
             activations::get(call, namespace, id, activations::Part::Result).await
         }
         (&Method::GET, ["activationsearch"]) => activation_search::get(call, namespace).await,
+        (&Method::GET, ["livelogs"]) => logs::follow(call, namespace).await,
+        (&Method::GET, ["logsearch"]) => logs::search::get(call, namespace).await,
         (_, ["versions" | "canaries", ..]) => versions::route(call, namespace, path, body).await,
         (&Method::GET, ["active-activations"]) => active::list(call, namespace).await,
         (&Method::POST, ["activations", id, "cancel"]) => active::cancel(call, namespace, id).await,

@@ -25,6 +25,7 @@ pub(crate) mod idempotency;
 mod images;
 mod ip_network;
 mod limits;
+mod logs;
 pub(crate) mod machine;
 mod parameter_storage;
 mod raft;
@@ -94,6 +95,7 @@ pub(crate) struct NodeConfig {
     pub images: Option<ImageSettings>,
     pub limits: SystemLimits,
     pub activations: Activations,
+    pub logs: whisp_invoke::logs::StoreLimits,
     pub idempotency: idempotency::KeyLimits,
     pub parameter_storage: Keyring,
     pub auth: Auth,
@@ -148,6 +150,7 @@ pub(crate) struct Raw {
     limits: limits::Raw,
     runtimes: runtimes::Raw,
     activations: activations::Raw,
+    logs: logs::Raw,
     idempotency: idempotency::Raw,
     parameter_storage: parameter_storage::Raw,
     auth: auth::Raw,
@@ -220,6 +223,7 @@ impl Raw {
             containers: self.containers.checked()?,
             process,
             images: self.images.checked()?,
+            logs: self.logs.checked(activations.retention)?,
             idempotency: self.idempotency.checked(activations.retention)?,
             activations,
             parameter_storage: self.parameter_storage.checked()?,

@@ -19,6 +19,7 @@ use whisp_entities::{
 use whisp_invoke::{
     InvokeConfig, Invoker, Parts, Remote,
     activations::{dead_letters::DeadLetters, metrics::ActivationMetrics, query::Activations, retention},
+    logs::AppLogs,
     usage::Reports,
 };
 
@@ -147,9 +148,11 @@ impl Node {
             metrics: ActivationMetrics::register(&mut registry),
             background: work.handle().clone(),
         };
+        let app_logs = AppLogs::open(data_dir.join("logs"), config.logs);
         let invoker = Invoker::start(whisp_invoke::Setup {
             parts,
             dead_letters: DeadLetters::register(groups.clone(), config.dead_letters, &mut registry),
+            app_logs: Some(app_logs.map_err(NodeError::io("cannot open the directory `logs` of the data directory"))?),
             tracer: telemetry::start_tracing(&config, &mut registry).await?,
             check_web_result: crate::api::unsendable,
         });
@@ -164,6 +167,7 @@ impl Node {
         if !address.is_empty() {
             invoker.run_for_others();
             invoker.serve_cancellations();
+            invoker.serve_logs();
             task::spawn_on(work.handle(), invoker.clone().tell_load());
             task::spawn_on(work.handle(), invoker.clone().release_on_low_disk_space());
         }

@@ -44,6 +44,8 @@ pub const ROUTES: &[(&str, &str, bool)] = &[
     ("POST", "activations/0123456789abcdef0123456789abcdef/cancel", true),
     ("GET", "active-activations", true),
     ("GET", "activationsearch", true),
+    ("GET", "livelogs", true),
+    ("GET", "logsearch", true),
     ("GET", "activationstats", true),
     ("GET", "versions/a", true),
     ("POST", "versions/a", true),

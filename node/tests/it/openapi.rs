@@ -265,6 +265,8 @@ fn triggers_rules_sequences_and_invokers_answer_as_documented() {
         call("get", &format!("{list}?count=true"), None, 200);
     }
     assert_ne!(call("get", "activationsearch?limit=1", None, 200).json()["next"], Value::Null);
+    assert_eq!(call("get", "livelogs", None, 200).json()["more"], false);
+    assert_eq!(call("get", "logsearch?q=x", None, 200).json()["next"], Value::Null);
     assert_ne!(call("get", "activationstats", None, 200).json()["total"]["activations"], 0);
     assert_eq!(call("get", "activationstats?name=a", None, 200).json()["versions"][0]["version"], "0.0.1");
     let with_history = json!({"annotations": [{"key": "keep-versions", "value": 5}]});

@@ -1,33 +1,76 @@
-//! `logs`: the logs of recent activations, and of new ones as they finish.
+//! `logs` and `app logs`: show, follow and search the output of activations and apps.
+//!
+//! `follower` and `window` find new records, `live` prints the lines that are not in records, and `search` finds text.
 
 mod follower;
+mod line;
+mod live;
+mod search;
 mod window;
 
+use clap::builder::NonEmptyStringValueParser;
+
 pub use self::follower::Follower;
+#[doc(hidden)]
+pub use self::live::LiveLogs;
+use self::{
+    line::{Format, Selection, explain},
+    live::Start,
+    search::Search,
+};
 pub use super::activation::record::{Activation, Response};
 use super::activation::{name_filter, record::strip_prefix, time};
-use crate::{Connection, Error, output};
+use crate::{Client, Connection, DEFAULT_NAMESPACE, Error, Route, output};
 
+const DEFAULT_TAIL: u32 = 10;
 /// Most activations that `--tail` can ask for. The rest of the window is reserved for following.
 const MAX_TAIL: i64 = 10_000;
+const SHOW_LIVE: &str = "show the output of apps and running activations";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-A host stores the logs of an activation when it ends, so they appear then, in one piece.
-With --json, each line is one whole activation record.")]
+Apps and long activations are shown while they run. With --json, each line is one whole activation record,
+unless --live or --search asks for single log lines.")]
 pub struct Arguments {
-    /// Only activations of this action or trigger [default: the whole namespace]
+    /// Only this action, app or trigger [default: the whole namespace]
     action: Option<String>,
-    /// Keep printing activations as they finish, until Ctrl-C
+    /// With --json, also print the lines of apps and of running activations
+    #[arg(long, requires = "json", conflicts_with = "search")]
+    live: bool,
+    #[command(flatten)]
+    options: Options,
+}
+
+/// The arguments of `app logs`.
+#[derive(Debug, clap::Args)]
+#[doc(hidden)]
+pub struct AppArguments {
+    /// The app: [package/]name
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    name: String,
+    #[command(flatten)]
+    options: Options,
+}
+
+/// The flags that `logs` and `app logs` share.
+#[derive(Debug, clap::Args)]
+struct Options {
+    /// Keep printing new output, until Ctrl-C
     #[arg(short, long)]
     follow: bool,
-    /// Begin with the newest N activations
-    #[arg(short = 'n', long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(..=MAX_TAIL))]
-    tail: u32,
-    /// Begin with the activations that started this long ago, such as 10m or 2h
+    /// Begin with the newest N records or lines [default: 10], or find N lines [default: 100]
+    #[arg(short = 'n', long, value_name = "N", value_parser = clap::value_parser!(u32).range(..=MAX_TAIL))]
+    tail: Option<u32>,
+    /// Begin this long ago, such as 10m or 2h
     #[arg(long, value_name = "DURATION", value_parser = time::parse_duration, conflicts_with = "tail")]
     since: Option<u64>,
-    /// Print only what the actions wrote, without headings, timestamps and stream names
+    /// Print only the lines that contain TEXT, in any letter case
+    #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new(), allow_hyphen_values = true, conflicts_with = "follow")]
+    search: Option<String>,
+    /// Continue a search where it stopped
+    #[arg(long, requires = "search")]
+    cursor: Option<String>,
+    /// Print only what was written, without headings, timestamps and stream names
     #[arg(short = 'r', long, conflicts_with = "json")]
     strip: bool,
     #[command(flatten)]
@@ -35,33 +78,115 @@ pub struct Arguments {
 }
 
 pub fn run(arguments: Arguments) -> Result<(), Error> {
-    let (client, name) = (arguments.connection.client()?, name_filter(arguments.action.as_deref())?);
-    let (name, tail) = (name.as_deref(), arguments.tail as usize);
-    let show = match (arguments.connection.json, arguments.strip) {
-        (true, _) => print_json,
-        (false, true) => print_stripped,
-        (false, false) => print,
-    };
-    let mut follower = match arguments.since {
-        Some(ms) => Follower::since(name, time::ago(ms)),
-        None if arguments.follow => Follower::with_tail(&client, name, tail)?,
-        None => return report_if_none(follower::visit_newest(&client, name, tail, show)?, name),
-    };
-    if arguments.follow {
-        return follower.follow(&client, None, show);
+    let Arguments { action, live: asks_for_live, options } = arguments;
+    let (client, name) = (options.connection.client()?, name_filter(action.as_deref())?);
+    let selection = Selection { name: name.clone(), only_apps: false };
+    if let Some(text) = &options.search {
+        return options.search(&client, selection, text);
     }
-    let mut count = 0;
-    follower.poll(&client, |activation| {
+    let (name, tail) = (name.as_deref(), options.tail.unwrap_or(DEFAULT_TAIL) as usize);
+    let (mut live, mut count) = (options.live_logs(selection), 0);
+    let mut print = |activation: &Activation| {
         count += 1;
-        show(activation)
-    })?;
-    report_if_none(count, name)
+        live.print(activation)
+    };
+    let mut follower = match options.since {
+        Some(ms) => Some(Follower::since(name, time::ago(ms))),
+        None if options.follow => Some(Follower::with_tail(&client, name, tail)?),
+        None => None,
+    };
+    match &mut follower {
+        Some(follower) => follower.poll(&client, &mut print)?,
+        None => follower::visit_newest(&client, name, tail, &mut print)?,
+    }
+
+    let mut shows_live = asks_for_live || !options.connection.json;
+    match shows_live.then(|| live.poll(&client)) {
+        Some(Err(error)) if error.is_not_found() && !asks_for_live => {
+            shows_live = false;
+            if options.follow {
+                output::warning("this host shows the logs of an activation only when it ends");
+            }
+        }
+        Some(Err(error)) => return Err(explain(error, SHOW_LIVE)),
+        _ => {}
+    }
+    match follower.filter(|_| options.follow) {
+        Some(mut follower) => follower::repeat(None, || {
+            // The records do not wait for live lines that a host refuses.
+            let polled = if shows_live { poll_again(&mut live, &client) } else { Ok(()) };
+            follower.poll(&client, |activation| live.print(activation)).and(polled)
+        }),
+        None => report_if_none(count + live.count, "activations", name),
+    }
 }
 
-fn report_if_none(count: usize, name: Option<&str>) -> Result<(), Error> {
+impl AppArguments {
+    /// Prints the app's output, which outlives the app.
+    pub fn run(self) -> Result<(), Error> {
+        let Self { name, options } = self;
+        let (client, name) = (options.connection.client()?, name_filter(Some(&name))?);
+        let app = name.as_deref().unwrap_or_default();
+        if options.search.is_none() && options.tail.is_some_and(|tail| tail > live::MAX_TAIL) {
+            return Err(Error::Usage(format!("--tail shows at most {} lines; use --since for more", live::MAX_TAIL)));
+        }
+        if client
+            .find(&Route::new(["namespaces", DEFAULT_NAMESPACE, "apps"].into_iter().chain(app.split('/'))))?
+            .is_none()
+        {
+            output::warning(format_args!(
+                "no app is named '{app}'; see `whisp app list`, or `whisp logs` for an action"
+            ));
+        }
+        let selection = Selection { name: name.clone(), only_apps: true };
+        if let Some(text) = &options.search {
+            return options.search(&client, selection, text);
+        }
+        let mut live = options.live_logs(selection);
+        live.poll(&client).map_err(|error| explain(error, SHOW_LIVE))?;
+        if options.follow {
+            return follower::repeat(None, || poll_again(&mut live, &client));
+        }
+        report_if_none(live.count, "log lines", name.as_deref())
+    }
+}
+
+/// Behind a load balancer, a later request may reach a node of an older version.
+fn poll_again(live: &mut LiveLogs, client: &Client) -> Result<(), Error> {
+    live.poll(client).map_err(|error| match error.is_not_found() {
+        true => Error::Unreachable(explain(error, SHOW_LIVE).to_string()),
+        false => error,
+    })
+}
+
+impl Options {
+    fn format(&self) -> Format {
+        match (self.connection.json, self.strip) {
+            (true, _) => Format::Json,
+            (false, true) => Format::Stripped,
+            (false, false) => Format::Text,
+        }
+    }
+
+    fn live_logs(&self, selection: Selection) -> LiveLogs {
+        let tail = Start::Tail(self.tail.unwrap_or(DEFAULT_TAIL).min(live::MAX_TAIL));
+        LiveLogs::new(selection, self.since.map_or(tail, |ms| Start::Since(time::ago(ms))), self.format())
+    }
+
+    fn search(&self, client: &Client, selection: Selection, text: &str) -> Result<(), Error> {
+        let limit = self.tail.unwrap_or(search::DEFAULT_MATCHES) as usize;
+        if limit == 0 {
+            return Err(Error::Usage("--search finds no lines with --tail 0; give at least 1".to_owned()));
+        }
+        let (since_ms, cursor) = (self.since.map(time::ago), self.cursor.clone());
+        Search { selection, text, since_ms, limit, cursor }.run(client, self.format())
+    }
+}
+
+fn report_if_none(count: usize, what: &str, name: Option<&str>) -> Result<(), Error> {
     if count == 0 {
         let of = name.map_or_else(String::new, |name| format!(" of '{}'", output::clean(name)));
-        output::stderr_line(&format!("No activations{of} found; add --follow to wait for them"));
+        output::stderr_line(&format!("No {what}{of} found; add --follow to wait for them"));
     }
     Ok(())
 }
@@ -71,24 +196,33 @@ fn report_if_none(count: usize, name: Option<&str>) -> Result<(), Error> {
 /// # Errors
 /// If stdout cannot be written.
 pub fn print(activation: &Activation) -> Result<(), Error> {
+    print_record(activation, written_lines(activation), Format::Text)
+}
+
+/// `lines`: those of its logs that are to be printed.
+fn print_record(activation: &Activation, lines: &[String], format: Format) -> Result<(), Error> {
+    let mut texts = lines.iter().map(|line| strip_prefix(line));
+    match format {
+        Format::Json => return print_json(activation),
+        Format::Stripped => return texts.try_for_each(|text| output::line(&output::clean_lines(text))),
+        Format::Text => {}
+    }
     let Activation { activation_id: id, response, start, duration, .. } = activation;
     let outcome = match activation.kind() {
         None if activation.end == 0 => "fired".to_owned(),
         _ => format!("{} in {}", response.status, time::duration(*duration)),
     };
     output::line(&output::bold(&format!("{} {} {id} {outcome}", time::local(*start), activation.path())))?;
-    for line in written_lines(activation) {
-        // The indentation keeps a log line from passing for a heading.
-        output::line(&format!("  {}", output::clean_lines(strip_prefix(line)).replace('\n', "\n  ")))?;
-    }
+    texts.try_for_each(print_indented)?;
     if !response.success && response.result.is_some() {
         output::line(&format!("  result: {}", one_line(activation.result_json())))?;
     }
     Ok(())
 }
 
-fn print_stripped(activation: &Activation) -> Result<(), Error> {
-    written_lines(activation).iter().try_for_each(|line| output::line(&output::clean_lines(strip_prefix(line))))
+/// The indentation keeps a log line from passing for a heading.
+fn print_indented(text: &str) -> Result<(), Error> {
+    output::line(&format!("  {}", output::clean_lines(text).replace('\n', "\n  ")))
 }
 
 pub(crate) fn print_json(activation: &Activation) -> Result<(), Error> {

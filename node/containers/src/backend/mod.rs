@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use protocol::{ActivationId, ByteSize};
 
-use crate::runtime::Endpoint;
+use crate::{logs::LogWatcher, runtime::Endpoint};
 pub use crate::{
     logs::{CollectedLogs, ConcurrentLogs, LogRequest, PendingLogs},
     runtime::connection::{Connection, Loss},
@@ -142,6 +142,10 @@ pub trait Container: Send + Sync {
 
     /// Called before the first request of each activation.
     fn begin_activation(&mut self, _id: ActivationId) {}
+
+    /// Gives `watcher` the log of the activation that begins next, once it can be read while the activation runs.
+    #[doc(hidden)]
+    fn watch_logs(&mut self, _watcher: Arc<dyn LogWatcher>) {}
 
     /// The logs by activation, if the runtime tags its output. They replace [`Container::collect_logs`].
     fn concurrent_logs(&self) -> Option<&Arc<ConcurrentLogs>> {

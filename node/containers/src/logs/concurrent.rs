@@ -9,7 +9,7 @@ use parking_lot::{Mutex, MutexGuard};
 use protocol::{ActivationId, ByteSize};
 use whisp_base::clock;
 
-use super::{CollectedLogs, LogBuffer, LogRequest, Stream, frames::FrameDecoder, pipes::Pipes};
+use super::{CollectedLogs, LogBuffer, LogRequest, LogWatcher, Stream, frames::FrameDecoder, pipes::Pipes};
 
 /// The running activations of one container together keep at most this many times the largest log limit.
 const CAPACITIES_PER_CONTAINER: u64 = 4;
@@ -48,7 +48,8 @@ impl ConcurrentLogs {
     /// Starts the log of `id`. Call it before the activation's first request.
     pub fn begin(&self, id: ActivationId) {
         let buffers = &mut self.read().buffers;
-        let buffer = buffers.startup.take().unwrap_or_else(|| LogBuffer::new(buffers.capacity));
+        let mut buffer = buffers.startup.take().unwrap_or_else(|| LogBuffer::new(buffers.capacity));
+        buffer.unshare();
         buffers.kept += buffer.kept;
         buffers.running.insert(id, buffer);
     }
@@ -67,6 +68,18 @@ impl ConcurrentLogs {
     pub(crate) fn collect_unclaimed(&self, request: LogRequest) -> CollectedLogs {
         let startup = &mut self.read().buffers.startup;
         startup.as_mut().map(|buffer| buffer.collect(request, false, clock::now())).unwrap_or_default()
+    }
+
+    /// Shares the output of a container in which no activation was begun.
+    pub(crate) fn share_unclaimed(&self, watcher: &dyn LogWatcher) {
+        if let Some(startup) = &mut self.state.lock().buffers.startup {
+            startup.share(watcher);
+        }
+    }
+
+    /// Reads the log of `id`, unless it has ended.
+    pub(super) fn with_running<T>(&self, id: ActivationId, read: impl FnOnce(&LogBuffer) -> T) -> Option<T> {
+        self.state.lock().buffers.running.get(&id).map(read)
     }
 
     /// Moves what the pipes hold into the logs.

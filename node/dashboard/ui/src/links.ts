@@ -3,6 +3,7 @@ import { href, type Query } from './router';
 
 export const links = {
   action: (name: string, query?: Query) => href(['actions', ...name.split('/')], query),
+  app: (name: string, query?: Query) => href(['apps', ...name.split('/')], query),
   newAction: (query?: Query) => href(['new-action'], query),
   package: (name: string) => href(['packages', name]),
   activation: (id: string) => href(['activations', id]),

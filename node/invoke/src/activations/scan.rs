@@ -22,6 +22,11 @@ impl Cursor {
     pub fn start_ms(self) -> u64 {
         self.0.0
     }
+
+    #[doc(hidden)]
+    pub fn id(self) -> ActivationId {
+        self.1
+    }
 }
 
 impl fmt::Display for Cursor {

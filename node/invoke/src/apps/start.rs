@@ -34,7 +34,10 @@ pub(crate) async fn start(
             concurrency: action.action.limits.concurrency,
             env: environment(context, work, action)?,
         };
-        let output: OutputSink = Box::new(|_, _| {});
+        let output: OutputSink = match &context.app_logs {
+            Some(logs) => logs.sink(&work.namespace, action),
+            None => Box::new(|_, _| {}),
+        };
         server.start(&launch, output, start_timeout(action)).await
     };
     started.await.map_err(|error| Failure { output: server.last_output(), ..failure(action, error) })?;

@@ -1,5 +1,5 @@
-//! The activations that this node holds in memory, so that they can be listed and stopped: every activation while it
-//! runs, and blocking calls while they wait as well. One call may have several entries.
+//! The activations that this node holds in memory, so that they can be listed, followed and stopped: every activation
+//! while it runs, and blocking calls while they wait as well. One call may have several entries.
 //!
 //! Every call registers here, so the table is split into stripes with a lock each. A stripe is chosen by the random
 //! bits of the root id, which all steps of a flow share.
@@ -15,13 +15,16 @@ use std::{
 
 use parking_lot::Mutex;
 use protocol::{
-    ActivationId, EntityName, NodeId,
+    ActivationId, ByteSize, EntityName, NodeId,
     cancel::{Active, ActiveState, Named},
     command::AcceptedWork,
     flow::Flow,
 };
 use tokio_util::sync::CancellationToken;
+use whisp_containers::logs::{LiveLog, LogWatcher};
 use whisp_entities::resolved::ResolvedAction;
+
+use crate::logs::{RunningLog, Selection};
 
 const STRIPES: usize = 64;
 /// How long a cancelled id is remembered, for work that is between two steps or two nodes when it is cancelled. It
@@ -45,6 +48,7 @@ struct State {
     is_interrupted: bool,
 }
 
+#[derive(Debug)]
 struct Entry {
     namespace: EntityName,
     root: Named,
@@ -54,6 +58,21 @@ struct Entry {
     cancellation: CancellationToken,
     /// The cancellation comes from the node's shutdown, not from a user.
     is_interrupted: AtomicBool,
+    log_limit: ByteSize,
+    /// Set by the container once the log can be read.
+    log: Mutex<Option<Arc<RunningLog>>>,
+}
+
+impl LogWatcher for Entry {
+    fn activation(&self) -> ActivationId {
+        self.current.id
+    }
+
+    fn attach(&self, log: LiveLog) {
+        if self.log_limit.bytes() > 0 {
+            *self.log.lock() = Some(Arc::new(RunningLog::new(self.current.clone(), log, self.log_limit)));
+        }
+    }
 }
 
 impl Entry {
@@ -80,10 +99,11 @@ impl ActiveTable {
     pub fn register(&self, work: &AcceptedWork, flow: Option<&Flow>, action: &ResolvedAction) -> ActiveGuard {
         let current = Named { id: work.activation_id, name: Arc::clone(&action.recorded.filter_name) };
         let outermost = flow.map(|flow| Named::from(flow.outermost()));
-        self.insert(work.namespace.clone(), outermost.unwrap_or_else(|| current.clone()), current)
+        let log_limit = ByteSize::mib(action.action.limits.logs_mb.into());
+        self.insert(work.namespace.clone(), outermost.unwrap_or_else(|| current.clone()), current, log_limit)
     }
 
-    fn insert(&self, namespace: EntityName, root: Named, current: Named) -> ActiveGuard {
+    fn insert(&self, namespace: EntityName, root: Named, current: Named, log_limit: ByteSize) -> ActiveGuard {
         let stripe = self.stripe(root.id);
         let (start_ms, cancellation) = (AtomicU64::new(0), CancellationToken::new());
         let entry = Arc::new(Entry {
@@ -93,6 +113,8 @@ impl ActiveTable {
             start_ms,
             cancellation,
             is_interrupted: AtomicBool::new(false),
+            log_limit,
+            log: Mutex::default(),
         });
         let mut state = stripe.0.lock();
         if state.tombstones.contains_key(&entry.root.id) {
@@ -117,6 +139,23 @@ impl ActiveTable {
         let mut found = Vec::new();
         for stripe in &self.0 {
             found.extend(stripe.0.lock().entries.iter().filter(|entry| entry.namespace == *namespace).map(describe));
+        }
+        found
+    }
+
+    /// The logs of the activations of `namespace` that `selection` names and that started by `started_by_ms`.
+    pub fn logs(&self, namespace: &EntityName, selection: &Selection, started_by_ms: u64) -> Vec<Arc<RunningLog>> {
+        let is_selected = |entry: &&Arc<Entry>| {
+            entry.namespace == *namespace
+                && entry.start_ms.load(Ordering::Relaxed) <= started_by_ms
+                && selection.name.as_deref().is_none_or(|name| *entry.current.name == *name)
+                && selection.activation.is_none_or(|id| entry.current.id == id || entry.root.id == id)
+        };
+        let mut found = Vec::new();
+        for stripe in &self.0 {
+            found.extend(
+                stripe.0.lock().entries.iter().filter(is_selected).filter_map(|entry| entry.log.lock().clone()),
+            );
         }
         found
     }
@@ -153,6 +192,10 @@ impl ActiveGuard {
     /// Marks the activation as running since `now_ms`.
     pub fn start(&self, now_ms: u64) {
         self.entry.start_ms.store(now_ms, Ordering::Relaxed);
+    }
+
+    pub fn log_watcher(&self) -> Arc<dyn LogWatcher> {
+        self.entry.clone()
     }
 
     pub fn is_cancelled(&self) -> bool {
@@ -198,8 +241,8 @@ mod tests {
     fn an_activation_is_listed_in_its_namespace_while_its_guard_lives() {
         let table = ActiveTable::default();
         let states = || table.list(&namespace("a"), NodeId(1)).iter().map(|active| active.state).collect::<Vec<_>>();
-        let _other = table.insert(namespace("b"), named(2), named(2));
-        let guard = table.insert(namespace("a"), named(1), named(1));
+        let _other = table.insert(namespace("b"), named(2), named(2), ByteSize(0));
+        let guard = table.insert(namespace("a"), named(1), named(1), ByteSize(0));
         assert_eq!(states(), [ActiveState::Queued]);
         guard.start(7);
         assert_eq!(states(), [ActiveState::Running { node: NodeId(1), start_ms: Some(7) }]);
@@ -210,7 +253,7 @@ mod tests {
     #[test]
     fn a_cancellation_reaches_later_steps_until_its_tombstone_expires() {
         let (table, now) = (ActiveTable::default(), Instant::now());
-        let step = |root, n| table.insert(namespace("a"), named(root), named(n));
+        let step = |root, n| table.insert(namespace("a"), named(root), named(n), ByteSize(0));
         let (running, unrelated) = (step(1, 2), step(9, 9));
         assert!(table.cancel(named(1).id, now));
         assert!(running.is_cancelled() && step(1, 3).is_cancelled() && !unrelated.is_cancelled());

@@ -201,7 +201,7 @@ impl Invoker {
 
     /// The peers that are live in gossip or have a session. Gossip alone misses a node that is slow or has just
     /// started.
-    async fn live_peers(&self) -> BTreeSet<NodeId> {
+    pub(super) async fn live_peers(&self) -> BTreeSet<NodeId> {
         let groups = &self.0.context.groups;
         let mut nodes: BTreeSet<NodeId> = self.0.context.members.live().iter().map(|member| member.node).collect();
         let meta = groups.store().meta();

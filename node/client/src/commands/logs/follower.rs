@@ -71,37 +71,42 @@ impl Follower {
     ) -> Result<(), Error> {
         let began = Instant::now();
         self.poll(client, &mut visit)?;
-        let mut outage = None;
-        while limit.is_none_or(|limit| began.elapsed() < limit) {
-            thread::sleep(POLL_INTERVAL);
-            match self.poll(client, &mut visit) {
-                Ok(()) => outage = None,
-                Err(error) if is_transient(&error) => {
-                    if outage.is_none() {
-                        output::warning(format_args!("{error}; retrying"));
-                    }
-                    outage = Some(error);
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        outage.map_or(Ok(()), Err)
+        repeat(limit.map(|limit| limit.saturating_sub(began.elapsed())), || self.poll(client, &mut visit))
     }
+}
+
+/// Calls `poll` at intervals until `limit` has passed, or forever. It outlasts an outage of the host.
+pub(super) fn repeat(limit: Option<Duration>, mut poll: impl FnMut() -> Result<(), Error>) -> Result<(), Error> {
+    let (began, mut outage) = (Instant::now(), None);
+    while limit.is_none_or(|limit| began.elapsed() < limit) {
+        thread::sleep(POLL_INTERVAL);
+        match poll() {
+            Ok(()) => outage = None,
+            Err(error) if is_transient(&error) => {
+                if outage.is_none() {
+                    output::warning(format_args!("{error}; retrying"));
+                }
+                outage = Some(error);
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    outage.map_or(Ok(()), Err)
 }
 
 fn is_transient(error: &Error) -> bool {
     matches!(error.root(), Error::Unreachable(_)) || matches!(error.status(), Some(429 | 500..))
 }
 
-/// Calls `visit` for the newest `count` activations, the oldest first, and returns how many were listed.
+/// Calls `visit` for the newest `count` activations, the oldest first.
 pub(super) fn visit_newest(
     client: &Client,
     name: Option<&str>,
     count: usize,
     visit: impl FnMut(&Activation) -> Result<(), Error>,
-) -> Result<usize, Error> {
+) -> Result<(), Error> {
     let keys = Vec::from_iter(window::newest(&Listing { client, name }, &(0..=u64::MAX), count)?);
-    fetch_each(client, &keys, visit, |_| {}).map(|()| keys.len())
+    fetch_each(client, &keys, visit, |_| {})
 }
 
 /// Visits the records of `keys` in order, and calls `done` after each.

@@ -5,6 +5,7 @@ use std::{
     io,
     net::{IpAddr, SocketAddr},
     path::PathBuf,
+    sync::Arc,
     time::Duration,
 };
 
@@ -24,7 +25,7 @@ use super::{
 };
 use crate::{
     backend::{CONNECT_RETRY, CollectedLogs, Connection, Container, LogRequest, Loss},
-    logs::PendingLogs,
+    logs::{LogWatcher, PendingLogs},
     runtime::Endpoint,
 };
 
@@ -252,6 +253,10 @@ impl Container for DockerContainer {
 
     fn detach_logs(&mut self, request: LogRequest) -> Option<PendingLogs> {
         if request.wait_for_sentinels && self.sentinelled { self.logs.detach(request) } else { None }
+    }
+
+    fn watch_logs(&mut self, watcher: Arc<dyn LogWatcher>) {
+        self.logs.watcher = Some(watcher);
     }
 
     async fn drain_logs(&mut self) -> Infallible {

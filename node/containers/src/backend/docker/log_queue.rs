@@ -16,7 +16,7 @@ use tokio::sync::{Semaphore, oneshot};
 use whisp_base::clock;
 
 use super::logs::{End, Logs};
-use crate::logs::{CollectedLogs, LogBuffer, LogRequest, PendingLogs};
+use crate::logs::{CollectedLogs, LogBuffer, LogRequest, LogWatcher, PendingLogs};
 
 /// Activations per container whose logs or records may be outstanding. The next one keeps the container until its
 /// logs have arrived.
@@ -30,6 +30,8 @@ pub(super) struct LogQueue {
     /// Set while the latest collection found its sentinels. Only they can separate logs that arrive together.
     is_delimited: Arc<AtomicBool>,
     permits: Arc<Semaphore>,
+    /// Gets the lines that are drained for the current activation.
+    pub watcher: Option<Arc<dyn LogWatcher>>,
 }
 
 #[derive(Debug)]
@@ -48,6 +50,7 @@ impl LogQueue {
             has_successor: None,
             is_delimited: Arc::default(),
             permits: Arc::new(Semaphore::new(MAX_PENDING)),
+            watcher: None,
         }
     }
 
@@ -71,8 +74,9 @@ impl LogQueue {
 
     /// See [`Logs::drain`].
     pub async fn drain(&mut self) -> Infallible {
+        let watcher = self.watcher.clone();
         match self.reader().await {
-            Some(logs) => logs.drain().await,
+            Some(logs) => logs.drain(watcher.as_deref()).await,
             None => std::future::pending().await,
         }
     }

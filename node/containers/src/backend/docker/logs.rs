@@ -35,13 +35,14 @@ use super::{
 };
 use crate::{
     backend::{CollectedLogs, LogRequest},
-    logs::{LogBuffer, SILENCE, Stream, longest_wait},
+    logs::{LogBuffer, LogWatcher, SILENCE, Stream, longest_wait},
 };
 
 const LOG_TARGET: &str = "node::containers::backend::docker::logs";
 
-/// Delay before reading logs during an activation. Shorter activations cannot fill the files that the engine retains.
-const DRAIN_DELAY: Duration = Duration::from_secs(1);
+/// Delay before reading logs during an activation. Shorter activations cannot fill the files that the engine retains,
+/// and nobody follows them.
+const DRAIN_DELAY: Duration = Duration::from_millis(300);
 
 /// Without sentinels, logs count as complete after this quiet period, since the engine may still be copying lines. The
 /// first value applies if the container will be reused, the second otherwise.
@@ -134,10 +135,13 @@ impl Logs {
     }
 
     /// Reads entries into the buffer forever. Cancel safe: each entry is received and buffered in one step.
-    pub async fn drain(&mut self) -> Infallible {
+    pub async fn drain(&mut self, watcher: Option<&dyn LogWatcher>) -> Infallible {
         time::sleep(DRAIN_DELAY).await;
         while let Some(Ok(entry)) = self.next().await {
             self.take(&entry);
+            if let Some(watcher) = watcher {
+                self.buffer.share(watcher);
+            }
         }
         std::future::pending().await
     }

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     backend::{BinaryCode, CollectedLogs, Connection, Container, CreateError, LogRequest, Loss, PreparedCode},
-    logs::{ConcurrentLogs, Stream},
+    logs::{ConcurrentLogs, LogWatcher, Stream},
     runtime::{Endpoint, archive::Format},
 };
 
@@ -144,6 +144,10 @@ impl Container for ProcessContainer {
 
     async fn discard_logs(&mut self) -> Infallible {
         self.output.discard().await
+    }
+
+    fn watch_logs(&mut self, watcher: Arc<dyn LogWatcher>) {
+        self.output.watcher = Some(watcher);
     }
 
     async fn drain_logs(&mut self) -> Infallible {

@@ -9,7 +9,7 @@ use whisp_base::clock;
 use crate::{
     backend::{CollectedLogs, LogRequest},
     logs::{
-        ConcurrentLogs, LogBuffer, SILENCE, Stream, longest_wait,
+        ConcurrentLogs, LogBuffer, LogWatcher, SILENCE, Stream, longest_wait,
         pipes::{Pipes, Writers},
     },
 };
@@ -33,6 +33,8 @@ pub(super) struct Output {
     /// Bytes read into `logs` since the last collection.
     bytes_read: usize,
     drain_delay: Duration,
+    /// Gets the lines that are drained for the current activation.
+    pub watcher: Option<Arc<dyn LogWatcher>>,
 }
 
 impl Output {
@@ -40,7 +42,7 @@ impl Output {
     pub fn new(capacity: ByteSize) -> io::Result<(Self, Writers)> {
         let (pipes, writers) = Pipes::new()?;
         let (pipes, logs) = (Arc::new(pipes), LogBuffer::new(capacity));
-        Ok((Self { pipes, logs, concurrent: None, bytes_read: 0, drain_delay: DRAIN_DELAY }, writers))
+        Ok((Self { pipes, logs, concurrent: None, bytes_read: 0, drain_delay: DRAIN_DELAY, watcher: None }, writers))
     }
 
     /// Like [`Self::new`], for a launcher that tags its output with activation IDs.
@@ -58,6 +60,11 @@ impl Output {
     pub async fn drain(&mut self) -> Infallible {
         tokio::time::sleep(self.drain_delay).await;
         loop {
+            match (self.watcher.as_deref(), &self.concurrent) {
+                (Some(watcher), Some(concurrent)) => concurrent.share_unclaimed(watcher),
+                (Some(watcher), None) => self.logs.share(watcher),
+                (None, _) => {}
+            }
             if self.pipes.readable().await.is_err() {
                 // No reactor or no descriptors: what the pipes hold is still there for the collection.
                 std::future::pending::<Infallible>().await;

@@ -5,7 +5,9 @@ import { ActionsSection } from '../pages/actions';
 import { ActivationsSection } from '../pages/activations';
 import { ClusterSection } from '../pages/admin';
 import { ApisSection } from '../pages/apis';
+import { AppsSection } from '../pages/apps';
 import { DeadLettersSection } from '../pages/dead-letters';
+import { LogsSection } from '../pages/logs';
 import { OverviewSection } from '../pages/overview';
 import { PackagesSection } from '../pages/packages';
 import { RulesSection, TriggersSection } from '../pages/triggers';
@@ -22,8 +24,10 @@ export interface Section {
 /** In the order of the navigation. */
 export const SECTIONS: Section[] = [
   { paths: [''], label: 'Overview', icon: 'overview', needs: 'key', component: OverviewSection },
+  { paths: ['apps'], label: 'Apps', icon: 'app', needs: 'key', component: AppsSection },
   { paths: ['actions', 'new-action'], label: 'Actions', icon: 'action', needs: 'key', component: ActionsSection },
   { paths: ['activations'], label: 'Activations', icon: 'activation', needs: 'key', component: ActivationsSection },
+  { paths: ['logs'], label: 'Logs', icon: 'logs', needs: 'key', component: LogsSection },
   { paths: ['dead-letters'], label: 'Dead letters', icon: 'alert', needs: 'key', component: DeadLettersSection },
   { paths: ['packages'], label: 'Packages', icon: 'package', needs: 'key', component: PackagesSection },
   { paths: ['triggers'], label: 'Triggers', icon: 'trigger', needs: 'key', component: TriggersSection },

@@ -32,6 +32,7 @@ use crate::{
             platform, sandbox_spec,
         },
     },
+    logs::LogWatcher,
     runtime::Endpoint,
 };
 
@@ -188,6 +189,10 @@ impl Container for ImageContainer {
 
     async fn discard_logs(&mut self) -> Infallible {
         self.output.discard().await
+    }
+
+    fn watch_logs(&mut self, watcher: Arc<dyn LogWatcher>) {
+        self.output.watcher = Some(watcher);
     }
 
     async fn drain_logs(&mut self) -> Infallible {

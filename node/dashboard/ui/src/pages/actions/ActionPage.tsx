@@ -1,4 +1,4 @@
-import { useState } from 'react';
+import { useEffect, useState } from 'react';
 
 import { annotation, textAnnotation } from '../../api/entities';
 import { apiPath, request } from '../../api/http';
@@ -24,14 +24,15 @@ import {
 import { links } from '../../links';
 import { href, navigate } from '../../router';
 import { ActivationList } from '../activations/ActivationList';
+import { AppRecords } from '../apps/AppPage';
 import { Metrics } from '../overview/Metrics';
 import { RangePicker, useStats } from '../overview/range';
 import { Code } from './Code';
 import { useDraft } from './drafts';
 import { Invoke } from './Invoke';
 import { Settings } from './Settings';
-import { isWeb, Traits } from './traits';
-import { Versions } from './Versions';
+import { isApp, isWeb, Traits } from './traits';
+import { ActionVersions } from './Versions';
 
 /** How soon a change by someone else is noticed. */
 const RELOAD_MS = 5000;
@@ -45,6 +46,10 @@ export function ActionPage({ name }: { name: string }) {
   const action = query.data;
   // Through a binding, the API returns the provider's action and refuses to change it.
   const isBound = action !== undefined && `${action.namespace}/${action.name}` !== `${namespace}/${name}`;
+  const hasAppPage = action !== undefined && isApp(action) && !isBound;
+  useEffect(() => {
+    if (hasAppPage) window.location.replace(links.app(name));
+  }, [hasAppPage, name]);
 
   async function remove() {
     await request('DELETE', apiPath('actions', name));
@@ -53,6 +58,7 @@ export function ActionPage({ name }: { name: string }) {
     navigate(href(['actions']));
   }
 
+  if (hasAppPage) return null;
   return (
     <Page
       title={name}
@@ -81,19 +87,23 @@ export function ActionPage({ name }: { name: string }) {
             <Tabs
               label="Action"
               tabs={[
-                {
-                  id: 'code',
-                  label: action.exec.components ? 'Sequence' : 'Code',
-                  content: (
-                    <div className="workbench">
-                      <Code name={name} action={action} isReadOnly={isBound} />
-                      <Invoke name={name} />
-                    </div>
-                  ),
-                },
-                { id: 'activations', label: 'Activations', content: <ActivationList action={name} /> },
-                { id: 'metrics', label: 'Metrics', content: <ActionMetrics name={name} /> },
-                ...(isBound ? [] : [{ id: 'versions', label: 'Versions', content: <Versions name={name} /> }]),
+                ...(isApp(action)
+                  ? [{ id: 'records', label: 'Records', content: <AppRecords name={name} /> }]
+                  : [
+                      {
+                        id: 'code',
+                        label: action.exec.components ? 'Sequence' : 'Code',
+                        content: (
+                          <div className="workbench">
+                            <Code name={name} action={action} isReadOnly={isBound} />
+                            <Invoke name={name} />
+                          </div>
+                        ),
+                      },
+                      { id: 'activations', label: 'Activations', content: <ActivationList action={name} /> },
+                      { id: 'metrics', label: 'Metrics', content: <ActionMetrics name={name} /> },
+                    ]),
+                ...(isBound ? [] : [{ id: 'versions', label: 'Versions', content: <ActionVersions name={name} /> }]),
                 {
                   id: 'settings',
                   label: 'Settings',

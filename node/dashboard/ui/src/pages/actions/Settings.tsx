@@ -5,14 +5,16 @@ import type { Action } from '../../api/types';
 import { Button, Card, Facts, FormDialog, Switch, TextField, toast } from '../../components';
 import { formatDateTime, formatDuration } from '../../format';
 import { KeyValues } from './KeyValues';
-import { isWeb, webAnnotations } from './traits';
+import { isApp, isWeb, webAnnotations } from './traits';
 
 const LIMITS = [
   ['memory', 'Memory (MB)'],
   ['timeout', 'Timeout (ms)'],
   ['logs', 'Logs (MB)'],
-  ['concurrency', 'Activations per container'],
+  ['concurrency', undefined],
 ] as const;
+
+const concurrencyLabel = (action: Action) => `${isApp(action) ? 'Requests' : 'Activations'} per container`;
 
 export function Settings({ name, action, isReadOnly }: { name: string; action: Action; isReadOnly: boolean }) {
   const [isEditing, setEditing] = useState(false);
@@ -25,11 +27,11 @@ export function Settings({ name, action, isReadOnly }: { name: string; action: A
             ['Kind', exec.kind],
             ['Image', exec.image],
             ['Entry point', exec.main],
-            ['Web action', isWeb(action) ? 'Yes' : 'No'],
+            ['Web action', !isApp(action) && (isWeb(action) ? 'Yes' : 'No')],
             ['Memory', `${limits.memory} MB`],
             ['Timeout', formatDuration(limits.timeout)],
             ['Logs', `${limits.logs} MB`],
-            ['Activations per container', limits.concurrency],
+            [concurrencyLabel(action), limits.concurrency],
             ['Version', action.version],
             ['Updated', formatDateTime(action.updated)],
           ]}
@@ -61,7 +63,7 @@ function EditSettings({ name, action, onClose }: { name: string; action: Action;
       {LIMITS.map(([key, label], index) => (
         <TextField
           key={key}
-          label={label}
+          label={label ?? concurrencyLabel(action)}
           inputMode="numeric"
           autoFocus={index === 0}
           value={limits[key] ?? String(action.limits[key])}
@@ -69,7 +71,9 @@ function EditSettings({ name, action, onClose }: { name: string; action: Action;
           validate={(text) => (/^\d{1,9}$/.test(text.trim()) ? undefined : 'Enter a whole number.')}
         />
       ))}
-      <Switch label="Web action, callable without a namespace key" value={web ?? isWeb(action)} onChange={setWeb} />
+      {!isApp(action) && (
+        <Switch label="Web action, callable without a namespace key" value={web ?? isWeb(action)} onChange={setWeb} />
+      )}
     </FormDialog>
   );
 }

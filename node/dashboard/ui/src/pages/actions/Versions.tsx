@@ -1,5 +1,5 @@
 /** An action's history with errors and latency per version, rollback, and the canary's controls. */
-import { useState } from 'react';
+import { useState, type ReactNode } from 'react';
 
 import { apiPath, request } from '../../api/http';
 import { useApi } from '../../api/queries';
@@ -44,19 +44,55 @@ type Dialog = 'keep' | 'split' | 'promote' | 'abort' | Version;
 /** Version numbers can repeat, so requests name the revision. */
 const selector = (version: Version) => `r${version.revision}`;
 
-export function Versions({ name }: { name: string }) {
-  const query = useApi<Version[]>(apiPath('versions', name), { refetchInterval: RELOAD_MS });
-  return <Loaded query={query}>{(versions) => <History name={name} versions={versions} />}</Loaded>;
+interface VersionFigures {
+  version: string;
+  count: number;
+  failures: number;
+  p50?: number | null;
+  p99?: number | null;
 }
 
-function History({ name, versions }: { name: string; versions: Version[] }) {
+interface VersionsProps {
+  name: string;
+  unit: 'invocations' | 'requests';
+  figures?: VersionFigures[];
+  /** Why the figures could not be loaded. */
+  error: Error | null;
+  /** What the figures cover. */
+  children: ReactNode;
+}
+
+/** With the figures of the action's records. */
+export function ActionVersions({ name }: { name: string }) {
   const stats = useStats(name);
+  const counted: VersionStats | undefined = stats.data;
+  const figures = counted?.versions?.map(({ version, activations, failures, duration }) => ({
+    version,
+    count: activations,
+    failures,
+    ...duration,
+  }));
+  return (
+    <Versions name={name} unit="invocations" figures={figures} error={stats.error}>
+      {counted?.truncated && <Notice>Only the newest {formatCount(counted.records)} activations are counted.</Notice>}
+      <div className="row">
+        <RangePicker />
+      </div>
+    </Versions>
+  );
+}
+
+export function Versions(props: VersionsProps) {
+  const query = useApi<Version[]>(apiPath('versions', props.name), { refetchInterval: RELOAD_MS });
+  return <Loaded query={query}>{(versions) => <History {...props} versions={versions} />}</Loaded>;
+}
+
+function History({ name, unit, figures: all, error, children, versions }: VersionsProps & { versions: Version[] }) {
   const [dialog, setDialog] = useState<Dialog>();
   const close = () => setDialog(undefined);
   const [current, ...earlier] = versions;
   const stable = earlier.find((version) => version.stable);
-  const counted: VersionStats | undefined = stats.data;
-  const figures = (row: Version) => counted?.versions?.find(({ version }) => version === row.version);
+  const figures = (row: Version) => all?.find(({ version }) => version === row.version);
   if (!current) return null;
   const isOff = current.keepVersions === 0;
 
@@ -78,10 +114,15 @@ function History({ name, versions }: { name: string; versions: Version[] }) {
       cell: (row) => <code>{row.codeSha256?.slice(0, 8) ?? MISSING}</code>,
     },
     { header: 'Traffic', width: 80, align: 'end', cell: (row) => `${row.weight}%` },
-    { header: 'Runs', width: 80, align: 'end', cell: (row) => formatCount(figures(row)?.activations) },
+    {
+      header: unit === 'requests' ? 'Requests' : 'Runs',
+      width: 96,
+      align: 'end',
+      cell: (row) => formatCount(figures(row)?.count),
+    },
     { header: 'Errors', width: 80, align: 'end', cell: (row) => formatPercent(errorRate(figures(row))) },
-    { header: 'p50', width: 90, align: 'end', cell: (row) => formatDuration(figures(row)?.duration?.p50) },
-    { header: 'p99', width: 90, align: 'end', cell: (row) => formatDuration(figures(row)?.duration?.p99) },
+    { header: 'p50', width: 90, align: 'end', cell: (row) => formatDuration(figures(row)?.p50) },
+    { header: 'p99', width: 90, align: 'end', cell: (row) => formatDuration(figures(row)?.p99) },
     {
       header: 'Roll back',
       hideHeader: true,
@@ -112,7 +153,7 @@ function History({ name, versions }: { name: string; versions: Version[] }) {
             </>
           }
         >
-          A canary sends {current.weight}% of invocations to {current.version} and the rest to {stable.version}.
+          A canary sends {current.weight}% of {unit} to {current.version} and the rest to {stable.version}.
         </Notice>
       )}
       {isOff && (
@@ -120,11 +161,8 @@ function History({ name, versions }: { name: string; versions: Version[] }) {
           History is off, so updates keep no earlier version to roll back to.
         </Notice>
       )}
-      {stats.error && <Notice tone="warning">Errors and latency could not be loaded. {stats.error.message}</Notice>}
-      {counted?.truncated && <Notice>Only the newest {formatCount(counted.records)} activations are counted.</Notice>}
-      <div className="row">
-        <RangePicker />
-      </div>
+      {error && <Notice tone="warning">Errors and latency could not be loaded. {error.message}</Notice>}
+      {children}
       <Card
         title="Versions"
         flush
@@ -140,13 +178,15 @@ function History({ name, versions }: { name: string; versions: Version[] }) {
       {dialog === 'split' && <SplitDialog name={name} current={current} earlier={earlier} onClose={close} />}
       {dialog === 'promote' && (
         <FormDialog title="Promote the canary?" submitLabel="Promote" onSubmit={() => decide(dialog)} onClose={close}>
-          <p>Version {current.version} will receive all invocations.</p>
+          <p>
+            Version {current.version} will receive all {unit}.
+          </p>
           {isOff && <p>History is off, so the stable version will be deleted.</p>}
         </FormDialog>
       )}
       {dialog === 'abort' && (
         <ConfirmDialog title="Abort the canary?" submitLabel="Abort" onSubmit={() => decide(dialog)} onClose={close}>
-          <p>A copy of the stable version will become the current one and receive all invocations.</p>
+          <p>A copy of the stable version will become the current one and receive all {unit}.</p>
         </ConfirmDialog>
       )}
       {typeof dialog === 'object' && <RollbackDialog name={name} target={dialog} onClose={close} />}
@@ -154,8 +194,8 @@ function History({ name, versions }: { name: string; versions: Version[] }) {
   );
 }
 
-function errorRate(figures?: Figures): number | undefined {
-  return figures && figures.failures / figures.activations;
+function errorRate(figures?: VersionFigures): number | undefined {
+  return figures && figures.failures / figures.count;
 }
 
 /** `canary` is the weight of a running canary, which the update must keep. */
@@ -194,7 +234,7 @@ function RollbackDialog({ name, target, onClose }: { name: string; target: Versi
       onSubmit={rollBack}
       onClose={onClose}
     >
-      <p>Its code, parameters, annotations and limits become a new version, which receives all invocations.</p>
+      <p>Its code, parameters, annotations and limits become a new version, which receives all traffic.</p>
       <Switch label="Force, even if it allows more than the current version" value={force} onChange={setForce} />
     </ConfirmDialog>
   );
@@ -220,7 +260,7 @@ function SplitDialog({ name, current, earlier, onClose }: SplitProps) {
     <FormDialog title="Canary" submitLabel="Save" onSubmit={save} onClose={onClose}>
       <TextField
         label="Percentage"
-        description={`The share of invocations that runs version ${current.version}.`}
+        description={`The share of traffic that goes to version ${current.version}.`}
         inputMode="numeric"
         autoFocus
         value={weight}

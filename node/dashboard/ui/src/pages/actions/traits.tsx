@@ -13,6 +13,11 @@ export function isWeb(action: Annotated): boolean {
   return annotation(action, 'web-export') === true;
 }
 
+/** An app takes HTTP requests, and cannot be invoked. */
+export function isApp(action: Annotated): boolean {
+  return annotation(action, 'whisp-app') != null;
+}
+
 /** As `whisp action update --web` sets them. `final` keeps callers from overriding the action's parameters. */
 export function webAnnotations(isOn: boolean): KeyValue[] {
   return [
@@ -25,6 +30,7 @@ export function Traits({ action }: { action: Annotated }) {
   return (
     <>
       <Badge>{kindOf(action)}</Badge> {isWeb(action) && <Badge tone="accent">web</Badge>}{' '}
+      {isApp(action) && <Badge tone="accent">app</Badge>}{' '}
       {Boolean(annotation(action, 'conductor')) && <Badge tone="info">conductor</Badge>}{' '}
       {annotation(action, 'feed') !== undefined && <Badge tone="info">feed</Badge>}
     </>

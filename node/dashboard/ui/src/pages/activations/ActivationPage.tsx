@@ -3,20 +3,7 @@ import { useQuery } from '@tanstack/react-query';
 import { annotation } from '../../api/entities';
 import { apiPath, hasStatus, request } from '../../api/http';
 import type { Activation } from '../../api/types';
-import {
-  Card,
-  Copyable,
-  EmptyState,
-  Facts,
-  JsonView,
-  LinkButton,
-  Loaded,
-  Page,
-  Stat,
-  Stats,
-  Tabs,
-  Time,
-} from '../../components';
+import { Card, Copyable, Facts, JsonView, LinkButton, Loaded, Page, Stat, Stats, Tabs, Time } from '../../components';
 import { formatDateTime, formatDuration, MISSING } from '../../format';
 import { links } from '../../links';
 import { Attempts } from '../dead-letters/letter';
@@ -24,6 +11,7 @@ import { Logs } from './Logs';
 import { entityLink, hasSteps, isTrigger, kindOf, nameOf, StatusBadge, timeAnnotation } from './record';
 import { RuleOutcomes } from './RuleOutcomes';
 import { StreamStats } from '../streams/StreamStats';
+import { Unrecorded } from './Unrecorded';
 import { Waterfall } from './Waterfall';
 
 const QUICK_POLLS = 10;
@@ -89,12 +77,7 @@ export function ActivationPage({ id }: { id: string }) {
               ]}
             />
           ) : (
-            <Card>
-              <EmptyState icon="activation" title="There is no record with this ID">
-                If the activation is still running, it appears here when it ends. Otherwise its record has expired or
-                was not stored.
-              </EmptyState>
-            </Card>
+            <Unrecorded id={id} />
           )
         }
       </Loaded>

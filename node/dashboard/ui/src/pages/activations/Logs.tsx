@@ -1,4 +1,4 @@
-import { useMemo, useState } from 'react';
+import { useMemo, useState, type ReactNode } from 'react';
 
 import { matcher } from '../../api/entities';
 import { Button, CopyButton, SearchField } from '../../components';
@@ -10,6 +10,7 @@ const MAX_LINE_CHARACTERS = 10_000;
 /** Fewer lines are read faster than filtered. */
 const MIN_LINES_TO_FILTER = 20;
 const LINE = /^(\d{4}-\S+)\s+(stdout|stderr): ?/;
+const LINE_CLASSES: Record<string, string> = { stderr: 'log-line stderr', whisp: 'log-line note' };
 
 interface LogLine {
   stamp: string;
@@ -79,16 +80,18 @@ function shorten(spans: Span[]): { shown: Span[]; omitted: number } {
   return { shown, omitted: Math.max(0, -room) };
 }
 
-function Line({ line: { stamp, stream, spans } }: { line: LogLine }) {
+/** `origin` is shown between the time and the text. */
+export function Line({ line: { stamp, stream, spans }, origin }: { line: Omit<LogLine, 'plain'>; origin?: ReactNode }) {
   const ms = Date.parse(stamp);
   const { shown, omitted } = shorten(spans);
   return (
-    <div className={stream === 'stderr' ? 'log-line stderr' : 'log-line'}>
+    <div className={LINE_CLASSES[stream] ?? 'log-line'}>
       {!Number.isNaN(ms) && (
         <span className="log-time" title={`${stamp} ${stream}`}>
           {formatTime(ms)}.{String(ms % 1000).padStart(3, '0')}
         </span>
       )}
+      {origin}
       {stream === 'stderr' && <span className="visually-hidden">stderr:</span>}
       <span className="log-text">
         {shown.map(({ text, style }, index) => (

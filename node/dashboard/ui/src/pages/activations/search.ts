@@ -40,7 +40,7 @@ export function useActivationSearch(filters: Filters, isLive: boolean) {
   return { search, dropOlder };
 }
 
-function useDebounced(value: string): string {
+export function useDebounced(value: string): string {
   const [settled, setSettled] = useState(value);
   useEffect(() => {
     const timer = setTimeout(() => setSettled(value), TYPING_PAUSE_MS);

@@ -1,0 +1,85 @@
+//! A line of `livelogs` or `logsearch`, and the ways to print it.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{DEFAULT_NAMESPACE, Error, Route, commands::activation::time, output};
+
+/// The stream of the lines in which a node reports missing output.
+const NOTE_STREAM: &str = "whisp";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Format {
+    Text,
+    /// Only what the action or app wrote.
+    Stripped,
+    Json,
+}
+
+/// Which lines of the key's namespace to read.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Selection {
+    /// `[package/]name`.
+    pub name: Option<String>,
+    pub only_apps: bool,
+}
+
+impl Selection {
+    pub fn route(&self, resource: &str) -> Route {
+        let route = Route::new(["namespaces", DEFAULT_NAMESPACE, resource]);
+        let route = self.name.iter().fold(route, |route, name| route.query("name", name));
+        if self.only_apps { route.query("source", "apps") } else { route }
+    }
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Line {
+    time: String,
+    stream: String,
+    pub text: String,
+    pub name: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    node: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub activation_id: Option<String>,
+}
+
+impl Line {
+    /// Whether a node wrote it, and not the action or app.
+    pub fn is_note(&self) -> bool {
+        self.stream == NOTE_STREAM
+    }
+
+    pub fn local_time(&self) -> String {
+        let unix_ms = self.time.parse::<jiff::Timestamp>().map_or(0, |time| time.as_millisecond());
+        time::local(unix_ms.try_into().unwrap_or(0))
+    }
+
+    /// Prints it on one line. As text, that begins with its time and its origin.
+    pub fn print(&self, format: Format) -> Result<(), Error> {
+        let text = output::clean_lines(&self.text).replace('\n', "\\n");
+        match format {
+            Format::Json => output::line(&super::one_line(&serde_json::to_string(self).expect("all keys are strings"))),
+            _ if self.is_note() => {
+                output::warning(format_args!("{}: {}", self.name, self.text));
+                Ok(())
+            }
+            Format::Stripped => output::line(&text),
+            Format::Text => {
+                let origin = self.activation_id.as_deref().or(self.node.as_deref()).unwrap_or_default();
+                let prefix = format!("{} {} {origin} |", self.local_time(), self.name);
+                output::line(&format!("{} {text}", output::bold(&prefix)))
+            }
+        }
+    }
+}
+
+/// Explains the 404 of a host that lacks the routes.
+pub(super) fn explain(error: Error, what: &str) -> Error {
+    if error.is_not_found() {
+        return Error::Failed(format!("This host cannot {what}; it is OpenWhisk or an older Whisp"));
+    }
+    error.context(format!("Unable to {what}"))
+}

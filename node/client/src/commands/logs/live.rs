@@ -1,0 +1,154 @@
+//! Prints the output of apps and of running activations, and leaves it out of the records that follow.
+
+use std::{
+    collections::BTreeMap,
+    hash::{DefaultHasher, Hash, Hasher},
+};
+
+use serde::Deserialize;
+
+use super::{
+    Activation,
+    line::{Format, Line, Selection},
+    print_record, written_lines,
+};
+use crate::{Client, Error, commands::activation::record::strip_prefix, output};
+
+/// The most lines of apps that a host returns as a tail.
+pub(super) const MAX_TAIL: u32 = 1000;
+/// Activations whose printed lines are remembered until their record arrives, which it may never do.
+const MAX_REMEMBERED: usize = 100_000;
+
+/// Where the lines of apps begin. Those of running activations always begin with the first.
+#[derive(Debug, Clone)]
+pub(super) enum Start {
+    Tail(u32),
+    /// Milliseconds since the epoch.
+    Since(u64),
+    Cursor(String),
+}
+
+#[derive(Deserialize)]
+struct Page {
+    lines: Vec<Line>,
+    warnings: Vec<String>,
+    cursor: String,
+    more: bool,
+}
+
+/// The first lines of an activation, which were printed while it ran.
+#[derive(Debug, Default)]
+struct Printed {
+    count: usize,
+    texts: DefaultHasher,
+}
+
+/// Follows the lines of the key's namespace that are not in records yet, or never will be.
+#[derive(Debug)]
+#[doc(hidden)]
+pub struct LiveLogs {
+    selection: Selection,
+    start: Start,
+    format: Format,
+    /// By activation ID.
+    printed: BTreeMap<String, Printed>,
+    /// The activation whose heading the last line is under.
+    heading: Option<String>,
+    /// Those of the previous page, which are not repeated.
+    warnings: Vec<String>,
+    /// Lines so far.
+    pub(super) count: usize,
+}
+
+impl LiveLogs {
+    /// Prints what apps write from now on, as text.
+    pub fn from_now() -> Self {
+        Self::new(Selection::default(), Start::Since(crate::commands::activation::time::ago(0)), Format::Text)
+    }
+
+    pub(super) fn new(selection: Selection, start: Start, format: Format) -> Self {
+        Self { selection, start, format, printed: BTreeMap::new(), heading: None, warnings: Vec::new(), count: 0 }
+    }
+
+    /// Prints the new lines.
+    ///
+    /// # Errors
+    /// Those of requests and of stdout. The next call prints what this one did not get.
+    pub fn poll(&mut self, client: &Client) -> Result<(), Error> {
+        loop {
+            let route = self.selection.route("livelogs");
+            let page: Page = client.get_as(&match &self.start {
+                Start::Tail(count) => route.query("tail", count),
+                Start::Since(unix_ms) => route.query("since", unix_ms),
+                Start::Cursor(cursor) => route.query("cursor", cursor),
+            })?;
+            page.warnings.iter().filter(|warning| !self.warnings.contains(warning)).for_each(output::warning);
+            (self.warnings, self.start) = (page.warnings, Start::Cursor(page.cursor));
+            page.lines.iter().try_for_each(|line| self.print_line(line))?;
+            if !page.more {
+                return Ok(());
+            }
+        }
+    }
+
+    fn print_line(&mut self, line: &Line) -> Result<(), Error> {
+        self.count += 1;
+        let previous = self.heading.take();
+        let Some(id) = line.activation_id.as_ref().filter(|_| !line.is_note()) else { return line.print(self.format) };
+        self.remember(id, &line.text);
+        if self.format != Format::Text {
+            return line.print(self.format);
+        }
+        if previous.as_ref() != Some(id) {
+            output::line(&output::bold(&format!("{} {} {id} running", line.local_time(), line.name)))?;
+        }
+        self.heading = Some(id.clone());
+        super::print_indented(&line.text)
+    }
+
+    fn remember(&mut self, id: &str, text: &str) {
+        if self.printed.len() == MAX_REMEMBERED && !self.printed.contains_key(id) {
+            self.printed.pop_first();
+        }
+        let printed = self.printed.entry(id.to_owned()).or_default();
+        printed.count += 1;
+        text.hash(&mut printed.texts);
+    }
+
+    /// Prints `activation` without the lines that were printed while it ran. In JSON, the record is whole.
+    ///
+    /// # Errors
+    /// If stdout cannot be written.
+    pub fn print(&mut self, activation: &Activation) -> Result<(), Error> {
+        self.heading = None;
+        print_record(activation, self.take_unprinted(activation), self.format)
+    }
+
+    fn take_unprinted<'a>(&mut self, activation: &'a Activation) -> &'a [String] {
+        let (lines, printed) =
+            (written_lines(activation), self.printed.remove(&activation.activation_id).unwrap_or_default());
+        let Some((first, rest)) = lines.split_at_checked(printed.count) else { return lines };
+        // The record begins otherwise if the activation moved to another container, or was lost with its node.
+        let mut texts = DefaultHasher::new();
+        first.iter().for_each(|line| strip_prefix(line).hash(&mut texts));
+        if texts.finish() == printed.texts.finish() { rest } else { lines }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_omits_only_the_lines_that_were_printed() {
+        let mut activation = Activation::default();
+        (activation.activation_id, activation.end) = ("a".to_owned(), 1);
+        activation.logs = ["one", " two", "three"].map(|text| format!("2026-01-02T03:04:05Z stdout: {text}")).into();
+        for (printed, left) in [(&[][..], 3), (&["one", " two"], 1), (&["one", "other"], 3), (&["one"; 4], 3)] {
+            let mut live = LiveLogs::from_now();
+            printed.iter().for_each(|text| live.remember("a", text));
+            live.remember("b", "one");
+            assert_eq!(live.take_unprinted(&activation), &activation.logs[3 - left..], "{printed:?}");
+        }
+    }
+}

@@ -1,0 +1,20 @@
+/** Stands in for a record that does not exist, and shows the logs if its activation is running. */
+import { Card, EmptyState } from '../../components';
+import { useLiveLogs } from '../logs/api';
+import { LiveLines } from '../logs/LogPanel';
+
+export function Unrecorded({ id }: { id: string }) {
+  const live = useLiveLogs({ activation: id }, true);
+  const lines = live.data?.lines ?? [];
+  const empty = (
+    <EmptyState icon="activation" title="There is no record with this ID">
+      If the activation is still running, its logs appear here as it writes them, and its result when it ends. Otherwise
+      its record has expired or was not stored.
+    </EmptyState>
+  );
+  return (
+    <Card title={lines.length > 0 ? 'Logs so far' : undefined} flush>
+      <LiveLines live={live} showsNames={lines.some((line) => line.activationId !== id)} empty={empty} />
+    </Card>
+  );
+}

@@ -1,0 +1,100 @@
+import { matcher } from '../../api/entities';
+import { apiPath } from '../../api/http';
+import { refresh, useApi } from '../../api/queries';
+import {
+  Badge,
+  Card,
+  Command,
+  EmptyState,
+  IconButton,
+  Loaded,
+  Page,
+  SearchField,
+  Table,
+  Time,
+  type Column,
+} from '../../components';
+import { plural } from '../../format';
+import { links } from '../../links';
+import { useQueryParam } from '../../router';
+import type { App, BoundHost } from './api';
+import { HostLink, HostTable } from './Hosts';
+
+const COLUMNS: Column<App>[] = [
+  { header: 'Name', narrowWidth: 80, cell: ({ name }) => name, sortBy: ({ name }) => name },
+  {
+    header: 'URL',
+    narrowWidth: 140,
+    cell: ({ url }) => (url ? <HostLink url={url} /> : <span className="muted">No host</span>),
+  },
+  {
+    header: 'Form',
+    width: 110,
+    narrowWidth: 84,
+    cell: ({ form }) => <Badge>{form}</Badge>,
+    sortBy: ({ form }) => form,
+  },
+  { header: 'Version', width: 100, align: 'end', secondary: true, cell: ({ version }) => version },
+  {
+    header: 'Updated',
+    width: 130,
+    align: 'end',
+    secondary: true,
+    cell: ({ updated }) => <Time ms={updated} />,
+    sortBy: ({ updated }) => updated,
+  },
+];
+
+export function AppList() {
+  const list = useApi<App[]>(apiPath('apps'));
+  const [search, setSearch] = useQueryParam('q');
+  const matches = matcher(search);
+  return (
+    <Page title="Apps" description="Web servers and static sites, each on its own host name.">
+      <Card flush>
+        <Loaded query={list}>
+          {(apps) =>
+            apps.length === 0 ? (
+              <EmptyState icon="app" title="No apps yet" action={<Command>whisp app deploy shop</Command>}>
+                Run this in the folder of a web project, such as Express, FastAPI or a static site. It prints the URL.
+              </EmptyState>
+            ) : (
+              <>
+                <div className="toolbar">
+                  <SearchField label="Search apps" value={search} onChange={setSearch} />
+                  <span className="hint push" role="status">
+                    {plural(apps.length, 'app')}
+                  </span>
+                  <IconButton icon="refresh" label="Reload" onPress={refresh} isPending={list.isFetching} />
+                </div>
+                <Table
+                  label="Apps"
+                  columns={COLUMNS}
+                  rows={apps.filter(({ name, url }) => matches(`${name} ${url ?? ''}`))}
+                  rowKey={({ name }) => name}
+                  rowHref={({ name }) => links.app(name)}
+                  empty={<EmptyState title="No apps match" />}
+                />
+              </>
+            )
+          }
+        </Loaded>
+      </Card>
+      {list.data && <OtherHosts apps={list.data} />}
+    </Page>
+  );
+}
+
+/** A host outlives its app, and no other page would show it. */
+function OtherHosts({ apps }: { apps: App[] }) {
+  const query = useApi<BoundHost[]>(apiPath('hosts'));
+  const names = new Set(apps.map(({ name }) => name));
+  const others = (hosts: BoundHost[]) => hosts.filter(({ action }) => !names.has(action));
+  if (!query.error && others(query.data ?? []).length === 0) return null;
+  return (
+    <Card title="Other hosts" flush>
+      <Loaded query={query}>{(hosts) => <HostTable label="Other hosts" hosts={others(hosts)} />}</Loaded>
+      <div className="card-footer">Their app was deleted, is not deployed yet, or is in a package binding.</div>
+    </Card>
+  );
+}

@@ -1,0 +1,119 @@
+/** The host names of an app. */
+import { useState } from 'react';
+
+import { apiPath, request } from '../../api/http';
+import { useApi } from '../../api/queries';
+import {
+  Button,
+  Card,
+  ConfirmDialog,
+  FormDialog,
+  IconButton,
+  Notice,
+  Table,
+  TextField,
+  toast,
+  type Column,
+} from '../../components';
+import type { App, BoundHost, Host } from './api';
+
+export function HostLink({ url }: { url: string }) {
+  return (
+    <a className="mono truncate" href={url} target="_blank" rel="noreferrer">
+      {url}
+    </a>
+  );
+}
+
+export function Hosts({ app }: { app: App }) {
+  const [isAdding, setAdding] = useState(false);
+  const [warnings, setWarnings] = useState<string[]>([]);
+  const add = (
+    <Button icon="plus" onPress={() => setAdding(true)}>
+      Add host
+    </Button>
+  );
+  return (
+    <Card title="Hosts" flush actions={add}>
+      {warnings.length > 0 && (
+        <Notice tone="warning" action={<Button onPress={() => setWarnings([])}>Dismiss</Button>}>
+          {warnings.join(' ')}
+        </Notice>
+      )}
+      {app.hosts.length > 0 ? (
+        <HostTable label="Hosts" hosts={app.hosts} />
+      ) : (
+        <p className="card-note">The app has no URL until you add a host.</p>
+      )}
+      {isAdding && <AddHost name={app.name} onAdded={setWarnings} onClose={() => setAdding(false)} />}
+    </Card>
+  );
+}
+
+export function HostTable({ label, hosts }: { label: string; hosts: Host[] }) {
+  const [chosen, choose] = useState<Host>();
+  const columns: Column<Host>[] = [
+    { header: 'Host', secondary: true, cell: ({ host }) => host },
+    { header: 'URL', cell: ({ url }) => <HostLink url={url} /> },
+    {
+      header: 'Remove',
+      hideHeader: true,
+      width: 64,
+      align: 'end',
+      cell: (row) => <IconButton icon="trash" label={`Remove ${row.host}`} onPress={() => choose(row)} />,
+    },
+  ];
+  async function remove({ host }: Host) {
+    await request('DELETE', apiPath('hosts', host));
+    toast(`Removed ${host}`);
+  }
+  return (
+    <>
+      <Table label={label} columns={columns} rows={hosts} rowKey={({ host }) => host} />
+      {chosen && (
+        <ConfirmDialog
+          title={`Remove ${chosen.host}?`}
+          submitLabel="Remove host"
+          onSubmit={() => remove(chosen)}
+          onClose={() => choose(undefined)}
+        >
+          <p>
+            {chosen.url} stops serving the app.
+            {!chosen.host.includes('.') && ' Any namespace can then claim the name.'}
+          </p>
+        </ConfirmDialog>
+      )}
+    </>
+  );
+}
+
+interface AddHostProps {
+  name: string;
+  onAdded: (warnings: string[]) => void;
+  onClose: () => void;
+}
+
+function AddHost({ name, onAdded, onClose }: AddHostProps) {
+  const [text, setText] = useState('');
+  const host = text.trim().toLowerCase();
+  const bound = useApi<BoundHost[]>(apiPath('hosts')).data?.find((other) => other.host === host);
+  const isMove = bound !== undefined && bound.action !== name;
+  async function save() {
+    const added = await request<{ warnings?: string[] }>('PUT', apiPath('hosts', host), { body: { action: name } });
+    onAdded(added.warnings ?? []);
+    toast(`Added ${host}`);
+  }
+  return (
+    <FormDialog title="Add a host" submitLabel={isMove ? 'Move host' : 'Add'} onSubmit={save} onClose={onClose}>
+      <TextField
+        label="Host"
+        description="A label under the cluster's domain for apps, such as shop, or a domain granted to this namespace."
+        autoFocus
+        value={text}
+        onChange={setText}
+        validate={() => (/^[^\s/:]+$/.test(host) ? undefined : 'Enter a name without http://, a port or a path.')}
+      />
+      {isMove && <Notice tone="warning">This host serves {bound.action}, which would lose it.</Notice>}
+    </FormDialog>
+  );
+}

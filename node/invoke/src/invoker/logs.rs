@@ -1,0 +1,213 @@
+//! Follows and searches a namespace's logs on all nodes. Each node holds only what ran on it.
+
+use std::{cmp::Reverse, time::Duration};
+
+use futures_util::future::join_all;
+use protocol::{
+    EntityName, NodeId,
+    peer::{Lane, PeerCall},
+};
+use serde::{Deserialize, Serialize};
+use whisp_base::{clock, task};
+use whisp_transport::peers::PeerError;
+
+use super::Invoker;
+use crate::logs::{Gathered, Line, LiveCursor, Position, Scan, Scanned, Selection};
+
+const FOLLOW_TIMEOUT: Duration = Duration::from_secs(2);
+/// Includes the wait for other searches.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
+/// A shorter activation appears in one piece, with its record.
+const MIN_AGE_MS: u64 = 300;
+
+/// Asks a node for the lines that follow a position.
+#[derive(Clone, Serialize, Deserialize)]
+struct FollowLogs {
+    namespace: EntityName,
+    selection: Selection,
+    after: Position,
+    /// Asks for this many of the apps' newest lines instead.
+    tail: Option<usize>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Followed {
+    lines: Vec<Line>,
+    position: Position,
+    has_more: bool,
+    warnings: Vec<String>,
+}
+
+impl PeerCall for FollowLogs {
+    const ID: u16 = 220;
+    const LANE: Lane = Lane::Invocations;
+    type Answer = Result<Followed, String>;
+}
+
+#[derive(Serialize, Deserialize)]
+struct SearchLogs(Scan);
+
+impl PeerCall for SearchLogs {
+    const ID: u16 = 221;
+    const LANE: Lane = Lane::Invocations;
+    type Answer = Result<Scanned, String>;
+}
+
+impl Invoker {
+    /// The lines that follow `cursor`, which it advances, and whether more are waiting. With `tail`, the apps' lines are
+    /// the newest instead. Apps come first, by time; then each activation's lines in their order.
+    #[doc(hidden)]
+    pub async fn follow_logs(
+        &self,
+        namespace: &EntityName,
+        selection: &Selection,
+        cursor: &mut LiveCursor,
+        tail: Option<usize>,
+    ) -> (Gathered, bool) {
+        let call = |node| FollowLogs {
+            namespace: namespace.clone(),
+            selection: selection.clone(),
+            after: cursor.position(node),
+            tail,
+        };
+        let (mut gathered, answers) = self.gather(FOLLOW_TIMEOUT, call, Self::follow_here).await;
+        let mut has_more = false;
+        for (node, name, followed) in answers {
+            cursor.advance(node, followed.position);
+            has_more |= followed.has_more;
+            add(&mut gathered, &name, followed.lines, followed.warnings);
+        }
+        gathered.lines.sort_by_key(|(_, line)| line.stamp().unwrap_or(u64::MAX));
+        let of_apps = gathered.lines.partition_point(|(_, line)| line.stamp().is_some());
+        gathered.lines.drain(..of_apps.saturating_sub(tail.unwrap_or(of_apps)));
+        (gathered, has_more)
+    }
+
+    /// Apps' lines that contain `text`, which is in lower case, and whose stamps are in `stamps`: the newest first, and
+    /// at most `limit` of each node. Also returns the stamp at which to continue, if not all were searched.
+    #[doc(hidden)]
+    pub async fn search_app_logs(
+        &self,
+        namespace: &EntityName,
+        name: Option<&str>,
+        text: &str,
+        stamps: std::ops::RangeInclusive<u64>,
+        limit: usize,
+    ) -> (Gathered, Option<u64>) {
+        let (namespace, name, (from, upto)) = (namespace.to_string(), name.map(str::to_owned), stamps.into_inner());
+        let scan = Scan { namespace, name, from, upto, newest_first: true, text: text.to_owned(), limit };
+        let (mut gathered, answers) =
+            self.gather(SEARCH_TIMEOUT, |_| SearchLogs(scan.clone()), Self::search_here).await;
+        let unread = answers.iter().filter_map(|(_, _, scanned)| scanned.unread).max();
+        for (_, name, scanned) in answers {
+            add(&mut gathered, &name, scanned.lines, scanned.warnings);
+        }
+        gathered.lines.retain(|(_, line)| line.stamp() > unread);
+        gathered.lines.sort_by_key(|(_, line)| Reverse(line.stamp()));
+        (gathered, unread)
+    }
+
+    /// Asks every member of the cluster. Returns the answers with their nodes, and reports the nodes that gave none.
+    async fn gather<C: PeerCall<Answer = Result<T, String>>, T, F: Future<Output = C::Answer>>(
+        &self,
+        timeout: Duration,
+        call: impl Fn(NodeId) -> C,
+        here: impl Fn(Self, C) -> F,
+    ) -> (Gathered, Vec<(NodeId, String, T)>) {
+        let (groups, live) = (&self.0.context.groups, self.live_peers().await);
+        let (mut gathered, mut answers) = (Gathered::default(), Vec::new());
+        let mut members = groups.node_table().map(|table| table.value.0).unwrap_or_else(|error| {
+            gathered.warnings.push(format!("The list of nodes cannot be read: {error}."));
+            Vec::new()
+        });
+        members.retain(|member| !member.removed);
+        let ask = async |node| {
+            let silent = "did not answer".to_owned();
+            let answer = if node == groups.node() {
+                tokio::time::timeout(timeout, here(self.clone(), call(node))).await.map_err(|_| silent)
+            } else if live.contains(&node) {
+                groups.peers().call(node, &call(node), timeout).await.map_err(|error| match error {
+                    PeerError::Unserved(_) => "is starting or runs an older version".to_owned(),
+                    _ => silent,
+                })
+            } else {
+                // Waiting for a dead node would delay every poll.
+                Err("is down".to_owned())
+            };
+            answer?.map_err(|error| format!("cannot read its logs ({error})"))
+        };
+        let outcomes = join_all(members.iter().map(|member| ask(member.node))).await;
+        for (member, outcome) in members.into_iter().zip(outcomes) {
+            match outcome {
+                Ok(answer) => answers.push((member.node, member.name, answer)),
+                Err(reason) => {
+                    gathered.warnings.push(format!("Node '{}' {reason}, so its lines are missing.", member.name));
+                    gathered.missing_nodes.push(member.name);
+                }
+            }
+        }
+        (gathered, answers)
+    }
+
+    async fn follow_here(self, call: FollowLogs) -> Result<Followed, String> {
+        let FollowLogs { namespace, selection, after, tail } = call;
+        let mut followed = Followed { lines: Vec::new(), position: after, has_more: false, warnings: Vec::new() };
+        if selection.apps {
+            let scan = Scan {
+                namespace: namespace.to_string(),
+                name: selection.name.clone(),
+                from: if tail.is_some() { 0 } else { after.apps.saturating_add(1) },
+                upto: u64::MAX,
+                newest_first: tail.is_some(),
+                text: String::new(),
+                limit: tail.unwrap_or(usize::MAX),
+            };
+            let Scanned { lines, unread, written, warnings } = self.clone().search_here(SearchLogs(scan)).await?;
+            (followed.lines, followed.warnings, followed.has_more) =
+                (lines, warnings, tail.is_none() && unread.is_some());
+            followed.position.apps = match tail {
+                Some(_) => written,
+                None => unread.map_or(written.max(after.apps), |unread| unread - 1),
+            };
+        }
+        if selection.activations {
+            let read = task::blocking(move || {
+                let (context, started_by) = (&self.0.context, clock::unix_ms().saturating_sub(MIN_AGE_MS));
+                context.running_logs.read(after.activations, || context.active.logs(&namespace, &selection, started_by))
+            });
+            let (lines, position, has_more) = read.await.map_err(|error| error.to_string())?;
+            followed.lines.extend(lines);
+            followed.position.activations = position;
+            followed.has_more |= has_more;
+        }
+        Ok(followed)
+    }
+
+    async fn search_here(self, call: SearchLogs) -> Result<Scanned, String> {
+        let Some(logs) = &self.0.context.app_logs else { return Ok(Scanned::default()) };
+        logs.scan(call.0).await.map_err(|error| error.to_string())
+    }
+
+    /// Registers the handlers for other nodes' readers.
+    #[doc(hidden)]
+    pub fn serve_logs(&self) {
+        let (peers, runtime) = (self.0.context.groups.peers(), &self.0.context.background);
+        let invoker = self.clone();
+        peers.serve(runtime, move |_, call: FollowLogs| invoker.clone().follow_here(call));
+        let invoker = self.clone();
+        peers.serve(runtime, move |_, call: SearchLogs| invoker.clone().search_here(call));
+    }
+
+    /// Writes the last output of apps, after their containers have ended.
+    #[doc(hidden)]
+    pub async fn flush_logs(&self) {
+        if let Some(logs) = &self.0.context.app_logs {
+            logs.flush(self.0.context.space().was_short()).await;
+        }
+    }
+}
+
+fn add(gathered: &mut Gathered, node: &str, lines: Vec<Line>, warnings: Vec<String>) {
+    gathered.lines.extend(lines.into_iter().map(|line| (node.to_owned(), line)));
+    gathered.warnings.extend(warnings.iter().map(|warning| format!("Node '{node}' {warning}.")));
+}

@@ -1,0 +1,112 @@
+//! `…/livelogs` and `…/logsearch`: the output of the caller's apps and activations, line by line. Not in OpenWhisk.
+
+pub(super) mod search;
+
+use actix_web::HttpResponse;
+use protocol::{ActivationId, EntityName};
+use serde::Serialize;
+use whisp_base::clock;
+use whisp_invoke::logs::{Gathered, LiveCursor, MAX_LINES, Origin, Selection};
+
+use super::{
+    activations::activation_query,
+    error::ApiError,
+    extract::{Call, Query},
+    respond,
+};
+
+/// The default of `tail` and `limit`.
+const DEFAULT_LINES: usize = 100;
+
+/// What both responses have.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Lines<'a> {
+    lines: Vec<LineDocument<'a>>,
+    missing_nodes: &'a [String],
+    warnings: &'a [String],
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct LineDocument<'a> {
+    time: &'a str,
+    stream: &'a str,
+    text: &'a str,
+    name: &'a str,
+    /// Empty for a line of a record.
+    #[serde(skip_serializing_if = "str::is_empty")]
+    node: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    activation_id: Option<ActivationId>,
+}
+
+impl<'a> Lines<'a> {
+    fn new(gathered: &'a Gathered) -> Self {
+        let lines = gathered.lines.iter().map(|(node, line)| {
+            let (version, activation_id) = match &line.origin {
+                Origin::App { version, .. } => (Some(version.as_str()), None),
+                Origin::Activation(id) => (None, Some(*id)),
+            };
+            let (time, stream, text, name) = (&line.time, &line.stream, &line.text, &line.name);
+            LineDocument { time, stream, text, name, node, version, activation_id }
+        });
+        Self { lines: lines.collect(), missing_nodes: &gathered.missing_nodes, warnings: &gathered.warnings }
+    }
+}
+
+/// `GET …/livelogs?name=&source=&activation=&tail=&since=&cursor=`: 200 · 400 · 403 not the caller's.
+pub(super) async fn follow(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
+    #[derive(Serialize)]
+    struct Document<'a> {
+        #[serde(flatten)]
+        lines: Lines<'a>,
+        cursor: String,
+        more: bool,
+    }
+    call.must_own(&namespace, &namespace)?;
+    let (query, which) = (&call.query, activation_query(&call.query)?);
+    let ((apps, activations), activation) = (sources(query)?, query.parsed("activation", "an activation ID")?);
+    if activation.is_some() && !activations {
+        return Err(ApiError::query("activation", "it cannot be combined with source=apps"));
+    }
+    let selection = Selection { name: which.name, apps: apps && activation.is_none(), activations, activation };
+    let cursor = query.parsed("cursor", "the `cursor` of an earlier response")?;
+    let (mut cursor, tail) = match (cursor, which.since_ms, line_count(query, "tail", 0)?) {
+        (Some(cursor), None, None) => (cursor, None),
+        (None, Some(since_ms), None) => (LiveCursor::since(since_ms), None),
+        (None, None, tail) => (LiveCursor::since(clock::unix_ms()), Some(tail.unwrap_or(DEFAULT_LINES))),
+        _ => return Err(ApiError::bad_request("Give only one of `cursor`, `since` and `tail`.")),
+    };
+    let (gathered, more) = call.state.invoker.follow_logs(&namespace, &selection, &mut cursor, tail).await;
+    answer(call, &Document { lines: Lines::new(&gathered), cursor: cursor.to_string(), more }).await
+}
+
+/// Responds with `document`, which counts towards the memory for bodies while a slow client reads it.
+async fn answer(call: &Call, document: &impl Serialize) -> Result<HttpResponse, ApiError> {
+    let text = serde_json::to_string(document).map_err(respond::json_error)?;
+    let permit = call.bodies.reserve(&call.caller.namespace, text.len() as u64).await?;
+    Ok(respond::large_json(text, permit))
+}
+
+/// Whether the request asks for the lines of apps, and for those of activations.
+fn sources(query: &Query) -> Result<(bool, bool), ApiError> {
+    match query.get("source") {
+        None => Ok((true, true)),
+        Some("apps") => Ok((true, false)),
+        Some("activations") => Ok((false, true)),
+        Some(_) => Err(ApiError::query("source", "it must be apps or activations")),
+    }
+}
+
+fn line_count(query: &Query, name: &str, least: usize) -> Result<Option<usize>, ApiError> {
+    let expected = format!("a number from {least} to {MAX_LINES}");
+    match query.parsed(name, &expected)? {
+        Some(count) if !(least..=MAX_LINES).contains(&count) => {
+            Err(ApiError::query(name, format!("it must be {expected}")))
+        }
+        count => Ok(count),
+    }
+}
