@@ -73,11 +73,8 @@ def load_application(entry: str, parameters: tuple[str, ...]) -> Any:
 def load(module: str, attribute: str) -> Any:
     if not all(module.split(".")):
         raise EntryError(f"'{module}' is not the name of a module.")
-    # As a last resort, a module in a subfolder finds its neighbours as it would as a script.
-    folder = os.path.join(os.getcwd(), *module.split(".")[:-1])
-    if folder not in sys.path and not os.path.isfile(os.path.join(folder, "__init__.py")):
-        sys.path.append(folder)
     try:
+        search_subfolder(module)
         found = importlib.import_module(module)
     except ModuleNotFoundError as error:
         if not f"{module}.".startswith(f"{error.name}."):
@@ -88,6 +85,20 @@ def load(module: str, attribute: str) -> Any:
             raise EntryError(f"the module '{module}' has no attribute '{attribute}'.")
         found = getattr(found, name)
     return found
+
+
+def search_subfolder(module: str) -> None:
+    """As a last resort, lets `src.main` or `src.shop.main` import what is in `src`, if that is no regular package."""
+    folders: list[str] = []
+    for name in module.split(".")[:-1]:
+        path = os.path.join(*folders, name)
+        if not os.path.isdir(path) or os.path.isfile(os.path.join(path, "__init__.py")):
+            break
+        folders.append(name)
+    if folders:
+        # First, or `app/app.py` would take the place of its folder.
+        importlib.import_module(".".join(folders))
+        sys.path.append(os.path.abspath(os.path.join(*folders)))
 
 
 def accepts(function: Any, count: int) -> bool:

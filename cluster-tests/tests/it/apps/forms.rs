@@ -154,6 +154,15 @@ fn lambda_handlers_get_function_url_events() {
 }
 
 #[test]
+fn a_python_entry_in_a_subfolder_finds_its_neighbours() {
+    let (node, _) = start("");
+    let code = "import near\nfrom . import near as relative\ndef handler(event, context): return [near.n, relative.n]";
+    let files = Zip::default().file("app/app.py", 0o644, code).file("app/near.py", 0o644, "n = 1");
+    let nested = definition(PYTHON, files, json!({ "form": "lambda", "entry": "app.app.handler" }));
+    assert_eq!(serve(&node, "nested", &nested).json("/"), json!([1, 1]));
+}
+
+#[test]
 fn a_wrong_entry_fails_the_rollout_with_its_cause() {
     let (_node, api) = start("");
     for (number, (kind, form, entry, cause)) in [
