@@ -3,6 +3,8 @@
 mod cluster;
 mod files;
 mod forms;
+mod gateway;
+mod hosts;
 mod http;
 mod lifecycle;
 pub mod logs;

@@ -8,17 +8,17 @@ mod manage;
 mod names;
 pub(crate) mod stored;
 
-use std::sync::Arc;
+use std::{collections::HashSet, sync::Arc};
 
 use protocol::{EntityName, FullyQualifiedName};
 
-pub(crate) use self::manage::retire_all;
+pub(crate) use self::manage::{not_finalized, retire_all};
 pub use self::{
     manage::{HostError, list, release},
     names::{DEFAULT_APPS_DOMAIN, HostNames, parse_apps_domain},
     stored::Claim,
 };
-use crate::Gateway;
+use crate::{Definition, Gateway};
 
 /// What serves a host name that is reserved for apps.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,6 +56,12 @@ impl Gateway {
         self.0.table.app_at(host, names)
     }
 
+    /// Whether any namespace may claim `host` as a label while it is free.
+    pub fn is_claimable(&self, host: &str) -> bool {
+        let names = &self.0.names;
+        names.label_of(host).is_some() && !names.is_own(host) && self.domain_owner(host).is_none()
+    }
+
     pub fn host_names(&self) -> &HostNames {
         &self.0.names
     }
@@ -63,5 +69,26 @@ impl Gateway {
     /// The labels and domains that lead to actions of `namespace`, sorted.
     pub fn hosts(&self, namespace: &EntityName) -> Vec<(String, Arc<FullyQualifiedName>)> {
         self.0.table.hosts(namespace)
+    }
+
+    /// A warning for each host name through which callers can avoid the policies of an API of `namespace`, if
+    /// `is_selected` for the host and the API's base path.
+    pub fn bypass_warnings(&self, namespace: &EntityName, is_selected: impl Fn(&str, &str) -> bool) -> Vec<String> {
+        let (hosts, mut warnings) = (self.hosts(namespace), Vec::new());
+        for api in self.apis(namespace) {
+            let Definition { base_path, operations, .. } = &api.definition;
+            let restricted = operations.iter().filter(|operation| operation.policy.restricts());
+            let guarded: HashSet<_> = restricted.filter_map(|it| Some(&it.backend.as_ref()?.action)).collect();
+            let open =
+                hosts.iter().filter(|(host, action)| guarded.contains(&**action) && is_selected(host, base_path));
+            warnings.extend(open.map(|(host, action)| {
+                format!(
+                    "The policies of the API {base_path} do not apply to {}, where anyone can reach the app /{action}. \
+                     To close that way, run `whisp app host remove {host}`.",
+                    self.0.names.full_name(host)
+                )
+            }));
+        }
+        warnings
     }
 }

@@ -43,4 +43,8 @@ pub use self::{
     usage::Recorder,
 };
 #[doc(hidden)]
-pub use self::{hosts::AppHost, preview::preview, swagger::import::normalize};
+pub use self::{
+    hosts::AppHost,
+    preview::preview,
+    swagger::{ANY, ANY_KEY, import::normalize},
+};

@@ -7,7 +7,7 @@ use protocol::{
     command::{Condition, MetaKey, MetaTxn},
     document::Document,
     identity::Identity,
-    level::Feature,
+    level::{Feature, FeatureLevel},
 };
 use serde_json::Value;
 use tokio::sync::OwnedMutexGuard;
@@ -288,7 +288,10 @@ impl StoredApis {
 
     /// Validates `swagger` and stores it under its base path.
     fn put(&self, gateway: &Gateway, swagger: &Value) -> Result<MetaTxn, GatewayError> {
-        let (json, Definition { base_path, title, segments, .. }) = storable(swagger, &self.namespace)?;
+        let (json, Definition { base_path, title, segments, needs_level_3, .. }) = storable(swagger, &self.namespace)?;
+        if needs_level_3 && !gateway.0.groups.has_level(FeatureLevel::APPLICATIONS) {
+            return Err(hosts::not_finalized("The method ANY and greedy paths", &gateway.0.groups).into());
+        }
         let key = api_key(&self.namespace, &base_path);
         let old = self.entries.iter().find(|(other, _)| *other == key).map(|(_, stored)| &stored.value);
         let api = StoredApi {

@@ -78,6 +78,14 @@ pub struct OperationPolicy {
     limits: Vec<rate::Limit>,
 }
 
+impl OperationPolicy {
+    /// Whether it can reject a request.
+    pub(crate) fn restricts(&self) -> bool {
+        let is_open = |required: &Requirement| required.key.is_none() && required.token.is_none();
+        !self.limits.is_empty() || !(self.requirements.is_empty() || self.requirements.iter().any(is_open))
+    }
+}
+
 /// Credentials that a request must present together.
 #[derive(Debug, Default)]
 struct Requirement {

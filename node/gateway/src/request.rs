@@ -72,7 +72,7 @@ fn endpoint(apidoc: &Value, response_type: &str, namespace: &EntityName, origin:
     }
     let endpoint = Endpoint {
         path: path.to_owned(),
-        method: swagger::method(text(apidoc, "gatewayMethod")?)?,
+        method: swagger::operation_method(text(apidoc, "gatewayMethod")?)?,
         parameters: apidoc["pathParameters"].clone(),
         // Some clients put the wrong package into `backendUrl`.
         action: action_name(text(action, "namespace")?, text(action, "name")?)?.resolved_in(namespace),

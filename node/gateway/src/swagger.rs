@@ -4,6 +4,7 @@
 //! - `paths`: base paths and path templates.
 //! - `assembly`: the steps in `x-ibm-configuration`, which name each operation's action.
 //! - `target`: web action URLs.
+//! - `spellings`: paths that an app may read as another operation's.
 //! - `cors`: the CORS setting.
 //! - `edit`: adding and removing single operations.
 //!
@@ -15,6 +16,7 @@ pub(crate) mod edit;
 pub(crate) mod import;
 mod openapi;
 pub(crate) mod paths;
+mod spellings;
 pub(crate) mod target;
 #[cfg(test)]
 mod tests;
@@ -24,7 +26,7 @@ use std::{collections::HashSet, sync::Arc};
 use protocol::EntityName;
 use serde_json::{Map, Value};
 
-use self::assembly::Assembly;
+use self::{assembly::Assembly, spellings::Spellings};
 pub use self::{
     cors::Cors,
     target::{Backend, ResponseType},
@@ -40,6 +42,12 @@ const MAX_OPERATIONS: usize = 2000;
 const MAX_TITLE_BYTES: usize = 512;
 /// The methods that an operation can have, in the order of OpenWhisk's CORS header.
 pub const METHODS: [&str; 7] = ["GET", "POST", "PUT", "DELETE", "PATCH", "HEAD", "OPTIONS"];
+/// The method of an operation that serves every method without an operation of its own.
+pub const ANY: &str = "ANY";
+/// The key of such an operation in a stored path. Swagger has none, and earlier releases stored AWS's without serving it.
+pub const ANY_KEY: &str = "x-whisp-any-method";
+/// What an imported document may write instead.
+pub(crate) const ANY_ALIASES: [&str; 2] = ["x-amazon-apigateway-any-method", "any"];
 /// The names of the gateway's section of a document. OpenWhisk writes the second.
 const CONFIGURATION: [&str; 2] = ["x-gateway-configuration", "x-ibm-configuration"];
 
@@ -53,15 +61,19 @@ pub struct Definition {
     pub operations: Vec<Operation>,
     /// The path segments of all operations; `/` counts as one.
     pub segments: u32,
+    /// Whether it has what releases below feature level 3 would ignore or refuse.
+    pub(crate) needs_level_3: bool,
     /// Indexes into `operations`.
     pub(crate) router: Router<Vec<usize>>,
+    /// `None` if all operations have the same policy.
+    spellings: Option<Spellings>,
 }
 
 /// A method of a path.
 pub struct Operation {
     /// Method and path template, as in `GET /books/{id}`.
     pub name: Arc<str>,
-    /// One of [`METHODS`].
+    /// One of [`METHODS`], or `ANY`.
     pub method: &'static str,
     /// `None` if the document names no action, which OpenWhisk allows.
     pub backend: Option<Backend>,
@@ -84,14 +96,16 @@ impl Definition {
             policy: ApiPolicy::parse(swagger).map_err(|error| error.to_string())?,
             operations: Vec::new(),
             segments: 0,
+            needs_level_3: false,
             router: Router::default(),
+            spellings: None,
         };
-        let mut ids = HashSet::new();
+        let (mut ids, mut routes, mut greedy) = (HashSet::new(), Vec::new(), Vec::new());
         for (path, item) in object(&swagger["paths"], "paths")?.iter().filter(|(path, _)| !is_extension(path)) {
             let template = paths::template(path)?;
             let operations = object(item, &format!("The path '{path}'"))?;
             for (verb, operation) in operations.iter().filter(|(name, _)| is_operation(name)) {
-                let method = method(verb)?;
+                let method = operation_method(verb)?;
                 object(operation, &format!("The operation '{method} {path}'"))?;
                 let id = operation["operationId"].as_str().unwrap_or_default();
                 if !ids.insert(id) && assembly.has_case(id) {
@@ -99,11 +113,36 @@ impl Definition {
                 }
                 let backend = assembly.backend(id, &operation["x-openwhisk"])?;
                 check_parameters(swagger, path, &template, operation, backend.as_ref())?;
+                let rest = paths::greedy_parameter(&template);
+                definition.needs_level_3 |=
+                    method == ANY || rest.is_some_and(|name| !is_declared(swagger, path, operation, name));
+                routes.push((template.clone(), definition.operations.len()));
+                if method == ANY && rest.is_some() {
+                    greedy.push((template[..template.len() - 1].to_vec(), definition.operations.len()));
+                }
                 let (name, policy) = (format!("{method} {path}").into(), definition.policy.operation(path, verb));
                 definition.add(&template, Operation { name, method, backend, policy })?;
             }
         }
+        // Whoever routes everything below a path means its root too, as for an app's home page.
+        for (parent, index) in greedy {
+            let indexes = definition.router.entry(&parent);
+            if indexes.is_empty() {
+                indexes.push(index);
+                routes.push((parent, index));
+            }
+        }
+        if definition.operations.windows(2).any(|pair| !Arc::ptr_eq(&pair[0].policy, &pair[1].policy)) {
+            definition.spellings = Some(Spellings::new(&routes));
+        }
         Ok(definition)
+    }
+
+    /// Whether an app could take `path`, which is below the base path and has `matched`, for another operation's.
+    #[doc(hidden)]
+    pub fn is_ambiguous(&self, path: &str, matched: &Operation) -> bool {
+        let is_matched = |index: usize| self.operations[index].name == matched.name;
+        self.spellings.as_ref().is_some_and(|spellings| !spellings.agree(path, is_matched))
     }
 
     fn add(&mut self, template: &[Segment], operation: Operation) -> Result<(), String> {
@@ -171,12 +210,8 @@ fn check_parameters(
                 operation["operationId"].as_str().unwrap_or_default()
             ));
         }
-        let lists = [&swagger["paths"][path]["parameters"], &operation["parameters"]];
-        let mut declared = lists.into_iter().filter_map(Value::as_array).flatten().map(|parameter| {
-            let reference = parameter["$ref"].as_str().and_then(|reference| reference.strip_prefix('#'));
-            reference.and_then(|pointer| swagger.pointer(pointer)).unwrap_or(parameter)
-        });
-        if !declared.any(|parameter| parameter["name"] == name.as_str()) {
+        // AWS declares `{proxy+}` as `proxy`, or not at all.
+        if paths::greedy_parameter(template) != Some(name) && !is_declared(swagger, path, operation, name) {
             return Err(format!(
                 "The parameter '{name}' defined in path '{path}' does not match any of the parameters defined for \
                  the path in the swagger file."
@@ -186,8 +221,22 @@ fn check_parameters(
     Ok(())
 }
 
+fn is_declared(swagger: &Value, path: &str, operation: &Value, name: &str) -> bool {
+    let lists = [&swagger["paths"][path]["parameters"], &operation["parameters"]];
+    let mut declared = lists.into_iter().filter_map(Value::as_array).flatten().map(|parameter| {
+        let reference = parameter["$ref"].as_str().and_then(|reference| reference.strip_prefix('#'));
+        reference.and_then(|pointer| swagger.pointer(pointer)).unwrap_or(parameter)
+    });
+    declared.any(|parameter| parameter["name"] == name)
+}
+
+/// The method of the operation that `verb`, an argument or a key of a path, names.
+pub(crate) fn operation_method(verb: &str) -> Result<&'static str, String> {
+    if verb == ANY_KEY || verb.eq_ignore_ascii_case(ANY) { Ok(ANY) } else { method(verb) }
+}
+
 /// The element of [`METHODS`] that `verb` names in any case.
-pub(crate) fn method(verb: &str) -> Result<&'static str, String> {
+fn method(verb: &str) -> Result<&'static str, String> {
     let found = METHODS.into_iter().find(|method| method.eq_ignore_ascii_case(verb));
     found.ok_or_else(|| gateway_refusal(&format!("Resource verb '{}' not supported.", verb.to_lowercase())))
 }
@@ -204,7 +253,7 @@ fn is_extension(name: &str) -> bool {
 
 /// Whether a member of a path is meant as an operation.
 fn is_operation(name: &str) -> bool {
-    name != "parameters" && !is_extension(name)
+    name == ANY_KEY || (name != "parameters" && !is_extension(name))
 }
 
 fn object<'a>(value: &'a Value, what: &str) -> Result<&'a Map<String, Value>, String> {

@@ -22,7 +22,7 @@ use crate::{
     hosts::{AppHost, Claim, HostNames, Route, stored::CLAIMS},
     policy::ApiId,
     stored::{StoredApi, split_key},
-    swagger::{Definition, Operation, paths::MAX_SEGMENTS},
+    swagger::{ANY, Definition, Operation, paths::MAX_SEGMENTS},
 };
 
 const LOG_TARGET: &str = "node::gateway::table";
@@ -119,10 +119,13 @@ impl RoutingTable {
             }
         }
         let (api, operations) = best?;
-        let has_method = |index: &usize| api.definition.operations[*index].method == method;
+        let with_method = |operations: &[usize], method: &str| {
+            operations.iter().copied().find(|index| api.definition.operations[*index].method == method)
+        };
         Some(Resolution {
             api: Arc::clone(api),
-            found: operations.map(|operations| operations.iter().copied().find(has_method)),
+            found: operations
+                .map(|operations| with_method(operations, method).or_else(|| with_method(operations, ANY))),
             rest: raw().take(best_length.unwrap_or(0)).map(|segment| 1 + segment.len()).sum(),
         })
     }

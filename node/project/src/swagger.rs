@@ -1,10 +1,11 @@
 //! Reads the operations of a gateway's Swagger documents, and moves such documents between hosts and namespaces.
 
 use serde_json::Value;
+use whisp_gateway::{ANY, ANY_KEY};
 
 use crate::project::{DEFAULT_PACKAGE, in_package, route_name};
 
-pub(crate) const METHODS: [&str; 7] = ["GET", "POST", "PUT", "DELETE", "PATCH", "HEAD", "OPTIONS"];
+pub(crate) const METHODS: [&str; 8] = ["GET", "POST", "PUT", "DELETE", "PATCH", "HEAD", "OPTIONS", ANY];
 const WEB_PREFIX: &str = "/api/v1/web/";
 
 pub(crate) struct Operation<'a> {
@@ -20,6 +21,7 @@ pub(crate) fn operations(document: &Value) -> impl Iterator<Item = Operation<'_>
     let base_path = document["basePath"].as_str().unwrap_or_default();
     document["paths"].as_object().into_iter().flatten().flat_map(move |(path, item)| {
         let members = item.as_object().into_iter().flatten();
+        let members = members.map(|(key, body)| (if key == ANY_KEY { ANY } else { key.as_str() }, body));
         members.filter(|(method, _)| METHODS.contains(&method.to_uppercase().as_str())).map(move |(method, body)| {
             Operation { name: route_name(method, base_path, path), path, method, body, document }
         })

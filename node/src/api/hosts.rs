@@ -51,7 +51,7 @@ async fn put(call: &Call, gateway: &Gateway, host: &str, body: &mut Body) -> Res
     let turn = gateway.turn(&call.caller).await.map_err(HostError::from)?;
     let host = gateway.bind_host(turn, host, action.clone()).await?;
     let (name, mut shown) = (gateway.host_names().full_name(&host), shown(call, gateway, &host, &action));
-    let mut warnings = Vec::new();
+    let mut warnings = gateway.bypass_warnings(&call.caller.namespace, |other, _| other == host);
     if api_domains.contains(&name) && gateway.has_apis(call.caller.namespace.as_str()) {
         warnings.push(format!(
             "{name} now serves only the app {}. The namespace's APIs, which it served before, remain under /api/{}/ on \

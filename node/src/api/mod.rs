@@ -157,8 +157,10 @@ async fn answer_as(
         Err(ApiError::uri_too_long())
     } else if let Some(token) = tls::challenge_token(&request) {
         Box::pin(tls::answer_challenge(token, &state)).await
-    } else if let Some(host) = apps::claims(&request, &state) {
-        return Box::pin(apps::answer(&request, host, body, &state, &transaction)).await;
+    } else if let Some(claim) = apps::claims(&request, &state)
+        && let Some(response) = Box::pin(apps::answer(&request, claim, body, &state, &transaction)).await
+    {
+        return response;
     } else if let Some((route, admin)) = remote_admin::route(&request, &state) {
         return Box::pin(remote_admin::answer(&request, route, admin, None, body, &transaction)).await;
     } else if let Some(claim) = gateway::claims(&request, &state)

@@ -20,7 +20,7 @@ use crate::{Connection, Error, Method, output};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Route a path and method to a web action, or import a Swagger file
+    /// Route a path and method to a web action or an app, or import a Swagger file
     Create(create::Arguments),
     /// Print the Swagger document of an API
     Get(Get),

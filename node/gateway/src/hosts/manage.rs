@@ -145,7 +145,7 @@ pub(crate) fn retire_all(groups: &Groups, namespace: &EntityName, txn: &mut Meta
     })
 }
 
-fn not_finalized(what: &str, groups: &Groups) -> String {
+pub(crate) fn not_finalized(what: &str, groups: &Groups) -> String {
     format!(
         "{what} need feature level {}, but the cluster is at level {}. Upgrade every node, then run `whisp cluster \
          finalize`.",

@@ -11,8 +11,8 @@ use serde_json::Value;
 
 use self::{limits::DeclaredLimit, security::Definitions};
 use super::{ApiPolicy, OperationPolicy, PolicyError, Requirement, rate::Limit};
+use crate::swagger::operation_method;
 
-const METHODS: [&str; 7] = ["get", "put", "post", "delete", "patch", "head", "options"];
 const POLICY_FIELDS: [&str; 3] = ["security", limits::FIELDS[0], limits::FIELDS[1]];
 
 impl ApiPolicy {
@@ -83,7 +83,7 @@ fn operations<'a>(swagger: &'a Value, definitions: &Definitions) -> Result<Vec<O
         }
         for (method, operation) in item.as_object().into_iter().flatten() {
             let method = method.to_ascii_lowercase();
-            if !METHODS.contains(&method.as_str()) {
+            if operation_method(&method).is_err() {
                 continue;
             }
             let requirements = field(operation, "security").map(|security| definitions.requirements(security));

@@ -8,10 +8,10 @@ use protocol::FullyQualifiedName;
 use serde_json::{Map, Value, json};
 
 use super::{
-    CONFIGURATION, Definition, Operation, ResponseType,
+    ANY, ANY_KEY, CONFIGURATION, Definition, Operation, ResponseType,
     assembly::{HEADER_PREFIX, SWITCH},
     import::add_slashes,
-    is_operation,
+    is_operation, operation_method,
     target::{REQUEST_PATH, WEB_PREFIX},
 };
 
@@ -45,7 +45,8 @@ pub(crate) fn add(swagger: &mut Value, endpoint: &Endpoint) {
     let Endpoint { path, method, action, response_type, .. } = endpoint;
     let path = &stored_path(swagger, path);
     let (verb, mut operation) = take(swagger, path, method).unwrap_or_else(|| {
-        (method.to_lowercase(), json!({ "responses": { "default": { "description": "Default response" } } }))
+        let verb = if *method == ANY { ANY_KEY.to_owned() } else { method.to_lowercase() };
+        (verb, json!({ "responses": { "default": { "description": "Default response" } } }))
     });
     let id = new_id(&mut taken_ids(swagger), method, path);
     let url = action_url(&endpoint.origin, action, *response_type);
@@ -84,7 +85,7 @@ pub(crate) fn complete(swagger: &mut Value, definition: &Definition, origin: &st
     for Operation { name, method, backend, .. } in &definition.operations {
         let (Some(backend), path) = (backend, &name[method.len() + 1..]) else { continue };
         let mut item = swagger["paths"][path].as_object_mut().into_iter().flatten();
-        let Some((_, operation)) = item.find(|(verb, _)| verb.eq_ignore_ascii_case(method)) else { continue };
+        let Some((_, operation)) = item.find(|(key, _)| is_key_of(key, method)) else { continue };
         if is_blank(&operation["operationId"]) {
             operation["operationId"] = json!(new_id(&mut taken, method, path));
         }
@@ -146,7 +147,7 @@ fn stored_path(swagger: &mut Value, path: &str) -> String {
 /// Removes an operation and its case. Returns its key in the path, and its value.
 fn take(swagger: &mut Value, path: &str, verb: &str) -> Option<(String, Value)> {
     let item = swagger.get_mut("paths")?.get_mut(path).filter(|_| !super::is_extension(path))?.as_object_mut()?;
-    let key = item.keys().find(|key| is_operation(key) && key.eq_ignore_ascii_case(verb))?.clone();
+    let key = item.keys().find(|key| is_key_of(key, verb))?.clone();
     let operation = item.remove(&key)?;
     let pointer = format!("/{}/assembly/execute", configuration_name(swagger));
     for step in swagger.pointer_mut(&pointer).and_then(Value::as_array_mut).into_iter().flatten() {
@@ -160,6 +161,11 @@ fn take(swagger: &mut Value, path: &str, verb: &str) -> Option<(String, Value)> 
         });
     }
     Some((key, operation))
+}
+
+/// Whether the member `key` of a path is the operation that `verb` names.
+fn is_key_of(key: &str, verb: &str) -> bool {
+    operation_method(key).is_ok_and(|method| operation_method(verb) == Ok(method))
 }
 
 /// `get` and `/a/{id}` give `getAId`.

@@ -3,12 +3,12 @@
 use protocol::EntityName;
 use serde_json::Value;
 
-use super::{Definition, edit, is_extension, openapi};
+use super::{ANY_ALIASES, ANY_KEY, Definition, edit, is_extension, openapi};
 
 /// Leaves room for the envelope of `getApi` within the 128 levels to which clients parse.
 const MAX_DEPTH: usize = 120;
 
-/// `document` as Swagger 2.0 whose paths begin with a slash. It may be OpenAPI 3.
+/// `document` as Swagger 2.0 whose paths begin with a slash and spell `ANY` alike. It may be OpenAPI 3.
 ///
 /// # Errors
 /// The text for the document's author.
@@ -19,7 +19,22 @@ pub fn normalize(document: Value) -> Result<Value, String> {
         return Err(format!("The document is nested more than {MAX_DEPTH} levels deep."));
     }
     add_slashes(&mut swagger)?;
+    rename_any(&mut swagger)?;
     Ok(swagger)
+}
+
+fn rename_any(swagger: &mut Value) -> Result<(), String> {
+    let paths = swagger.get_mut("paths").and_then(Value::as_object_mut).into_iter().flatten();
+    for (path, item) in paths.filter(|(path, _)| !is_extension(path)) {
+        let Some(item) = item.as_object_mut() else { continue };
+        let is_alias = |key: &&String| ANY_ALIASES.iter().any(|alias| alias.eq_ignore_ascii_case(key));
+        for alias in item.keys().filter(is_alias).cloned().collect::<Vec<_>>() {
+            if item.remove(&alias).and_then(|operation| item.insert(ANY_KEY.to_owned(), operation)).is_some() {
+                return Err(format!("The path '{path}' has several operations for any method. Keep one of them."));
+            }
+        }
+    }
+    Ok(())
 }
 
 fn depth(value: &Value) -> usize {

@@ -20,7 +20,7 @@ use std::collections::{HashMap, HashSet};
 
 use serde_json::{Map, Value, json};
 
-use super::{is_extension, object};
+use super::{ANY_ALIASES, ANY_KEY, is_extension, object};
 use crate::policy::ApiPolicy;
 
 type Object = Map<String, Value>;
@@ -50,7 +50,8 @@ const COMPONENTS: &[&str] = &[
     "pathItems",
 ];
 const PATH: [&str; 4] = ["summary", "description", "servers", "parameters"];
-const VERBS: [&str; 8] = ["get", "put", "post", "delete", "options", "head", "patch", "trace"];
+const VERBS: [&str; 11] =
+    ["get", "put", "post", "delete", "options", "head", "patch", "trace", ANY_KEY, ANY_ALIASES[0], ANY_ALIASES[1]];
 /// The members of an operation that both formats have, and the others.
 const OPERATION: [&[&str]; 2] = [
     &["tags", "summary", "description", "externalDocs", "operationId", "deprecated", "security"],
@@ -190,7 +191,10 @@ fn known_members<'a>(value: &'a Value, what: &str, known: &[&str]) -> Result<&'a
         "basePath" | "host" | "schemes" => "Write 'servers' with a 'url' instead".to_owned(),
         "securityDefinitions" => "Write 'components.securitySchemes' instead".to_owned(),
         "definitions" => "Write 'components.schemas' instead".to_owned(),
-        _ => format!("Use {}, or a name that begins with x-", known.join(", ")),
+        _ => {
+            let standard: Vec<_> = known.iter().copied().filter(|name| !is_extension(name) && *name != "any").collect();
+            format!("Use {}, or a name that begins with x-", standard.join(", "))
+        }
     };
     Err(format!("{what} cannot have the member '{name}' in OpenAPI 3. {next_step}."))
 }

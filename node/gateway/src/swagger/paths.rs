@@ -41,6 +41,14 @@ pub(crate) fn template(path: &str) -> Result<Vec<Segment>, String> {
     segments.map_err(|reason| format!("The path '{}' {reason}.", path.escape_debug()))
 }
 
+/// The name of a final parameter such as `{proxy+}`. It routes like any other, since every path matches longer requests.
+pub(crate) fn greedy_parameter(template: &[Segment]) -> Option<&String> {
+    match template.last()? {
+        Segment::Parameter(name) if name.len() > 1 && name.ends_with('+') => Some(name),
+        _ => None,
+    }
+}
+
 fn segment(text: &str) -> Result<Segment, &'static str> {
     if text.contains(|character: char| character.is_control() || matches!(character, '?' | '#')) {
         return Err("contains '?', '#' or a control character");

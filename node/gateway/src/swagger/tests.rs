@@ -220,3 +220,84 @@ fn whatever_compiles_can_be_edited() {
     }
     assert!(edited > 50, "{edited}");
 }
+
+#[test]
+fn any_has_one_stored_spelling_and_keeps_its_policy() {
+    let operation = json!({ "x-openwhisk": { "url": "/api/v1/web/_/default/app" }, "security": [{ "key": [] }] });
+    let schemes = json!({ "key": { "type": "apiKey", "in": "header", "name": "x-key" } });
+    for key in [ANY_KEY, "x-amazon-apigateway-any-method", "any"] {
+        let paths = json!({ "/{proxy+}": { key: operation } });
+        for document in [
+            json!({ "basePath": "/", "info": {}, "paths": paths, "securityDefinitions": schemes, "security": [] }),
+            json!({ "openapi": "3.0.1", "info": {}, "paths": paths, "components": { "securitySchemes": schemes } }),
+        ] {
+            let mut swagger = import::normalize(document).unwrap();
+            let definition = import::prepare(&mut swagger, &EntityName::new("me").unwrap(), "").unwrap();
+            assert!(definition.needs_level_3 && definition.operations[0].policy.restricts(), "{swagger}");
+            assert_eq!(summary(&swagger), ["ANY /{proxy+} me/app []"]);
+            assert_eq!(swagger["paths"]["/{proxy+}"][ANY_KEY]["x-openwhisk"]["action"], "app");
+
+            edit::add(&mut swagger, &endpoint(ANY, "/{proxy+}", "/me/other", Value::Null));
+            assert_eq!(summary(&swagger), ["ANY /{proxy+} me/other []"]);
+            assert!(compile(&swagger).unwrap().operations[0].policy.restricts());
+            edit::remove(&mut swagger, "/{proxy+}", Some("any")).unwrap();
+            assert_eq!(swagger["paths"], json!({}));
+        }
+    }
+    let twice = json!({ "paths": { "/a": { "ANY": {}, ANY_KEY: {} } } });
+    assert!(import::normalize(twice).unwrap_err().contains("several operations for any method"));
+}
+
+#[test]
+fn documents_of_earlier_releases_keep_their_meaning() {
+    let get = json!({ "parameters": [{ "name": "proxy+", "in": "path" }] });
+    let paths = json!({ "/a/{proxy+}": { "get": get, "x-amazon-apigateway-any-method": { "security": 1 } } });
+    let mut swagger = json!({ "basePath": "/", "info": {}, "paths": paths });
+    let definition = compile(&swagger).unwrap();
+    assert!(!definition.needs_level_3 && definition.router.find(&["a"]).is_none());
+    assert_eq!(summary(&swagger), ["GET /a/{proxy+}"]);
+
+    swagger["paths"]["/a/{proxy+}"]["get"]["parameters"][0]["name"] = json!("proxy");
+    assert!(compile(&swagger).unwrap().needs_level_3);
+}
+
+#[test]
+fn a_greedy_any_also_serves_its_parent_unless_that_has_operations() {
+    let operations = [(ANY, "/{all+}"), (ANY, "/a/{all+}"), (ANY, "/b/{all+}"), ("GET", "/b")];
+    let definition = compile(&document(&operations.map(|(method, path)| endpoint(method, path, "/me/a", Value::Null))));
+    let definition = definition.unwrap();
+    for (path, expected) in [
+        (&[][..], "ANY /{all+}"),
+        (&[""], "ANY /{all+}"),
+        (&["c", "d"], "ANY /{all+}"),
+        (&["a"], "ANY /a/{all+}"),
+        (&["a", "", "x"], "ANY /a/{all+}"),
+        (&["b"], "GET /b"),
+        (&["b", "x", "y"], "ANY /b/{all+}"),
+    ] {
+        let (_, found) = definition.router.find(path).unwrap();
+        assert_eq!(found.iter().map(|index| &*definition.operations[*index].name).collect::<Vec<_>>(), [expected]);
+    }
+}
+
+#[test]
+fn another_spelling_of_a_path_with_its_own_policy_is_ambiguous() {
+    let mut swagger = document(&["/Admin/{all+}", "/{all+}"].map(|path| endpoint(ANY, path, "/me/a", Value::Null)));
+    let is_ambiguous = |swagger: &Value, path: &str| {
+        let definition = compile(swagger).unwrap();
+        let open = definition.operations.iter().find(|operation| &*operation.name == "ANY /{all+}").unwrap();
+        definition.is_ambiguous(path, open)
+    };
+    let spellings =
+        ["/admin", "/ADMIN/x", "//Admin", "/Admin;a/x", "/Admin%2Fx", "/%5CAdmin", "/a/..%2FAdmin", "/a/..;/b"];
+    assert!(!spellings.iter().any(|path| is_ambiguous(&swagger, path)));
+
+    swagger["paths"]["/Admin/{all+}"][ANY_KEY]["x-ibm-rate-limit"] =
+        json!([{ "rate": 1, "unit": "minute", "units": 1 }]);
+    for path in spellings {
+        assert!(is_ambiguous(&swagger, path), "{path}");
+    }
+    for path in ["", "/", "/Administrator", "/A//b%2Fc;d/Admin/"] {
+        assert!(!is_ambiguous(&swagger, path), "{path}");
+    }
+}

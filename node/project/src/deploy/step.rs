@@ -54,7 +54,17 @@ impl Step {
         for request in &self.requests {
             match request {
                 Request::Put(route, body) => drop(client.put(&route.clone().query("overwrite", true), body)?),
-                Request::Post(route, body) => drop(client.post(route, body)?),
+                Request::Post(route, body) => {
+                    // Only the gateway's reply is JSON.
+                    let reply: Value = client.post(route, body)?.json().unwrap_or_default();
+                    let texts = reply["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str);
+                    for text in texts {
+                        // Each route of an API repeats its warnings.
+                        if !warnings.iter().any(|earlier| earlier == text) {
+                            warnings.push(text.to_owned());
+                        }
+                    }
+                }
                 Request::App { release, claims } => {
                     hosts::claim_for(host, name, claims, || {
                         release.as_ref().map(|release| release.run(host)).transpose()

@@ -47,7 +47,8 @@ impl Reader<'_> {
             path: path.to_owned(),
             method: method.to_owned(),
             action,
-            response: if has_parameters { "http" } else { response.unwrap_or("json") }.to_owned(),
+            // The default depends on the action, so linking fills it in.
+            response: if has_parameters { "http" } else { response.unwrap_or_default() }.to_owned(),
             secret: Value::Null,
         };
         self.add(Entity::new(route_name(method, base_path, path), &entry.at, Spec::Route(route)));

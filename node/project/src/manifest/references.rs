@@ -39,7 +39,7 @@ fn check_names(entities: &[Entity], problems: &mut Vec<Problem>) {
     }
 }
 
-/// As in wskdeploy, a route makes its action a web action, and passes that action's secret.
+/// As in wskdeploy, a route makes its action a web action, and passes that action's secret. An app stays one.
 fn link_routes(project: &mut Project, problems: &mut Vec<Problem>) {
     let first_route = project.entities.partition_point(|entity| entity.kind() < EntityKind::Route);
     let (others, routes) = project.entities.split_at_mut(first_route);
@@ -53,7 +53,16 @@ fn link_routes(project: &mut Project, problems: &mut Vec<Problem>) {
             problems.push(entity.at.problem(format!("the manifest has no action `{}`{similar}", route.action)));
             continue;
         };
-        if !action.annotations.contains_key(WEB_EXPORT) {
+        let is_app = matches!(&action.spec, Spec::Action(action) if action.app.is_some());
+        if route.response.is_empty() {
+            route.response = if is_app { "http" } else { "json" }.to_owned();
+        }
+        if is_app {
+            if route.response != "http" {
+                let message = format!("`{name}` is an app, which makes its own responses; remove `response`");
+                problems.push(entity.at.problem(message));
+            }
+        } else if !action.annotations.contains_key(WEB_EXPORT) {
             Web::Yes.annotate(&mut action.annotations);
             let message = format!("`{name}` becomes a web action because a route uses it; add `web: true` to confirm");
             project.warnings.push(action.at.problem(message));

@@ -47,41 +47,55 @@ pub(super) struct Incoming<'a> {
     pub headers: &'a [(&'a str, &'a str)],
 }
 
+/// What a request's host leads to.
+pub(super) enum Claim {
+    Known(AppHost),
+    /// This node has no read lease, so it may have missed a change.
+    Unconfirmed(String),
+}
+
 /// Runs for every request, so it allocates nothing.
-pub(super) fn claims(request: &HttpRequest, state: &ApiState) -> Option<AppHost> {
-    let hosts = Some(&state.services.as_ref()?.gateway).filter(|gateway| gateway.may_have_apps())?;
-    let host = gateway::authority(request)?.split(':').next()?;
-    let host = host.strip_suffix('.').unwrap_or(host);
-    match host.bytes().any(|byte| byte.is_ascii_uppercase()) {
-        true => hosts.app_at(&host.to_ascii_lowercase()),
-        false => hosts.app_at(host),
+pub(super) fn claims(request: &HttpRequest, state: &ApiState) -> Option<Claim> {
+    let (hosts, has_lease) = (&state.services.as_ref()?.gateway, state.groups.has_lease());
+    if has_lease && !hosts.may_have_apps() {
+        return None;
+    }
+    let host = gateway::domain(request)?;
+    match hosts.app_at(&host) {
+        found if has_lease => found.map(Claim::Known),
+        found => (found.is_some() || hosts.is_claimable(&host)).then(|| Claim::Unconfirmed(host.into_owned())),
     }
 }
 
-/// Handles a request for the host of an app.
+/// Handles a request for the host of an app. `None` if the host turns out not to be one.
 pub(super) async fn answer(
     request: &HttpRequest,
-    host: AppHost,
+    claim: Claim,
     body: &mut Body,
     state: &ApiState,
     transaction: &TransactionId,
-) -> HttpResponse {
+) -> Option<HttpResponse> {
+    let freshness = match state.serving.is_draining() {
+        true => Err(ApiError::unavailable(messages::NODE_STOPS)),
+        false => state.groups.fresh(state.isolated_serving).await.map_err(ApiError::from),
+    };
+    let host = match claim {
+        Claim::Known(host) => host,
+        Claim::Unconfirmed(host) => state.services.as_ref()?.gateway.app_at(&host)?,
+    };
     let served = async {
-        if state.serving.is_draining() {
-            return Err(ApiError::unavailable(messages::NODE_STOPS));
-        }
-        let freshness = state.groups.fresh(state.isolated_serving).await?;
+        let freshness = freshness?;
         let AppHost::Bound(action) = &host else { return Ok(report::no_app(transaction)) };
         let target = request.uri().path_and_query().map_or("/", |target| target.as_str());
         let mut response = serve(&Incoming { request, state, transaction, action, target, headers: &[] }, body).await;
         respond::mark_if_stale(&mut response, freshness);
-        Ok(response)
+        Ok::<_, ApiError>(response)
     };
     let mut response = served.await.unwrap_or_else(|error| error.respond(transaction));
     if !response.headers().contains_key(respond::REQUEST_ID) {
         respond::name_request(&mut response, transaction);
     }
-    response
+    Some(response)
 }
 
 /// Passes a request to its app. The caller has passed the read barrier.

@@ -1,4 +1,4 @@
-//! A call of an API: route, preflight, method, policies, then the web action, in OpenWhisk's order.
+//! A call of an API: route, preflight, method, policies, then the web action or app, in OpenWhisk's order.
 
 use std::{borrow::Cow, time::Instant};
 
@@ -11,7 +11,7 @@ use actix_web::{
 };
 use protocol::{TransactionId, messages};
 use whisp_gateway::{
-    Api, Backend, Gateway, Matched, Operation,
+    Api, Backend, Gateway, METHODS, Matched, Operation,
     policy::{Admitted, Credentials, Rejection},
 };
 
@@ -27,6 +27,7 @@ use crate::api::{
 };
 
 const NOT_FOUND: &str = "Not found.";
+const NO_SUCH_METHOD: &str = "Whoops. Verb not supported.";
 
 /// A request for the gateway, without its body.
 pub(super) struct GatewayCall<'a> {
@@ -61,7 +62,7 @@ impl GatewayCall<'_> {
                 record.operation = Some("(preflight)".into());
                 Ok(HttpResponse::new(StatusCode::OK))
             }
-            Matched::Path => Err(rejection(404, "Whoops. Verb not supported.")),
+            Matched::Path => Err(rejection(404, NO_SUCH_METHOD)),
             Matched::Operation(operation, rest) => self.call(api, operation, (path, rest), body, &mut record).await,
         };
         let mut response = outcome.unwrap_or_else(|rejection| {
@@ -87,6 +88,15 @@ impl GatewayCall<'_> {
         let admitted = self.gateway.policies().admit(&api.id, &operation.policy, &Presented(self.request)).await?;
         record.key = admitted.key;
         let backend = operation.backend.as_ref().ok_or_else(|| rejection(501, "The operation has no action."))?;
+        if self.is_app(api, backend).await {
+            record.is_app = true;
+            // Boxed to keep the future of a web action's call small.
+            return Box::pin(self.forward_to_app(api, (operation, backend), path, &admitted, body)).await;
+        }
+        // `ANY` also matches methods that web actions do not take.
+        if !METHODS.contains(&self.request.method().as_str()) {
+            return Err(rejection(404, NO_SUCH_METHOD));
+        }
         let path = if backend.appends_request_path { path } else { rest };
         let path = if backend.path.is_empty() { Cow::Borrowed(path) } else { format!("{}{path}", backend.path).into() };
         Ok(self.forward(backend, &path, &admitted, body).await)
@@ -140,7 +150,7 @@ pub(super) fn not_found() -> HttpResponse {
     refusal(&rejection(404, NOT_FOUND))
 }
 
-fn rejection(status: u16, message: impl Into<String>) -> Rejection {
+pub(super) fn rejection(status: u16, message: impl Into<String>) -> Rejection {
     Rejection { status, message: message.into(), retry_after_seconds: None, challenge: None, key: None }
 }
 

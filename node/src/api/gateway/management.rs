@@ -148,7 +148,10 @@ async fn create(call: &GatewayCall<'_>, caller: &Identity, received: ReadBody) -
     let creation = blocking(move || Creation::parse(apidoc, response_type.as_deref(), &namespace, &url));
     let creation = creation.await?.map_err(Failure::Refused)?;
     let api = call.gateway.create(turn, creation).await.map_err(failed)?;
-    Ok(respond::json_text(StatusCode::OK, described(&api, caller, &origin)))
+    // The warnings come from the routing table. The API exists, so a node that lags only loses them.
+    call.state.groups.knows_all(whisp_cluster::raft::PROPOSE_TIMEOUT).await;
+    let warnings = call.gateway.bypass_warnings(&caller.namespace, |_, base_path| base_path == api.base_path);
+    Ok(respond::json_text(StatusCode::OK, described(&api, caller, &origin, &warnings)))
 }
 
 async fn get(
@@ -170,7 +173,7 @@ async fn get(
             call.gateway.export(&caller.namespace, api, skip, limit).await.map_err(|error| Failure::of("", error))?;
         let caller = caller.clone();
         let row = move |api| {
-            format!(r#"{{"id":"{NOT_USED}","key":"{NOT_USED}","value":{}}}"#, described(&api, &caller, &origin))
+            format!(r#"{{"id":"{NOT_USED}","key":"{NOT_USED}","value":{}}}"#, described(&api, &caller, &origin, &[]))
         };
         let render = move || format!(r#"{{"apis":[{}]}}"#, apis.into_iter().map(row).collect::<Vec<_>>().join(","));
         Ok::<_, Failure>(blocking(render).await?)
@@ -191,13 +194,16 @@ async fn delete(gateway: &Gateway, caller: &Identity, arguments: &Arguments) -> 
     Ok(respond::json_text(StatusCode::OK, "{}"))
 }
 
-fn described(api: &Exported, caller: &Identity, origin: &str) -> String {
+fn described(api: &Exported, caller: &Identity, origin: &str, warnings: &[String]) -> String {
     let mut object = ObjectWriter::new(String::with_capacity(256 + api.swagger.len()));
     object.string("namespace", NOT_USED);
     object.raw("gwApiActivated", "true");
     object.string("tenantId", NOT_USED);
     object.string("gwApiUrl", &Gateway::url(origin, &caller.namespace, &api.base_path));
     object.raw("apidoc", &api.swagger);
+    if !warnings.is_empty() {
+        object.raw("warnings", &json!(warnings).to_string());
+    }
     object.finish()
 }
 

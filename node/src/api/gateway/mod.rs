@@ -2,12 +2,13 @@
 //!
 //! [`claims`] decides whether a request is for the gateway, and [`answer`] serves it.
 //!
-//! - `call`: a call of an API, from routing to the web action.
+//! - `call`: a call of an API, from routing to the web action. `app`: its end, if the operation leads to an app.
 //! - `cors`, `record`: its CORS headers, and its entry in usage and the response log.
 //! - `management`: OpenWhisk's `createApi`, `getApi` and `deleteApi`.
 //! - `reports`: lists of APIs, their usage and their recent responses.
 //! - `keys`: API keys and sharing.
 
+mod app;
 mod call;
 mod cors;
 pub(super) mod keys;
@@ -107,8 +108,8 @@ pub(super) fn authority(request: &HttpRequest) -> Option<&str> {
     ((1..=MAX_AUTHORITY).contains(&authority.len()) && authority.bytes().all(is_allowed)).then_some(authority)
 }
 
-/// The host as a key of the granted domains.
-fn domain(request: &HttpRequest) -> Option<Cow<'_, str>> {
+/// The host as a key of the granted domains and apps' hosts.
+pub(super) fn domain(request: &HttpRequest) -> Option<Cow<'_, str>> {
     let host = authority(request)?.split(':').next()?;
     let host = host.strip_suffix('.').unwrap_or(host);
     Some(if host.bytes().any(|byte| byte.is_ascii_uppercase()) {

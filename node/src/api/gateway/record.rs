@@ -31,6 +31,8 @@ pub(super) struct Record<'a> {
     began: Instant,
     pub operation: Option<Arc<str>>,
     pub key: Option<KeyId>,
+    /// An app chooses its statuses without an activation.
+    pub is_app: bool,
     status: u16,
     activation: Option<ActivationId>,
     error: Option<String>,
@@ -38,7 +40,18 @@ pub(super) struct Record<'a> {
 
 impl<'a> Record<'a> {
     pub fn begin(call: &'a GatewayCall<'a>, api: &'a Api, path: &'a str, began: Instant) -> Self {
-        Self { call, api, path, began, operation: None, key: None, status: CLIENT_GONE, activation: None, error: None }
+        Self {
+            call,
+            api,
+            path,
+            began,
+            operation: None,
+            key: None,
+            is_app: false,
+            status: CLIENT_GONE,
+            activation: None,
+            error: None,
+        }
     }
 
     pub fn rejected(&mut self, rejection: &Rejection) {
@@ -49,7 +62,7 @@ impl<'a> Record<'a> {
     pub fn finish(mut self, response: &HttpResponse) {
         self.status = response.status().as_u16();
         self.activation = response.headers().get(ACTIVATION_ID).and_then(|id| id.to_str().ok()?.parse().ok());
-        if self.error.is_none() && self.activation.is_none() && self.status >= 400 {
+        if self.error.is_none() && !self.is_app && self.activation.is_none() && self.status >= 400 {
             let reason = match self.status {
                 401 => "The action's require-whisk-auth refused the call.",
                 404 => "The action does not exist or is not a web action.",

@@ -2,7 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use protocol::annotations::{REQUIRE_WHISK_AUTH, WEB_EXPORT};
+use protocol::{
+    annotations::{REQUIRE_WHISK_AUTH, WEB_EXPORT},
+    app,
+};
 use serde_json::{Value, json};
 
 use super::management::{self, Selection, check_path, general, join, parse_verb};
@@ -20,7 +23,7 @@ const MAX_SWAGGER_BYTES: u64 = 4 << 20;
 whisp api create [OPTIONS] [BASE_PATH] PATH VERB ACTION
        whisp api create [OPTIONS] --config-file FILE")]
 pub struct Arguments {
-    /// Base path or API name [default: /], path, HTTP method and web action, such as: /library /books get books
+    /// Base path or API name [default: /], path, HTTP method or any, and web action or app, such as: /library /books get books
     #[arg(value_name = "ROUTE", required_unless_present = "config_file", conflicts_with = "config_file")]
     route: Vec<String>,
     /// Name of the API [default: its base path]
@@ -29,9 +32,9 @@ pub struct Arguments {
     /// Swagger 2.0 or OpenAPI 3 document, in JSON or YAML, that replaces the API
     #[arg(short, long, value_name = "FILE")]
     config_file: Option<PathBuf>,
-    /// How the action's result becomes the response; path parameters need http
-    #[arg(long, value_name = "TYPE", default_value = "json", value_parser = ["json", "http", "text", "html", "svg"])]
-    response_type: String,
+    /// How the action's result becomes the response; path parameters need http [default: json, or http for an app or {path+}]
+    #[arg(long, value_name = "TYPE", value_parser = ["json", "http", "text", "html", "svg"])]
+    response_type: Option<String>,
     #[command(flatten)]
     connection: Connection,
 }
@@ -45,6 +48,13 @@ struct NewOperation<'a> {
     action: Name,
 }
 
+/// What an operation calls.
+enum Target {
+    /// With the secret that the gateway must send.
+    WebAction(Option<Value>),
+    App,
+}
+
 impl Arguments {
     pub(super) fn run(self) -> Result<(), Error> {
         match &self.config_file {
@@ -53,10 +63,16 @@ impl Arguments {
         }
     }
 
-    fn create(&self, client: &Client, apidoc: &Value) -> Result<Value, Error> {
-        let (query, body) = (vec![("responsetype", self.response_type.to_lowercase())], json!({ "apidoc": apidoc }));
-        management::call(client, Method::POST, "createApi", &query, Some(&body))
-            .map_err(|error| general("Unable to create API", error))
+    fn create(client: &Client, apidoc: &Value, response_type: &str) -> Result<Value, Error> {
+        let (query, body) = (vec![("responsetype", response_type.to_lowercase())], json!({ "apidoc": apidoc }));
+        let created = management::call(client, Method::POST, "createApi", &query, Some(&body))
+            .map_err(|error| general("Unable to create API", error))?;
+        created["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str).for_each(output::warning);
+        Ok(created)
+    }
+
+    fn response_type(&self, path: &str) -> &str {
+        self.response_type.as_deref().unwrap_or(if path.ends_with("+}") { "http" } else { "json" })
     }
 
     fn import(&self, file: &Path) -> Result<(), Error> {
@@ -64,7 +80,7 @@ impl Arguments {
         let client = self.connection.client()?;
         let namespace = client.namespace().map_err(|error| general("Unable to create API", error))?;
         let apidoc = json!({ "namespace": DEFAULT_NAMESPACE, "swagger": document.to_string() });
-        let created = self.create(&client, &apidoc)?;
+        let created = Self::create(&client, &apidoc, self.response_type(""))?;
         swagger::foreign_targets(&document, &namespace).iter().for_each(output::warning);
         let operations = Selection::default().operations(&created);
         if self.connection.json {
@@ -85,7 +101,7 @@ impl Arguments {
         if !path_parameters(api).is_empty() {
             return refuse("The base path cannot have parameters; move them to the path.");
         }
-        if !path_parameters(path).is_empty() && !self.response_type.eq_ignore_ascii_case("http") {
+        if !path_parameters(path).is_empty() && !self.response_type(path).eq_ignore_ascii_case("http") {
             return refuse(
                 "A response type of 'http' is required when using path parameters; add --response-type http",
             );
@@ -113,8 +129,15 @@ impl Arguments {
                 "authkey": client.key(),
             },
         });
-        if let Some(secret) = web_secret(&client, action)? {
-            apidoc["action"]["secureKey"] = secret;
+        let mut response_type = self.response_type(path);
+        match target(&client, action)? {
+            Target::WebAction(Some(secret)) => apidoc["action"]["secureKey"] = secret,
+            Target::WebAction(None) => {}
+            Target::App if self.response_type.is_some() && !response_type.eq_ignore_ascii_case("http") => {
+                let reason = format!("'{action}' is an app, which makes its own responses; omit --response-type");
+                return Err(Error::Failed(reason));
+            }
+            Target::App => response_type = "http",
         }
         if let Some(name) = self.apiname.as_deref().filter(|name| !name.is_empty()) {
             apidoc["apiName"] = name.into();
@@ -126,7 +149,7 @@ impl Arguments {
         if !parameters.is_empty() {
             apidoc["pathParameters"] = parameters.into();
         }
-        let created = self.create(&client, &apidoc)?;
+        let created = Self::create(&client, &apidoc, response_type)?;
         if self.connection.json {
             return output::json(&Selection { api: None, path: Some(path), verb: Some(verb) }.operations(&created));
         }
@@ -140,20 +163,23 @@ fn print_created(path: &str, verb: &str, action: &str, url: &str) -> Result<(), 
     output::ok(format_args!("created API {} {verb}{target}\n{}", output::clean(path), output::clean(url)))
 }
 
-/// Checks that `name` is a web action, and returns the secret that the gateway must send to it.
-fn web_secret(client: &Client, name: &Name) -> Result<Option<Value>, Error> {
+/// Checks that `name` is a web action or an app.
+fn target(client: &Client, name: &Name) -> Result<Target, Error> {
     let action = client.get(&name.route(Collection::Actions).query("code", false));
     let action = action.map_err(|error| general(format!("Unable to get action '{name}'"), error))?;
     let annotation = |key: &str| {
         let found = action["annotations"].as_array()?.iter().find(|annotation| annotation["key"] == key)?;
         Some(found["value"].clone()).filter(|value| !value.is_null())
     };
+    if annotation(app::ANNOTATION).is_some() {
+        return Ok(Target::App);
+    }
     if annotation(WEB_EXPORT) != Some(Value::Bool(true)) {
         return Err(Error::Failed(format!(
             "Action '{name}' is not a web action. Make it one with `whisp action update \"{name}\" --web true`"
         )));
     }
-    Ok(annotation(REQUIRE_WHISK_AUTH))
+    Ok(Target::WebAction(annotation(REQUIRE_WHISK_AUTH)))
 }
 
 /// The document in `file`. The host validates its contents.

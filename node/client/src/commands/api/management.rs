@@ -7,7 +7,9 @@ use serde_json::Value;
 
 use crate::{Client, Error, Method, Properties, Route};
 
-const VERBS: [&str; 7] = ["GET", "PUT", "POST", "DELETE", "PATCH", "HEAD", "OPTIONS"];
+const VERBS: [&str; 8] = ["GET", "PUT", "POST", "DELETE", "PATCH", "HEAD", "OPTIONS", "ANY"];
+/// Where a path has its operation for the verb `ANY`.
+const ANY_KEY: &str = "x-whisp-any-method";
 /// OpenWhisk's gateway actions need some access token, and Whisp ignores it.
 const PLACEHOLDER_TOKEN: &str = "DUMMY TOKEN";
 
@@ -76,7 +78,7 @@ impl<'a> Selection<'a> {
         for (path, item) in paths.filter(|(path, _)| self.path.is_none_or(|selected| selected == *path)) {
             for verb in VERBS.into_iter().filter(|verb| self.verb.is_none_or(|selected| selected == *verb)) {
                 let verb = verb.to_lowercase();
-                let Some(operation) = item.get(&verb) else { continue };
+                let Some(operation) = item.get(if verb == "any" { ANY_KEY } else { &verb }) else { continue };
                 let target = ["namespace", "package", "action"].map(|part| text(&operation["x-openwhisk"][part]));
                 operations.push(Operation {
                     action: target.iter().filter(|part| !part.is_empty()).flat_map(|part| ["/", part]).collect(),

@@ -12,7 +12,10 @@ import { qualifyAction } from '../triggers/feeds';
 import { ActionField } from '../triggers/NameField';
 import { apiLink, manage, useApis } from './api';
 
-const METHODS = ['GET', 'POST', 'PUT', 'PATCH', 'DELETE', 'HEAD', 'OPTIONS'].map((value) => ({ value, label: value }));
+const METHODS = ['GET', 'POST', 'PUT', 'PATCH', 'DELETE', 'HEAD', 'OPTIONS', 'ANY'].map((value) => ({
+  value,
+  label: value,
+}));
 const RESPONSE_TYPES = [
   { value: 'json', label: 'json: the result is the body' },
   { value: 'http', label: 'http: the result has statusCode, headers and body' },
@@ -39,7 +42,7 @@ export function OperationDialog({ basePath: given, onClose }: { basePath?: strin
   async function create() {
     const name = nameWithin(namespace, qualifyAction(action.trim()) ?? '');
     if (!name) throw new Error('Choose an action of your own namespace.');
-    const secureKey = await webSecret(name);
+    const { isApp, secureKey } = await readTarget(name);
     // The node would replace an existing operation without a word.
     const existing = (await apis.refetch({ throwOnError: true })).data?.apis.find((api) => api.basePath === basePath);
     if (existing?.operations.some(({ operation }) => operation === `${method} ${path}`)) {
@@ -55,7 +58,7 @@ export function OperationDialog({ basePath: given, onClose }: { basePath?: strin
       // The node requires `authkey` and ignores its value.
       action: { namespace, name, backendMethod: method, backendUrl, authkey: 'unused', secureKey },
     };
-    const query = { responsetype: parameters.length ? 'http' : responseType };
+    const query = { responsetype: isApp || parameters.length ? 'http' : responseType };
     const created = await manage<{ apidoc: { basePath: string } }>('POST', 'createApi', { query, body: { apidoc } });
     toast(`Added ${method} ${path}`);
     if (!given) navigate(apiLink(created.apidoc.basePath));
@@ -104,16 +107,17 @@ function pathProblem(path: string): string | undefined {
   return path.startsWith('/') ? undefined : 'Enter a path that begins with a slash.';
 }
 
-/** The secret that the gateway must send to the web action `name`, if it has one. */
-async function webSecret(name: string): Promise<unknown> {
+/** Whether `name` is an app, or else the secret that the gateway must send to that web action, if it has one. */
+async function readTarget(name: string): Promise<{ isApp: boolean; secureKey?: unknown }> {
   const action = await request<Action>('GET', apiPath('actions', name), { query: { code: false } }).catch(
     (error: unknown) => {
       throw hasStatus(error, 404) ? new Error(`The action ${name} does not exist.`) : error;
     },
   );
+  if (annotation(action, 'whisp-app')) return { isApp: true };
   if (annotation(action, 'web-export') !== true) {
     throw new Error(`${name} is not a web action. Make it one with: whisp action update ${shellWord(name)} --web true`);
   }
   const secret = annotation(action, 'require-whisk-auth');
-  return typeof secret === 'boolean' ? undefined : secret;
+  return { isApp: false, secureKey: typeof secret === 'boolean' ? undefined : secret };
 }

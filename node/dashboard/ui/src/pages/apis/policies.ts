@@ -45,7 +45,8 @@ export interface Policy {
 
 export function policyOf(swagger: Swagger, operation: string): Policy {
   const { method, path } = splitOperation(operation);
-  const own = Object.entries(swagger.paths[path] ?? {}).find(([verb]) => verb.toUpperCase() === method)?.[1] ?? {};
+  const key = method === 'ANY' ? 'x-whisp-any-method' : method.toLowerCase();
+  const own = Object.entries(swagger.paths[path] ?? {}).find(([verb]) => verb.toLowerCase() === key)?.[1] ?? {};
   const alternatives = alternativesOf(swagger, own);
   return { alternatives, limits: limitsOf(own, acceptsKeys(alternatives)) };
 }
@@ -72,7 +73,7 @@ export function exampleCall(swagger: Swagger, api: Api, key: { id: string; key: 
     const credentials = alternatives.find((all) => all.length > 0 && all.every(({ type }) => type === 'key'));
     if (!credentials) continue;
     const { method } = splitOperation(operation.operation);
-    const words = method === 'GET' ? [] : method === 'HEAD' ? ['--head'] : ['-X', method];
+    const words = ['GET', 'ANY'].includes(method) ? [] : method === 'HEAD' ? ['--head'] : ['-X', method];
     const query = new URLSearchParams();
     for (const credential of credentials.filter((credential) => credential.type === 'key')) {
       const value = credential.isId ? key.id : key.key;

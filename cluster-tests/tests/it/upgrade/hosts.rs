@@ -1,0 +1,27 @@
+//! What the gateway may store only from feature level 3.
+
+use super::*;
+
+#[test]
+fn host_names_and_any_are_refused_before_finalize() {
+    let node = Fixture::of_level(2).start_on_data_dir();
+    let requests = || {
+        let api = node.api();
+        [
+            api.put("/hosts/shop", &json!({ "action": "a" })),
+            crate::gateway::add(&api, "/site", "ANY /all", "page", "json"),
+        ]
+    };
+    for refusal in requests() {
+        assert!(refusal.status >= 400 && refusal.text.contains("need feature level 3"), "{refusal:?}");
+    }
+    // Neither may touch the table of host names yet.
+    node.create_user("other");
+    node.command(&["domain", "grant", "shop.localhost", "other"]);
+    node.command(&["domain", "revoke", "shop.localhost"]);
+    node.command(&["user", "delete", "other"]);
+
+    wait_for_stage(&node, 2, "finalize");
+    finalize(&node);
+    assert_eq!(requests().map(|reply| reply.status), [200; 2]);
+}
