@@ -1,5 +1,6 @@
 //! Apps: actions that speak HTTP.
 
+mod cli;
 mod cluster;
 mod files;
 mod forms;

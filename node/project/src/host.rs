@@ -51,6 +51,11 @@ impl Parameter {
     pub fn json(&self) -> Value {
         self.value.read().unwrap_or_default()
     }
+
+    /// As an app shows it, for which every parameter is an environment variable.
+    pub fn as_variable(&self) -> Self {
+        Self { init: true, ..self.clone() }
+    }
 }
 
 impl Stored {

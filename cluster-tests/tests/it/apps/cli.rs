@@ -148,7 +148,7 @@ fn nothing_is_taken_from_an_action_another_app_or_another_namespace() {
 fn a_manifest_deploys_apps_and_their_export_deploys_again() {
     let (node, user) = start();
     let manifest = "project:\n  name: shop\n  apps:\n    site: {source: site, spa: true}\n  packages:\n    \
-                    back:\n      apps:\n        api:\n          source: api\n          command: B=${PORT:+set} node server.js\n          \
+                    back:\n      inputs: {SHARED: 1}\n      apps:\n        api:\n          source: api\n          command: B=${PORT:+set} node server.js\n          \
                     env: {A: 1.10}\n          hosts: api\n          limits: {memorySize: 300}\n";
     user.write("shop/manifest.yaml", manifest);
     user.write("shop/site/index.html", "hello");
@@ -177,6 +177,8 @@ fn a_manifest_deploys_apps_and_their_export_deploys_again() {
     assert_eq!(changed(&deploy), json!({ "back/api": ["input A"] }));
 
     user.ok(&["export", "exported"]);
+    let exported = fs::read_to_string(user.home().join("exported/manifest.yaml")).unwrap();
+    assert_eq!(exported.matches("SHARED").count(), 1, "{exported}");
     let undeployed = user.json(&["undeploy", "-p", "shop"]);
     assert!(undeployed["warnings"].to_string().contains("second stays reserved"), "{undeployed}");
     assert_eq!(user.json(&["app", "list"]), json!([]));

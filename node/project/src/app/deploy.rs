@@ -161,7 +161,7 @@ impl Arguments {
         let inherited = match split_package(name).0 {
             DEFAULT_PACKAGE => Vec::new(),
             package => match host.get_brief("packages", &host.own(package))?.found() {
-                Some(stored) => stored.parameters,
+                Some(stored) => stored.parameters.iter().map(Parameter::as_variable).collect(),
                 None => {
                     return Err(failed(format!(
                         "there is no package `{package}`; run `whisp package create {package}`"

@@ -12,7 +12,7 @@ use super::{
 use crate::{
     EntityKind,
     app::{hosts::Hosts, is_app, release::Release},
-    host::Stored,
+    host::{Parameter, Stored},
     project::{App, Entity},
 };
 
@@ -20,7 +20,10 @@ impl Planner<'_> {
     pub(super) fn app(&mut self, entity: &Entity, app: &App) -> Result<Option<Step>, Error> {
         let (host, name) = (self.host, &entity.name);
         let hosts = Hosts::read(host)?;
-        let stored = self.stored_action(entity)?;
+        let mut stored = self.stored_action(entity)?;
+        if let Some((_, package)) = &mut stored {
+            package.parameters = package.parameters.iter().map(Parameter::as_variable).collect();
+        }
         let claims = hosts.missing(host, name, app.hosts.as_deref(), stored.is_some())?.unwrap_or_else(|cause| {
             self.problems.push(entity.at.problem(cause));
             Vec::new()

@@ -37,5 +37,5 @@ fn free_port(entity: &mut Entity) {
     };
     let own = entity.parameters.get("NODE_OPTIONS").and_then(|input| input.value.as_str()).unwrap_or_default();
     let options = format!("--import=data:text/javascript,{} {own}", MOVE_PORT.replace("FIXED", &port.to_string()));
-    entity.parameters.insert("NODE_OPTIONS".to_owned(), Input { value: options.into(), init: false });
+    entity.parameters.insert("NODE_OPTIONS".to_owned(), Input { value: options.into(), init: true });
 }

@@ -46,6 +46,7 @@ impl Exporter<'_> {
         entry.set("hosts", hosts);
 
         let (mut variables, mut limits) = (Mapping::default(), Mapping::default());
+        let inherited: Vec<Parameter> = inherited.iter().map(Parameter::as_variable).collect();
         for parameter in stored.parameters.iter().filter(|parameter| !inherited.contains(parameter)) {
             match (check_variable(&parameter.key), &parameter.encryption) {
                 (Err(cause), _) => self.warnings.push(format!("{owner}: {} was left out: {cause}", parameter.key)),

@@ -157,7 +157,7 @@ impl Reader<'_> {
             }
             let param = self.context.params.get_mut(key).map(|param| as_text(param.take()));
             if let Some(text) = param.or_else(|| self.string(Some(value))) {
-                variables.insert(key.clone(), Input { value: Value::String(text), init: false });
+                variables.insert(key.clone(), Input { value: Value::String(text), init: true });
             }
         }
         variables
