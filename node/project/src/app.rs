@@ -22,7 +22,7 @@ pub(crate) mod settings;
 mod upload;
 
 use protocol::app::ANNOTATION;
-use whisp_client::{Connection, DEFAULT_NAMESPACE, Name, Route};
+use whisp_client::{Connection, DEFAULT_NAMESPACE, Name, Route, commands::logs};
 
 use crate::{
     Error,
@@ -45,6 +45,8 @@ pub enum AppCommand {
     List(Connection),
     /// Show an app with its requests of the last hour
     Get(manage::Target),
+    /// Show, follow or search what an app writes to stdout and stderr
+    Logs(Box<logs::AppArguments>),
     /// Delete an app; its host names stay reserved unless they are released
     Delete(manage::Delete),
     /// List, add and remove the host names of apps
@@ -59,6 +61,7 @@ impl AppCommand {
             Self::Deploy(arguments) => arguments.run(),
             Self::List(connection) => manage::list(&connection),
             Self::Get(target) => manage::get(&target),
+            Self::Logs(arguments) => Ok(arguments.run()?),
             Self::Delete(arguments) => arguments.run(),
             Self::Host(command) => command.run(),
         }

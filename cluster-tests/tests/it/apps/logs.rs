@@ -149,6 +149,12 @@ fn apps_are_followed_and_searched_from_any_node_and_a_dead_node_is_reported() {
     Visitor::new(cluster.nodes[host].address(), "shop").json("/say?text=again");
     follow.wait_for("| again\n");
     assert_eq!(follow.output().matches("needle").count(), 2, "{}", follow.output());
+    assert_eq!(whisp.ok(&["app", "logs", "shop", "--search", "NEEDLE", "-r"]), "needle 1\nneedle 5\n");
+    assert_eq!(
+        serde_json::from_str::<Value>(&whisp.ok(&["app", "logs", "shop", "-n", "1", "--json"])).unwrap()["text"],
+        "again"
+    );
+    assert!(whisp.run(&["app", "logs", "job"]).stderr.starts_with("warning: no app is named 'job'"));
     api.delete("/actions/shop").expect(200);
     wait_for_lines(&other, "/logsearch?q=needle&name=shop", 2);
 }

@@ -7,7 +7,7 @@ use std::{
 
 use whisp_client::{
     Client,
-    commands::logs::{self, Activation, Follower},
+    commands::logs::{Activation, Follower, LiveLogs},
     output,
 };
 
@@ -41,14 +41,14 @@ impl<'a> Session<'a> {
 
     /// Runs until the node stops.
     pub fn run(&mut self, node: &mut Node) -> Result<(), Error> {
-        let mut follower = Follower::from_now(&self.client, None)?;
+        let (mut follower, mut live) = (Follower::from_now(&self.client, None)?, LiveLogs::from_now());
         let mut has_changed = true;
         let mut is_failing = false;
         while !node.is_stopping() {
             if has_changed {
                 self.redeploy(node)?;
             }
-            match self.print_activations(&mut follower) {
+            match self.print_logs(&mut follower, &mut live) {
                 Ok(()) => is_failing = false,
                 Err(closed @ whisp_client::Error::OutputClosed) => return Err(closed.into()),
                 // If the node has died, the check below says so.
@@ -127,7 +127,8 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    fn print_activations(&mut self, follower: &mut Follower) -> Result<(), whisp_client::Error> {
+    fn print_logs(&mut self, follower: &mut Follower, live: &mut LiveLogs) -> Result<(), whisp_client::Error> {
+        live.poll(&self.client)?;
         let inspector = &mut self.inspector;
         follower.poll(&self.client, |activation: &Activation| {
             let result = activation.response.result.as_ref().map_or("", |result| result.get());
@@ -136,7 +137,7 @@ impl<'a> Session<'a> {
             {
                 return Ok(());
             }
-            logs::print(activation)?;
+            live.print(activation)?;
             let mut texts = activation.logs.iter().map(String::as_str).chain([result]);
             if !activation.response.success && texts.any(|text| text.contains(libraries::MISSING)) {
                 output::warning(
