@@ -120,6 +120,16 @@ pub fn python() -> Result<PathBuf, String> {
     })
 }
 
+/// The folder in which the shell `script`, which runs a project generator, has run.
+///
+/// # Errors
+/// Why it failed, in one line.
+pub fn generated(name: &str, script: &str) -> Result<PathBuf, String> {
+    cache::directory(&format!("generated-{name}"), script.as_bytes(), |folder| {
+        run(folder, "sh", ["-c", script]).map(drop)
+    })
+}
+
 /// A folder below the cache, named by the content of `files`, filled by `fill` if it is not there.
 fn install(what: &str, files: &[&str], fill: impl FnOnce(&Path) -> Result<(), String>) -> Result<PathBuf, String> {
     cache::directory(what, &read_locks(files)?, fill)

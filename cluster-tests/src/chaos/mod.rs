@@ -7,6 +7,7 @@
 //! | [`invocations`] | blocking calls and accepted work |
 //! | [`flows`] | trigger fires and sequences, and their checker |
 //! | [`retries`] | retryable work with repeated idempotency keys, and its checker |
+//! | [`apps`] | requests to an app while it is deployed again, and their checker |
 //! | [`Starts`] | every start of user code, noted outside the cluster |
 //! | [`accepted`] | when accepted work has its record, and what that says |
 //! | [`records`] | whether each activation has one |
@@ -23,6 +24,7 @@
 //! A run that did not bring about what it is for is a failure, too: see [`Report::wrong`].
 
 mod accepted;
+mod apps;
 pub mod backlog;
 pub mod effects;
 pub mod etcd;
@@ -95,7 +97,8 @@ const MIN_LOAD_TIMEOUT: Duration = Duration::from_secs(60);
 pub enum Mix {
     /// Plain actions only, which every feature level has.
     Actions,
-    /// Trigger fires and sequences take the place of some of those invocations. Random faults also get retryable work.
+    /// Trigger fires and sequences take the place of some of those invocations, and an app gets requests. Random
+    /// faults also get retryable work.
     WithFlows,
 }
 
@@ -254,6 +257,7 @@ pub fn run_with(plan: &Plan, mix: Mix) -> Report {
     let mut invocations = Invocations::new(&clients.apis[0]);
     let flows = (mix == Mix::WithFlows).then(|| Flows::create(&clients.apis[0]));
     let retries = (mix == Mix::WithFlows).then(|| Retries::create(&cluster.nodes, HURRY));
+    let app = (mix == Mix::WithFlows).then(|| apps::App::create(&clients.apis[0]));
     let mut effects = Effects::default();
     let mut rng = StdRng::seed_from_u64(plan.seed);
     let done = thread::scope(|scope| {
@@ -276,6 +280,10 @@ pub fn run_with(plan: &Plan, mix: Mix) -> Report {
             // Not from `rng`, so that a seed gives the same faults with and without this client.
             scope.spawn(move || retries.send(clients, StdRng::seed_from_u64(!plan.seed)));
         }
+        if let Some(app) = &app {
+            scope.spawn(move || app.deploy(clients, StdRng::seed_from_u64(plan.seed.rotate_left(16))));
+            scope.spawn(move || app.visit(clients, StdRng::seed_from_u64(plan.seed.rotate_left(32))));
+        }
         let updates = another();
         scope.spawn(move || invocations.update(clients, updates));
         scope.spawn(move || invocations.accepted.watch(clients, || callers.iter().all(|caller| caller.is_finished())));
@@ -285,6 +293,7 @@ pub fn run_with(plan: &Plan, mix: Mix) -> Report {
             let mut lacking = too_few_calls(MIN_LOAD, &invocations.counts());
             lacking.extend(flows.iter().flat_map(|flows| flows.lacking(&flows::Kind::ALL)));
             lacking.extend(retries.iter().flat_map(Retries::lacking));
+            lacking.extend(app.iter().flat_map(apps::App::lacking));
             if lacking.is_empty() { Ok(()) } else { Err(lacking.join(", ")) }
         });
         done
@@ -304,6 +313,9 @@ pub fn run_with(plan: &Plan, mix: Mix) -> Report {
     }
     if let Some(retries) = retries {
         wrong.extend(retries.check(plan.time));
+    }
+    if let Some(app) = app {
+        wrong.extend(app.check(plan.stale));
     }
     let Counts { stale_connected, answered_connected, answered_in_peace, failed_in_peace, .. } = calls;
     if stale_connected as f64 > plan.stale * answered_connected as f64 {

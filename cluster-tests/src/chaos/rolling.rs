@@ -14,7 +14,7 @@ use std::{
 use serde_json::json;
 
 use super::{
-    Findings, Mix, SetOnDrop,
+    Findings, Mix, SetOnDrop, apps,
     flows::{self, Flows},
     records,
 };
@@ -56,15 +56,17 @@ enum Kind {
     Blocking,
     /// One of [`FLOWS`].
     Flow,
+    App,
 }
 
 impl Kind {
     /// Of twenty requests one writes, five read, four do not wait for a result, and ten do. A flow runs about three
-    /// actions, so it replaces three invocations, and two more reads fill the turn.
+    /// actions, so it replaces three invocations, and two requests to an app fill the turn.
     fn of(number: usize, mix: Mix) -> Self {
         match (number % TURN, mix) {
             (0, _) => Self::Write,
-            (1..6, _) | (10 | 11, Mix::WithFlows) => Self::Read,
+            (1..6, _) => Self::Read,
+            (10 | 11, Mix::WithFlows) => Self::App,
             (9, Mix::WithFlows) => Self::Flow,
             (6..10, _) => Self::Accepted,
             _ => Self::Blocking,
@@ -149,6 +151,9 @@ pub fn restart_all_with(cluster: &mut Cluster, rate: usize, least: usize, stale:
     cluster.nodes[0].api().put(&format!("/actions/{ACTION}?overwrite=true"), &body).expect(200);
     let apis: Vec<Api> = cluster.nodes.iter().map(|node| node.api()).collect();
     let flows = (mix == Mix::WithFlows).then(|| Flows::create(&apis[0]));
+    if mix == Mix::WithFlows {
+        apps::App::create(&apis[0]);
+    }
     let ready: Vec<AtomicBool> = apis.iter().map(|_| AtomicBool::new(true)).collect();
     let (next, over) = (AtomicUsize::new(0), AtomicBool::new(false));
     let seen = Mutex::new(Rolling::default());
@@ -266,6 +271,7 @@ fn request(api: &Api, flows: Option<&Flows>, kind: Kind, number: usize, run: Dur
             (api.request("PUT", &format!("/actions/{ACTION}-{}?overwrite=true", number % 1000), Some(&body)), 200)
         }
         Kind::Read => (api.request("GET", &path, None), 200),
+        Kind::App => (apps::visit(api), 200),
         Kind::Accepted => (api.request("POST", &path, Some(&json!({}))), 202),
         Kind::Blocking => {
             let arguments = json!({ "simulate": { "after_ms": run.as_millis() } });
@@ -301,7 +307,8 @@ mod tests {
             *seen.parts.entry((0, Kind::of(number, Mix::Actions))).or_default() += 1;
         }
         assert_eq!(seen.missing(500, 1, Mix::Actions), [""; 0]);
-        assert_eq!(seen.missing(500, 1, Mix::WithFlows), ["n1 answered 25 Flow requests at most"]);
+        let rare = ["Flow", "App"].map(|kind| format!("n1 answered 25 {kind} requests at most"));
+        assert_eq!(seen.missing(500, 1, Mix::WithFlows), rare);
         assert_eq!(seen.missing(501, 1, Mix::Actions), ["only 500.0 requests a second came, not 501"]);
         assert_eq!(seen.missing(500, 2, Mix::Actions).len(), 4);
     }

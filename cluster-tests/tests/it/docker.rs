@@ -1,6 +1,7 @@
 //! Nodes whose actions run in Docker containers, through the API: what users of OpenWhisk's runtime images and of images of
 //! their own see, and what is left of a node's containers.
 
+mod apps;
 mod logs;
 
 use std::{net::Ipv4Addr, os::unix::fs::MetadataExt, path::Path, time::Duration};

@@ -21,7 +21,8 @@ use std::{
 };
 
 use cluster_tests::{
-    archive::input_text,
+    apps,
+    archive::{Zip, input_text},
     client::ActionOptions,
     machine,
     node::{Options, TestNode, program},
@@ -58,9 +59,9 @@ struct Attempt {
     by: &'static [&'static str],
 }
 
-/// `image` runs the Python action in an OCI image, which needs the sandbox.
-const BOTH: &[&str] = &["python", "image", "nodejs"];
-const PYTHON: &[&str] = &["python", "image"];
+/// `image` runs the Python action in an OCI image, which needs the sandbox, and `app` runs it in an app's server.
+const BOTH: &[&str] = &["python", "image", "app", "nodejs"];
+const PYTHON: &[&str] = &["python", "image", "app"];
 
 fn try_all(host: &Host) {
     let mut failures = Vec::new();
@@ -76,7 +77,10 @@ fn try_all(host: &Host) {
                     let litter = json!({ "attempt": "litter", "name": LEFT, "key": KEY });
                     node.api().invoke("litter", &litter).expect(502);
                 }
-                let reply = node.api().invoke(&format!("escapes-{language}"), &arguments);
+                let reply = match *language {
+                    "app" => node.api().with_header("host", "escapes.localhost").post("//", &arguments),
+                    _ => node.api().invoke(&format!("escapes-{language}"), &arguments),
+                };
                 let result = reply.json()["response"]["result"].clone();
                 let line =
                     format!("{} {} ({language}): {result}", if sandboxed { "sandbox" } else { "bare" }, attempt.name);
@@ -198,6 +202,10 @@ impl Host {
         if !unsafe_no_sandbox {
             node.command(&["image", "pull", &format!("{registry}/escapes:1")]);
         }
+        let files =
+            Zip::default().file("escapes.py", 0o644, &python).file("app.py", 0o644, input_text("escapes_app.py"));
+        let app = json!({ "form": "server", "command": "exec python app.py" });
+        apps::deploy(&api, "escapes", &apps::definition("python:default", files, app));
         api.put_action("litter", "python:default", &python, limits);
         api.put_action("neighbour", "nodejs:default", &input_text("sibling.js"), ActionOptions::default());
         node

@@ -311,7 +311,8 @@ impl Sandbox {
         matches!(self.kind, Some(Kind::Prepared(_))) && self.shared.network.inner_policy() != InnerPolicy::Host
     }
 
-    /// Sends SIGTERM to the spawned payload and its descendants. Init ignores it.
+    /// Sends SIGTERM to the spawned payload and its descendants. Init ignores it. A shell that waits for a child is
+    /// spared, because its exit would end the sandbox before the child has finished.
     #[doc(hidden)]
     pub async fn terminate(&self) {
         let root = match &self.kind {
@@ -321,7 +322,7 @@ impl Sandbox {
         };
         let Some(root) = root.filter(|_| self.is_alive()) else { return };
         let signal = move || {
-            for pid in watch::descendants(root) {
+            for pid in watch::descendants(root).into_iter().filter(|pid| !watch::is_waiting_shell(*pid)) {
                 // SAFETY: a call without pointers. The list is fresh, and a process of the tree is ours to stop.
                 unsafe { libc::kill(pid, libc::SIGTERM) };
             }

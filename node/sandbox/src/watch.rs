@@ -110,6 +110,14 @@ pub(crate) fn descendants(root: i32) -> Vec<i32> {
     found
 }
 
+/// Whether `pid` runs a shell, by name or for a script, and has children.
+pub(crate) fn is_waiting_shell(pid: i32) -> bool {
+    let read = |file: &str| fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
+    let command = read("cmdline");
+    let program = command.split('\0').next().and_then(|path| path.rsplit('/').next());
+    matches!(program, Some("sh" | "ash" | "bash" | "dash")) && !read(&format!("task/{pid}/children")).is_empty()
+}
+
 /// Bytes of a process's own memory, from its `statm`: resident, without files and shared mappings.
 fn resident(statm: &str) -> u64 {
     let mut pages = statm.split_whitespace().skip(1).map(|word| word.parse::<u64>().unwrap_or(0));

@@ -113,7 +113,7 @@ fn check_events(visitor: &Visitor) {
     let mut events = visitor.get("/events");
     assert_eq!(read_until(&mut events, "\n\n"), "data: first\n\n");
     visitor.json("/release");
-    assert_eq!(events.text().unwrap(), "data: last\n\n");
+    assert_eq!(std::io::read_to_string(events).unwrap(), "data: last\n\n");
 
     let closed = || visitor.json("/")["closed"].as_u64().unwrap();
     wait::until(TIMEOUT, "the stream to end", || closed() == 1);

@@ -2,7 +2,10 @@
 //!
 //! Regenerate it only to add content: `UPDATE_FIXTURES=1 ./dev test upgrade::slow::fresh_data`. Nothing in it may expire.
 
-use cluster_tests::feeds::{HANDLER, TestFeed};
+use cluster_tests::{
+    apps,
+    feeds::{HANDLER, TestFeed},
+};
 
 use super::{
     work::{self, Accepted},
@@ -168,14 +171,21 @@ fn a_build_is_refused_before_finalize() {
 }
 
 #[test]
-fn a_new_feed_option_is_refused_before_finalize() {
+fn a_new_feed_option_and_apps_are_refused_before_finalize() {
     let node = Fixture::of_level(2).start_on_data_dir();
     let (hook, option) = (TestFeed::new(&node, "new-hook", "webhook/receive"), json!({ "rawBody": true }));
     let refusal = hook.fails("CREATE", &option);
     assert!(refusal.contains("rawBody needs feature level 3"), "{refusal}");
+    let app = apps::server(&[]);
+    for (path, body) in [("/actions/shop", &app), ("/hosts/shop", &json!({ "action": "shop" }))] {
+        let refusal = node.api().put(path, body).expect(400);
+        assert!(refusal["error"].as_str().unwrap().contains("feature level 3"), "{refusal}");
+    }
     wait_for_stage(&node, 2, "finalize");
     finalize(&node);
     wait_for_stage(&node, NEWEST, "none");
+    apps::deploy(&node.api(), "shop", &app);
+    assert_eq!(apps::Visitor::new(node.address(), "shop").get("/").status(), 200);
     hook.succeeds("CREATE", &option);
     assert_eq!(hook.read()["config"]["rawBody"], true);
 }

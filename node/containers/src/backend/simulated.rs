@@ -5,6 +5,8 @@
 //! An action's code is a [`Script`] in JSON; any other code echoes the arguments. A `simulate` argument holding a
 //! [`Step`] overrides the script for one activation.
 
+mod app;
+
 use std::{
     collections::VecDeque,
     convert::Infallible,
@@ -173,6 +175,9 @@ impl Backend for SimulatedBackend {
         take(self.config.start).await;
         if let Some(error) = self.shared.failures.lock().pop_front() {
             return Err(error);
+        }
+        if spec.kind.starts_with(crate::app::KIND_PREFIX) {
+            return Ok(crate::app::AppContainer::boxed(spec.name, app::SimulatedApp::default()));
         }
         let container = SimulatedContainer::start(spec.name, &self.config, self.shared.clone())
             .map_err(|error| CreateError::Platform(format!("failed to create socket pair: {error}")))?;

@@ -1,0 +1,20 @@
+// A server for the tests of apps in images.
+package main
+
+import (
+	"fmt"
+	"log"
+	"net/http"
+	"os"
+)
+
+func main() {
+	if os.Getenv("START") == "fail" {
+		log.Fatal("cannot reach the database")
+	}
+	http.HandleFunc("/crash", func(http.ResponseWriter, *http.Request) { os.Exit(4) })
+	http.HandleFunc("/", func(response http.ResponseWriter, _ *http.Request) {
+		fmt.Fprintf(response, "%s on %s", os.Getenv("GREETING"), os.Getenv("PORT"))
+	})
+	log.Fatal(http.ListenAndServe(":"+os.Getenv("PORT"), nil))
+}

@@ -1,0 +1,52 @@
+//! Apps that are images. `docker/apps.rs` repeats the check on the Docker backend.
+
+use std::{fs, os::unix::fs::PermissionsExt};
+
+use cluster_tests::{
+    apps::{Visitor, deploy, roll_out},
+    archive::{compile, input},
+    node::{Options, TestNode, program},
+};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use whisp_testkit::{oci::Image, registry::Registry};
+
+/// A folder with the executable `server`.
+pub fn compile_server() -> Option<TempDir> {
+    let program = compile("go", &["build"], &input("app.go")).map_err(whisp_testkit::skip).ok()?;
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("server"), program).unwrap();
+    fs::set_permissions(folder.path().join("server"), fs::Permissions::from_mode(0o755)).unwrap();
+    Some(folder)
+}
+
+fn definition(image: &str, variable: &str, value: &str) -> Value {
+    json!({
+        "exec": { "kind": "blackbox", "image": image },
+        "annotations": [{ "key": "whisp-app", "value": { "form": "server", "port": 3000 } }],
+        "parameters": [{ "key": variable, "value": value }],
+    })
+}
+
+/// `image` runs the program of [`compile_server`].
+pub fn check_image(node: &TestNode, image: &str) {
+    let (api, visitor) = (node.api(), Visitor::new(node.address(), "shop"));
+    deploy(&api, "shop", &definition(image, "GREETING", "hello"));
+    assert_eq!(visitor.get("/").text().unwrap(), "hello on 3000");
+    let failed = roll_out(&api, "shop", &definition(image, "START", "fail")).expect(502);
+    assert_eq!(failed["error"], "The app exited with code 1 before it listened on port 3000.");
+    assert!(failed["output"][0].as_str().unwrap().ends_with("cannot reach the database"), "{failed}");
+    assert_eq!(visitor.get("/crash").status(), 502);
+    assert_eq!(visitor.get("/").text().unwrap(), "hello on 3000");
+}
+
+#[test]
+fn an_image_runs_as_an_app() {
+    let (Some(registry), Some(folder)) = (Registry::start(), compile_server()) else { return };
+    registry.push("shop:1", &Image::compiled(&folder.path().join("server")));
+    let config = format!("[images]\nenabled = true\nkinds = []\ninsecure_registries = ['{}']", registry.address);
+    let node = TestNode::start(program(), Options { config, ..Options::default() });
+    check_image(&node, &format!("{}/shop:1", registry.address));
+    let missing = roll_out(&node.api(), "shop", &definition(&format!("{}/absent:1", registry.address), "A", ""));
+    assert!(missing.expect(502)["error"].as_str().unwrap().contains("Failed to pull"));
+}
