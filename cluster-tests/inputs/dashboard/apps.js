@@ -43,7 +43,7 @@ require('./harness').run(async (tools) => {
 
   await press('Add host');
   await fill({ Host: 'shop.example.com' });
-  await submitAndFail(/grant/);
+  await submitAndFail('is not granted');
   await fill({ Host: 'store' });
   await submit();
   await until(async () => assert.equal((await cells('Hosts')).length, 2));
@@ -114,7 +114,7 @@ require('./harness').run(async (tools) => {
   await press('Delete');
   await submit();
   await page.getByText('whisp app deploy shop').waitFor();
-  await until(async () => assert.equal((await cells('Other hosts'))[0][0], 'shop'));
+  await until(async () => assert.equal((await cells('Other hosts'))[0][1], 'shop'));
   await reviewAll('apps-empty');
   await open('/apps/shop');
   await page.getByText('This app does not exist').waitFor();

@@ -6,7 +6,7 @@ use cluster_tests::{
     background::Background,
     client::{self, Api},
     client_command::ClientCommand,
-    cluster::Cluster,
+    cluster::{Cluster, RELAXED},
     node::{Options, TestNode, program},
     wait,
 };
@@ -98,7 +98,7 @@ fn a_running_activation_is_followed_and_its_lines_are_printed_once() {
 
 #[test]
 fn apps_are_followed_and_searched_from_any_node_and_a_dead_node_is_reported() {
-    let mut cluster = Cluster::start(program(), 3);
+    let mut cluster = Cluster::start_like(program(), 3, Options { config: RELAXED.to_owned(), ..Options::default() });
     let api = cluster.nodes[0].api();
     apps::deploy(&api, "shop", &logging_app());
     let shop = Visitor::new(cluster.nodes[0].address(), "shop");

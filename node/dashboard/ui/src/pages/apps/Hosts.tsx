@@ -53,8 +53,8 @@ export function Hosts({ app }: { app: App }) {
 export function HostTable({ label, hosts }: { label: string; hosts: Host[] }) {
   const [chosen, choose] = useState<Host>();
   const columns: Column<Host>[] = [
-    { header: 'Host', secondary: true, cell: ({ host }) => host },
     { header: 'URL', cell: ({ url }) => <HostLink url={url} /> },
+    { header: 'Host', secondary: true, cell: ({ host }) => host },
     {
       header: 'Remove',
       hideHeader: true,
