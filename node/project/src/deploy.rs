@@ -5,11 +5,13 @@
 //! | `command` | `whisp deploy` and `whisp undeploy` |
 //! | `check`, `runtimes` | Validate limits, references and runtimes against the host |
 //! | `plan`, `compare`, `triggers`, `apis`, `apps` | Compare each entity with the stored one and produce steps |
+//! | `builds` | Decides which actions the host must install or compile |
 //! | `removal` | Plans deletions |
 //! | `step`, `report` | The requests of a change, and how changes are shown |
 
 mod apis;
 mod apps;
+mod builds;
 mod check;
 pub(crate) mod command;
 mod compare;

@@ -4,7 +4,7 @@ use std::{process::Command, time::Duration};
 
 use cluster_tests::{
     apps::{Visitor, definition},
-    cluster::{Cluster, with_config},
+    cluster::{Cluster, RELAXED},
 };
 
 use super::*;
@@ -17,8 +17,8 @@ fn patient(node: &TestNode) -> Api {
 
 #[test]
 fn a_build_ends_at_each_limit() {
-    let node =
-        TestNode::start(program(), with_config("[builds]\nmemory = '256MB'\ntimeout = '15s'\nmax_output = '1MB'\n"));
+    let config = "[builds]\nmemory = '256MB'\ntimeout = '15s'\nmax_output = '1MB'\n".to_owned();
+    let node = TestNode::start(program(), Options { config, ..Options::default() });
     let (api, code) = (patient(&node), zip(&[("index.js", "")]));
     for (command, cause) in [
         ("sleep 600", "stopped after the time limit of 15 s"),
@@ -34,7 +34,7 @@ fn a_build_ends_at_each_limit() {
 
 #[test]
 fn every_node_and_a_restored_backup_run_the_same_large_output() {
-    let mut cluster = Cluster::start(program(), 3);
+    let mut cluster = Cluster::start_like(program(), 3, Options { config: RELAXED.to_owned(), ..Options::default() });
     let code = zip(&[("index.js", LOCAL_MAIN)]);
     // The output is larger than any code that a client could send.
     let body = commanded(&code, "head -c 60000000 /dev/urandom > large && sha256sum large > made", "");

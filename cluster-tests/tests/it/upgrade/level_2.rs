@@ -160,14 +160,16 @@ fn a_backup_keeps_level_2_and_its_work_runs_before_finalize() {
 #[test]
 fn a_build_is_refused_before_finalize() {
     let node = Fixture::of_level(2).start_on_data_dir();
-    assert_eq!(node.api().get("/builds").expect(200)["available"], false);
+    let reason = || node.api().get("/builds").expect(200)["reason"].to_string();
+    assert!(reason().contains("feature level 3"), "{}", reason());
     let body = json!({ "exec": { "kind": "nodejs:default", "code": "export const main = () => ({})" } });
     let refusal = node.api().put("/actions/typed?build=true", &body).expect(400);
     assert!(refusal["error"].as_str().unwrap().starts_with("Builds need feature level 3"), "{refusal}");
     wait_for_stage(&node, 2, "finalize");
     finalize(&node);
     wait_for_stage(&node, NEWEST, "none");
-    assert_eq!(node.api().get("/builds").expect(200)["available"], true);
+    // This node simulates its containers.
+    assert!(reason().contains("process backend"), "{}", reason());
 }
 
 #[test]

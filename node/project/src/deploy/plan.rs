@@ -103,11 +103,6 @@ impl<'a> Planner<'a> {
         Ok(stored.zip(package))
     }
 
-    fn action(&mut self, entity: &Entity) -> Result<Option<Step>, Error> {
-        let stored = self.stored_action(entity)?;
-        Ok(self.action_step(entity, stored.as_ref()))
-    }
-
     /// `stored` is the outcome of [`Self::stored_action`].
     pub fn action_step(&mut self, entity: &Entity, stored: Option<&(Stored, Stored)>) -> Option<Step> {
         let marker = Marker { annotations: entity.annotations.keys().cloned().collect(), ..self.marker(entity) };

@@ -1,7 +1,10 @@
 //! The requests that make one change.
 
 use serde_json::{Map, Value, json};
-use whisp_client::{Error, Invocation, Lifecycle, Name, Route};
+use whisp_client::{
+    Error, Invocation, Lifecycle, Name, Route,
+    build::{self, Need},
+};
 
 use super::{Change, Operation};
 use crate::{
@@ -21,6 +24,8 @@ pub(super) struct Step {
 pub(super) enum Request {
     /// Creates or replaces an entity.
     Put(Route, Value),
+    /// Like `Put`, for an action that has something to install or compile.
+    Build(Route, Value, Need),
     Post(Route, Value),
     /// Puts a new version of an app into service, if there is one, and gives the app these host names.
     App {
@@ -54,6 +59,9 @@ impl Step {
         for request in &self.requests {
             match request {
                 Request::Put(route, body) => drop(client.put(&route.clone().query("overwrite", true), body)?),
+                Request::Build(route, body, need) => {
+                    build::put(client, &route.clone().query("overwrite", true), body, *need, warnings)?;
+                }
                 Request::Post(route, body) => {
                     // Only the gateway's reply is JSON.
                     let reply: Value = client.post(route, body)?.json().unwrap_or_default();

@@ -6,7 +6,7 @@ use protocol::{
     RawJson,
     annotations::{FINAL, PROVIDE_API_KEY, RAW_HTTP, WEB_EXPORT},
 };
-use whisp_client::{Name, source};
+use whisp_client::{Name, build::BUILT_ANNOTATION, source};
 
 use super::Exporter;
 use crate::{
@@ -95,7 +95,7 @@ impl Exporter<'_> {
         let (mut action, exec) = (Mapping::default(), &stored.exec);
         let (kind, image) = (exec["kind"].as_str().unwrap_or_default(), exec["image"].as_str());
         match exec["code"].as_str() {
-            Some(code) => self.code(&mut action, name, kind, code, exec["binary"] == true)?,
+            Some(code) => self.code(&mut action, name, code, &stored)?,
             None if image.is_some() && exec["binary"] != true => {}
             None => {
                 self.omit(EntityKind::Action, name, "the host did not return its code");
@@ -136,8 +136,11 @@ impl Exporter<'_> {
     }
 
     /// Stores `code` in a form from which a deployment produces the same code.
-    fn code(&mut self, action: &mut Mapping, name: &str, kind: &str, code: &str, binary: bool) -> Result<(), Error> {
+    fn code(&mut self, action: &mut Mapping, name: &str, code: &str, stored: &Stored) -> Result<(), Error> {
+        let (kind, binary) = (stored.exec["kind"].as_str().unwrap_or_default(), stored.exec["binary"] == true);
+        let is_built = stored.annotations.iter().any(|annotation| annotation.key == BUILT_ANNOTATION);
         let (bytes, extension) = match source::unpack(kind, code, binary) {
+            Ok((bytes, _)) if is_built && !binary => (bytes, ".ts".to_owned()),
             Ok((bytes, extension)) if binary == matches!(bytes[..], [b'P', b'K', 3, 4, ..] | [0x1f, 0x8b, ..]) => {
                 (bytes, extension)
             }
