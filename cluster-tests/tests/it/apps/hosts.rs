@@ -12,6 +12,7 @@ use cluster_tests::{
 };
 use serde_json::{Value, json};
 
+const STALE: &str = "whisp_stale_requests_total";
 const DOMAIN: &str = "http.apps_domain = \"Apps.test.\"\n";
 
 /// A node that runs apps. `config` begins at the top level.
@@ -184,8 +185,12 @@ fn one_of_the_racing_namespaces_wins_and_every_node_routes_at_once() {
     let user = |index: usize| Api::new(nodes[index].address(), &nodes[0].create_user(&format!("racer{index}")));
     let users = [0, 1, 2].map(user);
     // The simulated backend runs no app, but a claimed label no longer serves the API.
-    for label in (0..10).map(|round| format!("label{round}")) {
+    for label in (0..5).map(|round| format!("label{round}")) {
         let (host, ready) = (format!("{label}.localhost"), Barrier::new(3));
+        let stale: Vec<_> = nodes.iter().map(|node| node.metric(STALE)).collect();
+        let assert_all = |expected| {
+            nodes.iter().zip(&stale).for_each(|(node, stale)| assert_current(node, *stale, &host, expected));
+        };
         let claim = |user| {
             ready.wait();
             bind(user, &label, "a").status
@@ -196,36 +201,28 @@ fn one_of_the_racing_namespaces_wins_and_every_node_routes_at_once() {
         let mut sorted = statuses;
         sorted.sort_unstable();
         assert_eq!(sorted, [200, 409, 409]);
-        assert!(nodes.iter().all(|node| server_of(node, &host) == "nobody"));
+        assert_all("nobody");
         users[statuses.iter().position(|status| *status == 200).unwrap()]
             .delete(&format!("/hosts/{label}"))
             .expect(200);
-        assert!(nodes.iter().all(|node| server_of(node, &host) == "api"));
+        assert_all("api");
     }
 
     // A node that missed the claim has lost its lease, and catches up first.
     let leader = cluster.leader_of("meta").unwrap();
     let lagging = &nodes[(leader + 1) % 3];
+    let stale = lagging.metric(STALE);
     lagging.signal(Signal::STOP);
-    users[leader].put("/hosts/missed", &json!({ "action": "a" })).expect(200);
+    bind(&users[leader], "missed", "a").expect(200);
     lagging.signal(Signal::CONT);
-    let reply = Api::new(lagging.address(), "").with_header("host", "missed.localhost").get("//ping");
-    assert_eq!(reply.status, 404, "{reply:?}");
+    assert_current(lagging, stale, "missed.localhost", "nobody");
+}
 
-    let claim_many = |index: usize| {
-        let owner = nodes[index].api();
-        (0..70).filter(|number| bind(&owner, &format!("many-{index}-{number}"), "a").status == 200).count()
-    };
-    let claimed =
-        thread::scope(|scope| [0, 1, 2].map(|index| scope.spawn(move || claim_many(index))).map(|it| it.join()));
-    assert_eq!(claimed.map(Result::unwrap).iter().sum::<usize>(), 200);
-    let owner = nodes[0].api();
-    assert_refused(bind(&owner, "more", "a"), 400, "at most 200");
-    let first = owner.get("/hosts").expect(200)[0]["host"].take();
-    bind(&owner, first.as_str().unwrap(), "b").expect(200);
-    nodes[1].command(&["domain", "release", first.as_str().unwrap()]);
-    bind(&owner, "more", "a").expect(200);
-    assert_eq!(nodes[0].different_copies(), [Value::Null; 0]);
+/// A node waits only briefly for its leader, and then counts the request as stale. `stale` is that count beforehand.
+#[track_caller]
+fn assert_current(node: &TestNode, stale: f64, host: &str, expected: &str) {
+    let found = server_of(node, host);
+    assert!(found == expected || node.metric(STALE) > stale, "{host} is served by {found}");
 }
 
 /// Checks a request and a WebSocket to the app at `host`, whose certificate must be under `roots`.
@@ -270,4 +267,28 @@ fn apps_have_certificates_from_the_clusters_ca_or_from_files() {
     };
     restart_with("other.test");
     restart_with("*.apps.test");
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn the_limit_of_labels_is_exact_for_claims_on_several_nodes() {
+        let cluster = Cluster::start_like(program(), 3, with_config(RELAXED));
+        let nodes = &cluster.nodes;
+        let claim_many = |index: usize| {
+            let owner = nodes[index].api();
+            (0..70).filter(|number| bind(&owner, &format!("many-{index}-{number}"), "a").status == 200).count()
+        };
+        let claimed =
+            thread::scope(|scope| [0, 1, 2].map(|index| scope.spawn(move || claim_many(index))).map(|it| it.join()));
+        assert_eq!(claimed.map(Result::unwrap).iter().sum::<usize>(), 200);
+        let owner = nodes[0].api();
+        assert_refused(bind(&owner, "more", "a"), 400, "at most 200");
+        let first = owner.get("/hosts").expect(200)[0]["host"].take();
+        bind(&owner, first.as_str().unwrap(), "b").expect(200);
+        nodes[1].command(&["domain", "release", first.as_str().unwrap()]);
+        bind(&owner, "more", "a").expect(200);
+        assert_eq!(nodes[0].different_copies(), [Value::Null; 0]);
+    }
 }

@@ -23,7 +23,7 @@ pub fn normalize(document: Value) -> Result<Value, String> {
     Ok(swagger)
 }
 
-fn rename_any(swagger: &mut Value) -> Result<(), String> {
+pub(super) fn rename_any(swagger: &mut Value) -> Result<(), String> {
     let paths = swagger.get_mut("paths").and_then(Value::as_object_mut).into_iter().flatten();
     for (path, item) in paths.filter(|(path, _)| !is_extension(path)) {
         let Some(item) = item.as_object_mut() else { continue };

@@ -20,7 +20,7 @@ use std::collections::{HashMap, HashSet};
 
 use serde_json::{Map, Value, json};
 
-use super::{ANY_ALIASES, ANY_KEY, is_extension, object};
+use super::{ANY_ALIASES, ANY_KEY, import::rename_any, is_extension, object};
 use crate::policy::ApiPolicy;
 
 type Object = Map<String, Value>;
@@ -100,6 +100,7 @@ pub(super) fn convert(document: &Value) -> Result<Value, String> {
     swagger["info"] = info(&document["info"])?;
     server.write(&mut swagger);
     swagger["paths"] = converter.paths()?;
+    rename_any(&mut swagger)?;
     let schemes = converter.security_definitions()?;
     if !schemes.is_empty() {
         swagger["securityDefinitions"] = schemes.into();
