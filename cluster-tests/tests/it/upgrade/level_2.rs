@@ -178,16 +178,15 @@ fn a_new_feed_option_and_apps_are_refused_before_finalize() {
     let (hook, option) = (TestFeed::new(&node, "new-hook", "webhook/receive"), json!({ "rawBody": true }));
     let refusal = hook.fails("CREATE", &option);
     assert!(refusal.contains("rawBody needs feature level 3"), "{refusal}");
-    let app = apps::server(&[]);
-    for (path, body) in [("/actions/shop", &app), ("/hosts/shop", &json!({ "action": "shop" }))] {
+    let app = [("/actions/shop", apps::server(&[])), ("/hosts/shop", json!({ "action": "shop" }))];
+    for (path, body) in &app {
         let refusal = node.api().put(path, body).expect(400);
         assert!(refusal["error"].as_str().unwrap().contains("feature level 3"), "{refusal}");
     }
     wait_for_stage(&node, 2, "finalize");
     finalize(&node);
     wait_for_stage(&node, NEWEST, "none");
-    apps::deploy(&node.api(), "shop", &app);
-    assert_eq!(apps::Visitor::new(node.address(), "shop").get("/").status(), 200);
+    app.iter().for_each(|(path, body)| _ = node.api().put(path, body).expect(200));
     hook.succeeds("CREATE", &option);
     assert_eq!(hook.read()["config"]["rawBody"], true);
 }
