@@ -44,7 +44,8 @@ pub fn check_image(node: &TestNode, image: &str) {
 fn an_image_runs_as_an_app() {
     let (Some(registry), Some(folder)) = (Registry::start(), compile_server()) else { return };
     registry.push("shop:1", &Image::compiled(&folder.path().join("server")));
-    let config = format!("dev = true\n[images]\nenabled = true\nkinds = []\ninsecure_registries = ['{}']", registry.address);
+    let config =
+        format!("dev = true\n[images]\nenabled = true\nkinds = []\ninsecure_registries = ['{}']", registry.address);
     let node = TestNode::start(program(), Options { config, ..Options::default() });
     check_image(&node, &format!("{}/shop:1", registry.address));
     let missing = roll_out(&node.api(), "shop", &definition(&format!("{}/absent:1", registry.address), "A", ""));
