@@ -1,7 +1,7 @@
 import { useQuery } from '@tanstack/react-query';
 import { useEffect } from 'react';
 
-import { nameWithin } from '../../api/entities';
+import { annotation, nameWithin } from '../../api/entities';
 import { apiPath, request } from '../../api/http';
 import { queryClient, useWrite } from '../../api/queries';
 import { useNamespace } from '../../api/session';
@@ -11,6 +11,9 @@ import { Editor } from '../../editor';
 import { shellWord } from '../../format';
 import { links } from '../../links';
 import { useDraft, type Draft } from './drafts';
+
+/** A build with the default settings may wait for ten minutes and run for as long. */
+const BUILD_TIMEOUT_MS = 21 * 60_000;
 
 interface CodeProps {
   name: string;
@@ -63,7 +66,11 @@ function Source(props: CodeProps) {
     if (sourceOf(current) !== base) return;
     // An update keeps whatever it leaves out: parameters, annotations and limits.
     const exec = { ...current.exec, code: current.exec.code?.includes('\r\n') ? code.replaceAll('\n', '\r\n') : code };
-    const saved = await request<Action>('PUT', path, { query: { overwrite: true }, body: { exec } });
+    // The editor shows the source of a built action, which would not run as it is.
+    const isBuilt = annotation(current, 'whisp-built') !== undefined;
+    const query = { overwrite: true, ...(isBuilt && { build: true }) };
+    const options = { query, body: { exec }, ...(isBuilt && { timeoutMs: BUILD_TIMEOUT_MS }) };
+    const saved = await request<Action>('PUT', path, options);
     queryClient.setQueryData(queryKey, saved);
     // What was typed during the request remains unsaved.
     changeDraft((latest) => latest && { code: latest.code, base: code });
