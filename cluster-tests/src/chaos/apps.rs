@@ -22,7 +22,7 @@ use crate::{
     client::{Api, Reply},
 };
 
-const NAME: &str = "chaos-app";
+pub(super) const NAME: &str = "chaos-app";
 const VISIT_INTERVAL: Duration = Duration::from_millis(40);
 const DEPLOY_INTERVAL: Duration = Duration::from_millis(500);
 /// A run says little with fewer answers or deployments.

@@ -165,7 +165,10 @@ fn stream(record: &Value) -> &Value {
 /// How many chunks the action had produced when its cleanup ran.
 #[track_caller]
 fn produced(record: &Value) -> usize {
-    let [line] = logs(record)[..] else { panic!("not exactly one log line: {record}") };
+    // A response that cannot be sent adds its reason, wherever that falls.
+    let mut lines = logs(record);
+    lines.retain(|line| annotation(record, "webError").is_none() || line.contains("closed after "));
+    let [line] = lines[..] else { panic!("not exactly one log line: {record}") };
     line.split_once("closed after ").and_then(|(_, count)| count.parse().ok()).unwrap_or_else(|| panic!("{record}"))
 }
 

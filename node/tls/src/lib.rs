@@ -41,6 +41,8 @@ pub use self::{
 };
 use self::{cluster::Cluster, files::Files, managed::Managed, served::Served};
 
+const LOG_TARGET: &str = "node::tls";
+
 /// A node's certificates. Cheap to clone.
 #[derive(Clone)]
 pub struct Certificates {
@@ -76,7 +78,7 @@ impl Certificates {
         let served = Arc::new(Served { apps_domain, has_acme: config.acme.is_some(), ..Served::default() });
         let files = Files::load(&config.files, Arc::clone(&served))?;
         if let Some(problem) = served.apps_problem() {
-            tracing::warn!(target: "node::tls", "{problem}");
+            tracing::warn!(target: LOG_TARGET, "{problem}");
         }
         let builder = ServerConfig::builder_with_provider(certificate::provider().into());
         let mut server_config =
