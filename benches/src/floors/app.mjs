@@ -1,6 +1,14 @@
 // An ordinary Node.js server, which runs unchanged alone, behind nginx and as an app.
 import { createServer } from 'node:http';
 
+const block = Buffer.alloc(64 << 10);
+
+/** @param {import('node:http').ServerResponse} response */
+function flood(response) {
+  while (response.write(block));
+  response.once('drain', () => flood(response));
+}
+
 const server = createServer({ keepAliveTimeout: 0 }, (request, response) => {
   /** @param {unknown} value */
   const answer = (value) => {
@@ -8,6 +16,7 @@ const server = createServer({ keepAliveTimeout: 0 }, (request, response) => {
     response.writeHead(200, { 'Content-Type': 'application/json', 'Content-Length': Buffer.byteLength(body) });
     response.end(body);
   };
+  if (request.url === '/flood') return flood(response);
   if (request.method === 'GET') return answer({ ok: true });
   // Reading starts late, so a proxy without backpressure would buffer much of the upload.
   let received = 0;

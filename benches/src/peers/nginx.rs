@@ -14,11 +14,34 @@ use crate::{http::Address, process::clean_command};
 /// # Errors
 /// If it is installed but does not start.
 pub async fn start(folder: &Path, upstream: &Address, pem: Option<&Path>) -> anyhow::Result<Option<(Server, String)>> {
+    proxy(folder, upstream, "", pem).await
+}
+
+/// Like [`start`] without TLS, and sends the headers that Whisp sends to an app, which the server has to parse.
+pub(crate) async fn start_for_app(folder: &Path, upstream: &Address) -> anyhow::Result<Option<(Server, String)>> {
+    let headers = [
+        "Host $http_host",
+        r#"Forwarded 'for=$remote_addr;host="$http_host";proto=$scheme'"#,
+        "X-Forwarded-For $remote_addr",
+        "X-Forwarded-Host $http_host",
+        "X-Forwarded-Proto $scheme",
+        "X-Request-Id $request_id",
+    ];
+    proxy(folder, upstream, &headers.map(|header| format!("proxy_set_header {header};")).concat(), None).await
+}
+
+async fn proxy(
+    folder: &Path,
+    upstream: &Address,
+    directives: &str,
+    pem: Option<&Path>,
+) -> anyhow::Result<Option<(Server, String)>> {
     let Address::Tcp(upstream) = upstream else { bail!("nginx needs a plain TCP upstream") };
     let upstream = format!("upstream origin {{ server {upstream}; keepalive 64; keepalive_requests 100000000; }}");
-    let location =
-        r#"location / { proxy_pass http://origin; proxy_http_version 1.1; proxy_set_header Connection ""; }"#;
-    launch(folder, &upstream, location, pem).await
+    let location = format!(
+        r#"location / {{ proxy_pass http://origin; proxy_http_version 1.1; proxy_set_header Connection ""; {directives} }}"#
+    );
+    launch(folder, &upstream, &location, pem).await
 }
 
 /// Starts nginx with the files in `root`, which it keeps open. The small `page.html` is sent with its head in one

@@ -1,6 +1,6 @@
 //! Web apps: one Node.js server behind Whisp and behind nginx, its handler on workerd, and static files.
 //!
-//! `apps/memory.rs` measures uploads and WebSockets, and `apps/wake.rs` the start from zero.
+//! `apps/memory.rs` measures uploads, stalled clients and WebSockets, and `apps/wake.rs` the start from zero.
 
 mod memory;
 mod wake;
@@ -51,6 +51,7 @@ pub(super) async fn measure(bench: &Bench, options: &Options) -> anyhow::Result<
     compare_files(bench, &nodejs, node.as_ref(), &comparison, &mut section).await.context("static files")?;
     node.map(Whisp::stop).transpose()?;
     memory::upload(bench, &nodejs, &mut section).await.context("upload")?;
+    memory::stalled_clients(bench, &nodejs, &mut section).await.context("stalled clients")?;
     memory::websockets(bench, &nodejs, &mut section).await.context("WebSockets")?;
     wake::measure(bench, &nodejs, &mut section).await.context("waking")?;
     Ok(section)
@@ -66,7 +67,7 @@ async fn compare_servers(
     const WHISP: &str = "whisp in front of the server";
     let address = whisp_testkit::free_address();
     let _bare = Server::start(server_command(bench, nodejs, address), address, &bench.folder.join("app.log")).await?;
-    let nginx = nginx::start(&bench.folder, &Address::Tcp(address), None).await?;
+    let nginx = nginx::start_for_app(&bench.folder, &Address::Tcp(address)).await?;
     let workerd = workerd::start_worker(&bench.folder, include_str!("../peers/app-worker.mjs")).await?;
 
     let system = |name: &str, address| System::new(name, Target::fixed(address, get("server", "/"), 200));

@@ -40,6 +40,8 @@ const MAX_SLOTS: u64 = 65_536;
 
 /// Delay before background preparation is retried after a failure.
 const RETRY: Duration = Duration::from_secs(1);
+/// Preparing a sandbox would compete for CPU with the start of the container that has just taken one.
+const REFILL_DELAY: Duration = Duration::from_millis(250);
 
 /// Longest that [`SandboxHost::shutdown`] waits for sandboxes that are being removed.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -256,6 +258,10 @@ async fn refill(shared: Arc<Shared>) {
             }
         }
         shared.wanted.notified().await;
+        if !shared.ready.lock().is_empty() {
+            // A second request ends the delay, so that a burst does not wait for it.
+            let _ = tokio::time::timeout(REFILL_DELAY, shared.wanted.notified()).await;
+        }
     }
 }
 

@@ -1,5 +1,5 @@
-//! The node's memory during a large upload, and with many idle WebSockets. Each gets a new node, whose allocator has
-//! no freed memory in which growth could hide.
+//! The node's memory during a large upload, with clients that do not read, and with many idle WebSockets. Each gets a
+//! new node, whose allocator has no freed memory in which growth could hide.
 
 use std::time::{Duration, Instant};
 
@@ -42,6 +42,24 @@ pub(super) async fn upload(bench: &Bench, nodejs: &Interpreter, section: &mut Se
     let growth = (peak.max(resident(&node)?) - before) as f64 / MIB;
     section.add_fact(format!("{megabytes} MB upload, of which the app waits 2 s"), start.elapsed().as_secs_f64(), "s");
     section.budgets.push(Budget::at_most(format!("node growth during a {megabytes} MB upload"), growth, 20.0, "MB"));
+    node.stop()
+}
+
+pub(super) async fn stalled_clients(bench: &Bench, nodejs: &Interpreter, section: &mut Section) -> anyhow::Result<()> {
+    const COUNT: usize = 20;
+    let Some(node) = start(bench, nodejs, "apps-stalled", Setup::new(Backend::Process)).await? else { return Ok(()) };
+    let (before, mut sockets) = (resident(&node)?, Vec::new());
+    for _ in 0..COUNT {
+        let (mut socket, mut status) = (http::connect(&node.address()).await?, [0; 12]);
+        socket.write_all(&get("server", "/flood")).await?;
+        socket.read_exact(&mut status).await?;
+        ensure!(&status == b"HTTP/1.1 200", "{}", String::from_utf8_lossy(&status));
+        sockets.push(socket);
+    }
+    tokio::time::sleep(bench.time(IDLE)).await;
+    let each = resident(&node)?.saturating_sub(before) as f64 / MIB / COUNT as f64;
+    section.budgets.push(Budget::at_most("node growth per client that does not read", each, 1.0, "MB"));
+    drop(sockets);
     node.stop()
 }
 

@@ -107,6 +107,18 @@ fn a_folder_becomes_a_url_and_a_broken_version_changes_nothing() {
 }
 
 #[test]
+fn a_server_error_warns_without_a_probe_and_fails_the_deployment_with_one() {
+    let (_node, user) = start();
+    user.write(
+        "shop/server.js",
+        "require('http').createServer((_, r) => r.writeHead(500).end()).listen(process.env.PORT);",
+    );
+    let finished = user.run(&["app", "deploy", "shop", "shop"]);
+    assert!(finished.code == 0 && finished.stderr.contains("answered 500 to GET /"), "{finished:#?}");
+    assert!(refusal(&user, &["app", "deploy", "shop", "shop", "--probe", "/"]).contains("The probe / answered 500"));
+}
+
+#[test]
 fn nothing_is_taken_from_an_action_another_app_or_another_namespace() {
     let (node, user) = start();
     let stranger = ClientCommand::with_key(&node, &node.create_user("stranger"));

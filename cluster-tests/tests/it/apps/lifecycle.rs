@@ -45,13 +45,7 @@ fn wait_for_error(api: &Api, cause: &str) -> Value {
 #[test]
 fn a_deployment_fails_no_request_and_a_broken_one_changes_nothing() {
     let (_node, api, visitor) = start("");
-    let web = Some(json!([{ "key": "web-export", "value": true }]));
-    api.put_action(
-        "stopped",
-        "nodejs:default",
-        "function main() { return {} }",
-        ActionOptions { annotations: web, ..Default::default() },
-    );
+    api.put_action("plain", "nodejs:default", "function main() { return {} }", ActionOptions::default());
     deploy(&api, "shop", &server(&[("V", "1")]));
     let mut socket = open_socket(&visitor);
     let is_done = AtomicBool::new(false);
@@ -82,7 +76,7 @@ fn a_deployment_fails_no_request_and_a_broken_one_changes_nothing() {
     assert!(seen.contains(&json!("1")) && seen.is_subset(&[json!("1"), json!("2")].into()), "{seen:?}");
     assert_echoes(&mut socket);
     assert_eq!(api.post("/rollouts/shop?version=0.0.1", &json!({})).status, 409);
-    assert_eq!(api.post("/rollouts/stopped?version=0.0.1", &json!({})).status, 400);
+    assert_eq!(api.post("/rollouts/plain?version=0.0.1", &json!({})).status, 400);
 
     api.delete("/actions/shop").expect(200);
     assert_eq!(visitor.get("/").status(), 404);

@@ -11,6 +11,8 @@ use std::{
 };
 
 use cluster_tests::{
+    apps,
+    archive::Zip,
     client::{ActionOptions, Api, Reply},
     node::TestNode,
     wait,
@@ -41,6 +43,7 @@ struct Shared {
     nodes: Vec<(Api, AtomicBool)>,
     sent: AtomicUsize,
     stopped: AtomicBool,
+    has_app: AtomicBool,
     outcomes: Mutex<Outcomes>,
 }
 
@@ -56,6 +59,8 @@ struct Outcomes {
     fires: usize,
     /// Calls that fail both of their attempts.
     retried: usize,
+    /// Requests that the app has answered.
+    visits: usize,
 }
 
 impl Load {
@@ -83,6 +88,15 @@ impl Load {
         Self { shared, threads }
     }
 
+    /// Deploys an app, which needs feature level 3, and adds requests for it. It is sticky, so two nodes forward.
+    pub fn add_app(&self) {
+        let app = json!({ "form": "server", "command": "simulated", "sticky": true });
+        let mut definition = apps::definition("nodejs:20", Zip::default().file("a", 0o644, ""), app);
+        definition["parameters"] = json!([{ "key": "ANSWER", "value": "open" }]);
+        apps::deploy(&self.shared.nodes[0].0, "shop", &definition);
+        self.shared.has_app.store(true, SeqCst);
+    }
+
     /// Waits until every node has served `count` more requests, so that each mix of versions is exercised on all nodes.
     #[track_caller]
     pub fn wait_for_each_node(&self, count: usize) {
@@ -103,6 +117,7 @@ impl Load {
         self.threads.drain(..).for_each(|thread| thread.join().expect("no panic"));
         let (outcomes, api) = (self.shared.outcomes(), &self.shared.nodes[0].0);
         assert_eq!(outcomes.failures, [""; 0]);
+        assert_eq!(outcomes.visits > 0, self.shared.has_app.load(SeqCst));
         for number in &outcomes.writes {
             let action = api.get(&format!("/actions/written-{number}?code=true")).expect(200);
             assert_eq!(action["exec"]["code"], code(*number));
@@ -173,7 +188,8 @@ impl Shared {
     }
 
     /// Of 20 requests, 1 creates an action, 6 read entities, 1 lists records, 1 fires a trigger, 4 are accepted and 7 are
-    /// blocking. One accepted and one blocking call are of a sequence, and one accepted call is retried.
+    /// blocking. One accepted and one blocking call are of a sequence, and one accepted call is retried. Once there is
+    /// an app, it gets 3 requests in place of reads.
     fn send(&self, api: &Api, number: usize) -> Result<(), String> {
         let call = |method, path: &str, body: Option<&Value>, status| -> Result<Reply, String> {
             let reply = api.request(method, path, body).map_err(|error| format!("{method} {path}: {error}"))?;
@@ -186,6 +202,13 @@ impl Shared {
                 let action = json!({ "exec": { "kind": "nodejs:20", "code": code(number) } });
                 call("PUT", &format!("/actions/written-{number}"), Some(&action), 200)?;
                 self.outcomes().writes.push(number);
+            }
+            1..4 if self.has_app.load(SeqCst) => {
+                let reply = api.with_header("host", "shop.localhost").request("GET", "//", None);
+                if !reply.as_ref().is_ok_and(|reply| reply.status == 200 && reply.text == "open") {
+                    return Err(format!("the app answered {reply:?}"));
+                }
+                self.outcomes().visits += 1;
             }
             1..7 => {
                 // The latest acknowledged write must be visible on whichever node is asked.

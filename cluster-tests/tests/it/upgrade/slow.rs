@@ -223,6 +223,7 @@ fn three_nodes_go_old_new_old_new_and_are_finalized_under_load() {
     assert_eq!(finalize(&cluster.nodes[1])["public_actions"], json!([]));
     create_new_entities(&cluster.nodes[2]);
     cluster.nodes.iter().for_each(assert_new_features_work);
+    load.add_app();
     load.wait_for_each_node(REQUESTS_PER_PHASE);
     for node in &mut cluster.nodes {
         println!("a node changes to the default timers");

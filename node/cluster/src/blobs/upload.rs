@@ -27,6 +27,8 @@ const RENEW_TIMEOUT: Duration = Duration::from_millis(1500);
 const PART_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for the whole upload, equal to that for receiving the request body.
 pub(super) const UPLOAD_TIMEOUT: Duration = Duration::from_secs(60);
+/// The output of a build can be larger than any request, so it gets [`UPLOAD_TIMEOUT`] for each part of this size.
+const BYTES_PER_TIMEOUT: usize = 64 << 20;
 /// The most time between storing or renewing a copy and the end of a successful upload. [`super::early`] relies on it.
 pub(super) const MAX_COPY_AGE: Duration = Duration::from_secs(10);
 /// Once a majority has the blob, the other voters get the elapsed time again plus this. Limited because the next upload
@@ -43,6 +45,10 @@ struct Upload {
     _permit: OwnedSemaphorePermit,
 }
 
+fn upload_timeout(size: usize) -> Duration {
+    UPLOAD_TIMEOUT.saturating_mul(u32::try_from(size.div_ceil(BYTES_PER_TIMEOUT).max(1)).unwrap_or(u32::MAX))
+}
+
 impl Cluster {
     /// Returns the voters once a majority has stored the blob.
     pub(super) async fn store(self: &Arc<Self>, sha256: [u8; 32], code: Bytes) -> Result<Vec<NodeId>, ShareError> {
@@ -55,9 +61,10 @@ impl Cluster {
         }
         // Each voter's current part is in memory twice: as a chunk and as an encoded call.
         let parts = 2 * voters.len() * code.len().min(PART);
-        let deadline = Instant::now() + UPLOAD_TIMEOUT;
+        let allowed = upload_timeout(code.len());
+        let deadline = Instant::now() + allowed;
         let Ok(permit) = timeout_at(deadline, self.uploads.reserve(code.len() + parts)).await else {
-            let causes = format!("timed out after {UPLOAD_TIMEOUT:?} waiting for upload memory");
+            let causes = format!("timed out after {allowed:?} waiting for upload memory");
             return Err(ShareError::NoMajority { have: 0, of: voters.len(), causes });
         };
         let began = Instant::now();
@@ -97,7 +104,7 @@ impl Cluster {
                 // The runtime ends.
                 Ok(None) => return Err(ShareError::Stopping),
                 Err(_elapsed) => {
-                    causes.push(format!("remaining voters timed out after {UPLOAD_TIMEOUT:?}"));
+                    causes.push(format!("remaining voters timed out after {allowed:?}"));
                     break;
                 }
             }
@@ -170,5 +177,16 @@ impl Cluster {
             }
             sent = end;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_timeout_grows_only_for_blobs_that_no_request_can_carry() {
+        let seconds = [0, 48 << 20, 64 << 20, (64 << 20) + 1, 256 << 20].map(|size| upload_timeout(size).as_secs());
+        assert_eq!(seconds, [60, 60, 60, 120, 240]);
     }
 }

@@ -27,6 +27,7 @@ pub(crate) struct Release {
 pub(crate) struct Started {
     pub version: String,
     pub start_ms: Option<u64>,
+    probe_status: Option<u16>,
 }
 
 /// The response for a version that was tried and given up.
@@ -53,7 +54,7 @@ impl Release {
         let rollout = host::route("rollouts", &name).query("version", &version);
         let rollout = self.weight.into_iter().fold(rollout, |route, weight| route.query("weight", weight));
         let (error, is_aborted) = match client.send(Method::POST, &rollout, None) {
-            Ok(reply) if reply.is_success() => return reply.json(),
+            Ok(reply) if reply.is_success() => return reply.json().inspect(|started| self.warn_if_failing(started)),
             Ok(reply) => {
                 let failure = reply.json::<Failure>().ok();
                 let lines = failure.as_ref().map_or(&[][..], |failure| &failure.output);
@@ -75,5 +76,16 @@ impl Release {
             },
         };
         Err(error.context(outcome))
+    }
+
+    /// Only an app without a probe is promoted after such a response.
+    fn warn_if_failing(&self, started: &Started) {
+        if let Some(status) = started.probe_status.filter(|status| *status >= 500) {
+            output::warning(format_args!(
+                "app {0} is deployed, but answered {status} to GET /; see `whisp app logs {0}`, and name a probe to \
+                 keep such a version out of service",
+                self.name
+            ));
+        }
     }
 }

@@ -36,7 +36,7 @@ pub(super) async fn roll_out(
         let target = service.apps.target(&name, Some(Selector::Revision(revision))).await?;
         service.files.check(&call.state.entities, &target).await?;
         if target.app.form == Form::Static {
-            return Ok(Duration::ZERO);
+            return Ok(Probed::default());
         }
         probe(&service.apps, &target).await
     };
@@ -44,7 +44,9 @@ pub(super) async fn roll_out(
     let verdict = if probed.is_ok() { weight.map_or(Verdict::Promote, Verdict::Shift) } else { Verdict::Abort };
     call.state.entities.end_rollout(name, revision, verdict).await?;
     Ok(match probed {
-        Ok(start_time) => respond::ok(&json!({ "version": version, "startMs": start_time.as_millis() as u64 })),
+        Ok(Probed { start_time, status }) => {
+            respond::ok(&json!({ "version": version, "startMs": start_time.as_millis() as u64, "probeStatus": status }))
+        }
         Err(Failure { kind, cause, output }) => {
             let status = if kind == FailureKind::Unavailable {
                 StatusCode::SERVICE_UNAVAILABLE
@@ -56,9 +58,16 @@ pub(super) async fn roll_out(
     })
 }
 
-/// Returns how long the server took to start. Without a named probe any response will do, but there must be one: a
-/// server such as gunicorn opens its port before it loads the app.
-async fn probe(apps: &Apps, target: &Target) -> Result<Duration, Failure> {
+#[derive(Default)]
+struct Probed {
+    start_time: Duration,
+    /// `None` for a static site.
+    status: Option<u16>,
+}
+
+/// Without a named probe any response will do, because an app need not serve `GET /`. But there must be one: a server
+/// such as gunicorn opens its port before it loads the app.
+async fn probe(apps: &Apps, target: &Target) -> Result<Probed, Failure> {
     let path = target.app.probe.as_deref();
     let (mut start_time, mut deadline) = (None, None);
     loop {
@@ -78,7 +87,7 @@ async fn probe(apps: &Apps, target: &Target) -> Result<Duration, Failure> {
                 Some(path) if status >= 400 => {
                     Failure::new(FailureKind::DidNotStart, format!("The probe {path} answered {status}."))
                 }
-                _ => return Ok(start_time.unwrap_or_default()),
+                _ => return Ok(Probed { start_time: start_time.unwrap_or_default(), status: Some(status) }),
             },
         };
         return Err(Failure { output: exchange.upstream.last_output().await, ..failure });

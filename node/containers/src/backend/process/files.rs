@@ -41,12 +41,21 @@ impl Files {
             let path = directory.join(name);
             replace(&path, 0o644, |new| fs::write(new, content)).map_err(failed(&path))?;
         }
+        // Containers get the whole directory read-only, so it needs the mount points of the program and the libraries.
+        let (placeholder, libraries) = (directory.join("whisp"), directory.join("libraries"));
+        if !placeholder.exists() {
+            fs::write(&placeholder, "").map_err(failed(&placeholder))?;
+        }
+        for path in [&directory, &libraries] {
+            let readable =
+                fs::create_dir_all(path).and_then(|()| fs::set_permissions(path, Permissions::from_mode(0o755)));
+            readable.map_err(failed(path))?;
+        }
         let mut program = program.canonicalize().map_err(failed(program))?;
         // Containers run as other users, who cannot execute a binary that was installed under a strict umask.
         if fs::metadata(&program).map_err(failed(&program))?.mode() & 0o005 != 0o005 {
-            let copy = directory.join("whisp");
-            replace(&copy, 0o755, |new| fs::copy(&program, new).map(drop)).map_err(failed(&copy))?;
-            program = copy;
+            replace(&placeholder, 0o755, |new| fs::copy(&program, new).map(drop)).map_err(failed(&placeholder))?;
+            program = placeholder;
         }
         Ok(Self { directory, program })
     }
@@ -55,9 +64,10 @@ impl Files {
         self.directory.join(name)
     }
 
+    /// One mount for all launchers, because every sandbox pays for each.
     pub fn mounts(&self) -> impl Iterator<Item = ReadOnlyPath> {
-        let files = scripts().map(|(name, _)| (self.path(name), name)).chain([(self.program.clone(), "whisp")]);
-        files.map(|(host, name)| ReadOnlyPath { host, inside: Path::new("/whisp").join(name) })
+        let paths = [(self.directory.clone(), "/whisp"), (self.program.clone(), "/whisp/whisp")];
+        paths.into_iter().map(|(host, inside)| ReadOnlyPath { host, inside: inside.into() })
     }
 }
 

@@ -20,8 +20,8 @@ use super::{FilesError, Storage};
 
 /// The largest content in memory, and so the most that a slow client can keep of an evicted site.
 pub(super) const SMALL: u64 = 256 << 10;
-/// actix-http copies each chunk into the connection's buffer.
-const CHUNK: u64 = 64 << 10;
+/// actix-http copies each chunk into the connection's buffer, and sends it with one system call.
+const CHUNK: u64 = 128 << 10;
 /// The memory that a site is charged for its file descriptor, which bounds their number.
 const DESCRIPTOR_BYTES: u64 = 256 << 10;
 /// One site keeps content in at most this fraction of `apps.static_memory`.

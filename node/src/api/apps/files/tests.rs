@@ -385,7 +385,7 @@ async fn a_download_holds_one_chunk_and_delays_but_does_not_prevent_eviction() {
     let mut body = get(&cache.get(1, Ok(&large)).await.unwrap(), "/a", &[]).into_body();
     assert_eq!(cache.misses(&[2, 3, 4], &large).await, 3);
     let chunk = poll_fn(|cx| body.as_pin_mut().poll_next(cx)).await;
-    assert_eq!(chunk.unwrap().unwrap().len(), 64 << 10);
+    assert_eq!(chunk.unwrap().unwrap().len(), 128 << 10);
 
     assert_eq!(cache.misses(&[5], &zip(&[("a", &vec![0; 1000 << 10])])).await, 1);
     // Paused time waits for the blocking pool, which closes the file.
