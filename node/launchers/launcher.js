@@ -5,7 +5,7 @@
 //
 // Behaviour and texts follow apache/openwhisk-runtime-nodejs (`service.js`, `runner.js`). What is kept here before user
 // code loads cannot be replaced by it.
-resetV8Flags();
+require('./v8-flags.js').setFlags('--no-expose-gc');
 
 const fs = require('fs');
 const net = require('net');
@@ -43,21 +43,6 @@ let latest;
 // What was set last. Most of it stays the same; an action that overwrites one of these variables itself keeps its own value
 // until `/run` brings another.
 const context = { __proto__: null };
-
-// V8 rejects the code cache of Node.js's built-in modules unless its flags have their defaults, which slows a cold start
-// by a quarter or more. The flags of `launch.rs` have done their work by now: the heap has its size, and `gc` exists.
-function resetV8Flags() {
-    let setFlagsFromString;
-    // The deprecated binding comes first, because `require('v8')` would compile some twenty modules without the cache.
-    process.noDeprecation = true;
-    try {
-        ({ setFlagsFromString } = process.binding('v8'));
-    } catch {
-        // removed from this version
-    }
-    delete process.noDeprecation;
-    (setFlagsFromString ?? require('v8').setFlagsFromString)('--no-expose-gc --max-old-space-size=0 --max-semi-space-size=0');
-}
 
 class Refusal {
     constructor(code, error) {

@@ -20,7 +20,10 @@ const REST: Duration = Duration::from_millis(300);
 const SCALE_DOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) async fn measure(bench: &Bench, nodejs: &Interpreter, section: &mut Section) -> anyhow::Result<()> {
-    let setup = Setup { containers: "idle_timeout = \"1s\"\n".to_owned(), ..Setup::new(Backend::Process) };
+    let setup = Setup {
+        containers: "pause_grace = \"500ms\"\nidle_timeout = \"500ms\"\n".to_owned(),
+        ..Setup::new(Backend::Process)
+    };
     let node = bench.start("apps-wake", setup).await?;
     if let Some(node) = &node {
         deploy_server(node, nodejs).await?;

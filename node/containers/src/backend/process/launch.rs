@@ -10,6 +10,7 @@ pub(super) const FILES: &[(&str, &str)] = &[
     ("inspect.js", include_str!("../../../../launchers/inspect.js")),
     ("responses.js", include_str!("../../../../launchers/responses.js")),
     ("streams.js", include_str!("../../../../launchers/streams.js")),
+    ("v8-flags.js", include_str!("../../../../launchers/v8-flags.js")),
     ("whisp_async.py", include_str!("../../../../launchers/whisp_async.py")),
     ("whisp_stream.py", include_str!("../../../../launchers/whisp_stream.py")),
     ("launcher.py", include_str!("../../../../launchers/launcher.py")),
@@ -39,7 +40,7 @@ pub(super) const NO_DEBUGGER: &str = "whisp: this activation ran in a container 
 /// V8's default size of a semi-space on a large machine, in MiB.
 const MAX_SEMI_SPACE_MIB: u64 = 16;
 
-/// Options that precede the launcher on Node.js's command line. `resetV8Flags` in `launcher.js` must list the same.
+/// Options that precede the launcher on Node.js's command line. `v8-flags.js` and `launcher.js` reset them again.
 ///
 /// Node.js cannot see a sandbox's memory limit, and would let garbage grow far beyond it. The heap, which is the old
 /// space and three semi-spaces, gets the whole of `memory`: V8 collects more often as it nears that size, and no

@@ -86,7 +86,8 @@ impl Host {
                 set("PATH", joined(format!("{code}/node_modules/.bin:{own}"), "PATH"));
                 set("NODE_ENV", "production".to_owned());
                 let heap = node_options(self.memory).into_iter().filter(|option| option.starts_with("--max-"));
-                set("NODE_OPTIONS", heap.collect::<Vec<_>>().join(" "));
+                let reset = format!("--require={:?}", self.launchers.join("v8-flags.js"));
+                set("NODE_OPTIONS", heap.chain([reset]).collect::<Vec<_>>().join(" "));
             }
             Some(_) => {
                 set("PATH", joined(format!("{code}/.whisp-packages/bin"), "PATH"));

@@ -1,0 +1,23 @@
+// V8 rejects the code cache of Node.js's built-in modules unless its flags have their defaults, which slows a cold start
+// by a quarter or more. The heap flags of `launch.rs` have done their work by now, so loading this file resets them.
+'use strict';
+
+/** @returns {(flags: string) => void} */
+function findSetter() {
+    // The deprecated binding comes first, because `require('v8')` would compile some twenty modules without the cache.
+    const wasSilent = process.noDeprecation;
+    if (!wasSilent) process.noDeprecation = true;
+    try {
+        return /** @type {any} */ (process).binding('v8').setFlagsFromString ?? require('node:v8').setFlagsFromString;
+    } catch {
+        // This version has no such binding.
+        return require('node:v8').setFlagsFromString;
+    } finally {
+        if (!wasSilent) Reflect.deleteProperty(process, 'noDeprecation');
+    }
+}
+
+const setFlags = findSetter();
+setFlags('--max-old-space-size=0 --max-semi-space-size=0');
+
+module.exports = { setFlags };
