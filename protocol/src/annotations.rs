@@ -29,6 +29,9 @@ pub const RETRY: &str = "retry";
 pub const KEEP_VERSIONS: &str = "keep-versions";
 /// Action: how many initialized containers the cluster keeps for it.
 pub const MIN_WARM: &str = "min-warm";
+/// Action: the secrets that become its environment variables.
+#[doc(hidden)]
+pub const SECRETS: &str = "whisp-secrets";
 /// Binding: its provider. Set by the server.
 pub const BINDING: &str = "binding";
 /// Action or package: descriptions of its parameters, for summaries.

@@ -39,10 +39,24 @@ impl Table {
     /// The host names of apps.
     #[doc(hidden)]
     pub const APP_HOSTS: Self = Self(17);
+    /// The keys of this table and the next two begin with `{namespace}/`.
+    #[doc(hidden)]
+    pub const SECRETS: Self = Self(18);
+    /// Named keys with a role.
+    #[doc(hidden)]
+    pub const ROLE_KEYS: Self = Self(19);
+    /// When each of them was last used.
+    #[doc(hidden)]
+    pub const KEY_USES: Self = Self(20);
+    /// By namespace.
+    #[doc(hidden)]
+    pub const QUOTAS: Self = Self(21);
 
     pub(crate) const fn required_level(self) -> FeatureLevel {
         match self {
-            Self::DELETED_USERS | Self::APP_HOSTS => FeatureLevel::APPLICATIONS,
+            Self::DELETED_USERS | Self::APP_HOSTS | Self::SECRETS | Self::ROLE_KEYS | Self::KEY_USES | Self::QUOTAS => {
+                FeatureLevel::APPLICATIONS
+            }
             _ => FeatureLevel::PROGRAMMING_MODEL,
         }
     }
