@@ -165,6 +165,8 @@ fn admin_table(key: &str) -> Vec<Row> {
         ("POST", "/domains/revoke", json!({ "domain": "third.test" }), ADMIN),
         ("POST", "/users/block", json!({ "subject": "third", "blocked": true }), ADMIN),
         ("POST", "/users/delete", subject(), ADMIN),
+        ("GET", "/users/leftovers?namespace=third", none(), ADMIN),
+        ("POST", "/users/purge", namespace(), ADMIN),
         ("GET", "/nodes", none(), ADMIN),
         ("POST", "/nodes/drain", json!({ "on": false }), ADMIN),
         ("POST", "/nodes/remove", json!({ "node": "absent" }), admin(400)),

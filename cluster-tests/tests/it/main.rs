@@ -45,6 +45,7 @@ mod power;
 mod project;
 mod prometheus;
 mod public_url;
+mod purge;
 mod quiescence;
 mod real_functions;
 mod records;

@@ -1,7 +1,11 @@
 //! Error responses of the admin API.
 
 use actix_web::{HttpResponse, ResponseError, http::StatusCode};
-use whisp_entities::auth::{AdminTokenError, UserError};
+use whisp_cluster::raft::ProposeError;
+use whisp_entities::{
+    EntityError,
+    auth::{AdminTokenError, UserError},
+};
 use whisp_gateway::GatewayError;
 use whisp_invoke::usage::UsageError;
 use whisp_tls::TlsError;
@@ -20,6 +24,10 @@ impl AdminError {
     fn new(is_client_error: bool, error: &impl ToString) -> Self {
         Self { is_client_error, text: error.to_string() }
     }
+
+    pub fn refused(text: String) -> Self {
+        Self { is_client_error: true, text }
+    }
 }
 
 impl ResponseError for AdminError {
@@ -35,6 +43,18 @@ impl ResponseError for AdminError {
 impl From<UserError> for AdminError {
     fn from(error: UserError) -> Self {
         Self::new(error.is_askers(), &error)
+    }
+}
+
+impl From<EntityError> for AdminError {
+    fn from(error: EntityError) -> Self {
+        Self::new(matches!(error, EntityError::Refused(..)), &error)
+    }
+}
+
+impl From<ProposeError> for AdminError {
+    fn from(error: ProposeError) -> Self {
+        Self::new(false, &error)
     }
 }
 

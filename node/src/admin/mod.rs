@@ -7,11 +7,12 @@
 //! | `GET /status` | [`Status`], plus the members `upgrade`, `timers`, `tls` and `dashboard_url` |
 //! | `GET /overview` | all nodes and Raft groups; see `overview.rs` |
 //! | `GET /metrics` | OpenMetrics text |
-//! | `POST /users/create` [`NewUser`] | [`NamespaceCredentials`] |
+//! | `POST /users/create` [`NewUser`] | [`NamespaceCredentials`], plus `warnings` if it inherits something |
 //! | `POST /users/get` [`GetUser`] | list of [`NamespaceCredentials`] |
 //! | `POST /users/rotate` `RotateKey` | [`NamespaceCredentials`] |
 //! | `POST /users/whois` [`Whois`], `POST /users/list` [`ListUsers`] | [`IdentityEntry`], list of them |
 //! | `POST /users/delete` [`DeleteUser`], `POST /users/block` [`BlockUser`] | `{}` |
+//! | `GET /users/leftovers`, `POST /users/purge` | see `purge.rs` |
 //! | `GET /nodes`, `GET /token` | list of [`NodeInfo`], [`Token`] |
 //! | `POST /nodes/drain` [`DrainNode`], `POST /nodes/remove` [`WhichNode`] | `{}` |
 //! | `POST /backup` [`TakeBackup`] | a self-delimiting backup stream ([`crate::backup`]) |
@@ -30,6 +31,7 @@ mod error;
 pub(crate) mod images;
 mod nodes;
 mod overview;
+pub(crate) mod purge;
 pub(crate) mod remote;
 mod socket;
 mod status;
@@ -217,6 +219,7 @@ fn app(
         .route("/limits/get", post().to(limits))
         .route("/limits/set", post().to(set_limits))
         .route("/limits/delete", post().to(delete_limits))
+        .configure(purge::routes)
         .configure(throttling::routes)
         .configure(upgrade::routes)
         .configure(usage::routes)
@@ -291,8 +294,9 @@ async fn exposition(request: actix_web::HttpRequest, admin: Data<AdminState>) ->
     crate::api::metrics_response(&request, &admin.registry)
 }
 
-async fn create(admin: Data<AdminState>, new: Json<NewUser>) -> Answer<NamespaceCredentials> {
-    Ok(Json(admin.users.create(&new).await?))
+async fn create(admin: Data<AdminState>, new: Json<NewUser>) -> Answer<purge::Created> {
+    let warnings = Box::pin(purge::inheritance_warnings(&admin, &new)).await;
+    Ok(Json(purge::Created { user: admin.users.create(&new).await?, warnings }))
 }
 
 async fn get_user(admin: Data<AdminState>, query: Json<GetUser>) -> Answer<Vec<NamespaceCredentials>> {

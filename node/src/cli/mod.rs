@@ -9,6 +9,7 @@ mod admin_token;
 mod auto_address;
 mod client;
 mod cluster;
+mod confirm;
 mod doctor;
 mod domains;
 mod help;

@@ -100,7 +100,7 @@ fn local_url(address: &str) -> String {
 
 fn find_or_create(target: &Target, user: &str) -> Result<NamespaceCredentials, CliError> {
     let new = NewUser { subject: user.to_owned(), namespace: None, credentials: None, revoke: false };
-    match client::post(target, "/users/create", &new) {
+    match super::user::create(target, &new) {
         Err(refusal @ CliError::Refused(_)) => {
             let query = GetUser { subject: user.to_owned(), namespace: None, all: false };
             let found = client::post::<Vec<NamespaceCredentials>>(target, "/users/get", &query);

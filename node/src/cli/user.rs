@@ -1,11 +1,13 @@
 //! `whisp user`: mirrors the commands and output of OpenWhisk's `wskadmin user`.
 
+mod purge;
+
 use clap::Subcommand;
 use serde_json::json;
 use whisp_entities::auth::{Credentials, IdentityEntry, NamespaceCredentials, NewUser};
 
 use super::{CliError, Target, client, print};
-use crate::admin::{BlockUser, DeleteUser, Done, GetUser, ListUsers, RotateKey, Whois};
+use crate::admin::{BlockUser, DeleteUser, Done, GetUser, ListUsers, RotateKey, Whois, purge::Created};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -78,7 +80,7 @@ pub enum Command {
         #[command(flatten)]
         target: Target,
     },
-    /// Delete a subject or one of its namespaces; entities are kept
+    /// Delete a subject or one of its namespaces; entities are kept until `whisp user purge`
     Delete {
         /// The subject
         subject: String,
@@ -88,6 +90,11 @@ pub enum Command {
         #[command(flatten)]
         target: Target,
     },
+    /// Remove what a namespace has left after its last user was deleted
+    ///
+    /// Lists what it will remove and asks for confirmation. Activation records, usage and apps' logs stay until they
+    /// expire. If the command is interrupted, run it again.
+    Purge(purge::Purge),
     /// Block subjects: their keys are rejected until they are unblocked
     Block {
         /// The subjects
@@ -117,7 +124,7 @@ pub fn run(command: Command) -> Result<(), CliError> {
         }
         Command::Create { subject, credentials, namespace, revoke, silent, target, .. } => {
             let new = NewUser { subject, namespace, credentials, revoke };
-            let made: NamespaceCredentials = client::post(&target, "/users/create", &new)?;
+            let made = create(&target, &new)?;
             if silent { Ok(()) } else { print(&target, &made.credentials.to_string(), &made) }
         }
         Command::Get { subject, namespace, all, target } => {
@@ -163,9 +170,17 @@ pub fn run(command: Command) -> Result<(), CliError> {
             let _: Done = client::post(&target, "/users/delete", &DeleteUser { subject, namespace })?;
             print(&target, line, &json)
         }
+        Command::Purge(purge) => purge.run(),
         Command::Block { subjects, target } => block(&target, &subjects, true),
         Command::Unblock { subjects, target } => block(&target, &subjects, false),
     }
+}
+
+/// Creates a user, and warns on stderr of what its namespace inherits.
+pub(super) fn create(target: &Target, new: &NewUser) -> Result<NamespaceCredentials, CliError> {
+    let Created { user, warnings } = client::post(target, "/users/create", new)?;
+    warnings.iter().for_each(|warning| eprintln!("whisp: warning: {warning}"));
+    Ok(user)
 }
 
 /// Prints one line per subject, continuing after a failure. Fails if any subject failed.

@@ -1,11 +1,10 @@
 //! `whisp cluster finalize`.
 
 use std::{
-    io::{self, BufRead, IsTerminal, Read},
+    io::{self, IsTerminal},
     time::Duration,
 };
 
-use anyhow::Context;
 use protocol::level::FeatureLevel;
 use serde_json::{Value, json};
 
@@ -14,14 +13,12 @@ use crate::{
         Done,
         upgrade::{Confirmation, Plan},
     },
-    cli::{CliError, Target, client, print},
+    cli::{CliError, Target, client, confirm, print},
 };
 
 const PATH: &str = "/cluster/finalize";
 /// Longer than the node's own timeouts, so that it can say what failed.
 const TIMEOUT: Duration = Duration::from_secs(180);
-/// Maximum length of the answer to the prompt, in bytes.
-const MAX_ANSWER: u64 = 64;
 
 #[derive(Debug, clap::Args)]
 pub struct Finalize {
@@ -54,7 +51,7 @@ impl Finalize {
                 return Err(CliError::Refused("not finalized: confirm with --yes, or run this in a terminal".into()));
             }
             if !yes {
-                if !ask(&summary)? {
+                if !confirm::ask(&format!("{summary}Finalize now?"))? {
                     return Err(CliError::Refused("not finalized: nothing was changed".to_owned()));
                 }
                 confirmation.public_actions = Some(plan.public_actions.digest);
@@ -93,12 +90,4 @@ fn outcome(plan: &Plan, finalized: bool) -> Value {
         "public_actions": plan.public_actions.names,
         "public_action_count": plan.public_actions.count,
     })
-}
-
-/// Prompts on stderr, so that the list is visible even if stdout is redirected.
-fn ask(summary: &str) -> Result<bool, CliError> {
-    eprint!("{summary}Finalize now? [y/N] ");
-    let mut answer = String::new();
-    io::stdin().lock().take(MAX_ANSWER).read_line(&mut answer).context("failed to read the confirmation")?;
-    Ok(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
 }

@@ -1,0 +1,104 @@
+//! What a namespace leaves behind when it loses its last user: the warning for its next user, and its removal.
+//!
+//! | request | response |
+//! | --- | --- |
+//! | `GET /users/leftovers?namespace=NAME` | [`Leftovers`] |
+//! | `POST /users/purge` [`OfNamespace`] | the [`Leftovers`] after about 10 s of work; repeat while some are removable |
+
+mod leftovers;
+mod removal;
+mod survey;
+
+use std::time::Duration;
+
+use actix_web::web::{Data, Json, Query, ReqData, ServiceConfig, get, post};
+use protocol::{EntityName, names::NameError};
+use serde::{Deserialize, Serialize};
+use whisp_entities::auth::{NamespaceCredentials, NewUser, UserError};
+
+pub(crate) use self::leftovers::Leftovers;
+use super::{AdminState, Answer, OfNamespace, audit::Caller, error::AdminError};
+
+const SYSTEM_NAMESPACE: &str = "whisk.system";
+/// How long creating a user waits for the namespace's shard, which only the warning needs.
+const SHARD_WAIT: Duration = Duration::from_secs(2);
+
+/// The response to `POST /users/create`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Created {
+    #[serde(flatten)]
+    pub user: NamespaceCredentials,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+pub(super) fn routes(config: &mut ServiceConfig) {
+    config.route("/users/leftovers", get().to(show)).route("/users/purge", post().to(purge));
+}
+
+async fn show(admin: Data<AdminState>, request: Query<OfNamespace>) -> Answer<Leftovers> {
+    let namespace = purgeable(&admin, &request.namespace).await?;
+    Ok(Json(survey::everything(&admin, &namespace).await?))
+}
+
+async fn purge(admin: Data<AdminState>, caller: ReqData<Caller>, request: Json<OfNamespace>) -> Answer<Leftovers> {
+    let namespace = purgeable(&admin, &request.namespace).await?;
+    Box::pin(removal::run(&admin, &namespace, &caller.who)).await?;
+    Ok(Json(survey::everything(&admin, &namespace).await?))
+}
+
+async fn purgeable(admin: &AdminState, name: &str) -> Result<EntityName, AdminError> {
+    let namespace = parse(name)?;
+    if namespace.as_str() == SYSTEM_NAMESPACE {
+        return Err(AdminError::refused(format!(
+            "{SYSTEM_NAMESPACE} holds the built-in packages and cannot be purged"
+        )));
+    }
+    require_no_user(admin, &namespace).await?;
+    Ok(namespace)
+}
+
+fn parse(name: &str) -> Result<EntityName, UserError> {
+    let parsed = EntityName::new(name.trim());
+    parsed
+        .and_then(|name| if name.is_placeholder() { Err(NameError::Illegal) } else { Ok(name) })
+        .map_err(|error| UserError::NamespaceIllegal(name.to_owned(), error))
+}
+
+/// Also brings this node up to date.
+async fn require_no_user(admin: &AdminState, namespace: &EntityName) -> Result<(), AdminError> {
+    match admin.users.has_user(namespace, None).await? {
+        None => Ok(()),
+        Some(_) => Err(AdminError::refused(format!(
+            "the namespace {namespace} still has a user; find it with `whisp user list {namespace} --all`, which omits \
+             blocked users, and remove it with `whisp user delete SUBJECT --namespace {namespace}`"
+        ))),
+    }
+}
+
+/// The warnings for `new`, which is not created yet. A failure is a warning too, so that it cannot prevent the creation.
+pub(super) async fn inheritance_warnings(admin: &AdminState, new: &NewUser) -> Vec<String> {
+    // The creation reports an illegal name.
+    let Ok(namespace) = parse(new.namespace.as_deref().unwrap_or(&new.subject)) else { return Vec::new() };
+    let unchecked = |cause: &dyn std::fmt::Display| {
+        format!("failed to check all that the namespace {namespace} may inherit from an earlier user: {cause}")
+    };
+    let in_meta = async {
+        if namespace.as_str() == SYSTEM_NAMESPACE || admin.users.has_user(&namespace, None).await?.is_some() {
+            return Ok(None);
+        }
+        survey::of_meta(admin, &namespace).await.map(Some)
+    };
+    let mut found = match in_meta.await {
+        Ok(Some(found)) => found,
+        Ok(None) => return Vec::new(),
+        Err(error) => return vec![unchecked(&error)],
+    };
+    let failure = match tokio::time::timeout(SHARD_WAIT, Box::pin(found.add_activity(admin))).await {
+        Ok(outcome) => outcome.err().map(|error| unchecked(&error)),
+        Err(_) => Some(unchecked(&"its records and logs were not read in time")),
+    };
+    let mut warnings = if found.is_inheritance() { found.leftovers.warnings() } else { Vec::new() };
+    warnings.extend(failure);
+    warnings
+}

@@ -1,0 +1,61 @@
+//! The list of what a namespace without a user still has, and its text.
+
+use std::collections::BTreeMap;
+
+use protocol::EntityName;
+use serde::{Deserialize, Serialize};
+
+/// Kinds are plural nouns in snake case, so that a client can show those of a newer node.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Leftovers {
+    pub namespace: EntityName,
+    /// The count of each kind that a purge removes; never zero.
+    pub removable: BTreeMap<String, u64>,
+    pub kept: Vec<Kept>,
+}
+
+/// Something that a purge cannot remove.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Kept {
+    pub kind: String,
+    /// `None` if it is not counted.
+    pub count: Option<u64>,
+    /// When it goes away by itself, as a phrase.
+    pub expires: String,
+}
+
+impl Leftovers {
+    /// Such as `2 actions, 1 dead letter`.
+    pub fn removable_text(&self) -> String {
+        self.removable.iter().map(|(kind, count)| counted(kind, Some(*count))).collect::<Vec<_>>().join(", ")
+    }
+
+    pub fn kept_lines(&self) -> Vec<String> {
+        self.kept.iter().map(|kept| format!("{}: {}", counted(&kept.kind, kept.count), kept.expires)).collect()
+    }
+
+    /// What the namespace's next user is told.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let namespace = &self.namespace;
+        let removable = (!self.removable.is_empty()).then(|| {
+            format!(
+                "the namespace {namespace} inherits from an earlier user: {}. To start without them, delete the new \
+                 user, run `whisp user purge {namespace}`, and create the user again",
+                self.removable_text()
+            )
+        });
+        let kept = (!self.kept.is_empty()).then(|| {
+            format!("the namespace {namespace} inherits what no purge removes: {}", self.kept_lines().join("; "))
+        });
+        removable.into_iter().chain(kept).collect()
+    }
+}
+
+fn counted(kind: &str, count: Option<u64>) -> String {
+    let noun = if kind == "apis" { "APIs".to_owned() } else { kind.replace('_', " ") };
+    match count {
+        None => noun,
+        Some(1) => format!("1 {}", noun.strip_suffix('s').unwrap_or(&noun)),
+        Some(count) => format!("{count} {noun}"),
+    }
+}

@@ -1,0 +1,139 @@
+//! Removes what a namespace has, in steps that keep no state, so that an interrupted purge is simply repeated.
+//!
+//! No condition of a write can say that a namespace has no user. So each batch is read first, then the namespace is
+//! checked, and then the batch is deleted if it is unchanged: what a new user stores meanwhile is not part of it.
+//! Batches name only keys that exist, and therefore no table above the cluster's feature level.
+
+use std::{
+    ops::ControlFlow,
+    time::{Duration, Instant},
+};
+
+use futures_util::future::try_join_all;
+use protocol::{
+    EntityName, Revision, codec,
+    command::{Condition, MetaKey, MetaOp, MetaTxn},
+    entity::Collection,
+    level::Feature,
+};
+use raft_store::MetaReader;
+use whisp_entities::EntityError;
+use whisp_gateway::hosts::{self, HostError};
+
+use super::{
+    require_no_user,
+    survey::{self, COLLECTIONS, PLAIN_TABLES},
+};
+use crate::admin::{AdminState, error::AdminError};
+
+/// After this time, a request begins no further batch.
+const WORK_TIME: Duration = Duration::from_secs(10);
+const BATCH_KEYS: usize = 100;
+/// A batch ends once it is larger. Deleting a feed writes its configuration, of up to 1 MiB.
+const BATCH_BYTES: u64 = 256 << 10;
+const CONCURRENT_CANCELLATIONS: usize = 64;
+
+/// Returns when all is removed or [`WORK_TIME`] is over. `who` is for the log.
+pub(super) async fn run(admin: &AdminState, namespace: &EntityName, who: &str) -> Result<(), AdminError> {
+    let (groups, invoker, began) = (&admin.nodes.groups, &admin.nodes.invoker, Instant::now());
+    // Work goes first, while the limits still say whether its records are stored.
+    if groups.require(Feature::Cancellation).is_ok() {
+        let active = invoker.active(survey::all_active(namespace)).await?;
+        require_no_user(admin, namespace).await?;
+        for some in active.chunks(CONCURRENT_CANCELLATIONS) {
+            try_join_all(some.iter().map(|active| invoker.cancel(namespace, active.current.id))).await?;
+            if began.elapsed() >= WORK_TIME {
+                return Ok(());
+            }
+        }
+    }
+    require_no_user(admin, namespace).await?;
+    invoker.dead_letters().purge_all(namespace, who).await?;
+
+    require_no_user(admin, namespace).await?;
+    commit(admin, namespace, whisp_gateway::release_namespace(groups, namespace).await?).await?;
+    let labels = survey::host_names(admin, namespace).await?;
+    require_no_user(admin, namespace).await?;
+    for label in labels {
+        match hosts::release(groups, &admin.host_names, &label).await {
+            Ok(()) | Err(HostError::Missing(_)) => {}
+            Err(HostError::Taken(text)) => return Err(AdminError::refused(text)),
+            Err(HostError::Other(error)) => return Err(error.into()),
+        }
+    }
+
+    loop {
+        let batch = survey::read(admin, namespace, next_batch).await?;
+        if batch.ops.is_empty() {
+            return Ok(());
+        }
+        commit(admin, namespace, batch).await?;
+        if began.elapsed() >= WORK_TIME {
+            return Ok(());
+        }
+    }
+}
+
+/// If a condition fails, nothing is deleted, and the next batch or survey finds it again.
+async fn commit(admin: &AdminState, namespace: &EntityName, txn: MetaTxn) -> Result<(), AdminError> {
+    require_no_user(admin, namespace).await?;
+    if !txn.ops.is_empty() {
+        admin.nodes.groups.write_if(txn.conditions, txn.ops).await?;
+    }
+    Ok(())
+}
+
+/// Deletes some of the first kind of which something is left. Empty if nothing is.
+fn next_batch(meta: &MetaReader, namespace: &EntityName) -> Result<MetaTxn, EntityError> {
+    for (collection, _) in COLLECTIONS {
+        let txn = entities(meta, namespace, collection)?;
+        if !txn.ops.is_empty() {
+            return Ok(txn);
+        }
+    }
+    let mut txn = MetaTxn::default();
+    for (table, _) in PLAIN_TABLES {
+        meta.visit_documents(table, &format!("{namespace}/"), &mut |key, stored| {
+            delete(&mut txn, MetaKey::Document(table, key), stored.revision);
+            if txn.ops.len() < BATCH_KEYS { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        if !txn.ops.is_empty() {
+            return Ok(txn);
+        }
+    }
+    for (key, _) in survey::settings(namespace) {
+        if let Some(stored) = meta.get(&key)? {
+            delete(&mut txn, key, stored.revision);
+        }
+    }
+    Ok(txn)
+}
+
+/// Entities are not decoded, so a corrupt one goes too. An action takes its earlier versions with it.
+fn entities(meta: &MetaReader, namespace: &EntityName, collection: Collection) -> Result<MetaTxn, EntityError> {
+    let (mut names, mut txn) = (Vec::new(), MetaTxn::default());
+    meta.visit_names(namespace, collection, None, &mut |name| {
+        names.push(name);
+        if names.len() < BATCH_KEYS { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })?;
+    for name in names {
+        let key = MetaKey::Entity(name.clone());
+        let Some(stored) = meta.get(&key)? else { continue };
+        delete(&mut txn, key, stored.revision);
+        match collection {
+            Collection::Actions => txn.ops.push(MetaOp::Delete(MetaKey::Code(name))),
+            Collection::Packages => txn.conditions.push(Condition::PackageEmpty(name)),
+            Collection::Triggers => whisp_feeds::delete_with_trigger(meta, &name, &mut txn)?,
+            Collection::Rules => {}
+        }
+        if codec::encoded_len(&txn) > BATCH_BYTES {
+            break;
+        }
+    }
+    Ok(txn)
+}
+
+fn delete(txn: &mut MetaTxn, key: MetaKey, revision: Revision) {
+    txn.conditions.push(Condition::At(key.clone(), revision));
+    txn.ops.push(MetaOp::Delete(key));
+}
