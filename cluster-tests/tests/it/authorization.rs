@@ -121,6 +121,8 @@ fn api_table() -> Vec<Row> {
         ("GET", "~/hosts", none(), OWNER),
         ("PUT DELETE", "~/hosts/{host}", json!({ "action": "a" }), OWNER),
 
+        ("GET", "~/secrets", none(), OWNER),
+        ("PUT DELETE", "~/secrets/{secretName}", json!({ "value": "a" }), OWNER),
         ("GET", "~/builds", none(), OWNER),
         ("GET", "~/apis", none(), OWNER),
         ("GET", "~/apiusage", none(), OWNER),
@@ -288,6 +290,7 @@ fn prepare(node: &TestNode, other: &str) -> Vec<(&'static str, String)> {
         ("{triggerName}", "t"),
         ("{ruleName}", "r"),
         ("{host}", "h"),
+        ("{secretName}", "S"),
         ("{entityName}", "a"),
     ];
     let fixed = fixed.into_iter().map(|(name, value)| (name, value.to_owned()));

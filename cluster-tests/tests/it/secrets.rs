@@ -1,5 +1,7 @@
 //! Parameters that are encrypted at rest: what lies on the disk does not hold them, keys are changed, and a wrong one is told.
 
+mod named;
+
 use std::{fs, path::Path, process::Command, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};

@@ -5,6 +5,7 @@ mod hosts;
 mod level_1;
 mod level_2;
 mod load;
+mod secrets;
 mod slow;
 mod tls;
 mod work;

@@ -9,6 +9,7 @@
 //! | `name` | [`Name`] and [`Scope`]: qualified names |
 //! | [`source`] | a file, archive or folder becomes the code of an action |
 //! | `build` | asking the host to install and compile that code |
+//! | `secrets` | the flags that name secrets |
 //! | [`text`] | reading the files that users write |
 //! | `yaml`, `problem`, `swagger` | YAML with locations, and API documents; shared with the project commands |
 //! | [`output`], [`progress`] | the terminal |
@@ -28,6 +29,8 @@ pub mod output;
 pub mod problem;
 pub mod progress;
 mod properties;
+#[doc(hidden)]
+pub mod secrets;
 pub mod source;
 #[doc(hidden)]
 pub mod swagger;

@@ -11,6 +11,7 @@ mod put;
 use bytes::Bytes;
 use protocol::{
     EntityName, FullyQualifiedName, Revision,
+    annotations::SECRETS,
     command::{Condition, MetaKey, MetaOp, MetaTxn},
     entity::{Action, CodeRef, Collection, Entity, Parameters},
     level::Feature,
@@ -153,6 +154,10 @@ impl Entities {
         let package = name.package();
         let plan = move |entities: &Self| entities.plan_put(name, put, replaced, canary, &limits);
         let Planned { action, code, mut txn } = if is_brief { plan(self)? } else { self.reading(plan).await? };
+        if action.annotations.get(SECRETS).is_some() {
+            let action = action.clone();
+            self.reading_twice(move |entities| entities.check_named_secrets(&action)).await?;
+        }
         let (code, new_file) = match code {
             PlannedCode::None => (None, None),
             PlannedCode::Inline(code) => (Some(code), None),

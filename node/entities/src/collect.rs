@@ -157,7 +157,17 @@ pub(super) mod tests {
         };
         let blobs = SharedBlobs::start(parts, &Handle::current());
         let (limits, keyring, members) = (SystemLimits::default(), Keyring::default(), Members::alone());
-        let setup = Setup { groups: groups.clone(), caches, kinds, members, limits, blobs, keyring, kept_versions: 1 };
+        let setup = Setup {
+            groups: groups.clone(),
+            caches,
+            kinds,
+            members,
+            limits,
+            blobs,
+            keyring,
+            data_key: None,
+            kept_versions: 1,
+        };
         (Entities::open(setup), groups)
     }
 

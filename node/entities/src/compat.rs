@@ -20,7 +20,17 @@ impl Entities {
         blobs: SharedBlobs,
         keyring: Keyring,
     ) -> Self {
-        Self::open(Setup { groups, caches, kinds, members: Members::alone(), limits, blobs, keyring, kept_versions: 0 })
+        Self::open(Setup {
+            groups,
+            caches,
+            kinds,
+            members: Members::alone(),
+            limits,
+            blobs,
+            keyring,
+            data_key: None,
+            kept_versions: 0,
+        })
     }
 }
 

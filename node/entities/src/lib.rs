@@ -8,6 +8,7 @@
 //! - `sequences`, `references`: validation of the names by which entities refer to each other.
 //! - `resolve`, `resolved`, `reach`: name resolution and package access control.
 //! - `arguments`, `encryption`: parameter merging and encryption at rest.
+//! - `secrets`: write-only values, and the actions that get them.
 //! - `cache`, `limits`: the read cache and effective namespace limits.
 //! - `lists`: pagination.
 //! - `stored_kinds`: the kinds that actions may have, and do have.
@@ -32,6 +33,8 @@ pub mod resolved;
 #[doc(hidden)]
 pub mod retry_policy;
 mod rules;
+#[doc(hidden)]
+pub mod secrets;
 mod sequences;
 mod stored_kinds;
 mod transactions;
@@ -57,6 +60,7 @@ use whisp_base::task;
 pub use whisp_cluster::entities::EntityError;
 use whisp_cluster::{
     blobs::SharedBlobs,
+    data_key::DataKey,
     entities::decode,
     raft::{Groups, PROPOSE_TIMEOUT},
 };
@@ -106,6 +110,9 @@ impl EntityCaches {
                         }
                         self.entity_changes.fetch_add(1, Ordering::SeqCst);
                     }
+                    MetaKey::Document(Table::SECRETS, key) => {
+                        secrets::dependency(key).iter().for_each(|name| self.invalidate(name))
+                    }
                     MetaKey::Document(..) => {}
                 },
                 MetaChange::Reset => {
@@ -137,6 +144,7 @@ struct Inner {
     limits: SystemLimits,
     blobs: SharedBlobs,
     keyring: Keyring,
+    data_key: Option<DataKey>,
     kept_versions: u8,
     members: Members,
     /// The last scan, with the value of `entity_changes` before it.
@@ -155,6 +163,8 @@ pub struct Setup {
     pub limits: SystemLimits,
     pub blobs: SharedBlobs,
     pub keyring: Keyring,
+    /// Encrypts secrets. Without it, none can be set.
+    pub data_key: Option<DataKey>,
     /// The default of the annotation `keep-versions`.
     pub kept_versions: u8,
 }
@@ -162,7 +172,7 @@ pub struct Setup {
 impl Entities {
     #[doc(hidden)]
     pub fn open(setup: Setup) -> Self {
-        let Setup { groups, caches, kinds, members, limits, blobs, keyring, kept_versions } = setup;
+        let Setup { groups, caches, kinds, members, limits, blobs, keyring, data_key, kept_versions } = setup;
         Self(Arc::new(Inner {
             meta: groups.store().meta(),
             stored_kinds: Mutex::default(),
@@ -172,6 +182,7 @@ impl Entities {
             limits,
             blobs,
             keyring,
+            data_key,
             kept_versions,
             members,
         }))

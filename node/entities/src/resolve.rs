@@ -62,7 +62,8 @@ impl Entities {
         self.reading(move |entities| {
             let cache = &entities.0.caches.actions.0;
             let ticket = cache.begin();
-            let (resolved, made_of) = read(&entities.0.meta, &caller, &name)?;
+            let (mut resolved, mut made_of) = read(&entities.0.meta, &caller, &name)?;
+            entities.bind_secrets(Arc::make_mut(&mut resolved.action), &mut made_of)?;
             let weight = resolved.action.weight();
             cache.insert(ticket, name, resolved.clone(), made_of, weight);
             Ok(resolved.action)

@@ -18,7 +18,7 @@ use protocol::{
 };
 use serde_json::json;
 
-use super::versions::Role;
+use super::{secrets::ActionSecrets, versions::Role};
 
 /// Shared by all invocations of one revision through one path. Immutable except for the run time estimate.
 #[derive(Debug, Clone)]
@@ -34,7 +34,7 @@ pub struct ResolvedAction {
     pub binding: Option<FullyQualifiedName>,
     /// package < binding < action.
     pub parameters: Parameters,
-    /// Hash of the init parameters, which packages and bindings can change without a new action revision.
+    /// Hash of the init parameters and secrets, which can change without a new action revision.
     pub environment: u64,
     /// Whether any parameter is encrypted.
     pub(super) has_locked: bool,
@@ -57,6 +57,9 @@ pub struct ResolvedAction {
     /// Set if the action is an app, which takes HTTP requests instead of invocations.
     #[doc(hidden)]
     pub app: Option<Arc<App>>,
+    /// Set if the action names secrets.
+    #[doc(hidden)]
+    pub secrets: Option<Arc<ActionSecrets>>,
     pub(super) role: Role,
 }
 
@@ -133,6 +136,7 @@ impl ResolvedAction {
         }
         Self {
             app,
+            secrets: None,
             recorded: Recorded::of(&action, binding.as_ref()),
             full_name: format!("/{}", action.fqn()),
             version: action.version.to_string(),
@@ -168,7 +172,13 @@ impl ResolvedAction {
     pub(super) fn weight(&self) -> usize {
         let size = self.parameters.size() + self.action.parameters.size() + self.action.annotations.size();
         let stable = self.stable_version().map_or(0, |stable| stable.weight());
-        size as usize + self.inline_code.as_ref().map_or(0, Bytes::len) + self.parameters.0.len() * 256 + 1536 + stable
+        let secrets = self.secrets.as_ref().map_or(0, |secrets| secrets.weight());
+        secrets
+            + size as usize
+            + self.inline_code.as_ref().map_or(0, Bytes::len)
+            + self.parameters.0.len() * 256
+            + 1536
+            + stable
     }
 }
 

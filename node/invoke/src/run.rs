@@ -5,7 +5,7 @@ mod call;
 mod end;
 mod init;
 
-use std::{panic::AssertUnwindSafe, time::Duration};
+use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use futures_util::FutureExt;
 use protocol::{
@@ -21,7 +21,7 @@ use whisp_containers::{
         proxy_client::{AnswerLimits, CallOutcome, Endpoint, Observed, ProxyConnection},
     },
 };
-use whisp_entities::{encryption::UnlockError, resolved::ResolvedAction};
+use whisp_entities::{encryption::UnlockError, resolved::ResolvedAction, secrets::ActionSecrets};
 
 use self::{call::call, init::initialize};
 pub(crate) use self::{
@@ -61,12 +61,14 @@ pub(crate) struct Used {
     log_limit: ByteSize,
     /// The action was stopped in mid-run, so its logs end without their sentinels.
     is_killed: bool,
+    /// What its logs must not show.
+    secrets: Option<Arc<ActionSecrets>>,
 }
 
 impl Used {
     /// For work that got no container.
     pub const NOTHING: Self =
-        Self { lease: None, reusable: false, stream: None, log_limit: ByteSize(0), is_killed: false };
+        Self { lease: None, reusable: false, stream: None, log_limit: ByteSize(0), is_killed: false, secrets: None };
 }
 
 /// Runs `job` on the leased container, or on another if that one is found dead before anything was sent.
@@ -103,7 +105,14 @@ async fn run_somewhere(context: &Context, job: &Job, action: &ResolvedAction, mu
                 return Ran {
                     response,
                     times,
-                    used: Used { lease: Some(lease), reusable, stream, log_limit, is_killed },
+                    used: Used {
+                        lease: Some(lease),
+                        reusable,
+                        stream,
+                        log_limit,
+                        is_killed,
+                        secrets: action.secrets.clone(),
+                    },
                 };
             }
             Attempt::NotStarted { reason, was_dead } => (reason, was_dead),
@@ -188,6 +197,9 @@ async fn attempt(
         Err(error) => return unreadable(work, &error, times),
     };
 
+    if let Err(cause) = action.check_secrets(&work.init_env) {
+        return refused(&cause, times);
+    }
     if !lease.initialized {
         times = match Box::pin(initialize(context, work, action, lease, api_key.as_deref(), times)).await {
             Ok(times) => times,
@@ -270,8 +282,13 @@ fn unreadable(work: &AcceptedWork, error: &UnlockError, times: Times) -> Attempt
         %error,
         "failed to decrypt action parameter"
     );
+    refused(&error.to_string(), times)
+}
+
+/// Fails an activation before its container has received anything.
+fn refused(cause: &str, times: Times) -> Attempt {
     let now_ms = clock::unix_ms();
-    let response = failure(ActivationStatus::DeveloperError, &error.to_string());
+    let response = failure(ActivationStatus::DeveloperError, cause);
     Attempt::Ran { response, times: Times { start_ms: now_ms, end_ms: now_ms, ..times }, reusable: true }
 }
 

@@ -169,7 +169,11 @@ pub(crate) fn check_limits(action: &ResolvedAction, limits: &EffectiveLimits) ->
 
 /// Whether work that was prepared for `decided` may start as it is, now that it resolves to `current`.
 pub(crate) fn is_unchanged(decided: &Arc<ResolvedAction>, current: &Arc<ResolvedAction>) -> bool {
-    Arc::ptr_eq(decided, current) || decided.revision == current.revision && decided.parameters == current.parameters
+    let is_equal = || {
+        (decided.revision, decided.environment) == (current.revision, current.environment)
+            && decided.parameters == current.parameters
+    };
+    Arc::ptr_eq(decided, current) || is_equal()
 }
 
 fn unreadable(work: &AcceptedWork, error: &EntityError) -> Response {

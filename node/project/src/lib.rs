@@ -7,6 +7,7 @@
 //! | `project` | [`Project`]: the entities that it declares |
 //! | `deploy` | `whisp deploy` and `undeploy`, and the [`Deployer`] |
 //! | `app` | `whisp app`, and what deploys a manifest's apps |
+//! | `secret`, `dotenv` | `whisp secret`, and `.env` files |
 //! | `export` | `whisp export` |
 //! | `init`, `dev` | `whisp init` and `whisp dev` |
 //! | `host`, `feed`, `swagger` | Read the entities, feeds and APIs of a host |
@@ -16,6 +17,7 @@
 mod app;
 mod deploy;
 mod dev;
+mod dotenv;
 mod error;
 mod export;
 mod feed;
@@ -26,11 +28,12 @@ mod manifest;
 mod marker;
 mod problem;
 mod project;
+mod secret;
 mod swagger;
 mod yaml;
 
 #[doc(hidden)]
-pub use self::app::AppCommand;
+pub use self::{app::AppCommand, secret::SecretCommand};
 pub use self::{
     deploy::{Change, Deployer, Endpoint, Operation, Report},
     error::Error,

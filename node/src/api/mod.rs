@@ -45,6 +45,7 @@ mod proxies;
 mod remote_admin;
 mod respond;
 mod rules;
+mod secrets;
 mod server;
 mod serving;
 mod state;
@@ -326,6 +327,7 @@ async fn resource(
 
         (&Method::GET, ["apps", rest @ ..]) => app_list::get(call, namespace, rest).await,
         (_, ["rollouts" | "appstats", ..]) => apps::route(call, namespace, path).await,
+        (_, ["secrets", rest @ ..]) => secrets::route(call, namespace, rest, body).await,
         (_, ["hosts", rest @ ..]) => hosts::route(call, namespace, rest, body).await,
 
         (&Method::GET, ["apis"]) => gateway::reports::apis(call, namespace),

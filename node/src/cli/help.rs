@@ -21,7 +21,7 @@ for most refusals, such as 148 for 404.";
 
 /// Headings, with the subcommands under each.
 const CLIENT_GROUPS: [(&str, &[&str]); 2] = [
-    ("Develop a project", &["init", "dev", "deploy", "undeploy", "export", "app"]),
+    ("Develop a project", &["init", "dev", "deploy", "undeploy", "export", "app", "secret"]),
     (
         "Work with a namespace (compatible with wsk)",
         &["action", "activation", "logs", "package", "trigger", "rule", "dlq", "api", "list", "namespace", "property"],

@@ -73,6 +73,9 @@ enum Command {
     /// Deploy and manage web apps, which run unchanged at their own host name
     #[command(subcommand)]
     App(Box<whisp_project::AppCommand>),
+    /// Store passwords and tokens that actions and apps get as environment variables
+    #[command(subcommand)]
+    Secret(Box<whisp_project::SecretCommand>),
     #[command(flatten)]
     Client(Box<whisp_client::Command>),
     /// Run a node until it is stopped by Ctrl-C or SIGTERM
@@ -197,6 +200,11 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
             return error.exit_code().into();
         }
         Command::App(command) => {
+            let Err(error) = command.run() else { return ExitCode::SUCCESS };
+            error.report();
+            return error.exit_code().into();
+        }
+        Command::Secret(command) => {
             let Err(error) = command.run() else { return ExitCode::SUCCESS };
             error.report();
             return error.exit_code().into();

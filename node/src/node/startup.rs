@@ -112,6 +112,7 @@ impl Node {
             limits,
             blobs,
             keyring,
+            data_key: Some(key.clone()),
             kept_versions: config.versions.keep,
         });
         let api_host = backend.gateway().map_or(api_addr, |gateway| SocketAddr::new(gateway, api_addr.port()));

@@ -41,6 +41,7 @@ fn template(path: &str) -> String {
         ["triggers", "t"] => "triggers/{triggerName}".to_owned(),
         ["dead-letters", _] => "dead-letters/{activationId}".to_owned(),
         ["dead-letters", _, "redrive"] => "dead-letters/{activationId}/redrive".to_owned(),
+        ["secrets", "S"] => "secrets/{secretName}".to_owned(),
         ["hosts", "h"] => "hosts/{host}".to_owned(),
         ["apikeys", "k"] => "apikeys/{keyId}".to_owned(),
         ["rules", "r"] => "rules/{ruleName}".to_owned(),

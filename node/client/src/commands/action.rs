@@ -4,6 +4,7 @@ mod canary;
 mod get;
 mod history;
 mod invoke;
+mod parameters;
 mod put;
 mod stream;
 

@@ -31,7 +31,7 @@ impl Entities {
         for parameter in &action.parameters.0 {
             self.0.keyring.unlock(parameter).map_err(|error| refuse(&error.to_string()))?;
         }
-        Ok(())
+        self.check_named_secrets(action)
     }
 }
 

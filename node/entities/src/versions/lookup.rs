@@ -86,6 +86,13 @@ impl ResolvedAction {
         }
     }
 
+    pub(crate) fn stable_version_mut(&mut self) -> Option<&mut Self> {
+        match &mut self.role {
+            Role::Candidate(split) => Some(Arc::make_mut(&mut split.stable)),
+            Role::Current | Role::Stable | Role::Pinned => None,
+        }
+    }
+
     /// The annotation that tells a record's reader how this version was chosen, unless it is simply the current one.
     #[doc(hidden)]
     pub fn version_annotation(&self) -> Option<Parameter> {
@@ -161,12 +168,14 @@ impl Entities {
         self.reading(move |entities| {
             let cache = &entities.0.caches.pinned.0;
             let ticket = cache.begin();
-            let location = locate(&entities.0.meta, &caller, &key.0)?;
+            let mut location = locate(&entities.0.meta, &caller, &key.0)?;
             if location.home.path.namespace != caller {
                 // A binding shares the current version of another namespace's action, and no other.
                 return Err(EntityError::forbidden(&location.home));
             }
-            let action = Arc::new(read_pinned(entities, &location, selector)?);
+            let mut action = read_pinned(entities, &location, selector)?;
+            entities.bind_secrets(&mut action, &mut location.made_of)?;
+            let action = Arc::new(action);
             let made_of = location.made_of.into_iter().map(|name| (name, None)).collect();
             cache.insert(ticket, key, Arc::clone(&action), made_of, action.weight());
             Ok(action)

@@ -40,7 +40,9 @@ pub(crate) async fn start(
         };
         server.start(&launch, output, start_timeout(action)).await
     };
-    started.await.map_err(|error| Failure { output: server.last_output(), ..failure(action, error) })?;
+    started
+        .await
+        .map_err(|error| Failure { output: action.mask_lines(server.last_output()), ..failure(action, error) })?;
     lease.start_took += began.elapsed();
     lease.set_initialized();
     Ok(())
@@ -80,6 +82,7 @@ fn environment(
     if let Some((name, _)) = env.iter().find(|(name, value)| name.contains(['=', '\0']) || value.contains('\0')) {
         return Err(CreateError::Developer(format!("The parameter {name:?} cannot be an environment variable.")));
     }
+    action.add_secrets(&mut env).map_err(CreateError::Developer)?;
     let mut set = |name: &str, value: String| env.push((name.to_owned(), value));
     set("__OW_NAMESPACE", work.namespace.to_string());
     set("__OW_ACTION_NAME", action.full_name.clone());

@@ -22,7 +22,7 @@ use whisp_containers::{
 };
 use whisp_entities::resolved::ResolvedAction;
 
-use super::{Attempt, api_key, call::call, loss, not_started, unreadable};
+use super::{Attempt, api_key, call::call, loss, not_started, refused, unreadable};
 use crate::{activations::record::Times, context::Context, job::failure, web};
 
 const LOG_TARGET: &str = "node::invoke::run::init";
@@ -37,10 +37,11 @@ pub(super) async fn initialize(
     mut times: Times,
 ) -> Result<Times, Attempt> {
     let timeout = Duration::from_millis(action.action.limits.timeout_ms.into());
-    let env = match action.run_env(context.entities.keyring(), &work.init_env) {
+    let mut env = match action.run_env(context.entities.keyring(), &work.init_env) {
         Ok(env) => env,
         Err(error) => return Err(unreadable(work, &error, times)),
     };
+    action.add_secrets(&mut env).map_err(|cause| refused(&cause, times))?;
     let code = match Box::pin(code(context, work, action, lease)).await {
         Ok(code) => code,
         Err(response) => {

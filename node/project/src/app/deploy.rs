@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use protocol::{
-    annotations::MIN_WARM,
+    annotations::{MIN_WARM, SECRETS},
     app::{ANNOTATION, App, Form},
 };
 use serde_json::{Map, Value, json};
@@ -12,6 +12,7 @@ use whisp_client::{
     build::BUILD_ANNOTATION,
     commands::table::cell,
     output::{self, bold},
+    secrets,
 };
 
 use super::{
@@ -49,6 +50,8 @@ pub struct Arguments {
     settings: Settings,
     #[command(flatten)]
     environment: environment::Flags,
+    #[command(flatten)]
+    secrets: secrets::Flags,
     /// Serve the app at this label under the host's apps domain [default for a new app: its name]
     #[arg(long, value_name = "LABEL", value_parser = hosts::label, help_heading = HOSTS)]
     host: Vec<String>,
@@ -92,9 +95,14 @@ impl Arguments {
         let wanted = [self.host.as_slice(), &self.domain].concat();
         let wanted = (self.no_host || !wanted.is_empty()).then_some(wanted.as_slice());
         let claims = hosts.missing(&host, &name, wanted, stored.is_some())?.map_err(failed)?;
+        let named =
+            stored.as_ref().and_then(|stored| serde_json::from_value(json!(stored.annotation_map().get(SECRETS))).ok());
+        let secrets = (!self.secrets.is_empty())
+            .then(|| self.secrets.apply(&host.client, named.unwrap_or_default()))
+            .transpose()?;
         let bundle = self.bundle(&variables)?;
 
-        let mut body = self.body(&bundle, stored.as_ref());
+        let mut body = self.body(&bundle, stored.as_ref(), secrets);
         let own = stored.iter().flat_map(|stored| &stored.parameters).filter(|it| !inherited.contains(it));
         if let Some(parameters) = variables.apply(&own.cloned().collect::<Vec<_>>()) {
             body["parameters"] = parameters;
@@ -188,9 +196,10 @@ impl Arguments {
     }
 
     /// The action without its parameters. The host keeps the limits and annotations that are left out.
-    fn body(&self, bundle: &Bundle, stored: Option<&Stored>) -> Value {
+    fn body(&self, bundle: &Bundle, stored: Option<&Stored>, secrets: Option<Vec<String>>) -> Value {
         let mut annotations = bundle.annotations();
         annotations.extend(self.min_warm.map(|count| (MIN_WARM.to_owned(), json!(count))));
+        annotations.extend(secrets.map(|names| (SECRETS.to_owned(), json!(names))));
         let mut exec = bundle.exec();
         // The app stays on its version of the language.
         if let Some(kind) = stored.and_then(|stored| stored.exec["kind"].as_str())

@@ -1,6 +1,9 @@
 //! `whisp app list`, `get` and `delete`.
 
-use protocol::{annotations::MIN_WARM, app::ANNOTATION};
+use protocol::{
+    annotations::{MIN_WARM, SECRETS},
+    app::ANNOTATION,
+};
 use serde_json::{Value, json};
 use whisp_client::{
     Connection,
@@ -70,6 +73,7 @@ pub(super) fn get(target: &Target) -> Result<(), Error> {
     app["settings"] = json!(annotations.get(ANNOTATION));
     app["limits"] = stored.limits.clone();
     app["minWarm"] = annotations.get(MIN_WARM).cloned().unwrap_or(json!(0));
+    app["secrets"] = annotations.get(SECRETS).cloned().unwrap_or(json!([]));
     // Values may be secrets.
     app["environment"] = stored.parameters.iter().map(|parameter| parameter.key.as_str()).collect();
     app["stats"] = read("appstats").unwrap_or_else(|error| {
@@ -106,6 +110,7 @@ fn print(name: &str, app: &Value, image: Option<&str>) -> Result<(), Error> {
         let (running, warm, streams) = (cell(&stats["containers"]), cell(&app["minWarm"]), cell(&stats["openStreams"]));
         rows.extend([
             ("variables", joined(items("environment").map(cell).collect())),
+            ("secrets", joined(items("secrets").map(cell).collect())),
             ("limits", format!("{memory} MB, {timeout} ms, {concurrency} requests per container")),
             ("containers", format!("{running} (min-warm {warm}), with {streams} open streams")),
         ]);

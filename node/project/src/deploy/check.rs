@@ -3,12 +3,12 @@
 use std::collections::{BTreeSet, HashMap};
 
 use protocol::{
-    annotations::{KEEP_VERSIONS, MIN_WARM},
+    annotations::{KEEP_VERSIONS, MIN_WARM, SECRETS},
     size::SizeText,
 };
 use serde::Deserialize;
 use serde_json::Value;
-use whisp_client::{Error, Route};
+use whisp_client::{Error, Route, secrets};
 
 use super::{plan::Planner, runtimes::Runtimes};
 use crate::{
@@ -45,6 +45,7 @@ impl<'a> Planner<'a> {
         let limits = optional(client.get(&Route::new(["namespaces", "_", "limits"])))?;
         self.runtimes = Runtimes::deserialize(&info["runtimes"]).unwrap_or_default();
         self.check_runtimes(&limits, strict);
+        self.check_secrets()?;
         let mut lengths = HashMap::new();
         for entity in &self.project.entities {
             self.check_size(entity, &limits);
@@ -72,6 +73,20 @@ impl<'a> Planner<'a> {
                 }
                 Spec::Package { .. } | Spec::Trigger(None) | Spec::Route(_) | Spec::Api(_) => {}
             }
+        }
+        Ok(())
+    }
+
+    fn check_secrets(&mut self) -> Result<(), Error> {
+        let mut named = Vec::new();
+        for entity in &self.project.entities {
+            let names = entity.annotations.get(SECRETS).and_then(Value::as_array).into_iter().flatten();
+            named.extend(names.filter_map(Value::as_str).map(|name| (entity, name)));
+        }
+        if !named.is_empty() {
+            let existing = secrets::names(&self.host.client)?;
+            let missing = named.into_iter().filter(|(_, name)| !existing.contains(*name));
+            self.problems.extend(missing.map(|(entity, name)| entity.at.problem(secrets::describe_missing(name))));
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! Actions and sequences.
 
-use protocol::annotations::{CONDUCTOR, FINAL, RAW_HTTP, WEB_EXPORT};
+use protocol::annotations::{CONDUCTOR, FINAL, RAW_HTTP, SECRETS, WEB_EXPORT};
 use serde_json::{Map, Value};
 
 use super::{Reader, overrides::Target};
@@ -19,6 +19,7 @@ pub(super) const ACTION_KEYS: &[&str] = &[
     "include",
     "exclude",
     "inputs",
+    "secrets",
     "annotations",
     "limits",
     "web",
@@ -64,6 +65,7 @@ impl Reader<'_> {
         let problems = self.reading.problems.len();
         let parameters = self.inputs(fields.get("inputs"), &target);
         let mut annotations = self.annotations(fields.get("annotations"), &target);
+        self.secrets(fields.get("secrets"), &mut annotations);
         self.web(fields.get("web").or(fields.get("web-export")), &mut annotations);
         if self.flag(fields.get("conductor")) {
             annotations.insert(CONDUCTOR.to_owned(), true.into());
@@ -109,6 +111,13 @@ impl Reader<'_> {
         if let Some(web) = self.parsed(node, "`true`, `false` or `raw`", Web::parse) {
             web.annotate(annotations);
         }
+    }
+
+    pub(super) fn secrets(&mut self, node: Option<&Node>, annotations: &mut Map<String, Value>) {
+        let Some(node) = node else { return };
+        let parse = |text: &str| whisp_client::secrets::parse_name(text).ok();
+        let names = Self::items(Some(node)).iter().filter_map(|item| self.parsed(Some(item), "a secret's name", parse));
+        annotations.insert(SECRETS.to_owned(), names.collect());
     }
 
     pub(super) fn limits(&mut self, node: Option<&Node>) -> Vec<Limit> {

@@ -36,6 +36,7 @@ pub(super) const APP_KEYS: &[&str] = &[
     "spa",
     "build",
     "env",
+    "secrets",
     "hosts",
     "limits",
     "annotations",
@@ -62,6 +63,7 @@ impl Reader<'_> {
                 self.error(&entry.at, format!("an app cannot be given the annotation `{key}`; remove it"));
             }
         }
+        self.secrets(fields.get("secrets"), &mut annotations);
         let mut app = App { hosts: self.hosts(fields.get("hosts")), needs_build: false, detected: String::new() };
         let mut action = Action {
             kind: String::new(),

@@ -90,6 +90,6 @@ async fn probe(apps: &Apps, target: &Target) -> Result<Probed, Failure> {
                 _ => return Ok(Probed { start_time: start_time.unwrap_or_default(), status: Some(status) }),
             },
         };
-        return Err(Failure { output: exchange.upstream.last_output().await, ..failure });
+        return Err(Failure { output: target.action.mask_lines(exchange.upstream.last_output().await), ..failure });
     }
 }

@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
-use protocol::annotations::{FINAL, RAW_HTTP, REQUIRE_WHISK_AUTH, WEB_EXPORT};
+use protocol::annotations::{FINAL, RAW_HTTP, REQUIRE_WHISK_AUTH, SECRETS, WEB_EXPORT};
 
+use super::parameters;
 use crate::{
     Collection, Connection, Error, Name,
     build::{self, BUILD_ANNOTATION, BUILT_ANNOTATION, Need},
@@ -11,7 +12,7 @@ use crate::{
         entity::{Definition, Entity, Exec, Target, Write},
         values::{Annotations, Assignments, Pair, Parameters, Values, pairs, raw},
     },
-    output,
+    output, secrets,
     source::{self, NATIVE_IMAGE},
 };
 
@@ -46,6 +47,11 @@ pub struct Put {
     copy: bool,
     #[command(flatten)]
     parameters: Assignments<Parameters>,
+    /// Set a parameter that becomes an environment variable; without a value, copy it from this shell
+    #[arg(long, value_name = "NAME[=VALUE]")]
+    env: Vec<String>,
+    #[command(flatten)]
+    secrets: secrets::Flags,
     #[command(flatten)]
     annotations: Assignments<Annotations>,
     /// Serve the action over HTTP without a key; raw passes the request body unparsed
@@ -96,6 +102,7 @@ impl Put {
             del_annotations,
             ..Definition::default()
         };
+        parameters::add_variables(&mut definition.parameters, &self.env)?;
         match self.source.as_deref() {
             Some(original) if self.copy => copy(&target, original, &mut definition, &mut annotations)?,
             Some(components) if self.sequence => definition.exec = Some(sequence(components)?),
@@ -113,10 +120,22 @@ impl Put {
             let flags = [(WEB_EXPORT, web != Web::False), (RAW_HTTP, web == Web::Raw), (FINAL, web != Web::False)];
             annotations.extend(flags.map(|(key, value)| (key.to_owned(), raw(value))));
         }
+        let stored = match write {
+            Write::Update if self.web_secure.is_some() || !self.secrets.is_empty() => target.find()?,
+            // Only a warning depends on it, and the update itself reports what is wrong with the host.
+            Write::Update if !definition.parameters.is_empty() => target.find().unwrap_or_default(),
+            Write::Update | Write::Create => None,
+        };
+        let stored = stored.unwrap_or_default();
         if let Some(secret) = &self.web_secure {
-            let stored = if write == Write::Update { target.find()? } else { None };
-            secure(secret, &stored.unwrap_or_default(), &mut annotations, &mut definition.del_annotations)?;
+            secure(secret, &stored, &mut annotations, &mut definition.del_annotations)?;
         }
+        if !self.secrets.is_empty() {
+            let given = annotations.get(SECRETS).and_then(|names| serde_json::from_str(names.get()).ok());
+            let names = given.or_else(|| stored.annotation(SECRETS)).unwrap_or_default();
+            annotations.insert(SECRETS.to_owned(), raw(self.secrets.apply(&target.client, names)?));
+        }
+        let removal = parameters::removal_warning(&target, &stored, &definition.parameters);
         definition.annotations = pairs(annotations);
         let mut route = target.name.route(Collection::Actions).query("overwrite", write == Write::Update);
         if let Some(weight) = canary {
@@ -126,6 +145,7 @@ impl Put {
         }
         let mut warnings = Vec::new();
         let stored = build::put(&target.client, &route, &definition, self.need(&definition), &mut warnings);
+        warnings.extend(removal.filter(|_| stored.is_ok()));
         warnings.iter().for_each(output::warning);
         target.done(write.verb(), &stored.map_err(target.unable(write.verb()))?)
     }

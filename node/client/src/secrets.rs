@@ -1,0 +1,82 @@
+//! Names secrets on an action or app.
+
+use std::collections::BTreeSet;
+
+use serde::Deserialize;
+
+use crate::{Client, DEFAULT_NAMESPACE, Error, Route, output};
+
+/// The flags `--secret` and `--unset-secret`.
+#[derive(Debug, clap::Args)]
+#[group(id = "secret_flags")]
+pub struct Flags {
+    /// Make a secret of the namespace an environment variable; later updates keep it
+    #[arg(long, value_name = "NAME", value_parser = parse_name)]
+    secret: Vec<String>,
+    /// Stop passing a secret
+    #[arg(long, value_name = "NAME", value_parser = parse_name)]
+    unset_secret: Vec<String>,
+}
+
+impl Flags {
+    pub fn is_empty(&self) -> bool {
+        self.secret.is_empty() && self.unset_secret.is_empty()
+    }
+
+    /// The names that replace the `stored` ones.
+    ///
+    /// # Errors
+    /// If one that is added has no secret on the host.
+    pub fn apply(&self, client: &Client, mut stored: BTreeSet<String>) -> Result<Vec<String>, Error> {
+        if !self.secret.is_empty() {
+            let existing = names(client)?;
+            let missing: Vec<&str> =
+                self.secret.iter().filter(|name| !existing.contains(*name)).map(String::as_str).collect();
+            if !missing.is_empty() {
+                return Err(Error::Failed(describe_missing(&missing.join(", "))));
+            }
+        }
+        stored.extend(self.secret.iter().cloned());
+        for name in self.unset_secret.iter().filter(|name| !stored.remove(*name)) {
+            output::warning(format_args!("the secret {name} was not passed"));
+        }
+        Ok(stored.into_iter().collect())
+    }
+}
+
+pub fn describe_missing(names: &str) -> String {
+    format!("the namespace has no secret {names}; create it with `whisp secret set`")
+}
+
+/// Also keeps `..` out of a request's path.
+///
+/// # Errors
+/// What a name must be.
+pub fn parse_name(text: &str) -> Result<String, &'static str> {
+    let is_word = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    let is_name = is_word && text.starts_with(|first: char| !first.is_ascii_digit());
+    is_name
+        .then(|| text.to_owned())
+        .ok_or("expected a name of letters, digits and `_` that does not start with a digit")
+}
+
+pub fn route() -> Route {
+    Route::new(["namespaces", DEFAULT_NAMESPACE, "secrets"])
+}
+
+/// The names of the namespace's secrets.
+///
+/// # Errors
+/// Also if the host has no secrets, because it would store the annotation and ignore it.
+pub fn names(client: &Client) -> Result<BTreeSet<String>, Error> {
+    #[derive(Deserialize)]
+    struct Named {
+        name: String,
+    }
+    match client.get_as::<Vec<Named>>(&route()) {
+        Err(error) if error.is_not_found() => {
+            Err(Error::Failed("This host does not support secrets, which need Whisp 0.3 or later".to_owned()))
+        }
+        listed => Ok(listed?.into_iter().map(|secret| secret.name).collect()),
+    }
+}

@@ -1,0 +1,231 @@
+//! Secrets: named values of a namespace, which are encrypted with the data key and reach only its actions' containers.
+//!
+//! This file stores them. `binding` gives them to the actions that name them, and `mask` hides them in logs.
+
+mod binding;
+mod mask;
+
+use std::ops::ControlFlow;
+
+use protocol::{
+    EntityName, ErrorCode, FullyQualifiedName, Revision, codec,
+    command::MetaTxn,
+    document::{Document, Table},
+    entity::Collection,
+    level::FeatureLevel,
+};
+use serde::{Deserialize, Serialize};
+use whisp_base::clock;
+use whisp_cluster::data_key::DataKey;
+
+pub use self::{binding::ActionSecrets, mask::Mask};
+use crate::{DiskUse, Entities, EntityError, Source, resolve::locate, versions::read_live};
+
+const MAX_NAME: usize = 128;
+pub const MAX_VALUE_BYTES: usize = 16 << 10;
+/// Per namespace. Concurrent creations can exceed it by their number.
+const MAX_SECRETS: usize = 256;
+/// How many of the actions that use a secret an error names.
+const MAX_NAMED_USERS: usize = 5;
+
+#[derive(Serialize, Deserialize)]
+struct StoredSecret {
+    sealed: Vec<u8>,
+    updated_ms: u64,
+}
+
+impl Document for StoredSecret {
+    const TABLE: Table = Table::SECRETS;
+}
+
+/// A secret without its value.
+#[derive(Debug, Serialize)]
+pub struct SecretInfo {
+    name: String,
+    updated: u64,
+}
+
+/// A name that is valid for an environment variable, and is none of Whisp's own.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SecretName(String);
+
+impl SecretName {
+    /// # Errors
+    /// The text does not quote `name`, which may be a value that was typed in its place.
+    pub fn new(name: &str) -> Result<Self, String> {
+        let is_word = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+        if !is_word || name.len() > MAX_NAME || !name.starts_with(|first: char| !first.is_ascii_digit()) {
+            return Err(format!(
+                "A secret's name has 1 to {MAX_NAME} letters, digits and '_', and does not start with a digit."
+            ));
+        }
+        if name == "PORT" || name.starts_with("__") {
+            return Err(
+                "Whisp sets PORT and variables that start with '__', so no secret can have such a name.".to_owned()
+            );
+        }
+        Ok(Self(name.to_owned()))
+    }
+
+    fn key(&self, namespace: &EntityName) -> String {
+        format!("{namespace}/{}", self.0)
+    }
+}
+
+/// What stands for the secret with this `key` among the dependencies of a cached action. An entity of the same name
+/// only causes a needless invalidation.
+pub(crate) fn dependency(key: &str) -> Option<FullyQualifiedName> {
+    FullyQualifiedName::parse(key).ok()
+}
+
+/// Binds a ciphertext to its namespace and name, and tells it from other things that the data key seals.
+fn associated_data(key: &str) -> String {
+    format!("secret:{key}")
+}
+
+impl Entities {
+    /// Creates or replaces a secret. Once this returns, no activation or request starts with the previous value.
+    #[doc(hidden)]
+    pub async fn set_secret(
+        &self,
+        namespace: EntityName,
+        name: SecretName,
+        value: &str,
+    ) -> Result<SecretInfo, EntityError> {
+        if value.len() > MAX_VALUE_BYTES {
+            let text = format!("A secret may have {MAX_VALUE_BYTES} bytes, and this one has {}.", value.len());
+            return Err(EntityError::refused(ErrorCode::TooLarge, text));
+        }
+        if value.contains('\0') {
+            return Err(EntityError::bad_request("A secret cannot contain a NUL character. Encode it as base64."));
+        }
+        let key = name.key(&namespace);
+        let sealed = self.secrets_key()?.seal(&associated_data(&key), value);
+        self.transact(DiskUse::Grows, move |entities| {
+            entities.check_secrets_level()?;
+            let existing = entities.read_secrets(&namespace)?;
+            if existing.len() >= MAX_SECRETS && existing.iter().all(|secret| secret.name != name.0) {
+                return Err(EntityError::bad_request(format!(
+                    "The namespace has {MAX_SECRETS} secrets. Delete one first."
+                )));
+            }
+            let stored = StoredSecret { sealed: sealed.clone(), updated_ms: clock::unix_ms() };
+            let info = SecretInfo { name: name.0.clone(), updated: stored.updated_ms };
+            Ok((info, MetaTxn { conditions: Vec::new(), ops: vec![stored.put(&key)] }))
+        })
+        .await
+    }
+
+    /// By name.
+    #[doc(hidden)]
+    pub async fn secrets(&self, namespace: EntityName) -> Result<Vec<SecretInfo>, EntityError> {
+        self.reading(move |entities| entities.read_secrets(&namespace)).await
+    }
+
+    /// Without `force`, a secret stays while a version that is in service names it.
+    #[doc(hidden)]
+    pub async fn delete_secret(
+        &self,
+        namespace: EntityName,
+        name: SecretName,
+        force: bool,
+    ) -> Result<SecretInfo, EntityError> {
+        self.transact(DiskUse::Shrinks, move |entities| {
+            let key = name.key(&namespace);
+            let (revision, stored) = entities.read_secret(&key)?.ok_or_else(EntityError::missing)?;
+            let users = if force { Vec::new() } else { entities.users_of(&namespace, &name)? };
+            if !users.is_empty() {
+                return Err(EntityError::conflict(format!(
+                    "The secret is used by {}. Remove it there, or force the deletion and let their calls fail.",
+                    users.join(", ")
+                )));
+            }
+            let conditions = vec![StoredSecret::unchanged(&key, Some(revision))];
+            let info = SecretInfo { name: name.0.clone(), updated: stored.updated_ms };
+            Ok((info, MetaTxn { conditions, ops: vec![StoredSecret::delete(&key)] }))
+        })
+        .await
+    }
+
+    /// The first few actions whose current or stable version names `secret`.
+    fn users_of(&self, namespace: &EntityName, secret: &SecretName) -> Result<Vec<String>, EntityError> {
+        let (meta, mut actions, mut users) = (&self.0.meta, Vec::new(), Vec::new());
+        meta.visit_names(namespace, Collection::Actions, None, &mut |name| {
+            actions.push(name);
+            ControlFlow::Continue(())
+        })?;
+        for name in actions {
+            let action = match locate(meta, namespace, &name).and_then(|location| read_live(meta, &location)) {
+                // It was deleted meanwhile.
+                Err(EntityError::Refused(..)) => continue,
+                action => action?,
+            };
+            let mut versions = [Some(&action), action.stable_version().map(|stable| &**stable)].into_iter().flatten();
+            if versions.any(|version| binding::named_by(&version.action).is_ok_and(|names| names.contains(secret))) {
+                users.push(action.recorded.filter_name.to_string());
+            }
+            if users.len() == MAX_NAMED_USERS {
+                break;
+            }
+        }
+        Ok(users)
+    }
+
+    fn read_secrets(&self, namespace: &EntityName) -> Result<Vec<SecretInfo>, EntityError> {
+        let prefix = format!("{namespace}/");
+        let stored = self.0.groups.documents::<StoredSecret>(&prefix);
+        let stored = stored.map_err(|error| EntityError::Corrupted(format!("secrets of {namespace}: {error}")))?;
+        let info = |key: &str, updated| SecretInfo { name: key[prefix.len()..].to_owned(), updated };
+        Ok(stored.iter().map(|(key, secret)| info(key, secret.value.updated_ms)).collect())
+    }
+
+    fn read_secret(&self, key: &str) -> Result<Option<(Revision, StoredSecret)>, EntityError> {
+        let Some(stored) = self.0.meta.stored(&StoredSecret::meta_key(key))? else { return Ok(None) };
+        let secret =
+            codec::decode(&stored.value).map_err(|error| EntityError::Corrupted(format!("secret {key}: {error}")))?;
+        Ok(Some((stored.revision, secret)))
+    }
+
+    fn secrets_key(&self) -> Result<&DataKey, EntityError> {
+        self.0.data_key.as_ref().ok_or_else(|| EntityError::bad_request("This server has no data key for secrets."))
+    }
+
+    fn check_secrets_level(&self) -> Result<(), EntityError> {
+        let refusal = "Secrets need feature level 3. Upgrade every node, then run `whisp cluster finalize`.";
+        self.0
+            .groups
+            .has_level(FeatureLevel::APPLICATIONS)
+            .then_some(())
+            .ok_or_else(|| EntityError::bad_request(refusal))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_bytes_are_frozen() {
+        let secret = StoredSecret { sealed: vec![7], updated_ms: 2 };
+        assert_eq!(hex::encode(codec::encode(&secret)), "010100000000000000070200000000000000");
+    }
+
+    #[test]
+    fn a_name_is_a_variable_and_a_dependency() {
+        let namespace = EntityName::new("a b@c.d").unwrap();
+        for name in ["A", "_", "_a1", &"x".repeat(MAX_NAME)] {
+            assert!(dependency(&SecretName::new(name).unwrap().key(&namespace)).is_some(), "{name}");
+        }
+        for name in ["", "1A", "A-B", "A/B", "A=hunter2", "ä", "PORT", "__OW_API_KEY", &"x".repeat(MAX_NAME + 1)] {
+            assert!(!SecretName::new(name).unwrap_err().contains("hunter2"), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_ciphertext_opens_only_under_its_own_key() {
+        let key = DataKey::of(&[1; 32]);
+        let sealed = key.seal(&associated_data("a/X"), "value");
+        let opened = ["a/X", "b/X", "a/Y"].map(|name| key.unseal(&associated_data(name), &sealed).is_some());
+        assert_eq!(opened, [true, false, false]);
+    }
+}

@@ -1,0 +1,184 @@
+//! Gives an action the secrets that its annotation names. They come from the namespace that stores the action, whoever
+//! invokes it.
+
+use std::{
+    collections::BTreeSet,
+    fmt,
+    hash::{DefaultHasher, Hash, Hasher},
+    sync::Arc,
+};
+
+use protocol::{
+    FullyQualifiedName, Revision,
+    annotations::SECRETS,
+    app::{App, Form},
+    entity::{Action, Entity, Exec},
+};
+
+use super::{Mask, SecretName, associated_data, dependency};
+use crate::{Entities, EntityError, Source, resolved::ResolvedAction};
+
+const MAX_PER_ACTION: usize = 64;
+/// The environment reaches a sandbox in one message.
+const MAX_BYTES_PER_ACTION: usize = 64 << 10;
+
+/// The secrets of one resolved action.
+pub struct ActionSecrets {
+    /// By name. The error says why the action cannot run.
+    variables: Result<Vec<(String, String)>, String>,
+    pub mask: Mask,
+}
+
+impl fmt::Debug for ActionSecrets {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ActionSecrets")
+    }
+}
+
+impl ActionSecrets {
+    /// Bytes in memory, roughly.
+    pub(crate) fn weight(&self) -> usize {
+        self.variables.iter().flatten().map(|(name, value)| name.len() + 3 * value.len()).sum()
+    }
+}
+
+impl ResolvedAction {
+    /// Checks that an activation whose payload sets the variables `from_payload` can run.
+    ///
+    /// A caller who can set a variable such as `HTTPS_PROXY` could have the secrets sent to it, so none is accepted.
+    #[doc(hidden)]
+    pub fn check_secrets(&self, from_payload: &[(String, String)]) -> Result<(), String> {
+        let Some(secrets) = &self.secrets else { return Ok(()) };
+        secrets.variables.as_ref().map_err(String::clone)?;
+        match from_payload.first() {
+            Some((name, _)) => Err(format!("The action has secrets, so an argument cannot set its variable '{name}'.")),
+            None => Ok(()),
+        }
+    }
+
+    /// Adds the secrets to `env`, in place of variables of the same name.
+    #[doc(hidden)]
+    pub fn add_secrets(&self, env: &mut Vec<(String, String)>) -> Result<(), String> {
+        let Some(secrets) = &self.secrets else { return Ok(()) };
+        let variables = secrets.variables.as_ref().map_err(String::clone)?;
+        env.retain(|(name, _)| variables.iter().all(|(secret, _)| secret != name));
+        env.extend_from_slice(variables);
+        Ok(())
+    }
+
+    /// Hides the action's secrets in lines of its output.
+    #[doc(hidden)]
+    pub fn mask_lines(&self, mut lines: Vec<String>) -> Vec<String> {
+        if let Some(secrets) = &self.secrets {
+            lines.iter_mut().for_each(|line| secrets.mask.apply(line, 0));
+        }
+        lines
+    }
+}
+
+pub(super) fn named_by(action: &Action) -> Result<BTreeSet<SecretName>, String> {
+    let Some(annotation) = action.annotations.get(SECRETS) else { return Ok(BTreeSet::new()) };
+    let names = annotation.read::<Vec<String>>().ok().filter(|names| names.len() <= MAX_PER_ACTION);
+    let names = names.ok_or_else(|| format!("The annotation '{SECRETS}' must list at most {MAX_PER_ACTION} names."))?;
+    names.iter().map(|name| SecretName::new(name)).collect()
+}
+
+/// What an action's secrets are now.
+#[derive(Default)]
+struct Values {
+    variables: Vec<(String, String)>,
+    revisions: Vec<Revision>,
+}
+
+impl Entities {
+    /// Gives `action` and its stable version their secrets, and adds those to `made_of`. An action whose secrets are
+    /// unusable still resolves, so that it can be read and repaired. Blocks on the store.
+    pub(crate) fn bind_secrets(
+        &self,
+        action: &mut ResolvedAction,
+        made_of: &mut Vec<FullyQualifiedName>,
+    ) -> Result<(), EntityError> {
+        if let Some(stable) = action.stable_version_mut() {
+            self.bind_secrets(stable, made_of)?;
+        }
+        let names = named_by(&action.action);
+        if names.as_ref().is_ok_and(BTreeSet::is_empty) {
+            return Ok(());
+        }
+        let namespace = &action.action.path.namespace;
+        made_of.extend(names.iter().flatten().filter_map(|name| dependency(&name.key(namespace))));
+        let values = match self.check_binding(action).and_then(|()| self.read_values(&action.action)) {
+            Ok(values) => Ok(values),
+            Err(EntityError::Refused(_, cause)) => Err(cause),
+            Err(error) => return Err(error),
+        };
+        // Another hash selects another pool, so containers with earlier values get no more work.
+        let mut hasher = DefaultHasher::new();
+        action.environment.hash(&mut hasher);
+        values.iter().flat_map(|values| &values.revisions).for_each(|revision| revision.0.hash(&mut hasher));
+        action.environment = hasher.finish();
+        let variables = values.map(|values| values.variables);
+        let mask = Mask::of(variables.iter().flatten().map(|(_, value)| value.as_str()));
+        action.secrets = Some(Arc::new(ActionSecrets { variables, mask }));
+        Ok(())
+    }
+
+    /// Checks that `action` could run with the secrets that it names. Blocks on the store.
+    pub(crate) fn check_named_secrets(&self, action: &Action) -> Result<(), EntityError> {
+        if named_by(action).map_err(EntityError::bad_request)?.is_empty() {
+            return Ok(());
+        }
+        self.check_secrets_level()?;
+        let is_static = App::of(action).ok().flatten().is_some_and(|app| app.form == Form::Static);
+        if is_static || matches!(action.exec, Exec::Sequence { .. }) {
+            return Err(EntityError::bad_request(
+                "A sequence or static site has no container, so it cannot have secrets.",
+            ));
+        }
+        self.read_values(action).map(drop)
+    }
+
+    /// Another namespace's binding may set no variable, for the reason that a payload may not.
+    fn check_binding(&self, action: &ResolvedAction) -> Result<(), EntityError> {
+        let foreign = action.binding.as_ref().filter(|binding| binding.path.namespace != action.action.path.namespace);
+        let Some(name) = foreign else { return Ok(()) };
+        let Some((_, Entity::Package(binding))) = self.0.meta.entity(name)? else { return Err(EntityError::missing()) };
+        let mut variables =
+            action.parameters.0.iter().filter(|parameter| parameter.init).map(|parameter| &*parameter.key);
+        match variables.find(|key| binding.parameters.get(key).is_some() && action.action.parameters.get(key).is_none())
+        {
+            Some(key) => Err(EntityError::bad_request(format!(
+                "The action has secrets, so another namespace's binding cannot set its variable '{key}'."
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    fn read_values(&self, action: &Action) -> Result<Values, EntityError> {
+        let (mut values, mut missing) = (Values::default(), Vec::new());
+        for name in named_by(action).map_err(EntityError::bad_request)? {
+            let key = name.key(&action.path.namespace);
+            let Some((revision, stored)) = self.read_secret(&key)? else {
+                missing.push(name.0);
+                continue;
+            };
+            let value = self.secrets_key()?.unseal(&associated_data(&key), &stored.sealed);
+            let unreadable =
+                || EntityError::bad_request(format!("The secret {} cannot be decrypted. Set it again.", name.0));
+            values.variables.push((name.0.clone(), value.ok_or_else(unreadable)?));
+            values.revisions.push(revision);
+        }
+        if !missing.is_empty() {
+            return Err(EntityError::bad_request(format!(
+                "The action's namespace has no secret {}. Create it with `whisp secret set`.",
+                missing.join(", ")
+            )));
+        }
+        if values.variables.iter().map(|(_, value)| value.len()).sum::<usize>() > MAX_BYTES_PER_ACTION {
+            return Err(EntityError::bad_request(format!(
+                "An action's secrets may have {MAX_BYTES_PER_ACTION} bytes in all."
+            )));
+        }
+        Ok(values)
+    }
+}

@@ -1,0 +1,175 @@
+//! `whisp secret`.
+
+use std::{
+    io::{self, BufRead, IsTerminal, Read},
+    path::{Path, PathBuf},
+};
+
+use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
+use serde_json::{Value, json};
+use whisp_client::{
+    Client, Connection, Error,
+    commands::table::{cell, print_table, time_cell},
+    output::{self, bold},
+    secrets::{self, parse_name},
+    text,
+};
+
+use crate::dotenv;
+
+/// The host's limit, so that an import is refused before it sets anything.
+const MAX_VALUE_BYTES: usize = 16 << 10;
+/// A terminal discards the rest of a longer line.
+const MAX_TYPED_BYTES: usize = 1023;
+
+/// The subcommands of `whisp secret`.
+#[derive(clap::Subcommand)]
+pub enum SecretCommand {
+    /// Create or replace a secret, with the value from standard input or a prompt
+    #[command(after_help = "Examples:\n  whisp secret set DB_PASSWORD\n  whisp secret set TLS_KEY < key.pem")]
+    Set {
+        /// Its name, which is also that of its environment variable
+        name: String,
+        // Accepted only so that the parser does not print a value that was typed here.
+        #[arg(hide = true)]
+        value: Vec<String>,
+        #[command(flatten)]
+        connection: Connection,
+    },
+    /// Create or replace a secret for each NAME=VALUE line of a file
+    Import {
+        /// A file such as .env
+        file: PathBuf,
+        #[command(flatten)]
+        connection: Connection,
+    },
+    /// List the names of the secrets; their values cannot be read
+    List {
+        #[command(flatten)]
+        connection: Connection,
+    },
+    /// Delete a secret
+    Delete {
+        /// Its name
+        #[arg(value_parser = parse_name)]
+        name: String,
+        /// Also if actions or apps use it, which then fail
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        connection: Connection,
+    },
+}
+
+impl SecretCommand {
+    /// # Errors
+    /// The caller reports it, and exits with its code.
+    pub fn run(self) -> Result<(), Error> {
+        match self {
+            Self::Set { name, value, connection } => {
+                if !value.is_empty() || name.contains('=') {
+                    return Err(Error::Usage(
+                        "Give only the name. The value comes from standard input or a prompt, which keeps it out of \
+                         the shell's history"
+                            .to_owned(),
+                    ));
+                }
+                let (name, client) =
+                    (parse_name(&name).map_err(|cause| Error::Usage(cause.to_owned()))?, connection.client()?);
+                // Fails before the prompt if the key or the host is wrong.
+                secrets::names(&client)?;
+                let stored = set(&client, &name, &read_value(&name)?)?;
+                report(&connection, &stored, "set", &name)
+            }
+            Self::Import { file, connection } => import(&file, &connection),
+            Self::List { connection } => {
+                let listed = connection.client()?.get_as::<Vec<Value>>(&secrets::route());
+                let listed = listed.map_err(|error| error.context("Unable to list the secrets"))?;
+                let row = |secret: &Value| vec![cell(&secret["name"]), time_cell(&secret["updated"])];
+                if connection.json {
+                    output::json(&listed)
+                } else {
+                    print_table(&["NAME", "UPDATED"], listed.iter().map(row))
+                }
+            }
+            Self::Delete { name, force, connection } => {
+                let deleted = connection.client()?.delete(&secrets::route().join(&name).query("force", force));
+                let deleted = deleted.map_err(|error| error.context(format!("Unable to delete secret {name}")))?;
+                report(&connection, &deleted.json()?, "deleted", &name)
+            }
+        }
+    }
+}
+
+fn report(connection: &Connection, secret: &Value, verb: &str, name: &str) -> Result<(), Error> {
+    if connection.json { output::json(secret) } else { output::ok(format_args!("{verb} secret {}", bold(name))) }
+}
+
+fn set(client: &Client, name: &str, value: &str) -> Result<Value, Error> {
+    let stored = client.put(&secrets::route().join(name), &json!({ "value": value }));
+    stored.map_err(|error| error.context(format!("Unable to set secret {name}")))?.json()
+}
+
+fn import(file: &Path, connection: &Connection) -> Result<(), Error> {
+    let variables = dotenv::read(file).map_err(Error::Usage)?;
+    let is_refused =
+        |name: &str, value: &str| name.starts_with("__") || value.len() > MAX_VALUE_BYTES || value.contains('\0');
+    if let Some((name, _)) = variables.iter().find(|(name, value)| is_refused(name, value)) {
+        return Err(Error::Usage(format!(
+            "{name} cannot be a secret: names do not start with `__`, and values are text of up to {MAX_VALUE_BYTES} bytes"
+        )));
+    }
+    if variables.is_empty() {
+        return Err(Error::Usage(format!("File '{}' sets no variable", file.display())));
+    }
+    let (client, mut stored) = (connection.client()?, Vec::new());
+    secrets::names(&client)?;
+    for (name, value) in &variables {
+        stored.push(set(&client, name, value)?);
+        if !connection.json {
+            output::ok(format_args!("set secret {}", bold(name)))?;
+        }
+    }
+    if connection.json { output::json(&stored) } else { Ok(()) }
+}
+
+/// Removes one line ending, which `echo` and editors add.
+fn read_value(name: &str) -> Result<String, Error> {
+    let mut bytes = Vec::new();
+    let read = match io::stdin().is_terminal() {
+        true => prompt(name, &mut bytes),
+        // UTF-16 takes twice the space.
+        false => io::stdin().take(4 * MAX_VALUE_BYTES as u64).read_to_end(&mut bytes).map(drop),
+    };
+    read.map_err(|error| Error::Failed(format!("Unable to read the value: {error}")))?;
+    let text = text::decode(bytes);
+    let text = text.ok_or_else(|| Error::Usage("The value is not UTF-8 text; encode it as base64".to_owned()))?;
+    match text.strip_suffix("\r\n").or_else(|| text.strip_suffix('\n')).unwrap_or(&text) {
+        // More likely a script's unset variable than a wish.
+        "" => Err(Error::Usage("The value is empty".to_owned())),
+        value if value.len() > MAX_VALUE_BYTES => {
+            Err(Error::Usage(format!("The value exceeds {MAX_VALUE_BYTES} bytes")))
+        }
+        value => Ok(value.to_owned()),
+    }
+}
+
+/// Reads one line without showing it.
+fn prompt(name: &str, line: &mut Vec<u8>) -> io::Result<()> {
+    let (stdin, mut hidden) = (io::stdin(), tcgetattr(io::stdin())?);
+    let visible = hidden.clone();
+    hidden.local_modes.remove(LocalModes::ECHO);
+    hidden.local_modes.insert(LocalModes::ECHONL);
+    tcsetattr(&stdin, OptionalActions::Now, &hidden)?;
+    eprint!("Value of {name}: ");
+    let read = stdin.lock().read_until(b'\n', line);
+    let has_more = rustix::io::ioctl_fionread(&stdin).is_ok_and(|waiting| waiting > 0);
+    // Flushing keeps the rest of a pasted text from the shell.
+    tcsetattr(&stdin, OptionalActions::Flush, &visible)?;
+    if read? > MAX_TYPED_BYTES || has_more {
+        return Err(io::Error::other(format!(
+            "it is long or has several lines, so use `whisp secret set {name} < FILE`"
+        )));
+    }
+    Ok(())
+}
