@@ -53,6 +53,15 @@ fn contents(api: &Api) -> Vec<Value> {
     paths.map(|path| api.get(&format!("/{path}")).expect(200)).into()
 }
 
+/// What a purge without `--yes` prints, once the feed that goes with the deleted user is released.
+fn plan(node: &TestNode, name: &str) -> String {
+    wait::eventually(TIMEOUT, "the feed's release", || {
+        let (code, plan, error) = run(node, &["user", "purge", name]);
+        assert!(code == 1 && error.contains("--yes"), "{plan}\n{error}");
+        if plan.contains("feed") { Err(plan) } else { Ok(plan) }
+    })
+}
+
 #[test]
 fn a_purge_removes_one_namespace_and_a_reused_name_is_warned() {
     let node = TestNode::start(program(), dev_options());
@@ -74,10 +83,9 @@ fn a_purge_removes_one_namespace_and_a_reused_name_is_warned() {
     refused("alice", "still has a user");
     node.command(&["user", "delete", "alice"]);
 
-    let inventory = "106 actions, 1 dead letter, 1 earlier version, 1 feed, 1 host label, 1 limit setting, 1 package, \
+    let inventory = "106 actions, 1 dead letter, 1 earlier version, 1 host label, 1 limit setting, 1 package, \
                      1 rule, 1 trigger, 1 unfinished activation";
-    let (code, plan, error) = run(&node, &["user", "purge", "alice"]);
-    assert!(code == 1 && plan.contains(inventory) && error.contains("--yes"), "{plan}\n{error}");
+    assert!(plan(&node, "alice").contains(inventory), "{}", plan(&node, "alice"));
 
     let (code, created, warnings) = run(&node, &["user", "create", "alice", "--json"]);
     let members = serde_json::from_str::<Value>(&created).unwrap().as_object().unwrap().len();
@@ -91,12 +99,8 @@ fn a_purge_removes_one_namespace_and_a_reused_name_is_warned() {
 
     let purged: Value = serde_json::from_str(&node.command(&["user", "purge", "alice", "--yes", "--json"])).unwrap();
     assert_eq!(purged["removed"]["actions"], 106, "{purged}");
-    let again = wait::eventually(TIMEOUT, "the feed's release", || {
-        let text = node.command(&["user", "purge", "alice"]);
-        if text.contains("deleted feed") { Err(text) } else { Ok(text) }
-    });
     assert_eq!(
-        again,
+        node.command(&["user", "purge", "alice"]),
         "The namespace alice has nothing to purge\nKept, and inherited by a later user of the name:\n  \
          3 activation records: deleted within 8 days (activations.retention)\n  usage totals: deleted within 1108 days"
     );
@@ -111,6 +115,6 @@ fn a_purge_removes_one_namespace_and_a_reused_name_is_warned() {
     assert_eq!(contents(&neighbour), neighbours_contents);
     assert!(node.command(&["domain", "list"]).contains("alice2.test"));
     node.command(&["user", "delete", "alice2"]);
-    let (_, plan, _) = run(&node, &["user", "purge", "alice2"]);
+    let plan = plan(&node, "alice2");
     assert!(plan.contains(&inventory.replace("106", "5")), "{plan}");
 }
