@@ -51,12 +51,19 @@ impl Table {
     /// By namespace.
     #[doc(hidden)]
     pub const QUOTAS: Self = Self(21);
+    /// Who changed what. Keys begin with `{namespace}/`, or with `/` for the operators' changes.
+    #[doc(hidden)]
+    pub const AUDIT: Self = Self(22);
 
     pub(crate) const fn required_level(self) -> FeatureLevel {
         match self {
-            Self::DELETED_USERS | Self::APP_HOSTS | Self::SECRETS | Self::ROLE_KEYS | Self::KEY_USES | Self::QUOTAS => {
-                FeatureLevel::APPLICATIONS
-            }
+            Self::DELETED_USERS
+            | Self::APP_HOSTS
+            | Self::SECRETS
+            | Self::ROLE_KEYS
+            | Self::KEY_USES
+            | Self::QUOTAS
+            | Self::AUDIT => FeatureLevel::APPLICATIONS,
             _ => FeatureLevel::PROGRAMMING_MODEL,
         }
     }

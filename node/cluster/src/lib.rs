@@ -12,7 +12,10 @@
 //! | [`entities`] | decoding stored entities to find the blobs they reference |
 //! | [`documents`] | tables of `meta` for feeds, the gateway and certificates |
 //! | [`data_key`] | the key that protects stored credentials |
+//! | `audit` | the trail of who changed what |
 
+#[doc(hidden)]
+pub mod audit;
 pub mod blobs;
 pub mod config;
 pub mod data_key;

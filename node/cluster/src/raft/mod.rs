@@ -200,6 +200,7 @@ struct Inner {
     /// When this node lost contact with the leader, in milliseconds of the boot clock; 0: in contact.
     cut_off: AtomicU64,
     counts: Counts,
+    untrimmed: crate::audit::Untrimmed,
     stopping: CancellationToken,
 }
 
@@ -295,6 +296,7 @@ impl Groups {
             feature_level: AtomicU32::new(FeatureLevel::ACTIONS.0),
             cut_off: AtomicU64::new(0),
             counts: Counts::default(),
+            untrimmed: Default::default(),
             stopping: CancellationToken::new(),
         }));
         let proposers = groups.shards().map(|shard| Proposer::start(&groups, shard)).collect();
@@ -332,6 +334,10 @@ impl Groups {
 
     pub fn store(&self) -> &Store {
         &self.0.store
+    }
+
+    pub(crate) fn untrimmed(&self) -> &crate::audit::Untrimmed {
+        &self.0.untrimmed
     }
 
     pub fn peers(&self) -> &Peers {

@@ -42,6 +42,10 @@ impl Groups {
     #[boxed]
     pub async fn propose_meta(&self, command: MetaCommand) -> Result<MetaReply, ProposeError> {
         self.check_level(command.required_level())?;
+        let mut command = command;
+        if let MetaCommand::Write(txn) = &mut command {
+            self.add_audit_entry(txn).await?;
+        }
         let bytes = codec::encoded_len(&command) as usize;
         if bytes > MAX_COMMAND {
             return Err(ProposeError::TooLarge { bytes });

@@ -1,0 +1,229 @@
+//! The audit trail: who changed what, when and from where.
+//!
+//! A request runs in [`acting`]. Each write to `meta` that its task proposes then carries an [`Entry`], so that both
+//! commit or neither does. Every namespace has a trail of its own, and so do the operators. A key is `{namespace}/` or,
+//! for the operators, `/`, and a random number. The revision orders the entries, whatever the nodes' clocks say.
+
+mod changes;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    ops::ControlFlow,
+    sync::Arc,
+};
+
+use parking_lot::Mutex;
+use protocol::{
+    EntityName, codec,
+    command::{MetaCommand, MetaOp, MetaTxn},
+    document::{Document, Table},
+    level::FeatureLevel,
+};
+use raft_store::{MetaReader, StoreError};
+use serde::{Deserialize, Serialize};
+use tokio::task::futures::TaskLocalFuture;
+use whisp_base::{clock, task};
+
+use crate::raft::{Groups, PROPOSE_TIMEOUT, ProposeError};
+
+/// Entries kept in each trail.
+const KEPT: usize = 10_000;
+/// A node trims a trail before its first write to it, and again after this many.
+const TRIM_INTERVAL: u32 = 250;
+/// Above [`TRIM_INTERVAL`], so that trimming catches up, and few enough to be written to a full disk.
+const MAX_TRIMMED: usize = 400;
+/// Maximum bytes of a text in an entry, and of its request.
+const MAX_TEXT: usize = 300;
+const MAX_REQUEST: usize = 1024;
+pub const MAX_PAGE: usize = 1000;
+pub const DEFAULT_PAGE: usize = 50;
+
+tokio::task_local! {
+    static ACTOR: Option<Arc<Actor>>;
+}
+
+/// Who makes a request. It must hold no secret.
+#[derive(Debug)]
+pub struct Actor {
+    /// `None` for an operator.
+    pub namespace: Option<EntityName>,
+    /// Such as `user:NAME`, `token:NAME` or `uid:NUMBER`.
+    pub who: String,
+    /// The name of a named key.
+    pub key: Option<String>,
+    pub from: String,
+    pub request: String,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Entry {
+    /// Milliseconds since the epoch.
+    pub time: u64,
+    pub who: String,
+    pub key: Option<String>,
+    pub from: String,
+    pub request: String,
+    pub changes: Vec<String>,
+}
+
+impl Document for Entry {
+    const TABLE: Table = Table::AUDIT;
+}
+
+/// An entry as the APIs show it.
+#[derive(Debug, Serialize)]
+pub struct Listed {
+    /// Later entries have higher ids.
+    pub id: u64,
+    pub namespace: Option<String>,
+    #[serde(flatten)]
+    pub entry: Entry,
+}
+
+#[derive(Debug, Clone)]
+pub enum Trails {
+    All,
+    Operators,
+    Of(EntityName),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum AuditError {
+    #[error("The limit must be 1 to {MAX_PAGE}.")]
+    Limit,
+    #[error(
+        "Changes are recorded from feature level {needed}, but the cluster is at level {0}. Upgrade every node, then \
+         run `whisp cluster finalize`.",
+        needed = FeatureLevel::APPLICATIONS
+    )]
+    NotFinalized(FeatureLevel),
+    #[error(transparent)]
+    Failed(#[from] ProposeError),
+}
+
+/// Attributes the writes of `future` to `actor`. Tasks that it spawns are not covered.
+pub fn acting<F: Future>(actor: Option<Actor>, future: F) -> TaskLocalFuture<Option<Arc<Actor>>, F> {
+    ACTOR.scope(actor.map(Arc::new), future)
+}
+
+/// How many entries this node has proposed for each trail since it last trimmed it.
+#[derive(Default)]
+pub(crate) struct Untrimmed(Mutex<HashMap<String, u32>>);
+
+impl Untrimmed {
+    /// Counts an entry, and says whether to trim first.
+    fn count(&self, prefix: &str) -> bool {
+        let mut counts = self.0.lock();
+        let count = counts.entry(prefix.to_owned()).or_default();
+        let is_due = *count == 0;
+        *count = (*count + 1) % TRIM_INTERVAL;
+        is_due
+    }
+}
+
+impl Groups {
+    /// Adds the entry of this task's actor, if it has one, to `txn`.
+    pub(crate) async fn add_audit_entry(&self, txn: &mut MetaTxn) -> Result<(), ProposeError> {
+        let Some(actor) = ACTOR.try_with(Clone::clone).ok().flatten() else { return Ok(()) };
+        // Trimming and purging a trail add nothing to it.
+        if txn.ops.iter().all(changes::is_of_trail) || !self.has_level(FeatureLevel::APPLICATIONS) {
+            return Ok(());
+        }
+        let prefix = prefix(actor.namespace.as_ref());
+        if self.untrimmed().count(&prefix) {
+            let trail = prefix.clone();
+            let ops = self.read_trails(move |meta| excess(meta, &trail)).await?;
+            if !ops.is_empty() {
+                self.propose_meta(MetaCommand::Write(MetaTxn { conditions: Vec::new(), ops })).await?;
+            }
+        }
+        let entry = Entry {
+            time: clock::unix_ms(),
+            who: cut(&actor.who, MAX_TEXT),
+            key: actor.key.as_deref().map(|name| cut(name, MAX_TEXT)),
+            from: cut(&actor.from, MAX_TEXT),
+            request: cut(&actor.request, MAX_REQUEST),
+            changes: changes::describe(&txn.ops),
+        };
+        txn.ops.push(entry.put(&format!("{prefix}{:016x}", rand::random::<u64>())));
+        Ok(())
+    }
+
+    /// The newest `limit` entries with an id below `before`, newest first.
+    #[doc(hidden)]
+    #[task::boxed]
+    pub async fn audit_trail(
+        &self,
+        trails: Trails,
+        before: Option<u64>,
+        limit: usize,
+    ) -> Result<Vec<Listed>, AuditError> {
+        if !(1..=MAX_PAGE).contains(&limit) {
+            return Err(AuditError::Limit);
+        }
+        self.up_to_date(PROPOSE_TIMEOUT).await?;
+        if !self.has_level(FeatureLevel::APPLICATIONS) {
+            return Err(AuditError::NotFinalized(self.feature_level()));
+        }
+        let prefix = match trails {
+            Trails::All => String::new(),
+            Trails::Operators => prefix(None),
+            Trails::Of(namespace) => prefix(Some(&namespace)),
+        };
+        Ok(self.read_trails(move |meta| page(meta, &prefix, before, limit)).await?)
+    }
+
+    async fn read_trails<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&MetaReader) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, ProposeError> {
+        let meta = self.store().meta();
+        let outcome = task::blocking(move || read(&meta)).await.map_err(|_| ProposeError::Stopped)?;
+        outcome.map_err(|error| ProposeError::Fatal(format!("failed to read the audit trail: {error}")))
+    }
+}
+
+fn prefix(namespace: Option<&EntityName>) -> String {
+    format!("{}/", namespace.map_or("", EntityName::as_str))
+}
+
+/// Deletes the oldest entries of a trail that has more than [`KEPT`].
+fn excess(meta: &MetaReader, prefix: &str) -> Result<Vec<MetaOp>, StoreError> {
+    let mut entries = Vec::new();
+    meta.visit_documents(Table::AUDIT, prefix, &mut |key, stored| {
+        entries.push((stored.revision, key));
+        ControlFlow::Continue(())
+    })?;
+    entries.sort_unstable();
+    let count = entries.len().saturating_sub(KEPT).min(MAX_TRIMMED);
+    Ok(entries[..count].iter().map(|(_, key)| Entry::delete(key)).collect())
+}
+
+fn page(meta: &MetaReader, prefix: &str, before: Option<u64>, limit: usize) -> Result<Vec<Listed>, StoreError> {
+    let mut newest = BTreeMap::new();
+    meta.visit_documents(Table::AUDIT, prefix, &mut |key, stored| {
+        if before.is_none_or(|before| stored.revision.0 < before) {
+            newest.insert(stored.revision.0, (key, stored.value));
+        }
+        if newest.len() > limit {
+            newest.pop_first();
+        }
+        ControlFlow::Continue(())
+    })?;
+    let listed = |(id, (key, value)): (u64, (String, Vec<u8>))| {
+        let entry = codec::decode(&value).map_err(|error| StoreError::Failed(format!("entry {id}: {error}")))?;
+        let namespace = key.split('/').next().filter(|name| !name.is_empty()).map(str::to_owned);
+        Ok(Listed { id, namespace, entry })
+    };
+    newest.into_iter().rev().map(listed).collect()
+}
+
+/// At most `max` bytes of `text`, and an ellipsis if there are more.
+fn cut(text: &str, max: usize) -> String {
+    match (0..=max).rev().find(|end| text.is_char_boundary(*end)) {
+        Some(end) if end < text.len() => format!("{}…", &text[..end]),
+        _ => text.to_owned(),
+    }
+}
