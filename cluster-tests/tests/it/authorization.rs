@@ -1,4 +1,5 @@
-//! Who may call what: every operation of `node/openapi.json` and every admin route, over HTTPS, as four callers.
+//! Who may call what: every operation of `node/openapi.json` and every admin route, over HTTPS, as four callers
+//! and with every role.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
@@ -123,6 +124,9 @@ fn api_table() -> Vec<Row> {
 
         ("GET", "~/secrets", none(), OWNER),
         ("PUT DELETE", "~/secrets/{secretName}", json!({ "value": "a" }), OWNER),
+        ("POST GET", "~/keys", json!({ "name": "k", "role": "viewer" }), OWNER),
+        ("DELETE", "~/keys/{keyName}", none(), OWNER),
+
         ("GET", "~/builds", none(), OWNER),
         ("GET", "~/apis", none(), OWNER),
         ("GET", "~/apiusage", none(), OWNER),
@@ -235,29 +239,57 @@ struct Callers {
 }
 
 impl Callers {
+    fn start() -> (TestNode, Self) {
+        let mut options = dev_options();
+        options.config.push_str(https::LISTENER);
+        let node = TestNode::start(program(), options);
+        let callers = Self {
+            client: https::client(&https::cluster_ca(&node)),
+            origin: format!("https://{}", https::address(&node)),
+            owner: node.key().to_owned(),
+            other: node.create_user("other"),
+            admin: node.command(&["admin-token", "create", "ops"]),
+        };
+        (node, callers)
+    }
+
     /// The owner calls last, so that its success shows that the others changed nothing.
     fn statuses(&self, method: &str, path: &str, body: &Value) -> Statuses {
-        let mut statuses = [0; 4];
-        for caller in [0, 2, 3, 1] {
-            let mut request = self.client.request(method.parse::<Method>().unwrap(), format!("{}{path}", self.origin));
-            if ["PUT", "POST"].contains(&method) && !body.is_null() {
-                request = request.json(body);
-            }
-            let with_key = |request: reqwest::blocking::RequestBuilder, key: &str| {
-                let (uuid, secret) = key.split_once(':').unwrap();
-                request.basic_auth(uuid, Some(secret))
-            };
-            let request = match caller {
-                0 => request,
-                1 => with_key(request, &self.owner),
-                2 => with_key(request, &self.other),
-                _ => request.bearer_auth(&self.admin),
-            };
-            let response = request.send().unwrap();
-            statuses[caller] = response.status().as_u16();
-            response.bytes().expect("a complete response");
+        let [anonymous, other, admin, owner] = [None, Some(&self.other), Some(&self.admin), Some(&self.owner)]
+            .map(|credentials| self.status(credentials.map(String::as_str), method, path, body));
+        [anonymous, owner, other, admin]
+    }
+
+    /// `credentials` are a key or an admin token.
+    fn status(&self, credentials: Option<&str>, method: &str, path: &str, body: &Value) -> u16 {
+        let mut request = self.client.request(method.parse::<Method>().unwrap(), format!("{}{path}", self.origin));
+        if ["PUT", "POST"].contains(&method) && !body.is_null() {
+            request = request.json(body);
         }
-        statuses
+        if let Some(credentials) = credentials {
+            request = match credentials.split_once(':') {
+                Some((uuid, secret)) => request.basic_auth(uuid, Some(secret)),
+                None => request.bearer_auth(credentials),
+            };
+        }
+        let response = request.send().unwrap();
+        let status = response.status().as_u16();
+        response.bytes().expect("a complete response");
+        status
+    }
+}
+
+/// The lowest role for a row's `path`, and the status that lower roles get.
+fn lowest_role(method: &str, path: &str) -> (&'static str, u16) {
+    let under = |prefixes: &[&str]| prefixes.iter().any(|prefix| path.starts_with(prefix));
+    match method {
+        _ if under(&["~/keys"]) => ("owner", 403),
+        _ if under(&["~/dead-letters", "/api/v1/web/whisk.system/apimgmt/"]) => ("deployer", 403),
+        _ if under(&["/api/v1/web/"]) && method != "OPTIONS" => ("invoker", 401),
+        "POST" if under(&["~/actions/", "~/triggers/"]) => ("invoker", 403),
+        "GET" if path.ends_with("/result") => ("invoker", 403),
+        _ if method == "GET" || !under(&["~"]) => ("viewer", 403),
+        _ => ("deployer", 403),
     }
 }
 
@@ -290,6 +322,7 @@ fn prepare(node: &TestNode, other: &str) -> Vec<(&'static str, String)> {
         ("{triggerName}", "t"),
         ("{ruleName}", "r"),
         ("{host}", "h"),
+        ("{keyName}", "k"),
         ("{secretName}", "S"),
         ("{entityName}", "a"),
     ];
@@ -299,16 +332,7 @@ fn prepare(node: &TestNode, other: &str) -> Vec<(&'static str, String)> {
 
 #[test]
 fn every_route_admits_only_its_callers() {
-    let mut options = dev_options();
-    options.config.push_str(https::LISTENER);
-    let node = TestNode::start(program(), options);
-    let callers = Callers {
-        client: https::client(&https::cluster_ca(&node)),
-        origin: format!("https://{}", https::address(&node)),
-        owner: node.key().to_owned(),
-        other: node.create_user("other"),
-        admin: node.command(&["admin-token", "create", "ops"]),
-    };
+    let (node, callers) = Callers::start();
     let parameters = prepare(&node, &callers.other);
     let mut mismatches = Vec::new();
     // Gateway URLs depend on users' documents, so they are not in the OpenAPI document. This API needs an API key.
@@ -325,4 +349,35 @@ fn every_route_admits_only_its_callers() {
         }
     }
     assert!(mismatches.is_empty(), "[anonymous, owner, other, admin]\n{}", mismatches.join("\n"));
+}
+
+/// A role gets the owner's status or is refused. The owner repeats a refused call, so that later rows find its effect.
+#[test]
+fn every_route_admits_only_its_roles() {
+    const ROLES: [&str; 4] = ["viewer", "invoker", "deployer", "owner"];
+    let mut mismatches = Vec::new();
+    for (rank, role) in ROLES.into_iter().enumerate() {
+        let (node, callers) = Callers::start();
+        let parameters = prepare(&node, &callers.other);
+        let created = node.api().post("/keys", &json!({ "name": role, "role": role })).expect(200);
+        for (prefix, table) in [("", api_table()), ("/_admin/v1", admin_table(node.key()))] {
+            for (methods, template, body, [_, of_owner, ..]) in table {
+                let path = parameters.iter().fold(full_path(template), |path, (name, value)| path.replace(name, value));
+                let path = format!("{prefix}{path}");
+                for method in methods.split(' ') {
+                    let (lowest, refusal) = lowest_role(method, template);
+                    let is_admitted = ROLES[..=rank].contains(&lowest);
+                    let mut calls = vec![(role, created["key"].as_str(), if is_admitted { of_owner } else { refusal })];
+                    calls.extend((!is_admitted).then_some(("the user", Some(node.key()), of_owner)));
+                    for (who, key, expected) in calls {
+                        let found = callers.status(key, method, &path, &body);
+                        if found != expected {
+                            mismatches.push(format!("{method} {path} as {who}: {found} instead of {expected}"));
+                        }
+                    }
+                }
+            }
+        }
+    }
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
 }

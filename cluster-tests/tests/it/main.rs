@@ -51,6 +51,7 @@ mod real_functions;
 mod records;
 mod remote_admin;
 mod retries;
+mod roles;
 mod secrets;
 mod sizing;
 mod streaming;

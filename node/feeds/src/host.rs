@@ -12,6 +12,12 @@ pub trait Host: Send + Sync {
     /// The subject that owns a feed of `namespace` whose CREATE names no key.
     fn default_subject(&self, namespace: &EntityName) -> Option<String>;
 
+    /// The subject of `credentials`, if they are a named key or an action's key that may deploy to `namespace`.
+    #[doc(hidden)]
+    fn deployer(&self, _credentials: &str, _namespace: &EntityName) -> Option<String> {
+        None
+    }
+
     /// Resolves the trigger's rules and admits as many of the first `events` as the throttles, the backlog and the size
     /// of a log entry allow. `backlog` is the last known number of unfinished activations in the namespace.
     ///

@@ -94,7 +94,10 @@ impl<'a> Call<'a> {
             None | Some(Value::Null) => context.host.default_subject(namespace),
             Some(key) => {
                 let (key, namespace) = (key.as_str().unwrap_or_default().to_owned(), namespace.clone());
-                context.read(move |context| holder_of(context, &key, &namespace)).await?
+                match context.host.deployer(&key, &namespace) {
+                    Some(subject) => Some(subject),
+                    None => context.read(move |context| holder_of(context, &key, &namespace)).await?,
+                }
             }
         };
         Ok(Self { context, source, action, parameters, trigger, subject: subject.ok_or(Failure::NotAuthorized)? })

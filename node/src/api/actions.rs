@@ -24,7 +24,7 @@ use super::{
     extract::{Call, Paging},
     large,
     respond::{self, json_error},
-    versions,
+    versions, visible,
 };
 
 const COLLECTION: &str = "actions";
@@ -58,7 +58,7 @@ async fn list_of(call: &Call, home: ActionsHome, paging: Paging) -> Result<HttpR
         return Ok(respond::count(COLLECTION, paging.counted(total)));
     }
     let names = entities.list_actions(caller, home, paging.skip, paging.limit).await?;
-    large::in_pieces(call, None, || large::entities(entities, &names, summary)).await
+    large::in_pieces(call, None, || large::entities(call, &names, summary)).await
 }
 
 fn summary(entity: &Entity) -> serde_json::Result<Option<String>> {
@@ -81,12 +81,14 @@ pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, 
     let permit = call.bodies.reserve(&call.caller.namespace, size).await?;
     let _reading = builds::admit_read(code.map_or(0, |code| code.size)).await;
     let code = if with_code { entities.code(&resolved).await? } else { None };
-    let found = ActionWithCode {
+    let mut found = ActionWithCode {
         action: resolved.action.clone(),
         code,
         merged: Some(resolved.parameters_shown_to(&call.caller.namespace)),
         binding: resolved.binding.clone(),
     };
+    found.merged.iter_mut().for_each(|parameters| visible::hide_values(call.access.role, parameters));
+    visible::hide_annotations(call.access.role, &mut found.action.annotations);
     shown(found, !with_code, permit).await
 }
 

@@ -9,13 +9,13 @@ use protocol::{
     peer::leader::Which,
 };
 use serde::Serialize;
-use whisp_invoke::activations::query::Activations;
 
 use super::{
     error::ApiError,
     extract::{Call, Query},
     large,
     respond::{self, json_error},
+    visible,
 };
 
 const COLLECTION: &str = "activations";
@@ -45,18 +45,18 @@ pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, Ap
     if docs {
         let ids: Vec<_> = found.iter().map(|record| record.activation_id).collect();
         let shard = call.state.groups.shard_of(&namespace);
-        return large::in_pieces(call, Some(shard), || documents(&call.state.activations, &namespace, &ids)).await;
+        return large::in_pieces(call, Some(shard), || documents(call, &namespace, &ids)).await;
     }
     Ok(respond::ok(&found.iter().map(ActivationSummary).collect::<Vec<_>>()))
 }
 
 /// The array of whole records, one in memory at a time: with their logs and results 200 of them can be gigabytes.
 fn documents(
-    activations: &Activations,
+    call: &Call,
     namespace: &EntityName,
     ids: &[ActivationId],
 ) -> impl Stream<Item = Result<Bytes, ApiError>> + 'static {
-    let (activations, namespace) = (activations.clone(), namespace.clone());
+    let (activations, namespace, role) = (call.state.activations.clone(), namespace.clone(), call.access.role);
     let records = stream::iter(ids.to_vec()).then(move |id| {
         let (activations, namespace) = (activations.clone(), namespace.clone());
         async move { activations.get(&namespace, id).await }
@@ -67,7 +67,7 @@ fn documents(
             // The record expired after the ids were read.
             Ok(None) => None,
             Ok(Some(record)) => Some(
-                serde_json::to_string(&ActivationDocument(&record))
+                serde_json::to_string(&ActivationDocument(&visible::record(role, &record)))
                     .map(|json| Bytes::from(format!("{}{json}", std::mem::replace(&mut separator, ","))))
                     .map_err(json_error),
             ),
@@ -88,6 +88,7 @@ pub async fn get(call: &Call, namespace: EntityName, id: &str, part: Part) -> Re
     }
     large::whole(call, call.state.groups.shard_of(&namespace), async || {
         let record = call.state.activations.get(&namespace, id).await?.ok_or_else(ApiError::missing)?;
+        let record = visible::record(call.access.role, &record);
         let json = match part {
             Part::Record => serde_json::to_string(&ActivationDocument(&record)),
             Part::Logs => serde_json::to_string(&Logs { logs: &record.logs }),

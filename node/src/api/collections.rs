@@ -30,7 +30,7 @@ pub async fn list(
         return Ok(respond::count(collection.as_str(), paging.counted(total)));
     }
     let names = entities.list(namespace, collection, paging.skip, paging.limit).await?;
-    large::in_pieces(call, None, || large::entities(entities, &names, item)).await
+    large::in_pieces(call, None, || large::entities(call, &names, item)).await
 }
 
 /// Rejects parameters or annotations above their limits with 413.

@@ -117,7 +117,7 @@ async fn redrive(call: &Call, id: ActivationId) -> Result<HttpResponse, ApiError
     if call.state.serving.is_draining() {
         return Err(ApiError::unavailable(messages::NODE_STOPS));
     }
-    let _permit = call.state.invoker.throttle().admit_invocation(&call.caller).await?;
+    let _permit = call.state.invoker.throttle().admit_invocation(call.account()).await?;
     Ok(invoke::accepted(&call.state.invoker.redrive(&call.caller, id).await?))
 }
 

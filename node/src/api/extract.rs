@@ -19,7 +19,10 @@ use protocol::{
     names::{MAX_NAME, NameError},
 };
 use rand::{Rng, distr::Alphanumeric};
-use whisp_entities::EntityError;
+use whisp_entities::{
+    EntityError,
+    auth::{Access, Caller, Refusal},
+};
 use whisp_invoke::telemetry::current_trace;
 
 use super::{
@@ -35,6 +38,7 @@ pub struct Call {
     /// Memory that large bodies share.
     pub bodies: web::Data<BodyBudget>,
     pub caller: Arc<Identity>,
+    pub access: Access,
     pub transaction: TransactionId,
     /// When it arrived, milliseconds since the epoch.
     pub received_ms: u64,
@@ -49,10 +53,12 @@ pub fn extra_logging(request: &HttpRequest) -> bool {
     request.headers().get("x-ow-extra-logging").is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"on"))
 }
 
-/// The `__ow_headers` argument: an object of [`header_members`].
-pub fn headers_json(headers: &HeaderMap) -> RawJson {
+/// The `__ow_headers` argument: an object of [`header_members`], without `authorization` if `withholds_key`.
+pub fn headers_json(headers: &HeaderMap, withholds_key: bool) -> RawJson {
     let mut object = ObjectWriter::new(String::with_capacity(256));
-    header_members(headers).for_each(|(name, value)| object.string(name, &value));
+    header_members(headers)
+        .filter(|(name, _)| !withholds_key || *name != "authorization")
+        .for_each(|(name, value)| object.string(name, &value));
     object.into_json()
 }
 
@@ -79,13 +85,28 @@ impl Call {
         received_ms: u64,
     ) -> Result<Self, ApiError> {
         let header = request.headers().get(AUTHORIZATION).map(|value| value.as_bytes());
-        let caller = state.keys.authenticate_from(header, || client_address(request), received_ms)?;
+        let Caller { identity: caller, access } = state.keys.admit(header, || client_address(request), received_ms)?;
         if !accepts_json(request) && !sets_rule_status(request) {
             return Err(ApiError::default_of(ErrorCode::NotAcceptable));
         }
         let extra_logging = extra_logging(request);
         let query = Query::parse(request.uri().query().unwrap_or_default());
-        Ok(Self { state, bodies, caller, transaction, received_ms, extra_logging, query, request: request.clone() })
+        Ok(Self {
+            state,
+            bodies,
+            caller,
+            access,
+            transaction,
+            received_ms,
+            extra_logging,
+            query,
+            request: request.clone(),
+        })
+    }
+
+    /// The identity whose rate limits apply.
+    pub fn account(&self) -> &Identity {
+        self.access.account.as_ref().unwrap_or(&self.caller)
     }
 
     pub fn request(&self) -> &HttpRequest {
@@ -153,6 +174,15 @@ impl Call {
             }
             (Err(_), None) => Ok(()),
             (Err(_), Some(package)) => Ok(self.state.entities.check_reach(&self.caller.namespace, package).await?),
+        }
+    }
+}
+
+impl From<Refusal> for ApiError {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::Auth(error) => error.into(),
+            Refusal::Expired(_) => Self::new(ErrorCode::Unauthenticated, refusal.to_string()),
         }
     }
 }
@@ -385,7 +415,7 @@ mod tests {
             .append_header(("x-twice", "\"second\""))
             .append_header(("X-Latin", &b"\xe4"[..]))
             .to_http_request();
-        let headers: serde_json::Value = headers_json(request.headers()).read().unwrap();
+        let headers: serde_json::Value = headers_json(request.headers(), false).read().unwrap();
         assert_eq!(headers, serde_json::json!({"x-twice": "\"second\"", "x-latin": "\u{fffd}"}));
     }
 

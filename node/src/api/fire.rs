@@ -24,7 +24,7 @@ pub async fn fire(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Res
         return Err(ApiError::unavailable(messages::NODE_STOPS));
     }
     let (entities, invoker) = (&call.state.entities, &call.state.invoker);
-    invoker.throttle().admit_fire(&call.caller).await?;
+    invoker.throttle().admit_fire(call.account()).await?;
     call.must_own(&name.path.namespace, &name)?;
     let limits = entities.limits(&call.caller.namespace).await?;
     let body = body.json(&call.caller.namespace, limits.sizes.payload).await?;
@@ -43,13 +43,13 @@ pub async fn fire(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Res
         return Ok(HttpResponse::NoContent().finish());
     }
 
-    let (parameters, headers) = (parameters_json(&trigger), headers_json(call.headers()));
+    let (parameters, headers) = (parameters_json(&trigger), headers_json(call.headers(), call.access.is_withheld));
     let input = rule_payload(&parameters, &headers, &payload)?;
     let mut permits = Vec::new();
     let mut rules = Vec::new();
     for link in trigger.links() {
         let permit = match link.status {
-            RuleStatus::Active => invoker.throttle().admit_invocation(&call.caller).await,
+            RuleStatus::Active => invoker.throttle().admit_invocation(call.account()).await,
             RuleStatus::Inactive => Ok(None),
         };
         let outcome = match &permit {

@@ -23,7 +23,7 @@ pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> R
         return Err(ApiError::unavailable(messages::NODE_STOPS));
     }
     // Throttling precedes authorization and existence.
-    let permit = call.state.invoker.throttle().admit_invocation(&call.caller).await?;
+    let permit = call.state.invoker.throttle().admit_invocation(call.account()).await?;
     let entities = &call.state.entities;
     let pin = super::versions::pinned_version(call)?;
     let resolved = entities.resolve_version(&call.caller.namespace, &name, pin).await.map(ResolvedAction::routed);
@@ -61,7 +61,11 @@ pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> R
             return Err(error.into());
         }
     };
-    let arguments = action.arguments(payload)?;
+    super::roles::check_action(call, &action.action)?;
+    let arguments = match super::roles::with_key_for_actions(call, payload)? {
+        Some(payload) => action.arguments(payload.as_str())?,
+        None => action.arguments(payload)?,
+    };
     // Free the body now: the call may wait for a minute.
     drop(body);
     check_runnable(call, &action).await?;

@@ -17,6 +17,7 @@ use super::{
     error::ApiError,
     extract::Call,
     respond::{self, json_error},
+    visible,
 };
 
 /// Memory reserved for one chunk of a streamed response: a record with its logs, or an entity.
@@ -85,11 +86,13 @@ pub type Item = fn(&Entity) -> serde_json::Result<Option<String>>;
 
 /// Streams the named entities as a JSON array, reading them on demand.
 pub fn entities(
-    entities: &Entities,
+    call: &Call,
     names: &[FullyQualifiedName],
     item: Item,
 ) -> impl Stream<Item = Result<Bytes, ApiError>> + 'static {
-    let begin = Listing { entities: entities.clone(), names: names.iter().cloned().collect(), is_empty: true };
+    let begin =
+        Listing { entities: call.state.entities.clone(), names: names.iter().cloned().collect(), is_empty: true };
+    let role = call.access.role;
     let items = stream::try_unfold(begin, move |mut listing| async move {
         if listing.names.is_empty() {
             return Ok(None);
@@ -98,7 +101,7 @@ pub fn entities(
         listing.names = rest;
         let mut text = String::new();
         for entity in &found {
-            if let Some(json) = item(entity).map_err(json_error)? {
+            if let Some(json) = item(&visible::listed(role, entity)).map_err(json_error)? {
                 text.push_str(if listing.is_empty { "" } else { "," });
                 text.push_str(&json);
                 listing.is_empty = false;

@@ -33,6 +33,7 @@ mod hosts;
 mod idempotency;
 mod info;
 mod invoke;
+mod keys;
 mod large;
 mod listeners;
 mod logs;
@@ -44,6 +45,7 @@ mod pollers;
 mod proxies;
 mod remote_admin;
 mod respond;
+mod roles;
 mod rules;
 mod secrets;
 mod server;
@@ -54,6 +56,7 @@ mod traces;
 mod triggers;
 mod usage;
 mod versions;
+mod visible;
 mod web;
 
 use std::{rc::Rc, time::Instant};
@@ -258,6 +261,7 @@ async fn route(call: &Call, path: &[&str], body: &mut Body) -> Result<HttpRespon
         ["namespaces", namespace, ref rest @ ..] if !rest.is_empty() => (call.namespace(namespace)?, rest),
         _ => return Err(ApiError::no_route()),
     };
+    roles::require(&call.access, roles::needed(call.method(), path))?;
     let (package, name) = match (call.method(), path) {
         (&Method::POST, &["actions", name]) if !name.is_empty() => (None, name),
         (&Method::POST, &["actions", package, name]) if !name.is_empty() => (Some(package), name),
@@ -334,6 +338,7 @@ async fn resource(
         (&Method::GET, ["apiusage"]) => gateway::reports::usage(call, namespace).await,
         (&Method::GET, ["apilogs"]) => gateway::reports::logs(call, namespace).await,
         (_, ["apikeys" | "apisharing" | "sharedapis", ..]) => gateway::keys::route(call, namespace, path, body).await,
+        (_, ["keys", rest @ ..]) => keys::route(call, namespace, rest, body).await,
         (&Method::GET, ["usage"] | ["usage", ""]) => usage::get(call, namespace).await,
         (&Method::GET, ["limits"] | ["limits", ""]) => namespaces::limits(call, namespace).await,
         (&Method::GET, ["limits", _]) => Err(ApiError::bad_request(messages::NO_INNER_LIMITS)),

@@ -17,6 +17,7 @@ use super::{
     extract::Call,
     large,
     respond::{self, json_error},
+    visible,
 };
 
 const COLLECTION: &str = "packages";
@@ -32,7 +33,7 @@ pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, Ap
     // A package may have become private since its name was read.
     let item: large::Item = if namespace == *caller { summary } else { published };
     let names = entities.list_packages(caller, namespace, paging.skip, paging.limit).await?;
-    large::in_pieces(call, None, || large::entities(entities, &names, item)).await
+    large::in_pieces(call, None, || large::entities(call, &names, item)).await
 }
 
 fn published(entity: &Entity) -> serde_json::Result<Option<String>> {
@@ -50,15 +51,17 @@ fn summary(entity: &Entity) -> serde_json::Result<Option<String>> {
 /// `GET …/packages/{name}`: 200 with what is in it · 403 not to be read · 404 · 409 no package · 422 circular.
 pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
     let entities = &call.state.entities;
-    let found = entities.get_package(&call.caller.namespace, name).await?;
+    let mut found = entities.get_package(&call.caller.namespace, name).await?;
+    visible::hide_values(call.access.role, &mut found.parameters);
+    visible::hide_annotations(call.access.role, &mut found.package.annotations);
     let document = PackageDocument::from(&found.package).with_parameters(&found.parameters);
     let document = serde_json::to_string(&document).map_err(json_error)?;
     let (open, end) = document.split_at(document.len() - 1);
     large::in_pieces(call, None, || {
         large::piece(format!("{open},\"actions\":"))
-            .chain(large::entities(entities, &found.actions, |entity| contained(entity, false)))
+            .chain(large::entities(call, &found.actions, |entity| contained(entity, false)))
             .chain(large::piece(",\"feeds\":"))
-            .chain(large::entities(entities, &found.actions, |entity| contained(entity, true)))
+            .chain(large::entities(call, &found.actions, |entity| contained(entity, true)))
             .chain(large::piece(end.to_owned()))
     })
     .await

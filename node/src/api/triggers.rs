@@ -16,6 +16,7 @@ use super::{
     collections,
     error::ApiError,
     extract::Call,
+    visible,
 };
 
 /// `GET …/triggers`: 200 list or count · 403 not the caller's.
@@ -30,7 +31,9 @@ pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, Ap
 /// `GET …/triggers/{name}`: 200 · 403 · 404 · 409 another kind of entity.
 pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
     call.must_own(&name.path.namespace, &name)?;
-    let trigger = call.state.entities.trigger(&name).await?;
+    let mut trigger = call.state.entities.trigger(&name).await?;
+    visible::hide_values(call.access.role, &mut trigger.parameters);
+    visible::hide_annotations(call.access.role, &mut trigger.annotations);
     collections::document(call, &TriggerDocument::from(&trigger)).await
 }
 

@@ -24,7 +24,20 @@ const CLIENT_GROUPS: [(&str, &[&str]); 2] = [
     ("Develop a project", &["init", "dev", "deploy", "undeploy", "export", "app", "secret"]),
     (
         "Work with a namespace (compatible with wsk)",
-        &["action", "activation", "logs", "package", "trigger", "rule", "dlq", "api", "list", "namespace", "property"],
+        &[
+            "action",
+            "activation",
+            "logs",
+            "package",
+            "trigger",
+            "rule",
+            "dlq",
+            "api",
+            "list",
+            "namespace",
+            "key",
+            "property",
+        ],
     ),
 ];
 const SERVER_GROUPS: [(&str, &[&str]); 2] = [

@@ -76,6 +76,9 @@ enum Command {
     /// Store passwords and tokens that actions and apps get as environment variables
     #[command(subcommand)]
     Secret(Box<whisp_project::SecretCommand>),
+    /// Give people and programs their own keys, with a role and a lifetime
+    #[command(subcommand)]
+    Key(Box<whisp_client::commands::key::Command>),
     #[command(flatten)]
     Client(Box<whisp_client::Command>),
     /// Run a node until it is stopped by Ctrl-C or SIGTERM
@@ -206,6 +209,11 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         }
         Command::Secret(command) => {
             let Err(error) = command.run() else { return ExitCode::SUCCESS };
+            error.report();
+            return error.exit_code().into();
+        }
+        Command::Key(command) => {
+            let Err(error) = whisp_client::commands::key::run(*command) else { return ExitCode::SUCCESS };
             error.report();
             return error.exit_code().into();
         }

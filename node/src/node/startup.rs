@@ -138,6 +138,7 @@ impl Node {
         task::spawn_on(work.handle(), records.clone().send_kept());
         metrics::list::RECORDS_DROPPED.register(&mut registry, records.dropped().clone());
         let keys = Arc::new(Authenticator::new(directory, key.clone(), config.auth.failed_logins_per_minute));
+        task::spawn_on(work.handle(), auth::RoleKeys::new(groups.clone(), keys.clone()).keep_saving_uses());
         let parts = Parts {
             config: InvokeConfig::new(&config.activations),
             groups: groups.clone(),

@@ -44,6 +44,7 @@ fn template(path: &str) -> String {
         ["secrets", "S"] => "secrets/{secretName}".to_owned(),
         ["hosts", "h"] => "hosts/{host}".to_owned(),
         ["apikeys", "k"] => "apikeys/{keyId}".to_owned(),
+        ["keys", "k"] => "keys/{keyName}".to_owned(),
         ["rules", "r"] => "rules/{ruleName}".to_owned(),
         ["packages", "p"] => "packages/{packageName}".to_owned(),
         ["activations", id, ref part @ ..] if id.len() == 32 => {
@@ -90,7 +91,7 @@ fn it_has_every_route_and_no_other() {
         let path = path.replace("{hookNamespace}", "it-openapi").replace("{hookToken}", id);
         let path = path.replace("{triggerName}", "t").replace("{ruleName}", "r").replace("{keyId}", "k");
         let path = path.replace("{namespace}", "_").replace("{activationId}", id).replace("{entityName}", "x");
-        path.replace("{packageName}", "p").replace("{actionName}", "a")
+        path.replace("{keyName}", "k").replace("{packageName}", "p").replace("{actionName}", "a")
     };
     let slash_allowed = |path: &str| {
         let last = path.rsplit('/').next().unwrap_or_default();

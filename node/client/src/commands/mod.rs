@@ -8,6 +8,8 @@ pub mod activation;
 pub mod api;
 mod dlq;
 mod entity;
+#[doc(hidden)]
+pub mod key;
 mod listing;
 pub mod logs;
 mod namespace;

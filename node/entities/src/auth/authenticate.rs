@@ -15,7 +15,11 @@ use protocol::{
 };
 use subtle::ConstantTimeEq;
 
-use super::{DataKey, Directory, failures::FailedLogins};
+use super::{
+    Access, Caller, DataKey, Directory, Role,
+    directory::{Credential, Kind},
+    failures::FailedLogins,
+};
 
 const LOG_TARGET: &str = "node::auth::authenticate";
 
@@ -82,6 +86,17 @@ impl std::fmt::Display for AuthError {
 
 impl std::error::Error for AuthError {}
 
+/// Why a key is not admitted.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    #[error(transparent)]
+    Auth(#[from] AuthError),
+    /// Only for a caller that has the key's secret.
+    #[error("The key '{0}' has expired. An owner can create another with `whisp key create`.")]
+    Expired(String),
+}
+
 impl Authenticator {
     /// `failed_logins_per_minute` applies per source address; 0 disables the limit.
     pub fn new(directory: Arc<Directory>, key: DataKey, failed_logins_per_minute: u32) -> Self {
@@ -90,46 +105,74 @@ impl Authenticator {
     }
 
     /// Verifies the value of an `Authorization` header that came from `source` at the wall-clock time `now_ms`.
+    /// An identity carries no role, so only an owner's key is accepted.
     ///
     /// # Errors
     /// [`AuthError`].
     pub fn authenticate(&self, header: Option<&[u8]>, source: IpAddr, now_ms: u64) -> Result<Arc<Identity>, AuthError> {
-        self.authenticate_from(header, || source, now_ms)
+        match self.admit(header, || source, now_ms) {
+            Ok(caller) if caller.access.role == Role::Owner => Ok(caller.identity),
+            Err(Refusal::Auth(error)) => Err(error),
+            Ok(_) | Err(Refusal::Expired(_)) => Err(AuthError::Invalid),
+        }
     }
 
-    /// Like [`Self::authenticate`], but calls `source` only after a failure.
+    /// Like [`Self::authenticate`], but for every role. Calls `source` only after a failure.
     ///
     /// A correct key is accepted whatever has failed before: any lockout would let one client deny service to others at
     /// its address. The length of keys is what prevents guessing.
     #[doc(hidden)]
-    pub fn authenticate_from(
+    pub fn admit(
         &self,
         header: Option<&[u8]>,
         source: impl FnOnce() -> IpAddr,
         now_ms: u64,
-    ) -> Result<Arc<Identity>, AuthError> {
+    ) -> Result<Caller, Refusal> {
         let encoded = header.and_then(basic).ok_or(AuthError::NoCredentials)?;
-        let Some((uuid, key)) = decode(encoded) else {
-            return Err(self.refuse(source(), now_ms));
-        };
-        let credential = self.directory.credential(&uuid).map_err(|_| AuthError::Unavailable)?;
-        let expected = credential.as_ref().map_or(&self.decoy, |credential| &credential.mac);
-        let matches = bool::from(self.key.mac(&key).ct_eq(expected));
-        match credential {
-            Some(credential) if matches && key.chars().count() == KEY_LENGTH => Ok(credential.identity),
-            _ => Err(self.refuse(source(), now_ms)),
+        match decode(encoded).map_or(Err(AuthError::Invalid.into()), |(uuid, key)| self.verify(&uuid, &key, now_ms)) {
+            Err(Refusal::Auth(AuthError::Invalid)) => Err(self.refuse(source(), now_ms).into()),
+            outcome => outcome,
         }
+    }
+
+    /// The holder of `uuid:key`. A failure does not count as a failed login.
+    #[doc(hidden)]
+    pub fn verify(&self, uuid: &str, key: &str, now_ms: u64) -> Result<Caller, Refusal> {
+        let credential = self.directory.credential(uuid).map_err(|_| AuthError::Unavailable)?;
+        let expected = credential.as_ref().map_or(&self.decoy, |credential| &credential.mac);
+        let is_own = bool::from(self.key.mac(key).ct_eq(expected));
+        let matches = is_own || bool::from(self.secret_for_actions(expected).as_bytes().ct_eq(key.as_bytes()));
+        let credential =
+            credential.filter(|_| matches && key.chars().count() == KEY_LENGTH).ok_or(AuthError::Invalid)?;
+        let role = if is_own { credential.role() } else { credential.role().min(Role::Deployer) };
+        let is_withheld = credential.is_withheld();
+        let account = match credential.kind {
+            Kind::User { .. } => None,
+            Kind::Named { key, .. } if key.stored.expires_ms.is_some_and(|expires_ms| expires_ms <= now_ms) => {
+                return Err(Refusal::Expired(key.name().to_owned()));
+            }
+            Kind::Named { key, account } => {
+                key.note_use(now_ms);
+                Some(account)
+            }
+        };
+        Ok(Caller { identity: credential.identity, access: Access { role, is_withheld, account } })
+    }
+
+    /// A second secret for the uuid of the key with `mac`, with at most the role of a deployer. It changes with the key.
+    fn secret_for_actions(&self, mac: &[u8; 32]) -> String {
+        hex::encode(self.key.mac(&format!("whisp key for actions {}", hex::encode(mac))))
     }
 
     /// The caller of a web action, if the header holds a valid key. Credentials that cannot be a key may be meant for
     /// the action itself, so they do not count as failed logins.
     #[doc(hidden)]
-    pub fn recognize(&self, header: &[u8], source: impl FnOnce() -> IpAddr, now_ms: u64) -> Option<Arc<Identity>> {
+    pub fn recognize(&self, header: &[u8], source: impl FnOnce() -> IpAddr, now_ms: u64) -> Option<Caller> {
         let (_, key) = decode(basic(header)?)?;
         if key.chars().count() != KEY_LENGTH {
             return None;
         }
-        self.authenticate_from(Some(header), source, now_ms).ok()
+        self.admit(Some(header), source, now_ms).ok()
     }
 
     /// The identity that the web actions of `namespace` run as: of the subjects that have the namespace and are not
@@ -147,10 +190,25 @@ impl Authenticator {
         &self.key
     }
 
-    /// `uuid:key` of `uuid`, for actions that are given their caller's key. `None`: deleted or blocked since.
+    /// `uuid:key` of `uuid`, for actions that are given their caller's key. `None`: deleted or blocked since. For a
+    /// named key, and in a namespace that has or had a key below owner, it has at most the role of a deployer.
     pub fn credentials_of(&self, uuid: &str) -> Option<String> {
         let credential = self.directory.credential(uuid).ok().flatten()?;
-        let key = self.key.unseal(uuid, &credential.sealed);
+        if credential.is_withheld() {
+            return Some(format!("{uuid}:{}", self.secret_for_actions(&credential.mac)));
+        }
+        self.unsealed(uuid, &credential)
+    }
+
+    /// `uuid:key` of a user's own key.
+    #[doc(hidden)]
+    pub fn own_credentials_of(&self, uuid: &str) -> Option<String> {
+        self.unsealed(uuid, &self.directory.credential(uuid).ok().flatten()?)
+    }
+
+    fn unsealed(&self, uuid: &str, credential: &Credential) -> Option<String> {
+        let Kind::User { sealed, .. } = &credential.kind else { return None };
+        let key = self.key.unseal(uuid, sealed);
         if key.is_none() {
             tracing::error!(
                 target: LOG_TARGET,

@@ -10,15 +10,19 @@ use parking_lot::RwLock;
 use protocol::{
     EntityName, codec,
     command::{AcceptedWork, MetaKey},
+    document::Table,
     identity::{Identity, Subject},
 };
 use raft_store::{MetaChange, MetaReader, StoreError};
 
-use super::Standing;
+use super::{
+    Role, Standing,
+    role_keys::index::{Index, NamedKey},
+};
 
 const LOG_TARGET: &str = "node::auth::directory";
 
-/// The subjects in `meta` as of the last applied entry. [`Directory::meta_applied`] runs before a write is
+/// The subjects and named keys in `meta` as of the last applied entry. [`Directory::meta_applied`] runs before a write is
 /// acknowledged, so a deleted or blocked key is rejected from then on.
 pub struct Directory {
     reader: MetaReader,
@@ -28,7 +32,8 @@ pub struct Directory {
 #[derive(Default)]
 struct State {
     /// By uuid; those of blocked subjects are not here.
-    credentials: HashMap<Arc<str>, Credential>,
+    credentials: HashMap<Arc<str>, UserKey>,
+    named: Index,
     /// Blocked subjects, by name: an accepted activation may carry a key that no longer exists.
     blocked: HashSet<Arc<str>>,
     /// The identities of each subject in `credentials`.
@@ -39,12 +44,37 @@ struct State {
     unusable: bool,
 }
 
+struct UserKey {
+    identity: Arc<Identity>,
+    mac: [u8; 32],
+    sealed: Arc<[u8]>,
+}
+
 /// What is known of a uuid.
-#[derive(Clone)]
 pub(super) struct Credential {
     pub identity: Arc<Identity>,
     pub mac: [u8; 32],
-    pub sealed: Arc<[u8]>,
+    pub kind: Kind,
+}
+
+pub(super) enum Kind {
+    /// A user's own key. `is_shared`: the namespace has or had a key below owner.
+    User { sealed: Arc<[u8]>, is_shared: bool },
+    /// `account` is the identity of its user's own key.
+    Named { key: Arc<NamedKey>, account: Arc<Identity> },
+}
+
+impl Credential {
+    pub fn role(&self) -> Role {
+        match &self.kind {
+            Kind::User { .. } => Role::Owner,
+            Kind::Named { key, .. } => key.stored.role,
+        }
+    }
+
+    pub fn is_withheld(&self) -> bool {
+        !matches!(self.kind, Kind::User { is_shared: false, .. })
+    }
 }
 
 /// The directory failed to load, so no credentials can be verified.
@@ -66,7 +96,9 @@ impl Directory {
     pub fn meta_applied(&self, changes: &[MetaChange]) {
         // Most writes are about entities: do not take the lock for them.
         let relevant = |change: &&MetaChange| match change {
-            MetaChange::Put { key, .. } | MetaChange::Deleted(key) => matches!(key, MetaKey::Subject(_)),
+            MetaChange::Put { key, .. } | MetaChange::Deleted(key) => {
+                matches!(key, MetaKey::Subject(_) | MetaKey::Document(Table::ROLE_KEYS, _))
+            }
             MetaChange::Reset => true,
             _ => false,
         };
@@ -79,6 +111,10 @@ impl Directory {
             match change {
                 MetaChange::Put { key: MetaKey::Subject(name), value, .. } => state.put_subject(name, value),
                 MetaChange::Deleted(MetaKey::Subject(name)) => state.remove_subject(name),
+                MetaChange::Put { key: MetaKey::Document(_, path), revision, value } => {
+                    state.named.put(path, *revision, value)
+                }
+                MetaChange::Deleted(MetaKey::Document(_, path)) => state.named.remove(path),
                 MetaChange::Reset => match read(&self.reader) {
                     Ok(read) => *state = read,
                     Err(error) => {
@@ -108,7 +144,7 @@ impl Directory {
             Err(DirectoryError)
         } else if state.blocked.contains(work.subject.as_str()) {
             Ok(Some(Standing::Blocked))
-        } else if state.credentials.contains_key(work.key_uuid.as_str()) {
+        } else if state.credential(&work.key_uuid).is_some() {
             Ok(Some(Standing::Active))
         } else {
             Ok((!has_namespace()).then_some(Standing::Deleted))
@@ -121,7 +157,15 @@ impl Directory {
 
     pub(super) fn credential(&self, uuid: &str) -> Result<Option<Credential>, DirectoryError> {
         let state = self.state.read();
-        if state.unusable { Err(DirectoryError) } else { Ok(state.credentials.get(uuid).cloned()) }
+        if state.unusable { Err(DirectoryError) } else { Ok(state.credential(uuid)) }
+    }
+
+    pub(super) fn named_key(&self, uuid: &str) -> Option<Arc<NamedKey>> {
+        self.state.read().named.get(uuid).cloned()
+    }
+
+    pub(super) fn named_keys(&self) -> Vec<Arc<NamedKey>> {
+        self.state.read().named.all()
     }
 
     pub(super) fn owner(&self, namespace: &EntityName) -> Result<Option<Arc<Identity>>, DirectoryError> {
@@ -134,6 +178,18 @@ impl Directory {
 }
 
 impl State {
+    fn credential(&self, uuid: &str) -> Option<Credential> {
+        if let Some(UserKey { identity, mac, sealed }) = self.credentials.get(uuid) {
+            let kind = Kind::User { sealed: Arc::clone(sealed), is_shared: self.named.is_shared(&identity.namespace) };
+            return Some(Credential { identity: Arc::clone(identity), mac: *mac, kind });
+        }
+        let key = self.named.get(uuid)?;
+        // Absent while the user is blocked.
+        let account = self.owners.get(&key.identity.namespace)?.get(key.identity.subject.as_str())?;
+        let kind = Kind::Named { key: Arc::clone(key), account: Arc::clone(account) };
+        Some(Credential { identity: Arc::clone(&key.identity), mac: key.stored.mac, kind })
+    }
+
     fn put_subject(&mut self, name: &str, value: &[u8]) {
         self.remove_subject(name);
         match codec::decode::<Subject>(value) {
@@ -157,7 +213,7 @@ impl State {
                 Arc::new(Identity { subject: subject.subject.clone(), namespace: key.namespace, uuid: key.uuid });
             self.owners.entry(identity.namespace.clone()).or_default().insert(Arc::clone(&name), Arc::clone(&identity));
             self.identities.entry(Arc::clone(&name)).or_default().push(Arc::clone(&identity));
-            self.credentials.insert(uuid, Credential { identity, mac: key.mac, sealed: key.sealed.into() });
+            self.credentials.insert(uuid, UserKey { identity, mac: key.mac, sealed: key.sealed.into() });
         }
     }
 
@@ -179,6 +235,10 @@ fn read(reader: &MetaReader) -> Result<State, StoreError> {
     let mut state = State::default();
     reader.visit_subjects(&mut |name, stored| {
         state.put_subject(&name, &stored.value);
+        ControlFlow::Continue(())
+    })?;
+    reader.visit_documents(Table::ROLE_KEYS, "", &mut |path, stored| {
+        state.named.put(&path, stored.revision, &stored.value);
         ControlFlow::Continue(())
     })?;
     Ok(state)

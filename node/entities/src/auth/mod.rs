@@ -4,6 +4,7 @@
 //! - [`Directory`]: all credentials in memory, kept current by what `meta` applies.
 //! - [`DataKey`]: the key file that credentials are verified and sealed with.
 //! - [`Users`]: the commands of `whisp user` and `whisp limits`.
+//! - `RoleKeys`: the commands of `whisp key`.
 //! - `AdminTokens`: the tokens of remote administration.
 
 mod admin_tokens;
@@ -15,6 +16,8 @@ mod failures;
 mod guest;
 mod limits;
 mod orphans;
+mod role;
+mod role_keys;
 mod standing;
 mod users;
 
@@ -23,7 +26,10 @@ pub use whisp_cluster::data_key::{DataKey, DataKeyError};
 #[doc(hidden)]
 pub use self::{
     admin_tokens::{ADMIN_TOKEN_PREFIX, AdminTokenError, AdminTokenInfo, AdminTokens},
+    authenticate::Refusal,
     failures::FailedLogins,
+    role::{Access, Caller, Role},
+    role_keys::{CreatedKey, KeyError, KeyInfo, NewKey, RoleKeys},
     standing::Standing,
 };
 pub use self::{

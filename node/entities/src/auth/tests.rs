@@ -9,6 +9,8 @@ use whisp_cluster::raft::{GroupTimers, Groups};
 
 use super::*;
 
+mod role_keys;
+
 const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 
 struct Feeds(Arc<Directory>);
@@ -24,7 +26,7 @@ impl Observer for Feeds {
 struct Fixture {
     groups: Groups,
     users: Users,
-    authenticator: Authenticator,
+    authenticator: Arc<Authenticator>,
     dir: tempfile::TempDir,
 }
 
@@ -41,7 +43,7 @@ impl Fixture {
         let observer = Arc::new(Feeds(Arc::clone(&directory)));
         let groups = Groups::alone(store, 1, timers, observer).await.unwrap();
         let users = Users::new(groups.clone(), key.clone());
-        Self { groups, users, authenticator: Authenticator::new(directory, key, 5), dir }
+        Self { groups, users, authenticator: Arc::new(Authenticator::new(directory, key, 5)), dir }
     }
 
     /// As after a restart of the process.

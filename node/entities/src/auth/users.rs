@@ -238,6 +238,7 @@ impl Users {
             let mut txn = MetaTxn { conditions: vec![unchanged], ops: Vec::new() };
             for entry in gone {
                 Box::pin(self.release_if_last(subject, &entry.namespace, &mut txn)).await?;
+                Box::pin(self.revoke_named_keys(subject, &entry.namespace, &mut txn)).await?;
                 txn.ops.push(MetaOp::Delete(MetaKey::AuthKey(entry.uuid)));
                 if self.groups.has_level(FeatureLevel::APPLICATIONS) {
                     txn.ops.push(super::standing::note_deletion(subject, &entry.namespace, clock::unix_ms()));

@@ -12,6 +12,7 @@ use protocol::{
     messages,
 };
 use whisp_base::clock;
+use whisp_entities::auth::Role;
 use whisp_entities::{EntityError, arguments::rule_payload};
 use whisp_feeds::{
     host::{Admitted, Counts, Host, Refusal, Rules},
@@ -44,6 +45,13 @@ pub struct FeedHost(pub Invoker);
 impl Host for FeedHost {
     fn default_subject(&self, namespace: &EntityName) -> Option<String> {
         Some(self.0.0.context.keys.owner(namespace).ok()??.subject.clone())
+    }
+
+    fn deployer(&self, credentials: &str, namespace: &EntityName) -> Option<String> {
+        let (uuid, key) = credentials.split_once(':')?;
+        let caller = self.0.0.context.keys.verify(uuid, key, clock::unix_ms()).ok()?;
+        let may_deploy = caller.access.role >= Role::Deployer && caller.identity.namespace == *namespace;
+        may_deploy.then(|| caller.identity.subject.clone())
     }
 
     async fn admit(

@@ -35,7 +35,7 @@ pub(super) struct Credentials {
 pub(super) fn credentials(request: &HttpRequest, state: &ApiState) -> Option<Credentials> {
     // `whisp dev` replaces the secret part of the guest key, so that other sites cannot call the API with it.
     let (uuid, _) = GUEST_KEY.split_once(':').filter(|_| is_from_developer(request))?;
-    Some(Credentials { key: state.keys.credentials_of(uuid)?, admin_token: ADMIN_TOKEN })
+    Some(Credentials { key: state.keys.own_credentials_of(uuid)?, admin_token: ADMIN_TOKEN })
 }
 
 /// The caller, if the stand-in token admits `request` to the admin route `route`.

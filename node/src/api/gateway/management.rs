@@ -11,7 +11,7 @@ use actix_web::{
 };
 use protocol::{ByteSize, ErrorCode, identity::Identity, json::ObjectWriter};
 use serde_json::{Map, Value, json};
-use whisp_entities::auth::AuthError;
+use whisp_entities::auth::{AuthError, Refusal, Role};
 use whisp_gateway::{Creation, Exported, Gateway, GatewayError, MAX_SWAGGER_BYTES, Removal, check_complexity};
 
 use super::{call::GatewayCall, origin};
@@ -20,7 +20,7 @@ use crate::api::{
     error::ApiError,
     extract::Query,
     proxies::client_address,
-    respond,
+    respond, roles,
 };
 
 /// Leaves room for a document that is indented and sent as a string.
@@ -92,7 +92,7 @@ fn refused<T>(text: &str) -> Result<T, Failure> {
     Err(Failure::Refused(text.to_owned()))
 }
 
-/// 200 · 502 `{"error"}` for a wrong key or argument · 400 malformed body or not finalized · 405 · 409 · 413 · 415 · 429 ·
+/// 200 · 502 `{"error"}` for a wrong key or argument · 400 malformed body or not finalized · 401 expired key · 403 role · 405 · 409 · 413 · 415 · 429 ·
 /// 503.
 pub(super) async fn answer(call: &GatewayCall<'_>, action: Action, body: &mut Body) -> HttpResponse {
     let method = call.request.method();
@@ -120,9 +120,12 @@ async fn run(call: &GatewayCall<'_>, action: Action, body: &mut Body) -> Result<
     let (request, state) = (call.request, call.state);
     state.groups.up_to_date(whisp_cluster::raft::PROPOSE_TIMEOUT).await.map_err(ApiError::from)?;
     let header = request.headers().get(AUTHORIZATION).map(HeaderValue::as_bytes);
-    let caller = match state.keys.authenticate_from(header, || client_address(request), call.received_ms) {
-        Ok(caller) => caller,
-        Err(error @ (AuthError::TooManyFailures | AuthError::Unavailable)) => return Err(ApiError::from(error).into()),
+    let caller = match state.keys.admit(header, || client_address(request), call.received_ms) {
+        // Reading needs this role too: the documents hold secrets.
+        Ok(caller) => roles::require(&caller.access, Role::Deployer).map(|()| caller.identity)?,
+        Err(error @ (Refusal::Expired(_) | Refusal::Auth(AuthError::TooManyFailures | AuthError::Unavailable))) => {
+            return Err(ApiError::from(error).into());
+        }
         Err(_) if action == Action::Create => return refused("A valid auth key is required."),
         Err(_) => return refused("Invalid authentication."),
     };

@@ -57,6 +57,8 @@ pub struct Input<'a> {
     /// The path after the action's name.
     pub path: &'a str,
     pub caller: Option<&'a Identity>,
+    /// Whether `authorization` holds a key that the action must not get.
+    pub withholds_key: bool,
     pub content: &'a Content,
     pub body: &'a [u8],
 }
@@ -108,6 +110,7 @@ impl Input<'_> {
         let mut headers = ObjectWriter::new(String::with_capacity(256));
         for (name, value) in header_members(self.request.headers()) {
             match content {
+                _ if self.withholds_key && name == "authorization" => {}
                 _ if self.forwarded.is_some_and(|forwarded| forwarded.replaces(name)) => {}
                 Content::Typed(media) if name == "content-type" => headers.string(name, &media.of_request()),
                 _ => headers.string(name, &value),

@@ -23,7 +23,7 @@ mod stream;
 mod target;
 mod url;
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use actix_web::{
     HttpRequest, HttpResponse,
@@ -36,10 +36,11 @@ use actix_web::{
         },
     },
 };
-use protocol::{
-    Activation, ByteSize, ErrorCode, TransactionId, error::ErrorBody, identity::Identity, level::Feature, messages,
+use protocol::{Activation, ByteSize, ErrorCode, TransactionId, error::ErrorBody, level::Feature, messages};
+use whisp_entities::{
+    arguments::{Arguments, ArgumentsError},
+    auth::{Caller, Role},
 };
-use whisp_entities::arguments::{Arguments, ArgumentsError};
 use whisp_invoke::{
     Invocation, InvocationError, Invoked,
     stream::{Answered, Opened},
@@ -153,7 +154,9 @@ impl WebCall<'_> {
         if is_options && !target.has_custom_options {
             return Ok(self.with_cors(target, HttpResponse::new(StatusCode::OK)));
         }
-        let caller = self.caller();
+        let key = self.caller();
+        let withholds_key = key.as_ref().is_some_and(|key| key.access.is_withheld);
+        let caller = key.filter(|key| key.access.role >= Role::Invoker).map(|key| key.identity);
         // Browsers send no credentials with a preflight.
         if !is_options && !target.admits(self.header(SECRET_HEADER), caller.as_deref()) {
             return Ok(self.with_cors(target, self.refusal(&ApiError::default_of(ErrorCode::Unauthenticated))));
@@ -174,6 +177,7 @@ impl WebCall<'_> {
             forwarded: self.forwarded,
             path: url.rest,
             caller: caller.as_deref(),
+            withholds_key,
             content: &content,
             body: received.as_ref().map_or(&[], |received| &received.bytes[..]),
         };
@@ -208,8 +212,8 @@ impl WebCall<'_> {
         set.map(str::as_bytes).or_else(|| self.request.headers().get(name).map(HeaderValue::as_bytes))
     }
 
-    /// The identity of a valid key. Other credentials are no error: the request is then anonymous.
-    fn caller(&self) -> Option<Arc<Identity>> {
+    /// The holder of a valid key. Other credentials are no error: the request is then anonymous.
+    fn caller(&self) -> Option<Caller> {
         let header = self.header("authorization")?;
         self.state.keys.recognize(header, || client_address(self.request), self.received_ms)
     }

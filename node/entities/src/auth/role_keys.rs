@@ -1,0 +1,231 @@
+//! Named keys with a role: the commands of `whisp key`.
+//!
+//! A named key has its own uuid and the subject of the key that created it. It fails while that subject is blocked, and
+//! is deleted when the subject loses the namespace.
+
+pub(super) mod index;
+mod stored;
+mod uses;
+
+use std::sync::{Arc, atomic::Ordering};
+
+use protocol::{
+    EntityName,
+    command::{AuthKeyEntry, Condition, MetaKey, MetaTxn},
+    document::Document,
+    identity::Identity,
+    level::FeatureLevel,
+};
+use serde::{Deserialize, Serialize};
+use whisp_base::clock;
+use whisp_cluster::raft::Groups;
+
+use self::stored::{KeyUse, Keys, RoleKey, Team, path};
+use super::{Authenticator, Credentials, Role, UserError, Users, users::put};
+
+const MAX_NAME: usize = 60;
+const MAX_KEYS: usize = 100;
+const MAX_LIFETIME_MS: u64 = 3650 * 86_400_000;
+/// Maximum attempts of a conflicting write.
+const ATTEMPTS: u32 = 16;
+
+#[doc(hidden)]
+pub struct RoleKeys {
+    users: Users,
+    authenticator: Arc<Authenticator>,
+}
+
+#[doc(hidden)]
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub struct NewKey {
+    pub name: String,
+    pub role: Role,
+    pub expires_in_ms: Option<u64>,
+}
+
+/// A key without its secret. Times are milliseconds since the epoch.
+#[doc(hidden)]
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct KeyInfo {
+    pub name: String,
+    pub role: Role,
+    pub uuid: String,
+    pub subject: String,
+    pub created: u64,
+    pub expires: Option<u64>,
+    pub last_used: Option<u64>,
+}
+
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct CreatedKey {
+    pub info: KeyInfo,
+    pub credentials: Credentials,
+    /// Whether it is the namespace's first key below owner.
+    pub begins_sharing: bool,
+}
+
+#[doc(hidden)]
+#[derive(Debug, thiserror::Error)]
+pub enum KeyError {
+    // The name is not quoted: it may be a key that was pasted in its place.
+    #[error(
+        "A key's name must be 1 to {MAX_NAME} letters, digits, '-', '_', '.' or '@', and begin with a letter or digit."
+    )]
+    Name,
+    #[error("A key's lifetime must be positive and at most 3650 days.")]
+    Lifetime,
+    #[error("The key '{0}' exists already. Revoke it, or choose another name.")]
+    Exists(String),
+    #[error("There is no key '{0}'. `whisp key list` shows the names.")]
+    Unknown(String),
+    #[error("The namespace has {MAX_KEYS} named keys, including expired ones. Revoke one first.")]
+    TooMany,
+    #[error("The caller's key has been deleted.")]
+    CallerDeleted,
+    #[error(
+        "Keys with roles need feature level {needed}, but the cluster is at level {0}. Upgrade every node, then run \
+         `whisp cluster finalize`.",
+        needed = FeatureLevel::APPLICATIONS
+    )]
+    NotFinalized(FeatureLevel),
+    #[error(transparent)]
+    Failed(#[from] UserError),
+}
+
+impl RoleKeys {
+    pub fn new(groups: Groups, authenticator: Arc<Authenticator>) -> Self {
+        Self { users: Users::new(groups, authenticator.data_key().clone()), authenticator }
+    }
+
+    /// Creates a key for the namespace of `owner`. Its secret cannot be read again.
+    pub async fn create(&self, owner: &Identity, new: &NewKey) -> Result<CreatedKey, KeyError> {
+        check_name(&new.name)?;
+        if new.expires_in_ms.is_some_and(|lifetime| !(1..=MAX_LIFETIME_MS).contains(&lifetime)) {
+            return Err(KeyError::Lifetime);
+        }
+        let (credentials, created_ms, groups) = (Credentials::random(), clock::unix_ms(), &self.users.groups);
+        let key = RoleKey {
+            uuid: credentials.uuid.clone(),
+            subject: owner.subject.clone(),
+            role: new.role,
+            mac: self.authenticator.data_key().mac(&credentials.key),
+            created_ms,
+            expires_ms: new.expires_in_ms.map(|lifetime| created_ms + lifetime),
+        };
+        let (at, owner_key) = (path(&owner.namespace, &new.name), MetaKey::AuthKey(owner.uuid.clone()));
+        let pointer = AuthKeyEntry { subject: owner.subject.clone(), namespace: owner.namespace.clone() };
+        for _ in 0..ATTEMPTS {
+            // Reading catches up with the leader, so the level is current too.
+            let keys = self.users.named_keys(&owner.namespace).await?;
+            if !groups.has_level(FeatureLevel::APPLICATIONS) {
+                return Err(KeyError::NotFinalized(groups.feature_level()));
+            } else if keys.all.iter().any(|(other, ..)| *other == at) {
+                return Err(KeyError::Exists(new.name.clone()));
+            } else if keys.all.len() >= MAX_KEYS {
+                return Err(KeyError::TooMany);
+            } else if self.users.stored(&owner_key).await?.is_none() {
+                return Err(KeyError::CallerDeleted);
+            }
+            let team = Team { had_lower_role: keys.team.had_lower_role || new.role < Role::Owner };
+            let conditions = vec![keys.none_added, Condition::Exists(owner_key.clone())];
+            let ops = vec![
+                team.put(&path(&owner.namespace, "")),
+                key.put(&at),
+                put(MetaKey::AuthKey(key.uuid.clone()), &pointer),
+            ];
+            if groups.write_if(conditions, ops).await.map_err(UserError::from)?.is_some() {
+                let begins_sharing = team.had_lower_role && !keys.team.had_lower_role;
+                return Ok(CreatedKey { info: self.info(&at, key, None), credentials, begins_sharing });
+            }
+        }
+        Err(UserError::Contended.into())
+    }
+
+    /// By name.
+    pub async fn list(&self, namespace: &EntityName) -> Result<Vec<KeyInfo>, KeyError> {
+        let namespace = namespace.clone();
+        let read = self.users.blocking(move |reader| {
+            let keys = Keys::read(&reader, &namespace)?.all.into_iter();
+            keys.map(|(at, _, key)| Ok((KeyUse::read(&reader, &at)?, at, key))).collect::<Result<Vec<_>, UserError>>()
+        });
+        Ok(read.await?.into_iter().map(|(used_ms, at, key)| self.info(&at, key, used_ms)).collect())
+    }
+
+    /// Returns the uuid that the key had.
+    pub async fn revoke(&self, namespace: &EntityName, name: &str) -> Result<String, KeyError> {
+        check_name(name)?;
+        let at = path(namespace, name);
+        for _ in 0..ATTEMPTS {
+            let found = self.users.named_keys(namespace).await?.all.into_iter().find(|(other, ..)| *other == at);
+            let (_, revision, key) = found.ok_or_else(|| KeyError::Unknown(name.to_owned()))?;
+            let (conditions, ops) = (vec![RoleKey::unchanged(&at, Some(revision))], key.removal(&at).into());
+            if self.users.groups.write_if(conditions, ops).await.map_err(UserError::from)?.is_some() {
+                return Ok(key.uuid);
+            }
+        }
+        Err(UserError::Contended.into())
+    }
+
+    fn info(&self, at: &str, key: RoleKey, stored_use: Option<u64>) -> KeyInfo {
+        let here = self.authenticator.directory().named_key(&key.uuid).map(|key| key.used_ms.load(Ordering::Relaxed));
+        KeyInfo {
+            name: at.split_once('/').map_or(at, |(_, name)| name).to_owned(),
+            role: key.role,
+            uuid: key.uuid,
+            subject: key.subject,
+            created: key.created_ms,
+            expires: key.expires_ms,
+            last_used: stored_use.max(here.filter(|used_ms| *used_ms > 0)),
+        }
+    }
+}
+
+impl Users {
+    /// Extends `txn`, which takes `namespace` from `subject`, to delete the subject's named keys there.
+    pub(super) async fn revoke_named_keys(
+        &self,
+        subject: &str,
+        namespace: &EntityName,
+        txn: &mut MetaTxn,
+    ) -> Result<(), UserError> {
+        let keys = self.named_keys(namespace).await?;
+        if self.groups.has_level(FeatureLevel::APPLICATIONS) {
+            txn.conditions.push(keys.none_added);
+            let own = keys.all.iter().filter(|(.., key)| key.subject == subject);
+            txn.ops.extend(own.flat_map(|(at, _, key)| key.removal(at)));
+        }
+        Ok(())
+    }
+
+    async fn named_keys(&self, namespace: &EntityName) -> Result<Keys, UserError> {
+        let namespace = namespace.clone();
+        self.blocking(move |reader| Ok(Keys::read(&reader, &namespace)?)).await
+    }
+}
+
+fn check_name(name: &str) -> Result<(), KeyError> {
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.@".contains(&byte));
+    let begins_well = name.starts_with(|first: char| first.is_ascii_alphanumeric());
+    if is_plain && begins_well && name.len() <= MAX_NAME { Ok(()) } else { Err(KeyError::Name) }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::codec::encode;
+
+    use super::*;
+
+    #[test]
+    fn the_stored_bytes_are_frozen() {
+        let (uuid, subject) = ("u".to_owned(), "s".to_owned());
+        let key = RoleKey { uuid, subject, role: Role::Deployer, mac: [7; 32], created_ms: 2, expires_ms: Some(3) };
+        let head = "0101000000000000007501000000000000007302000000";
+        let expected = format!("{head}{}0200000000000000010300000000000000", "07".repeat(32));
+        assert_eq!(hex::encode(encode(&key)), expected);
+        assert_eq!(hex::encode(encode(&Team { had_lower_role: true })), "0101");
+        assert_eq!(hex::encode(encode(&KeyUse { used_ms: 4 })), "010400000000000000");
+    }
+}

@@ -1,0 +1,93 @@
+//! The role that each route needs.
+
+use actix_web::http::Method;
+use protocol::{ErrorCode, RawJson, annotations, json::Members};
+use whisp_entities::{
+    arguments::overlay,
+    auth::{Access, Role},
+};
+
+use super::{error::ApiError, extract::Call};
+
+/// The argument in which clients pass their key to a feed action.
+const AUTH_KEY: &str = "authKey";
+
+/// The lowest role that may call `path`, which follows the namespace. What is not listed is for owners.
+pub(super) fn needed(method: &Method, path: &[&str]) -> Role {
+    let Some((collection, rest)) = path.split_first() else { return Role::Owner };
+    match (method, *collection, rest) {
+        (&Method::POST, "actions" | "triggers", _) | (&Method::GET, "activations", [_, "result"]) => Role::Invoker,
+        (
+            &Method::GET,
+            "actions" | "packages" | "triggers" | "rules" | "feeds" | "versions" | "canaries" | "builds" | "secrets"
+            | "activations" | "active-activations" | "activationsearch" | "activationstats" | "livelogs" | "logsearch"
+            | "apps" | "appstats" | "hosts" | "apis" | "apiusage" | "apilogs" | "apikeys" | "apisharing" | "sharedapis"
+            | "usage" | "limits",
+            _,
+        ) => Role::Viewer,
+        // Dead letters show their payloads, so reading them needs this role too.
+        (
+            _,
+            "actions" | "packages" | "triggers" | "rules" | "versions" | "canaries" | "secrets" | "activations"
+            | "dead-letters" | "rollouts" | "hosts" | "apikeys" | "apisharing",
+            _,
+        ) => Role::Deployer,
+        _ => Role::Owner,
+    }
+}
+
+/// # Errors
+/// 403 if the key's role is below `needed`.
+pub(super) fn require(access: &Access, needed: Role) -> Result<(), ApiError> {
+    if access.role >= needed {
+        return Ok(());
+    }
+    let text = format!(
+        "This request needs the role '{needed}', but the key has the role '{}'. An owner can create another key with \
+         `whisp key create`.",
+        access.role
+    );
+    Err(ApiError::new(ErrorCode::Forbidden, text))
+}
+
+/// A feed action creates, shows and deletes feeds, so calling one counts as deploying.
+///
+/// # Errors
+/// 403
+pub(super) fn check_action(call: &Call, action: &protocol::entity::Action) -> Result<(), ApiError> {
+    if call.access.role < Role::Deployer && annotations::is_feed(&action.annotations) {
+        return require(&call.access, Role::Deployer);
+    }
+    Ok(())
+}
+
+/// `payload` with the key for actions as its `authKey`, if that was the caller's own key and must be withheld.
+///
+/// # Errors
+/// 400 if `payload` is not an object.
+pub(super) fn with_key_for_actions(call: &Call, payload: &str) -> Result<Option<RawJson>, ApiError> {
+    if !call.access.is_withheld || !payload.contains(AUTH_KEY) {
+        return Ok(None);
+    }
+    let members = Members::parse(payload)?;
+    let given = members.get(AUTH_KEY).and_then(|value| serde_json::from_str::<String>(value.get()).ok());
+    if given.as_deref().and_then(|given| given.split_once(':')).is_none_or(|(uuid, _)| uuid != call.caller.uuid) {
+        return Ok(None);
+    }
+    // Empty if the key was revoked just now.
+    let key = RawJson::string(&call.state.keys.credentials_of(&call.caller.uuid).unwrap_or_default());
+    Ok(Some(overlay(&members.to_json(payload), &RawJson::object([(AUTH_KEY, &key)]))?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unlisted_routes_are_for_owners() {
+        for method in [Method::GET, Method::PUT, Method::POST, Method::DELETE] {
+            assert_eq!(needed(&method, &["future"]), Role::Owner);
+            assert_eq!(needed(&method, &["keys", "actions"]), Role::Owner);
+        }
+    }
+}
