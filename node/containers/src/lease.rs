@@ -124,6 +124,14 @@ impl Lease {
         }
     }
 
+    /// Whether a namespace with fewer containers waits for memory, so that this one should be given back instead of
+    /// being kept for more work. Takes no lock unless an activation waits for memory.
+    #[doc(hidden)]
+    pub fn exceeds_share(&self) -> bool {
+        let Owner::Pool(Slot { pools, pool, .. }) = &self.owner else { return false };
+        pools.inner.counters.is_contended() && pools.inner.state.lock().exceeds_share(&pool.need.key.namespace)
+    }
+
     /// Destroys the container in the background.
     pub fn destroy(self) {
         drop(self);

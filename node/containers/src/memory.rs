@@ -147,8 +147,8 @@ pub struct Ticket(pub u64);
 /// The queue counts as long once its oldest entry has waited this long.
 const LONG_QUEUE_WAIT: Duration = Duration::from_secs(1);
 
-/// The queue of activations waiting for memory, FIFO across all actions. A large request at the head blocks smaller
-/// ones, so it cannot starve.
+/// One namespace's activations that wait for memory, FIFO across its actions. A large request at the head blocks
+/// smaller ones, so it cannot starve.
 ///
 /// Under overload a FIFO queue stays full and every request waits for all of it, even after the load drops. A long
 /// queue therefore alternates between its newest and oldest entries: new requests are served quickly, and old ones
@@ -177,6 +177,11 @@ impl<A: Copy> RunBuffer<A> {
         let newest = self.is_long && self.newest_is_next;
         let next = if newest { self.tickets.last_key_value() } else { self.tickets.first_key_value() };
         next.map(|(ticket, (action, _))| (*ticket, *action))
+    }
+
+    /// The waiter that arrived last.
+    pub(crate) fn newest(&self) -> Option<(Ticket, A)> {
+        self.tickets.last_key_value().map(|(ticket, (action, _))| (*ticket, *action))
     }
 
     pub fn is_empty(&self) -> bool {

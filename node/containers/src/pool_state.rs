@@ -3,7 +3,7 @@
 //! | scope | modules | state |
 //! | --- | --- | --- |
 //! | one action | `action`, `action_pool`, `lifecycle`, `warm_ups` | its containers and waiters, behind its own lock |
-//! | the node | `admission`, `eviction`, `stem_cells` | memory, the run buffer, queued starts, prewarmed containers |
+//! | the node | `admission`, `eviction`, `fairness`, `stem_cells` | memory, the run buffer, queued starts, prewarmed containers |
 //!
 //! A warm hit involves only the action's [`ActionPool`]. Every other event goes through [`PoolState`], which locks one
 //! action at a time and then admits the waiters that fit.
@@ -14,8 +14,8 @@
 //! 2. A stem cell of exactly its kind and memory.
 //! 3. A new container, if memory is free or evicting idle containers of any action (least recently used first) would
 //!    free enough. Unclaimed warm-ups count as idle.
-//! 4. An entry in the run buffer, which is FIFO across all actions. Not even the warm path overtakes it, so small
-//!    requests cannot starve a large one. A long queue also serves its newest entries; see
+//! 4. An entry in the run buffer, which is round robin between namespaces and FIFO within one. Not even the warm path
+//!    overtakes it, so small requests cannot starve a large one. A long queue also serves its newest entries; see
 //!    [`RunBuffer`](crate::memory::RunBuffer).
 //!
 //! A waiter with a reserved slot in a pending container is *admitted*. A container that becomes free goes to its
@@ -29,6 +29,7 @@ mod admission;
 mod counters;
 mod decision;
 mod eviction;
+mod fairness;
 mod lifecycle;
 #[cfg(test)]
 mod random_tests;

@@ -1,22 +1,19 @@
 //! Node-wide admission: queues a request, finds memory for the waiter at the head of the run buffer, and begins starts.
 
-use std::{
-    collections::{BTreeSet, VecDeque},
-    sync::Arc,
-    time::Instant,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Instant};
 
 use protocol::ByteSize;
 
 use super::{
-    ActionId, ActionPool, ContainerId, Effect, Effects, Held, Limits, Phase, PoolState, Refusal, Share, WaiterId,
+    ActionPool, ContainerId, Effect, Effects, Held, Limits, Phase, PoolState, Refusal, Share, WaiterId,
     action::{Action, Waiter},
     eviction::EvictionOrder,
+    fairness::{FairBuffer, Starts},
     warm_ups::Stage,
 };
 use crate::{
     Need,
-    memory::{Memory, RunBuffer, Ticket},
+    memory::{Memory, Ticket},
     prewarm::{Cells, StemCell},
 };
 
@@ -26,11 +23,10 @@ pub(super) struct Admission<C, W, E> {
     pub limits: Limits,
     pub phase: Phase,
     pub memory: Memory,
-    pub buffer: RunBuffer<ActionId>,
+    pub buffer: FairBuffer,
     pub cells: Cells<C>,
     pub eviction: EvictionOrder,
-    /// Queued starts, waiting for memory to be released or for other creations to finish.
-    pub starts: VecDeque<ActionId>,
+    pub starts: Starts,
     /// Creations that count against the concurrency limit.
     pub creating: BTreeSet<ContainerId>,
     /// The effects of the current event.
@@ -63,10 +59,9 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         let (id, ticket) = (self.actions.register(pool), Ticket(self.node.next_ticket));
         self.node.next_ticket += 1;
         pool.lock().waiters.push_back(Waiter { id: waiter, ticket, reply, since: now });
-        self.node.buffer.push(ticket, id, now);
+        self.node.buffer.push(&pool.need.key.namespace, ticket, id, now);
         self.serve();
-        // On overflow reject this request, unless it was already served and requeued waiters caused the overflow.
-        if self.node.buffer.is_over_full() && self.node.buffer.remove(ticket) {
+        if let Some((ticket, id)) = self.node.buffer.shed(&pool.need.key.namespace, ticket) {
             // In a long queue the rejected request was the head, so `update` may admit the next one.
             return self.update(id, |action, node| action.reject(ticket, node));
         }
@@ -112,10 +107,10 @@ impl<C, W, E> Admission<C, W, E> {
         Self {
             phase: Phase::Open,
             memory: Memory::new(limits.memory.bytes()),
-            buffer: RunBuffer::new(limits.run_buffer),
+            buffer: FairBuffer::new(limits.run_buffer),
             cells: Cells::new(cells),
             eviction: EvictionOrder::default(),
-            starts: VecDeque::new(),
+            starts: Starts::new(),
             creating: BTreeSet::new(),
             effects: Vec::new(),
             next_container: 0,

@@ -52,6 +52,11 @@ impl Counters {
         self.occupied.store(bytes, Relaxed);
     }
 
+    /// Whether an activation waits for memory, or the node is stopping.
+    pub fn is_contended(&self) -> bool {
+        !self.gate.is_open()
+    }
+
     pub fn leases(&self) -> usize {
         self.leases.load(Relaxed)
     }

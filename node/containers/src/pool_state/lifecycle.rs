@@ -47,7 +47,7 @@ impl<C: Share, W> Action<C, W> {
     /// Admits the first unadmitted waiter to a new container, whose memory must fit.
     pub fn queue_start<E>(&mut self, node: &mut Admission<C, W, E>) {
         node.memory.commit(self.bytes());
-        node.starts.push_back(self.id());
+        node.starts.push(&self.need.key.namespace, self.id());
         self.queued += 1;
         self.admitted += 1;
     }
@@ -66,7 +66,7 @@ impl<C: Share, W> Action<C, W> {
         if at < self.admitted {
             self.admitted -= 1;
         } else {
-            node.buffer.remove(cancelled.ticket);
+            node.buffer.remove(&self.need.key.namespace, cancelled.ticket);
         }
         self.cancel_excess_starts(node);
     }
@@ -93,10 +93,7 @@ impl<C: Share, W> Action<C, W> {
     fn cancel_excess_starts<E>(&mut self, node: &mut Admission<C, W, E>) {
         for _ in 0..self.excess() {
             self.queued -= 1;
-            // Cancel the latest one. The action has one entry for each queued start.
-            if let Some(at) = node.starts.iter().rposition(|other| *other == self.id()) {
-                node.starts.remove(at);
-            }
+            node.starts.cancel(&self.need.key.namespace, self.id());
             node.memory.uncommit(self.bytes());
         }
         while self.warm_ups.claimed() > 0 && self.pending_slots() - self.need.slots >= self.admitted {
@@ -109,7 +106,7 @@ impl<C: Share, W> Action<C, W> {
         while self.pending_slots() < self.admitted {
             self.admitted -= 1;
             let waiter = &self.waiters[self.admitted];
-            node.buffer.put_back(waiter.ticket, self.id(), waiter.since);
+            node.buffer.put_back(&self.need.key.namespace, waiter.ticket, self.id(), waiter.since);
         }
     }
 }
@@ -260,7 +257,7 @@ impl<C: Share, W> Action<C, W> {
     pub fn close<E>(&mut self, node: &mut Admission<C, W, E>) {
         (self.admitted, self.pausing_claimed, self.minimum) = (0, 0, 0);
         for waiter in self.waiters.drain(..) {
-            node.buffer.remove(waiter.ticket);
+            node.buffer.remove(&self.need.key.namespace, waiter.ticket);
             node.effects.push(Effect::Refuse { reply: waiter.reply, refusal: Refusal::ShuttingDown });
         }
         for idle in self.idle.drain(..).chain(self.paused.drain(..).map(|(idle, _)| idle)) {

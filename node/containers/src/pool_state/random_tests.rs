@@ -26,6 +26,8 @@ struct Setup {
     memory_mb: u64,
     /// Memory of each action's containers, and how many activations may be in one.
     actions: Vec<(u64, usize)>,
+    /// The actions are dealt out to this many invoking namespaces.
+    namespaces: usize,
     run_buffer: usize,
     creations: usize,
     cells: usize,
@@ -37,12 +39,13 @@ struct Setup {
 fn setups() -> impl Strategy<Value = Setup> {
     let memory = prop::sample::select(vec![64u64, 128, 256, 512]);
     let actions = prop::collection::vec((memory, prop::sample::select(vec![1usize, 1, 2, 3, 8])), 1..6);
-    (any::<u64>(), 512u64..2048, actions, 1usize..30, 1usize..6, 0usize..3, any::<[bool; 2]>()).prop_map(
-        |(seed, memory_mb, actions, run_buffer, creations, cells, [reactive, pauses])| Setup {
+    (any::<u64>(), 512u64..2048, actions, 1usize..4, 1usize..30, 1usize..6, 0usize..3, any::<[bool; 2]>()).prop_map(
+        |(seed, memory_mb, actions, namespaces, run_buffer, creations, cells, [reactive, pauses])| Setup {
             seed,
             steps: 400,
             memory_mb,
             actions,
+            namespaces,
             run_buffer,
             creations,
             cells,
@@ -88,7 +91,8 @@ impl World {
         let name = |text: &str| EntityName::new(text).expect("a legal name");
         let needs = setup.actions.iter().enumerate().map(|(index, (memory_mb, slots))| {
             let action = FullyQualifiedName::new(EntityPath::namespace(name("ns")), name(&format!("a{index}")));
-            let key = PoolKey { namespace: name("guest"), action, revision: Revision(1), environment: 0 };
+            let namespace = name(&format!("guest{}", index % setup.namespaces));
+            let key = PoolKey { namespace, action, revision: Revision(1), environment: 0 };
             Need { key, kind: "nodejs:20".into(), image: None, memory: ByteSize::mib(*memory_mb), slots: *slots }
         });
         let ttl = Duration::from_secs(20);
@@ -514,6 +518,7 @@ fn histories_reach_evictions_queues_and_service() {
         steps: 5000,
         memory_mb: 1024,
         actions,
+        namespaces: 1,
         run_buffer: 20,
         creations: 3,
         cells: 1,
@@ -532,7 +537,7 @@ fn histories_reach_evictions_queues_and_service() {
     assert!(queued > 500, "{queued} steps with a queue");
 }
 
-/// With leases that end well, waiters are served in the order in which they came, over all actions.
+/// With leases that end well, one namespace's waiters are served in the order in which they came, over all actions.
 #[test]
 fn admission_is_first_come_first_served() {
     for seed in 0..200 {
@@ -542,6 +547,7 @@ fn admission_is_first_come_first_served() {
             steps: 300,
             memory_mb: 700,
             actions,
+            namespaces: 1,
             run_buffer: 50,
             creations: 4,
             cells: 0,

@@ -9,6 +9,7 @@ use crate::{Need, prewarm::CellId};
 
 /// Stem cells.
 mod cells;
+mod fairness;
 mod minimum;
 
 type State = PoolState<&'static str, u32, &'static str>;

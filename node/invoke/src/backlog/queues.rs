@@ -9,6 +9,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use protocol::EntityName;
 use whisp_cluster::raft::shard_of;
 
 use crate::job::QueueKey;
@@ -22,27 +23,57 @@ const ASKING: usize = 16;
 const ASKING_TOGETHER: usize = 64;
 /// The same limit for an action's first container, so that a namespace with many actions cannot fill the pool's queue.
 const ASKING_FIRST: usize = 256;
+/// Requests that a namespace may have although others have used up these limits. The pool serves namespaces round robin,
+/// so two keep it in the queue while one is being served.
+const ASKING_EACH: usize = 2;
+/// The total at which [`ASKING_EACH`] no longer applies, which leaves room in the pool's queue for blocking calls.
+const ASKING_ALL: usize = 2 * ASKING_FIRST;
 
 /// This node's queues of work items `W`, by [`QueueKey`].
 pub(super) struct Queues<W>(Mutex<State<W>>);
 
 struct State<W> {
     queues: HashMap<QueueKey, Queue<W>>,
-    /// Pending container requests per shard.
-    asking: Vec<usize>,
+    asking: Asking,
     /// Work items in all queues.
     len: usize,
 }
 
-/// How many more containers may be requested for `shard` under the total limit `most`. Each shard has a guaranteed
-/// share, because requests for a leaderless shard can block indefinitely.
-fn capacity(asking: &[usize], shard: usize, most: usize) -> usize {
-    let part = most.div_ceil(asking.len());
-    most.saturating_sub(asking.iter().sum()).max(part.saturating_sub(asking[shard]))
+/// The numbers of pending container requests.
+struct Asking {
+    shards: Vec<usize>,
+    /// Only those that have some.
+    namespaces: HashMap<EntityName, usize>,
+}
+
+impl Asking {
+    /// How many more containers `namespace`, of `shard`, may request under the total limit `most`. Each shard has a
+    /// guaranteed share, because requests for a leaderless shard can block indefinitely. So has each namespace.
+    fn capacity(&self, namespace: &EntityName, shard: usize, most: usize) -> usize {
+        let total = self.shards.iter().sum();
+        let of_shard = most.div_ceil(self.shards.len()).saturating_sub(self.shards[shard]);
+        let of_namespace = ASKING_EACH.saturating_sub(self.namespaces.get(namespace).copied().unwrap_or(0));
+        most.saturating_sub(total).max(of_shard).max(of_namespace.min(ASKING_ALL.saturating_sub(total)))
+    }
+
+    fn add(&mut self, namespace: &EntityName, shard: usize, requests: usize) {
+        if requests > 0 {
+            self.shards[shard] += requests;
+            *self.namespaces.entry(namespace.clone()).or_default() += requests;
+        }
+    }
+
+    fn end(&mut self, namespace: &EntityName, shard: usize) {
+        self.shards[shard] -= 1;
+        match self.namespaces.get_mut(namespace) {
+            Some(requests) if *requests > 1 => *requests -= 1,
+            _ => _ = self.namespaces.remove(namespace),
+        }
+    }
 }
 
 struct Queue<W> {
-    /// The queue's shard, as an index into [`State::asking`].
+    /// The queue's shard, as an index into [`Asking::shards`].
     shard: usize,
     waiting: Items<W>,
     /// Tasks that ask for a container.
@@ -75,8 +106,8 @@ impl<W> Items<W> {
 }
 
 impl<W> State<W> {
-    fn queue(&mut self, key: &QueueKey) -> (&mut Queue<W>, &mut [usize]) {
-        let shards = self.asking.len() as u16;
+    fn queue(&mut self, key: &QueueKey) -> (&mut Queue<W>, &mut Asking) {
+        let shards = self.asking.shards.len() as u16;
         let new = || Queue {
             shard: shard_of(&key.0, shards).0.into(),
             waiting: Items { recovered: VecDeque::new(), new: VecDeque::new() },
@@ -108,7 +139,8 @@ pub(super) enum Look {
 
 impl<W> Queues<W> {
     pub fn new(shards: usize) -> Self {
-        Self(Mutex::new(State { queues: HashMap::new(), asking: vec![0; shards], len: 0 }))
+        let asking = Asking { shards: vec![0; shards], namespaces: HashMap::new() };
+        Self(Mutex::new(State { queues: HashMap::new(), asking, len: 0 }))
     }
 
     pub fn len(&self) -> usize {
@@ -134,7 +166,7 @@ impl<W> Queues<W> {
         state.len += 1;
         let (queue, asking) = state.queue(key);
         insert(&mut queue.waiting);
-        let ask = queue.attend(asking);
+        let ask = queue.attend(&key.0, asking);
         let watch = !std::mem::replace(&mut queue.watched, true);
         Pushed { ask, watch }
     }
@@ -153,10 +185,10 @@ impl<W> Queues<W> {
             return Look::Ask(0, stale_at);
         }
         let together = if queue.is_unattended() { ASKING_FIRST } else { ASKING_TOGETHER };
-        let capacity = ASKING.saturating_sub(queue.asking).min(capacity(asking, queue.shard, together));
+        let capacity = ASKING.saturating_sub(queue.asking).min(asking.capacity(&key.0, queue.shard, together));
         let more = queue.serving.max(1).min(capacity);
         queue.asking += more;
-        asking[queue.shard] += more;
+        asking.add(&key.0, queue.shard, more);
         Look::Ask(more, now + STALE)
     }
 
@@ -189,22 +221,20 @@ impl<W> Queues<W> {
     pub fn asked(&self, key: &QueueKey) {
         self.leave(key, |queue, asking| {
             queue.asking -= 1;
-            *asking -= 1;
+            asking.end(&key.0, queue.shard);
         });
     }
 
     /// Returns true if queued work is unattended and the caller must request a container. That request is counted.
     pub fn attend(&self, key: &QueueKey) -> bool {
         let State { queues, asking, .. } = &mut *self.0.lock();
-        queues.get_mut(key).is_some_and(|queue| queue.attend(asking))
+        queues.get_mut(key).is_some_and(|queue| queue.attend(&key.0, asking))
     }
 
-    /// `leave` also gets the requests of the queue's shard.
-    fn leave(&self, key: &QueueKey, leave: impl FnOnce(&mut Queue<W>, &mut usize)) {
+    fn leave(&self, key: &QueueKey, leave: impl FnOnce(&mut Queue<W>, &mut Asking)) {
         let State { queues, asking, .. } = &mut *self.0.lock();
         if let Some(queue) = queues.get_mut(key) {
-            let shard = queue.shard;
-            leave(queue, &mut asking[shard]);
+            leave(queue, asking);
             forget_if_unused(queues, key);
         }
     }
@@ -212,10 +242,12 @@ impl<W> Queues<W> {
 
 impl<W> Queue<W> {
     /// Counts a request if the queue needs its first. Beyond the limit, the watcher makes it later.
-    fn attend(&mut self, asking: &mut [usize]) -> bool {
-        let ask = !self.waiting.is_empty() && self.is_unattended() && capacity(asking, self.shard, ASKING_FIRST) > 0;
+    fn attend(&mut self, namespace: &EntityName, asking: &mut Asking) -> bool {
+        let ask = !self.waiting.is_empty()
+            && self.is_unattended()
+            && asking.capacity(namespace, self.shard, ASKING_FIRST) > 0;
         self.asking += usize::from(ask);
-        asking[self.shard] += usize::from(ask);
+        asking.add(namespace, self.shard, usize::from(ask));
         ask
     }
 
@@ -233,7 +265,7 @@ fn forget_if_unused<W>(queues: &mut HashMap<QueueKey, Queue<W>>, key: &QueueKey)
 
 #[cfg(test)]
 mod tests {
-    use protocol::{ActivationId, EntityName, FullyQualifiedName, ShardId};
+    use protocol::{ActivationId, FullyQualifiedName, ShardId};
     use whisp_cluster::sessions::lifecycle::Waiting;
 
     use super::*;
@@ -266,7 +298,7 @@ mod tests {
 
     fn is_empty(queues: &Queues<Waiting>) -> bool {
         let state = queues.0.lock();
-        state.queues.is_empty() && state.asking == [0] && state.len == 0
+        state.queues.is_empty() && state.asking.shards == [0] && state.asking.namespaces.is_empty() && state.len == 0
     }
 
     #[test]
@@ -364,6 +396,28 @@ mod tests {
         leave(&queues, &last, 1, now);
         leave(&queues, &key(ASKING_FIRST), 0, now);
         assert!(is_empty(&queues));
+    }
+
+    #[test]
+    fn a_namespace_asks_at_once_behind_5000_actions_of_another_in_its_shard() {
+        let (queues, now) = (Queues::new(1), Instant::now());
+        assert_eq!((0..5000).filter(|action| queues.push(&key(*action), WAITING, now).ask).count(), ASKING_FIRST);
+        let other = (EntityName::new("other").expect("a name"), key(0).1);
+        assert!(queues.push(&other, WAITING, now).ask);
+        assert_eq!(queues.look(&other, now + STALE), Look::Ask(1, now + STALE * 2));
+        assert_eq!(queues.look(&other, now + STALE * 2), Look::Ask(0, now + STALE * 3), "it has its share");
+        assert!(!asked(&queues, &other), "one still asks");
+        assert!(asked(&queues, &other), "the share is free again");
+        leave(&queues, &other, 1, now);
+        (0..5000).for_each(|action| leave(&queues, &key(action), usize::from(action < ASKING_FIRST), now));
+        assert!(is_empty(&queues));
+    }
+
+    #[test]
+    fn the_shares_of_many_namespaces_are_bounded_together() {
+        let (queues, now) = (Queues::new(1), Instant::now());
+        let of = |namespace| (EntityName::new(&format!("n{namespace}")).expect("a name"), key(0).1);
+        assert_eq!((0..1000).filter(|namespace| queues.push(&of(*namespace), WAITING, now).ask).count(), ASKING_ALL);
     }
 
     #[test]

@@ -160,12 +160,13 @@ impl Backlog {
         answer.await
     }
 
-    /// Reuses a container for its action's next queued activation, unless it is gone or its `turn` is over.
+    /// Reuses a container for its action's next queued activation, unless it is gone, its `turn` is over, or a namespace
+    /// with fewer containers needs the memory.
     pub(super) fn pass_on(self: &Arc<Self>, key: PoolKey, lease: Option<Lease>, turn: Turn) {
         let Some(lease) = lease else { return self.end_turn(turn) };
         let length = (STARTS * lease.start_took).clamp(SHORT_TURN, LONG_TURN);
         let is_over = turn.since.elapsed() >= length || self.context.is_draining() || self.context.space().was_short();
-        let next = if is_over { None } else { self.queues.next(&turn.key) };
+        let next = if is_over || lease.exceeds_share() { None } else { self.queues.next(&turn.key) };
         let held = Some(ReservedContainer { key, lease, turn });
         let Some(owned) = next else { return self.give_back(held) };
         let backlog = Arc::clone(self);
