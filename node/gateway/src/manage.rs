@@ -290,7 +290,9 @@ impl StoredApis {
     fn put(&self, gateway: &Gateway, swagger: &Value) -> Result<MetaTxn, GatewayError> {
         let (json, Definition { base_path, title, segments, needs_level_3, .. }) = storable(swagger, &self.namespace)?;
         if needs_level_3 && !gateway.0.groups.has_level(FeatureLevel::APPLICATIONS) {
-            return Err(hosts::not_finalized("The method ANY and greedy paths", &gateway.0.groups).into());
+            return Err(
+                hosts::not_finalized("The method ANY, greedy paths and 'x-scope-claim'", &gateway.0.groups).into()
+            );
         }
         let key = api_key(&self.namespace, &base_path);
         let old = self.entries.iter().find(|(other, _)| *other == key).map(|(_, stored)| &stored.value);

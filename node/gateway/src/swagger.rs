@@ -96,7 +96,8 @@ impl Definition {
             policy: ApiPolicy::parse(swagger).map_err(|error| error.to_string())?,
             operations: Vec::new(),
             segments: 0,
-            needs_level_3: false,
+            needs_level_3: (swagger["securityDefinitions"].as_object().into_iter().flatten())
+                .any(|(_, definition)| !definition["x-scope-claim"].is_null()),
             router: Router::default(),
             spellings: None,
         };

@@ -26,15 +26,18 @@ pub async fn route(
     path: &[&str],
     body: &mut Body,
 ) -> Result<HttpResponse, ApiError> {
-    let (entities, owned) = (&call.state.entities, call.must_own(&namespace, &namespace));
-    let parse = |name| SecretName::new(name).map_err(ApiError::bad_request);
+    let entities = &call.state.entities;
+    let owned = |name: &str| {
+        call.must_own(&namespace, format_args!("{namespace}/{name}"))?;
+        SecretName::new(name).map_err(ApiError::bad_request)
+    };
     match (call.method(), path) {
         (&Method::GET, []) => {
-            owned?;
+            call.must_own(&namespace, &namespace)?;
             Ok(respond::ok(&entities.secrets(namespace).await?))
         }
         (&Method::PUT, &[name]) if !name.is_empty() => {
-            let name = owned.and_then(|()| parse(name))?;
+            let name = owned(name)?;
             let body = body.json(&namespace, MAX_BODY).await?;
             // The parser's own message may quote the value.
             let Secret { value } =
@@ -42,7 +45,7 @@ pub async fn route(
             Ok(respond::ok(&entities.set_secret(namespace, name, &value).await?))
         }
         (&Method::DELETE, &[name]) if !name.is_empty() => {
-            let (name, force) = (owned.and_then(|()| parse(name))?, call.query.boolean("force", false)?);
+            let (name, force) = (owned(name)?, call.query.boolean("force", false)?);
             Ok(respond::ok(&entities.delete_secret(namespace, name, force).await?))
         }
         _ => Err(ApiError::no_route()),

@@ -140,7 +140,7 @@ fn a_manifest_and_an_app_get_imported_secrets() {
     user.write("shop/api/server.js", server);
     user.write("shop/reveal.js", REVERSING);
     let manifest = "packages:\n  p:\n    actions:\n      reveal: {function: reveal.js, secrets: TOKEN}\n    \
-                    apps:\n      api: {source: api, secrets: [TOKEN, EMPTY]}\n";
+                    apps:\n      api: {source: api, hosts: api, secrets: [TOKEN, EMPTY]}\n";
     user.write("shop/manifest.yaml", manifest);
     assert!(refusal(&user, &["deploy", "-p", "shop"]).contains("no secret EMPTY"));
     assert_eq!(user.json(&["package", "list"]), json!([]));

@@ -26,6 +26,8 @@ pub(super) struct TokenPolicy {
     pub issuer: Issuer,
     /// A token must be meant for one of them.
     pub audiences: Vec<String>,
+    /// The claim that holds the scopes, in place of `scope` and `scp`.
+    pub scope_claim: Option<String>,
 }
 
 /// Checks the value of an `Authorization` header, and returns the identity headers for the action.
@@ -44,15 +46,16 @@ pub(super) async fn check(
         _ => authorization,
     };
     let claims = verified_claims(issuers, policy, token).await?;
-    let scopes = scopes(&claims);
+    let scopes = scopes(&claims, policy.scope_claim.as_deref());
     if let Some(missing) = required_scopes.iter().find(|scope| !scopes.contains(&scope.as_str())) {
         let rejection = Rejection::new(403, format!("The token lacks the scope '{missing}'."));
         return Err(Rejection { challenge: Some(r#"Bearer error="insufficient_scope""#), ..rejection });
     }
     let scopes = scopes.join(" ");
     let claim = |name| claims.get(name).and_then(Value::as_str);
-    let is_email_unverified =
-        claims.get("email_verified").is_some_and(|verified| verified != true && verified != "true");
+    // Entra ID sends the second claim in place of the standard one.
+    let mut verdicts = ["email_verified", "xms_edov"].into_iter().filter_map(|name| claims.get(name));
+    let is_email_unverified = verdicts.any(|verified| verified != true && verified != "true" && verified != "1");
     let identity = [
         ("x-oidc-iss", claim("iss")),
         ("x-oidc-sub", claim("sub")),
@@ -86,7 +89,14 @@ async fn verified_claims(issuers: &Issuers, policy: &TokenPolicy, token: &str) -
     })?;
 
     let mut validation = Validation::new(algorithm);
-    validation.set_required_spec_claims(&["exp", "aud"]);
+    // Amazon Cognito's access tokens name their client and no audience.
+    match unverified.get("client_id").and_then(Value::as_str).filter(|_| !unverified.contains_key("aud")) {
+        Some(client) if policy.audiences.iter().any(|audience| audience == client) => {
+            validation.set_required_spec_claims(&["exp"]);
+        }
+        Some(_) => return Err(invalid("it has no 'aud' claim, and its 'client_id' is not an accepted audience")),
+        None => validation.set_required_spec_claims(&["exp", "aud"]),
+    }
     validation.set_audience(&policy.audiences);
     validation.validate_nbf = true;
     validation.leeway = LEEWAY_SECONDS;
@@ -111,8 +121,8 @@ fn split(token: &str) -> Option<(Object, Object)> {
 }
 
 /// Issuers use `scope` or `scp`, with a space-separated string or an array.
-fn scopes(claims: &Object) -> Vec<&str> {
-    match claims.get("scope").or_else(|| claims.get("scp")) {
+fn scopes<'a>(claims: &'a Object, claim: Option<&str>) -> Vec<&'a str> {
+    match claim.map_or_else(|| claims.get("scope").or_else(|| claims.get("scp")), |claim| claims.get(claim)) {
         Some(Value::String(scopes)) => scopes.split_ascii_whitespace().collect(),
         Some(Value::Array(scopes)) => scopes.iter().filter_map(Value::as_str).collect(),
         _ => Vec::new(),

@@ -77,6 +77,18 @@ fn only_valid_tokens_of_the_issuer_are_admitted() {
     let reply = with_token(&node, "/admin", &token(json!({ "scope": "read writer" })));
     assert_rejected(&reply, 403, "The token lacks the scope 'write'.");
 
+    // Entra ID's and Cognito's claims.
+    let unverified = with_token(&node, "/items", &token(json!({ "email": "z@example.com", "xms_edov": false })));
+    assert_eq!(unverified.expect(200)["__ow_headers"].get("x-oidc-email"), None);
+    with_token(&node, "/admin", &token(json!({ "aud": null, "client_id": "shop", "scope": "read write" }))).expect(200);
+    let mut by_role = policies(&issuer.url);
+    by_role["securityDefinitions"]["jwt"]["x-scope-claim"] = "roles".into();
+    import(&node.api(), "/roles", by_role, json!({ "/items": { "security": [{ "jwt": ["Orders.Read"] }] } }))
+        .expect(200);
+    let by_role = |changes| call(&node, "/roles/items", &[("authorization", &token(changes))]);
+    assert_eq!(by_role(json!({ "roles": ["Orders.Read"] })).expect(200)["__ow_headers"]["x-oidc-scope"], "Orders.Read");
+    assert_eq!(by_role(json!({ "scp": "Orders.Read" })).status, 403);
+
     let algorithms = "its algorithm must be RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384 or EdDSA";
     let no_key = "the issuer publishes no key with its key id and algorithm";
     for (token, cause) in [
@@ -85,6 +97,11 @@ fn only_valid_tokens_of_the_issuer_are_admitted() {
         (token(json!({ "exp": null })), "its 'exp' claim is missing or malformed"),
         (token(json!({ "aud": null })), "its 'aud' claim is missing or malformed"),
         (token(json!({ "aud": "other" })), "it is meant for another audience"),
+        (token(json!({ "aud": "other", "client_id": "shop" })), "it is meant for another audience"),
+        (
+            token(json!({ "aud": null, "client_id": "other" })),
+            "it has no 'aud' claim, and its 'client_id' is not an accepted audience",
+        ),
         (token(json!({ "iss": "other" })), &format!("its issuer is not '{}'", issuer.url)),
         (signed("p256-other", json!({ "alg": "ES256", "kid": "p256" })), "its signature is wrong"),
         (signed("p256-other", json!({ "alg": "ES256", "kid": "unknown" })), no_key),

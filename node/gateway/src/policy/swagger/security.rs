@@ -185,7 +185,7 @@ impl Definition {
         };
         // The standard fields only tell clients how to obtain a token.
         let standard = ["type", "description", "flow", "authorizationUrl", "tokenUrl", "scopes"];
-        only_fields(definition, &[&standard[..], &["x-issuer", "x-audience", "x-jwks-uri"]].concat())?;
+        only_fields(definition, &[&standard[..], &["x-issuer", "x-audience", "x-jwks-uri", "x-scope-claim"]].concat())?;
         check_url(url).map_err(|cause| format!("'x-issuer' {cause}"))?;
         if url.contains('?') {
             return Err("'x-issuer' must not have a query".to_owned());
@@ -201,8 +201,12 @@ impl Definition {
         if audiences.is_empty() {
             return Err("'x-audience' is required, or tokens issued for any other service would be accepted".to_owned());
         }
+        let scope_claim = text(definition, "x-scope-claim")?.map(str::to_owned);
+        if scope_claim.as_ref().is_some_and(|name| !(1..=MAX_NAME_BYTES).contains(&name.len())) {
+            return Err(format!("'x-scope-claim' must have 1 to {MAX_NAME_BYTES} bytes"));
+        }
         let issuer = Issuer { url: url.to_owned(), jwks_uri: jwks_uri.map(str::to_owned) };
-        Ok(Self::Token(Arc::new(TokenPolicy { issuer, audiences })))
+        Ok(Self::Token(Arc::new(TokenPolicy { issuer, audiences, scope_claim })))
     }
 }
 
