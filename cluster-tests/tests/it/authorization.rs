@@ -127,6 +127,7 @@ fn api_table() -> Vec<Row> {
         ("POST GET", "~/keys", json!({ "name": "k", "role": "viewer" }), OWNER),
         ("DELETE", "~/keys/{keyName}", none(), OWNER),
 
+        ("GET", "~/audit", none(), OWNER),
         ("GET", "~/builds", none(), OWNER),
         ("GET", "~/apis", none(), OWNER),
         ("GET", "~/apiusage", none(), OWNER),
@@ -151,6 +152,7 @@ fn admin_table(key: &str) -> Vec<Row> {
         ("GET", "/metrics", none(), ADMIN),
         ("GET", "/overview", none(), ADMIN),
         ("GET", "/token", none(), ADMIN),
+        ("GET", "/audit", none(), ADMIN),
         ("GET", "/usage", none(), ADMIN),
         ("POST", "/users/create", subject(), ADMIN),
         ("POST", "/users/get", subject(), ADMIN),
@@ -283,7 +285,7 @@ impl Callers {
 fn lowest_role(method: &str, path: &str) -> (&'static str, u16) {
     let under = |prefixes: &[&str]| prefixes.iter().any(|prefix| path.starts_with(prefix));
     match method {
-        _ if under(&["~/keys"]) => ("owner", 403),
+        _ if under(&["~/audit", "~/keys"]) => ("owner", 403),
         _ if under(&["~/dead-letters", "/api/v1/web/whisk.system/apimgmt/"]) => ("deployer", 403),
         _ if under(&["/api/v1/web/"]) && method != "OPTIONS" => ("invoker", 401),
         "POST" if under(&["~/actions/", "~/triggers/"]) => ("invoker", 403),

@@ -2,6 +2,7 @@
 //! which may run together. Tests in a module named `slow` run only in `./dev test --full`.
 
 mod apps;
+mod audit;
 mod authorization;
 mod backup;
 mod balancer;

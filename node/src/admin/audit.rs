@@ -1,4 +1,5 @@
-//! Logs one line for each admin request that changes something or reveals a secret.
+//! Logs one line for each admin request that changes something or reveals a secret, and attributes its writes
+//! in the replicated audit trail.
 
 use std::{any::Any, net::IpAddr};
 
@@ -11,6 +12,7 @@ use actix_web::{
     web::Bytes,
 };
 use serde_json::Value;
+use whisp_cluster::audit::{Actor, acting};
 use whisp_entities::auth::ADMIN_TOKEN_PREFIX;
 
 const LOG_TARGET: &str = "node::audit";
@@ -18,6 +20,8 @@ const LOG_TARGET: &str = "node::audit";
 const MAX_PARAMETERS: usize = 1024;
 /// Values with a longer run of letters and digits may hold a key, which has 64.
 const MAX_WORD: usize = 63;
+/// The only members whose text enters the trail, so that a new route cannot leak a secret into it.
+const NAMES: [&str; 6] = ["subject", "namespace", "name", "node", "domain", "host"];
 
 /// Who sent an admin request.
 #[derive(Debug, Clone)]
@@ -62,9 +66,11 @@ pub(super) async fn audit(mut request: ServiceRequest, next: Next<BoxBody>) -> R
     };
     let body = request.extract::<Bytes>().await?;
     let action = format!("{} {}", request.method(), request.path());
+    let Caller { who, from } = caller.clone();
+    let actor = Actor { namespace: None, who, key: None, from, request: format!("{action} {}", summary(&body)) };
     let mut line = Line { caller, action, parameters: parameters(&body), status: None };
     request.set_payload(Payload::from(body));
-    let response = next.call(request).await?;
+    let response = acting(Some(actor), async move { next.call(request).await }).await?;
     line.status = Some(response.status());
     Ok(response)
 }
@@ -105,6 +111,24 @@ fn parameters(body: &[u8]) -> String {
     value.to_string().chars().take(MAX_PARAMETERS).map(|c| if c.is_control() { '?' } else { c }).collect()
 }
 
+/// The names, numbers and switches of the request's JSON.
+fn summary(body: &[u8]) -> Value {
+    fn keep(name: &str, value: &mut Value) -> bool {
+        match value {
+            Value::Bool(_) | Value::Number(_) => true,
+            Value::String(text) => NAMES.contains(&name) && !looks_secret(text),
+            Value::Object(members) => {
+                members.retain(|name, member| keep(name, member));
+                true
+            }
+            Value::Null | Value::Array(_) => false,
+        }
+    }
+    let mut value = Value::Object(serde_json::from_slice(body).unwrap_or_default());
+    keep("", &mut value);
+    value
+}
+
 /// Judges values as well as names, because a key may be pasted into the wrong argument.
 fn redact(value: &mut Value) {
     match value {
@@ -131,6 +155,15 @@ mod tests {
 
     use super::*;
     use whisp_entities::auth::Credentials;
+
+    #[test]
+    fn the_trail_gets_only_names_numbers_and_switches() {
+        let key = Credentials::random().to_string();
+        let body =
+            json!({"subject": "ada", "name": key, "password": "short", "all": ["x"], "limits": {"n": 1, "on": true}});
+        assert_eq!(summary(body.to_string().as_bytes()), json!({"subject": "ada", "limits": {"n": 1, "on": true}}));
+        assert_eq!(summary(b"\"text\""), json!({}));
+    }
 
     #[test]
     fn parameters_are_one_bounded_line_without_secrets() {

@@ -20,6 +20,7 @@
 //! | `GET /cluster/finalize`, `POST /cluster/finalize` | what finalizing would change; `{}` after doing it |
 //! | `POST /limits/get` [`OfNamespace`] | [`LimitsUpdate`] |
 //! | `POST /limits/set` [`SetLimits`], `POST /limits/delete` [`OfNamespace`] | `{}` |
+//! | `GET /audit` | see `trail.rs` |
 //! | `GET /throttling`, `POST /throttling` | whether throttling is on; see `throttling.rs` |
 //! | `/admin-tokens`, `/images`, `/tls`, `/usage` | see `tokens.rs`, `images.rs`, `tls.rs` and `usage.rs` |
 //!
@@ -38,6 +39,7 @@ mod status;
 pub(crate) mod throttling;
 pub(crate) mod tls;
 pub(crate) mod tokens;
+mod trail;
 pub(crate) mod upgrade;
 mod usage;
 
@@ -221,6 +223,7 @@ fn app(
         .route("/limits/delete", post().to(delete_limits))
         .configure(purge::routes)
         .configure(throttling::routes)
+        .configure(trail::routes)
         .configure(upgrade::routes)
         .configure(usage::routes)
         .configure(tokens::routes)

@@ -13,6 +13,7 @@ mod activations;
 mod active;
 mod app_list;
 mod apps;
+mod audit;
 mod body;
 pub(crate) mod builds;
 mod collections;
@@ -68,7 +69,10 @@ use actix_web::{
 };
 use protocol::{EntityName, FullyQualifiedName, TransactionId, messages};
 use whisp_base::clock;
-use whisp_cluster::raft::{Freshness, PROPOSE_TIMEOUT};
+use whisp_cluster::{
+    audit::acting,
+    raft::{Freshness, PROPOSE_TIMEOUT},
+};
 use whisp_invoke::telemetry::{Transaction, in_transaction};
 
 pub(crate) use self::tls::{Handshakes, TlsListener};
@@ -265,7 +269,7 @@ async fn route(call: &Call, path: &[&str], body: &mut Body) -> Result<HttpRespon
     let (package, name) = match (call.method(), path) {
         (&Method::POST, &["actions", name]) if !name.is_empty() => (None, name),
         (&Method::POST, &["actions", package, name]) if !name.is_empty() => (Some(package), name),
-        _ => return Box::pin(resource(call, namespace, path, body)).await,
+        _ => return Box::pin(acting(audit::actor(call, path), resource(call, namespace, path, body))).await,
     };
     invoke::invoke(call, call.entity(namespace, package, name)?, body).await
 }
@@ -339,6 +343,7 @@ async fn resource(
         (&Method::GET, ["apilogs"]) => gateway::reports::logs(call, namespace).await,
         (_, ["apikeys" | "apisharing" | "sharedapis", ..]) => gateway::keys::route(call, namespace, path, body).await,
         (_, ["keys", rest @ ..]) => keys::route(call, namespace, rest, body).await,
+        (&Method::GET, ["audit"]) => audit::get(call, namespace).await,
         (&Method::GET, ["usage"] | ["usage", ""]) => usage::get(call, namespace).await,
         (&Method::GET, ["limits"] | ["limits", ""]) => namespaces::limits(call, namespace).await,
         (&Method::GET, ["limits", _]) => Err(ApiError::bad_request(messages::NO_INNER_LIMITS)),

@@ -11,7 +11,7 @@ use self::{
     finalize::Finalize,
     verify::Verify,
 };
-use super::CliError;
+use super::{CliError, audit::OfCluster};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -40,6 +40,8 @@ pub enum Command {
     /// and asks for confirmation. Afterwards older versions cannot open the data directories, join the cluster or
     /// restore new backups. If it is interrupted, run it again.
     Finalize(Finalize),
+    /// Show who changed what, when and from where, in all namespaces and as an operator
+    Audit(OfCluster),
 }
 
 pub fn run(command: Command) -> Result<(), CliError> {
@@ -48,5 +50,6 @@ pub fn run(command: Command) -> Result<(), CliError> {
         Command::Restore(command) => command.run(),
         Command::Verify(command) => command.run(),
         Command::Finalize(command) => command.run(),
+        Command::Audit(command) => command.run(),
     }
 }

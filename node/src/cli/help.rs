@@ -36,6 +36,7 @@ const CLIENT_GROUPS: [(&str, &[&str]); 2] = [
             "list",
             "namespace",
             "key",
+            "audit",
             "property",
         ],
     ),

@@ -6,6 +6,7 @@
 //! namespaces use those of `wsk`.
 
 mod admin_token;
+mod audit;
 mod auto_address;
 mod client;
 mod cluster;
@@ -79,6 +80,8 @@ enum Command {
     /// Give people and programs their own keys, with a role and a lifetime
     #[command(subcommand)]
     Key(Box<whisp_client::commands::key::Command>),
+    /// Show who changed what in the namespace, when and from where
+    Audit(Box<audit::OfNamespace>),
     #[command(flatten)]
     Client(Box<whisp_client::Command>),
     /// Run a node until it is stopped by Ctrl-C or SIGTERM
@@ -214,6 +217,11 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         }
         Command::Key(command) => {
             let Err(error) = whisp_client::commands::key::run(*command) else { return ExitCode::SUCCESS };
+            error.report();
+            return error.exit_code().into();
+        }
+        Command::Audit(command) => {
+            let Err(error) = command.run() else { return ExitCode::SUCCESS };
             error.report();
             return error.exit_code().into();
         }

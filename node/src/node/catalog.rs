@@ -5,9 +5,12 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use protocol::EntityName;
 use serde_json::{Map, Value};
+use whisp_base::clock;
 use whisp_catalog::{Catalog, CatalogConfig, Deleted, FeedLifecycle};
+use whisp_cluster::audit::{Actor, acting};
 use whisp_containers::backend::Backend;
 use whisp_egress::Egress;
+use whisp_entities::auth::Authenticator;
 use whisp_feeds::Feeds;
 
 use super::Shared;
@@ -27,20 +30,38 @@ pub(super) fn wrap(
     (Arc::clone(&catalog), catalog)
 }
 
-pub(super) async fn start(shared: &Shared<'_>, catalog: Arc<Catalog>, feeds: &Feeds) {
-    catalog.serve_feeds(Arc::new(Lifecycle(feeds.clone())));
+pub(super) async fn start(shared: &Shared<'_>, catalog: Arc<Catalog>, feeds: &Feeds, keys: &Arc<Authenticator>) {
+    catalog.serve_feeds(Arc::new(Lifecycle { feeds: feeds.clone(), keys: Arc::clone(keys) }));
     if shared.config.catalog.install {
         let deleted = if shared.config.catalog.restore { Deleted::Restore } else { Deleted::Keep };
         whisp_catalog::install(shared.groups, deleted, shared.work).await;
     }
 }
 
-struct Lifecycle(Feeds);
+struct Lifecycle {
+    feeds: Feeds,
+    keys: Arc<Authenticator>,
+}
+
+impl Lifecycle {
+    /// An invocation has no client address, and names its caller only by the argument `authKey`, which is optional.
+    fn actor(&self, action: &str, namespace: &EntityName, parameters: &Map<String, Value>) -> Actor {
+        let text = |name| parameters.get(name).and_then(Value::as_str).unwrap_or_default();
+        let (from, request) = ("invocation".to_owned(), format!("{} {action}", text("lifecycleEvent")));
+        let caller =
+            text("authKey").split_once(':').and_then(|(uuid, key)| self.keys.verify(uuid, key, clock::unix_ms()).ok());
+        match caller.filter(|caller| caller.identity.namespace == *namespace) {
+            Some(caller) => self.keys.actor(&caller.identity, from, request),
+            None => Actor { namespace: Some(namespace.clone()), who: "unknown".to_owned(), key: None, from, request },
+        }
+    }
+}
 
 #[async_trait]
 impl FeedLifecycle for Lifecycle {
     async fn handle(&self, action: &str, namespace: &EntityName, parameters: &Map<String, Value>) -> Value {
-        let (Ok(result) | Err(result)) = self.0.lifecycle(action, namespace, parameters).await;
+        let actor = self.actor(action, namespace, parameters);
+        let (Ok(result) | Err(result)) = acting(Some(actor), self.feeds.lifecycle(action, namespace, parameters)).await;
         result
     }
 }

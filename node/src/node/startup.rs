@@ -194,7 +194,7 @@ impl Node {
             work: work.handle(),
         };
         let feeds = feeds::start(&shared, &mut registry);
-        catalog::start(&shared, catalog, &feeds).await;
+        catalog::start(&shared, catalog, &feeds, &keys).await;
         let gateway = gateway::start(&shared, gateway::host_names(&shared, api_addr, tls.as_ref()), &mut registry);
         // Clients' connections may take half of the file descriptors, and the store needs some too.
         let app_connections = usize::try_from(api::descriptors() / 8 * 3).unwrap_or(usize::MAX);

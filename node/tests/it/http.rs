@@ -80,6 +80,7 @@ pub const ROUTES: &[(&str, &str, bool)] = &[
     ("GET", "keys", true),
     ("POST", "keys", true),
     ("DELETE", "keys/k", true),
+    ("GET", "audit", true),
     ("GET", "builds", true),
     ("GET", "apis", true),
     ("GET", "apiusage", true),

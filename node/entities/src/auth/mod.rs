@@ -7,6 +7,7 @@
 //! - `RoleKeys`: the commands of `whisp key`.
 //! - `AdminTokens`: the tokens of remote administration.
 
+mod actor;
 mod admin_tokens;
 mod authenticate;
 mod credentials;

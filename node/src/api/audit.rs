@@ -1,0 +1,28 @@
+//! `GET …/audit`, and the attribution of the other routes' changes.
+
+use actix_web::{HttpResponse, http::Method};
+use protocol::EntityName;
+use whisp_cluster::audit::{Actor, AuditError, DEFAULT_PAGE, MAX_PAGE, Trails};
+
+use super::{error::ApiError, extract::Call, proxies::client_address, respond};
+
+/// `None` for requests that change nothing. `path` follows the namespace.
+pub(super) fn actor(call: &Call, path: &[&str]) -> Option<Actor> {
+    if matches!((call.method(), path), (&Method::GET, _) | (&Method::POST, ["triggers", ..])) {
+        return None;
+    }
+    let request = format!("{} {}", call.method(), path.join("/"));
+    Some(call.state.keys.actor(&call.caller, client_address(call.request()).to_string(), request))
+}
+
+/// `?limit=&before=`: 200 · 400 invalid, or below feature level 3 · 403 · 503.
+pub(super) async fn get(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
+    call.must_own(&namespace, &namespace)?;
+    let limit = call.query.parsed("limit", &format!("1 to {MAX_PAGE}"))?.unwrap_or(DEFAULT_PAGE);
+    let before = call.query.parsed_unless_absent("before", "the id of an entry")?;
+    match call.state.groups.audit_trail(Trails::Of(namespace), before, limit).await {
+        Ok(entries) => Ok(respond::ok(&entries)),
+        Err(AuditError::Failed(error)) => Err(error.into()),
+        Err(error @ (AuditError::Limit | AuditError::NotFinalized(_))) => Err(ApiError::bad_request(error.to_string())),
+    }
+}
