@@ -31,6 +31,8 @@ fn populate(node: &TestNode, name: &str) -> Api {
         let annotations = Some(json!([{ "key": annotation, "value": value }]));
         api.put_action(action, "nodejs:20", "echo", ActionOptions { annotations, ..ActionOptions::default() });
     };
+    api.put("/secrets/TOKEN", &json!({ "value": "hunter2" })).expect(200);
+    api.post("/keys", &json!({ "name": "ci", "role": "deployer" })).expect(200);
     api.put("/packages/tools", &json!({})).expect(200);
     (0..2).for_each(|_| put("tools/kept", "keep-versions", json!(3)));
     put("page", "web-export", json!(true));
@@ -49,7 +51,7 @@ fn populate(node: &TestNode, name: &str) -> Api {
 
 /// What a user sees of the namespace.
 fn contents(api: &Api) -> Vec<Value> {
-    let paths = ["actions", "packages", "triggers", "rules", "dead-letters", "hosts"];
+    let paths = ["actions", "packages", "triggers", "rules", "dead-letters", "hosts", "secrets", "keys"];
     paths.map(|path| api.get(&format!("/{path}")).expect(200)).into()
 }
 
@@ -83,14 +85,20 @@ fn a_purge_removes_one_namespace_and_a_reused_name_is_warned() {
     refused("alice", "still has a user");
     node.command(&["user", "delete", "alice"]);
 
-    let inventory = "106 actions, 1 dead letter, 1 earlier version, 1 host label, 1 limit setting, 1 package, \
-                     1 rule, 1 trigger, 1 unfinished activation";
+    let inventory = "1 dead letter, 1 earlier version, 1 host label, 1 limit setting, 1 package, \
+                     1 rule, 1 secret, 1 team setting, 1 trigger, 1 unfinished activation";
     assert!(plan(&node, "alice").contains(inventory), "{}", plan(&node, "alice"));
 
     let (code, created, warnings) = run(&node, &["user", "create", "alice", "--json"]);
     let members = serde_json::from_str::<Value>(&created).unwrap().as_object().unwrap().len();
     assert_eq!((code, members), (0, 2), "{created}");
-    for part in [inventory, "`whisp user purge alice`", "activation records: deleted within 8 days", "usage totals"] {
+    for part in [
+        "106 actions",
+        inventory,
+        "`whisp user purge alice`",
+        "activation records: deleted within 8 days",
+        "usage totals",
+    ] {
         assert!(warnings.contains(part), "{part:?} is not in {warnings}");
     }
     assert_eq!(run(&node, &["user", "create", "colleague", "-n", "alice"]).2, "", "the namespace is in use");
@@ -116,5 +124,5 @@ fn a_purge_removes_one_namespace_and_a_reused_name_is_warned() {
     assert!(node.command(&["domain", "list"]).contains("alice2.test"));
     node.command(&["user", "delete", "alice2"]);
     let plan = plan(&node, "alice2");
-    assert!(plan.contains(&inventory.replace("106", "5")), "{plan}");
+    assert!(plan.contains(": 5 actions") && plan.contains(inventory), "{plan}");
 }

@@ -33,8 +33,12 @@ pub(super) const COLLECTIONS: [(Collection, &str); 4] = [
 ];
 
 /// Tables whose keys begin with `{namespace}/`, and whose documents nothing else refers to.
-pub(super) const PLAIN_TABLES: [(Table, &str); 3] =
-    [(Table::ROLE_KEYS, "role_keys"), (Table::KEY_USES, "key_use_records"), (Table::SECRETS, "secrets")];
+pub(super) const PLAIN_TABLES: [(Table, &str); 4] = [
+    (Table::ROLE_KEYS, "role_keys"),
+    (Table::KEY_USES, "key_use_records"),
+    (Table::SECRETS, "secrets"),
+    (Table::AUDIT, "audit_records"),
+];
 
 /// Tables with such keys whose documents go with an entity, or through the gateway.
 const DEPENDENT_TABLES: [(Table, &str); 3] =
@@ -95,10 +99,13 @@ pub(super) async fn read<T: Send + 'static>(
 
 impl Survey {
     fn read(meta: &MetaReader, namespace: &EntityName) -> Result<Self, EntityError> {
+        let prefix = format!("{namespace}/");
+        // What the namespace's role keys share.
+        let team = MetaKey::Document(Table::ROLE_KEYS, prefix.clone());
         let count = |table| {
             let mut count = 0;
-            let visited = meta.visit_documents(table, &format!("{namespace}/"), &mut |_, _| {
-                count += 1;
+            let visited = meta.visit_documents(table, &prefix, &mut |key, _| {
+                count += u64::from(MetaKey::Document(table, key) != team);
                 ControlFlow::Continue(())
             });
             visited.map(|()| count)
@@ -114,6 +121,7 @@ impl Survey {
         for (key, kind) in settings(namespace) {
             survey.removable(kind, meta.get(&key)?.is_some().into());
         }
+        survey.removable("team_settings", meta.get(&team)?.is_some().into());
         let expires = "being released at the source, which is retried for up to 7 days";
         survey.kept("deleted_feeds", Some(count(Table::FEED_RELEASES)?), expires.to_owned());
         Ok(survey)
