@@ -33,7 +33,7 @@ fn calls_wait_for_one_queued_job_of_a_namespace_that_fills_the_queue() {
     let put = |api: &Api, name: &str| {
         api.put_action(name, "nodejs:20", "echo", ActionOptions { memory_mb: Some(512), ..ActionOptions::default() });
     };
-    let [busy, queued, blocking] = ["busy", "queued", "blocking"].map(|namespace| {
+    let [loaded, queued, blocking] = ["loaded", "queued", "blocking"].map(|namespace| {
         let api = Api::new(node.address(), &node.create_user(namespace));
         put(&api, "job");
         api
@@ -47,14 +47,14 @@ fn calls_wait_for_one_queued_job_of_a_namespace_that_fills_the_queue() {
         });
     };
 
-    let running = busy.fire("job", &job);
+    let running = loaded.fire("job", &job);
     wait::until(TIMEOUT, "the first job to start", || started.exists());
     let mut backlog = Vec::new();
     for action in (0..15).map(|number| format!("job-{number}")) {
-        put(&busy, &action);
-        backlog.extend([(); 2].map(|()| busy.fire(&action, &job)));
+        put(&loaded, &action);
+        backlog.extend([(); 2].map(|()| loaded.fire(&action, &job)));
     }
-    await_waiters("busy", 10);
+    await_waiters("loaded", 10);
     let accepted = queued.fire("job", &job);
     await_waiters("queued", 1);
     let answered = thread::scope(|scope| {
@@ -66,7 +66,7 @@ fn calls_wait_for_one_queued_job_of_a_namespace_that_fills_the_queue() {
 
     // The displaced jobs run, too.
     for id in &backlog {
-        assert_eq!(busy.record(id, TIMEOUT)["response"]["success"], true);
+        assert_eq!(loaded.record(id, TIMEOUT)["response"]["success"], true);
     }
     let order = fs::read_to_string(&started).expect("jobs have started");
     let position = |id: &str| order.lines().position(|line| line == id);
