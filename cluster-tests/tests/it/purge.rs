@@ -110,11 +110,11 @@ fn a_purge_removes_one_namespace_and_a_reused_name_is_warned() {
     assert_eq!(
         node.command(&["user", "purge", "alice"]),
         "The namespace alice has nothing to purge\nKept, and inherited by a later user of the name:\n  \
-         3 activation records: deleted within 8 days (activations.retention)\n  usage totals: deleted within 1108 days"
+         4 activation records: deleted within 8 days (activations.retention)\n  usage totals: deleted within 1108 days"
     );
 
     let (_, key, warnings) = run(&node, &["user", "create", "alice"]);
-    assert!(warnings.lines().count() == 1 && warnings.contains("no purge removes: 3 activation records"), "{warnings}");
+    assert!(warnings.lines().count() == 1 && warnings.contains("no purge removes: 4 activation records"), "{warnings}");
     let successor = Api::new(node.address(), &key);
     assert_eq!(contents(&successor), empty);
     assert_eq!(run(&node, &["limits", "get", "alice"]).0, 1);

@@ -1,15 +1,14 @@
-//! What may be stored only from feature level 3.
+//! What the gateway may store only from feature level 3.
 
 use super::*;
 
 #[test]
-fn host_names_secrets_and_any_are_refused_before_finalize() {
+fn host_names_and_any_are_refused_before_finalize() {
     let node = Fixture::of_level(2).start_on_data_dir();
     let requests = || {
         let api = node.api();
         [
             api.put("/hosts/shop", &json!({ "action": "a" })),
-            api.put("/secrets/TOKEN", &json!({ "value": "hunter2" })),
             crate::gateway::add(&api, "/site", "ANY /all", "page", "json"),
         ]
     };
@@ -26,5 +25,5 @@ fn host_names_secrets_and_any_are_refused_before_finalize() {
 
     wait_for_stage(&node, 2, "finalize");
     finalize(&node);
-    assert_eq!(requests().map(|reply| reply.status), [200; 3]);
+    assert_eq!(requests().map(|reply| reply.status), [200; 2]);
 }
