@@ -50,6 +50,10 @@ fn changes_are_attributed_without_their_values() {
             "user:tester ci 127.0.0.1 PUT secrets/DB: set secret tester/DB",
             "user:tester ci 127.0.0.1 PUT packages/p: set package tester/p",
             "user:tester ci 127.0.0.1 PUT triggers/hook: set trigger tester/hook",
+            "user:tester ci 127.0.0.1 PUT actions/feed-handler: set action tester/feed-handler",
+            "user:tester ci 127.0.0.1 PUT rules/hook-rule: set trigger tester/hook, set rule tester/hook-rule",
+            // Its first write only reserves the feed's release.
+            "user:tester ci invocation CREATE webhook/receive: ",
             "user:tester ci invocation CREATE webhook/receive: set feed tester/hook",
             "user:tester ci 127.0.0.1 DELETE packages/p: delete entity tester/p",
             "user:tester - 127.0.0.1 DELETE keys/ci: delete key tester/ci",
@@ -83,4 +87,7 @@ fn changes_are_attributed_without_their_values() {
 
     node.command(&["user", "delete", "tester2"]);
     assert_eq!(lines(&as_operator(&["tester2"])).len(), 1);
+    node.command(&["user", "purge", "tester2", "--yes"]);
+    assert_eq!([as_operator(&["tester2"]), as_operator(&["tester"])], [json!([]), trail]);
+    assert!(lines(&as_operator(&["--limit", "1"]))[0].contains("/users/purge"));
 }
