@@ -49,6 +49,7 @@ fn changes_are_attributed_without_their_values() {
             "user:tester ci 127.0.0.1 PUT actions/page: set action tester/page",
             "user:tester ci 127.0.0.1 PUT secrets/DB: set secret tester/DB",
             "user:tester ci 127.0.0.1 PUT packages/p: set package tester/p",
+            "user:tester ci 127.0.0.1 POST apimgmt/createApi: set API tester/site",
             "user:tester ci 127.0.0.1 PUT triggers/hook: set trigger tester/hook",
             "user:tester ci 127.0.0.1 PUT actions/feed-handler: set action tester/feed-handler",
             "user:tester ci 127.0.0.1 PUT rules/hook-rule: set trigger tester/hook, set rule tester/hook-rule",

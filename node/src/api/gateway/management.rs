@@ -11,6 +11,7 @@ use actix_web::{
 };
 use protocol::{ByteSize, ErrorCode, identity::Identity, json::ObjectWriter};
 use serde_json::{Map, Value, json};
+use whisp_cluster::audit::acting;
 use whisp_entities::auth::{AuthError, Refusal, Role};
 use whisp_gateway::{Creation, Exported, Gateway, GatewayError, MAX_SWAGGER_BYTES, Removal, check_complexity};
 
@@ -135,10 +136,17 @@ async fn run(call: &GatewayCall<'_>, action: Action, body: &mut Body) -> Result<
     let limit = if action == Action::Create { MAX_CREATE_BODY } else { MAX_OTHER_BODY };
     body.check_declared(limit)?;
     let received = body.json(&caller.namespace, limit).await?;
+    let actor = |name: &str| {
+        let described = format!("{} apimgmt/{name}", request.method());
+        Some(state.keys.actor(&caller, client_address(request).to_string(), described))
+    };
     match action {
-        Action::Create => create(call, &caller, received).await,
+        Action::Create => acting(actor("createApi"), create(call, &caller, received)).await,
         Action::Get => get(call, &caller, Arguments::parse(call, received).await?, body).await,
-        Action::Delete => delete(call.gateway, &caller, &Arguments::parse(call, received).await?).await,
+        Action::Delete => {
+            let arguments = Arguments::parse(call, received).await?;
+            acting(actor("deleteApi"), delete(call.gateway, &caller, &arguments)).await
+        }
     }
 }
 
