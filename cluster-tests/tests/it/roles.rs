@@ -84,6 +84,8 @@ fn a_lower_role_sees_no_values_and_gains_no_higher_key() {
         }
     }
     assert_eq!(viewer.get("/actions/p/a").expect(200)["parameters"], pairs(&json!({ "password": "(hidden)" })));
+    let refusal = ClientCommand::with_key(&node, &keys[0]).fails(147, &["export", "exported"]);
+    assert!(refusal.contains("needs the role 'deployer'"), "{refusal}");
 
     // Expiry and revocation.
     let brief = whisp.ok(&["key", "create", "brief", "--role", "owner", "--expires-in", "1ms"]);

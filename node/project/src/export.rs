@@ -204,7 +204,20 @@ impl Exporter<'_> {
             let binding = if kind == EntityKind::Package { ", or is a binding whose package is gone" } else { "" };
             self.omit(kind, name, &format!("it cannot be read{binding}"));
         }
+        stored.iter().try_for_each(|stored| self.check_not_hidden(stored))?;
         Ok(stored)
+    }
+
+    /// Deploying the placeholders that a key below deployer sees would overwrite the real values.
+    fn check_not_hidden(&self, stored: &Stored) -> Result<(), Error> {
+        if stored.parameters.iter().chain(&stored.annotations).any(|entry| entry.json() == "(hidden)") {
+            // The text may be a real value. This route needs the same role as values do.
+            let probe = whisp_client::Route::new(["namespaces", "_", "dead-letters"]).query("count", true);
+            if let Some(refusal) = self.host.client.get(&probe).err().filter(|error| error.status() == Some(403)) {
+                return Err(refusal.context("cannot export the values of parameters").into());
+            }
+        }
+        Ok(())
     }
 
     fn omit(&mut self, kind: EntityKind, name: &str, reason: &str) {
