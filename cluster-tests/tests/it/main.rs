@@ -48,6 +48,7 @@ mod prometheus;
 mod public_url;
 mod purge;
 mod quiescence;
+mod quotas;
 mod real_functions;
 mod records;
 mod remote_admin;

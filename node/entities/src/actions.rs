@@ -213,6 +213,8 @@ impl Entities {
         code: &Bytes,
         mut txn: MetaTxn,
     ) -> Result<Result<Revision, u32>, EntityError> {
+        // Code that the quota refuses must not reach the disk.
+        drop(self.check_quota(&txn).await?);
         let own_conditions = txn.conditions.len();
         for _ in 0..TRIES {
             let Some(voters) = self.0.blobs.store(named.sha256, code.clone()).await? else {

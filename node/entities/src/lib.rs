@@ -10,6 +10,7 @@
 //! - `arguments`, `encryption`: parameter merging and encryption at rest.
 //! - `secrets`: write-only values, and the actions that get them.
 //! - `cache`, `limits`: the read cache and effective namespace limits.
+//! - `quotas`: how much a namespace may store.
 //! - `lists`: pagination.
 //! - `stored_kinds`: the kinds that actions may have, and do have.
 //! - `collect`: garbage collection of code blobs.
@@ -26,6 +27,8 @@ pub mod encryption;
 mod limits;
 mod lists;
 pub mod packages;
+#[doc(hidden)]
+pub mod quotas;
 mod reach;
 mod references;
 pub mod resolve;
@@ -147,6 +150,7 @@ struct Inner {
     data_key: Option<DataKey>,
     kept_versions: u8,
     members: Members,
+    quota_turns: quotas::Turns,
     /// The last scan, with the value of `entity_changes` before it.
     stored_kinds: Mutex<Option<(u64, Arc<StoredKinds>)>>,
 }
@@ -176,6 +180,7 @@ impl Entities {
         Self(Arc::new(Inner {
             meta: groups.store().meta(),
             stored_kinds: Mutex::default(),
+            quota_turns: Default::default(),
             groups,
             caches,
             kinds,
@@ -215,6 +220,10 @@ impl Entities {
             DiskUse::Shrinks if !self.0.groups.store().space().is_full() || is_small() => {}
             DiskUse::Shrinks | DiskUse::Grows => self.check_disk_space()?,
         }
+        let _turn = match disk_use {
+            DiskUse::Grows => self.check_quota(&txn).await?,
+            DiskUse::Shrinks => None,
+        };
         match self.0.groups.propose_meta(MetaCommand::Write(txn)).await? {
             MetaReply::Written { revision } => Ok(Ok(revision)),
             MetaReply::ConditionFailed { index } => Ok(Err(index)),

@@ -21,6 +21,7 @@
 //! | `POST /limits/get` [`OfNamespace`] | [`LimitsUpdate`] |
 //! | `POST /limits/set` [`SetLimits`], `POST /limits/delete` [`OfNamespace`] | `{}` |
 //! | `GET /audit` | see `trail.rs` |
+//! | `/quotas` | see `quotas.rs` |
 //! | `GET /throttling`, `POST /throttling` | whether throttling is on; see `throttling.rs` |
 //! | `/admin-tokens`, `/images`, `/tls`, `/usage` | see `tokens.rs`, `images.rs`, `tls.rs` and `usage.rs` |
 //!
@@ -33,6 +34,7 @@ pub(crate) mod images;
 mod nodes;
 mod overview;
 pub(crate) mod purge;
+pub(crate) mod quotas;
 pub(crate) mod remote;
 mod socket;
 mod status;
@@ -222,6 +224,7 @@ fn app(
         .route("/limits/set", post().to(set_limits))
         .route("/limits/delete", post().to(delete_limits))
         .configure(purge::routes)
+        .configure(quotas::routes)
         .configure(throttling::routes)
         .configure(trail::routes)
         .configure(upgrade::routes)

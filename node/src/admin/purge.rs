@@ -48,7 +48,7 @@ async fn purge(admin: Data<AdminState>, caller: ReqData<Caller>, request: Json<O
 }
 
 async fn purgeable(admin: &AdminState, name: &str) -> Result<EntityName, AdminError> {
-    let namespace = parse(name)?;
+    let namespace = parse_namespace(name)?;
     if namespace.as_str() == SYSTEM_NAMESPACE {
         return Err(AdminError::refused(format!(
             "{SYSTEM_NAMESPACE} holds the built-in packages and cannot be purged"
@@ -58,7 +58,7 @@ async fn purgeable(admin: &AdminState, name: &str) -> Result<EntityName, AdminEr
     Ok(namespace)
 }
 
-fn parse(name: &str) -> Result<EntityName, UserError> {
+pub(super) fn parse_namespace(name: &str) -> Result<EntityName, UserError> {
     let parsed = EntityName::new(name.trim());
     parsed
         .and_then(|name| if name.is_placeholder() { Err(NameError::Illegal) } else { Ok(name) })
@@ -79,7 +79,7 @@ async fn require_no_user(admin: &AdminState, namespace: &EntityName) -> Result<(
 /// The warnings for `new`, which is not created yet. A failure is a warning too, so that it cannot prevent the creation.
 pub(super) async fn inheritance_warnings(admin: &AdminState, new: &NewUser) -> Vec<String> {
     // The creation reports an illegal name.
-    let Ok(namespace) = parse(new.namespace.as_deref().unwrap_or(&new.subject)) else { return Vec::new() };
+    let Ok(namespace) = parse_namespace(new.namespace.as_deref().unwrap_or(&new.subject)) else { return Vec::new() };
     let unchecked = |cause: &dyn std::fmt::Display| {
         format!("failed to check all that the namespace {namespace} may inherit from an earlier user: {cause}")
     };

@@ -1,4 +1,6 @@
-//! `whisp limits`: mirrors the commands and output of OpenWhisk's `wskadmin limits`, and adds `enforce`.
+//! `whisp limits`: mirrors the commands and output of OpenWhisk's `wskadmin limits`, and adds `enforce` and `quota`.
+
+mod quota;
 
 use clap::{Subcommand, ValueEnum};
 use serde_json::json;
@@ -28,6 +30,8 @@ pub enum Command {
         #[command(flatten)]
         target: Target,
     },
+    /// Set, remove or show how many entities and bytes a namespace may store
+    Quota(quota::Quota),
     /// Turn enforcement of the system-wide rate limits on or off for the cluster, or show its state
     Enforce {
         /// The new state; rates set with `whisp limits set` hold in either
@@ -148,6 +152,7 @@ pub fn run(command: Command) -> Result<(), CliError> {
             let _: Done = client::post(&target, "/limits/delete", &OfNamespace { namespace })?;
             print(&target, "Limits deleted", &json)
         }
+        Command::Quota(quota) => quota.run(),
         Command::Enforce { state, target } => {
             let now: Throttling = match state {
                 Some(state) => client::post(&target, throttling::PATH, &Enforce { on: state == Switch::On })?,

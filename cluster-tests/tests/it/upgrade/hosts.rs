@@ -22,6 +22,8 @@ fn host_names_and_any_are_refused_before_finalize() {
     node.command(&["domain", "revoke", "shop.localhost"]);
     node.command(&["user", "delete", "other"]);
     assert_eq!(node.command(&["user", "purge", "other", "--yes"]), "Purged other: 1 trigger");
+    let quota = node.try_command(&["limits", "quota", "other", "--entities", "1"]);
+    assert!(String::from_utf8_lossy(&quota.stderr).contains("need feature level 3"), "{quota:?}");
 
     wait_for_stage(&node, 2, "finalize");
     finalize(&node);

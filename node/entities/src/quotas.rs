@@ -1,0 +1,107 @@
+//! Quotas: how many entities a namespace may have, and how many bytes they may take. There is none by default.
+//!
+//! This file stores them. `measure` says what a namespace uses, and `enforce` refuses writes.
+
+mod enforce;
+mod measure;
+
+use protocol::{
+    EntityName, Revision, codec,
+    document::{Document, Table},
+    level::FeatureLevel,
+    messages,
+};
+use raft_store::StoreError;
+use serde::{Deserialize, Serialize};
+use whisp_base::task;
+use whisp_cluster::raft::{Groups, PROPOSE_TIMEOUT};
+
+pub(crate) use self::enforce::Turns;
+pub use self::measure::Used;
+use crate::{EntityError, Source};
+
+/// Maximum attempts of a conflicting change of a quota.
+const ATTEMPTS: usize = 8;
+
+/// Stored under the namespace's name. `None` is unlimited.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Quota {
+    pub entities: Option<u64>,
+    pub bytes: Option<u64>,
+}
+
+impl Document for Quota {
+    const TABLE: Table = Table::QUOTAS;
+}
+
+/// The quota of `namespace`, and what it uses.
+pub async fn get(groups: &Groups, namespace: &EntityName) -> Result<(Quota, Used), EntityError> {
+    groups.up_to_date(PROPOSE_TIMEOUT).await?;
+    let (meta, namespace) = (groups.store().meta(), namespace.clone());
+    blocking(move || {
+        let quota = read(&meta, &namespace)?.map(|(_, quota)| quota).unwrap_or_default();
+        let used = Used { entities: measure::entities(&meta, &namespace)?, bytes: measure::bytes(&meta, &namespace)? };
+        Ok((quota, used))
+    })
+    .await
+}
+
+/// Sets the parts that `update` names and keeps the others. The namespace need not exist yet, and may use more already.
+pub async fn set(groups: &Groups, namespace: &EntityName, update: Quota) -> Result<(), EntityError> {
+    for _ in 0..ATTEMPTS {
+        groups.up_to_date(PROPOSE_TIMEOUT).await?;
+        check_level(groups)?;
+        let (meta, owned) = (groups.store().meta(), namespace.clone());
+        let (revision, old) = blocking(move || read(&meta, &owned)).await?.unzip();
+        let old = old.unwrap_or_default();
+        let new = Quota { entities: update.entities.or(old.entities), bytes: update.bytes.or(old.bytes) };
+        let key = namespace.as_str();
+        if groups.write_if(vec![Quota::unchanged(key, revision)], vec![new.put(key)]).await?.is_some() {
+            return Ok(());
+        }
+    }
+    Err(EntityError::conflict(messages::CONCURRENT_MODIFICATION))
+}
+
+/// Also succeeds if there is none.
+pub async fn delete(groups: &Groups, namespace: &EntityName) -> Result<(), EntityError> {
+    groups.up_to_date(PROPOSE_TIMEOUT).await?;
+    if groups.has_level(FeatureLevel::APPLICATIONS) {
+        groups.write_if(Vec::new(), vec![Quota::delete(namespace.as_str())]).await?;
+    }
+    Ok(())
+}
+
+fn check_level(groups: &Groups) -> Result<(), EntityError> {
+    let (needed, level) = (FeatureLevel::APPLICATIONS, groups.feature_level());
+    if groups.has_level(needed) {
+        return Ok(());
+    }
+    Err(EntityError::bad_request(format!(
+        "Quotas need feature level {needed}, but the cluster is at level {level}. Upgrade every node, then run `whisp \
+         cluster finalize`."
+    )))
+}
+
+fn read(source: &impl Source, namespace: &EntityName) -> Result<Option<(Revision, Quota)>, EntityError> {
+    let Some(stored) = source.stored(&Quota::meta_key(namespace.as_str()))? else { return Ok(None) };
+    let corrupted = |error| EntityError::Corrupted(format!("quota of {namespace}: {error}"));
+    Ok(Some((stored.revision, codec::decode(&stored.value).map_err(corrupted)?)))
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, EntityError> + Send + 'static,
+) -> Result<T, EntityError> {
+    task::blocking(work).await.map_err(|error| StoreError::Failed(format!("read task failed: {error}")))?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_bytes_are_frozen() {
+        let quota = Quota { entities: Some(2), bytes: None };
+        assert_eq!(hex::encode(codec::encode(&quota)), "0101020000000000000000");
+    }
+}

@@ -1,0 +1,61 @@
+//! The quotas of namespaces.
+//!
+//! | request | response |
+//! | --- | --- |
+//! | `GET /quotas?namespace=NAME` | [`QuotaReport`] |
+//! | `POST /quotas/set` [`SetQuota`], `POST /quotas/delete` [`OfNamespace`] | [`QuotaReport`], after the change |
+
+use actix_web::web::{Data, Json, Query, ServiceConfig, get, post};
+use protocol::EntityName;
+use serde::{Deserialize, Serialize};
+use whisp_entities::quotas::{self, Quota, Used};
+
+use super::{AdminState, Answer, OfNamespace, error::AdminError, purge::parse_namespace};
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct QuotaReport {
+    pub namespace: EntityName,
+    pub quota: Quota,
+    pub used: Used,
+}
+
+/// What is `None` stays unchanged.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct SetQuota {
+    pub namespace: String,
+    pub entities: Option<u64>,
+    pub bytes: Option<u64>,
+}
+
+pub(super) fn routes(config: &mut ServiceConfig) {
+    config
+        .route("/quotas", get().to(show))
+        .route("/quotas/set", post().to(set))
+        .route("/quotas/delete", post().to(delete));
+}
+
+async fn show(admin: Data<AdminState>, request: Query<OfNamespace>) -> Answer<QuotaReport> {
+    report(&admin, parse_namespace(&request.namespace)?).await
+}
+
+async fn set(admin: Data<AdminState>, request: Json<SetQuota>) -> Answer<QuotaReport> {
+    let namespace = parse_namespace(&request.namespace)?;
+    let update = Quota { entities: request.entities, bytes: request.bytes };
+    if update == Quota::default() {
+        return Err(AdminError::refused("no quota is given: set `entities`, `bytes` or both".to_owned()));
+    }
+    quotas::set(&admin.nodes.groups, &namespace, update).await?;
+    report(&admin, namespace).await
+}
+
+async fn delete(admin: Data<AdminState>, request: Json<OfNamespace>) -> Answer<QuotaReport> {
+    let namespace = parse_namespace(&request.namespace)?;
+    quotas::delete(&admin.nodes.groups, &namespace).await?;
+    report(&admin, namespace).await
+}
+
+async fn report(admin: &AdminState, namespace: EntityName) -> Answer<QuotaReport> {
+    let (quota, used) = quotas::get(&admin.nodes.groups, &namespace).await?;
+    Ok(Json(QuotaReport { namespace, quota, used }))
+}
