@@ -5,15 +5,16 @@
 /** @returns {(flags: string) => void} */
 function findSetter() {
     // The deprecated binding comes first, because `require('v8')` would compile some twenty modules without the cache.
-    const wasSilent = process.noDeprecation;
-    if (!wasSilent) process.noDeprecation = true;
+    const internal = /** @type {any} */ (process);
+    const wasSilent = internal.noDeprecation;
+    if (!wasSilent) internal.noDeprecation = true;
     try {
-        return /** @type {any} */ (process).binding('v8').setFlagsFromString ?? require('node:v8').setFlagsFromString;
+        return internal.binding('v8').setFlagsFromString ?? require('node:v8').setFlagsFromString;
     } catch {
         // This version has no such binding.
         return require('node:v8').setFlagsFromString;
     } finally {
-        if (!wasSilent) Reflect.deleteProperty(process, 'noDeprecation');
+        if (!wasSilent) delete internal.noDeprecation;
     }
 }
 

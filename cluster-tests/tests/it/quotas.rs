@@ -13,7 +13,8 @@ use serde_json::{Value, json};
 const LARGE: usize = 100_000;
 
 fn put(api: &Api, name: &str, letter: &str, size: usize, kept_versions: u8) -> Reply {
-    let exec = json!({ "kind": "nodejs:20", "code": letter.repeat(size) });
+    // Letters alone would be decoded as base64.
+    let exec = json!({ "kind": "nodejs:20", "code": format!("#{}", letter.repeat(size - 1)) });
     let body = json!({ "exec": exec, "annotations": [{ "key": "keep-versions", "value": kept_versions }] });
     api.put(&format!("/actions/{name}?overwrite=true"), &body)
 }
