@@ -12,6 +12,7 @@ install_test_servers() {
   install_without_service postgresql
   install_postgres_versions
   install_couchdb
+  install_seaweedfs
   install_observability_tools
   install_browser
 }
@@ -78,4 +79,10 @@ install_postgres_versions() {
 install_couchdb() {
   conda_supports_host && try_packages python3-venv || return 0
   install_server couchdb "$root/.ci/tools/conda-couchdb.txt"
+}
+
+# Debian has no S3 server.
+install_seaweedfs() {
+  conda_supports_host && try_packages python3-venv curl || return 0
+  install_server seaweedfs "$root/.ci/tools/conda-seaweedfs.txt"
 }

@@ -3,7 +3,7 @@ const assert = require('node:assert/strict');
 
 exports.main = async () => {
   // Without this variable, the client would send the key to Adobe's servers.
-  assert.equal(process.env.AIO_STATE_ENDPOINT, `${process.env.__OW_API_HOST}/api/v1/state`);
+  assert.ok(process.env.AIO_STATE_ENDPOINT.startsWith(`${process.env.__OW_API_HOST}/api/v1/state/`));
   const state = await require('@adobe/aio-lib-state').init();
   const listed = [];
   for await (const { keys } of state.list({ match: 'page.*' })) listed.push(keys.length);

@@ -11,6 +11,7 @@ pub mod oidc;
 pub mod pebble;
 pub mod postgres;
 pub mod rotel;
+pub mod seaweedfs;
 
 use std::{
     fmt::Display,

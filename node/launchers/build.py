@@ -124,7 +124,9 @@ def run_build_command(command: str, target: Path, variables: dict[str, str]) -> 
         (aliases / name).symlink_to(sys.executable)
     environment = {**os.environ, **variables, "HOME": "/tmp", "PYTHONDONTWRITEBYTECODE": "1"}
     environment["PATH"] = os.pathsep.join([str(target / "bin"), str(aliases), environment["PATH"]])
-    environment["PYTHONPATH"] = os.pathsep.join(filter(None, [variables.get("PYTHONPATH"), str(target)]))
+    # A command such as Django's `collectstatic` imports the app, and with it the state client.
+    client = os.path.join(os.path.dirname(os.path.abspath(__file__)), "python")
+    environment["PYTHONPATH"] = os.pathsep.join(filter(None, [variables.get("PYTHONPATH"), str(target), client]))
     run(["/bin/sh", "-c", command], environment, command)
 
 

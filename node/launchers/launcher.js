@@ -496,6 +496,8 @@ function responseHead(code, length) {
 process.argv.length = 2;
 // Node.js queues what a pipe does not take at once, and a timeout, a busy loop or `process.exit` would lose the queue.
 for (const output of [process.stdout, process.stderr]) output._handle?.setBlocking?.(true);
+// The state client reads its variables here, which does not count as a look at the environment.
+defineProperty(process, Symbol.for('whisp.env'), { value: env });
 defineProperty(process, 'env', {
     get() {
         showEnvironment();

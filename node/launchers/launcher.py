@@ -209,7 +209,7 @@ class Launcher:
         folder = os.getcwd()
         source = os.path.join(folder, layout.SOURCE)
         process.set_main(source)
-        layout.set_search_path(root, folder, LOADED)
+        layout.set_search_path(root, folder, LOADED, os.path.dirname(self.script))
         with open(source, "rb") as file:
             return source, compile(file.read(), source, "exec", dont_inherit=True)
 

@@ -34,7 +34,7 @@ def enter() -> None:
     """Replaces the launchers on the module search path with the app in the working directory."""
     here = os.path.dirname(os.path.abspath(__file__))
     sys.path[:] = [path for path in sys.path if path != here]
-    layout.set_search_path(os.getcwd(), os.getcwd(), frozenset(("os", "sys")))
+    layout.set_search_path(os.getcwd(), os.getcwd(), frozenset(("os", "sys")), here)
 
 
 def require(package: str, form: str) -> Any:

@@ -69,11 +69,12 @@ def precompiled_main() -> str | None:
     return found[1] if found else None
 
 
-def set_search_path(root: str, directory: str, pinned: frozenset[str]) -> None:
+def set_search_path(root: str, directory: str, pinned: frozenset[str], launchers: str) -> None:
     """Sets `sys.path` for the action in `directory`, which is `root` or its subdirectory.
 
     The order is: the action, PYTHONPATH, its virtualenv, its requirements, the standard library, the stock libraries,
-    the host's packages. Modules that are already loaded give way to the action's, except those in `pinned`.
+    the host's packages, and the state client, which is among the `launchers`. Modules that are already loaded give way
+    to the action's, except those in `pinned`.
     """
     initial = list(sys.path)
     given, standard, host = split_search_path(initial)
@@ -83,13 +84,13 @@ def set_search_path(root: str, directory: str, pinned: frozenset[str]) -> None:
             site.addsitedir(os.path.join(parent, REQUIREMENTS))
     packages = [path for path in sys.path if path not in initial]
     stock = [os.environ["__WHISP_LIBRARIES"]] if os.environ.get("__WHISP_LIBRARIES") else []
-    sys.path[:] = [directory, *given, *packages, *standard, *stock, *host]
+    client = os.path.join(launchers, "python")
+    sys.path[:] = [directory, *given, *packages, *standard, *stock, *host, client]
     unload_shadowed([directory, *packages], pinned)
 
     # An interpreter that the action starts needs the same libraries.
     exported = packages + [path for path in stock if os.path.isdir(path)]
-    if exported:
-        os.environ["PYTHONPATH"] = os.pathsep.join(given + exported)
+    os.environ["PYTHONPATH"] = os.pathsep.join([*given, *exported, client])
 
 
 def split_search_path(paths: list[str]) -> tuple[list[str], list[str], list[str]]:

@@ -17,6 +17,9 @@ pub const WEB_CUSTOM_OPTIONS: &str = "web-custom-options";
 pub const FINAL: &str = "final";
 /// Action: its code receives the caller's key. See [`provides_api_key`].
 pub const PROVIDE_API_KEY: &str = "provide-api-key";
+/// Action or binding: whether the code gets a credential for the caller's state. See [`provides_state`].
+#[doc(hidden)]
+pub const PROVIDE_STATE: &str = "provide-state";
 /// Action: starts a composition. See [`crate::entity::Action::is_conductor`].
 pub const CONDUCTOR: &str = "conductor";
 /// Action: manages the subscriptions of a feed (see [`is_feed`]). Trigger: the name of that action.
@@ -66,6 +69,12 @@ pub fn is_final(annotations: &Parameters) -> bool {
 /// Whether the action's code receives the caller's key: if the annotation is absent or [truthy](RawJson::is_truthy).
 pub fn provides_api_key(annotations: &Parameters) -> bool {
     annotations.get(PROVIDE_API_KEY).is_none_or(RawJson::is_truthy)
+}
+
+/// `None` if the annotation is absent. Only the JSON value `true` allows the credential.
+#[doc(hidden)]
+pub fn provides_state(annotations: &Parameters) -> Option<bool> {
+    annotations.get(PROVIDE_STATE).map(|value| value.as_str() == "true")
 }
 
 /// Whether the action is a feed action. Any value counts, even `false`.

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{EntityName, Revision, SessionId, codec, command::Finish, work::Fire};
+use crate::{EntityName, Revision, SessionId, codec, command::Finish, kv::watch::Watch, work::Fire};
 
 /// How many of a feed's most recent delivery ids are remembered. `apply` depends on it, so it never changes.
 pub const DELIVERY_WINDOW: u64 = 10_000;
@@ -42,6 +42,16 @@ pub enum FeedOp {
         namespace: EntityName,
         /// An index of `meta` at which the feed was already deleted.
         deleted: Revision,
+    },
+    /// Like [`FeedOp::Open`], and starts the feed's change log. A commit trims the log up to its position, which is the
+    /// number of an event.
+    #[doc(hidden)]
+    OpenWatch {
+        feed: FeedId,
+        namespace: EntityName,
+        seen: Revision,
+        progress: Progress,
+        watch: Watch,
     },
 }
 

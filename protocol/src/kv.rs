@@ -1,9 +1,11 @@
 //! The key-value store of a namespace, which users know as its state. It lives in the namespace's shard.
 
+pub mod watch;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::{EntityName, command::Origin};
+use crate::{EntityName, command::Origin, feed::FeedId};
 
 pub const MAX_KEY_BYTES: usize = 1024;
 pub const MAX_VALUE_BYTES: usize = 1 << 20;
@@ -25,6 +27,8 @@ pub struct Write {
     pub request: Option<RequestId>,
     /// The write may not grow [`Size::charged_bytes`] beyond this.
     pub max_bytes: u64,
+    /// How many [changes](watch::Event) in a row led to this write.
+    pub depth: u8,
     pub changes: Vec<Change>,
 }
 
@@ -92,6 +96,10 @@ pub enum Refusal {
     Mismatch,
     /// The proposal is too old to tell whether it was applied before.
     Forgotten,
+    /// The key is watched by a feed whose change log is full.
+    ChangeLogFull(u32),
+    /// The key is watched, and the write's depth has reached [`watch::MAX_DEPTH`].
+    TooDeep(u32),
 }
 
 pub type Outcome = Result<Applied, Refusal>;
@@ -118,6 +126,11 @@ pub enum Read {
         after: Option<String>,
     },
     Size,
+    /// The first events of a feed's change log that follow the number `after`.
+    Changes {
+        feed: FeedId,
+        after: u64,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -127,6 +140,8 @@ pub enum Answer {
     Expired,
     Page(Page),
     Size(Size),
+    /// `None` if the feed has no change log.
+    Changes(Option<watch::Events>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -204,10 +219,11 @@ mod tests {
             origin: Origin { session: SessionId { node: NodeId(1), incarnation: 2 }, sequence: 3 },
             request: None,
             max_bytes: 4,
+            depth: 7,
             changes: vec![Change { key: "k".to_owned(), condition: Condition::Version(5), effect }],
         };
         let frozen = "01 16000000 01000000000000006e 0100000000000000 0200000000000000 0300000000000000 00 \
-            0400000000000000 0100000000000000 01000000000000006b 030000000500000000000000 \
+            0400000000000000 07 0100000000000000 01000000000000006b 030000000500000000000000 \
             01000000 010000000000000076 010600000000000000";
         assert_eq!(hex::encode(encode(&ShardOp::Kv(write.into()))), frozen.replace(' ', ""));
         assert_eq!(hex::encode(encode(&ShardReply::Kv(Err(Refusal::Forgotten)))), "01190000000100000005000000");

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     command::{Condition, MetaCommand, MetaKey, MetaOp, ShardOp},
     entity::{Collection, Entity, Exec},
+    feed::FeedOp,
     retry::RetryTerms,
 };
 
@@ -205,6 +206,7 @@ impl ShardOp {
             | Self::Release { .. } => FeatureLevel::ACTIONS,
             Self::RaiseLevel(level) => *level,
             Self::AddApiCalls(_) => Feature::Apis.required_level(),
+            Self::Feed(op) if matches!(**op, FeedOp::OpenWatch { .. }) => FeatureLevel::APPLICATIONS,
             Self::Feed(_) => Feature::Feeds.required_level(),
             Self::Retry(_) => Feature::Retries.required_level(),
             Self::AddUsage(_) => Feature::Usage.required_level(),

@@ -32,6 +32,7 @@
 pub mod apply;
 pub mod backup;
 mod blocking;
+mod change_signals;
 mod checksum;
 mod config;
 mod data_version;

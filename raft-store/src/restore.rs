@@ -8,7 +8,7 @@ use std::{
 };
 
 use protocol::{
-    NodeId, SessionId,
+    NodeId, Revision, SessionId,
     cluster::{ClusterSettings, NodeTable, ShardMap},
     codec,
     command::{MetaKey, ShardOp},
@@ -40,12 +40,14 @@ pub struct Restoring {
     receiving: Option<SnapshotReceiver>,
     /// The names of the old cluster's nodes, once `meta` is restored.
     lost: BTreeMap<NodeId, String>,
+    /// The index of `meta`, once it is restored.
+    meta_index: Revision,
 }
 
 impl Restoring {
     /// Begins a restore into `store`, which must be empty.
     pub fn new(store: Store, founder: Member, taken_ms: u64) -> Self {
-        Self { store, founder, taken_ms, receiving: None, lost: BTreeMap::new() }
+        Self { store, founder, taken_ms, receiving: None, lost: BTreeMap::new(), meta_index: Revision(0) }
     }
 
     /// Writes the next chunk of the group with the number `group`. `index` is the last entry applied to its state. The
@@ -74,7 +76,10 @@ impl Restoring {
         let machine = self.store.state_machine(group, Arc::new(()));
         snapshot::install(&machine, &meta, state)?;
         machine.rewrite(|state| match group {
-            GroupId::Meta => self.begin_anew(state),
+            GroupId::Meta => {
+                self.meta_index = Revision(index);
+                self.begin_anew(state)
+            }
             GroupId::Shard(_) => self.take_back(state),
         })
     }
@@ -124,6 +129,7 @@ impl Restoring {
         for space in [Fences::NUMBER, KvOutcomes::NUMBER] {
             state.delete_range(vec![space], vec![space + 1]);
         }
+        activations::feeds::remove_watches_after(state, self.meta_index)?;
         // The shard's snapshot is newer than that of `meta`, so it may name indexes that the new cluster has not
         // reached.
         state.delete_range(vec![FeedRemovals::NUMBER], vec![FeedRemovals::NUMBER + 1]);

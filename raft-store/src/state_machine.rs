@@ -145,6 +145,9 @@ impl StateMachine {
     }
 
     fn tell(&self, changes: &Changes) {
+        if let Changes::Shard(batch) = changes {
+            batch.appended.iter().for_each(|feed| self.inner.change_signals.of(*feed).notify_waiters());
+        }
         match (changes, self.id) {
             (Changes::Meta(changes), _) if !changes.is_empty() => self.observer.meta_applied(changes),
             (Changes::Shard(batch), GroupId::Shard(shard)) if !batch.changes.is_empty() => {

@@ -20,6 +20,7 @@ use tokio::sync::Notify;
 
 use crate::{
     apply::{self, activations::ShardChange, meta::MetaChange},
+    change_signals::ChangeSignals,
     checksum::{Checksums, Sum},
     data_version::{self, DataVersion},
     error::{OpenError, StoreError},
@@ -85,6 +86,7 @@ pub(crate) struct Inner {
     pub outbox: Waiting,
     pub space: Space,
     pub checksums: Checksums,
+    pub change_signals: ChangeSignals,
     pub data_version: DataVersion,
     _lock: File,
 }
@@ -153,7 +155,9 @@ impl Store {
         let db = Arc::new(db);
         let flusher = Flusher::start(db.clone(), options.faults.clone()).map_err(io)?;
         let (groups, outbox, checksums) = (Mutex::default(), Waiting::default(), Checksums::default());
-        let inner = Inner { flusher, db, groups, options, outbox, space, checksums, data_version, _lock: lock };
+        let change_signals = ChangeSignals::new();
+        let inner =
+            Inner { flusher, db, groups, options, outbox, space, checksums, change_signals, data_version, _lock: lock };
         let unreadable = |source| OpenError::Store { dir: dir.to_owned(), source };
         inner.load_groups().map_err(unreadable)?;
         let store = Self { inner: Arc::new(inner) };

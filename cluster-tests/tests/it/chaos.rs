@@ -91,6 +91,10 @@ fn a_removed_node_stays_until_another_has_its_only_copy_of_a_shard() {
         let mut cluster = Cluster::start_on(&network, program, 1, with_config(UNHURRIED));
         let api = cluster.nodes[0].api();
         api.put("/actions/echo", &json!({ "exec": { "kind": "nodejs:20", "code": "x" } })).expect(200);
+        let increment = |api: &Api, key: &str| {
+            api.with_header("Idempotency-Key", key).post(&crate::state::at("n?increment=1"), &json!({})).expect(200)
+        };
+        let first = increment(&api, "first");
         // More than is kept of the shard's log: the new node hears of the shard's members only with the end of a snapshot.
         let large = json!({ "text": "x".repeat(900 << 10) });
         let ids: Vec<String> = (0..90).map(|_| api.invoke("echo", &large).activation_id()).collect();
@@ -104,6 +108,8 @@ fn a_removed_node_stays_until_another_has_its_only_copy_of_a_shard() {
         assert!(cluster.nodes[1].log().contains(&snapshot), "the log was enough");
         cluster.settle();
         assert_eq!(cluster.nodes[1].api().all_activations().len(), ids.len());
+        let api = cluster.nodes[1].api();
+        assert_eq!((increment(&api, "first"), &increment(&api, "second")["value"]), (first, &json!(2)));
     });
 }
 

@@ -63,7 +63,7 @@ impl User {
         Self::with_options(Options::default())
     }
 
-    fn with_options(options: Options) -> Self {
+    pub(crate) fn with_options(options: Options) -> Self {
         let node = TestNode::start(program(), options);
         Self { node, home: tempfile::tempdir().expect("the temporary directory is writable") }
     }

@@ -3,6 +3,11 @@
 
 use std::fs;
 
+use cluster_tests::{
+    node::Options,
+    servers::seaweedfs::{ACCESS_KEY_ID, BUCKET, SECRET_ACCESS_KEY, SeaweedFs},
+};
+
 use crate::{
     clients::{User, examples},
     tutorial::reader,
@@ -63,14 +68,37 @@ fn the_retries_example_prints_what_its_readme_shows() {
     check("retries");
 }
 
+#[test]
+fn the_shortener_example_prints_what_its_readme_shows() {
+    check("shortener");
+}
+
+#[test]
+fn the_thumbnails_example_prints_what_its_readme_shows() {
+    let Some(s3) = SeaweedFs::start() else { return };
+    let variables = [
+        ("S3_ENDPOINT", &*s3.endpoint()),
+        ("S3_BUCKET", BUCKET),
+        ("AWS_ACCESS_KEY_ID", ACCESS_KEY_ID),
+        ("AWS_SECRET_ACCESS_KEY", SECRET_ACCESS_KEY),
+    ];
+    check_with("thumbnails", Options { config: "dev = true\n".to_owned(), ..Options::default() }, &variables);
+}
+
 fn check(example: &str) {
+    check_with(example, Options::default(), &[]);
+}
+
+fn check_with(example: &str, options: Options, variables: &[(&str, &str)]) {
     let Some(mut reader) = reader() else { return };
-    let (user, directory) = (User::start(), examples().join(example));
+    let (user, directory) = (User::with_options(options), examples().join(example));
+    variables.iter().for_each(|(name, value)| reader.set_variable(name, value));
     reader.set_variable("PWD", directory.display());
     reader.set_variable("WHISK_APIHOST", user.host());
     reader.set_variable("WHISK_AUTH", user.node.key());
     // The README shows the address and the namespace of `./dev run`.
     reader.replace("http://127.0.0.1:3233", user.host());
+    reader.replace(".localhost:3233", format!(".localhost:{}", user.node.address().port()));
     reader.replace("guest", "tester");
     let readme = fs::read_to_string(directory.join("README.md")).expect("the example has a README");
     assert!(reader.follow(&readme) >= 2, "the README deploys the example and uses it");

@@ -3,11 +3,12 @@
 mod alarms;
 mod chaos;
 mod couchdb;
-mod deploy;
+pub(crate) mod deploy;
 mod github;
 mod kafka;
 mod lifecycle;
 mod mqtt;
 mod postgres;
+mod s3;
 mod secrets;
 pub(crate) mod webhook;

@@ -1,5 +1,8 @@
 //! The key-value store on one node. `chaos` checks that it is linearizable, and `upgrade::team` its backup and upgrade.
 
+mod changes;
+mod tokens;
+
 use std::{fs::File, time::Duration};
 
 use cluster_tests::{
@@ -48,6 +51,14 @@ fn adobes_client_works_unchanged_in_an_action() {
     let annotations = Some(json!([{ "key": "provide-api-key", "value": true }]));
     api.put_action("adobe", "nodejs:20", &code, ActionOptions { annotations, ..ActionOptions::default() });
     assert_eq!(api.invoke_to_record("adobe", &json!({}))["response"]["result"], json!({ "value": "grüezi" }));
+
+    let code =
+        "exports.main = async () => ({ key: await (await require('@adobe/aio-lib-state').init()).put('loop', 'x') })";
+    let code =
+        Zip::default().file("index.js", 0o644, code).folder("node_modules", &packages.join("node_modules")).code();
+    let annotations = Some(json!([{ "key": "provide-api-key", "value": true }]));
+    api.put_action("again", "nodejs:20", &code, ActionOptions { annotations, ..ActionOptions::default() });
+    changes::assert_loop_is_stopped(&node, "again");
 }
 
 #[test]
@@ -71,6 +82,9 @@ fn writes_are_conditional_atomic_durable_and_applied_once() {
         api.put(&at(wrong), &one).expect(400);
     }
     api.delete(BASE).expect(400);
+    api.post(&at("n?increment=1"), &json!({ "by": 5 })).expect(400);
+    // Storing the encoded bytes would lose the encoding.
+    api.with_header("Content-Encoding", "gzip").put(&at("n"), &one).expect(400);
 
     node.kill();
     node.start_again();

@@ -110,13 +110,15 @@ mod tests {
 
     #[test]
     fn the_feed_actions_are_those_of_the_sources() {
-        let all: [&dyn Source; 7] = [
+        let all: [&dyn Source; 9] = [
             &sources::alarms::Alarms,
             &sources::couchdb::CouchDb,
             &sources::github::GitHub,
             &sources::kafka::Kafka,
             &sources::mqtt::Mqtt,
             &sources::postgres::Postgres,
+            &sources::s3::S3,
+            &sources::state::State,
             &sources::webhook::Webhook,
         ];
         let served: BTreeSet<String> =

@@ -1,6 +1,7 @@
 //! A live container, and the start, pause and resume tasks that `pool_state` schedules for it.
 
 use std::{
+    any::Any,
     fmt, io,
     sync::Arc,
     time::{Duration, Instant},
@@ -24,6 +25,9 @@ pub struct Live {
     pub initialized: bool,
     /// Time spent on creation and `/init`: the cost of replacing the container.
     pub start_took: Duration,
+    /// Data of the container's user, which is dropped with the last handle to the container.
+    #[doc(hidden)]
+    pub attachment: Option<Arc<dyn Any + Send + Sync>>,
     /// Set if the container is shared; `container` is then a handle to it.
     common: Option<Arc<Common>>,
     /// The runtime that created the container. Runs the owner task if the container becomes shared.
@@ -43,7 +47,15 @@ impl Live {
         let began = Instant::now();
         let container = backend.create(spec).await?;
         let (start_took, runtime) = (began.elapsed(), Handle::current());
-        Ok(Self { container, connection: None, initialized: false, start_took, common: None, runtime })
+        Ok(Self {
+            container,
+            connection: None,
+            initialized: false,
+            start_took,
+            attachment: None,
+            common: None,
+            runtime,
+        })
     }
 
     /// Creates a prewarmed container and parks it.
@@ -81,7 +93,7 @@ impl Live {
 
 impl Share for Live {
     fn split(self) -> (Self, Self) {
-        let Self { container, connection, initialized, start_took, common, runtime } = self;
+        let Self { container, connection, initialized, start_took, attachment, common, runtime } = self;
         let common = common.unwrap_or_else(|| Common::new(container, &runtime));
         if let Some(connection) = connection {
             common.leave_connection(connection);
@@ -91,6 +103,7 @@ impl Share for Live {
             connection,
             initialized,
             start_took,
+            attachment: attachment.clone(),
             common: Some(common.clone()),
             runtime: runtime.clone(),
         };
@@ -99,6 +112,7 @@ impl Share for Live {
 
     fn join(mut self, other: Self) -> Self {
         self.initialized |= other.initialized;
+        self.attachment = self.attachment.or(other.attachment);
         if let (Some(common), Some(connection)) = (&self.common, other.connection) {
             common.leave_connection(connection);
         }

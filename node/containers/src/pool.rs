@@ -183,12 +183,6 @@ impl Pools {
         Ok(pools)
     }
 
-    /// The value of a variable that every container has.
-    #[doc(hidden)]
-    pub fn variable(&self, name: &str) -> Option<&str> {
-        self.inner.config.env.iter().find(|(other, _)| other == name).map(|(_, value)| value.as_str())
-    }
-
     async fn follow_cold_starts(self) {
         loop {
             tokio::time::sleep(self.inner.config.prewarm_interval).await;

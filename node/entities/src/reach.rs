@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 
 use protocol::{
-    EntityName, ErrorCode, FullyQualifiedName,
+    EntityName, ErrorCode, FullyQualifiedName, annotations,
     entity::{Entity, Package, Parameters},
     messages,
 };
@@ -72,6 +72,11 @@ impl Reached {
     /// The binding, if it is one.
     pub fn binding(&self) -> Option<FullyQualifiedName> {
         self.provider.is_some().then(|| self.package.fqn())
+    }
+
+    /// What the binding itself says of `provide-state`. A provider's annotation cannot speak for it.
+    pub fn binding_provides_state(&self) -> Option<bool> {
+        self.provider.as_ref().and_then(|_| annotations::provides_state(&self.package.annotations))
     }
 
     /// May everybody read it?

@@ -155,6 +155,7 @@ pub(super) struct Location {
     inherited: Option<Parameters>,
     encrypted_binding_keys: HashSet<String>,
     binding: Option<FullyQualifiedName>,
+    binding_provides_state: Option<bool>,
     is_shared: bool,
 }
 
@@ -164,11 +165,9 @@ impl Location {
         for overriding in &action.parameters.0 {
             encrypted_binding_keys.remove(&*overriding.key);
         }
-        ResolvedAction {
-            role,
-            encrypted_binding_keys,
-            ..ResolvedAction::new(action, revision, code, self.inherited.as_ref(), self.binding.clone())
-        }
+        let mut resolved = ResolvedAction::new(action, revision, code, self.inherited.as_ref(), self.binding.clone());
+        resolved.bind_state(self.binding_provides_state);
+        ResolvedAction { role, encrypted_binding_keys, ..resolved }
     }
 }
 
@@ -195,8 +194,9 @@ pub(super) fn locate(
     let inherited = reached.as_ref().map(|reached| reached.parameters());
     let binding = reached.as_ref().and_then(|reached| reached.binding());
     let encrypted_binding_keys = reached.as_ref().map(|reached| reached.encrypted_binding_keys()).unwrap_or_default();
+    let binding_provides_state = reached.as_ref().and_then(|reached| reached.binding_provides_state());
     let is_shared = reached.is_some_and(|reached| reached.is_shared());
-    Ok(Location { home, made_of, inherited, encrypted_binding_keys, binding, is_shared })
+    Ok(Location { home, made_of, inherited, encrypted_binding_keys, binding, binding_provides_state, is_shared })
 }
 
 /// The current version of the action stored as `name`, with its inline code.

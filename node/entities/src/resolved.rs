@@ -34,7 +34,7 @@ pub struct ResolvedAction {
     pub binding: Option<FullyQualifiedName>,
     /// package < binding < action.
     pub parameters: Parameters,
-    /// Hash of the init parameters and secrets, which can change without a new action revision.
+    /// Hash of the init parameters, secrets and access to state, which can change without a new action revision.
     pub environment: u64,
     /// Whether any parameter is encrypted.
     pub(super) has_locked: bool,
@@ -60,6 +60,8 @@ pub struct ResolvedAction {
     /// Set if the action names secrets.
     #[doc(hidden)]
     pub secrets: Option<Arc<ActionSecrets>>,
+    /// The one namespace whose calls give the code a credential for their state.
+    pub(super) state_namespace: Option<EntityName>,
     pub(super) role: Role,
 }
 
@@ -137,6 +139,7 @@ impl ResolvedAction {
         Self {
             app,
             secrets: None,
+            state_namespace: None,
             recorded: Recorded::of(&action, binding.as_ref()),
             full_name: format!("/{}", action.fqn()),
             version: action.version.to_string(),
@@ -155,6 +158,29 @@ impl ResolvedAction {
             is_final: annotations::is_final(&action.annotations),
             action,
         }
+    }
+
+    /// Decides who gives the code access to state: its own namespace, or another whose binding says so. Its own does
+    /// not through another's binding, which could set variables that run code.
+    pub(super) fn bind_state(&mut self, binding_provides_state: Option<bool>) {
+        let home = &self.action.path.namespace;
+        let namespace = self.binding.as_ref().map_or(home, |binding| &binding.path.namespace);
+        let is_provided = annotations::provides_state(&self.action.annotations).unwrap_or(true)
+            && binding_provides_state.unwrap_or(namespace == home);
+        self.state_namespace = is_provided.then(|| namespace.clone());
+        if self.binding.is_some() && self.state_namespace.as_ref() != Some(home) {
+            // The decision differs from that of a direct call, so it needs other containers. A container's credential
+            // depends on the binding that allowed it.
+            let mut hasher = DefaultHasher::new();
+            (self.environment, self.binding.as_ref().filter(|_| is_provided)).hash(&mut hasher);
+            self.environment = hasher.finish();
+        }
+    }
+
+    /// Whether the code gets a credential for the state of `caller`.
+    #[doc(hidden)]
+    pub fn gets_state_of(&self, caller: &EntityName) -> bool {
+        self.state_namespace.as_ref() == Some(caller)
     }
 
     /// `parameters` as `caller`, who resolved the action, may read them: without another namespace's encrypted ones,

@@ -156,10 +156,14 @@ impl<'a> Cursor<'a> {
         let owner = current_owner(context, self.loaded).await?.ok_or(Halt::Superseded)?;
         let is_fitted = self.fit_payload_limit(&owner).await?;
         let next = &self.pending[..self.pending.len().min(MAX_BATCH_EVENTS)];
-        let admitted = match context.host.admit(&owner, &spec.trigger, next, self.backlog).await {
+        let admit = |backlog| match self.loaded.watch() {
+            Some(_) => context.host.admit_changes(&owner, &spec.trigger, next, backlog),
+            None => context.host.admit(&owner, &spec.trigger, next, backlog),
+        };
+        let admitted = match admit(self.backlog).await {
             Err(Refusal::BacklogFull { .. }) => {
                 self.backlog = context.states(spec.namespace(), Vec::new()).await?.1;
-                context.host.admit(&owner, &spec.trigger, next, self.backlog).await?
+                admit(self.backlog).await?
             }
             admitted => admitted?,
         };
@@ -240,7 +244,8 @@ pub(crate) async fn restore_state(context: &Arc<Context>, loaded: &Loaded) -> Re
         Delivery::Schedule(_) => with_gap(context.started_ms.to_string()),
         Delivery::Push => Progress { position: Position::new(), remaining: 0, deferred: Vec::new() },
     };
-    context.open_state(loaded.spec(), (Subscription::meta_key(&loaded.key()), loaded.revision), progress).await?;
+    let document = (Subscription::meta_key(&loaded.key()), loaded.revision);
+    context.open_state(loaded.spec(), document, progress, loaded.watch()).await?;
     Ok(())
 }
 

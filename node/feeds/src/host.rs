@@ -40,6 +40,18 @@ pub trait Host: Send + Sync {
         backlog: u32,
     ) -> Result<Box<dyn Admitted>, Refusal>;
 
+    /// Like [`Host::admit`], for changes of state, whose depth the activations inherit.
+    #[doc(hidden)]
+    async fn admit_changes(
+        &self,
+        owner: &Identity,
+        trigger: &FullyQualifiedName,
+        events: &[Event],
+        backlog: u32,
+    ) -> Result<Box<dyn Admitted>, Refusal> {
+        self.admit(owner, trigger, events, backlog).await
+    }
+
     /// The payload limit in bytes that [`Host::admit`] applies to the events of `owner`, if the host tells it.
     ///
     /// # Errors

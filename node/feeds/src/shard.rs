@@ -6,6 +6,7 @@ use protocol::{
     EntityName, Revision, codec,
     command::{MetaKey, ShardOp, ShardReply},
     feed::{FeedId, FeedOp, FeedReply, FeedState, Progress},
+    kv::watch::Watch,
     peer::leader::{Found, Query},
 };
 use whisp_cluster::raft::{PROPOSE_TIMEOUT, ProposeError};
@@ -28,6 +29,7 @@ impl Context {
         spec: &Spec,
         (document, revision): (MetaKey, Revision),
         progress: Progress,
+        watch: Option<Watch>,
     ) -> Result<bool, Unavailable> {
         for _ in 0..OPEN_ATTEMPTS {
             let document = document.clone();
@@ -38,8 +40,13 @@ impl Context {
             if current != Some(revision) {
                 return Ok(false);
             }
-            let (feed, namespace, progress) = (spec.id, spec.namespace().clone(), progress.clone());
-            match self.propose(spec, FeedOp::Open { feed, namespace, seen: Revision(seen), progress }).await? {
+            let (feed, namespace, progress, seen) =
+                (spec.id, spec.namespace().clone(), progress.clone(), Revision(seen));
+            let op = match watch.clone() {
+                Some(watch) => FeedOp::OpenWatch { feed, namespace, seen, progress, watch },
+                None => FeedOp::Open { feed, namespace, seen, progress },
+            };
+            match self.propose(spec, op).await? {
                 FeedReply::Stale => self.groups.up_to_date(PROPOSE_TIMEOUT).await?,
                 _ => return Ok(true),
             }

@@ -6,7 +6,7 @@
 //! | a sandboxed connector process | [`Connector`] |
 
 use async_trait::async_trait;
-use protocol::{FullyQualifiedName, RawJson};
+use protocol::{FullyQualifiedName, RawJson, kv::watch::Watch};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -119,6 +119,12 @@ pub trait Source: Send + Sync {
     /// Adds to `config` what [`Connector::update`] must know about the `previous` one. The result is not stored.
     #[doc(hidden)]
     fn add_previous(&self, _config: &mut Value, _previous: &Value) {}
+
+    /// The keys of the namespace's state whose changes a stream delivers, in place of a connector's events.
+    #[doc(hidden)]
+    fn watch(&self, _config: &Value) -> Option<Watch> {
+        None
+    }
 }
 
 /// Events computed from the clock. The position is the time up to which all ticks have fired or been skipped.

@@ -1,14 +1,16 @@
-//! Runs a feed whose events come from a connector, and restarts it after errors.
+//! Runs a feed whose events come from a connector or a change log, and restarts it after errors.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    context::Context,
+    context::{Context, Unavailable},
     cursor::{Cursor, Halt},
     monitor::Monitor,
     secrets,
+    sources::state,
+    subscription::Spec,
 };
 
 const FIRST_RETRY: Duration = Duration::from_millis(250);
@@ -57,6 +59,9 @@ async fn connect(
     if flush(&mut cursor, monitor).await? {
         monitor.connecting();
     }
+    if loaded.watch().is_some() {
+        return follow_changes(context, loaded.spec(), cursor, monitor).await;
+    }
     let mut stream = context.connectors.stream(loaded.source, &loaded.feed, cursor.position(), Arc::clone(monitor));
     let (start, mut had_events) = (cursor.position().clone(), false);
     loop {
@@ -71,6 +76,29 @@ async fn connect(
         }
         had_events |= has_events;
         *has_advanced = had_events || *cursor.position() != start;
+    }
+}
+
+/// Fires the events of the feed's change log. Each commit trims the log.
+async fn follow_changes(
+    context: &Context,
+    spec: &Spec,
+    mut cursor: Cursor<'_>,
+    monitor: &Monitor,
+) -> Result<Infallible, Halt> {
+    let mut lag = None;
+    loop {
+        monitor.active();
+        monitor.connected(lag);
+        let after = cursor.position().parse().unwrap_or(0);
+        let read = context.groups.changes(spec.namespace(), spec.id, after).await.map_err(Unavailable::from)?;
+        let events = read.ok_or(Halt::Superseded)?;
+        lag = Some(events.remaining);
+        if !events.events.is_empty() {
+            monitor.connected(Some(events.remaining + events.events.len() as u64));
+            cursor.offer(state::batch(events))?;
+            flush(&mut cursor, monitor).await?;
+        }
     }
 }
 

@@ -11,6 +11,7 @@ use protocol::{
     document::{Document, Table},
     feed::FeedId,
     identity::{Identity, Subject},
+    kv::watch::Watch,
 };
 use raft_store::MetaReader;
 use serde::{Deserialize, Serialize};
@@ -156,6 +157,10 @@ impl Loaded {
 
     pub fn spec(&self) -> &Spec {
         &self.subscription.spec
+    }
+
+    pub fn watch(&self) -> Option<Watch> {
+        self.source.watch(&self.feed.config)
     }
 }
 

@@ -14,7 +14,14 @@ impl Invoker {
     /// An invoker with the default limit of dead letters, and without tracing.
     pub fn new(parts: Parts) -> Self {
         let dead_letters = DeadLetters::register(parts.groups.clone(), DEFAULT_DEAD_LETTERS, &mut Registry::default());
-        Self::start(Setup { parts, dead_letters, tracer: None, app_logs: None, check_web_result: |_, _| None })
+        Self::start(Setup {
+            parts,
+            dead_letters,
+            tracer: None,
+            app_logs: None,
+            grants: None,
+            check_web_result: |_, _| None,
+        })
     }
 
     /// Runs or accepts an invocation. The work continues if this future is dropped.

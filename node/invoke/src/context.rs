@@ -35,6 +35,7 @@ use crate::{
     activations::{dead_letters::DeadLetters, metrics::ActivationMetrics, store::Records},
     config::{InvokeConfig, StoreLevel},
     job::{failure, need},
+    kv::grants::Grants,
     logs::{AppLogs, RunningLogs},
     telemetry::{in_this_transaction, tracer::Tracer},
     usage::Meter,
@@ -65,6 +66,8 @@ pub(crate) struct Context {
     pub running_logs: RunningLogs,
     /// `None` in a program that has no data directory.
     pub app_logs: Option<AppLogs>,
+    /// `None` in a program that serves no state.
+    pub grants: Option<Grants>,
     /// The runtime for tasks that are not tied to an HTTP worker.
     pub background: Handle,
     /// Every invocation under way; a drain waits for it.

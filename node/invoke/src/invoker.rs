@@ -65,6 +65,7 @@ use crate::{
     backlog::Backlog,
     context::{ARGUMENT_BYTES, ActiveTable, Context, DetachOnDrop},
     job::Job,
+    kv::grants::Grants,
     logs::{AppLogs, RunningLogs},
     scheduler::Scheduler,
     stream::{self, Answered, First, Sink},
@@ -114,6 +115,7 @@ pub struct Setup {
     /// `None` if tracing is off.
     pub tracer: Option<Tracer>,
     pub app_logs: Option<AppLogs>,
+    pub grants: Option<Grants>,
     pub check_web_result: crate::web::Check,
 }
 
@@ -126,7 +128,7 @@ struct Inner {
 
 impl Invoker {
     #[doc(hidden)]
-    pub fn start(Setup { parts, dead_letters, tracer, app_logs, check_web_result }: Setup) -> Self {
+    pub fn start(Setup { parts, dead_letters, tracer, app_logs, grants, check_web_result }: Setup) -> Self {
         let Parts { config, groups, entities, keys, pools, remote, records, metrics, background } = parts;
         let Remote { members, draining } = remote;
         let throttle = Throttle::start(groups.clone(), entities.clone(), members.clone(), &background);
@@ -138,6 +140,7 @@ impl Invoker {
             active: ActiveTable::default(),
             running_logs: RunningLogs::default(),
             app_logs,
+            grants,
             tasks: TaskTracker::new(),
             arguments: Arc::new(Semaphore::new(ARGUMENT_BYTES)),
             stopping: CancellationToken::new(),

@@ -1,6 +1,7 @@
 //! The key-value stores of namespaces: linearizable reads and writes at the leader of a namespace's shard.
 
 mod expiry;
+pub mod grants;
 
 use std::{
     collections::HashMap,
@@ -18,14 +19,16 @@ use prometheus_client::{
 use protocol::{
     ByteSize, EntityName,
     command::{Origin, ShardOp, ShardReply},
-    kv::{Answer, Applied, Change, Effect, Entry, MAX_RECEIPTS, Page, Read, Refusal, RequestId, Size, Write},
+    kv::{
+        Answer, Applied, Change, Effect, Entry, MAX_RECEIPTS, Page, Read, Refusal, RequestId, Size, Write,
+        watch::MAX_DEPTH,
+    },
     peer::leader::{Found, Query},
 };
 use raft_store::mistakes::{Regression, has};
 use tokio::{sync::Semaphore, time::timeout};
 use whisp_base::{clock, metrics::list, task::boxed};
 use whisp_cluster::raft::{Groups, PROPOSE_TIMEOUT, ProposeError};
-use whisp_containers::Pools;
 
 /// The bytes that a namespace may have in flight on a node. It is an eighth of a shard's proposal queue.
 const IN_FLIGHT_BYTES: usize = 4 << 20;
@@ -63,6 +66,13 @@ pub enum KvError {
     TooManyReceipts,
     #[error("The idempotency key was used for another write.")]
     Mismatch,
+    #[error("A trigger that watches the key '{0}' has too many changes waiting to fire. Try again later.")]
+    ChangeLogFull(String),
+    #[error(
+        "The key '{0}' is watched by a trigger, and {MAX_DEPTH} changes in a row have already led to this write. \
+         A function may be triggering itself."
+    )]
+    TooDeep(String),
     #[error("Too many state requests of this namespace are in progress. Try again later.")]
     Overloaded,
     #[error(transparent)]
@@ -118,22 +128,23 @@ impl Kv {
         }
     }
 
-    /// Applies all of `changes`, whose keys must be valid and distinct, or none.
+    /// Applies all of `changes`, whose keys must be valid and distinct, or none. `depth` is that of [`Write`].
     #[boxed]
     pub async fn write(
         &self,
         namespace: &EntityName,
         changes: Vec<Change>,
         request: Option<RequestId>,
+        depth: u8,
     ) -> Result<Applied, KvError> {
         let weight = changes.iter().map(Change::weight).sum();
-        self.admit("write", namespace, weight, self.commit(namespace, changes, request)).await
+        self.admit("write", namespace, weight, self.commit(namespace, changes, request, depth)).await
     }
 
     /// Deletes those of `keys` that have expired when the write is applied.
     async fn reclaim(&self, namespace: &EntityName, keys: Vec<String>) -> Result<(), KvError> {
         let changes = keys.into_iter().map(|key| Change::unconditional(key, Effect::Check)).collect();
-        self.commit(namespace, changes, None).await.map(drop)
+        self.commit(namespace, changes, None, 0).await.map(drop)
     }
 
     /// Runs `work` within the namespace's budget, and counts it.
@@ -153,6 +164,7 @@ impl Kv {
             Ok(_) => "ok",
             Err(KvError::ConditionFailed(_) | KvError::NotAnInteger(_) | KvError::Mismatch) => "conflict",
             Err(KvError::Full(_) | KvError::TooManyReceipts | KvError::Overloaded) => "limited",
+            Err(KvError::ChangeLogFull(_) | KvError::TooDeep(_)) => "limited",
             Err(KvError::LowDisk | KvError::Unavailable(_)) => "failed",
         };
         self.operations.get_or_create(&[("operation", operation), ("outcome", outcome)]).inc();
@@ -185,6 +197,7 @@ impl Kv {
         namespace: &EntityName,
         changes: Vec<Change>,
         request: Option<RequestId>,
+        depth: u8,
     ) -> Result<Applied, KvError> {
         let (shard, space) = (self.groups.shard_of(namespace), self.groups.store().space());
         if space.was_short() && changes.iter().any(|change| !matches!(change.effect, Effect::Check | Effect::Delete)) {
@@ -194,7 +207,7 @@ impl Kv {
         let max_bytes = if is_disk_low { 0 } else { self.max_size.bytes() };
         let session = self.groups.session().ok_or_else(|| ProposeError::NotLeader("no session".to_owned()))?;
         let origin = Origin { session, sequence: self.sequences[usize::from(shard.0)].fetch_add(1, Ordering::Relaxed) };
-        let write = Arc::new(Write { namespace: namespace.clone(), origin, request, max_bytes, changes });
+        let write = Arc::new(Write { namespace: namespace.clone(), origin, request, max_bytes, depth, changes });
         let ShardReply::Kv(outcome) = self.groups.propose_shard(shard, ShardOp::Kv(Arc::clone(&write))).await? else {
             return Err(unexpected_reply());
         };
@@ -206,16 +219,10 @@ impl Kv {
             Refusal::Full => KvError::Full(max_bytes),
             Refusal::TooManyReceipts => KvError::TooManyReceipts,
             Refusal::Mismatch => KvError::Mismatch,
+            Refusal::ChangeLogFull(index) => KvError::ChangeLogFull(key(index)),
+            Refusal::TooDeep(index) => KvError::TooDeep(key(index)),
             Refusal::Forgotten => ProposeError::Timeout.into(),
         })
-    }
-}
-
-/// Points Adobe's client at this cluster, unless `env` points it elsewhere. For containers that get an API key.
-pub(crate) fn add_endpoint(env: &mut Vec<(String, String)>, pools: &Pools) {
-    const NAME: &str = "AIO_STATE_ENDPOINT";
-    if let Some(host) = pools.variable("__OW_API_HOST").filter(|_| env.iter().all(|(name, _)| name != NAME)) {
-        env.push((NAME.to_owned(), format!("{host}/api/v1/state")));
     }
 }
 

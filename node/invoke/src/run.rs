@@ -32,6 +32,7 @@ use crate::{
     activations::record::Times,
     context::{ActiveGuard, Context},
     job::{Job, failure, no_container},
+    kv::grants::Running,
     stream::{Relay, Summary},
 };
 
@@ -207,6 +208,7 @@ async fn attempt(
         };
     }
 
+    let _running = Running::begin(lease, work);
     let run_began_ms = clock::unix_ms();
     tracing::debug!(
         target: LOG_TARGET,

@@ -37,7 +37,7 @@ impl RunningFeed {
             }
         }
         secrets.retain(|secret| !inputs.contains_key(*secret));
-        let is_stream = matches!(package, "messaging" | "mqtt" | "postgres" | "cloudant");
+        let is_stream = matches!(package, "messaging" | "mqtt" | "postgres" | "cloudant" | "s3");
         Some(Self { inputs, secrets, is_stream, is_active: result["status"]["active"] != false })
     }
 }
@@ -75,6 +75,7 @@ fn restore(package: &str, inputs: &mut Map<String, Value>) -> Vec<&'static str> 
             vec!["password"]
         }
         "cloudant" => vec![if inputs.contains_key("username") { "password" } else { "iamApiKey" }],
+        "s3" if inputs.contains_key("accessKeyId") => vec!["secretAccessKey"],
         "messaging" | "mqtt" => {
             inputs.remove("clientId");
             // OpenWhisk's provider takes `user` and returns `username`.
@@ -114,6 +115,9 @@ mod tests {
 
         let config = json!({ "topic": "t", "user": "u", "clientId": "c", "triggerName": "/n/t" });
         assert_eq!(restored("mqtt", json!([]), config), json!([{ "topic": "t", "user": "u" }, ["password"]]));
+
+        let config = json!({ "bucket": "b", "accessKeyId": "a" });
+        assert_eq!(restored("s3", json!([]), config.clone()), json!([config, ["secretAccessKey"]]));
     }
 
     #[test]

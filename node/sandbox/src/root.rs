@@ -66,8 +66,9 @@ const DEVICES: [&str; 6] = ["null", "zero", "full", "random", "urandom", "tty"];
 /// Options of the private `/dev/pts`. The limit keeps one container from using up the host's pseudo-terminals.
 const PTS_OPTIONS: &CStr = c"newinstance,ptmxmode=0666,mode=0620,max=32";
 
-/// The stock Node.js libraries. Linked at `/node_modules` as in OpenWhisk's images, where `import` finds them too.
-const NODE_MODULES: &str = "/whisp/libraries/nodejs/node_modules";
+/// The stock Node.js libraries and the state client. Linked at `/node_modules` as in OpenWhisk's images, where `import`
+/// finds them too.
+const NODE_MODULES: &str = "/whisp/node_modules";
 
 const HOSTS: &str = "127.0.0.1 localhost\n::1 localhost ip6-localhost\n";
 

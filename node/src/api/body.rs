@@ -279,13 +279,21 @@ impl Body {
     /// # Errors
     /// Unsupported content coding (415), corrupt gzip or UTF-16 (400), and those of [`Self::bytes`].
     pub async fn json_of_any_type(&mut self, namespace: &EntityName, limit: ByteSize) -> Result<ReadBody, ApiError> {
-        let body = match &self.encoding {
-            ContentEncoding::Identity => self.bytes(namespace, limit).await?,
-            // Boxed to keep this path out of every request's future.
-            ContentEncoding::Gzip => Box::pin(self.inflated(namespace, limit)).await?,
-            ContentEncoding::Unsupported(codings) => return Err(encoding::unsupported(codings)),
-        };
+        let body = self.decoded(namespace, limit).await?;
         Ok(ReadBody { bytes: encoding::without_bom(body.bytes)?, permit: body.permit })
+    }
+
+    /// Like [`Self::bytes`], but undoes the content coding.
+    ///
+    /// # Errors
+    /// Unsupported content coding (415), corrupt gzip (400), and those of [`Self::bytes`].
+    pub async fn decoded(&mut self, namespace: &EntityName, limit: ByteSize) -> Result<ReadBody, ApiError> {
+        match &self.encoding {
+            ContentEncoding::Identity => self.bytes(namespace, limit).await,
+            // Boxed to keep this path out of every request's future.
+            ContentEncoding::Gzip => Box::pin(self.inflated(namespace, limit)).await,
+            ContentEncoding::Unsupported(codings) => Err(encoding::unsupported(codings)),
+        }
     }
 
     /// The inflated size is unknown, so this reserves `limit` and returns the excess afterwards. It reserves only once:

@@ -235,6 +235,10 @@ impl Guarded {
         Self { late: Some(Box::pin(sleep_until(deadline))), ..self }
     }
 
+    pub fn local_address(&self) -> Option<std::net::IpAddr> {
+        Some(self.socket.as_ref()?.0.socket().local_addr().ok()?.ip())
+    }
+
     pub fn is_encrypted(&self) -> bool {
         matches!(self.socket, Some((Stream::Tls(_), _)))
     }

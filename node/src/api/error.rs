@@ -85,6 +85,10 @@ impl ApiError {
         Self { status: StatusCode::PRECONDITION_FAILED, ..Self::new(ErrorCode::Conflict, text) }
     }
 
+    pub fn loop_detected(text: String) -> Self {
+        Self { status: StatusCode::LOOP_DETECTED, ..Self::new(ErrorCode::Conflict, text) }
+    }
+
     pub fn uri_too_long() -> Self {
         Self::default_of(ErrorCode::UriTooLong)
     }
@@ -96,6 +100,10 @@ impl ApiError {
     /// An error with the default message of `code`.
     pub fn default_of(code: ErrorCode) -> Self {
         Self::new(code, messages::default_text(code))
+    }
+
+    pub fn followed_by(self, sentence: &str) -> Self {
+        Self { text: format!("{} {sentence}", self.text), ..self }
     }
 
     pub fn code(&self) -> ErrorCode {

@@ -85,23 +85,24 @@ impl Call {
         received_ms: u64,
     ) -> Result<Self, ApiError> {
         let header = request.headers().get(AUTHORIZATION).map(|value| value.as_bytes());
-        let Caller { identity: caller, access } = state.keys.admit(header, || client_address(request), received_ms)?;
-        if !accepts_json(request) && !sets_rule_status(request) && !request.uri().path().starts_with(super::kv::PATH) {
+        let caller = state.keys.admit(header, || client_address(request), received_ms)?;
+        if !accepts_json(request) && !sets_rule_status(request) {
             return Err(ApiError::default_of(ErrorCode::NotAcceptable));
         }
+        Ok(Self::admitted(request, caller, state, bodies, transaction, received_ms))
+    }
+
+    pub fn admitted(
+        request: &HttpRequest,
+        Caller { identity: caller, access }: Caller,
+        state: web::Data<ApiState>,
+        bodies: web::Data<BodyBudget>,
+        transaction: TransactionId,
+        received_ms: u64,
+    ) -> Self {
         let extra_logging = extra_logging(request);
         let query = Query::parse(request.uri().query().unwrap_or_default());
-        Ok(Self {
-            state,
-            bodies,
-            caller,
-            access,
-            transaction,
-            received_ms,
-            extra_logging,
-            query,
-            request: request.clone(),
-        })
+        Self { state, bodies, caller, access, transaction, received_ms, extra_logging, query, request: request.clone() }
     }
 
     /// The identity whose rate limits apply.

@@ -3,41 +3,80 @@
 //! The protocol is that of adobe/aio-lib-state `lib/AdobeState.js`. Conditions, increments, batches and permanent keys
 //! are additions. That client takes 404 for success, so 404 must only ever mean that something is absent.
 
+mod caller;
 mod input;
 
 use actix_web::{
-    HttpResponse,
+    HttpRequest, HttpResponse,
     http::{
         Method, StatusCode,
         header::{CACHE_CONTROL, CONTENT_TYPE, ETAG, X_CONTENT_TYPE_OPTIONS},
     },
+    web::Data,
 };
 use protocol::{
-    ByteSize, ErrorCode,
-    kv::{Applied, Change, Condition, Effect, MAX_VALUE_BYTES, NEVER_MS},
+    ByteSize, ErrorCode, TransactionId,
+    kv::{Applied, Change, Condition, Effect, MAX_VALUE_BYTES, NEVER_MS, watch},
     level::FeatureLevel,
 };
 use serde_json::json;
 use whisp_entities::auth::Role;
 use whisp_invoke::kv::{Kv, KvError};
 
+pub(super) use self::caller::LocalAddress;
 use super::{
-    body::{Body, LARGE},
+    ApiState,
+    body::{Body, BodyBudget, LARGE},
+    caught_up,
     error::ApiError,
-    extract::Call,
+    extract::{Call, segments},
     respond, roles,
 };
 
-pub(super) const PATH: &str = "/api/v1/state/";
+/// Follows `/api/v1`.
+pub(super) const PATH: &str = "/state";
 /// Adobe's default for `PUT`.
 const DEFAULT_TTL_MS: u64 = 86_400_000;
 const MAX_BATCH_BODY: ByteSize = ByteSize::mib(2);
 
-/// `path` follows the namespace. Every route answers 400 below feature level 3, 401 for another namespace, 429 and 503.
-pub(super) async fn route(
+/// Authenticates and routes a request. `path` follows [`PATH`].
+pub(super) async fn answer(
+    request: &HttpRequest,
+    path: &str,
+    body: &mut Body,
+    state: Data<ApiState>,
+    bodies: Data<BodyBudget>,
+    transaction: &TransactionId,
+    received_ms: u64,
+) -> Result<HttpResponse, ApiError> {
+    // State is read at its shard's leader, so only the credential has to be current here.
+    if !state.groups.has_lease() {
+        Box::pin(caught_up(&state)).await?;
+    }
+    let (caller, mut container) = caller::authenticate(request, &state, received_ms).await?;
+    let (call, path) =
+        (Call::admitted(request, caller, state, bodies, transaction.clone(), received_ms), segments(path)?);
+    let path: Vec<&str> = path.iter().map(AsRef::as_ref).collect();
+    let mut path = &path[..];
+    if let ["from", id, rest @ ..] = path {
+        (container, path) = (container.or(call.state.services()?.grants.find(id)), rest);
+    }
+    let depth = container.map_or(0, |container| container.depth()).max(watch::depth_of(&transaction.0));
+    match path {
+        ["containers", namespace, rest @ ..] if !namespace.is_empty() => {
+            route(&call, namespace, rest, depth, body).await
+        }
+        _ => Err(ApiError::no_route()),
+    }
+}
+
+/// `path` follows the namespace. Every route answers 400 below feature level 3, 401 for another namespace, 429 and 503,
+/// and every write 508 if it changes a watched key at too great a `depth`.
+async fn route(
     call: &Call,
     namespace: &str,
     path: &[&str],
+    depth: u8,
     body: &mut Body,
 ) -> Result<HttpResponse, ApiError> {
     if call.namespace(namespace)? != call.caller.namespace {
@@ -55,13 +94,13 @@ pub(super) async fn route(
         // A client turns the keys `.` and `..` into a trailing slash.
         (_, [""] | ["data", ""]) => Err(ApiError::bad_request("The key is missing, or is '.' or '..'.")),
         (&Method::GET | &Method::HEAD, []) => size(call, kv).await,
-        (&Method::DELETE, []) => delete_matching(call, kv).await,
+        (&Method::DELETE, []) => delete_matching(call, kv, depth).await,
         (&Method::GET, ["data"]) => list(call, kv).await,
         (&Method::GET, ["data", key]) => get(call, kv, key).await,
-        (&Method::PUT, ["data", key]) => put(call, kv, key, body).await,
-        (&Method::POST, ["data", key]) => increment(call, kv, key).await,
-        (&Method::DELETE, ["data", key]) => delete(call, kv, key).await,
-        (&Method::POST, ["batch"]) => batch(call, kv, body).await,
+        (&Method::PUT, ["data", key]) => put(call, kv, key, depth, body).await,
+        (&Method::POST, ["data", key]) => increment(call, kv, key, depth, body).await,
+        (&Method::DELETE, ["data", key]) => delete(call, kv, key, depth).await,
+        (&Method::POST, ["batch"]) => batch(call, kv, depth, body).await,
         _ => Err(ApiError::no_route()),
     }
 }
@@ -92,22 +131,26 @@ async fn get(call: &Call, kv: &Kv, key: &str) -> Result<HttpResponse, ApiError> 
 }
 
 /// 200 · 412 · 413.
-async fn put(call: &Call, kv: &Kv, key: &str, body: &mut Body) -> Result<HttpResponse, ApiError> {
+async fn put(call: &Call, kv: &Kv, key: &str, depth: u8, body: &mut Body) -> Result<HttpResponse, ApiError> {
     let [ttl] = input::parameters(call, ["ttl"])?;
     let ttl_ms = ttl.filter(|ttl| *ttl != "0").map_or(Ok(Some(DEFAULT_TTL_MS)), input::ttl_ms)?;
-    let body = body.bytes(&call.caller.namespace, ByteSize(MAX_VALUE_BYTES as u64)).await?;
+    let body = body.decoded(&call.caller.namespace, ByteSize(MAX_VALUE_BYTES as u64)).await?;
     // A slice would keep the connection's whole buffer alive in the cache of Raft entries.
     let effect = Effect::Put { value: body.bytes.to_vec().into(), ttl_ms };
-    let etag = etag(write(call, kv, vec![input::change(call, key, effect)?]).await?.version);
+    let etag = etag(write(call, kv, depth, vec![input::change(call, key, effect)?]).await?.version);
     Ok(HttpResponse::Ok().insert_header((ETAG, etag.as_str())).json(json!({ "etag": etag })))
 }
 
 /// 200 with the sum · 409 not an integer · 412 · 413.
-async fn increment(call: &Call, kv: &Kv, key: &str) -> Result<HttpResponse, ApiError> {
+async fn increment(call: &Call, kv: &Kv, key: &str, depth: u8, body: &mut Body) -> Result<HttpResponse, ApiError> {
     let [by, ttl] = input::parameters(call, ["increment", "ttl"])?;
     let by = by.and_then(|by| by.parse().ok()).ok_or_else(|| ApiError::query("increment", "expected an integer"))?;
+    // Some clients send an empty object with every POST.
+    if !matches!(body.decoded(&call.caller.namespace, MAX_BATCH_BODY).await?.bytes.trim_ascii(), b"" | b"{}") {
+        return Err(ApiError::bad_request("An increment takes no body. Pass the amount as ?increment=N."));
+    }
     let effect = Effect::Increment { by, ttl_ms: ttl.map_or(Ok(None), input::ttl_ms)? };
-    let applied = write(call, kv, vec![input::change(call, key, effect)?]).await?;
+    let applied = write(call, kv, depth, vec![input::change(call, key, effect)?]).await?;
     let etag = etag(applied.version);
     Ok(HttpResponse::Ok()
         .insert_header((ETAG, etag.as_str()))
@@ -115,27 +158,27 @@ async fn increment(call: &Call, kv: &Kv, key: &str) -> Result<HttpResponse, ApiE
 }
 
 /// 204 · 404 · 412.
-async fn delete(call: &Call, kv: &Kv, key: &str) -> Result<HttpResponse, ApiError> {
+async fn delete(call: &Call, kv: &Kv, key: &str, depth: u8) -> Result<HttpResponse, ApiError> {
     let [] = input::parameters(call, [])?;
-    match write(call, kv, vec![input::change(call, key, Effect::Delete)?]).await?.deleted {
+    match write(call, kv, depth, vec![input::change(call, key, Effect::Delete)?]).await?.deleted {
         0 => Err(ApiError::missing()),
         _ => Ok(HttpResponse::NoContent().finish()),
     }
 }
 
 /// 200 · 409 · 412 · 413.
-async fn batch(call: &Call, kv: &Kv, body: &mut Body) -> Result<HttpResponse, ApiError> {
+async fn batch(call: &Call, kv: &Kv, depth: u8, body: &mut Body) -> Result<HttpResponse, ApiError> {
     let [] = input::parameters(call, [])?;
     input::refuse_headers(call, &["If-Match", "If-None-Match"])?;
     let body = body.json(&call.caller.namespace, MAX_BATCH_BODY).await?;
     let (changes, _permit) = body.decode(|body| input::batch(body.text()?)).await?;
-    let Applied { version, deleted, counters } = write(call, kv, changes).await?;
+    let Applied { version, deleted, counters } = write(call, kv, depth, changes).await?;
     Ok(respond::ok(&json!({ "etag": etag(version), "deleted": deleted, "values": counters })))
 }
 
-async fn write(call: &Call, kv: &Kv, changes: Vec<Change>) -> Result<Applied, ApiError> {
+async fn write(call: &Call, kv: &Kv, depth: u8, changes: Vec<Change>) -> Result<Applied, ApiError> {
     let request = input::request_id(call, &changes)?;
-    Ok(kv.write(&call.caller.namespace, changes, request).await?)
+    Ok(kv.write(&call.caller.namespace, changes, request, depth).await?)
 }
 
 /// The cursor is `k` and the last key, so that it is never the 0 that begins and ends a listing.
@@ -150,20 +193,18 @@ async fn list(call: &Call, kv: &Kv) -> Result<HttpResponse, ApiError> {
 }
 
 /// Deletes page by page, so it is not atomic.
-async fn delete_matching(call: &Call, kv: &Kv) -> Result<HttpResponse, ApiError> {
+async fn delete_matching(call: &Call, kv: &Kv, depth: u8) -> Result<HttpResponse, ApiError> {
     let [pattern] = input::parameters(call, ["matchData"])?;
     input::refuse_headers(call, &["If-Match", "If-None-Match", "Idempotency-Key"])?;
     let (namespace, pattern) = (&call.caller.namespace, input::pattern("matchData", pattern.unwrap_or_default())?);
     let (mut after, mut deleted) = (None, 0_u64);
     loop {
-        let interrupted = move |error: KvError| {
-            let error = ApiError::from(error);
-            ApiError::new(error.code(), format!("{} At least {deleted} keys were deleted.", error.into_text()))
-        };
+        let interrupted =
+            move |error: KvError| ApiError::from(error).followed_by(&format!("At least {deleted} keys were deleted."));
         let page = kv.list(namespace, pattern, after).await.map_err(interrupted)?;
         if !page.keys.is_empty() {
             let changes = page.keys.into_iter().map(|key| Change::unconditional(key, Effect::Delete)).collect();
-            deleted += u64::from(kv.write(namespace, changes, None).await.map_err(interrupted)?.deleted);
+            deleted += u64::from(kv.write(namespace, changes, None, depth).await.map_err(interrupted)?.deleted);
         }
         after = page.next;
         if after.is_none() {
@@ -193,10 +234,11 @@ impl From<KvError> for ApiError {
     fn from(error: KvError) -> Self {
         let code = match error {
             KvError::ConditionFailed(_) => return Self::precondition_failed(error.to_string()),
+            KvError::TooDeep(_) => return Self::loop_detected(error.to_string()),
             KvError::NotAnInteger(_) => ErrorCode::Conflict,
             KvError::Full(_) => ErrorCode::TooLarge,
             KvError::Mismatch => ErrorCode::Unprocessable,
-            KvError::TooManyReceipts | KvError::Overloaded => ErrorCode::TooManyRequests,
+            KvError::TooManyReceipts | KvError::ChangeLogFull(_) | KvError::Overloaded => ErrorCode::TooManyRequests,
             KvError::LowDisk => ErrorCode::Unavailable,
             KvError::Unavailable(error) => return error.into(),
         };

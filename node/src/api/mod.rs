@@ -219,6 +219,9 @@ async fn authenticated(
     transaction: &TransactionId,
     received_ms: u64,
 ) -> Result<HttpResponse, ApiError> {
+    if let Some(path) = path.strip_prefix(kv::PATH).filter(|rest| rest.starts_with('/')) {
+        return Box::pin(kv::answer(request, path, body, state, bodies, transaction, received_ms)).await;
+    }
     let freshness = up_to_date(request, &state).await?;
     let (call, path) = (Call::new(request, state, bodies, transaction.clone(), received_ms)?, segments(path)?);
     let path: Vec<&str> = path.iter().map(AsRef::as_ref).collect();
@@ -227,18 +230,19 @@ async fn authenticated(
 
 /// The read barrier before any cluster state is read, including credentials. Invocations can proceed without a leader.
 async fn up_to_date(request: &HttpRequest, state: &ApiState) -> Result<Freshness, ApiError> {
-    // State is read at its shard's leader, so only the key has to be current here.
-    let is_state = request.uri().path().starts_with(kv::PATH);
     match *request.method() {
-        _ if is_state && state.groups.has_lease() => return Ok(Freshness::UpToDate),
-        Method::POST if !is_state => return Ok(state.groups.fresh(state.isolated_serving).await?),
+        Method::POST => return Ok(state.groups.fresh(state.isolated_serving).await?),
         // Writes are conditional on the entities they read, and catch up with the leader before rejecting a request
         // because of those entities.
         Method::PUT | Method::DELETE if state.groups.has_lease() => return Ok(Freshness::UpToDate),
         _ => {}
     }
+    caught_up(state).await.map(|()| Freshness::UpToDate)
+}
+
+async fn caught_up(state: &ApiState) -> Result<(), ApiError> {
     match state.groups.up_to_date(PROPOSE_TIMEOUT).await {
-        Ok(()) => Ok(Freshness::UpToDate),
+        Ok(()) => Ok(()),
         // With a full disk this node accepts no replication and lags behind the leader.
         Err(_) if state.groups.store().space().is_full() => Err(ApiError::unavailable(messages::DISK_FULL)),
         Err(error) => Err(error.into()),
@@ -270,9 +274,6 @@ async fn route(call: &Call, path: &[&str], body: &mut Body) -> Result<HttpRespon
     let (namespace, path) = match *path {
         ["namespaces"] | ["namespaces", ""] if call.method() == Method::GET => return Ok(namespaces::list(call)),
         ["namespaces", namespace, ref rest @ ..] if !rest.is_empty() => (call.namespace(namespace)?, rest),
-        ["state", "containers", namespace, ref rest @ ..] if !namespace.is_empty() => {
-            return Box::pin(kv::route(call, namespace, rest, body)).await;
-        }
         _ => return Err(ApiError::no_route()),
     };
     roles::require(&call.access, roles::needed(call.method(), path))?;

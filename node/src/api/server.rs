@@ -105,6 +105,8 @@ pub(crate) fn start_server(
                     of_connection.insert(connection.requests());
                     if connection.is_encrypted() {
                         of_connection.insert(Encrypted);
+                    } else if let Some(address) = connection.local_address() {
+                        of_connection.insert(super::kv::LocalAddress(address));
                     }
                 })
                 .h1(map_config(app, |()| AppConfig::default()));

@@ -35,6 +35,7 @@ pub(crate) struct Services {
     pub feeds: whisp_feeds::Feeds,
     pub idempotency: super::Idempotency,
     pub gateway: whisp_gateway::Gateway,
+    pub grants: whisp_invoke::kv::grants::Grants,
     pub kv: Arc<whisp_invoke::kv::Kv>,
     pub sso: crate::sso::Sso,
     pub usage: whisp_invoke::usage::Reports,

@@ -1,4 +1,4 @@
-//! `whisp usage`: activations, time and cost by day, namespace and action.
+//! `whisp usage`: activations, time and cost by day, namespace and action, and each namespace's stored state.
 
 use whisp_invoke::usage::Report;
 
@@ -50,6 +50,12 @@ fn render(report: &Report) -> String {
     let mut footer = format!("{from} to {to} (UTC); cost in {}", prices.currency);
     if prices.per_gb_second == 0.0 && prices.per_million_activations == 0.0 {
         footer.push_str("; no price is set (usage.price_per_gb_second)");
+    }
+    let state = report.state_cells();
+    if !state.is_empty() {
+        let header = ["NAMESPACE", "STATE KEYS", "STATE BYTES"].map(str::to_owned);
+        let state = table::render([header].into_iter().chain(state), &[1, 2]);
+        footer.push_str(&format!("\n\nStored now:\n{}", state.trim_end()));
     }
     format!("{table}\n{footer}")
 }

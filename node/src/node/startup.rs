@@ -151,11 +151,13 @@ impl Node {
             background: work.handle().clone(),
         };
         let app_logs = AppLogs::open(data_dir.join("logs"), config.logs);
+        let grants = whisp_invoke::kv::grants::Grants::new(api_host);
         let invoker = Invoker::start(whisp_invoke::Setup {
             parts,
             dead_letters: DeadLetters::register(groups.clone(), config.dead_letters, &mut registry),
             app_logs: Some(app_logs.map_err(NodeError::io("cannot open the directory `logs` of the data directory"))?),
             tracer: telemetry::start_tracing(&config, &mut registry).await?,
+            grants: Some(grants.clone()),
             check_web_result: crate::api::unsendable,
         });
         // Kinds must be known before any work is placed.
@@ -298,6 +300,7 @@ impl Node {
                 cancellations,
                 idempotency,
                 feeds: feeds.clone(),
+                grants,
                 gateway: gateway.clone(),
                 kv,
                 sso,

@@ -2,9 +2,13 @@
 
 use bytes::Bytes;
 use protocol::{
-    EntityName, NodeId,
+    EntityName, NodeId, Revision,
     command::Origin,
-    kv::{Outcome, Size},
+    feed::FeedId,
+    kv::{
+        Outcome, Size,
+        watch::{Event, Watch},
+    },
 };
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +23,8 @@ pub struct KvHead {
     pub version: u64,
     pub expires_ms: Option<u64>,
     pub length: u32,
+    /// The depth of its write's event.
+    pub depth: u8,
     /// A longer value is in [`KvValues`], so that listing and overwriting do not read it.
     pub short_value: Option<Bytes>,
 }
@@ -34,6 +40,22 @@ pub struct KvSummary {
     /// The version of the last write. It outlives the keys, so that a new key never gets a deleted one's version.
     pub version: u64,
     pub size: Size,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct KvWatch {
+    pub feed: FeedId,
+    /// An index of `meta` that knew the feed.
+    pub seen: Revision,
+    pub watch: Watch,
+}
+
+/// The bounds of a change log, which holds the events numbered `trimmed + 1..=last`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct KvLog {
+    pub trimmed: u64,
+    pub last: u64,
+    pub bytes: u64,
 }
 
 key_space!(
@@ -57,3 +79,14 @@ key_space!(
     /// A ring buffer for each node, with the outcomes of its latest proposals.
     KvOutcomes = 0x44: (NodeId, u32) => (Origin, Outcome),
     |key, out| { out.u64(key.0.0).u32(key.1); }, |from| Some((NodeId(from.u64()?), from.u32()?)));
+key_space!(
+    /// The feeds that watch a namespace's keys.
+    KvWatches = 0x45: EntityName => Vec<KvWatch>,
+    |key, out| out.rest(key.as_str()), |from| EntityName::new(from.rest()?).ok());
+key_space!(
+    /// One change log per watch.
+    KvLogs = 0x46: FeedId => KvLog, |key, out| { out.u128(key.0); }, |from| from.u128().map(FeedId));
+key_space!(
+    /// The events of the change logs, by number.
+    KvEvents = 0x47: (FeedId, u64) => Event,
+    |key, out| { out.u128(key.0.0).u64(key.1); }, |from| Some((FeedId(from.u128()?), from.u64()?)));

@@ -23,7 +23,7 @@
 //! | `retries.rs` | 0x30–0x33, 0x36 | |
 //! | `usage.rs` | 0x34, 0x35 | |
 //! | `idempotency.rs` | 0x3a–0x3d | |
-//! | `kv.rs` | 0x40–0x44 | |
+//! | `kv.rs` | 0x40–0x47 | |
 //!
 //! `meta.rs` has the spaces of the `meta` group (0x10–0x16), and `log.rs` those of the `log` family.
 

@@ -5,20 +5,24 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use protocol::{
     EntityName,
-    kv::{Answer, Entry, Page, Read, Size},
+    feed::FeedId,
+    kv::{Answer, Entry, Page, Read, Size, watch::Events},
     wildcard,
 };
 
 use crate::{
     apply::{self, ReadState, scan_prefix},
     error::StoreError,
-    key_spaces::{KeySpace, KvExpiries, KvHead, KvHeads, KvSummaries, KvValues, RECEIPT_PREFIX},
+    key_spaces::{KeySpace, KvEvents, KvExpiries, KvHead, KvHeads, KvLogs, KvSummaries, KvValues, RECEIPT_PREFIX},
 };
 
 /// A page ends at the first of these three.
 const PAGE_KEYS: usize = 1000;
 const PAGE_BYTES: usize = 60 << 10;
 const PAGE_SCANNED: usize = 10_000;
+/// A read of a change log ends at the first of these two. As JSON, the events fit one batch of a feed.
+const READ_EVENTS: usize = 256;
+const READ_BYTES: u64 = 96 << 10;
 
 pub fn read(state: &impl ReadState, namespace: &EntityName, read: Read, now_ms: u64) -> Result<Answer, StoreError> {
     Ok(match read {
@@ -32,7 +36,21 @@ pub fn read(state: &impl ReadState, namespace: &EntityName, read: Read, now_ms: 
         },
         Read::List { pattern, after } => Answer::Page(page(state, namespace, &pattern, after, now_ms)?),
         Read::Size => Answer::Size(apply::get::<KvSummaries>(state, namespace)?.unwrap_or_default().size),
+        Read::Changes { feed, after } => Answer::Changes(changes(state, feed, after)?),
     })
+}
+
+fn changes(state: &impl ReadState, feed: FeedId, after: u64) -> Result<Option<Events>, StoreError> {
+    let Some(log) = apply::get::<KvLogs>(state, &feed)? else { return Ok(None) };
+    let (mut events, mut last, mut bytes) = (Vec::new(), after.max(log.trimmed), 0);
+    while last < log.last && events.len() < READ_EVENTS && bytes < READ_BYTES {
+        last += 1;
+        let missing = || StoreError::Unreadable { what: format!("a change of {feed}"), cause: "missing".to_owned() };
+        let event = apply::get::<KvEvents>(state, &(feed, last))?.ok_or_else(missing)?;
+        bytes += event.bytes();
+        events.push(event);
+    }
+    Ok(Some(Events { events, last, remaining: log.last.saturating_sub(last) }))
 }
 
 pub fn value(state: &impl ReadState, namespace: &EntityName, key: String, head: KvHead) -> Result<Bytes, StoreError> {

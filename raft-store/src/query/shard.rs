@@ -309,6 +309,12 @@ impl ShardReader {
         Some(kv::Answer::Entry(entry))
     }
 
+    /// Completes once the change log of `feed` may have grown since this call.
+    #[doc(hidden)]
+    pub fn kv_changed(&self, feed: FeedId) -> impl Future<Output = ()> + Send + '_ {
+        self.inner.change_signals.of(feed).notified()
+    }
+
     /// The sizes of all key-value stores.
     #[doc(hidden)]
     pub fn kv_sizes(&self) -> Result<Vec<(EntityName, kv::Size)>, StoreError> {

@@ -11,7 +11,8 @@ use serde_json::json;
 use super::{SYSTEM, TIMEOUT, invoke};
 use crate::upgrade::fixture::Fixture;
 
-const PACKAGES: &str = "alarms cloudant github messaging mqtt postgres samples slack utils weather webhook websocket";
+const PACKAGES: &str =
+    "alarms cloudant github messaging mqtt postgres s3 samples slack state utils weather webhook websocket";
 
 /// The shared packages, sorted.
 fn packages(api: &Api) -> String {

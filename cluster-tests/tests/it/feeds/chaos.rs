@@ -91,6 +91,35 @@ fn an_alarm_neither_skips_nor_repeats_a_tick_when_its_node_is_killed() {
     wait_for_activations(survivor, fires);
 }
 
+#[test]
+fn each_change_of_state_fires_once_when_the_feeds_node_is_killed() {
+    const WRITES: u64 = 300;
+    let mut cluster = start(dev_options());
+    let watch = json!({ "prefix": "n", "includeValue": true });
+    let feed = TestFeed::create(&cluster.nodes[0], "changed", "state/changes", &watch);
+    let victim = owner(&cluster.nodes[0], "changed");
+    let survivor = (victim + 1) % 3;
+    let (api, feed) = (cluster.nodes[survivor].api(), feed.through(&cluster.nodes[survivor]));
+    let writer = std::thread::spawn(move || {
+        for number in 1..=WRITES {
+            let api = api.with_header("Idempotency-Key", &number.to_string());
+            let write = || api.post(&crate::state::at("n?increment=1"), &json!({}));
+            let reply =
+                wait::eventually(TIMEOUT, "a quorum", || Some(write()).filter(|it| it.status != 503).ok_or(503));
+            assert_eq!(reply.expect(200)["value"], number);
+        }
+    });
+    wait_for_more(&cluster.nodes[survivor], "changed", 10);
+    cluster.nodes[victim].kill();
+    writer.join().unwrap();
+    let payloads =
+        feed.wait_for("the last change", |payloads| payloads.iter().any(|it| it["value"] == WRITES.to_string()));
+    let mut values: Vec<u64> = payloads.iter().map(|it| it["value"].as_str().unwrap().parse().unwrap()).collect();
+    values.sort_unstable();
+    assert_eq!(values, (1..=WRITES).collect::<Vec<_>>());
+    wait_for_activations(&cluster.nodes[survivor], WRITES);
+}
+
 mod slow {
     use std::{ops::Range, time::Instant};
 

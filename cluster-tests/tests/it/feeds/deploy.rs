@@ -8,7 +8,7 @@ use cluster_tests::{
 };
 use serde_json::{Value, json};
 
-pub(super) fn declare(user: &ClientCommand, action: &str, inputs: &Value) {
+pub(crate) fn declare(user: &ClientCommand, action: &str, inputs: &Value) {
     let trigger = json!({ "feed": format!("/whisk.system/{action}"), "inputs": inputs });
     user.write("manifest.yaml", json!({ "packages": { "default": { "triggers": { "t": trigger } } } }).to_string());
 }

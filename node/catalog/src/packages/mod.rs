@@ -6,8 +6,10 @@ mod github;
 mod messaging;
 mod mqtt;
 mod postgres;
+mod s3;
 mod samples;
 mod slack;
+mod state;
 mod utils;
 mod weather;
 mod webhook;
@@ -15,15 +17,17 @@ mod websocket;
 
 use crate::definition::{Action, Package};
 
-pub(crate) static ALL: [&Package; 12] = [
+pub(crate) static ALL: [&Package; 14] = [
     &alarms::PACKAGE,
     &cloudant::PACKAGE,
     &github::PACKAGE,
     &messaging::PACKAGE,
     &mqtt::PACKAGE,
     &postgres::PACKAGE,
+    &s3::PACKAGE,
     &samples::PACKAGE,
     &slack::PACKAGE,
+    &state::PACKAGE,
     &utils::PACKAGE,
     &weather::PACKAGE,
     &webhook::PACKAGE,

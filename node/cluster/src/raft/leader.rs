@@ -26,7 +26,7 @@ use crate::read_lease::renewal::Reads;
 /// Delay before looking up the leader again.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 /// Timeout of one attempt. Short, because the leader may have stalled and been replaced.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
+pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Without a local replica, an attempt also gets the time for this many appends: the one in progress, its own, and
 /// those that announce the commit.
 const APPENDS_PER_ATTEMPT: u32 = 4;

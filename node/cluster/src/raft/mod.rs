@@ -7,6 +7,7 @@
 //! | `leader` | forwarding requests to a group's leader, with retries |
 //! | `level` | the feature level, which bounds what may be proposed |
 //! | `query` | shard reads on the leader |
+//! | `kv` | reads of key-value stores for usage reports and `whisp dev` |
 //! | `shared_index` | coalescing concurrent read index requests |
 //! | `group` | opening and initializing one group |
 //! | `elections` | when a replica may campaign |
@@ -23,6 +24,7 @@ mod elections;
 pub(crate) mod group;
 mod heartbeat_batch;
 mod heartbeats;
+mod kv;
 pub(crate) mod leader;
 mod level;
 pub(crate) mod network;
@@ -33,6 +35,9 @@ mod quiescence;
 mod requests;
 mod server;
 pub(crate) mod shared_index;
+
+#[doc(hidden)]
+pub use self::kv::replay_log;
 
 use std::{
     collections::HashMap,
@@ -306,6 +311,7 @@ impl Groups {
         groups.answer::<ReadIndex>();
         groups.answer::<ProposeOps>();
         groups.answer::<QueryShard>();
+        groups.answer::<kv::GetKvSizes>();
         groups.answer::<OpenCopy>();
         groups.backup_snapshots().serve(&groups);
         groups.serve_checksums();

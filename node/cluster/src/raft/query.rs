@@ -1,15 +1,47 @@
 //! Reads of a shard at its leader.
 
-use std::ops::ControlFlow;
+use std::{ops::ControlFlow, time::Duration};
 
-use protocol::peer::leader::{Found, NotDone, Query, QueryShard, Which};
+use protocol::{
+    EntityName,
+    feed::FeedId,
+    kv::{Answer, Read, watch::Events},
+    peer::leader::{Found, NotDone, Query, QueryShard, Which},
+};
 use raft_store::{ActivationQuery, GroupId, Raft, ShardReader, StoreError};
-use whisp_base::{clock, task};
+use tokio::time::{Instant, timeout_at};
+use whisp_base::{
+    clock,
+    task::{self, boxed},
+};
 
 use super::{
-    Groups,
-    leader::{LeaderCall, linearizable},
+    Groups, PROPOSE_TIMEOUT, ProposeError,
+    leader::{ATTEMPT_TIMEOUT, LeaderCall, linearizable},
 };
+
+/// How long the leader holds a read of an empty change log.
+const LONG_POLL: Duration = Duration::from_secs(2);
+
+impl Groups {
+    /// The events that follow the number `after` in the change log of `feed`. Waits for one, but not for long. `None` if
+    /// the feed has no change log.
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn changes(
+        &self,
+        namespace: &EntityName,
+        feed: FeedId,
+        after: u64,
+    ) -> Result<Option<Events>, ProposeError> {
+        let query = Query::Kv { namespace: namespace.clone(), read: Read::Changes { feed, after } };
+        let call = QueryShard { shard: self.shard_of(namespace), query };
+        match self.ask(&call, 2 * LONG_POLL + PROPOSE_TIMEOUT).await? {
+            Found::Kv(Answer::Changes(events)) => Ok(events),
+            _ => Err(ProposeError::Fatal("unexpected reply to a read of a change log".to_owned())),
+        }
+    }
+}
 
 impl LeaderCall for QueryShard {
     type Done = Found;
@@ -18,18 +50,41 @@ impl LeaderCall for QueryShard {
         GroupId::Shard(self.shard)
     }
 
+    fn attempt_timeout(&self) -> Duration {
+        let is_long_poll = matches!(self.query, Query::Kv { read: Read::Changes { .. }, .. });
+        if is_long_poll { LONG_POLL + ATTEMPT_TIMEOUT } else { ATTEMPT_TIMEOUT }
+    }
+
     async fn lead(&self, groups: &Groups, raft: Raft) -> Result<Found, NotDone> {
         linearizable(groups.reads(), self.group(), &raft).await?;
-        let (reader, query) = (groups.store().shard(self.shard), self.query.clone());
-        if let Query::Kv { namespace, read } = &query
-            && let Some(answer) = reader.cached_kv(namespace, read, clock::unix_ms())
-        {
-            return Ok(Found::Kv(answer));
+        let reader = groups.store().shard(self.shard);
+        match &self.query {
+            Query::Kv { read: Read::Changes { feed, .. }, .. } => Box::pin(long_poll(groups, self, *feed)).await,
+            Query::Kv { namespace, read } if let Some(answer) = reader.cached_kv(namespace, read, clock::unix_ms()) => {
+                Ok(Found::Kv(answer))
+            }
+            query => read_blocking(reader, query.clone()).await,
         }
-        match task::blocking(move || read(&reader, query)).await {
-            Ok(read) => read.map_err(|error| NotDone::Failed(error.to_string())),
-            Err(error) => Err(NotDone::Failed(error.to_string())),
+    }
+}
+
+/// Applied events are committed, so it does not matter if this node loses the leadership meanwhile.
+async fn long_poll(groups: &Groups, call: &QueryShard, feed: FeedId) -> Result<Found, NotDone> {
+    let (signals, deadline) = (groups.store().shard(call.shard), Instant::now() + LONG_POLL);
+    loop {
+        let changed = signals.kv_changed(feed);
+        let found = read_blocking(groups.store().shard(call.shard), call.query.clone()).await?;
+        let is_empty = matches!(&found, Found::Kv(Answer::Changes(Some(log))) if log.events.is_empty());
+        if !is_empty || Instant::now() >= deadline || timeout_at(deadline, changed).await.is_err() {
+            return Ok(found);
         }
+    }
+}
+
+async fn read_blocking(reader: ShardReader, query: Query) -> Result<Found, NotDone> {
+    match task::blocking(move || read(&reader, query)).await {
+        Ok(read) => read.map_err(|error| NotDone::Failed(error.to_string())),
+        Err(error) => Err(NotDone::Failed(error.to_string())),
     }
 }
 

@@ -11,6 +11,7 @@
 //! | `process/container.rs`, `process/app.rs` | one container of an action, and of an app |
 //! | `process/files.rs`, `process/launch.rs` | the launchers and how they are started |
 //! | `process/launcher_socket.rs` | the socket to its launcher |
+//! | `process/modules.rs` | the state clients and `/node_modules` |
 //! | `process/output.rs` | its stdout and stderr pipes |
 //! | `process/zygotes.rs` | fork servers, one per Python version |
 //! | `runtimes.rs`, `interpreters.rs` | interpreters and stock libraries |
@@ -26,6 +27,7 @@ pub mod images;
 mod job;
 mod launch;
 mod launcher_socket;
+mod modules;
 mod output;
 mod zygotes;
 
@@ -195,6 +197,11 @@ impl ProcessBackend {
         let discover = move || Runtimes::discover(&path, pyenv.as_deref(), &wanted, sandboxed);
         let runtimes = task::blocking(discover).await.map_err(io::Error::other).flatten().map_err(failed)?;
         let files = Files::write(&config.state_dir, &config.program)?;
+        if sandboxed {
+            modules::link_stock_packages(&files.directory, runtimes.stock_node_packages()).map_err(failed)?;
+        } else {
+            modules::link_above_containers(&files.directory, &config.sandbox.state_dir).map_err(failed)?;
+        }
         config.sandbox.read_only.extend(files.mounts().chain(runtimes.read_only()));
         let socket_dir = config.overlap.then(|| SocketDir::open(&config.state_dir)).transpose().map_err(failed)?;
         let host = SandboxHost::start_with(config.sandbox, options.network).await?;

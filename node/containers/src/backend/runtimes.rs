@@ -11,8 +11,8 @@ mod libraries;
 mod package_managers;
 
 use std::{
-    collections::BTreeMap,
-    ffi::OsStr,
+    collections::{BTreeMap, BTreeSet},
+    ffi::{OsStr, OsString},
     io,
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
@@ -195,6 +195,11 @@ impl Runtimes {
         paths.sort();
         paths.dedup();
         paths.into_iter().map(ReadOnlyPath::same).chain(self.libraries.clone()).collect()
+    }
+
+    /// The names that the stock Node.js libraries have in their `node_modules`, now or once they are installed.
+    pub(crate) fn stock_node_packages(&self) -> BTreeSet<OsString> {
+        self.libraries.as_ref().map(|root| libraries::node_packages(&root.host)).unwrap_or_default()
     }
 
     /// Environment variables of a container of `kind`.

@@ -92,12 +92,19 @@ impl Call<'_> {
             Some(gap) => Progress { position, remaining: 1, deferred: codec::encode(&[Event::Gap(gap)][..]) },
             None => Progress { position, remaining: 0, deferred: Vec::new() },
         };
-        self.store(&subscription, intent, progress).await.map_err(|failure| (failure, Some(Stage::deleted())))
+        self.store(&subscription, feed, intent, progress).await.map_err(|failure| (failure, Some(Stage::deleted())))
     }
 
-    async fn store(&self, subscription: &Subscription, intent: Revision, progress: Progress) -> Result<(), Failure> {
+    async fn store(
+        &self,
+        subscription: &Subscription,
+        feed: &Feed,
+        intent: Revision,
+        progress: Progress,
+    ) -> Result<(), Failure> {
         let (key, intent_key) = (self.trigger.to_string(), subscription.spec.release_key());
-        if !self.context.open_state(&subscription.spec, (Release::meta_key(&intent_key), intent), progress).await? {
+        let (document, watch) = ((Release::meta_key(&intent_key), intent), self.source.watch(&feed.config));
+        if !self.context.open_state(&subscription.spec, document, progress, watch).await? {
             return Err(Failure::Conflict);
         }
         for _ in 0..ATTEMPTS {
@@ -147,7 +154,7 @@ impl Call<'_> {
         }
         let streams = streams + creating.iter().filter(|release| release.is_stream).count();
         if is_stream && streams > limits.max_streams_per_namespace {
-            return Err(too_many("feeds that connect to a server", limits.max_streams_per_namespace));
+            return Err(too_many("feeds that connect to a server or watch state", limits.max_streams_per_namespace));
         }
         Ok(())
     }

@@ -12,11 +12,13 @@ use crate::{
 
 /// By source, the members of READ's `config` that a position or a delivery ID belongs to. Other sources lose no event to
 /// a CREATE.
-const ORIGINS: [(&str, &[&str]); 5] = [
+const ORIGINS: [(&str, &[&str]); 7] = [
     ("kafka", &["topic"]),
     ("mqtt", &["url", "topic"]),
     ("postgres", &["host", "port", "dbname", "username", "publication"]),
     ("couchdb", &["host", "port", "dbname", "since"]),
+    ("s3", &["endpoint", "bucket", "prefix", "suffix"]),
+    ("state", &["prefix", "includeValue"]),
     ("webhook", &[]),
 ];
 
@@ -83,7 +85,8 @@ mod tests {
         let trigger = FullyQualifiedName::new(EntityPath::namespace(name("n")), name("t"));
         let parameters = json!({
             "brokers": "b:1", "url": "mqtt://h", "topic": "t", "host": "h", "port": 1, "dbname": "d", "username": "u",
-            "user": "u", "password": "p", "tables": "t", "since": "5",
+            "user": "u", "password": "p", "tables": "t", "since": "5", "prefix": "p",
+            "endpoint": "http://h", "bucket": "b", "suffix": "s",
         });
         for source in sources::ALL.iter().filter(|source| matches!(source.delivery(), Delivery::Stream)) {
             let (_, origin) = ORIGINS.iter().find(|(name, _)| *name == source.name()).expect("an origin");

@@ -40,6 +40,7 @@ fn with(parameter: &str, value: Value) -> Value {
         "brokers": "b:1", "url": "mqtts://h", "topic": "t", "host": "h", "dbname": "d", "username": "u", "user": "u",
         "password": "p", "tables": "t", "repository": "r", "signature": "stripe",
         "clientCertificate": "-----BEGIN CERTIFICATE-----", "clientKey": "-----BEGIN PRIVATE KEY-----",
+        "bucket": "b", "accessKeyId": "a", "secretAccessKey": "s",
     });
     all[parameter] = value;
     all
@@ -48,7 +49,9 @@ fn with(parameter: &str, value: Value) -> Value {
 #[test]
 fn every_credential_is_stored_as_its_reference() {
     let unrelated = json!({ "isJSONData": true, "filter": "a/b", "pollInterval": 60, "events": "*", "headers": "x" });
-    for source in sources::ALL.map(|source| source.name()).into_iter().filter(|source| *source != "alarms") {
+    for source in
+        sources::ALL.map(|source| source.name()).into_iter().filter(|source| !matches!(*source, "alarms" | "state"))
+    {
         assert!(!credentials::of(source).is_empty(), "{source}");
         for &Credential { parameter, pointer, .. } in credentials::of(source) {
             let (name, value) = if parameter == "clientKey" { ("KEY", KEY) } else { ("S", VALUE) };

@@ -33,6 +33,11 @@ const PASSWORD: Credential = Credential {
     parse: |given, name, _| database_parameters::text(given, name),
 };
 const IAM_API_KEY: Credential = Credential { parameter: "iamApiKey", pointer: "/iamApiKey", ..PASSWORD };
+const S3: [Credential; 3] = [
+    Credential { parameter: "accessKeyId", pointer: "/accessKeyId", ..PASSWORD },
+    Credential { parameter: "secretAccessKey", pointer: "/secretAccessKey", ..PASSWORD },
+    Credential { parameter: "sessionToken", pointer: "/sessionToken", ..PASSWORD },
+];
 const ACCESS_TOKEN: Credential =
     Credential { parameter: "accessToken", pointer: "/access_token", parse: |given, _, _| github::access_token(given) };
 pub(crate) const SIGNING_SECRET: Credential = Credential {
@@ -50,6 +55,7 @@ pub(crate) fn of(source: &str) -> &'static [Credential] {
         "kafka" | "mqtt" => &BROKER,
         "postgres" => &[PASSWORD],
         "couchdb" => &[PASSWORD, IAM_API_KEY],
+        "s3" => &S3,
         "github" => &[ACCESS_TOKEN],
         "webhook" => &[SIGNING_SECRET],
         _ => &[],

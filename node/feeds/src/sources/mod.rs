@@ -9,16 +9,22 @@ pub mod github;
 pub mod kafka;
 pub mod mqtt;
 pub mod postgres;
+#[doc(hidden)]
+pub mod s3;
+#[doc(hidden)]
+pub mod state;
 pub mod webhook;
 
 use crate::source::Source;
 
-pub(crate) static ALL: [&dyn Source; 7] = [
+pub(crate) static ALL: [&dyn Source; 9] = [
     &alarms::Alarms,
     &couchdb::CouchDb,
     &github::GitHub,
     &kafka::Kafka,
     &mqtt::Mqtt,
     &postgres::Postgres,
+    &s3::S3,
+    &state::State,
     &webhook::Webhook,
 ];

@@ -28,11 +28,15 @@ pub(crate) async fn start(
     };
     let started = async {
         prepare_code(context, action, &server).await?;
+        let mut env = environment(context, work, action)?;
+        if let Some(grants) = &context.grants {
+            grants.issue(lease, work, action, &mut env);
+        }
         let launch = Launch {
             app: Arc::clone(app),
             name: action.action.name.to_string(),
             concurrency: action.action.limits.concurrency,
-            env: environment(context, work, action)?,
+            env,
         };
         let output: OutputSink = match &context.app_logs {
             Some(logs) => logs.sink(&work.namespace, action),
@@ -89,7 +93,6 @@ fn environment(
     set("__OW_ACTION_VERSION", action.version.clone());
     if let Some(key) = action.provides_api_key.then(|| context.keys.credentials_of(&work.key_uuid)).flatten() {
         set("__OW_API_KEY", key);
-        crate::kv::add_endpoint(&mut env, &context.pools);
     }
     Ok(env)
 }

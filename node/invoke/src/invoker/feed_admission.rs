@@ -9,6 +9,7 @@ use protocol::{
     entity::{RuleLink, Trigger},
     identity::Identity,
     json::{Members, ObjectWriter},
+    kv::watch,
     messages,
 };
 use whisp_base::clock;
@@ -18,7 +19,7 @@ use whisp_feeds::{
     Unavailable,
     host::{Admitted, Counts, Host, Refusal, Rules},
     source::Event,
-    sources::webhook::is_standard_header,
+    sources::{state, webhook::is_standard_header},
 };
 
 use super::{
@@ -72,7 +73,19 @@ impl Host for FeedHost {
         events: &[Event],
         backlog: u32,
     ) -> Result<Box<dyn Admitted>, Refusal> {
-        Ok(Box::new(self.0.admit_events(owner, trigger, events, backlog).await?))
+        Ok(Box::new(self.0.admit_events(owner, trigger, events, backlog, |_| new_transaction_id()).await?))
+    }
+
+    async fn admit_changes(
+        &self,
+        owner: &Identity,
+        trigger: &FullyQualifiedName,
+        events: &[Event],
+        backlog: u32,
+    ) -> Result<Box<dyn Admitted>, Refusal> {
+        let transaction_of =
+            |change: &RawJson| TransactionId(watch::transaction_id(state::depth(change), rand::random()).into());
+        Ok(Box::new(self.0.admit_events(owner, trigger, events, backlog, transaction_of).await?))
     }
 
     async fn max_payload(&self, owner: &Identity) -> Result<Option<u64>, Refusal> {
@@ -105,6 +118,7 @@ impl Invoker {
         name: &FullyQualifiedName,
         events: &[Event],
         backlog: u32,
+        transaction_of: fn(&RawJson) -> TransactionId,
     ) -> Result<FeedBatch, Refusal> {
         if self.0.context.space().is_short() {
             return Err(Refusal::Unavailable(messages::DISK_FULL.to_owned()));
@@ -148,7 +162,8 @@ impl Invoker {
                         Err(_) => break,
                     }
                     counts.fired += 1;
-                    records.push(FeedRecord::Fire(Box::new(with_payload(&template, &resolved, payload))));
+                    let firing = with_payload(&template, &resolved, payload, transaction_of(payload));
+                    records.push(FeedRecord::Fire(Box::new(firing)));
                 }
             }
         }
@@ -192,7 +207,12 @@ impl Invoker {
     }
 }
 
-fn with_payload(template: &Firing, resolved: &[ResolvedRule], payload: &RawJson) -> Firing {
+fn with_payload(
+    template: &Firing,
+    resolved: &[ResolvedRule],
+    payload: &RawJson,
+    transaction_id: TransactionId,
+) -> Firing {
     let (headers, payload) =
         split_secret_headers(payload).unwrap_or_else(|| (template.headers.clone(), payload.clone()));
     let mut firing = Firing {
@@ -202,7 +222,7 @@ fn with_payload(template: &Firing, resolved: &[ResolvedRule], payload: &RawJson)
         headers,
         payload,
         rules: template.rules.iter().zip(resolved).map(|((link, _), rule)| (link.clone(), rule.routed())).collect(),
-        transaction_id: new_transaction_id(),
+        transaction_id,
         ..*template
     };
     if firing.rules.iter().any(|(_, rule)| rule.depends_on_input())

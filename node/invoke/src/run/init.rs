@@ -42,8 +42,8 @@ pub(super) async fn initialize(
         Err(error) => return Err(unreadable(work, &error, times)),
     };
     action.add_secrets(&mut env).map_err(|cause| refused(&cause, times))?;
-    if action.provides_api_key {
-        crate::kv::add_endpoint(&mut env, &context.pools);
+    if let Some(grants) = &context.grants {
+        grants.issue(lease, work, action, &mut env);
     }
     let code = match Box::pin(code(context, work, action, lease)).await {
         Ok(code) => code,

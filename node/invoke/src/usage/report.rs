@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use protocol::{
     EntityName, ShardId,
-    level::{Feature, NotFinalized},
+    kv::{Answer, Read},
+    level::{Feature, FeatureLevel, NotFinalized},
     peer::leader::{Found, Query},
     usage::{Totals, UsageKey, UsageQuery},
 };
@@ -27,6 +28,17 @@ pub struct Report {
     pub prices: Prices,
     pub(super) rows: Vec<Row>,
     pub(super) total: Figures,
+    /// The namespaces that have keys now, whatever the days. Absent below feature level 3.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) state: Option<Vec<StoredState>>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct StoredState {
+    pub namespace: String,
+    pub keys: u64,
+    /// As counted against `state.max_size`.
+    pub bytes: u64,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -88,9 +100,16 @@ impl Reports {
             None => self.groups.shards().collect(),
         };
         let mut grouped = BTreeMap::new();
+        let mut state = self.groups.has_level(FeatureLevel::APPLICATIONS).then(Vec::<StoredState>::new);
         for shard in shards {
             let query = UsageQuery { namespace: namespace.clone(), first_day, last_day, after: None, limit: PAGE_ROWS };
             self.read(shard, query, by, &mut grouped).await?;
+            if let Some(state) = &mut state {
+                state.extend(self.stored_state(shard, namespace.as_ref()).await?);
+            }
+        }
+        if let Some(state) = &mut state {
+            state.sort_by(|a, b| a.namespace.cmp(&b.namespace));
         }
         let mut total = Totals::default();
         grouped.values().for_each(|totals| total.add(totals));
@@ -107,7 +126,33 @@ impl Reports {
             prices: self.prices.clone(),
             rows: grouped.into_iter().map(row).collect(),
             total: priced(&total, &self.prices),
+            state,
         })
+    }
+
+    /// Of `namespace`, or of all in `shard`. It bypasses the namespace's budget for state requests, so that a busy
+    /// namespace still gets its report.
+    async fn stored_state(
+        &self,
+        shard: ShardId,
+        namespace: Option<&EntityName>,
+    ) -> Result<Vec<StoredState>, UsageError> {
+        let sizes = match namespace {
+            None => self.groups.kv_sizes(shard).await?,
+            Some(namespace) => {
+                let query = Query::Kv { namespace: namespace.clone(), read: Read::Size };
+                let Found::Kv(Answer::Size(size)) = self.groups.query(shard, query).await? else {
+                    return Err(ProposeError::Fatal("unexpected reply to a usage query".to_owned()).into());
+                };
+                vec![(namespace.clone(), size)]
+            }
+        };
+        let stored = sizes.into_iter().filter(|(_, size)| size.keys > 0).map(|(namespace, size)| StoredState {
+            namespace: namespace.to_string(),
+            keys: size.keys,
+            bytes: size.charged_bytes(),
+        });
+        Ok(stored.collect())
     }
 
     async fn read(

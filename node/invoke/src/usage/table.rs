@@ -27,7 +27,14 @@ impl Report {
         self.total.cells(number).into()
     }
 
-    /// RFC 4180 with a header and without the total, so that columns can be summed.
+    /// The name, keys and bytes of each namespace that stores state.
+    #[doc(hidden)]
+    pub fn state_cells(&self) -> Vec<[String; 3]> {
+        let stored = self.state.iter().flatten();
+        stored.map(|state| [state.namespace.clone(), state.keys.to_string(), state.bytes.to_string()]).collect()
+    }
+
+    /// RFC 4180 with a header and without the total and the state, so that columns can be summed.
     pub fn csv(&self) -> Result<String, csv::Error> {
         let mut writer = csv::WriterBuilder::new().terminator(csv::Terminator::CRLF).from_writer(Vec::new());
         writer.write_record(self.header())?;

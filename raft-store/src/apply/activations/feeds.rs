@@ -1,17 +1,21 @@
 //! Feeds: positions and delivery ids that are committed together with their fires.
 
+use std::ops::ControlFlow;
+
 use protocol::{
     EntityName, Revision,
     command::ShardReply,
     feed::{DELIVERY_WINDOW, DeliveryId, FeedCommit, FeedId, FeedOp, FeedReply, FeedState, Guard, Progress},
+    kv::watch::Watch,
 };
 
-use super::{Batch, ID_RANGE_MS, accepted, dead_letters, fires, records};
+use super::{Batch, ID_RANGE_MS, accepted, dead_letters, fires, records, watches};
 use crate::{
-    apply::{self, State, after_prefix},
+    apply::{self, State, after_prefix, scan_prefix},
     error::StoreError,
     key_spaces::{
-        Backlog, DeferredEvents, Deliveries, DeliveryRing, FeedRemovals, FeedStates, KeySpace, WorkValue, feed_prefix,
+        Backlog, DeferredEvents, Deliveries, DeliveryRing, FeedRemovals, FeedStates, KeySpace, KvWatch, KvWatches,
+        WorkValue, feed_prefix,
     },
     mistakes::{Mistake, makes},
 };
@@ -19,7 +23,10 @@ use crate::{
 pub fn apply(state: &mut impl State, now_ms: u64, op: &FeedOp, batch: &mut Batch) -> Result<ShardReply, StoreError> {
     match op {
         FeedOp::Open { feed, namespace, seen, progress } => {
-            open(state, *feed, namespace, *seen, progress).map(ShardReply::Feed)
+            open(state, *feed, namespace, *seen, progress, None).map(ShardReply::Feed)
+        }
+        FeedOp::OpenWatch { feed, namespace, seen, progress, watch } => {
+            open(state, *feed, namespace, *seen, progress, Some(watch)).map(ShardReply::Feed)
         }
         FeedOp::Commit(proposed) => commit(state, now_ms, proposed, batch),
         FeedOp::Remove { feed, namespace, deleted } => remove(state, *feed, namespace, *deleted).map(ShardReply::Feed),
@@ -32,6 +39,7 @@ fn open(
     namespace: &EntityName,
     seen: Revision,
     progress: &Progress,
+    watch: Option<&Watch>,
 ) -> Result<FeedReply, StoreError> {
     if apply::get::<FeedStates>(state, &feed)?.is_some() {
         return Ok(FeedReply::Opened);
@@ -42,7 +50,22 @@ fn open(
     let mut stored = FeedState::default();
     advance(state, feed, &mut stored, progress);
     apply::put::<FeedStates>(state, &feed, &stored);
+    if let Some(watch) = watch {
+        watches::add(state, namespace, KvWatch { feed, seen, watch: watch.clone() })?;
+    }
     Ok(FeedReply::Opened)
+}
+
+/// For a restore: removes the watching feeds that `meta` at `index` may not know. Nothing would read their change logs,
+/// which would fill up and refuse writes for good.
+pub fn remove_watches_after(state: &mut impl State, index: Revision) -> Result<(), StoreError> {
+    let mut newer = Vec::new();
+    scan_prefix(state, &[KvWatches::NUMBER], &mut |key, value| {
+        let (namespace, watches) = (apply::key::<KvWatches>(key)?, apply::value::<KvWatches>(value)?);
+        newer.extend(watches.iter().filter(|watch| watch.seen > index).map(|watch| (watch.feed, namespace.clone())));
+        Ok(ControlFlow::Continue(()))
+    })?;
+    newer.iter().try_for_each(|(feed, namespace)| remove(state, *feed, namespace, index).map(drop))
 }
 
 fn remove(
@@ -55,6 +78,7 @@ fn remove(
     apply::put::<FeedRemovals>(state, namespace, &latest);
     let Some(stored) = apply::get::<FeedStates>(state, &feed)? else { return Ok(FeedReply::Removed) };
     apply::delete::<FeedStates>(state, &feed);
+    watches::remove(state, namespace, feed)?;
     if stored.remaining > 0 {
         apply::delete::<DeferredEvents>(state, &feed);
     }
@@ -133,6 +157,7 @@ fn commit(
             let before = late.then(|| stored.position.clone());
             advance(state, feed, &mut stored, progress);
             stored.position = before.unwrap_or(stored.position);
+            watches::trim(state, feed, &stored.position)?;
         }
         Guard::Delivery(Some(id)) => remember(state, feed, &mut stored, *id)?,
         Guard::Delivery(None) => {}

@@ -3,11 +3,14 @@
 use bytes::Bytes;
 use protocol::{
     EntityName, codec,
+    feed::FeedId,
     kv::{
         Applied, Change, Effect, KEY_OVERHEAD_BYTES, MAX_RECEIPTS, Outcome, RECEIPT_TTL_MS, Refusal, RequestId, Write,
+        watch::{Event, MAX_DEPTH, Operation},
     },
 };
 
+use super::watches::Watches;
 use crate::{
     apply::{self, State, after_prefix},
     error::StoreError,
@@ -19,7 +22,13 @@ use crate::{
 pub(super) const OUTCOME_SLOTS: u64 = 8192;
 const MAX_SHORT_VALUE: usize = 512;
 
-pub fn apply(state: &mut impl State, now_ms: u64, write: &Write) -> Result<Outcome, StoreError> {
+/// Adds the feeds whose change logs grow to `appended`.
+pub fn apply(
+    state: &mut impl State,
+    now_ms: u64,
+    write: &Write,
+    appended: &mut Vec<FeedId>,
+) -> Result<Outcome, StoreError> {
     let (origin, namespace) = (write.origin, &write.namespace);
     let slot = (origin.session.node, (origin.sequence % OUTCOME_SLOTS) as u32);
     match apply::get::<KvOutcomes>(state, &slot)? {
@@ -30,7 +39,8 @@ pub fn apply(state: &mut impl State, now_ms: u64, write: &Write) -> Result<Outco
         _ => {}
     }
     let before = apply::get::<KvSummaries>(state, namespace)?.unwrap_or_default();
-    let mut table = Table { state, namespace, now_ms, summary: before };
+    let (watches, depth) = (Watches::of(state, namespace)?, write.depth.saturating_add(1));
+    let mut table = Table { state, namespace, now_ms, summary: before, watches, depth, appended };
     let outcome = match write.request {
         Some(request) => table.write_once(write, request)?,
         None => table.write(write)?,
@@ -64,6 +74,10 @@ struct Table<'a, S> {
     namespace: &'a EntityName,
     now_ms: u64,
     summary: KvSummary,
+    watches: Watches,
+    /// The depth of the write's events.
+    depth: u8,
+    appended: &'a mut Vec<FeedId>,
 }
 
 impl<S: State> Table<'_, S> {
@@ -81,7 +95,7 @@ impl<S: State> Table<'_, S> {
         }
         let outcome = self.write(write)?;
         // The client may repeat the request once there is room.
-        if outcome != Err(Refusal::Full) {
+        if !matches!(outcome, Err(Refusal::Full | Refusal::ChangeLogFull(_))) {
             let receipt = codec::encode(&(request.fingerprint, &outcome));
             self.insert(&key, receipt.into(), self.expiry(Some(RECEIPT_TTL_MS)));
         }
@@ -107,6 +121,14 @@ impl<S: State> Table<'_, S> {
                     Some((sum.to_string().into(), old.as_ref().map_or(self.expiry(*ttl_ms), |head| head.expires_ms)))
                 }
             };
+            if (old.is_some() || new.is_some()) && self.watches.cover(key) {
+                if self.depth > MAX_DEPTH {
+                    return Ok(Err(Refusal::TooDeep(index)));
+                }
+                if self.watches.are_full(self.state, key)? {
+                    return Ok(Err(Refusal::ChangeLogFull(index)));
+                }
+            }
             let charge = |length: usize| KEY_OVERHEAD_BYTES as i64 + (key.len() + length) as i64;
             growth += new.as_ref().map_or(0, |(value, _)| charge(value.len()));
             growth -= old.as_ref().map_or(0, |head| charge(head.length as usize));
@@ -121,10 +143,18 @@ impl<S: State> Table<'_, S> {
             if let Some(head) = &old {
                 self.remove(key, head);
             }
-            match new {
-                Some((value, expires_ms)) => self.insert(key, value, expires_ms),
-                None => deleted += u32::from(old.is_some()),
-            }
+            let operation = match new {
+                Some((value, expires_ms)) => {
+                    self.insert(key, value.clone(), expires_ms);
+                    Operation::Put { length: value.len() as u32, value: Some(value) }
+                }
+                None if old.is_none() => continue,
+                None => {
+                    deleted += 1;
+                    Operation::Delete
+                }
+            };
+            self.log(key, operation, self.summary.version, self.depth)?;
         }
         Ok(Ok(Applied { version: self.summary.version, deleted, counters }))
     }
@@ -134,8 +164,18 @@ impl<S: State> Table<'_, S> {
         let mut head = apply::get::<KvHeads>(self.state, &(self.namespace.clone(), key.to_owned()))?;
         if let Some(expired) = head.take_if(|head| head.has_expired(self.now_ms)) {
             self.remove(key, &expired);
+            // An expiry cannot be refused, even by a full log. The number of keys bounds these events.
+            self.log(key, Operation::Expire, expired.version, expired.depth)?;
         }
         Ok(head)
+    }
+
+    fn log(&mut self, key: &str, operation: Operation, version: u64, depth: u8) -> Result<(), StoreError> {
+        if key.starts_with(RECEIPT_PREFIX) || !self.watches.cover(key) {
+            return Ok(());
+        }
+        let event = Event { key: key.to_owned(), operation, version, time_ms: self.now_ms, depth };
+        self.watches.append(self.state, &event, self.appended)
     }
 
     /// `key` must be absent.
@@ -145,7 +185,8 @@ impl<S: State> Table<'_, S> {
         if !is_short {
             apply::put::<KvValues>(self.state, &at, &value);
         }
-        let head = KvHead { version: self.summary.version, expires_ms, length, short_value: is_short.then_some(value) };
+        let (version, depth) = (self.summary.version, self.depth);
+        let head = KvHead { version, expires_ms, length, depth, short_value: is_short.then_some(value) };
         apply::put::<KvHeads>(self.state, &at, &head);
         if let Some(expires_ms) = expires_ms {
             apply::put::<KvExpiries>(self.state, &(at.0, expires_ms, at.1), &());

@@ -4,7 +4,7 @@ mod accepted;
 mod api_usage;
 mod cancel;
 pub(crate) mod dead_letters;
-mod feeds;
+pub(crate) mod feeds;
 mod fires;
 mod idempotency;
 mod kv;
@@ -19,13 +19,14 @@ mod steps;
 #[cfg(test)]
 mod tests;
 mod usage;
+mod watches;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
     ActivationId, NodeId, SessionId,
     command::{ShardOp, ShardReply},
-    feed::FeedOp,
+    feed::{FeedId, FeedOp},
     level::FeatureLevel,
 };
 
@@ -59,6 +60,8 @@ pub enum ShardChange {
 pub struct Batch {
     /// The changes that the ops made.
     pub changes: Vec<ShardChange>,
+    /// The feeds whose change logs grew.
+    pub(crate) appended: Vec<FeedId>,
     /// A cache of [`Fences`] by node. Almost all ops come from the same few sessions.
     fences: BTreeMap<NodeId, Option<u64>>,
     /// Activations known to be absent from the state. An id is removed once an op may have stored it.
@@ -171,7 +174,7 @@ pub fn apply(state: &mut impl State, now_ms: u64, op: &ShardOp, batch: &mut Batc
         ShardOp::ExpireKeys => idempotency::expire(state, now_ms),
         ShardOp::Cancel(op) => cancel::cancel(state, now_ms, op, batch),
         ShardOp::Purge(op) => purge::apply(state, op),
-        ShardOp::Kv(write) => kv::apply(state, now_ms, write).map(ShardReply::Kv),
+        ShardOp::Kv(write) => kv::apply(state, now_ms, write, &mut batch.appended).map(ShardReply::Kv),
     }
 }
 
@@ -189,7 +192,7 @@ fn session_of(op: &ShardOp) -> Option<SessionId> {
         ShardOp::AcceptStep(accept) => Some(accept.owner),
         ShardOp::Feed(op) => match &**op {
             FeedOp::Commit(commit) => Some(commit.session),
-            FeedOp::Open { .. } | FeedOp::Remove { .. } => None,
+            FeedOp::Open { .. } | FeedOp::OpenWatch { .. } | FeedOp::Remove { .. } => None,
         },
         ShardOp::AddUsage(add) => Some(add.session),
         ShardOp::Advance(advance) => Some(advance.session),

@@ -67,7 +67,7 @@ fn a_stream_waits_for_throttles_and_the_backlog_and_survives_crashes() {
     let created = node.api().record(&id, TIMEOUT);
     assert_eq!(created["response"]["success"], true, "{created}");
     let refused = second.fails("CREATE", &postgres.feed_parameters());
-    assert_eq!(refused, "the namespace has reached its limit of 1 feeds that connect to a server");
+    assert_eq!(refused, "the namespace has reached its limit of 1 feeds that connect to a server or watch state");
 
     // Each limit in turn holds back the rest of one batch.
     let set_limit = |node: &TestNode, flag, value| node.command(&["limits", "set", "tester", flag, value]);

@@ -9,7 +9,7 @@ use std::{
 
 use whisp_sandbox::ReadOnlyPath;
 
-use super::{StartError, launch};
+use super::{StartError, launch, modules};
 
 /// The scripts that install and build.
 const JOB_SCRIPTS: [(&str, &str); 5] = [
@@ -23,7 +23,7 @@ const JOB_SCRIPTS: [(&str, &str); 5] = [
 /// Host paths of the launchers and of the `whisp` binary.
 #[derive(Debug)]
 pub(super) struct Files {
-    directory: PathBuf,
+    pub directory: PathBuf,
     pub program: PathBuf,
 }
 
@@ -39,6 +39,9 @@ impl Files {
         let directory = directory.canonicalize().map_err(failed(&directory))?;
         for (name, content) in scripts() {
             let path = directory.join(name);
+            for parent in path.ancestors().skip(1).take_while(|parent| *parent != directory) {
+                create_readable(parent).map_err(failed(parent))?;
+            }
             replace(&path, 0o644, |new| fs::write(new, content)).map_err(failed(&path))?;
         }
         // Containers get the whole directory read-only, so it needs the mount points of the program and the libraries.
@@ -47,9 +50,7 @@ impl Files {
             fs::write(&placeholder, "").map_err(failed(&placeholder))?;
         }
         for path in [&directory, &libraries] {
-            let readable =
-                fs::create_dir_all(path).and_then(|()| fs::set_permissions(path, Permissions::from_mode(0o755)));
-            readable.map_err(failed(path))?;
+            create_readable(path).map_err(failed(path))?;
         }
         let mut program = program.canonicalize().map_err(failed(program))?;
         // Containers run as other users, who cannot execute a binary that was installed under a strict umask.
@@ -72,7 +73,13 @@ impl Files {
 }
 
 fn scripts() -> impl Iterator<Item = (&'static str, &'static str)> {
-    launch::FILES.iter().copied().chain(JOB_SCRIPTS)
+    launch::FILES.iter().copied().chain(JOB_SCRIPTS).chain(modules::FILES)
+}
+
+/// Creates a directory whose mode does not depend on the umask.
+fn create_readable(path: &Path) -> io::Result<()> {
+    fs::create_dir_all(path)?;
+    fs::set_permissions(path, Permissions::from_mode(0o755))
 }
 
 /// Replaces `path` atomically, because a container may be starting from it. The mode does not depend on the umask.

@@ -4,7 +4,8 @@
 //! apache/openwhisk-runtime-python `core/python312Action/requirements.txt`.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
+    ffi::OsString,
     fs,
     path::{Path, PathBuf},
 };
@@ -168,6 +169,15 @@ impl Set {
     }
 }
 
+/// The top-level names of the pinned Node.js set, and of the one in the runtimes directory `root`, which may be outdated.
+pub(super) fn node_packages(root: &Path) -> BTreeSet<OsString> {
+    let lock: serde_json::Value = serde_json::from_str(NODE_PINS[1].1).unwrap_or_default();
+    let paths = lock["packages"].as_object().into_iter().flat_map(|packages| packages.keys());
+    let pinned = paths.filter_map(|path| path.split('/').nth(1)).chain([".bin"]).map(OsString::from);
+    let installed = root.join("nodejs/node_modules").read_dir().into_iter().flatten().flatten();
+    pinned.chain(installed.map(|entry| entry.file_name())).collect()
+}
+
 fn npm_version(node_modules: &Path, name: &str) -> Option<String> {
     let manifest = fs::read(node_modules.join(name).join("package.json")).ok()?;
     Some(serde_json::from_slice::<serde_json::Value>(&manifest).ok()?["version"].as_str()?.to_owned())
@@ -201,6 +211,16 @@ mod tests {
         let pins = lines.filter(|line| !line.is_empty() && !line.starts_with(['#', ' ']));
         let names: Vec<_> = pins.map(|line| line.split_once("==").unwrap_or_else(|| panic!("{line}")).0).collect();
         assert!(PYTHON_PACKAGES.iter().all(|name| names.contains(name)), "{names:?}");
+    }
+
+    #[test]
+    fn node_packages_are_the_pinned_ones_and_those_of_an_outdated_set() {
+        let root = tempfile::tempdir().unwrap();
+        fs::create_dir_all(root.path().join("nodejs/node_modules/dropped")).unwrap();
+        let names = node_packages(root.path());
+        for name in ["openwhisk", "needle", "@node-redis", "dropped"] {
+            assert!(names.contains(&OsString::from(name)), "{name}: {names:?}");
+        }
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! The key-value store.
 
+mod watches;
+
 use std::collections::BTreeMap;
 
 use protocol::{
@@ -25,11 +27,11 @@ impl Store {
     fn proposal(&mut self, changes: Vec<Change>) -> Write {
         self.sequence += 1;
         let origin = Origin { session: session(1, 1), sequence: self.sequence };
-        Write { namespace: namespace(), origin, request: None, max_bytes: u64::MAX, changes }
+        Write { namespace: namespace(), origin, request: None, max_bytes: u64::MAX, depth: 0, changes }
     }
 
     fn apply(&mut self, write: &Write) -> Outcome {
-        kv::apply(&mut self.state, self.now_ms, write).unwrap()
+        kv::apply(&mut self.state, self.now_ms, write, &mut Vec::new()).unwrap()
     }
 
     fn write_with(&mut self, changes: Vec<Change>, edit: impl FnOnce(&mut Write)) -> Outcome {
@@ -155,7 +157,7 @@ fn the_stored_bytes_are_frozen() {
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let rows: Vec<_> = store.state.0.iter().map(|(key, value)| format!("{}={}", hex(key), hex(value))).collect();
     let frozen = [
-        "40 00026e73 6b = 01 ONE 010500000000000000 01000000 01 ONE 76",
+        "40 00026e73 6b = 01 ONE 010500000000000000 01000000 01 01 ONE 76",
         "42 00026e73 0000000000000005 6b = 01",
         "43 6e73 = 01 ONE ONE ONE ONE 0000000000000000",
         "44 0000000000000001 00000001 = 01 ONE ONE ONE 00000000 ONE 00000000 0000000000000000",

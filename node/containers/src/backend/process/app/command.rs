@@ -9,7 +9,7 @@ use crate::{
     backend::{
         CreateError,
         interpreters::{Interpreter, Language},
-        process::{launch::node_options, text},
+        process::{launch::node_options, modules, text},
     },
 };
 
@@ -91,7 +91,8 @@ impl Host {
             }
             Some(_) => {
                 set("PATH", joined(format!("{code}/.whisp-packages/bin"), "PATH"));
-                set("PYTHONPATH", joined(format!("{code}/.whisp-packages"), "__WHISP_LIBRARIES"));
+                let packages = joined(format!("{code}/.whisp-packages"), "__WHISP_LIBRARIES");
+                set("PYTHONPATH", format!("{packages}:{}", self.launchers.join(modules::PYTHON_PATH).display()));
                 set("PYTHONUNBUFFERED", "1".to_owned());
             }
         }

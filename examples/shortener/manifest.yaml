@@ -1,0 +1,5 @@
+project:
+  name: shortener
+  apps:
+    short:
+      entry: index.mjs

@@ -1,0 +1,74 @@
+//! Reads of key-value stores that are not requests of one namespace: for usage reports and `whisp dev`.
+
+use std::{io, sync::Arc};
+
+use futures_util::stream;
+use openraft::{RaftLogReader, storage::RaftStateMachine};
+use protocol::{
+    EntityName, ShardId,
+    kv::Size,
+    peer::{Lane, PeerCall, leader::NotDone},
+};
+use raft_store::{GroupId, Raft, Store};
+use serde::{Deserialize, Serialize};
+use whisp_base::task::{self, boxed};
+
+use super::{
+    Groups, PROPOSE_TIMEOUT, ProposeError,
+    leader::{LeaderCall, linearizable},
+};
+
+/// From feature level 3.
+#[derive(Serialize, Deserialize)]
+pub(super) struct GetKvSizes(ShardId);
+
+impl PeerCall for GetKvSizes {
+    const ID: u16 = 29;
+    const LANE: Lane = Lane::Bulk;
+    type Answer = Result<Vec<(EntityName, Size)>, NotDone>;
+}
+
+impl LeaderCall for GetKvSizes {
+    type Done = Vec<(EntityName, Size)>;
+
+    fn group(&self) -> GroupId {
+        GroupId::Shard(self.0)
+    }
+
+    async fn lead(&self, groups: &Groups, raft: Raft) -> Result<Self::Done, NotDone> {
+        linearizable(groups.reads(), self.group(), &raft).await?;
+        let reader = groups.store().shard(self.0);
+        match task::blocking(move || reader.kv_sizes()).await {
+            Ok(read) => read.map_err(|error| NotDone::Failed(error.to_string())),
+            Err(error) => Err(NotDone::Failed(error.to_string())),
+        }
+    }
+}
+
+impl Groups {
+    /// The sizes of the key-value stores in `shard`, read at its leader. Needs feature level 3.
+    ///
+    /// # Errors
+    /// [`ProposeError`] if no leader answers in time, or it cannot read its disk.
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn kv_sizes(&self, shard: ShardId) -> Result<Vec<(EntityName, Size)>, ProposeError> {
+        self.ask(&GetKvSizes(shard), PROPOSE_TIMEOUT).await
+    }
+}
+
+/// Applies the rest of a shard's log, as a restart would: a killed node has acknowledged writes that are only there.
+/// Only for a stopped node that was the sole voter, because another's log may hold uncommitted entries.
+///
+/// # Errors
+/// If the disk cannot be read or written.
+#[doc(hidden)]
+#[boxed]
+pub async fn replay_log(store: &Store, shard: ShardId) -> io::Result<()> {
+    let group = GroupId::Shard(shard);
+    let mut machine = store.state_machine(group, Arc::new(()));
+    let (applied, _) = machine.applied_state().await?;
+    let entries = store.log(group).try_get_log_entries(applied.map_or(0, |id| id.index + 1)..).await?;
+    let unanswered: Vec<_> = entries.into_iter().map(|entry| Ok((entry, None))).collect();
+    machine.apply(stream::iter(unanswered)).await
+}

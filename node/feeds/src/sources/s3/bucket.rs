@@ -1,0 +1,168 @@
+//! Where a bucket is and how to authenticate to it. Credentials come only from the parameters.
+
+use object_store::aws::AwsCredential;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use url::{Host, Url};
+
+use crate::{
+    source::{Invalid, Parameters},
+    sources::{
+        broker::parameters::{flag, missing},
+        database_parameters::{ca_certificate, text},
+    },
+};
+
+pub(super) const CREDENTIALS: [&str; 3] = ["accessKeyId", "secretAccessKey", "sessionToken"];
+/// S3's maximum size of a key in bytes.
+pub(super) const MAX_KEY: usize = 1024;
+/// What Signature Version 4 encodes in a query.
+pub(super) const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+const ENCODED_IN_PATH: &AsciiSet = &ENCODED.remove(b'/');
+const DEFAULT_REGION: &str = "us-east-1";
+
+/// It has no `Debug`, because it contains credentials.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Bucket {
+    pub name: String,
+    /// Without a trailing slash.
+    pub url: String,
+    pub region: String,
+    pub ca_certificate: Option<String>,
+    /// `None` for anonymous access.
+    credentials: Option<(String, String, Option<String>)>,
+}
+
+impl Bucket {
+    pub fn parse(parameters: &Parameters) -> Result<Self, Invalid> {
+        let name = label(parameters, "bucket")?.ok_or_else(|| missing("bucket"))?;
+        let region = label(parameters, "region")?.unwrap_or_else(|| DEFAULT_REGION.to_owned());
+        let endpoint = text(parameters, "endpoint")?;
+        // Amazon's certificates do not cover a bucket name with dots.
+        let is_path_style = flag(parameters, "pathStyle")?.unwrap_or(endpoint.is_some() || name.contains('.'));
+        let endpoint = endpoint_url(&endpoint.unwrap_or_else(|| format!("https://s3.{region}.amazonaws.com")))?;
+        let url = if is_path_style { path_style(&endpoint, &name) } else { virtual_hosted(endpoint, &name)? };
+        let (ca_certificate, credentials) = (ca_certificate(parameters)?, credentials(parameters)?);
+        Ok(Self { name, url, region, ca_certificate, credentials })
+    }
+
+    pub fn credential(&self) -> Option<AwsCredential> {
+        self.credentials.clone().map(|(key_id, secret_key, token)| AwsCredential { key_id, secret_key, token })
+    }
+
+    /// The URL of exactly the object `key`.
+    ///
+    /// # Errors
+    /// If the key has a segment `.` or `..`, which URL parsers remove even when it is encoded.
+    pub fn object_url(&self, key: &str) -> Result<String, Invalid> {
+        if key.split('/').any(|segment| matches!(segment, "." | "..")) {
+            return Err(Invalid("A key with the segment '.' or '..' cannot be used in a URL.".to_owned()));
+        }
+        Ok(format!("{}/{}", self.url, utf8_percent_encode(key, ENCODED_IN_PATH)))
+    }
+}
+
+/// A name that can become part of a host name or a path.
+fn label(parameters: &Parameters, name: &str) -> Result<Option<String>, Invalid> {
+    let is_valid = |label: &str| {
+        label.len() <= 255
+            && label.starts_with(|first: char| first.is_ascii_alphanumeric())
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
+    };
+    match text(parameters, name)? {
+        Some(label) if !is_valid(&label) => Err(Invalid(format!(
+            "The {name} parameter must be a name of letters, digits, '.', '-' and '_', not a URL or a path."
+        ))),
+        label => Ok(label),
+    }
+}
+
+fn endpoint_url(text: &str) -> Result<Url, Invalid> {
+    let is_plain = |url: &Url| {
+        matches!(url.scheme(), "http" | "https")
+            && url.username().is_empty()
+            && url.password().or(url.query()).or(url.fragment()).is_none()
+    };
+    let invalid =
+        || Invalid("The endpoint parameter must be an http or https URL without credentials or a query.".into());
+    Url::parse(text).ok().filter(is_plain).ok_or_else(invalid)
+}
+
+fn path_style(endpoint: &Url, bucket: &str) -> String {
+    format!("{}/{bucket}", endpoint.as_str().trim_end_matches('/'))
+}
+
+fn virtual_hosted(mut endpoint: Url, bucket: &str) -> Result<String, Invalid> {
+    let invalid = || Invalid("Without pathStyle, the bucket and the endpoint must form a host name.".to_owned());
+    let Some(Host::Domain(domain)) = endpoint.host() else { return Err(invalid()) };
+    let host = format!("{bucket}.{domain}");
+    endpoint.set_host(Some(&host)).map_err(|_| invalid())?;
+    Ok(endpoint.as_str().trim_end_matches('/').to_owned())
+}
+
+fn credentials(parameters: &Parameters) -> Result<Option<(String, String, Option<String>)>, Invalid> {
+    let [key_id, secret_key, token] = CREDENTIALS.map(|name| match parameters.get(name) {
+        // A feed's references are resolved before this.
+        Some(value) if value.is_object() => {
+            Err(Invalid(format!("The {name} parameter must be a string. Only a feed can name a secret.")))
+        }
+        _ => text(parameters, name),
+    });
+    match (key_id?, secret_key?, token?) {
+        (Some(key_id), Some(secret_key), token) => Ok(Some((key_id, secret_key, token))),
+        (None, None, None) => Ok(None),
+        _ => Err(Invalid("Supply both accessKeyId and secretAccessKey, or no credentials for a public bucket.".into())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn parse(parameters: &Value) -> Result<Bucket, Invalid> {
+        Bucket::parse(parameters.as_object().unwrap())
+    }
+
+    #[test]
+    fn the_bucket_is_in_the_host_or_the_path() {
+        for (parameters, url) in [
+            (json!({"bucket": "b"}), "https://b.s3.us-east-1.amazonaws.com"),
+            (json!({"bucket": "a.b", "region": "eu-west-1"}), "https://s3.eu-west-1.amazonaws.com/a.b"),
+            (json!({"bucket": "b", "endpoint": "http://[::1]:9000/s3/"}), "http://[::1]:9000/s3/b"),
+            (json!({"bucket": "b", "endpoint": "https://s3.example", "pathStyle": false}), "https://b.s3.example"),
+        ] {
+            let bucket = parse(&parameters).unwrap();
+            assert_eq!((bucket.url.as_str(), bucket.credential()), (url, None));
+        }
+    }
+
+    #[test]
+    fn invalid_parameters_are_named() {
+        for (parameters, expected) in [
+            (json!({}), "supply a 'bucket'"),
+            (json!({"bucket": "s3://b"}), "The bucket parameter"),
+            (json!({"bucket": ".."}), "The bucket parameter"),
+            (json!({"bucket": "b", "region": "x.example/"}), "The region parameter"),
+            (json!({"bucket": "b", "endpoint": "s3.example:9000"}), "The endpoint parameter"),
+            (json!({"bucket": "b", "endpoint": "https://u:p@s3.example"}), "The endpoint parameter"),
+            (json!({"bucket": "b", "endpoint": "http://127.0.0.1", "pathStyle": false}), "must form a host name"),
+            (json!({"bucket": "b", "accessKeyId": "a"}), "Supply both"),
+            (json!({"bucket": "b", "sessionToken": "t"}), "Supply both"),
+            (json!({"bucket": "b", "accessKeyId": "a", "secretAccessKey": {"secret": "S"}}), "Only a feed"),
+        ] {
+            let error = parse(&parameters).err().unwrap().0;
+            assert!(error.contains(expected), "{parameters}: {error}");
+        }
+    }
+
+    #[test]
+    fn a_key_addresses_only_its_object() {
+        let bucket = parse(&json!({"bucket": "b", "endpoint": "http://s3.example"})).unwrap();
+        let url = Url::parse(&bucket.object_url("/a b+%2e//é?#\\\n/").unwrap()).unwrap();
+        assert_eq!(url.as_str(), "http://s3.example/b//a%20b%2B%252e//%C3%A9%3F%23%5C%0A/");
+        for key in [".", "../other/key", "a/./b", "a/.."] {
+            assert!(bucket.object_url(key).is_err(), "{key}");
+        }
+    }
+}
