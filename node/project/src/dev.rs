@@ -5,6 +5,7 @@
 //! | `scratch` | The temporary directory and its lock |
 //! | `ports` | Loopback ports |
 //! | `node`, `supervisor` | The node, and the process that cleans up after it |
+//! | `state` | The key-value state, which outlives the node |
 //! | `session` | The loop that deploys and prints logs |
 //! | `apps` | Host names and ports of apps on this node |
 //! | `watch` | Changes to the project's files |
@@ -23,10 +24,11 @@ mod relay;
 mod scratch;
 mod session;
 mod signals;
+pub(crate) mod state;
 mod supervisor;
 mod watch;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use whisp_client::{Client, output};
 
@@ -35,6 +37,7 @@ use self::{
     node::{Access, Node},
     scratch::Scratch,
     session::Session,
+    state::{ReadState, StateFile},
     watch::{Method, Watch},
 };
 use crate::{Error, ProjectFiles, init::shell_word};
@@ -72,6 +75,9 @@ pub struct Arguments {
     /// First install the libraries of OpenWhisk's images, such as `openwhisk` and `requests`, for this and later runs
     #[arg(long)]
     install_libraries: bool,
+    /// Discard the key-value state that earlier runs of this project have kept
+    #[arg(long, conflicts_with = "env")]
+    reset_state: bool,
     /// Run actions without a sandbox, with access to all your files
     #[arg(long)]
     unsafe_no_sandbox: bool,
@@ -85,21 +91,23 @@ pub struct Arguments {
     supervise: Option<PathBuf>,
 }
 
-pub fn run(mut arguments: Arguments) -> Result<(), Error> {
+pub fn run(mut arguments: Arguments, read_state: ReadState) -> Result<(), Error> {
     if let Some(directory) = arguments.supervise {
-        return supervisor::run(&Scratch(directory));
+        return supervisor::run(&Scratch(directory), read_state);
     }
     let directory;
     (arguments.files, directory) = arguments.files.or_app()?;
-    let scratch = Scratch::of(&directory.canonicalize().map_err(|error| Error::io("open", &directory, error))?)?;
-    let done = if arguments.env { print_environment(&scratch) } else { develop(&arguments, &scratch) };
+    let directory = directory.canonicalize().map_err(|error| Error::io("open", &directory, error))?;
+    let scratch = Scratch::of(&directory)?;
+    let done =
+        if arguments.env { print_environment(&scratch) } else { develop(&arguments, &directory, &scratch, read_state) };
     match done {
         Err(Error::Client(whisp_client::Error::OutputClosed)) => Ok(()),
         other => other,
     }
 }
 
-fn develop(arguments: &Arguments, scratch: &Scratch) -> Result<(), Error> {
+fn develop(arguments: &Arguments, directory: &Path, scratch: &Scratch, read_state: ReadState) -> Result<(), Error> {
     // An invalid manifest is reported once the node runs, and can then be fixed.
     if let Some(wanted) = &arguments.inspect
         && let Ok(project) = arguments.files.load()
@@ -110,10 +118,10 @@ fn develop(arguments: &Arguments, scratch: &Scratch) -> Result<(), Error> {
         libraries::install(&arguments.files.load()?)?;
     }
 
-    let lock = scratch.claim()?;
+    let lock = scratch.claim(|| state::save_or_warn(scratch, read_state))?;
     // The first error is the one to report.
     let (options, inspector) = node_options(arguments).inspect_err(|_| drop(scratch.remove()))?;
-    let mut node = Node::spawn(scratch.clone(), lock, &options)?;
+    let mut node = Node::spawn(scratch.clone(), lock, &options, read_state)?;
     let stopper = node.stopper();
     // Stopping the node also ends any request that the main thread is waiting for. The supervisor needs no help to
     // clean up, so a second signal exits at once.
@@ -125,12 +133,32 @@ fn develop(arguments: &Arguments, scratch: &Scratch) -> Result<(), Error> {
     .map_err(|error| Error::Failed(format!("cannot listen for signals: {error}")))?;
 
     let served = node.wait_until_ready().and_then(|access| {
-        print_banner(arguments, &access, scratch, inspector.as_ref())?;
+        let client = Client::new(&access.host, &access.key)?;
+        let restored_keys = restore_state(arguments, directory, scratch, &client)?;
+        // From here on, other terminals reach the node.
+        scratch::write_private(&scratch.properties(), &format!("APIHOST={}\nAUTH={}\n", access.host, access.key))?;
+        print_banner(arguments, &access, scratch, inspector.as_ref(), restored_keys)?;
         let watch = Watch::new(if arguments.poll { Method::Polling } else { Method::Events });
-        let mut session = Session::new(Client::new(&access.host, &access.key)?, &arguments.files, watch, inspector);
+        let mut session = Session::new(client, &arguments.files, watch, inspector);
         session.run(&mut node)
     });
     if node.is_stopping() { Ok(()) } else { served }
+}
+
+/// Returns the number of keys.
+fn restore_state(arguments: &Arguments, directory: &Path, scratch: &Scratch, client: &Client) -> Result<usize, Error> {
+    match StateFile::of(directory) {
+        Ok(file) => {
+            if arguments.reset_state {
+                file.remove()?;
+            }
+            file.restore(client, scratch)
+        }
+        Err(cause) => {
+            output::warning(format_args!("state is not kept between runs: {cause}"));
+            Ok(0)
+        }
+    }
 }
 
 fn node_options(arguments: &Arguments) -> Result<(node::Options, Option<Inspector>), Error> {
@@ -159,6 +187,7 @@ fn print_banner(
     access: &Access,
     scratch: &Scratch,
     inspector: Option<&Inspector>,
+    restored_keys: usize,
 ) -> Result<(), Error> {
     if arguments.unsafe_no_sandbox {
         output::warning("actions run without a sandbox and can read and change all your files");
@@ -166,10 +195,14 @@ fn print_banner(
     let mut rows = vec![("API", access.host.clone()), ("Dashboard", access.dashboard.clone())];
     rows.extend(inspector.map(|inspector| ("Debugger", inspector.address().to_string())));
     rows.push(("Client", environment(scratch)));
+    if restored_keys > 0 {
+        let keys = if restored_keys == 1 { "key" } else { "keys" };
+        rows.push(("State", format!("{restored_keys} {keys} from the last run; --reset-state starts without")));
+    }
     for (label, value) in rows {
         output::line(&format!("{} {}", output::bold(&format!("{label:10}")), output::clean(&value)))?;
     }
-    Ok(output::line("Save a file to redeploy. Ctrl-C stops the node and discards its data.\n")?)
+    Ok(output::line("Save a file to redeploy. Ctrl-C stops the node and discards all but its state.\n")?)
 }
 
 /// Prints the commands even if no node runs, so that the user's next command cannot reach a real host by mistake.

@@ -33,7 +33,11 @@ mod swagger;
 mod yaml;
 
 #[doc(hidden)]
-pub use self::{app::AppCommand, secret::SecretCommand};
+pub use self::{
+    app::AppCommand,
+    dev::state::{ReadState, SavedKey},
+    secret::SecretCommand,
+};
 pub use self::{
     deploy::{Change, Deployer, Endpoint, Operation, Report},
     error::Error,
@@ -70,9 +74,15 @@ impl Command {
     /// # Errors
     /// Print one with [`Error::report`], and exit with [`Error::exit_code`].
     pub fn run(self) -> Result<(), Error> {
+        self.run_with(|_, _, _| Err(std::io::Error::other("only `whisp` can read a node's data")))
+    }
+
+    /// Like [`Self::run`], in a program that can read a node's data for `whisp dev`.
+    #[doc(hidden)]
+    pub fn run_with(self, read_state: ReadState) -> Result<(), Error> {
         match self {
             Self::Init(arguments) => init::run(arguments),
-            Self::Dev(arguments) => dev::run(arguments),
+            Self::Dev(arguments) => dev::run(arguments, read_state),
             Self::Deploy(arguments) => deploy::command::deploy(arguments),
             Self::Undeploy(arguments) => deploy::command::undeploy(arguments),
             Self::Export(arguments) => export::run(arguments),

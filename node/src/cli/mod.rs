@@ -11,6 +11,7 @@ mod auto_address;
 mod client;
 mod cluster;
 mod confirm;
+mod dev_state;
 mod doctor;
 mod domains;
 mod help;
@@ -208,7 +209,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let had_a_store = matches!(cli.command, Command::Start(_) | Command::Cluster(cluster::Command::Restore(_)));
     let done = match cli.command {
         Command::Project(command) => {
-            let Err(error) = command.run() else { return ExitCode::SUCCESS };
+            let Err(error) = command.run_with(dev_state::read) else { return ExitCode::SUCCESS };
             error.report();
             return error.exit_code().into();
         }

@@ -15,6 +15,7 @@ use whisp_client::output;
 use super::{
     inspect,
     scratch::{self, Scratch},
+    state::{self, ReadState},
     supervisor,
 };
 use crate::Error;
@@ -23,7 +24,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(120);
 const START_POLL: Duration = Duration::from_millis(20);
 
 /// The namespace that development mode creates.
-const NAMESPACE: &str = "guest";
+pub(super) const NAMESPACE: &str = "guest";
 
 pub(super) struct Options {
     pub api_port: u16,
@@ -40,6 +41,7 @@ pub(super) struct Options {
 pub(super) struct Node {
     scratch: Scratch,
     lock: File,
+    read_state: ReadState,
     supervisor: Child,
     stopper: Stopper,
     log: BufReader<File>,
@@ -81,7 +83,7 @@ pub(super) fn whisp() -> io::Result<Command> {
 
 impl Node {
     /// Starts the node in `scratch`, which `lock` has claimed.
-    pub fn spawn(scratch: Scratch, lock: File, options: &Options) -> Result<Self, Error> {
+    pub fn spawn(scratch: Scratch, lock: File, options: &Options, read_state: ReadState) -> Result<Self, Error> {
         let started = scratch::write_private(&scratch.config(), &configuration(options)).and_then(|()| {
             let path = scratch.log();
             let failed = |error| Error::io("create", &path, error);
@@ -97,6 +99,7 @@ impl Node {
         Ok(Self {
             scratch,
             lock,
+            read_state,
             supervisor,
             stopper,
             log,
@@ -115,7 +118,7 @@ impl Node {
         self.stopper.0.lock().unwrap_or_else(PoisonError::into_inner).is_none()
     }
 
-    /// Waits until the node serves, replaces its public key and writes the client's properties.
+    /// Waits until the node serves, and replaces its public key.
     pub fn wait_until_ready(&mut self) -> Result<Access, Error> {
         let deadline = Instant::now() + START_TIMEOUT;
         while !self.is_ready {
@@ -135,7 +138,6 @@ impl Node {
             status[name].as_str().map(str::to_owned).ok_or_else(|| Error::Failed(format!("the node reports no {name}")))
         };
         let (host, dashboard) = (format!("http://{}", field("api_addr")?), field("dashboard_url")?);
-        scratch::write_private(&self.scratch.properties(), &format!("APIHOST={host}\nAUTH={key}\n"))?;
         Ok(Access { host, key, dashboard })
     }
 
@@ -183,8 +185,10 @@ impl Drop for Node {
     fn drop(&mut self) {
         self.stopper.stop();
         let _ = self.supervisor.wait();
-        // A killed supervisor leaves the directory. Otherwise one of that name belongs to the next `whisp dev`.
+        // The supervisor leaves the directory if it is killed or cannot save the state. Otherwise one of that name
+        // belongs to the next `whisp dev`.
         if self.scratch.is_locked_by(&self.lock) {
+            state::save_or_warn(&self.scratch, self.read_state);
             let _ = self.scratch.remove();
         }
     }

@@ -17,6 +17,8 @@ use crate::Error;
 
 /// How long a start waits for the previous `whisp dev` of the project to finish cleaning up.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same while it saves its state, which may be large.
+const SAVING_TIMEOUT: Duration = Duration::from_secs(120);
 const LOCK_POLL: Duration = Duration::from_millis(20);
 
 #[derive(Debug, Clone)]
@@ -50,9 +52,21 @@ impl Scratch {
         self.0.join("wskprops")
     }
 
-    /// Creates the directory empty. It is locked until the returned file and all its duplicates are closed.
-    pub fn claim(&self) -> Result<File, Error> {
-        let deadline = Instant::now() + LOCK_TIMEOUT;
+    /// Holds the path to which the node's state is still to be saved.
+    pub fn state_destination(&self) -> PathBuf {
+        self.0.join("state-destination")
+    }
+
+    /// Exists once the node has ended.
+    pub fn saving(&self) -> PathBuf {
+        self.0.join("saving")
+    }
+
+    /// Creates the directory empty, after calling `salvage` for one that an earlier run has left. It is locked until the
+    /// returned file and all its duplicates are closed.
+    pub fn claim(&self, salvage: impl Fn()) -> Result<File, Error> {
+        let began = Instant::now();
+        let mut timeout = LOCK_TIMEOUT;
         loop {
             let created = match DirBuilder::new().mode(0o700).create(&self.0) {
                 Ok(()) => true,
@@ -60,10 +74,16 @@ impl Scratch {
                 Err(error) => return Err(Error::io("create", &self.0, error)),
             };
             self.check_owner()?;
+            if self.saving().exists() {
+                timeout = SAVING_TIMEOUT;
+            }
             match self.try_lock().map_err(|error| Error::io("lock", &self.0, error))? {
                 Some(lock) if created => return Ok(lock),
-                Some(_lock) => self.remove().map_err(|error| Error::io("remove", &self.0, error))?,
-                None if Instant::now() < deadline => std::thread::sleep(LOCK_POLL),
+                Some(_lock) => {
+                    salvage();
+                    self.remove().map_err(|error| Error::io("remove", &self.0, error))?;
+                }
+                None if began.elapsed() < timeout => std::thread::sleep(LOCK_POLL),
                 None => {
                     let text = "`whisp dev` is already running for this project; use that one, or stop it with Ctrl-C";
                     return Err(Error::Failed(text.to_owned()));
@@ -134,7 +154,7 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         let scratch = Scratch(parent.path().join("dev"));
         fs::create_dir_all(scratch.data_dir()).unwrap();
-        let lock = scratch.claim().unwrap();
+        let lock = scratch.claim(|| ()).unwrap();
         assert_eq!(fs::read_dir(&scratch.0).unwrap().count(), 0);
         assert_eq!(fs::metadata(&scratch.0).unwrap().mode() & 0o777, 0o700);
         assert!(scratch.try_lock().unwrap().is_none());
@@ -147,7 +167,7 @@ mod tests {
         let (scratch, precious) = (Scratch(parent.path().join("dev")), parent.path().join("precious"));
         fs::create_dir_all(precious.join("data")).unwrap();
         std::os::unix::fs::symlink(&precious, &scratch.0).unwrap();
-        assert!(scratch.claim().unwrap_err().to_string().contains("set TMPDIR"));
+        assert!(scratch.claim(|| ()).unwrap_err().to_string().contains("set TMPDIR"));
         assert!(precious.join("data").exists());
     }
 }

@@ -1,5 +1,5 @@
-//! The process between `whisp dev` and its node. It stops the node and removes the scratch directory when its standard
-//! input closes, which happens however `whisp dev` ends, even by SIGKILL.
+//! The process between `whisp dev` and its node. It stops the node, saves its state and removes the scratch directory
+//! when its standard input closes, which happens however `whisp dev` ends, even by SIGKILL.
 
 use std::{
     fs::File,
@@ -12,7 +12,12 @@ use std::{
 
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 
-use super::{node::whisp, scratch::Scratch, signals};
+use super::{
+    node::whisp,
+    scratch::Scratch,
+    signals,
+    state::{self, ReadState},
+};
 use crate::Error;
 
 /// How long the node may take to stop before it is killed.
@@ -35,13 +40,18 @@ pub(super) fn spawn(scratch: &Scratch, lock: &File, log: File) -> io::Result<Chi
 }
 
 /// The supervisor's main function. Fails if the node exits on its own.
-pub(super) fn run(scratch: &Scratch) -> Result<(), Error> {
+pub(super) fn run(scratch: &Scratch, read_state: ReadState) -> Result<(), Error> {
     // A hand-typed `--supervise DIR` must not delete DIR.
     if !io::stdout().as_fd().try_clone_to_owned().is_ok_and(|lock| scratch.is_locked_by(&lock.into())) {
         return Err(Error::Failed("--supervise is internal to `whisp dev`".to_owned()));
     }
     let supervised = supervise(scratch).map_err(|error| Error::Failed(format!("the node stopped: {error}")));
-    scratch.remove().map_err(|error| Error::io("remove", &scratch.0, error))?;
+    // Without the file, the next start merely waits less.
+    let _ = File::create(scratch.saving());
+    // After a failure, `whisp dev` or its next run tries again, and has a terminal on which to report it.
+    if state::save(scratch, read_state).is_ok() {
+        scratch.remove().map_err(|error| Error::io("remove", &scratch.0, error))?;
+    }
     supervised
 }
 

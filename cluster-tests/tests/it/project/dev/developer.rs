@@ -140,7 +140,7 @@ impl Developer {
 impl Dev {
     pub fn start(command: &mut Command) -> Self {
         let mut process = Background::start(command);
-        let banner = process.wait_for("discards its data.\n");
+        let banner = process.wait_for("discards all but its state.\n");
         let address = row(&banner, "API").strip_prefix("http://").unwrap().parse().unwrap();
         let properties = fs::read_to_string(properties_file(&banner)).unwrap();
         let key = properties.lines().find_map(|line| line.strip_prefix("AUTH=")).unwrap().to_owned();
