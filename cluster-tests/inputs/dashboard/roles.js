@@ -79,6 +79,7 @@ require('./harness').run(async (tools) => {
       ['/apis/v1?tab=keys', 'does not check keys'],
       ['/apis/v1?tab=usage', 'No calls'],
       ['/apis/v1?tab=responses', 'Live'],
+      ['/state', 'State size', 'Not allowed', needs('deployer')],
       ['/secrets', 'TOKEN'],
       ['/keys', 'Not allowed', needs('owner')],
       ['/audit', 'Not allowed', needs('owner')],

@@ -11,6 +11,7 @@ mod images;
 mod listener;
 mod records;
 mod sso;
+mod state;
 mod team;
 
 use std::net::SocketAddr;

@@ -10,6 +10,7 @@ export const links = {
   /** Filters: `name` (exact), `q` (part of a name), `status` and `range`. */
   activations: (filters?: Query) => href(['activations'], filters),
   deadLetter: (id: string) => href(['dead-letters', id]),
+  state: (key?: string) => href(key ? ['state', key] : ['state']),
   trigger: (name: string) => href(['triggers', name]),
   rule: (name: string) => href(['rules', name]),
 };

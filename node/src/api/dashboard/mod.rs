@@ -100,7 +100,9 @@ async fn route(
         let response = gateway::answer(request, claim, body, &state, transaction, received_ms).await;
         return response.ok_or_else(ApiError::no_route);
     }
-    if let Some(path) = path.strip_prefix(BASE).filter(|path| path.starts_with("/namespaces")) {
+    // A value of state is never rendered: it needs a key, and is sent as `application/octet-stream`.
+    let is_served = |path: &&str| path.starts_with("/namespaces") || path.starts_with("/state/");
+    if let Some(path) = path.strip_prefix(BASE).filter(is_served) {
         return super::authenticated(request, path, body, state, bodies, transaction, received_ms).await;
     }
     if let Some(path) = path.strip_prefix(sso::PATH) {

@@ -8,8 +8,9 @@ const TIMEOUT_MS = 90_000;
 
 export interface RequestOptions {
   query?: Query;
-  /** Sent as JSON. A string is taken to be JSON text already. */
+  /** Sent as JSON. A string is taken to be JSON text already, and a `Uint8Array` is sent as it is. */
   body?: unknown;
+  headers?: Record<string, string>;
   signal?: AbortSignal;
   timeoutMs?: number;
   /** A credential to use in place of the session's. An empty one sends none. */
@@ -51,45 +52,62 @@ export function apiPath(...parts: string[]): string {
  * body is empty. Rejects with an `ApiError`.
  */
 export async function request<T>(method: string, path: string, options: RequestOptions = {}): Promise<T> {
+  const { status, bytes } = await exchange(method, path, options);
+  const json = tryParse(bytes);
+  if (json === undefined) throw new ApiError(status, unexpected(status));
+  return json as T;
+}
+
+/** Like `request`, for a response that need not be JSON. */
+export async function requestBytes(method: string, path: string, options: RequestOptions = {}) {
+  return (await exchange(method, path, options)).bytes;
+}
+
+async function exchange(method: string, path: string, options: RequestOptions) {
   const { query = {}, body, signal, timeoutMs = TIMEOUT_MS } = options;
   const isAdmin = path.startsWith('/_admin/');
   const own = isAdmin ? session.get().adminToken : path.startsWith('/api/') ? session.get().key : undefined;
   const secret = options.secret ?? own;
-  const headers = new Headers();
+  const headers = new Headers(options.headers);
   if (secret) headers.set('Authorization', isAdmin ? `Bearer ${secret}` : `Basic ${btoa(secret)}`);
-  if (body !== undefined) headers.set('Content-Type', 'application/json');
+  const isRaw = body instanceof Uint8Array;
+  if (body !== undefined) headers.set('Content-Type', isRaw ? 'application/octet-stream' : 'application/json');
 
   const timeout = AbortSignal.timeout(timeoutMs);
   let response: Response;
-  let text: string;
+  let bytes: Uint8Array<ArrayBuffer>;
   try {
     response = await fetch(path + queryString(query), {
       method,
       headers,
-      body: typeof body === 'string' ? body : JSON.stringify(body),
+      body: isRaw || typeof body === 'string' ? (body as BodyInit) : JSON.stringify(body),
       credentials: 'omit',
       cache: 'no-store',
       signal: signal ? AbortSignal.any([signal, timeout]) : timeout,
     });
     options.onHeaders?.(response.headers);
-    text = await response.text();
+    bytes = new Uint8Array(await response.arrayBuffer());
   } catch (error) {
     if (signal?.aborted) throw error;
     const cause = timeout.aborted ? `did not answer within ${timeoutMs / 1000} s` : 'cannot be reached';
     throw new ApiError(0, `The node at ${window.location.host} ${cause}. Check that it is running.`);
   }
 
-  const json = tryParse(text);
-  if (response.ok && json !== undefined) return json as T;
+  if (response.ok) return { status: response.status, bytes };
+  const json = tryParse(bytes);
   const reason = (json as { error?: unknown } | null | undefined)?.error;
-  const message = typeof reason === 'string' ? reason : `Unexpected response with status ${response.status}.`;
+  const message = typeof reason === 'string' ? reason : unexpected(response.status);
   if (response.status === 401 && secret && !options.secret) expire(secret, message);
   throw new ApiError(response.status, message, json);
 }
 
-function tryParse(text: string): unknown {
+function unexpected(status: number): string {
+  return `Unexpected response with status ${status}.`;
+}
+
+function tryParse(bytes: Uint8Array): unknown {
   try {
-    return text ? parseJson(text) : null;
+    return bytes.length > 0 ? parseJson(new TextDecoder().decode(bytes)) : null;
   } catch {
     return undefined;
   }

@@ -13,6 +13,7 @@ import { LogsSection } from '../pages/logs';
 import { OverviewSection } from '../pages/overview';
 import { PackagesSection } from '../pages/packages';
 import { SecretsSection } from '../pages/secrets';
+import { StateSection } from '../pages/state';
 import { RulesSection, TriggersSection } from '../pages/triggers';
 
 export interface Section {
@@ -36,6 +37,7 @@ export const SECTIONS: Section[] = [
   { paths: ['triggers'], label: 'Triggers', icon: 'trigger', needs: 'key', component: TriggersSection },
   { paths: ['rules'], label: 'Rules', icon: 'rule', needs: 'key', component: RulesSection },
   { paths: ['apis'], label: 'APIs', icon: 'api', needs: 'key', component: ApisSection },
+  { paths: ['state'], label: 'State', icon: 'state', needs: 'key', component: StateSection },
   { paths: ['secrets'], label: 'Secrets', icon: 'lock', needs: 'key', component: SecretsSection },
   { paths: ['keys'], label: 'Keys', icon: 'key', needs: 'key', component: KeysSection },
   { paths: ['audit'], label: 'Audit trail', icon: 'history', needs: 'key', component: AuditSection },

@@ -7,6 +7,8 @@ import { Card, Command, EmptyState, LinkButton, Loaded, Notice, Page, Table, typ
 import { formatCount, formatDuration, formatNumber } from '../../format';
 import { links } from '../../links';
 import type { App } from '../apps/api';
+import { isUnsupported, useSize } from '../state/api';
+import { SizeStats } from '../state/SizeStats';
 import { Metrics } from './Metrics';
 import { RangePicker, useRange, useStats } from './range';
 
@@ -75,8 +77,17 @@ export function OverviewSection() {
           )
         }
       </Loaded>
+      {stats.isSuccess && <StoredState />}
     </Page>
   );
+}
+
+function StoredState() {
+  const { data, error } = useSize();
+  if (error && !isUnsupported(error)) {
+    return <Notice tone="warning">The size of the stored state is unknown. {error.message}</Notice>;
+  }
+  return data && data.keys > 0 && <SizeStats size={data} />;
 }
 
 function Idle({ period }: { period: string }) {

@@ -108,6 +108,23 @@ export const SOURCES: Source[] = [
     ],
     example: '{"protocol": "http", "port": 5984}',
   },
+  {
+    label: 'S3 bucket',
+    action: '/whisk.system/s3/changes',
+    fields: [
+      { parameter: 'bucket', label: 'Bucket' },
+      { parameter: 'endpoint', label: 'Endpoint', description: 'Amazon S3 if it is empty.', isOptional: true },
+      { parameter: 'accessKeyId', label: 'Access key ID', isOptional: true },
+      { parameter: 'secretAccessKey', label: 'Secret access key', type: 'password', isOptional: true },
+    ],
+    example: '{"region": "eu-west-1", "prefix": "uploads/"}',
+  },
+  {
+    label: 'State',
+    action: '/whisk.system/state/changes',
+    fields: [{ parameter: 'prefix', label: 'Key prefix', placeholder: 'order.' }],
+    example: '{"includeValue": true}',
+  },
 ];
 
 /** The name of a built-in source, or else the feed action as given. */
