@@ -1,8 +1,8 @@
-//! The key-value store: three nodes against a current etcd, and reads among many keys.
+//! The key-value store: three nodes against a current etcd, a function that uses it, and reads among many keys.
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};
 
@@ -25,6 +25,8 @@ const MEASURE: Duration = Duration::from_millis(900);
 const PLACEHOLDER: &str = "________";
 const BATCH: u64 = 32;
 const LOADERS: u64 = 16;
+const FUNCTION: &str = "const { state } = require('@whisp/state');
+async function main() { const value = await state.get('00000000'); await state.put('00000000', value); return { value } }";
 
 pub(super) async fn measure(bench: &Bench, options: &Options) -> anyhow::Result<Section> {
     let rounds = bench.rounds(6, 3);
@@ -36,7 +38,9 @@ pub(super) async fn measure(bench: &Bench, options: &Options) -> anyhow::Result<
         profiler: options.profiler.as_ref(),
     };
     against_etcd(&comparison, bench, &mut section).await?;
-    among_many_keys(&Comparison { clients: &[1], ..comparison }, bench, &mut section).await?;
+    let comparison = Comparison { clients: &[1], ..comparison };
+    in_a_function(&comparison, bench, &mut section).await?;
+    among_many_keys(&comparison, bench, &mut section).await?;
     Ok(section)
 }
 
@@ -68,6 +72,35 @@ async fn against_etcd(comparison: &Comparison<'_>, bench: &Bench, section: &mut 
         }
     }
     drop(systems);
+    nodes.into_iter().try_for_each(Whisp::stop)
+}
+
+async fn in_a_function(comparison: &Comparison<'_>, bench: &Bench, section: &mut Section) -> anyhow::Result<()> {
+    let nodes = bench.start_cluster("state-function", Backend::Process).await?;
+    let Some(node) = nodes.first() else { return Ok(()) };
+    let key = |_, _| "00000000".to_owned();
+    fill(node, 1, |_| key(0, 0), 1).await?;
+    for (name, code) in [("plain", "function main() { return { value: 'x' } }"), ("stateful", FUNCTION)] {
+        node.put_action(name, &json!({ "exec": { "kind": "nodejs:default", "code": code } })).await?;
+        let result = node.call(&node.blocking_invoke(name)).await?;
+        ensure!(result["value"] == "x", "{name} returned {result}");
+    }
+    let names = ["plain warm call", "get of one key", "put of one key", "warm call with that get and put"];
+    let systems = [
+        System::new(names[0], node.blocking_calls("plain")),
+        System::new(names[1], target(node, "GET", "", &[], key)),
+        System::new(names[2], target(node, "PUT", "?ttl=never", b"x", key)),
+        System::new(names[3], node.blocking_calls("stateful")).against(names[0]),
+    ];
+    comparison.run(&systems.map(|system| system.on(&nodes)), section).await?;
+    let [plain, get, put, stateful] = names.map(|name| section.row(name, 1).map(|row| row.p50_us).context(name));
+    let ratio = (stateful? - plain?) / (get? + put?);
+    section.budgets.push(Budget::at_most(
+        "p50 that a get and a put add to a call, against their own".to_owned(),
+        ratio,
+        1.2,
+        "x",
+    ));
     nodes.into_iter().try_for_each(Whisp::stop)
 }
 
