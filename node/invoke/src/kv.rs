@@ -1,12 +1,13 @@
 //! The key-value stores of namespaces: linearizable reads and writes at the leader of a namespace's shard.
 
+mod batcher;
 mod expiry;
 pub mod grants;
 
 use std::{
     collections::HashMap,
     sync::{
-        Arc, Weak,
+        Arc, OnceLock, Weak,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -30,6 +31,8 @@ use tokio::{sync::Semaphore, time::timeout};
 use whisp_base::{clock, metrics::list, task::boxed};
 use whisp_cluster::raft::{Groups, PROPOSE_TIMEOUT, ProposeError};
 
+use self::batcher::Batcher;
+
 /// The bytes that a namespace may have in flight on a node. It is an eighth of a shard's proposal queue.
 const IN_FLIGHT_BYTES: usize = 4 << 20;
 /// The least that a request counts, which allows 256 at a time.
@@ -45,10 +48,16 @@ pub struct Kv {
     pub max_size: ByteSize,
     /// The number of the next proposal, by shard.
     sequences: Vec<AtomicU64>,
-    budgets: Mutex<HashMap<EntityName, Weak<Semaphore>>>,
+    in_flight: Mutex<HashMap<EntityName, Weak<InFlight>>>,
     operations: Family<[(&'static str, &'static str); 2], Counter>,
     keys: Gauge,
     bytes: Gauge,
+}
+
+/// Exists while a namespace has requests on this node.
+struct InFlight {
+    bytes: Semaphore,
+    gets: OnceLock<Batcher>,
 }
 
 /// The texts are for the caller.
@@ -82,8 +91,8 @@ pub enum KvError {
 impl Kv {
     pub fn new(groups: Groups, max_size: ByteSize, registry: &mut Registry) -> Self {
         let sequences = groups.shards().map(|_| AtomicU64::new(0)).collect();
-        let (budgets, operations, keys, bytes) = Default::default();
-        let this = Self { groups, max_size, sequences, budgets, operations, keys, bytes };
+        let (in_flight, operations, keys, bytes) = Default::default();
+        let this = Self { groups, max_size, sequences, in_flight, operations, keys, bytes };
         for operation in ["read", "write"] {
             for outcome in ["ok", "conflict", "limited", "failed"] {
                 this.operations.get_or_create(&[("operation", operation), ("outcome", outcome)]).inc_by(0);
@@ -155,7 +164,8 @@ impl Kv {
         weight: usize,
         work: impl Future<Output = Result<T, KvError>>,
     ) -> Result<T, KvError> {
-        let permit = self.budget(namespace).acquire_many_owned(weight.clamp(MIN_WEIGHT, IN_FLIGHT_BYTES) as u32);
+        let in_flight = self.in_flight(namespace);
+        let permit = in_flight.bytes.acquire_many(weight.clamp(MIN_WEIGHT, IN_FLIGHT_BYTES) as u32);
         let result = match timeout(PROPOSE_TIMEOUT, permit).await {
             Ok(_permit) => work.await,
             Err(_) => Err(KvError::Overloaded),
@@ -171,13 +181,13 @@ impl Kv {
         result
     }
 
-    fn budget(&self, namespace: &EntityName) -> Arc<Semaphore> {
-        let mut budgets = self.budgets.lock();
-        budgets.get(namespace).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let budget = Arc::new(Semaphore::new(IN_FLIGHT_BYTES));
-            budgets.retain(|_, other| other.strong_count() > 0);
-            budgets.insert(namespace.clone(), Arc::downgrade(&budget));
-            budget
+    fn in_flight(&self, namespace: &EntityName) -> Arc<InFlight> {
+        let mut all = self.in_flight.lock();
+        all.get(namespace).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let in_flight = Arc::new(InFlight { bytes: Semaphore::new(IN_FLIGHT_BYTES), gets: OnceLock::new() });
+            all.retain(|_, other| other.strong_count() > 0);
+            all.insert(namespace.clone(), Arc::downgrade(&in_flight));
+            in_flight
         })
     }
 
@@ -185,6 +195,11 @@ impl Kv {
         let shard = self.groups.shard_of(namespace);
         if has(Regression::ReadsStateFromFollowers) {
             return self.groups.store().shard(shard).kv(namespace, read, clock::unix_ms()).map_err(failed);
+        }
+        if matches!(read, Read::Get { .. }) {
+            let in_flight = self.in_flight(namespace);
+            let batcher = in_flight.gets.get_or_init(|| Batcher::start(self.groups.clone(), namespace.clone()));
+            return Ok(batcher.read(read).await?);
         }
         match self.groups.query(shard, Query::Kv { namespace: namespace.clone(), read }).await? {
             Found::Kv(answer) => Ok(answer),

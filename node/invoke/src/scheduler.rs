@@ -71,6 +71,7 @@ pub(crate) enum Source {
 }
 
 /// The outcome of scheduling.
+#[allow(clippy::large_enum_variant, reason = "the large variant is the usual one, and a box would cost every call")]
 pub(crate) enum Scheduled {
     /// A container of this node, or the reason why there is none.
     Here(Result<Lease, AcquireError>),

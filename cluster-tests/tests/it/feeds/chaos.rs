@@ -112,8 +112,8 @@ fn each_change_of_state_fires_once_when_the_feeds_node_is_killed() {
     wait_for_more(&cluster.nodes[survivor], "changed", 10);
     cluster.nodes[victim].kill();
     writer.join().unwrap();
-    let payloads =
-        feed.wait_for("the last change", |payloads| payloads.iter().any(|it| it["value"] == WRITES.to_string()));
+    let last = WRITES.to_string();
+    let payloads = feed.wait_for("the last change", |payloads| payloads.iter().any(|it| it["value"] == last));
     let mut values: Vec<u64> = payloads.iter().map(|it| it["value"].as_str().unwrap().parse().unwrap()).collect();
     values.sort_unstable();
     assert_eq!(values, (1..=WRITES).collect::<Vec<_>>());

@@ -1,21 +1,22 @@
-//! Reads of key-value stores that are not requests of one namespace: for usage reports and `whisp dev`.
+//! Reads of key-value stores other than single queries: batches, sizes for usage reports, and the data of `whisp dev`.
 
 use std::{io, sync::Arc};
 
-use futures_util::stream;
+use futures_util::{future::try_join_all, stream};
 use openraft::{RaftLogReader, storage::RaftStateMachine};
 use protocol::{
     EntityName, ShardId,
-    kv::Size,
+    kv::{Answer, Read, Size},
     peer::{Lane, PeerCall, leader::NotDone},
 };
 use raft_store::{GroupId, Raft, Store};
 use serde::{Deserialize, Serialize};
-use whisp_base::task::{self, boxed};
+use whisp_base::{clock, task::boxed};
 
 use super::{
     Groups, PROPOSE_TIMEOUT, ProposeError,
     leader::{LeaderCall, linearizable},
+    query::read_blocking,
 };
 
 /// From feature level 3.
@@ -38,14 +39,56 @@ impl LeaderCall for GetKvSizes {
     async fn lead(&self, groups: &Groups, raft: Raft) -> Result<Self::Done, NotDone> {
         linearizable(groups.reads(), self.group(), &raft).await?;
         let reader = groups.store().shard(self.0);
-        match task::blocking(move || reader.kv_sizes()).await {
-            Ok(read) => read.map_err(|error| NotDone::Failed(error.to_string())),
-            Err(error) => Err(NotDone::Failed(error.to_string())),
-        }
+        read_blocking(move || reader.kv_sizes()).await
+    }
+}
+
+/// Reads that share one peer call and one confirmation of the leadership. From feature level 3.
+#[derive(Serialize, Deserialize)]
+pub(super) struct ReadKvBatch {
+    shard: ShardId,
+    namespace: EntityName,
+    reads: Vec<Read>,
+}
+
+impl PeerCall for ReadKvBatch {
+    const ID: u16 = 28;
+    const LANE: Lane = Lane::Invocations;
+    type Answer = Result<Vec<Answer>, NotDone>;
+}
+
+impl LeaderCall for ReadKvBatch {
+    type Done = Vec<Answer>;
+
+    fn group(&self) -> GroupId {
+        GroupId::Shard(self.shard)
+    }
+
+    async fn lead(&self, groups: &Groups, raft: Raft) -> Result<Self::Done, NotDone> {
+        linearizable(groups.reads(), self.group(), &raft).await?;
+        let (reader, now_ms) = (&groups.store().shard(self.shard), clock::unix_ms());
+        let answers = self.reads.iter().map(|read| async move {
+            if let Some(answer) = reader.cached_kv(&self.namespace, read, now_ms) {
+                return Ok(answer);
+            }
+            let (reader, namespace, read) = (groups.store().shard(self.shard), self.namespace.clone(), read.clone());
+            read_blocking(move || reader.kv(&namespace, read, now_ms)).await
+        });
+        try_join_all(answers).await
     }
 }
 
 impl Groups {
+    /// The answers to `reads` in their order, from the leader of the namespace's shard. Needs feature level 3.
+    ///
+    /// # Errors
+    /// [`ProposeError`] if no leader answers in time, or it cannot read its disk.
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn read_kv(&self, namespace: EntityName, reads: Vec<Read>) -> Result<Vec<Answer>, ProposeError> {
+        self.ask(&ReadKvBatch { shard: self.shard_of(&namespace), namespace, reads }, PROPOSE_TIMEOUT).await
+    }
+
     /// The sizes of the key-value stores in `shard`, read at its leader. Needs feature level 3.
     ///
     /// # Errors

@@ -312,6 +312,7 @@ impl Groups {
         groups.answer::<ProposeOps>();
         groups.answer::<QueryShard>();
         groups.answer::<kv::GetKvSizes>();
+        groups.answer::<kv::ReadKvBatch>();
         groups.answer::<OpenCopy>();
         groups.backup_snapshots().serve(&groups);
         groups.serve_checksums();

@@ -57,13 +57,9 @@ impl LeaderCall for QueryShard {
 
     async fn lead(&self, groups: &Groups, raft: Raft) -> Result<Found, NotDone> {
         linearizable(groups.reads(), self.group(), &raft).await?;
-        let reader = groups.store().shard(self.shard);
         match &self.query {
             Query::Kv { read: Read::Changes { feed, .. }, .. } => Box::pin(long_poll(groups, self, *feed)).await,
-            Query::Kv { namespace, read } if let Some(answer) = reader.cached_kv(namespace, read, clock::unix_ms()) => {
-                Ok(Found::Kv(answer))
-            }
-            query => read_blocking(reader, query.clone()).await,
+            _ => answer(groups, self).await,
         }
     }
 }
@@ -73,7 +69,7 @@ async fn long_poll(groups: &Groups, call: &QueryShard, feed: FeedId) -> Result<F
     let (signals, deadline) = (groups.store().shard(call.shard), Instant::now() + LONG_POLL);
     loop {
         let changed = signals.kv_changed(feed);
-        let found = read_blocking(groups.store().shard(call.shard), call.query.clone()).await?;
+        let found = answer(groups, call).await?;
         let is_empty = matches!(&found, Found::Kv(Answer::Changes(Some(log))) if log.events.is_empty());
         if !is_empty || Instant::now() >= deadline || timeout_at(deadline, changed).await.is_err() {
             return Ok(found);
@@ -81,8 +77,15 @@ async fn long_poll(groups: &Groups, call: &QueryShard, feed: FeedId) -> Result<F
     }
 }
 
-async fn read_blocking(reader: ShardReader, query: Query) -> Result<Found, NotDone> {
-    match task::blocking(move || read(&reader, query)).await {
+async fn answer(groups: &Groups, call: &QueryShard) -> Result<Found, NotDone> {
+    let (reader, query) = (groups.store().shard(call.shard), call.query.clone());
+    read_blocking(move || read(&reader, query)).await
+}
+
+pub(super) async fn read_blocking<T: Send + 'static>(
+    read: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
+) -> Result<T, NotDone> {
+    match task::blocking(read).await {
         Ok(read) => read.map_err(|error| NotDone::Failed(error.to_string())),
         Err(error) => Err(NotDone::Failed(error.to_string())),
     }
