@@ -1,5 +1,8 @@
 //! Memory limits, process limits, CPU weights and freezing through cgroups (v1, v2 or a hybrid of both).
 //!
+//! Only v2 freezes. A process in the v1 freezer does not die of SIGKILL, so it would outlive a node that is killed together
+//! with its reaper, and keep the node's pod or unit from stopping. Without v2, containers are paused with signals.
+//!
 //! | file | contents |
 //! | --- | --- |
 //! | `cgroup/hierarchy.rs` | the mounted hierarchies |
@@ -20,7 +23,12 @@ use std::{
     time::Duration,
 };
 
-pub(crate) use self::group::Cgroup;
+use parking_lot::Mutex;
+
+pub(crate) use self::{
+    cleanup::{remove_leftovers, remove_nearby_leftovers, remove_parents},
+    group::Cgroup,
+};
 use self::{
     delegation::Obstacle,
     hierarchy::Hierarchy,
@@ -30,8 +38,8 @@ use crate::spec::PIDS_LIMIT;
 
 const LOG_TARGET: &str = "node::containers::backend::sandbox::cgroup";
 
-/// The controllers in use. In v2 the freezer is part of every group instead.
-const CONTROLLERS: [&str; 4] = ["memory", "pids", "cpu", "freezer"];
+/// The controllers in use. The freezer is part of every v2 group instead.
+const CONTROLLERS: [&str; 3] = ["memory", "pids", "cpu"];
 
 /// The CPU shares of an ordinary process or group.
 const DEFAULT_SHARES: u32 = 1024;
@@ -41,7 +49,7 @@ const DEFAULT_SHARES: u32 = 1024;
 const V1_SHARES_PER_CORE: u32 = 4096;
 
 /// The node's parent cgroups, under which container cgroups are created.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct Cgroups {
     memory: Option<Controller>,
     pids: Option<Controller>,
@@ -53,6 +61,8 @@ pub(crate) struct Cgroups {
     placement: Placement,
     /// Explains a missing `memory`, or [`Placement::Outside`].
     obstacle: Obstacle,
+    /// Keeps a container out of a parent that is being recreated.
+    creating: Mutex<()>,
 }
 
 #[derive(Debug, Clone)]
@@ -78,8 +88,13 @@ impl Cgroups {
             found.claim_v1(hierarchy, &memberships, node);
         }
         found.claim_v2(&hierarchies, &memberships, node);
-        if let Some(cpu) = &found.cpu
-            && let Err(error) = cpu.set_weight(combined_shares(cpu.version, found.placement))
+        found.limit_parents();
+        found
+    }
+
+    fn limit_parents(&self) {
+        if let Some(cpu) = &self.cpu
+            && let Err(error) = cpu.set_weight(combined_shares(cpu.version, self.placement))
         {
             tracing::warn!(
                 target: LOG_TARGET,
@@ -87,7 +102,7 @@ impl Cgroups {
                 "failed to set the cgroup CPU weight; all containers share the weight of one process"
             );
         }
-        if let Some(pids) = &found.pids
+        if let Some(pids) = &self.pids
             && let Err(error) = fs::write(pids.folder.join("pids.max"), combined_pids(pids).to_string())
         {
             tracing::warn!(
@@ -96,7 +111,29 @@ impl Cgroups {
                 "failed to set pids.max; the total number of container processes is unlimited"
             );
         }
-        found
+    }
+
+    /// Recreates the parents that somebody has removed while they were empty.
+    fn restore_parents(&self) -> io::Result<()> {
+        for folder in self.folders.iter().filter(|folder| !folder.exists()) {
+            fs::create_dir(folder)?;
+            for (name, controller) in CONTROLLERS.into_iter().zip([&self.memory, &self.pids, &self.cpu]) {
+                if controller.as_ref().is_some_and(|it| it.version == Version::V2 && it.folder == *folder) {
+                    // No container may start in a parent that cannot limit it.
+                    unified::enable(folder, name).inspect_err(|_| drop(fs::remove_dir(folder)))?;
+                }
+            }
+            tracing::warn!(target: LOG_TARGET, folder = %folder.display(), "recreated a cgroup that had been removed");
+            if self.folders.iter().all(|folder| folder.exists()) {
+                self.limit_parents();
+            }
+        }
+        Ok(())
+    }
+
+    /// The parent groups, one per hierarchy.
+    pub(crate) fn parents(&self) -> &[PathBuf] {
+        &self.folders
     }
 
     fn claim_v1(&mut self, hierarchy: &Hierarchy, memberships: &str, node: &str) {
@@ -114,10 +151,10 @@ impl Cgroups {
     /// Takes from v2 what v1 does not provide.
     fn claim_v2(&mut self, hierarchies: &[Hierarchy], memberships: &str, node: &str) {
         let in_v1 = |name: &str| hierarchies.iter().any(|hierarchy| hierarchy.has_v1(name));
-        let wanted: Vec<_> = CONTROLLERS.into_iter().filter(|name| *name != "freezer" && !in_v1(name)).collect();
+        let wanted: Vec<_> = CONTROLLERS.into_iter().filter(|name| !in_v1(name)).collect();
         let mut mounts = hierarchies.iter().filter(|hierarchy| hierarchy.version == Version::V2);
         let own = mounts.find_map(|hierarchy| Some((&hierarchy.mount, hierarchy.own_group(memberships)?)));
-        if let Some((mount, own)) = own.filter(|_| !wanted.is_empty() || self.freezer.is_none()) {
+        if let Some((mount, own)) = own {
             self.obstacle = match Claim::make(mount, &own, node, &wanted) {
                 Ok(claim) => {
                     self.keep(Version::V2, claim.folder, &claim.controllers);
@@ -139,7 +176,7 @@ impl Cgroups {
         self.folders.push(folder);
     }
 
-    /// The field for one of [`CONTROLLERS`].
+    /// The field for one of [`CONTROLLERS`], or for the freezer.
     fn slot(&mut self, name: &str) -> &mut Option<Controller> {
         match name {
             "memory" => &mut self.memory,
@@ -182,6 +219,8 @@ impl Cgroups {
 
     /// Makes the groups `name`, without a memory limit yet.
     pub(crate) fn create(&self, name: &str) -> io::Result<Cgroup> {
+        let _creating = self.creating.lock();
+        self.restore_parents()?;
         let own = |controller: &Option<Controller>| {
             controller
                 .as_ref()
@@ -190,7 +229,7 @@ impl Cgroups {
         let group = Cgroup {
             memory: own(&self.memory),
             cpu: own(&self.cpu),
-            freezer: own(&self.freezer),
+            freezer: own(&self.freezer).map(|freezer| freezer.folder),
             folders: self.folders.iter().map(|folder| folder.join(name)).collect(),
         };
         for folder in &group.folders {
@@ -206,12 +245,6 @@ impl Cgroups {
             return Err(error);
         }
         Ok(group)
-    }
-
-    /// Kills and removes the cgroups left by a crashed node of this name. Searches every hierarchy, because that
-    /// node may have been started in a different cgroup.
-    pub(crate) fn remove_leftovers(node: &str) {
-        cleanup::remove_leftovers(node);
     }
 
     /// Removes the node's own folders; called when no sandbox is left.

@@ -5,6 +5,8 @@ use std::{
     os::fd::{AsRawFd, BorrowedFd, OwnedFd},
 };
 
+use rustix::thread::CapabilitySet;
+
 use crate::{control::Layer, landlock, seccomp, spec::User, sys};
 
 const OOM_SCORE: &str = "500";
@@ -13,12 +15,22 @@ pub(crate) type Step = (Layer, &'static str, io::Error);
 
 /// Irreversibly switches user, drops capabilities, and applies Landlock and seccomp.
 ///
-/// `user` is `None` if the process already has the right uid (user namespace) or must keep its own (init).
+/// `user` is `None` if the process already has the right uid (user namespace).
 pub(crate) fn drop_privileges(user: Option<User>, ruleset: Option<BorrowedFd<'_>>) -> Result<(), Step> {
     if let Some(User { uid, gid }) = user {
         sys::become_user(uid, gid).map_err(|error| (Layer::Identity, "switch to the container user", error))?;
     }
-    sys::drop_capabilities().map_err(|error| (Layer::Identity, "drop the capabilities", error))?;
+    restrict(CapabilitySet::empty(), ruleset)
+}
+
+/// Init must remain able to stop a payload of another user. So it keeps `CAP_KILL`, which reaches only its PID
+/// namespace, and has no Landlock, which blocks signals across domains.
+pub(crate) fn drop_privileges_of_init() -> Result<(), Step> {
+    restrict(CapabilitySet::KILL, None)
+}
+
+fn restrict(keep: CapabilitySet, ruleset: Option<BorrowedFd<'_>>) -> Result<(), Step> {
+    sys::drop_capabilities(keep).map_err(|error| (Layer::Identity, "drop the capabilities", error))?;
     sys::prctl(libc::PR_SET_NO_NEW_PRIVS, 1).map_err(|error| (Layer::Identity, "set no_new_privs", error))?;
     if let Some(ruleset) = ruleset {
         landlock::restrict(ruleset).map_err(|error| (Layer::Landlock, "apply the Landlock ruleset", error))?;

@@ -125,6 +125,14 @@ impl Connectivity {
         }
     }
 
+    /// The network of the veth pairs, if there are any.
+    pub(crate) fn subnet(&self) -> Option<Ipv4Subnet> {
+        match &self.connection {
+            Connection::Veth(network) => Some(network.subnet()),
+            Connection::Pasta(_) | Connection::Host | Connection::None => None,
+        }
+    }
+
     /// Number of addresses for sandboxes, if that is limited.
     pub(crate) fn capacity(&self) -> Option<u64> {
         match &self.connection {

@@ -19,13 +19,22 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use crate::{
     connectivity::InnerPolicy,
     image::ImageSetup,
+    reaper::Footprint,
     spec::{ReadOnlyPath, User},
 };
 
 /// Most descriptors in one message; Linux allows 253.
 const MAX_FDS: usize = 16;
 
-/// The node's first message: the sandbox configuration.
+/// The node's first message to `whisp sandbox-init`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Role {
+    Init(Setup),
+    /// The lock of the state directory is attached.
+    Reaper(Footprint),
+}
+
+/// The configuration of a sandbox.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Setup {
     /// The payload's user, as seen inside the sandbox.

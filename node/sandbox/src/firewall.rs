@@ -155,8 +155,13 @@ impl Firewall {
 
     /// Removes both copies of the rules. Blocks.
     pub(crate) fn stop(self) {
-        if let Err(error) = iptables::remove(&self.name) {
-            tracing::warn!(target: LOG_TARGET, %error, prefix = self.name, "failed to remove iptables chains");
+        Self::remove_chains(&self.name);
+    }
+
+    /// Removes the iptables chains of the node `name`. Blocks.
+    pub(crate) fn remove_chains(name: &str) {
+        if let Err(error) = iptables::remove(name) {
+            tracing::warn!(target: LOG_TARGET, %error, prefix = name, "failed to remove iptables chains");
         }
     }
 }

@@ -13,7 +13,6 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use sha2::{Digest, Sha256};
 use tokio::{
     runtime::Handle,
     sync::Notify,
@@ -22,13 +21,16 @@ use tokio::{
 use tokio_util::task::TaskTracker;
 
 use crate::{
-    cgroup::Cgroups,
-    connectivity::{Connectivity, NetworkOptions},
+    cgroup::{self, Cgroups},
+    connectivity::{Connectivity, NetworkOptions, repeat},
     handle::Sandbox,
+    identity::Identity,
     landlock,
+    network::Network,
     plain::Plain,
     prepared::PreparedSandbox,
     privileges::Privileges,
+    reaper::{Footprint, Reaper},
     spec::{SandboxConfig, SandboxError, SandboxSpec, User, visible_path},
     watch::Watch,
 };
@@ -46,7 +48,7 @@ const REFILL_DELAY: Duration = Duration::from_millis(250);
 /// Longest that [`SandboxHost::shutdown`] waits for sandboxes that are being removed.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Sandboxes of one node. Dropping it without [`SandboxHost::shutdown`] kills its containers but leaves rules for the next start.
+/// Sandboxes of one node. Dropping it without [`SandboxHost::shutdown`] leaves the cleanup to the reaper.
 #[derive(Debug)]
 pub struct SandboxHost {
     shared: Arc<Shared>,
@@ -68,6 +70,7 @@ pub(crate) struct Shared {
     pub(crate) runtime: Handle,
     pub(crate) network: Arc<Connectivity>,
     pub(crate) privileges: Privileges,
+    reaper: Arc<Reaper>,
     slots: Mutex<Slots>,
     ready: Mutex<Vec<PreparedSandbox>>,
     wanted: Notify,
@@ -98,7 +101,9 @@ impl SandboxHost {
         let runtime = Handle::current();
         let shared = spawn_blocking(move || Shared::set_up(config, &network, runtime)).await.map_err(panicked)??;
         let shared = Arc::new(shared);
-        let mut tasks = vec![tokio::spawn(Arc::clone(&shared.network).maintain())];
+        let reaper = Arc::clone(&shared.reaper);
+        let mut tasks =
+            vec![tokio::spawn(Arc::clone(&shared.network).maintain()), tokio::spawn(repeat(move || reaper.check()))];
         if !shared.cgroups.limits_memory() {
             tasks.push(tokio::spawn(Arc::clone(&shared.watch).run()));
         }
@@ -265,19 +270,23 @@ async fn refill(shared: Arc<Shared>) {
     }
 }
 
-/// The prefix of a node's interfaces, rules and cgroups, and the seed of its uids and addresses.
-fn name_and_seed(canonical_state_dir: &Path) -> (String, u64) {
-    let digest = Sha256::digest(canonical_state_dir.as_os_str().as_encoded_bytes());
-    let seed = u64::from_be_bytes([0, 0, 0, 0, digest[0], digest[1], digest[2], digest[3]]);
-    // Interfaces have 15 characters: these 7, a `v` and a slot.
-    (format!("w{:02x}{:02x}{:02x}", digest[0], digest[1], digest[2]), seed)
-}
-
 /// Kills and removes the cgroups of a dead node whose [`SandboxConfig::state_dir`] will not be used again. Blocks.
 pub fn remove_cgroups(state_dir: &Path) {
-    // A node creates the directory before any cgroup.
-    if let Ok(state_dir) = state_dir.canonicalize() {
-        Cgroups::remove_leftovers(&format!("whisp-{}", name_and_seed(&state_dir).0));
+    // A node claims its identity before it creates any cgroup.
+    if let Some(identity) = Identity::find(state_dir) {
+        cgroup::remove_leftovers(&identity.cgroup());
+    }
+}
+
+/// Cleans up after an earlier release, which named everything after the path. Nodes in other containers may be using that
+/// name, so this happens only if that release's mount point shows that it crashed in this directory.
+fn remove_leftovers_named_by_path(state_dir: &Path, as_root: bool) {
+    if fs::remove_dir(state_dir.join("root")).is_ok() {
+        let former = Identity::of_path(state_dir);
+        cgroup::remove_nearby_leftovers(&former.cgroup());
+        if as_root {
+            Network::remove_leftovers(&former.name, None);
+        }
     }
 }
 
@@ -290,18 +299,29 @@ impl Shared {
         let failed = |step: &str| SandboxError::step(format!("{step} {}", config.state_dir.display()));
         fs::create_dir_all(&config.state_dir).map_err(failed("create directory"))?;
         let state_dir = config.state_dir.canonicalize().map_err(failed("resolve directory"))?;
-        let (name, seed) = name_and_seed(&state_dir);
-        let privileges = Privileges::detect(seed);
+        let (identity, lock) = Identity::claim(&state_dir).map_err(failed("claim the identity in"))?;
+        let privileges = Privileges::detect(identity.seed);
         if !config.unsafe_no_sandbox {
             privileges.check()?;
         }
         let as_root = privileges.is_privileged();
-        let mount_point = state_dir.join("root");
+        let mount_point = state_dir.join("rootfs");
         Plain::remove_leftovers(&state_dir);
         fs::create_dir_all(&mount_point).map_err(failed("create the mount point in"))?;
-        Cgroups::remove_leftovers(&format!("whisp-{name}"));
-        let cgroups = Cgroups::find(&format!("whisp-{name}"));
-        let network = Connectivity::start(&name, seed, &config, network, as_root).inspect_err(|_| cgroups.remove())?;
+        remove_leftovers_named_by_path(&state_dir, as_root && !config.unsafe_no_sandbox);
+        cgroup::remove_leftovers(&identity.cgroup());
+        let cgroups = Cgroups::find(&identity.cgroup());
+        // Subnets are claimed, so equal seeds do no harm, and this one keeps the gateway address stable.
+        let seed = Identity::of_path(&state_dir).seed;
+        let network =
+            Connectivity::start(&identity.name, seed, &config, network, as_root).inspect_err(|_| cgroups.remove())?;
+        let footprint =
+            Footprint { name: identity.name, cgroups: cgroups.parents().to_vec(), subnet: network.subnet() };
+        let reaper = Reaper::start(&config.init_program, footprint, lock).inspect_err(|_| {
+            network.stop();
+            cgroups.remove();
+        });
+        let reaper = Arc::new(reaper.map_err(SandboxError::step("start `whisp sandbox-init`"))?);
         let count = network.capacity().unwrap_or(MAX_SLOTS).min(MAX_SLOTS);
         Ok(Self {
             config: SandboxConfig { state_dir, ..config },
@@ -314,6 +334,7 @@ impl Shared {
             runtime,
             network: Arc::new(network),
             privileges,
+            reaper,
             // A random start would hide reuse of names in tests; what matters is that a slot is not reused soon.
             slots: Mutex::new(Slots { taken: HashSet::new(), next: 0, count }),
             ready: Mutex::default(),
@@ -328,6 +349,8 @@ impl Shared {
         self.cgroups.remove();
         let _ = fs::remove_dir(&self.mount_point);
         Plain::remove_leftovers(&self.config.state_dir);
+        // The reaper's lock must last until here.
+        self.reaper.dismiss();
     }
 
     pub(crate) fn user(&self, slot: u64) -> User {

@@ -19,9 +19,9 @@ use crate::{
     confine,
     connectivity::InnerPolicy,
     control,
-    control::{Answer, Failure, Layer, Order, Setup},
+    control::{Answer, Failure, Layer, Order, Role, Setup},
     image::{self, ImageSetup},
-    init_network, landlock, privileges, root,
+    init_network, landlock, privileges, reaper, root,
     spec::{User, WORK_DIR},
     sys,
 };
@@ -62,10 +62,13 @@ pub(crate) fn failed<E: Into<io::Error>>(layer: Layer, step: &str) -> impl FnOnc
 
 /// Enters the namespaces and forks PID 1, whose parent is the node.
 fn begin(control: BorrowedFd<'_>) -> Result<u8, Failure> {
-    let Some((setup, _)) =
-        control::receive::<Setup>(control).map_err(failed(Layer::Namespaces, "read the setup message"))?
-    else {
-        return Ok(EXIT_INIT_FAILURE);
+    let setup = match control::receive::<Role>(control).map_err(failed(Layer::Namespaces, "read the setup message"))? {
+        Some((Role::Init(setup), _)) => setup,
+        Some((Role::Reaper(footprint), _lock)) => {
+            reaper::run(control, &footprint);
+            return Ok(0);
+        }
+        None => return Ok(EXIT_INIT_FAILURE),
     };
     if setup.user_namespace && setup.switch_user {
         privileges::unshare_with_user(setup.user).map_err(failed(Layer::UserNamespace, "create the user namespace"))?;
@@ -166,8 +169,7 @@ fn run_init(control: BorrowedFd<'_>, setup: &Setup) -> Result<u8, Failure> {
         if leave {
             // Create the signalfd first, so that the seccomp filter need only allow what payloads use.
             let signals = sys::child_signals().map_err(failed(Layer::Identity, "subscribe to SIGCHLD"))?;
-            // No Landlock for init: it blocks signals across domains, and init must be able to stop the payload.
-            confine::drop_privileges(None, None).map_err(|(layer, step, error)| failed(layer, step)(error))?;
+            confine::drop_privileges_of_init().map_err(|(layer, step, error)| failed(layer, step)(error))?;
             drop(ruleset);
             control::send(control, &Answer::Done, &[]).map_err(failed(Layer::Namespaces, "send a control reply"))?;
             return Ok(reap(control, signals.as_fd(), payload));

@@ -9,8 +9,8 @@
 //! - is **joined**: a child that a warmed zygote has forked outside enters by itself ([`Sandbox::join`]).
 //!
 //! When init exits, the kernel kills every process in its PID namespace and releases the mounts, files and network.
-//! Init exits with its payload, when it is killed, or when the control socket closes, so a killed node leaves no
-//! containers.
+//! Init exits with its payload, when it is killed, or when the control socket closes. What else a killed node leaves,
+//! such as frozen containers, its reaper removes.
 //!
 //! User code has read-only access to `/usr`, the system libraries, a few files in `/etc` and
 //! [`SandboxConfig::read_only`]. It can write to `/action`, `/tmp` and `/dev/shm`, which share one size-limited
@@ -29,6 +29,7 @@
 //! | network as root; as another user | `network.rs`, `firewall.rs`; `pasta.rs` |
 //! | DNS relay | `dns.rs` |
 //! | prepared sandboxes, containers, host | `prepared.rs`, `handle.rs`, `host.rs` |
+//! | names on the host, cleanup after a crash | `identity.rs`, `reaper.rs` |
 //! | without a sandbox | `plain.rs` |
 //!
 //! # Joining from a zygote
@@ -47,6 +48,7 @@ mod dns;
 mod firewall;
 mod handle;
 mod host;
+mod identity;
 mod image;
 mod init;
 mod init_network;
@@ -58,6 +60,7 @@ mod pasta;
 mod plain;
 mod prepared;
 mod privileges;
+mod reaper;
 mod root;
 mod seccomp;
 mod spec;
@@ -70,6 +73,8 @@ pub use destination::Destination;
 pub use firewall::BridgeFirewall;
 pub use handle::Sandbox;
 pub use host::{SandboxHost, remove_cgroups};
+#[doc(hidden)]
+pub use identity::stored_token;
 pub use image::{ImageProcess, ImageStartError};
 pub use init::init_main;
 pub use mounts::{CODE_DIR, CodeMount, Mounted, mount_main};

@@ -69,6 +69,19 @@ impl Network {
         Ok(Self { name: name.to_owned(), subnet, changes: Mutex::new(Some(changes)), warnings })
     }
 
+    /// Undoes what a dead node of this name has set up, including the forwarding for its `subnet`.
+    pub(crate) fn remove_leftovers(name: &str, subnet: Option<Ipv4Subnet>) {
+        remove_interfaces(name);
+        if let Some(Err(error)) = subnet.map(|subnet| Forwarding::new(subnet, interface_prefix(name))?.stop()) {
+            tracing::warn!(target: LOG_TARGET, %error, "failed to restore the host's forwarding settings");
+        }
+        Firewall::remove_chains(name);
+    }
+
+    pub(crate) fn subnet(&self) -> Ipv4Subnet {
+        self.subnet
+    }
+
     pub(crate) fn gateway(&self) -> Ipv4Addr {
         self.subnet.nth(1)
     }

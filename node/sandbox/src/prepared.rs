@@ -17,7 +17,7 @@ use rustix::{
 use crate::{
     cgroup::Cgroup,
     control,
-    control::{Answer, Failure, Layer, Order, Setup},
+    control::{Answer, Failure, Layer, Order, Role, Setup},
     host::Shared,
     image::ImageFault,
     spec::{SandboxError, SandboxSpec, User},
@@ -102,7 +102,7 @@ impl PreparedSandbox {
             .stderr(Stdio::null())
             .spawn()
             .map_err(SandboxError::step("start `whisp sandbox-init`"))?;
-        let started = control::send(control.as_fd(), &setup, &[])
+        let started = control::send(control.as_fd(), &Role::Init(setup), &[])
             .map_err(SandboxError::step("send the setup message"))
             .and_then(|()| expect(&control));
         // It has forked PID 1 or failed; either way it ends by itself.
@@ -190,12 +190,10 @@ impl PreparedSandbox {
         waitid(WaitId::PidFd(self.pidfd.as_fd()), options).ok()??.exit_status()
     }
 
-    /// Sends SIGKILL to init, which kills every process in the sandbox.
+    /// Sends SIGKILL to init, which kills every process in the sandbox, even if they are frozen.
     pub(crate) fn kill(&self) {
         // An error says that it is dead already.
         let _ = pidfd_send_signal(self.pidfd.as_fd(), Signal::KILL);
-        // Thaw after signalling, so that frozen processes act on the pending SIGKILL.
-        self.cgroup.thaw_soon();
     }
 
     /// Closes the control socket and removes nothing; see `Sandbox::abandon`.

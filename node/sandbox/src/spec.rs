@@ -24,7 +24,7 @@ pub const NOFILE_LIMIT: u32 = 1024;
 #[derive(Debug, Clone)]
 pub struct SandboxConfig {
     /// A folder inside the node's data directory, for this alone; created if missing. Names of interfaces, rules,
-    /// cgroups and the range of uids derive from its path, so two nodes on a machine never touch each other's.
+    /// cgroups and the range of uids derive from an identity in it, so two nodes on a machine never touch each other's.
     pub state_dir: PathBuf,
     /// Start children plainly: own process group and folder, a memory limit if possible, nothing else.
     pub unsafe_no_sandbox: bool,

@@ -11,6 +11,8 @@ use std::{
     path::Path,
 };
 
+use rustix::thread::{CapabilitySet, CapabilitySets, set_capabilities};
+
 fn check(result: impl Into<i64>) -> io::Result<i64> {
     let result = result.into();
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) }
@@ -136,28 +138,18 @@ pub(crate) fn prctl(option: i32, argument: libc::c_ulong) -> io::Result<i64> {
     check(unsafe { libc::prctl(option, argument, 0 as libc::c_ulong, 0 as libc::c_ulong, 0 as libc::c_ulong) })
 }
 
-/// Header for `capget` and `capset`.
-#[repr(C)]
-struct CapabilityHeader {
-    version: u32,
-    pid: i32,
-}
-
-const CAPABILITY_VERSION_3: u32 = 0x2008_0522;
-
-/// Empties the capability sets and, as far as permitted, the bounding set.
-pub(crate) fn drop_capabilities() -> io::Result<()> {
+/// Reduces the capability sets to `keep`, and empties the bounding set as far as permitted.
+pub(crate) fn drop_capabilities(keep: CapabilitySet) -> io::Result<()> {
     for capability in 0..64 {
         // Fails beyond the last capability and without CAP_SETPCAP; no_new_privs makes the bounding set irrelevant anyway.
         if prctl(libc::PR_CAPBSET_DROP, capability).is_err() {
             break;
         }
     }
-    let header = CapabilityHeader { version: CAPABILITY_VERSION_3, pid: 0 };
-    let sets = [0_u32; 6];
-    // SAFETY: version 3 reads two triples of 32 bits.
-    check(unsafe { libc::syscall(libc::SYS_capset, &raw const header, sets.as_ptr()) })?;
-    Ok(())
+    Ok(set_capabilities(
+        None,
+        CapabilitySets { effective: keep, permitted: keep, inheritable: CapabilitySet::empty() },
+    )?)
 }
 
 /// Sets both limits, or lowers them to what is allowed.

@@ -10,7 +10,7 @@ use rustix::fs::{FlockOperation, flock};
 
 use super::{
     lan::{DENIED, HOST, INTERNET, Lan, METADATA, Prober, accept_all, sh},
-    support::{API_PORT, World, eventually, init_program, isolated, node_name},
+    support::{API_PORT, World, eventually, init_program, isolated, kill_reapers, node_name},
 };
 
 /// A port on which the host listens on all of its addresses.
@@ -27,7 +27,7 @@ fn warning_with(world: &World, text: &str) -> Option<String> {
 }
 
 /// Everything that decides whether the host forwards a packet.
-fn forwarding_state() -> String {
+pub fn forwarding_state() -> String {
     sh("ip rule; cd /proc/sys/net/ipv4; grep . ip_forward conf/*/forwarding; iptables -S FORWARD | grep -- -P")
 }
 
@@ -156,7 +156,8 @@ fn the_host_routes_only_for_containers_and_the_last_node_restores_it() {
         let lan = Lan::make();
         let original = forwarding_state();
         let World { data, host } = World::start(|_| {}).await;
-        // As in a crash, the node's descriptors close and nothing is undone.
+        // The node's descriptors close and nothing is undone, as when it is killed together with its reaper.
+        kill_reapers();
         drop(host);
         let namespace = File::open("/proc/thread-self/ns/net").unwrap();
         eventually("the node is gone", || flock(&namespace, FlockOperation::NonBlockingLockExclusive).is_ok()).await;

@@ -1,4 +1,4 @@
-//! Life and end of a sandbox: what a payload finds, freezing, death of the node, refusals.
+//! Life and end of a sandbox: what a payload finds, freezing, refusals.
 
 use std::{
     collections::HashSet,
@@ -8,10 +8,10 @@ use std::{
     time::Duration,
 };
 
-use node::containers::backend::sandbox::{SandboxConfig, SandboxError, SandboxHost};
+use node::containers::backend::sandbox::SandboxError;
 use protocol::ByteSize;
 
-use super::support::{World, eventually, isolated, processes_with, python, start};
+use super::support::{World, eventually, hide_cgroup_v2, isolated, python, start};
 
 const HELLO: &str = r#"
 import os, socket, json
@@ -68,7 +68,10 @@ fn a_payload_finds_its_world_and_nothing_else() {
 #[test]
 fn freezing_stops_and_thawing_continues() {
     isolated(|| async {
-        for unsafe_no_sandbox in [false, true] {
+        for (has_freezer, unsafe_no_sandbox) in [(true, false), (true, true), (false, false), (false, true)] {
+            if !has_freezer {
+                hide_cgroup_v2();
+            }
             let world = World::start(|config| config.unsafe_no_sandbox = unsafe_no_sandbox).await;
             let mut sandbox = world.create("freezes", ByteSize::mib(128)).await;
             let echo = "import socket\ns = socket.socket(fileno=3)\nwhile True:\n  d = s.recv(1)\n  if not d: break\n  s.sendall(d)";
@@ -104,36 +107,6 @@ fn a_program_that_cannot_run_is_an_error_and_leaves_nothing() {
         assert!(matches!(again, SandboxError::InUse));
         sandbox.destroy().await;
         world.end().await;
-    });
-}
-
-#[test]
-fn a_killed_node_leaves_no_process_and_the_next_start_removes_the_rest() {
-    isolated(|| async {
-        let world = World::start(|_| {}).await;
-        let mut sandbox = world.create("orphan", ByteSize::mib(64)).await;
-        let marker = world.data.path().display().to_string();
-        let running = python(&mut sandbox, "import time\ntime.sleep(1000)", &[], &[("MARKER", &marker)]).await;
-        assert_eq!(processes_with(&marker).len(), 1);
-        // One that is frozen at that moment cannot take note of it.
-        let mut frozen = world.create("frozen", ByteSize::mib(64)).await;
-        let colder = format!("{marker}-frozen");
-        let ice = python(&mut frozen, "import time\ntime.sleep(1000)", &[], &[("COLDER", &colder)]).await;
-        frozen.freeze().await.unwrap();
-        // What a SIGKILL does to the node: its descriptors close, and nothing of its code runs.
-        let config = world.data.path().join("sandbox");
-        std::mem::forget(running);
-        std::mem::forget(ice);
-        sandbox.abandon();
-        frozen.abandon();
-        eventually("the container has died with the node's socket", || processes_with(&marker).len() == 1).await;
-        assert_eq!(processes_with(&colder).len(), 1);
-        let World { data, host } = world;
-        drop(host);
-        let mut config = SandboxConfig::new(config, super::support::API_PORT);
-        config.init_program = super::support::init_program();
-        let host = SandboxHost::start(config).await.unwrap();
-        World { data, host }.end().await;
     });
 }
 

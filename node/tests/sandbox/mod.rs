@@ -3,6 +3,7 @@
 //! Each test runs in private namespaces that stand in for the host, so it reaches neither the network nor the processes of
 //! this machine.
 
+mod crashes;
 mod dns;
 mod escapes;
 mod exhaustion;
@@ -11,6 +12,7 @@ mod hosts;
 mod join;
 pub mod lan;
 mod lifecycle;
+mod neighbours;
 mod privileges;
 pub mod support;
 mod unprivileged;

@@ -4,7 +4,10 @@ use std::{
     fs,
     future::Future,
     io::Read,
-    os::{fd::OwnedFd, unix::net::UnixStream},
+    os::{
+        fd::OwnedFd,
+        unix::{fs::MetadataExt, net::UnixStream},
+    },
     path::{Path, PathBuf},
     process::Command,
     sync::Arc,
@@ -49,7 +52,14 @@ impl World {
     }
 
     pub async fn start_with(adjust: impl FnOnce(&mut SandboxConfig), network: NetworkOptions) -> Self {
-        let data = tempfile::tempdir().unwrap();
+        Self::start_in(tempfile::tempdir().unwrap(), adjust, network).await
+    }
+
+    pub async fn start_in(
+        data: tempfile::TempDir,
+        adjust: impl FnOnce(&mut SandboxConfig),
+        network: NetworkOptions,
+    ) -> Self {
         let mut config = SandboxConfig::new(data.path().join("sandbox"), API_PORT);
         config.init_program = init_program();
         config.ready = 1;
@@ -78,16 +88,10 @@ pub fn init_program() -> PathBuf {
 pub async fn assert_nothing_left(data: &Path) {
     eventually("no process is left", || processes_with(&data.display().to_string()).is_empty()).await;
     let files: Vec<_> = fs::read_dir(data.join("sandbox")).unwrap().map(|entry| entry.unwrap().path()).collect();
-    assert!(files.is_empty(), "{files:?}");
+    assert_eq!(files, [data.join("sandbox/identity")]);
     let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap();
     assert!(!mounts.contains(&data.display().to_string()), "{mounts}");
-    // Not `tool`: groups of other tests come and go while it looks, which it reports as failures.
-    let found = Command::new("find")
-        .args(["/sys/fs/cgroup", "-type", "d", "-name", &format!("whisp-{}", node_name(data))])
-        .output()
-        .unwrap();
-    let groups = String::from_utf8_lossy(&found.stdout).into_owned();
-    assert_eq!(groups, "");
+    assert_eq!(cgroups_of(&node_name(data)), Vec::<PathBuf>::new());
     if rustix::process::geteuid().is_root() {
         let name = node_name(data);
         eventually("no interface is left", || !tool("ip", &["address"]).contains(&name[1..])).await;
@@ -96,11 +100,37 @@ pub async fn assert_nothing_left(data: &Path) {
     }
 }
 
+/// The parent cgroups of the node `name`.
+pub fn cgroups_of(name: &str) -> Vec<PathBuf> {
+    // Not `tool`: groups of other tests come and go while it looks, which it reports as failures.
+    let found = Command::new("find").args(["/sys/fs/cgroup", "-type", "d", "-name", &format!("whisp-{name}")]).output();
+    String::from_utf8_lossy(&found.unwrap().stdout).lines().map(PathBuf::from).collect()
+}
+
 /// The name of the node with this data directory. Rules and control groups contain it, interfaces its hex digits.
 pub fn node_name(data: &Path) -> String {
+    let file = data.join("sandbox/identity");
+    let (token, metadata) = (fs::read_to_string(&file).unwrap(), file.metadata().unwrap());
+    name_from(&format!("{}:{}:{}", token.trim(), metadata.dev(), metadata.ino()))
+}
+
+pub fn name_from(text: &str) -> String {
     use sha2::Digest;
-    let digest = sha2::Sha256::digest(data.join("sandbox").canonicalize().unwrap().as_os_str().as_encoded_bytes());
-    format!("w{}", hex::encode(&digest[..3]))
+    format!("w{}", hex::encode(&sha2::Sha256::digest(text)[..3]))
+}
+
+/// Leaves this test only the v1 hierarchies, if any.
+pub fn hide_cgroup_v2() {
+    assert!(whisp_testkit::isolation::is_active());
+    tool("umount", &["--all", "--lazy", "--types", "cgroup2"]);
+}
+
+/// Kills the reapers in this test's PID namespace.
+pub fn kill_reapers() {
+    assert!(whisp_testkit::isolation::is_active());
+    for pid in processes_with("sandbox-init\0reaper") {
+        tool("kill", &["-KILL", &pid.to_string()]);
+    }
 }
 
 /// Processes, of whatever namespace, whose command line or environment contains `text`.

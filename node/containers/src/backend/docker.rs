@@ -33,6 +33,7 @@ mod network;
 mod removal;
 
 use std::{
+    collections::HashMap,
     io,
     net::IpAddr,
     os::unix::fs::MetadataExt,
@@ -74,6 +75,40 @@ const LOG_TARGET: &str = "node::containers::backend::docker";
 
 /// Ownership label of containers and networks. Identifies orphans of a previous run on the same data directory.
 const OWNER: &str = "whisp.owner";
+
+/// A second label, with a token from the data directory. Two volumes can have the same path and inode, and so the same
+/// [`OWNER`]. Earlier releases did not set it.
+const IDENTITY: &str = "whisp.identity";
+const IDENTITY_FILE: &str = "docker-identity";
+
+/// The labels that mark this node's containers and network.
+#[derive(Debug, Clone)]
+struct Ownership {
+    owner: String,
+    identity: String,
+}
+
+impl Ownership {
+    fn of(data_dir: &Path) -> io::Result<Self> {
+        Ok(Self { owner: owner(data_dir)?, identity: whisp_sandbox::stored_token(&data_dir.join(IDENTITY_FILE))? })
+    }
+
+    fn labels(&self) -> HashMap<String, String> {
+        HashMap::from([(OWNER.to_owned(), self.owner.clone()), (IDENTITY.to_owned(), self.identity.clone())])
+    }
+
+    /// Whether `labels` name another node's identity.
+    fn is_foreign(&self, labels: Option<&HashMap<String, String>>) -> bool {
+        labels.and_then(|labels| labels.get(IDENTITY)).is_some_and(|identity| *identity != self.identity)
+    }
+
+    /// The usual name of the node's network, which operators' firewall rules rely on, and the one to use if another node
+    /// has taken that.
+    fn network_names(&self) -> [String; 2] {
+        [self.owner.clone(), format!("{}:{}", self.owner, self.identity)]
+            .map(|text| format!("whisp-{}", &hex::encode(Sha256::digest(text))[..8]))
+    }
+}
 
 /// How a Docker engine runs containers for this node.
 #[derive(Debug, Clone)]
@@ -161,7 +196,8 @@ impl DockerBackend {
     /// As [`DockerBackend::start`].
     #[boxed]
     pub async fn start_with(config: DockerConfig, options: DockerOptions) -> Result<Self, StartError> {
-        let owner = owner(&config.data_dir).map_err(|source| StartError::DataDir { path: config.data_dir, source })?;
+        let ownership =
+            Ownership::of(&config.data_dir).map_err(|source| StartError::DataDir { path: config.data_dir, source })?;
         let extra = Extra::new(&config.extra_args)?;
         let credentials = match config.credentials {
             None => None,
@@ -181,12 +217,11 @@ impl DockerBackend {
         if engine.is_rootless().await {
             return Err(engine.unsupported("it is rootless, so the node cannot reach its containers").into());
         }
-        let (removal, sweeper) = Removal::start(engine.clone(), (OWNER, owner.clone())).await;
-        let name = format!("whisp-{}", &hex::encode(Sha256::digest(&owner))[..8]);
-        let network = Network::start(engine.clone(), config.network, name, (OWNER, owner.clone())).await?;
+        let (removal, sweeper) = Removal::start(engine.clone(), ownership.clone()).await;
+        let network = Network::start(engine.clone(), config.network, ownership.clone()).await?;
         let firewall = Firewall::start(&network, options, &config.dns).await;
         let common = Common {
-            label: (OWNER, owner),
+            labels: ownership.labels(),
             network: network.name().to_owned(),
             dns: config.dns,
             dns_search: config.dns_search,

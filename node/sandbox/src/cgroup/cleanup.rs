@@ -6,19 +6,31 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Controller, Version, hierarchy::Hierarchy, members, write_if_exists};
+use super::{hierarchy::Hierarchy, members, unified::home_of, write_if_exists};
 
 const LOG_TARGET: &str = "node::containers::backend::sandbox::cgroup";
 
 /// How deep below a hierarchy's root leftovers are looked for.
 const SEARCH_DEPTH: usize = 8;
 
-/// Kills and removes all groups called `node`, and the container groups in them.
-pub(super) fn remove_leftovers(node: &str) {
+/// Kills and removes the groups called `node`, wherever a previous run has put them.
+pub(crate) fn remove_leftovers(node: &str) {
     let search = |hierarchy: &Hierarchy| named(&hierarchy.mount, node, SEARCH_DEPTH);
-    let folders: Vec<_> = Hierarchy::mounted().iter().flat_map(search).collect();
+    remove_parents(&Hierarchy::mounted().iter().flat_map(search).collect::<Vec<_>>());
+}
+
+/// Like [`remove_leftovers`] for a name that nodes in other containers may share: only in this process's own groups.
+pub(crate) fn remove_nearby_leftovers(node: &str) {
+    let memberships = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let nearby = |hierarchy: &Hierarchy| Some(home_of(&hierarchy.own_group(&memberships)?).join(node));
+    remove_parents(&Hierarchy::mounted().iter().filter_map(nearby).filter(|it| it.exists()).collect::<Vec<_>>());
+}
+
+/// Kills and removes the container groups in `folders`, and then these.
+pub(crate) fn remove_parents(folders: &[PathBuf]) {
     let groups: Vec<_> = folders.iter().flat_map(|folder| subfolders(folder)).collect();
-    // A frozen process only acts on SIGKILL when thawed. Signal first, so that it cannot run in between.
+    // Earlier releases used the v1 freezer, in which a process acts on SIGKILL only when thawed. Signal first, so that
+    // it cannot run in between.
     for group in &groups {
         signal_members(group);
     }
@@ -26,15 +38,14 @@ pub(super) fn remove_leftovers(node: &str) {
         let _ = write_if_exists(&group.join("freezer.state"), "THAWED");
     }
     for group in &groups {
-        kill_members(group, None);
+        kill_members(group);
     }
-    for folder in groups.iter().chain(&folders) {
+    for folder in groups.iter().chain(folders) {
         remove_folder(folder, Duration::from_secs(2));
     }
 }
 
-/// Kills the members of a cgroup. Processes frozen by the v1 freezer must be thawed before they exit.
-pub(super) fn kill_members(folder: &Path, freezer: Option<&Controller>) {
+pub(super) fn kill_members(folder: &Path) {
     if fs::write(folder.join("cgroup.kill"), "1").is_ok() {
         return;
     }
@@ -42,9 +53,6 @@ pub(super) fn kill_members(folder: &Path, freezer: Option<&Controller>) {
     for _ in 0..64 {
         if signal_members(folder) == 0 {
             return;
-        }
-        if let Some(Controller { version: Version::V1, folder }) = freezer {
-            let _ = fs::write(folder.join("freezer.state"), "THAWED");
         }
         std::thread::sleep(Duration::from_millis(2));
     }

@@ -18,7 +18,8 @@ use super::{
 pub(crate) struct Cgroup {
     pub(super) memory: Option<Controller>,
     pub(super) cpu: Option<Controller>,
-    pub(super) freezer: Option<Controller>,
+    /// A v2 group.
+    pub(super) freezer: Option<PathBuf>,
     pub(super) folders: Vec<PathBuf>,
 }
 
@@ -73,48 +74,23 @@ impl Cgroup {
 
     /// Freezes or thaws all processes; returns when it is done.
     pub(crate) fn freeze(&self, frozen: bool) -> io::Result<()> {
-        let Some(Controller { version, folder }) = &self.freezer else { return Err(io::ErrorKind::Unsupported.into()) };
+        let Some(folder) = &self.freezer else { return Err(io::ErrorKind::Unsupported.into()) };
         let deadline = Instant::now() + Duration::from_secs(2);
-        let v1 = (folder.join("freezer.state"), if frozen { "FROZEN" } else { "THAWED" });
-        let v2 = (folder.join("cgroup.freeze"), if frozen { "1" } else { "0" });
-        let (file, word) = if *version == Version::V1 { v1 } else { v2 };
-        fs::write(&file, word)?;
-        loop {
-            let done = match version {
-                Version::V1 => fs::read_to_string(&file)?.trim() == word,
-                Version::V2 => fs::read_to_string(folder.join("cgroup.events"))?
-                    .lines()
-                    .any(|line| line == format!("frozen {word}")),
-            };
-            if done {
-                return Ok(());
-            }
+        let word = if frozen { "1" } else { "0" };
+        fs::write(folder.join("cgroup.freeze"), word)?;
+        while !fs::read_to_string(folder.join("cgroup.events"))?.contains(&format!("frozen {word}")) {
             if Instant::now() > deadline {
                 return Err(io::ErrorKind::TimedOut.into());
             }
-            if *version == Version::V1 {
-                // A concurrent fork can leave the freeze incomplete, so repeat the request.
-                fs::write(&file, word)?;
-            }
             std::thread::sleep(Duration::from_micros(200));
         }
-    }
-
-    /// Requests a thaw without waiting for it to complete.
-    pub(crate) fn thaw_soon(&self) {
-        let (file, word) = match &self.freezer {
-            Some(Controller { version: Version::V1, folder }) => (folder.join("freezer.state"), "THAWED"),
-            Some(Controller { version: Version::V2, folder }) => (folder.join("cgroup.freeze"), "0"),
-            None => return,
-        };
-        // A failure surfaces in the removal that follows.
-        let _ = fs::write(file, word);
+        Ok(())
     }
 
     /// Kills all remaining processes. Used for containers that have no init process.
     pub(crate) fn kill(&self) {
         if let Some(folder) = self.folders.first() {
-            kill_members(folder, self.freezer.as_ref());
+            kill_members(folder);
         }
     }
 

@@ -71,7 +71,7 @@ impl Claim {
             let offered = fs::read_to_string(group.join("cgroup.controllers")).unwrap_or_default();
             wanted.iter().copied().filter(|name| offered.split_whitespace().any(|other| other == *name)).collect()
         };
-        let home = own.parent().filter(|_| own.ends_with(LEAF)).unwrap_or(own);
+        let home = home_of(own);
         let offered = offered_by(home);
         let vacated = if wanted.is_empty() || home != own || is_root_group(home) {
             Ok(None)
@@ -92,7 +92,7 @@ impl Claim {
             Err(obstacle) => (None, obstacle),
         };
         let mut claim = Self { folder: base.join(node), controllers: Vec::new(), leaf, placement, obstacle };
-        let Err(error) = claim.fill(base, &offered) else { return Ok(claim) };
+        let Err(error) = claim.fill(&offered) else { return Ok(claim) };
         let _ = fs::remove_dir(&claim.folder);
         claim.leaf.iter().for_each(Leaf::leave);
         Err(match (claim.obstacle, error.kind()) {
@@ -104,12 +104,11 @@ impl Claim {
         })
     }
 
-    fn fill(&mut self, base: &Path, offered: &[&'static str]) -> io::Result<()> {
+    fn fill(&mut self, offered: &[&'static str]) -> io::Result<()> {
         fs::create_dir_all(&self.folder)?;
         // One at a time, so that a refused controller does not fail the others.
         for name in offered {
-            let enable = |folder: &Path| fs::write(folder.join("cgroup.subtree_control"), format!("+{name}"));
-            match enable(base).and_then(|()| enable(&self.folder)) {
+            match enable(&self.folder, name) {
                 Ok(()) => self.controllers.push(name),
                 Err(error) => self.obstacle = Obstacle::Failed(format!("cannot enable {name}: {error}")),
             }
@@ -123,6 +122,17 @@ impl Claim {
         remove_folder(&probe, Duration::from_secs(2));
         entered
     }
+}
+
+/// The group that a node manages if it runs in `own`.
+pub(super) fn home_of(own: &Path) -> &Path {
+    own.parent().filter(|_| own.ends_with(LEAF)).unwrap_or(own)
+}
+
+/// Enables `controller` for `folder` and its children.
+pub(super) fn enable(folder: &Path, controller: &str) -> io::Result<()> {
+    let mut groups = folder.parent().into_iter().chain([folder]);
+    groups.try_for_each(|group| fs::write(group.join("cgroup.subtree_control"), format!("+{controller}")))
 }
 
 /// Whether `folder` is the root of the whole hierarchy, which may hold processes. A container's root is not.

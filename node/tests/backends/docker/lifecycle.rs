@@ -306,3 +306,19 @@ fn empty_tar() -> Vec<u8> {
     tar.append_data(&mut header, "nothing", std::io::empty()).expect("an entry");
     tar.into_inner().expect("a tar")
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_whose_volume_has_the_same_path_and_inode_removes_nothing() {
+    let Some(engine) = Engine::find() else { return };
+    let image = Image::nodejs(engine);
+    let fixture = Fixture::start(engine, &[("nodejs:20", &image)]).await;
+    let container = fixture.create("nodejs:20", None).await.expect("a container");
+    // A new volume differs from this one only in its content.
+    std::fs::remove_file(fixture.folder.path().join("docker-identity")).expect("a token");
+    let neighbour = DockerBackend::start(config(fixture.folder.path())).await.expect("a back end");
+    assert_ne!(neighbour.gateway(), fixture.backend.gateway());
+    neighbour.shutdown().await;
+    assert_eq!(fixture.state(&*container)["State"]["Running"], true);
+    container.destroy().await;
+    fixture.stop().await;
+}

@@ -18,8 +18,8 @@ const LOG_FILES: &str = "2";
 /// What all containers of a node have in common.
 #[derive(Debug, Clone)]
 pub(super) struct Common {
-    /// Label that says whose container it is.
-    pub label: (&'static str, String),
+    /// Labels that say whose container it is.
+    pub labels: HashMap<String, String>,
     pub network: String,
     pub dns: Vec<String>,
     pub dns_search: Vec<String>,
@@ -59,9 +59,8 @@ pub(super) fn arguments(common: &Common, spec: &ContainerSpec, image: &str) -> C
         }),
         ..extra.host.clone()
     };
-    let (key, value) = &common.label;
     let mut labels = extra.labels.clone();
-    labels.insert((*key).to_owned(), value.clone());
+    labels.extend(common.labels.clone());
     ContainerCreateBody {
         image: Some(image.to_owned()),
         env: Some(joined(spec.env.iter().map(|(name, value)| format!("{name}={value}")), Some(&extra.env))),
@@ -108,7 +107,7 @@ mod tests {
 
     fn common() -> Common {
         Common {
-            label: ("whisp.owner", "1:/data".to_owned()),
+            labels: HashMap::from([("whisp.owner".to_owned(), "1:/data".to_owned())]),
             network: "whisp-1".to_owned(),
             dns: Vec::new(),
             dns_search: Vec::new(),

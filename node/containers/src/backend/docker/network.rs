@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use whisp_sandbox::BridgeFirewall;
 
 use super::{
-    StartError,
+    OWNER, Ownership, StartError,
     engine::{Call, Engine, EngineError},
 };
 
@@ -29,8 +29,8 @@ const BRIDGE_NAME: &str = "com.docker.network.bridge.name";
 pub(super) struct Network {
     engine: Engine,
     name: String,
-    /// Ownership label of a node-managed network. `None` for the operator's network, which is never modified.
-    own: Option<(&'static str, String)>,
+    /// Labels of a node-managed network. `None` for the operator's network, which is never modified.
+    own: Option<Ownership>,
     /// Address range at startup, reused if the network has to be recreated.
     subnet: Mutex<Option<IpamConfig>>,
     icc_enabled: bool,
@@ -45,33 +45,36 @@ pub(super) struct Bridge {
 }
 
 impl Network {
-    /// Uses the `configured` network, or creates one called `name` with the ownership `label`.
-    pub async fn start(
-        engine: Engine,
-        configured: Option<String>,
-        name: String,
-        label: (&'static str, String),
-    ) -> Result<Self, StartError> {
-        let own = configured.is_none().then_some(label);
-        let name = configured.unwrap_or(name);
+    /// Uses the `configured` network, or creates one with the labels of `ownership`.
+    pub async fn start(engine: Engine, configured: Option<String>, ownership: Ownership) -> Result<Self, StartError> {
+        let [usual, alternative] = ownership.network_names();
+        let own = configured.is_none().then_some(ownership);
+        let name = configured.unwrap_or(usual);
         if ["host", "none"].contains(&name.as_str()) || name.starts_with("container:") {
             return Err(StartError::Network {
                 name,
                 reason: "each container needs its own IP address; use a bridge network".to_owned(),
             });
         }
-        let network = Self { engine, name, own, subnet: Mutex::default(), icc_enabled: false, bridge: None };
-        let found = match network.inspect().await {
+        let mut network = Self { engine, name, own, subnet: Mutex::default(), icc_enabled: false, bridge: None };
+        let mut found = network.inspect().await;
+        if let (Some(own), Ok(existing)) = (&network.own, &found)
+            && own.is_foreign(existing.labels.as_ref())
+        {
+            network.name = alternative;
+            found = network.inspect().await;
+        }
+        let found = match found {
             Err(error) if error.is_not_found() && network.own.is_some() => {
                 network.create().await?;
                 network.inspect().await?
             }
             found => found?,
         };
-        if let Some((key, value)) = &network.own
-            && found.labels.as_ref().and_then(|labels| labels.get(*key)) != Some(value)
+        if let Some(Ownership { owner, .. }) = &network.own
+            && found.labels.as_ref().and_then(|labels| labels.get(OWNER)) != Some(owner)
         {
-            let reason = format!("network is not owned by this node: label {key} is not {value}");
+            let reason = format!("network is not owned by this node: label {OWNER} is not {owner}");
             return Err(StartError::Network { name: network.name, reason });
         }
         let icc_enabled =
@@ -176,7 +179,7 @@ impl Network {
             name: self.name.clone(),
             driver: Some("bridge".to_owned()),
             options: Some(options),
-            labels: self.own.clone().map(|(key, value)| HashMap::from([(key.to_owned(), value)])),
+            labels: self.own.as_ref().map(Ownership::labels),
             ipam: subnet.map(|subnet| Ipam { config: Some(vec![subnet]), ..Ipam::default() }),
             ..NetworkCreateRequest::default()
         };

@@ -16,7 +16,10 @@ use parking_lot::Mutex;
 use tokio::{sync::Notify, time};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::engine::{Call, Engine, EngineError};
+use super::{
+    OWNER, Ownership,
+    engine::{Call, Engine, EngineError},
+};
 
 const LOG_TARGET: &str = "node::containers::backend::docker::removal";
 
@@ -43,7 +46,7 @@ pub(super) struct Removal(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     engine: Engine,
-    label: (&'static str, String),
+    ownership: Ownership,
     /// Names of claimed containers.
     held: Mutex<HashSet<String>>,
     /// Wakes the sweeper when an unclaimed container may exist.
@@ -62,8 +65,8 @@ pub(super) struct Claim {
 
 impl Removal {
     /// Removes orphans of a previous run, then starts the sweeper that retries failed removals.
-    pub async fn start(engine: Engine, label: (&'static str, String)) -> (Self, AbortOnDropHandle<()>) {
-        let removal = Self(Arc::new(Inner { engine, label, held: Mutex::default(), due: Notify::new() }));
+    pub async fn start(engine: Engine, ownership: Ownership) -> (Self, AbortOnDropHandle<()>) {
+        let removal = Self(Arc::new(Inner { engine, ownership, held: Mutex::default(), due: Notify::new() }));
         match removal.sweep().await {
             Ok(0) => {}
             Ok(count) => tracing::info!(target: LOG_TARGET, count, "removed orphaned containers of a previous run"),
@@ -128,15 +131,17 @@ impl Removal {
 
     /// Removes every container of this node that nobody holds; returns how many there were. Idempotent.
     async fn sweep(&self) -> Result<usize, EngineError> {
-        let (key, value) = &self.0.label;
-        let filters = HashMap::from([("label".to_owned(), vec![format!("{key}={value}")])]);
+        let ownership = &self.0.ownership;
+        let filters = HashMap::from([("label".to_owned(), vec![format!("{OWNER}={}", ownership.owner)])]);
         let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
         let listed =
             self.0.engine.call(Call::List, |docker| async move { docker.list_containers(Some(options)).await });
-        let left = listed.await?.into_iter().filter_map(|found| {
-            let name = found.names?.into_iter().next()?.trim_start_matches('/').to_owned();
-            Some((name, found.state == Some(ContainerSummaryStateEnum::PAUSED)))
-        });
+        let left = listed.await?.into_iter().filter(|found| !ownership.is_foreign(found.labels.as_ref())).filter_map(
+            |found| {
+                let name = found.names?.into_iter().next()?.trim_start_matches('/').to_owned();
+                Some((name, found.state == Some(ContainerSummaryStateEnum::PAUSED)))
+            },
+        );
         let left: Vec<_> = left.filter(|(name, _)| !self.0.held.lock().contains(name)).collect();
         let count = left.len();
         let removals = futures_util::stream::iter(left).map(|(name, paused)| self.remove(name, paused));
