@@ -278,6 +278,11 @@ impl LogBuffer {
     }
 }
 
+/// A line that the node adds to a collected log.
+pub(crate) fn node_line(message: &str) -> String {
+    format_line(Stream::Stderr, message, Stamp { now: whisp_base::clock::now(), text: None }.text())
+}
+
 fn format_line(stream: Stream, message: &str, stamp: &str) -> String {
     format!("{stamp:<30} {}: {message}", stream.name())
 }

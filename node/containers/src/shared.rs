@@ -10,7 +10,7 @@ use std::{convert::Infallible, io, sync::Arc};
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use protocol::ActivationId;
+use protocol::{ActivationId, ActivationStatus};
 use tokio::{
     runtime::Handle,
     sync::{mpsc, oneshot},
@@ -46,6 +46,7 @@ enum Command {
     },
     Connect(oneshot::Sender<io::Result<Connection>>),
     WhyLost(Endpoint, oneshot::Sender<Loss>),
+    HadMemoryKill(ActivationStatus, oneshot::Sender<bool>),
     Pause(oneshot::Sender<io::Result<()>>),
     Resume(oneshot::Sender<io::Result<()>>),
     Destroy(oneshot::Sender<()>),
@@ -107,6 +108,7 @@ async fn own(mut container: Box<dyn Container>, mut commands: mpsc::Receiver<Com
             }
             Some(Command::Connect(reply)) => drop(reply.send(container.connect_beside().await)),
             Some(Command::WhyLost(during, reply)) => drop(reply.send(container.why_lost(during).await)),
+            Some(Command::HadMemoryKill(status, reply)) => drop(reply.send(container.had_memory_kill(status).await)),
             Some(Command::Pause(reply)) => drop(reply.send(container.pause().await)),
             Some(Command::Resume(reply)) => drop(reply.send(container.resume().await)),
             Some(Command::Destroy(reply)) => {
@@ -171,6 +173,10 @@ impl Container for Part {
 
     async fn why_lost(&mut self, during: Endpoint) -> Loss {
         self.0.ask(|reply| Command::WhyLost(during, reply)).await.unwrap_or(Loss::Unexplained)
+    }
+
+    async fn had_memory_kill(&mut self, status: ActivationStatus) -> bool {
+        self.0.ask(|reply| Command::HadMemoryKill(status, reply)).await.unwrap_or(false)
     }
 
     async fn pause(&mut self) -> io::Result<()> {

@@ -257,6 +257,9 @@ async fn attempt(
             action.pace.ran(called.elapsed);
             tracing::debug!(target: LOG_TARGET, activation_id = %work.activation_id, status = response.status.as_str(),
                 run_ms = called.elapsed.as_millis() as u64, keep_container, "the activation ended");
+            if response.status != ActivationStatus::Success && lease.container.had_memory_kill(response.status).await {
+                return out_of_memory(times);
+            }
             Attempt::Ran { response, times, reusable: keep_container }
         }
         RunVerdict::Reschedule => not_started(&called),
@@ -273,6 +276,12 @@ async fn loss(context: &Context, lease: &mut Lease, during: Endpoint, called: &C
         Observed::Lost(_) => lease.container.why_lost(during).await,
         _ => Loss::Unexplained,
     }
+}
+
+/// Replaces the error, or the timeout, that a runtime reports when the kernel has killed one of its child processes.
+fn out_of_memory(times: Times) -> Attempt {
+    let response = failure(ActivationStatus::DeveloperError, messages::MEMORY_EXHAUSTED);
+    Attempt::Ran { response, times: Times { timed_out: false, ..times }, reusable: false }
 }
 
 /// Fails an activation whose parameter cannot be decrypted; the container is untouched. The fault cannot be attributed,

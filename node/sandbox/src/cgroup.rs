@@ -226,7 +226,8 @@ impl Cgroups {
                 .as_ref()
                 .map(|controller| Controller { version: controller.version, folder: controller.folder.join(name) })
         };
-        let group = Cgroup {
+        let mut group = Cgroup {
+            memory_events: None,
             memory: own(&self.memory),
             cpu: own(&self.cpu),
             freezer: own(&self.freezer).map(|freezer| freezer.folder),
@@ -244,6 +245,7 @@ impl Cgroups {
             group.remove();
             return Err(error);
         }
+        group.open_memory_events().inspect_err(|_| group.remove())?;
         Ok(group)
     }
 

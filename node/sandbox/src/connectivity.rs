@@ -10,12 +10,16 @@ use std::{
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
+    access::Access,
     control::{self, Address, Answer, Order},
     destination::Destination,
     dns::{self, Resolver, resolv_conf},
+    firewall::rules::Policy,
+    loopback::LoopbackRelay,
     network::{Network, missing},
     pasta::{Pasta, PastaLink},
     spec::{Ipv4Subnet, SandboxConfig, SandboxError},
@@ -36,6 +40,11 @@ pub struct NetworkOptions {
     pub allowed: Vec<Destination>,
     /// Sandboxes use the host's network namespace, without any rules. For development only.
     pub host_network: bool,
+    /// Default: that of the host's route to the internet, at most 1500.
+    #[doc(hidden)]
+    pub mtu: Option<u32>,
+    #[doc(hidden)]
+    pub access: Access,
 }
 
 impl NetworkOptions {
@@ -57,7 +66,9 @@ pub(crate) struct Connectivity {
     connection: Connection,
     api_port: u16,
     sandboxed: bool,
+    mtu: Option<u32>,
     resolver: Arc<Resolver>,
+    loopback: LoopbackRelay,
 }
 
 #[derive(Debug)]
@@ -73,6 +84,7 @@ enum Connection {
 #[derive(Debug, Default)]
 pub(crate) struct NetworkGuard {
     _relay: Option<AbortOnDropHandle<()>>,
+    _loopback: JoinSet<()>,
     _pasta: Option<Arc<Mutex<PastaLink>>>,
 }
 
@@ -86,17 +98,33 @@ impl Connectivity {
         as_root: bool,
     ) -> Result<Self, SandboxError> {
         let config = &SandboxConfig { network: options.subnet.or(config.network), ..config.clone() };
+        let (denied, allowed) = (config.denied_networks.clone(), options.allowed.clone());
+        let policy = Policy { denied, allowed, access: options.access.clone() };
         let connection = if config.unsafe_no_sandbox {
             Connection::None
         } else if options.host_network {
             Connection::Host
         } else if as_root {
-            Connection::Veth(Box::new(Network::start(name, seed, config, &options.allowed)?))
+            Connection::Veth(Box::new(Network::start(name, seed, config, policy)?))
         } else {
-            Pasta::find(config, &options.allowed).map(Arc::new).map_or(Connection::None, Connection::Pasta)
+            Pasta::find(config, policy, options.mtu).map(Arc::new).map_or(Connection::None, Connection::Pasta)
         };
-        let resolver = Arc::new(Resolver::new(&options.dns));
-        Ok(Self { connection, api_port: config.api_port, sandboxed: !config.unsafe_no_sandbox, resolver })
+        if !options.access.is_empty() && !config.unsafe_no_sandbox {
+            connection.check_access().map_err(SandboxError::step("apply containers.allowed_networks"))?;
+        }
+        Ok(Self {
+            connection,
+            api_port: config.api_port,
+            sandboxed: !config.unsafe_no_sandbox,
+            mtu: options.mtu,
+            resolver: Arc::new(Resolver::new(&options.dns)),
+            loopback: LoopbackRelay::new(options.access.loopback_ports.clone()),
+        })
+    }
+
+    /// The ports on which init must listen for the node.
+    pub(crate) fn loopback_ports(&self) -> Vec<u16> {
+        self.loopback.ports.clone()
     }
 
     /// Follows changes on the host. The host aborts this task before it calls [`Connectivity::stop`].
@@ -151,7 +179,7 @@ impl Connectivity {
                 };
                 vec![format!("containers have no network: install `pasta` (Debian: passt) and {remedy}")]
             }
-            Connection::Pasta(pasta) => pasta.warning().into_iter().collect(),
+            Connection::Pasta(pasta) => pasta.warnings(),
             Connection::Host | Connection::None => Vec::new(),
         };
         warnings.extend(self.resolver.warning());
@@ -190,24 +218,29 @@ impl Connectivity {
 
     /// Connects the network namespace of init process `pid`, whose control socket is `control`. Blocks.
     pub(crate) fn connect(&self, slot: u64, pid: i32, control: BorrowedFd<'_>) -> Result<NetworkGuard, SandboxError> {
-        let relay = |udp, tcp| self.resolver.relay(udp, tcp).map_err(SandboxError::step("start the DNS relay"));
+        let relay = |[udp, tcp]: [OwnedFd; 2], listeners, link| {
+            Ok(NetworkGuard {
+                _relay: Some(self.resolver.relay(udp, tcp).map_err(SandboxError::step("start the DNS relay"))?),
+                _loopback: self.loopback.serve(listeners).map_err(SandboxError::step("start the loopback relay"))?,
+                _pasta: link,
+            })
+        };
         match &self.connection {
             Connection::Veth(network) => {
-                let address = network.plug(slot, pid).map_err(SandboxError::step("connect the network"))?;
+                let address = network.plug(slot, pid, self.mtu).map_err(SandboxError::step("connect the network"))?;
                 send_address(control, Some(address))?;
-                let [udp, tcp] = receive_sockets(control)?;
-                Ok(NetworkGuard { _relay: Some(relay(udp, tcp)?), _pasta: None })
+                let (dns, listeners) = receive_sockets(control)?;
+                relay(dns, listeners, None)
             }
             Connection::Pasta(pasta) => {
                 let process = pasta.connect(pid).map_err(SandboxError::step("connect the network through pasta"))?;
                 send_address(control, None)?;
-                let [udp, tcp, firewall] = receive_sockets(control)?;
-                let Some(process) = process else { return Ok(NetworkGuard::default()) };
-                let link = pasta.restrict(process, firewall).map_err(|error| {
+                let ([udp, tcp, firewall], listeners) = receive_sockets(control)?;
+                let link = process.map(|process| pasta.restrict(process, firewall)).transpose().map_err(|error| {
                     let error = io::Error::other(format!("failed to load the firewall rules: {error}"));
                     missing("load the kernel module nf_tables")(error)
                 })?;
-                Ok(NetworkGuard { _relay: Some(relay(udp, tcp)?), _pasta: Some(link) })
+                relay([udp, tcp], listeners, link)
             }
             Connection::Host | Connection::None => send_address(control, None).map(|()| NetworkGuard::default()),
         }
@@ -220,19 +253,40 @@ impl Connectivity {
     }
 }
 
+impl Connection {
+    /// Fails if this kind of connection cannot provide the configured [`Access`].
+    fn check_access(&self) -> io::Result<()> {
+        match self {
+            Self::Veth(_) | Self::Host => Ok(()),
+            Self::Pasta(pasta) => pasta.shadowed_address()?.map_or(Ok(()), |own| {
+                Err(io::Error::other(format!(
+                    "without root, {} is also each container's own address; list 127.0.0.1 with the port instead",
+                    own.nth(0)
+                )))
+            }),
+            Self::None => Err(io::Error::other(
+                "containers have no network; install `pasta` (Debian: passt) and allow /dev/net/tun, or run as root",
+            )),
+        }
+    }
+}
+
 fn send_address(control: BorrowedFd<'_>, address: Option<Address>) -> Result<(), SandboxError> {
     control::send(control, &Order::Network(address), &[]).map_err(SandboxError::step("send the network configuration"))
 }
 
-/// Receives the answer of [`crate::init_network::connect`].
-fn receive_sockets<const N: usize>(control: BorrowedFd<'_>) -> Result<[OwnedFd; N], SandboxError> {
+/// Receives the answer of [`crate::init_network::connect`]: `N` sockets, and the listeners on loopback.
+fn receive_sockets<const N: usize>(control: BorrowedFd<'_>) -> Result<([OwnedFd; N], Vec<OwnedFd>), SandboxError> {
     let failed = SandboxError::step("receive the network sockets");
     match control::receive::<Answer>(control) {
         Ok(Some((Answer::Failed(failure), _))) => {
             let error = io::Error::other(format!("failed to {}: {}", failure.step, failure.why));
             Err(missing("grant the node CAP_NET_ADMIN and CAP_NET_BIND_SERVICE in new network namespaces")(error))
         }
-        Ok(Some((_, sockets))) => sockets.try_into().map_err(|_| failed(io::ErrorKind::InvalidData.into())),
+        Ok(Some((_, mut sockets))) => {
+            let listeners = sockets.split_off(N.min(sockets.len()));
+            Ok((sockets.try_into().map_err(|_| failed(io::ErrorKind::InvalidData.into()))?, listeners))
+        }
         Ok(None) => Err(SandboxError::Gone),
         Err(error) => Err(failed(error)),
     }

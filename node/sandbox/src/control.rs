@@ -49,6 +49,8 @@ pub(crate) struct Setup {
     pub mount_point: PathBuf,
     pub read_only: Vec<ReadOnlyPath>,
     pub network: InnerPolicy,
+    /// Ports of 127.0.0.1 that the node relays to the host's.
+    pub loopback_ports: Vec<u16>,
     /// Lines of `/etc/resolv.conf`.
     pub resolv_conf: String,
 }
@@ -58,7 +60,7 @@ pub(crate) struct Setup {
 pub(crate) enum Order {
     /// The network is connected from outside. `None`: there is only loopback.
     Network(Option<Address>),
-    /// Assigns the sandbox to a container.
+    /// Assigns the sandbox to a container. If a scratch disk is attached, the answer carries a new Landlock ruleset.
     Adopt { host_name: String, scratch_bytes: u64 },
     /// Start the payload with the four attached descriptors, then drop privileges. With `image`, pivot into the
     /// mounted image first.

@@ -6,7 +6,7 @@
 //! | iptables chains | a crash of the node | firewall reloads, after which the node restores them |
 //!
 //! Either copy isolates containers by itself. Only the iptables copy can admit their traffic on a host whose iptables
-//! policy is `DROP`.
+//! policy is `DROP`, and only the nftables copy can make a blocked connection fail at once.
 
 mod bridge;
 mod conflicts;
@@ -137,10 +137,13 @@ impl Firewall {
         let mut warnings = Vec::new();
         if let Err(error) = &self.table {
             warnings.push(format!(
-                "a firewall reload lifts network isolation until the node restores its rules, because the kernel refused \
-                 the node's nftables table ({error}): load the modules nf_tables, nft_fib_ipv4, nft_ct, nft_chain_nat and \
-                 nft_masq, then restart the node"
+                "blocked connections hang, and a firewall reload lifts network isolation until the node restores its rules, \
+                 because the kernel refused the node's nftables table ({error}): load the modules nf_tables, nft_fib_ipv4, \
+                 nft_ct, nft_chain_nat, nft_masq and nft_reject_ipv4, then restart the node"
             ));
+        }
+        if self.table.as_ref().is_ok_and(|table| !table.can_reject) {
+            warnings.push(nftables::CANNOT_REJECT.to_owned());
         }
         if let Some(error) = &self.failure {
             let effect = if self.table.is_ok() { "may have no network" } else { "are not isolated from the host" };

@@ -71,9 +71,8 @@ impl Sandbox {
 
     /// Applies the container's name and limits. Blocking; called once, before the sandbox is handed out.
     pub(crate) fn adopt(mut self, spec: &SandboxSpec) -> Result<Self, SandboxError> {
-        let scratch_bytes = self.shared.scratch_bytes(spec);
         if let Some(Kind::Prepared(sandbox)) = &mut self.kind {
-            sandbox.adopt(spec, scratch_bytes)?;
+            sandbox.adopt(spec, &self.shared)?;
             let scratch = sandbox.inside().scratch.take();
             if !self.shared.cgroups.limits_memory()
                 && let (Some(scratch), Some(processes)) = (scratch, &sandbox.inside().processes)

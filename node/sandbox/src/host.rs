@@ -23,6 +23,7 @@ use tokio_util::task::TaskTracker;
 use crate::{
     cgroup::{self, Cgroups},
     connectivity::{Connectivity, NetworkOptions, repeat},
+    disk::{DiskOptions, Disks},
     handle::Sandbox,
     identity::Identity,
     landlock,
@@ -64,6 +65,7 @@ pub(crate) struct Shared {
     pub(crate) landlock: bool,
     pub(crate) mount_point: PathBuf,
     pub(crate) cgroups: Cgroups,
+    pub(crate) disks: Option<Disks>,
     pub(crate) watch: Arc<Watch>,
     /// Removals in progress, which shutdown waits for.
     pub(crate) removals: TaskTracker,
@@ -98,8 +100,22 @@ impl SandboxHost {
     /// # Errors
     /// As [`SandboxHost::start`].
     pub async fn start_with(config: SandboxConfig, network: NetworkOptions) -> Result<Arc<Self>, SandboxError> {
+        Self::start_with_disks(config, network, None).await
+    }
+
+    /// Like [`SandboxHost::start_with`], with scratch space on disk where the host allows it.
+    ///
+    /// # Errors
+    /// As [`SandboxHost::start`].
+    #[doc(hidden)]
+    pub async fn start_with_disks(
+        config: SandboxConfig,
+        network: NetworkOptions,
+        disks: Option<DiskOptions>,
+    ) -> Result<Arc<Self>, SandboxError> {
         let runtime = Handle::current();
-        let shared = spawn_blocking(move || Shared::set_up(config, &network, runtime)).await.map_err(panicked)??;
+        let shared =
+            spawn_blocking(move || Shared::set_up(config, &network, disks, runtime)).await.map_err(panicked)??;
         let shared = Arc::new(shared);
         let reaper = Arc::clone(&shared.reaper);
         let mut tasks =
@@ -141,7 +157,20 @@ impl SandboxHost {
         }
         warnings.extend(shared.cgroups.warnings());
         warnings.extend(shared.network.warnings());
+        warnings.extend(shared.disks.as_ref().and_then(Disks::warning));
         warnings
+    }
+
+    /// Where containers keep their files, as a sentence for the operator. `None` without a sandbox.
+    #[doc(hidden)]
+    pub fn scratch_space(&self) -> Option<String> {
+        let in_memory = "each container's files count as its memory, and may take half of it";
+        let text = match self.shared.disks.as_ref().map(|disks| (disks.size(), disks.obstacle())) {
+            Some((size, None)) => format!("each container may write {} MB to disk", size.as_mib()),
+            Some((_, Some(obstacle))) => format!("{in_memory}: {obstacle}"),
+            None => in_memory.to_owned(),
+        };
+        (!self.shared.config.unsafe_no_sandbox).then_some(text)
     }
 
     /// The additional address, if any, on which the node must serve its API (and nothing else) to containers.
@@ -295,7 +324,12 @@ fn panicked(error: tokio::task::JoinError) -> SandboxError {
 }
 
 impl Shared {
-    fn set_up(config: SandboxConfig, network: &NetworkOptions, runtime: Handle) -> Result<Self, SandboxError> {
+    fn set_up(
+        config: SandboxConfig,
+        network: &NetworkOptions,
+        disks: Option<DiskOptions>,
+        runtime: Handle,
+    ) -> Result<Self, SandboxError> {
         let failed = |step: &str| SandboxError::step(format!("{step} {}", config.state_dir.display()));
         fs::create_dir_all(&config.state_dir).map_err(failed("create directory"))?;
         let state_dir = config.state_dir.canonicalize().map_err(failed("resolve directory"))?;
@@ -322,6 +356,7 @@ impl Shared {
             cgroups.remove();
         });
         let reaper = Arc::new(reaper.map_err(SandboxError::step("start `whisp sandbox-init`"))?);
+        let disks = disks.filter(|_| !config.unsafe_no_sandbox).map(|options| Disks::new(options, &state_dir, as_root));
         let count = network.capacity().unwrap_or(MAX_SLOTS).min(MAX_SLOTS);
         Ok(Self {
             config: SandboxConfig { state_dir, ..config },
@@ -329,6 +364,7 @@ impl Shared {
             landlock: landlock::is_available(),
             mount_point,
             cgroups,
+            disks,
             watch: Arc::default(),
             removals: TaskTracker::new(),
             runtime,
@@ -380,11 +416,5 @@ impl Shared {
         sandbox.kill();
         let shared = Arc::clone(self);
         self.removals.spawn_blocking_on(move || sandbox.remove(&shared), &self.runtime)
-    }
-
-    /// Size of the scratch tmpfs: half the memory limit, so that filling it causes `ENOSPC` rather than an OOM
-    /// kill.
-    pub(crate) fn scratch_bytes(&self, spec: &SandboxSpec) -> u64 {
-        spec.memory.bytes() / 2
     }
 }

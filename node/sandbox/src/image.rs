@@ -33,6 +33,8 @@ use crate::{
 /// The sandbox's own files that cover the image's.
 const HOST_FILES: [&str; 2] = ["/etc/hosts", "/etc/resolv.conf"];
 
+const CGROUP_ROOT: &str = "/sys/fs/cgroup";
+
 /// How much of `/etc/passwd` and `/etc/group` is kept.
 const MAX_ACCOUNTS_BYTES: u64 = 1 << 20;
 
@@ -103,6 +105,8 @@ pub(crate) fn enter(setup: &ImageSetup, user: User) -> Result<String, Failure> {
         let attached = remove(path).and_then(|()| File::create(path)).and_then(|_| attach(&file, path));
         attached.map_err(failed(Layer::Image, &format!("replace {path}")))?;
     }
+    // Runtimes such as OpenJ9 otherwise look for a container in `/proc/1/cgroup`, which is hidden. The image may have it.
+    let _ = File::create_new("/.dockerenv");
     if let Some(cgroups) = cgroups {
         // Best effort: the limit applies whether or not the runtime can read it.
         let _ = mount_memory_cgroup(&cgroups);
@@ -182,14 +186,19 @@ fn find_account(passwd: &str, wanted: &str) -> Option<Account> {
 fn mount_memory_cgroup(cgroups: &str) -> io::Result<()> {
     let mut hierarchies = cgroups.lines().filter_map(|line| line.split(':').nth(1));
     let version_1 = hierarchies.find(|controllers| controllers.split(',').any(|name| name == "memory"));
-    let (kind, path) =
-        if version_1.is_some() { ("cgroup", "/sys/fs/cgroup/memory") } else { ("cgroup2", "/sys/fs/cgroup") };
     // A mount shows only the subtree of the cgroup namespace.
     sys::unshare_cgroups()?;
-    fs::create_dir_all(path)?;
-    let options = CString::new(version_1.unwrap_or_default())?;
-    let flags = MountFlags::RDONLY | MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
-    Ok(mount(kind, path, kind, flags, Some(options.as_c_str()))?)
+    fs::create_dir_all(CGROUP_ROOT)?;
+    let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
+    let Some(controllers) = version_1 else {
+        return Ok(mount("cgroup2", CGROUP_ROOT, "cgroup2", flags | MountFlags::RDONLY, None)?);
+    };
+    // .NET and OpenJ9 recognize v1 by this tmpfs.
+    mount("tmpfs", CGROUP_ROOT, "tmpfs", flags, Some(c"mode=0755,size=4k"))?;
+    let path = Path::new(CGROUP_ROOT).join("memory");
+    fs::create_dir(&path)?;
+    sys::make_read_only(Path::new(CGROUP_ROOT), false)?;
+    Ok(mount("cgroup", &path, "cgroup", flags | MountFlags::RDONLY, Some(CString::new(controllers)?.as_c_str()))?)
 }
 
 /// A detached copy of the mounts at and below `path`.

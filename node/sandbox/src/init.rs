@@ -120,7 +120,7 @@ fn enter_user_namespace(user: User) -> Result<(), Failure> {
 /// Runs as PID 1: finishes setup, handles control commands, then reaps children.
 fn run_init(control: BorrowedFd<'_>, setup: &Setup) -> Result<u8, Failure> {
     let namespaces = namespaces(setup).map_err(failed(Layer::Namespaces, "open the namespaces"))?;
-    init_network::connect(control, &setup.network)?;
+    init_network::connect(control, &setup.network, &setup.loopback_ports)?;
     let root::Root { processes, hosts } =
         root::enter(setup).map_err(|(step, error)| failed(Layer::Mounts, step)(error))?;
     let mut hosts = Some(hosts);
@@ -140,13 +140,23 @@ fn run_init(control: BorrowedFd<'_>, setup: &Setup) -> Result<u8, Failure> {
         else {
             return Ok(EXIT_INIT_FAILURE);
         };
+        let mut reply = None;
         let done = match order {
             Order::Network(_) | Order::Stop(_) | Order::Socket => {
                 Err(failed(Layer::Network, "handle an out-of-order control command")(io::Error::from(
                     io::ErrorKind::InvalidInput,
                 )))
             }
-            Order::Adopt { host_name, scratch_bytes } => adopt(hosts.take(), &host_name, scratch_bytes).map(|()| false),
+            Order::Adopt { host_name, scratch_bytes } => {
+                adopt(hosts.take(), &host_name, scratch_bytes)?;
+                if let Some(disk) = fds.first() {
+                    root::attach_disk(disk).map_err(failed(Layer::Mounts, "mount the scratch disk"))?;
+                    // Landlock ignores the rules of a directory that a later mount covers.
+                    ruleset = create_ruleset(setup, &WRITABLE)?;
+                    reply = ruleset.as_ref().map(AsFd::as_fd);
+                }
+                Ok(false)
+            }
             Order::Exec { argv, mut env, nproc, nofile, image } => {
                 if let Some(image) = &image {
                     ruleset = enter_image(setup, image, &mut env)?;
@@ -174,7 +184,8 @@ fn run_init(control: BorrowedFd<'_>, setup: &Setup) -> Result<u8, Failure> {
             control::send(control, &Answer::Done, &[]).map_err(failed(Layer::Namespaces, "send a control reply"))?;
             return Ok(reap(control, signals.as_fd(), payload));
         }
-        control::send(control, &Answer::Done, &[]).map_err(failed(Layer::Namespaces, "send a control reply"))?;
+        control::send(control, &Answer::Done, reply.as_slice())
+            .map_err(failed(Layer::Namespaces, "send a control reply"))?;
     }
 }
 

@@ -26,8 +26,8 @@ pub(crate) fn prepare(policy: &InnerPolicy) -> io::Result<()> {
 }
 
 /// Configures the interfaces. Unless there is only loopback, then answers with the sockets that the node needs in this
-/// namespace: UDP and TCP for the DNS relay and, with pasta, one to nf_tables.
-pub(crate) fn connect(control: BorrowedFd<'_>, policy: &InnerPolicy) -> Result<(), Failure> {
+/// namespace: UDP and TCP for the DNS relay, with pasta one to nf_tables, and a listener for each of `loopback_ports`.
+pub(crate) fn connect(control: BorrowedFd<'_>, policy: &InnerPolicy, loopback_ports: &[u16]) -> Result<(), Failure> {
     if *policy == InnerPolicy::Host {
         // The message also says that the node has moved init into its cgroups.
         return control::receive::<Order>(control).map(drop).map_err(failed(Layer::Network, "wait for the node"));
@@ -40,7 +40,11 @@ pub(crate) fn connect(control: BorrowedFd<'_>, policy: &InnerPolicy) -> Result<(
     let tcp = TcpListener::bind(RELAY).map_err(failed(Layer::Network, "bind the DNS port"))?;
     let firewall = (*policy == InnerPolicy::Pasta).then(nftables::open).transpose();
     let firewall = firewall.map_err(failed(Layer::Network, "open a socket to nf_tables"))?;
-    let sockets: Vec<_> = [udp.as_fd(), tcp.as_fd()].into_iter().chain(firewall.as_ref().map(AsFd::as_fd)).collect();
+    let listeners: io::Result<Vec<_>> =
+        loopback_ports.iter().map(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port))).collect();
+    let listeners = listeners.map_err(failed(Layer::Network, "bind the allowed ports of 127.0.0.1"))?;
+    let mut sockets = vec![udp.as_fd(), tcp.as_fd()];
+    sockets.extend(firewall.iter().map(AsFd::as_fd).chain(listeners.iter().map(AsFd::as_fd)));
     control::send(control, &Answer::Done, &sockets).map_err(failed(Layer::Network, "pass the network sockets"))
 }
 

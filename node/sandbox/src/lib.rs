@@ -14,9 +14,10 @@
 //!
 //! User code has read-only access to `/usr`, the system libraries, a few files in `/etc` and
 //! [`SandboxConfig::read_only`]. It can write to `/action`, `/tmp` and `/dev/shm`, which share one size-limited
-//! tmpfs that counts towards its memory. It sees only its own processes and loopback interface. The tmpfs has no
-//! path on the host, and no file on it outlives the container. [`Sandbox::mount_code`] adds shared, read-only code under a
-//! writable layer on that tmpfs, and [`Sandbox::spawn_in_image`] makes such a mount the root.
+//! tmpfs that counts towards its memory, unless the first two are on a scratch disk. It sees only its own processes and
+//! loopback interface. Neither file system has a path on the host, and no file on them outlives the container.
+//! [`Sandbox::mount_code`] adds shared, read-only code under a writable layer in `/action`, and
+//! [`Sandbox::spawn_in_image`] makes such a mount the root.
 //!
 //! | layer | file |
 //! | --- | --- |
@@ -27,7 +28,8 @@
 //! | memory, processes, freezing | `cgroup.rs`, else `watch.rs` |
 //! | root or user namespaces | `privileges.rs` |
 //! | network as root; as another user | `network.rs`, `firewall.rs`; `pasta.rs` |
-//! | DNS relay | `dns.rs` |
+//! | relays to DNS servers and to the host's loopback | `dns.rs`, `loopback.rs` |
+//! | scratch space on disk | `disk.rs` |
 //! | prepared sandboxes, containers, host | `prepared.rs`, `handle.rs`, `host.rs` |
 //! | names on the host, cleanup after a crash | `identity.rs`, `reaper.rs` |
 //! | without a sandbox | `plain.rs` |
@@ -39,11 +41,13 @@
 //! The zygote has one thread (`setns` into a user namespace asks for that) and holds no secrets: its memory is the child's memory.
 //! Without a sandbox the lists are empty, and the node must tell the child's process id to [`Sandbox::joined`].
 
+mod access;
 mod cgroup;
 mod confine;
 mod connectivity;
 mod control;
 mod destination;
+mod disk;
 mod dns;
 mod firewall;
 mod handle;
@@ -53,6 +57,7 @@ mod image;
 mod init;
 mod init_network;
 mod landlock;
+mod loopback;
 mod mounts;
 mod netlink;
 mod network;
@@ -67,8 +72,12 @@ mod spec;
 mod sys;
 mod watch;
 
+#[doc(hidden)]
+pub use access::Access;
 pub use connectivity::NetworkOptions;
 pub use destination::Destination;
+#[doc(hidden)]
+pub use disk::DiskOptions;
 #[doc(hidden)]
 pub use firewall::BridgeFirewall;
 pub use handle::Sandbox;
@@ -78,6 +87,8 @@ pub use identity::stored_token;
 pub use image::{ImageProcess, ImageStartError};
 pub use init::init_main;
 pub use mounts::{CODE_DIR, CodeMount, Mounted, mount_main};
+#[doc(hidden)]
+pub use network::mtu::{ETHERNET_MTU, uplink_mtu};
 pub use spec::{
     Ipv4Subnet, Join, JoinSteps, NOFILE_LIMIT, PIDS_LIMIT, Payload, ReadOnlyPath, SandboxConfig, SandboxError,
     SandboxSpec, User, WORK_DIR,

@@ -38,14 +38,14 @@ const HELPER_TIMEOUT: Duration = Duration::from_secs(20);
 const MAX_LINKS: usize = 256;
 
 /// Overlay options, tried in order. The first set needs the host's root; with it, `chmod` and renaming a directory
-/// copy no data into memory.
+/// copy no data.
 const OVERLAY_OPTIONS: [&str; 2] = ["redirect_dir=on,metacopy=on", "userxattr"];
 
 /// What to mount at [`CODE_DIR`]. All mounts are nosuid and nodev.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum CodeMount {
-    /// Host directories, topmost first, read-only under a private writable layer on the scratch tmpfs.
+    /// Host directories, topmost first, read-only under a private writable layer in the scratch space.
     Overlay(Vec<PathBuf>),
     /// A host directory that the payload may fill. It becomes the property of the sandbox's user.
     Writable(PathBuf),

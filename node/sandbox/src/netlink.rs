@@ -53,6 +53,8 @@ impl Netlink {
             sockopt::set_socket_send_buffer_size_force(&self.socket, bytes.len())
                 .or_else(|_| sockopt::set_socket_send_buffer_size(&self.socket, bytes.len()))?;
         }
+        // The errors of an earlier transaction may have filled the receive buffer.
+        while matches!(recv(&self.socket, &mut [0_u8; 1][..], RecvFlags::DONTWAIT), Ok(_) | Err(Errno::NOBUFS)) {}
         send(&self.socket, &bytes, SendFlags::empty())?;
         // The kernel has queued all replies, errors first, by the time `send` returns.
         self.receive(RecvFlags::DONTWAIT, |_| {})

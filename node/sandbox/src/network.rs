@@ -5,6 +5,7 @@
 //! node's API. Firewall rules match interfaces by prefix, so preparing a sandbox adds none.
 
 mod forwarding;
+pub(crate) mod mtu;
 mod subnet;
 
 use std::{
@@ -19,10 +20,9 @@ use parking_lot::Mutex;
 use self::forwarding::Forwarding;
 use crate::{
     control::Address,
-    destination::Destination,
     firewall::{
         Firewall,
-        rules::{Containers, Interfaces},
+        rules::{Containers, Interfaces, Policy},
     },
     netlink::route::Routing,
     spec::{Ipv4Subnet, SandboxConfig, SandboxError},
@@ -56,15 +56,10 @@ struct HostChanges {
 
 impl Network {
     /// Removes what a crashed node of this name left, then sets everything up.
-    pub(crate) fn start(
-        name: &str,
-        seed: u64,
-        config: &SandboxConfig,
-        allowed: &[Destination],
-    ) -> Result<Self, SandboxError> {
+    pub(crate) fn start(name: &str, seed: u64, config: &SandboxConfig, policy: Policy) -> Result<Self, SandboxError> {
         remove_interfaces(name);
         let subnet = subnet::claim(&label(name), config.network, seed).map_err(missing(SUBNET_REMEDY))?;
-        let changes = HostChanges::make(name, subnet, config, allowed).inspect_err(|_| remove_interfaces(name))?;
+        let changes = HostChanges::make(name, subnet, config, policy).inspect_err(|_| remove_interfaces(name))?;
         let warnings = Mutex::new(changes.firewall.warnings());
         Ok(Self { name: name.to_owned(), subnet, changes: Mutex::new(Some(changes)), warnings })
     }
@@ -112,13 +107,13 @@ impl Network {
         *self.warnings.lock() = warnings;
     }
 
-    /// Creates the veth pair and route for the sandbox in `slot`, whose init process is `pid`.
-    pub(crate) fn plug(&self, slot: u64, pid: i32) -> io::Result<Address> {
+    /// Creates the veth pair and route for the sandbox in `slot`, whose init process is `pid`. `mtu` defaults to the uplink's.
+    pub(crate) fn plug(&self, slot: u64, pid: i32, mtu: Option<u32>) -> io::Result<Address> {
         let (name, own) = (self.interface(slot), self.subnet.nth(slot + 2));
         let mut routing = Routing::open()?;
         // The slot's previous interface may still exist if its removal failed.
         routing.delete_link(&name)?;
-        routing.add_veth(&name, pid)?;
+        routing.add_veth(&name, pid, mtu.unwrap_or_else(mtu::uplink_mtu))?;
         let routed = forwarding::enable(&name).and_then(|()| routing.add_route(own, 32, &name, None));
         routed.inspect_err(|_| self.unplug(slot))?;
         Ok(Address { own, gateway: self.gateway() })
@@ -149,18 +144,12 @@ impl Network {
 }
 
 impl HostChanges {
-    fn make(
-        name: &str,
-        subnet: Ipv4Subnet,
-        config: &SandboxConfig,
-        allowed: &[Destination],
-    ) -> Result<Self, SandboxError> {
+    fn make(name: &str, subnet: Ipv4Subnet, config: &SandboxConfig, policy: Policy) -> Result<Self, SandboxError> {
         let containers = Containers {
             interfaces: Interfaces::Prefix(interface_prefix(name)),
             gateway: subnet.nth(1),
             api_port: Some(config.api_port),
-            denied: config.denied_networks.clone(),
-            allowed: allowed.to_vec(),
+            policy,
         };
         let forwarding = Forwarding::new(subnet, interface_prefix(name))
             .map_err(SandboxError::step("open the network namespace"))?;

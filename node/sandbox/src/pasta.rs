@@ -23,9 +23,11 @@ use tokio::{
 };
 
 use crate::{
-    destination::Destination,
-    firewall::{nftables::Table, rules::inner_chain},
-    netlink::route::Routing,
+    firewall::{
+        nftables::{CANNOT_REJECT, Table},
+        rules::Policy,
+    },
+    netlink::route::{Route, Routing},
     network::run,
     spec::{Ipv4Subnet, SandboxConfig},
 };
@@ -39,8 +41,10 @@ const START_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(crate) struct Pasta {
     api_port: u16,
-    denied: Vec<Ipv4Subnet>,
-    allowed: Vec<Destination>,
+    policy: Policy,
+    /// Without one, the host's applies, because the host's sockets make the connections.
+    mtu: Option<u32>,
+    cannot_reject: AtomicBool,
     /// Locked from reading the host's addresses until the rules are loaded, so that no sandbox misses a change.
     links: Mutex<Vec<Weak<Mutex<PastaLink>>>>,
     /// The last sandbox was left unconnected because the host had no default route.
@@ -62,7 +66,7 @@ pub(crate) struct PastaLink {
 
 impl Pasta {
     /// `None` if the program or the tun device is missing.
-    pub(crate) fn find(config: &SandboxConfig, allowed: &[Destination]) -> Option<Self> {
+    pub(crate) fn find(config: &SandboxConfig, policy: Policy, mtu: Option<u32>) -> Option<Self> {
         let tun = std::fs::OpenOptions::new().read(true).write(true).open("/dev/net/tun");
         if let Err(error) = run("pasta", &["--version"], None).and(tun) {
             tracing::info!(target: LOG_TARGET, %error, "pasta is unavailable; containers will have no network");
@@ -70,8 +74,9 @@ impl Pasta {
         }
         Some(Self {
             api_port: config.api_port,
-            denied: config.denied_networks.clone(),
-            allowed: allowed.to_vec(),
+            policy,
+            mtu,
+            cannot_reject: AtomicBool::new(false),
             links: Mutex::default(),
             is_offline: AtomicBool::new(false),
         })
@@ -82,17 +87,28 @@ impl Pasta {
     pub(crate) fn connect(&self, pid: i32) -> io::Result<Option<PastaProcess>> {
         let process = match self.spawn(pid) {
             Ok(process) => Some(process),
-            Err(error) if has_default_route()? => return Err(error),
+            Err(error) if default_route()?.is_some() => return Err(error),
             Err(_) => None,
         };
         self.is_offline.store(process.is_none(), Ordering::Relaxed);
         Ok(process)
     }
 
-    pub(crate) fn warning(&self) -> Option<String> {
+    pub(crate) fn warnings(&self) -> Vec<String> {
         let text = "containers have no network: give this host an IPv4 default route, which pasta needs; containers \
                     that were prepared without one stay offline";
-        self.is_offline.load(Ordering::Relaxed).then(|| text.to_owned())
+        let all = [(&self.is_offline, text), (&self.cannot_reject, CANNOT_REJECT)];
+        all.into_iter()
+            .filter(|(applies, _)| applies.load(Ordering::Relaxed))
+            .map(|(_, text)| text.to_owned())
+            .collect()
+    }
+
+    /// An allowed address that sandboxes cannot reach, because pasta gives it to them as their own.
+    pub(crate) fn shadowed_address(&self) -> io::Result<Option<Ipv4Subnet>> {
+        let Some(uplink) = default_route()? else { return Ok(None) };
+        let own = Routing::open()?.local_routes()?.into_iter().filter(|route| route.interface == uplink.interface);
+        Ok(own.map(|route| route.to).find(|own| self.policy.access.destinations.iter().any(|it| it.network == *own)))
     }
 
     fn spawn(&self, pid: i32) -> io::Result<PastaProcess> {
@@ -106,6 +122,9 @@ impl Pasta {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .process_group(0);
+        if let Some(mtu) = self.mtu {
+            command.args(["--mtu", &mtu.to_string()]);
+        }
         if rustix::process::geteuid().is_root() {
             // pasta would switch to `nobody`, who cannot enter the sandbox's user namespace.
             command.args(["--runas", "0:0"]);
@@ -191,15 +210,16 @@ impl Pasta {
     }
 
     fn load(&self, link: &mut PastaLink, host: &[Ipv4Subnet]) -> io::Result<()> {
-        link.table.load(&[inner_chain(&self.allowed, host.iter().chain(&self.denied).copied())])?;
+        link.table.load(&[self.policy.inner_chain(host)])?;
+        self.cannot_reject.store(!link.table.can_reject, Ordering::Relaxed);
         link.host = host.to_vec();
         Ok(())
     }
 }
 
-fn has_default_route() -> io::Result<bool> {
+fn default_route() -> io::Result<Option<Route>> {
     let routes = Routing::open()?.routes()?;
-    Ok(routes.iter().any(|route| route.to.prefix_length() == 0 && route.table == u32::from(libc::RT_TABLE_MAIN)))
+    Ok(routes.into_iter().find(|route| route.to.prefix_length() == 0 && route.table == u32::from(libc::RT_TABLE_MAIN)))
 }
 
 fn host_addresses() -> io::Result<Vec<Ipv4Subnet>> {

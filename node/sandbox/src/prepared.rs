@@ -18,6 +18,7 @@ use crate::{
     cgroup::Cgroup,
     control,
     control::{Answer, Failure, Layer, Order, Role, Setup},
+    disk::{Disk, Reservation},
     host::Shared,
     image::ImageFault,
     spec::{SandboxError, SandboxSpec, User},
@@ -48,6 +49,9 @@ pub(crate) struct PreparedSandbox {
     inside: SandboxFds,
     /// Dropped after the processes exit, which disconnects the network.
     plug: crate::connectivity::NetworkGuard,
+    /// Until it is adopted.
+    disk: Option<Disk>,
+    reservation: Option<Reservation>,
 }
 
 /// Descriptors received from init. Each is closed as early as possible, because a node has many containers.
@@ -74,7 +78,18 @@ impl PreparedSandbox {
     /// Prepares a sandbox. Blocks for a few milliseconds and cleans up on error.
     pub(crate) fn make(shared: &Arc<Shared>) -> Result<Self, SandboxError> {
         let slot = shared.take_slot()?;
-        Self::make_in(shared, slot).inspect_err(|_| shared.free_slot(slot))
+        let made = std::thread::scope(|scope| {
+            // In parallel, because it mostly waits for the host's disk, and a container may be waiting for both.
+            let disks = shared.disks.as_ref().filter(|disks| disks.obstacle().is_none());
+            let user = shared.user(slot);
+            let disk = disks
+                .map(|disks| std::thread::Builder::new().spawn_scoped(scope, move || disks.create(slot, user)))
+                .transpose();
+            let disk = disk.map_err(SandboxError::step("start a thread"))?;
+            let sandbox = Self::make_in(shared, slot)?;
+            Ok(Self { disk: disk.and_then(|thread| thread.join().ok()?), ..sandbox })
+        });
+        made.inspect_err(|_| shared.free_slot(slot))
     }
 
     fn make_in(shared: &Arc<Shared>, slot: u64) -> Result<Self, SandboxError> {
@@ -91,6 +106,7 @@ impl PreparedSandbox {
             mount_point: shared.mount_point.clone(),
             read_only: shared.config.read_only.clone(),
             network: shared.network.inner_policy(),
+            loopback_ports: shared.network.loopback_ports(),
             resolv_conf: shared.network.resolv_conf(),
         };
         let mut first = Command::new(&shared.config.init_program)
@@ -152,13 +168,27 @@ impl PreparedSandbox {
             user,
             inside: SandboxFds { join_fds: Some(JoinFds { ruleset, namespaces }), mounts, scratch, processes },
             plug,
+            disk: None,
+            reservation: None,
         })
     }
 
-    /// Gives the sandbox to a container: its name, its limits.
-    pub(crate) fn adopt(&self, spec: &SandboxSpec, scratch_bytes: u64) -> Result<(), SandboxError> {
+    /// Gives the sandbox to a container: its name, its limits, and its disk if that is of use.
+    pub(crate) fn adopt(&mut self, spec: &SandboxSpec, shared: &Shared) -> Result<(), SandboxError> {
         self.cgroup.limit(spec.memory.bytes(), spec.cpu_shares).map_err(SandboxError::step("limit memory"))?;
-        self.channel.send(&Order::Adopt { host_name: spec.name.replace('_', "-"), scratch_bytes }, &[])
+        // Half of the limit, so that filling the tmpfs causes `ENOSPC` rather than an OOM kill.
+        let scratch_bytes = spec.memory.bytes() / 2;
+        let order = Order::Adopt { host_name: spec.name.replace('_', "-"), scratch_bytes };
+        let is_larger = shared.disks.as_ref().is_some_and(|disks| disks.size().bytes() >= scratch_bytes);
+        let Some(Disk { mount, reservation }) = self.disk.take().filter(|_| is_larger) else {
+            return self.channel.send(&order, &[]);
+        };
+        self.reservation = Some(reservation);
+        let ruleset = self.channel.request(&order, &[mount.as_fd()])?.pop();
+        if let Some(join_fds) = &mut self.inside.join_fds {
+            join_fds.ruleset = ruleset;
+        }
+        Ok(())
     }
 
     /// Returns a control channel that can be moved to another thread.

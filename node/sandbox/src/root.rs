@@ -17,7 +17,8 @@ use std::{
 };
 
 use rustix::mount::{
-    MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_bind_recursive, mount_change, mount_remount, unmount,
+    MountFlags, MountPropagationFlags, MoveMountFlags, UnmountFlags, mount, mount_bind_recursive, mount_change,
+    mount_remount, move_mount, unmount,
 };
 
 use crate::{
@@ -86,6 +87,10 @@ const MASKED: [&str; 7] = [
 /// Parts of `/proc` that configure the host. They are owned by the host's root and are also mounted read-only.
 const READ_ONLY_PROC: [&str; 5] = ["/proc/sys", "/proc/irq", "/proc/bus", "/proc/fs", "/proc/acpi"];
 
+/// The writable directories that a scratch disk can hold: their name on it, mount point and mode. `/tmp` is last,
+/// because it hides the file system's root.
+pub(crate) const ON_DISK: [(&str, &str, u32); 2] = [("action", WORK_DIR, 0o700), ("tmp", "/tmp", 0o1777)];
+
 /// Size of the scratch tmpfs until the sandbox is assigned to a container.
 const INITIAL_SCRATCH: u64 = 1 << 20;
 
@@ -146,12 +151,21 @@ pub(crate) fn set_host_name(mut hosts: fs::File, name: &str) -> io::Result<()> {
     hosts.write_all(&[b"127.0.0.1 ", name, b"\n"].concat())
 }
 
-/// Changes how much the container may store in its folders together.
+/// Covers the directories of [`ON_DISK`] with those of the detached mount `disk`.
+pub(crate) fn attach_disk(disk: &OwnedFd) -> io::Result<()> {
+    move_mount(disk, "", rustix::fs::CWD, "/tmp", MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?;
+    for (name, mount_point, _) in ON_DISK {
+        mount_bind_recursive(Path::new("/tmp").join(name), mount_point)?;
+    }
+    Ok(())
+}
+
+/// Changes how much the container may store in memory.
 pub(crate) fn resize_scratch(bytes: u64) -> io::Result<()> {
     // One inode costs about a page of the kernel's memory, which counts too; more files than pages are of no use.
     let options = format!("size={bytes},nr_inodes={}", (bytes / 4096).max(1024));
     let options = std::ffi::CString::new(options).map_err(io::Error::other)?;
-    Ok(mount_remount("/tmp", MountFlags::NOSUID | MountFlags::NODEV, options.as_c_str())?)
+    Ok(mount_remount("/dev/shm", MountFlags::NOSUID | MountFlags::NODEV, options.as_c_str())?)
 }
 
 fn at<E: Into<io::Error>>(step: &'static str) -> impl FnOnce(E) -> Step {
@@ -254,8 +268,7 @@ fn scratch(root: &Path, user: User) -> io::Result<fs::File> {
     let mut hosts = fs::File::create(whole.join("hosts"))?;
     hosts.write_all(HOSTS.as_bytes())?;
     bind_read_only(root, &ReadOnlyPath { host: whole.join("hosts"), inside: "/etc/hosts".into() })?;
-    for (name, mount_point, mode) in [("action", WORK_DIR, 0o700), ("shm", "/dev/shm", 0o1777), ("tmp", "/tmp", 0o1777)]
-    {
+    for (name, mount_point, mode) in [("shm", "/dev/shm", 0o1777)].into_iter().chain(ON_DISK) {
         let part = whole.join(name);
         fs::create_dir(&part)?;
         fs::set_permissions(&part, fs::Permissions::from_mode(mode))?;

@@ -79,7 +79,7 @@ impl ReadOnlyPath {
 pub struct SandboxSpec {
     /// Unique on this node; becomes the host name inside, cut to 63 characters.
     pub name: String,
-    /// Limit of the whole process tree, the files in its folders included.
+    /// Limit of the whole process tree, including the files that it keeps in memory.
     pub memory: ByteSize,
     /// Weight against other containers, as Docker's `--cpu-shares` (1024 is a plain process).
     pub cpu_shares: Option<u32>,

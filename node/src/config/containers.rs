@@ -2,6 +2,7 @@
 
 use std::{
     net::{IpAddr, SocketAddr},
+    ops::RangeInclusive,
     path::PathBuf,
     time::Duration,
 };
@@ -12,12 +13,19 @@ use whisp_containers::config::{BackendChoice, Containers, Prewarm};
 use whisp_sandbox::{Ipv4Subnet, NetworkOptions};
 
 use super::{
-    ConfigError, HumanDuration, HumanSize, docker,
+    ConfigError, HumanDuration, HumanSize, NodeConfig, docker,
     machine::{Machine, cores},
 };
 
 /// On a small machine, the default memory grows up to this size to fit the configured prewarmed containers.
 const MAX_MEMORY_FOR_PREWARM: ByteSize = ByteSize::mib(2048);
+
+const ALLOWED_NETWORKS: &str = "containers.allowed_networks";
+
+/// From IPv4's least datagram size to the largest usual jumbo frame.
+const MTUS: RangeInclusive<u32> = 576..=9216;
+
+const SCRATCH_SIZES: RangeInclusive<ByteSize> = ByteSize::mib(64)..=ByteSize::mib(65_536);
 
 /// What actions find in `__OW_API_HOST`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
@@ -44,6 +52,9 @@ pub(crate) struct Raw {
     prewarm: Option<Vec<RawPrewarm>>,
     prewarm_interval: Option<HumanDuration>,
     denied_networks: Vec<String>,
+    allowed_networks: Vec<String>,
+    mtu: Option<u32>,
+    scratch: Option<HumanSize>,
     network: Option<String>,
     dns: Vec<String>,
     pub api_host: ApiHost,
@@ -82,7 +93,23 @@ impl Raw {
                 ConfigError::invalid("containers.dns", format!("`{text}` is not an IP address with an optional port"))
             })?);
         }
+        for text in &self.allowed_networks {
+            options.access.add(text.trim()).map_err(|reason| ConfigError::invalid(ALLOWED_NETWORKS, reason))?;
+        }
+        if self.mtu.is_some_and(|mtu| !MTUS.contains(&mtu)) {
+            return Err(ConfigError::invalid("containers.mtu", format!("must be {} to {}", MTUS.start(), MTUS.end())));
+        }
+        options.mtu = self.mtu;
         Ok(options)
+    }
+
+    pub fn scratch(&self) -> Result<Option<ByteSize>, ConfigError> {
+        match self.scratch.map(ByteSize::from) {
+            Some(size) if size != ByteSize(0) && !SCRATCH_SIZES.contains(&size) => {
+                Err(ConfigError::invalid("containers.scratch", "must be 64MB to 64GB, or 0MB to keep files in memory"))
+            }
+            size => Ok(size),
+        }
     }
 
     pub fn pip_index_url(&self) -> Result<Option<String>, ConfigError> {
@@ -156,6 +183,53 @@ impl Raw {
     }
 }
 
+/// Refuses the settings that the rest of `config` would defeat, and keeps the node's listeners out of the allowed networks.
+pub(super) fn complete(config: &mut NodeConfig) -> Result<(), ConfigError> {
+    let (containers, process) = (&config.containers, &mut config.process);
+    let access = &mut process.network.access;
+    let is_docker = containers.backend == BackendChoice::Docker;
+    if is_docker && process.scratch.is_some() {
+        return Err(ConfigError::invalid("containers.scratch", "applies only to the process backend"));
+    }
+    for (key, is_set) in [
+        (ALLOWED_NETWORKS, !access.is_empty()),
+        ("containers.mtu", process.network.mtu.is_some()),
+        ("containers.scratch", process.scratch.is_some()),
+    ] {
+        if is_set && containers.unsafe_no_sandbox && !is_docker {
+            return Err(ConfigError::invalid(key, "needs the sandbox, which --unsafe-no-sandbox disables"));
+        }
+    }
+    if access.is_empty() {
+        return Ok(());
+    }
+    let listeners = [
+        ("cluster.addr", config.cluster.addr),
+        ("metrics.addr", config.metrics.addr),
+        ("dashboard.addr", config.dashboard.as_ref().map(|dashboard| dashboard.addr)),
+    ];
+    for (key, port) in listeners.into_iter().filter_map(|(key, address)| Some((key, address?.port()))) {
+        if access.loopback_ports.contains(&port) {
+            let reason = format!("127.0.0.1:{port} is the node's {key}, which actions must not reach");
+            return Err(ConfigError::invalid(ALLOWED_NETWORKS, reason));
+        }
+        if port != 0 {
+            access.node_ports.push(port);
+        } else if access.opens_all_ports() {
+            let reason = format!("every entry needs a port, or else {key} needs a fixed one that can be kept closed");
+            return Err(ConfigError::invalid(ALLOWED_NETWORKS, reason));
+        }
+    }
+    for (port, user) in [(config.http.api_addr.port(), "the API"), (protocol::app::DEFAULT_PORT, "images and apps")] {
+        if access.loopback_ports.contains(&port) {
+            let reason =
+                format!("containers need their own 127.0.0.1:{port} for {user}; move the server to another port");
+            return Err(ConfigError::invalid(ALLOWED_NETWORKS, reason));
+        }
+    }
+    Ok(())
+}
+
 impl RawPrewarm {
     fn checked(self) -> Result<Prewarm, ConfigError> {
         let memory = self.memory.map_or(ByteSize::mib(256), ByteSize::from);
@@ -208,6 +282,39 @@ mod tests {
             assert!(options(wrong).unwrap_err().contains(&key), "{wrong}");
         }
         assert!(options("dns = ['::1', '::2', '::3', '::4']").unwrap_err().contains("at most 3"));
+    }
+
+    #[test]
+    fn allowed_networks_mtu_and_scratch_are_checked() {
+        let parse = |text: &str| {
+            let raw: config::Raw =
+                toml::from_str(&format!("metrics.addr = '127.0.0.1:9464'\n[containers]\n{text}")).unwrap();
+            raw.checked().map(|config| config.process).map_err(|error| error.to_string())
+        };
+        let given =
+            parse("allowed_networks = ['10.0.0.0/8', ' 127.0.0.1:5432', '127.0.0.1:5432']\nmtu = 1400").unwrap();
+        let NetworkOptions { access, mtu, .. } = given.network;
+        assert_eq!((access.destinations.len(), access.loopback_ports, mtu), (1, vec![5432], Some(1400)));
+        assert_eq!(access.node_ports, [9464]);
+        assert_eq!(parse("scratch = '0MB'").unwrap().scratch, Some(ByteSize(0)));
+        let many: Vec<_> = (1..=9).map(|port| format!("127.0.0.1:{port}")).collect();
+        for (wrong, reason) in [
+            ("allowed_networks = ['db:5432']", "not an IPv4 address"),
+            ("allowed_networks = ['localhost:5432']", "as 127.0.0.1 with a port"),
+            ("allowed_networks = ['127.0.0.1']", "as 127.0.0.1 with a port"),
+            ("allowed_networks = ['127.0.0.1:9464']", "the node's metrics.addr"),
+            ("allowed_networks = ['127.0.0.1:3233']", "for the API"),
+            ("allowed_networks = ['127.0.0.1:8080']", "for images and apps"),
+            ("allowed_networks = ['10.0.0.5']\n[dashboard]\naddr = '127.0.0.1:0'", "dashboard.addr needs a fixed one"),
+            (&format!("allowed_networks = {many:?}"), "8 ports"),
+            ("mtu = 575", "576 to 9216"),
+            ("mtu = 1400\nunsafe_no_sandbox = true", "needs the sandbox"),
+            ("scratch = '1MB'", "64MB to 64GB"),
+            ("scratch = '1GB'\nbackend = 'docker'", "only to the process backend"),
+        ] {
+            let (error, key) = (parse(wrong).unwrap_err(), wrong.split(' ').next().unwrap());
+            assert!(error.starts_with(&format!("containers.{key}: ")) && error.contains(reason), "{error}");
+        }
     }
 
     #[test]

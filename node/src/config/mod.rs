@@ -8,6 +8,7 @@ mod activations;
 mod address;
 mod apps;
 mod auth;
+pub(crate) mod backups;
 mod builds;
 mod catalog;
 mod cluster;
@@ -111,6 +112,7 @@ pub(crate) struct NodeConfig {
     pub dead_letters: DeadLetterSize,
     /// `state.max_size`.
     pub max_state_size: ByteSize,
+    pub backups: Option<backups::Backups>,
     pub prices: Prices,
     pub metrics: telemetry::Metrics,
     pub tracing: Option<Tracing>,
@@ -171,6 +173,7 @@ pub(crate) struct Raw {
     versions: versions::Versions,
     dead_letters: dead_letters::Raw,
     state: state::Raw,
+    backups: backups::Raw,
     usage: usage::Raw,
     pub metrics: telemetry::RawMetrics,
     pub tracing: telemetry::RawTracing,
@@ -204,11 +207,12 @@ impl Raw {
         process.npm_registry_url = self.containers.npm_registry_url()?;
         process.builds = self.builds.checked()?;
         process.code_cache = self.containers.code_cache()?;
+        process.scratch = self.containers.scratch()?;
         process.runtimes = self.runtimes.checked(&data_dir)?;
         self.development.apply(dev, &mut process)?;
         let tls = self.tls.checked(dev)?;
         let activations = self.activations.checked()?;
-        let config = NodeConfig {
+        let mut config = NodeConfig {
             data_dir,
             min_free_disk: self.min_free_disk.map_or(ByteSize::mib(256), ByteSize::from),
             node_name: self.node_name.unwrap_or_else(host_name),
@@ -244,6 +248,7 @@ impl Raw {
             versions: self.versions.checked()?,
             dead_letters: self.dead_letters.checked()?,
             max_state_size: self.state.max_size(),
+            backups: self.backups.checked()?,
             prices: self.usage.checked()?,
             metrics: self.metrics.checked()?,
             tracing: self.tracing.checked()?,
@@ -275,6 +280,7 @@ impl Raw {
                 ),
             ));
         }
+        containers::complete(&mut config)?;
         let needed = ByteSize::mib(config.limits.memory_mb.standard.into());
         if config.containers.memory < needed {
             return Err(ConfigError::invalid(

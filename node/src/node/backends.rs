@@ -35,6 +35,8 @@ pub(crate) async fn start(
         let mut options = DockerOptions::default();
         options.api_port = Some(api_addr.port());
         options.denied_networks.clone_from(&config.containers.denied_networks);
+        options.access.clone_from(&config.process.network.access);
+        options.mtu = config.process.network.mtu;
         let config = docker_config(config, manifest);
         let metrics = config.metrics.clone();
         let backend = on(work, DockerBackend::start_with(config, options)).await?;

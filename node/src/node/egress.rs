@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use tokio::runtime::Runtime;
 use whisp_egress::{Egress, EgressConfig};
-use whisp_sandbox::SandboxConfig;
+use whisp_sandbox::{Access, SandboxConfig};
 
 use super::NodeError;
 use crate::config::NodeConfig;
@@ -18,6 +18,7 @@ pub(super) fn start(config: &NodeConfig, api_addr: SocketAddr, work: &Runtime) -
     let mut network = config.process.network.clone();
     network.subnet = config.egress.network;
     network.allowed.clone_from(&config.egress.allowed_networks);
+    network.access = Access::default();
     network.host_network = config.dev;
     let program = std::env::current_exe().map_err(NodeError::io("cannot find the path of the whisp executable"))?;
     let config = EgressConfig { sandbox, network, program, max_workers: config.egress.max_workers };

@@ -2,15 +2,17 @@
 
 use std::{
     fs::File,
+    io::Write,
     net::{TcpListener, UdpSocket},
 };
 
 use node::containers::backend::sandbox::{Ipv4Subnet, NetworkOptions, SandboxConfig, SandboxHost};
+use protocol::ByteSize;
 use rustix::fs::{FlockOperation, flock};
 
 use super::{
     lan::{DENIED, HOST, INTERNET, Lan, METADATA, Prober, accept_all, sh},
-    support::{API_PORT, World, eventually, init_program, isolated, kill_reapers, node_name},
+    support::{API_PORT, World, eventually, init_program, isolated, kill_reapers, node_name, python},
 };
 
 /// A port on which the host listens on all of its addresses.
@@ -51,6 +53,8 @@ fn a_reload_opens_nothing_even_while_the_rules_cannot_be_restored() {
         closed.extend([METADATA.to_owned(), format!("{DENIED}:80"), sibling.address.clone(), stranger.address.clone()]);
         let closed: Vec<_> = closed.iter().map(String::as_str).collect();
         action.assert_reaches_only(&[&api, INTERNET], &closed).await;
+        // The kernel answers no broadcast.
+        action.assert_is_refused(&closed.iter().copied().filter(|it| !it.contains(".255:")).collect::<Vec<_>>()).await;
 
         // From here on, only the test has a working iptables.
         let program = sh("readlink -f \"$(command -v iptables)\"");
@@ -92,6 +96,65 @@ fn allowed_destinations_open_only_themselves() {
         worker.assert_reaches_only(&[&service, &format!("{DENIED}:80")], &[&other_port, INTERNET, METADATA]).await;
         worker.end().await;
         world.end().await;
+    });
+}
+
+#[test]
+fn allowed_networks_open_neither_the_nodes_ports_nor_metadata() {
+    isolated(|| async {
+        let _lan = Lan::make();
+        let [service, node_port] = [SERVICE_PORT, SERVICE_PORT + 1].map(|port| {
+            accept_all(TcpListener::bind(("0.0.0.0", port)).unwrap());
+            format!("{HOST}:{port}")
+        });
+        let gossip = UdpSocket::bind(("0.0.0.0", SERVICE_PORT + 1)).unwrap();
+        let mut network = NetworkOptions::default();
+        network.access.add("0.0.0.0/0").unwrap();
+        network.access.node_ports.push(SERVICE_PORT + 1);
+        let world = World::start_with(|it| it.denied_networks.push(DENIED.parse().unwrap()), network.clone()).await;
+        let (mut action, sibling) = (Prober::start(&world, "action").await, Prober::start(&world, "sibling").await);
+        let at_gateway = format!("{}:{}", world.host.gateway().unwrap().ip(), SERVICE_PORT + 1);
+        let closed = [&node_port, &at_gateway, METADATA, &sibling.address];
+        action.assert_is_refused(&closed).await;
+        // A DROP policy passes only what the iptables copy admits.
+        sh("iptables -P INPUT DROP");
+        action.assert_reaches_only(&[&service, &format!("{DENIED}:80")], &closed).await;
+        gossip.set_nonblocking(true).unwrap();
+        assert_eq!(gossip.recv(&mut [0; 64]).unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
+        action.end().await;
+        sibling.end().await;
+        world.end().await;
+
+        network.access.add("169.254.169.254:80").unwrap();
+        let world = World::start_with(|_| {}, network).await;
+        let mut action = Prober::start(&world, "action").await;
+        action.assert_reaches_only(&[METADATA], &[&node_port]).await;
+        action.end().await;
+        world.end().await;
+    });
+}
+
+#[test]
+fn containers_have_the_mtu_of_the_uplink_or_the_configured_one() {
+    const DOWNLOAD: &str = "
+import fcntl, socket, struct
+s = socket.create_connection(('203.0.113.1', 81), timeout=30)
+SIOCGIFMTU = 0x8921
+print(struct.unpack('16xi20x', fcntl.ioctl(s, SIOCGIFMTU, struct.pack('40s', b'eth0')))[0], len(s.makefile('rb').read()))
+";
+    isolated(|| async {
+        let server = Lan::make().listen_outside(81);
+        std::thread::spawn(move || server.incoming().try_for_each(|client| client?.write_all(&[0; 100_000])));
+        sh("ip link set uplink mtu 1400");
+        for (configured, expected) in [(None, 1400), (Some(1280), 1280)] {
+            let mut network = NetworkOptions::default();
+            network.mtu = configured;
+            let world = World::start_with(|_| {}, network).await;
+            let mut sandbox = world.create("download", ByteSize::mib(64)).await;
+            assert_eq!(python(&mut sandbox, DOWNLOAD, &[], &[]).await.output().await, format!("{expected} 100000\n"));
+            sandbox.destroy().await;
+            world.end().await;
+        }
     });
 }
 

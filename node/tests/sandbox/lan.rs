@@ -65,6 +65,7 @@ impl Machine {
 /// The host between two machines: one has the addresses [`INTERNET`], [`METADATA`] and [`DENIED`], the other is a
 /// neighbour that tries to use the host as its router. The host starts with forwarding disabled.
 pub struct Lan {
+    outside: Machine,
     neighbour: Machine,
 }
 
@@ -80,7 +81,12 @@ impl Lan {
         for address in [INTERNET, METADATA, &format!("{DENIED}:80")] {
             TcpStream::connect(address).expect("the host reaches every stand-in");
         }
-        Self { neighbour: Machine::attach("office", "198.51.100") }
+        Self { outside, neighbour: Machine::attach("office", "198.51.100") }
+    }
+
+    /// Listens on `port` of the machine that has [`INTERNET`].
+    pub fn listen_outside(&self, port: u16) -> TcpListener {
+        self.outside.run(|| TcpListener::bind(("0.0.0.0", port)).unwrap())
     }
 
     /// Whether the neighbour reaches the internet through the host.
@@ -113,14 +119,14 @@ pub fn own_resolv_conf(text: &str) {
 const PROBER_PORT: u16 = 4711;
 
 /// For each request, sends a datagram and opens a connection to every target at once. Once the expected ones have
-/// answered, the others get a moment more. A refused connection has reached its target too.
+/// answered, the others get a moment more. Reports those that accepted, and those that neither accepted nor failed.
 const PROBER: &str = "
 import errno, json, select, socket, sys, time
 listener = socket.create_server(('0.0.0.0', int(sys.argv[1])))
 route = socket.socket(type=socket.SOCK_DGRAM); route.connect(('203.0.113.1', 1))
 print(route.getsockname()[0], flush=True)
 for line in socket.socket(fileno=3).makefile():
-    expected, others = json.loads(line)
+    expected, others, patience = json.loads(line)
     pending, reached = {}, []
     for target in expected + others:
         host, port = target.split(':')
@@ -134,12 +140,12 @@ for line in socket.socket(fileno=3).makefile():
     deadline = time.monotonic() + 30
     while pending and time.monotonic() < deadline:
         if set(expected) <= set(reached):
-            deadline = min(deadline, time.monotonic() + 0.2)
+            deadline = min(deadline, time.monotonic() + patience)
         for s in select.select([], list(pending), [], 0.05)[1]:
             target = pending.pop(s)
-            if s.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) in (0, errno.ECONNREFUSED):
+            if s.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) == 0:
                 reached.append(target)
-    print(json.dumps(reached), flush=True)
+    print(json.dumps([reached, list(pending.values())]), flush=True)
 ";
 
 /// A container that connects to addresses on request.
@@ -161,11 +167,20 @@ impl Prober {
 
     /// The targets that it reaches, sorted. Waits for those `expected`.
     pub async fn reaches(&mut self, expected: &[&str], others: &[&str]) -> Vec<String> {
-        writeln!(self.running.connection, "{}", json!([expected, others])).unwrap();
-        let line = self.running.line().await;
-        let mut reached: Vec<String> = serde_json::from_str(&line).unwrap_or_else(|error| panic!("{error}: {line}"));
+        let [mut reached, _] = self.probe(expected, others, 0.2).await;
         reached.sort();
         reached
+    }
+
+    /// Asserts that no connection to `targets` succeeds or hangs. Each must have a listener.
+    pub async fn assert_is_refused(&mut self, targets: &[&str]) {
+        assert_eq!(self.probe(&[], targets, 30.0).await, [[""; 0]; 2]);
+    }
+
+    async fn probe(&mut self, expected: &[&str], others: &[&str], patience_seconds: f64) -> [Vec<String>; 2] {
+        writeln!(self.running.connection, "{}", json!([expected, others, patience_seconds])).unwrap();
+        let line = self.running.line().await;
+        serde_json::from_str(&line).unwrap_or_else(|error| panic!("{error}: {line}"))
     }
 
     pub async fn assert_reaches_only(&mut self, open: &[&str], closed: &[&str]) {

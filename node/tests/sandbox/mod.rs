@@ -14,5 +14,6 @@ pub mod lan;
 mod lifecycle;
 mod neighbours;
 mod privileges;
+mod scratch;
 pub mod support;
 mod unprivileged;

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use node::containers::backend::sandbox::{NetworkOptions, SandboxConfig, SandboxHost};
 use protocol::ByteSize;
 use serde_json::{Value, json};
 
@@ -76,7 +77,7 @@ fn another_user_has_a_network_through_pasta() {
             sh(&format!("ip address add {LATER_ADDRESS}/32 dev office"));
         });
         share_tun_device();
-        as_nobody("sandbox::unprivileged::connected::", 1);
+        as_nobody("sandbox::unprivileged::connected::", 2);
     });
 }
 
@@ -128,6 +129,35 @@ mod connected {
 
     #[test]
     #[ignore = "run by `another_user_has_a_network_through_pasta`"]
+    fn allowed_networks_and_the_mtu_apply() {
+        run_as_nobody(async {
+            let [database, service, node_port] = ["127.0.0.1:5432", "198.51.100.2:6379", "198.51.100.2:7000"];
+            for address in [database, service, node_port] {
+                accept_all(TcpListener::bind(address).unwrap());
+            }
+            let mut network = NetworkOptions::default();
+            [database, "198.51.100.2"].into_iter().try_for_each(|entry| network.access.add(entry)).unwrap();
+            (network.access.node_ports, network.mtu) = (vec![7000], Some(1280));
+            let world = World::start_with(|_| {}, network.clone()).await;
+            let mut action = Prober::start(&world, "action").await;
+            action.assert_reaches_only(&[database, service], &[node_port]).await;
+            action.end().await;
+            let mut sandbox = world.create("mtu", ByteSize::mib(64)).await;
+            // 14 is IP_MTU.
+            let program = "import socket; print(socket.create_connection(('203.0.113.1', 80)).getsockopt(0, 14))";
+            assert_eq!(python(&mut sandbox, program, &[], &[]).await.output().await, "1280\n");
+            sandbox.destroy().await;
+            world.end().await;
+
+            network.access.add(&format!("{HOST}:5432")).unwrap();
+            let data = tempfile::tempdir().unwrap();
+            let refused = SandboxHost::start_with(SandboxConfig::new(data.path(), 3233), network).await.unwrap_err();
+            assert!(refused.to_string().contains("list 127.0.0.1 with the port instead"), "{refused}");
+        });
+    }
+
+    #[test]
+    #[ignore = "run by `another_user_has_a_network_through_pasta`"]
     fn the_internet_and_the_api_are_reached_and_the_host_is_not() {
         run_as_nobody(async {
             let world = World::start(|config| config.denied_networks.push(DENIED.parse().unwrap())).await;
@@ -142,6 +172,7 @@ mod connected {
             action
                 .assert_reaches_only(&[&api, INTERNET], &[METADATA, &format!("{DENIED}:80"), "198.51.100.2:2222"])
                 .await;
+            action.assert_is_refused(&[METADATA, &format!("{DENIED}:80"), "198.51.100.2:2222"]).await;
             assert_eq!(look_up(&world, &["small.test", "large.test"]).await, ["192.0.2.1", "192.0.2.1"]);
 
             TcpStream::connect(ADD_ADDRESS).unwrap().read_to_end(&mut Vec::new()).unwrap();

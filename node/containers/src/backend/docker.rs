@@ -48,7 +48,7 @@ use sha2::{Digest, Sha256};
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 use whisp_base::task::boxed;
-use whisp_sandbox::Ipv4Subnet;
+use whisp_sandbox::{Access, Ipv4Subnet};
 
 use self::{
     arguments::{Common, arguments},
@@ -144,6 +144,11 @@ pub struct DockerOptions {
     pub api_port: Option<u16>,
     /// Networks that containers must not reach, beyond link-local and metadata addresses.
     pub denied_networks: Vec<Ipv4Subnet>,
+    #[doc(hidden)]
+    pub access: Access,
+    /// Default: that of the host's route to the internet, at most 1500.
+    #[doc(hidden)]
+    pub mtu: Option<u32>,
 }
 
 /// Why the back end does not start.
@@ -218,8 +223,14 @@ impl DockerBackend {
             return Err(engine.unsupported("it is rootless, so the node cannot reach its containers").into());
         }
         let (removal, sweeper) = Removal::start(engine.clone(), ownership.clone()).await;
-        let network = Network::start(engine.clone(), config.network, ownership.clone()).await?;
-        let firewall = Firewall::start(&network, options, &config.dns).await;
+        let network = Network::start(engine.clone(), config.network, ownership.clone(), options.mtu).await?;
+        let firewall = match Firewall::start(&network, options, &config.dns).await {
+            Ok(firewall) => firewall,
+            Err(reason) => {
+                network.remove().await?;
+                return Err(StartError::Network { name: network.name().to_owned(), reason });
+            }
+        };
         let common = Common {
             labels: ownership.labels(),
             network: network.name().to_owned(),

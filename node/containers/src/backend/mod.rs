@@ -10,7 +10,7 @@ use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use protocol::{ActivationId, ByteSize};
+use protocol::{ActivationId, ActivationStatus, ByteSize};
 
 use crate::{logs::LogWatcher, runtime::Endpoint};
 pub use crate::{
@@ -52,6 +52,12 @@ pub trait Backend: Send + Sync + 'static {
     /// whatever they allow.
     fn overlaps(&self, _kind: &str) -> bool {
         false
+    }
+
+    /// Where containers keep their files, as a sentence for `whisp doctor`, if the backend decides that.
+    #[doc(hidden)]
+    fn scratch_space(&self) -> Option<String> {
+        None
     }
 
     /// Warnings for `whisp status`, such as a missing sandbox.
@@ -173,6 +179,12 @@ pub trait Container: Send + Sync {
     /// Why its connection was lost in a call of `during`. May wait up to 2 s for the answer.
     async fn why_lost(&mut self, during: Endpoint) -> Loss;
 
+    /// Whether the kernel has killed any of its processes for memory, which would explain a call that failed with `status`.
+    #[doc(hidden)]
+    async fn had_memory_kill(&mut self, _status: ActivationStatus) -> bool {
+        false
+    }
+
     /// Parks a prewarmed container until [`Container::connect`] wakes it.
     ///
     /// # Errors
@@ -186,7 +198,7 @@ pub trait Container: Send + Sync {
 
     async fn resume(&mut self) -> std::io::Result<()>;
 
-    /// Kills the whole process tree and removes everything it had, files included. Thaws first. Never fails: what
+    /// Kills the whole process tree and removes everything it had, files included, even if it is paused. Never fails: what
     /// cannot be removed now is logged and tried again by the backend.
     async fn destroy(self: Box<Self>);
 }

@@ -43,7 +43,7 @@ use std::{
 use async_trait::async_trait;
 use protocol::ByteSize;
 use whisp_base::task::{self, boxed};
-use whisp_sandbox::{NetworkOptions, Payload, SandboxConfig, SandboxError, SandboxHost, SandboxSpec};
+use whisp_sandbox::{DiskOptions, NetworkOptions, Payload, SandboxConfig, SandboxError, SandboxHost, SandboxSpec};
 
 use self::{
     builds::{BuildOptions, Builder},
@@ -66,6 +66,8 @@ const LOG_TARGET: &str = "node::containers::backend::process";
 
 const DEFAULT_CODE_CACHE: ByteSize = ByteSize::mib(4096);
 
+const DEFAULT_SCRATCH: ByteSize = ByteSize::mib(512);
+
 /// Free disk space that the caches leave above the level at which the node refuses writes.
 const DISK_MARGIN: ByteSize = ByteSize::mib(256);
 
@@ -77,6 +79,9 @@ pub struct ProcessOptions {
     pub runtimes: RuntimeOptions,
     /// Disk space for unpacked archives and installed requirements. Default 4 GB.
     pub code_cache: Option<ByteSize>,
+    /// Disk space for each container's files. Zero keeps them in memory. Default 512 MB, where the host allows it.
+    #[doc(hidden)]
+    pub scratch: Option<ByteSize>,
     /// The package index for `requirements.txt`. Default: pip's.
     pub pip_index_url: Option<String>,
     /// The registry for `package.json`. Default: npm's.
@@ -204,14 +209,19 @@ impl ProcessBackend {
         }
         config.sandbox.read_only.extend(files.mounts().chain(runtimes.read_only()));
         let socket_dir = config.overlap.then(|| SocketDir::open(&config.state_dir)).transpose().map_err(failed)?;
-        let host = SandboxHost::start_with(config.sandbox, options.network).await?;
+        let reserve = ByteSize(options.min_free_disk.map_or(0, ByteSize::bytes).saturating_add(DISK_MARGIN.bytes()));
+        let size = Some(options.scratch.unwrap_or(DEFAULT_SCRATCH)).filter(|size| size.bytes() > 0);
+        let disks = size.map(|size| DiskOptions { size, reserve, is_expected: options.scratch.is_some() });
+        let host = SandboxHost::start_with_disks(config.sandbox, options.network, disks).await?;
+        if let Some(scratch_space) = host.scratch_space() {
+            tracing::info!(target: LOG_TARGET, "{scratch_space}");
+        }
         let inside = |name| host.visible(&files.path(name));
         let launchers = Launchers {
             node: inside("launcher.js"),
             python: inside("launcher.py"),
             program: host.visible(&files.program),
         };
-        let reserve = ByteSize(options.min_free_disk.map_or(0, ByteSize::bytes).saturating_add(DISK_MARGIN.bytes()));
         let registries = Registries { npm: options.npm_registry_url, pip: options.pip_index_url };
         let jobs = Arc::new(Jobs::new(Arc::clone(&host), &launchers.program, registries));
         let by_kind = runtimes.interpreters().iter();
@@ -432,6 +442,10 @@ impl Backend for ProcessBackend {
 
     fn gateway(&self) -> Option<std::net::IpAddr> {
         self.host.gateway().map(|address| address.ip())
+    }
+
+    fn scratch_space(&self) -> Option<String> {
+        self.host.scratch_space()
     }
 
     fn warnings(&self) -> Vec<String> {

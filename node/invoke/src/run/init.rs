@@ -13,7 +13,7 @@ use protocol::{
 };
 use whisp_base::clock;
 use whisp_containers::{
-    Lease,
+    Lease, StartKind,
     backend::{BinaryCode, CreateError, PreparedCode},
     runtime::{
         outcome::{InitVerdict, classify_init},
@@ -22,7 +22,7 @@ use whisp_containers::{
 };
 use whisp_entities::resolved::ResolvedAction;
 
-use super::{Attempt, api_key, call::call, loss, not_started, refused, unreadable};
+use super::{Attempt, api_key, call::call, loss, not_started, out_of_memory, refused, unreadable};
 use crate::{activations::record::Times, context::Context, job::failure, web};
 
 const LOG_TARGET: &str = "node::invoke::run::init";
@@ -64,7 +64,17 @@ pub(super) async fn initialize(
     times.init_ms = Some(init_ms);
     times.end_ms = times.start_ms + init_ms;
     let loss = loss(context, lease, Endpoint::Init, &called).await;
-    match classify_init(&called, timeout, loss) {
+    let verdict = classify_init(&called, timeout, loss);
+    let has_failed = match verdict {
+        InitVerdict::Initialized => false,
+        // A new container's runtime would exceed the limit in the next one too. An idle one may have been the host's victim.
+        InitVerdict::Reschedule => lease.start == StartKind::Cold,
+        InitVerdict::Failed { .. } => true,
+    };
+    if has_failed && lease.container.had_memory_kill(ActivationStatus::DeveloperError).await {
+        return Err(out_of_memory(times));
+    }
+    match verdict {
         InitVerdict::Initialized => {
             tracing::debug!(target: LOG_TARGET, activation_id = %work.activation_id, init_ms, "container initialized");
             lease.start_took += called.elapsed;

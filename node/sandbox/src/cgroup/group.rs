@@ -2,8 +2,9 @@
 
 use std::{
     fs, io,
-    os::fd::OwnedFd,
+    os::{fd::OwnedFd, unix::fs::FileExt},
     path::PathBuf,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -21,6 +22,8 @@ pub(crate) struct Cgroup {
     /// A v2 group.
     pub(super) freezer: Option<PathBuf>,
     pub(super) folders: Vec<PathBuf>,
+    /// The file that counts OOM kills. Kept open, because it is read after every activation.
+    pub(super) memory_events: Option<Arc<fs::File>>,
 }
 
 impl Cgroup {
@@ -57,14 +60,22 @@ impl Cgroup {
         Ok(())
     }
 
-    /// Whether the OOM killer has killed a process in this cgroup.
-    pub(crate) fn killed_for_memory(&self) -> bool {
-        let Some(Controller { version, folder }) = &self.memory else { return false };
+    /// Prepares [`Cgroup::killed_for_memory`].
+    pub(super) fn open_memory_events(&mut self) -> io::Result<()> {
+        let Some(Controller { version, folder }) = &self.memory else { return Ok(()) };
         let file = match version {
             Version::V1 => "memory.oom_control",
             Version::V2 => "memory.events",
         };
-        let text = fs::read_to_string(folder.join(file)).unwrap_or_default();
+        self.memory_events = Some(Arc::new(fs::File::open(folder.join(file))?));
+        Ok(())
+    }
+
+    /// Whether the OOM killer has killed a process in this cgroup.
+    pub(crate) fn killed_for_memory(&self) -> bool {
+        let mut buffer = [0; 256];
+        let length = self.memory_events.as_ref().and_then(|file| file.read_at(&mut buffer, 0).ok()).unwrap_or(0);
+        let text = String::from_utf8_lossy(&buffer[..length]);
         text.lines().filter_map(|line| line.strip_prefix("oom_kill ")).any(|count| count.trim() != "0")
     }
 

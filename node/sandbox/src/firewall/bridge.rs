@@ -6,9 +6,10 @@ use parking_lot::Mutex;
 
 use super::{
     Firewall,
-    rules::{Containers, Interfaces, forbidden},
+    rules::{Containers, Interfaces, Policy, forbidden},
 };
 use crate::{
+    access::Access,
     connectivity::repeat,
     dns::resolv_conf,
     netlink::route::{Routing, interface_name},
@@ -52,11 +53,12 @@ impl BridgeFirewall {
         name: &str,
         (interface, gateway): (&str, Ipv4Addr),
         api_port: Option<u16>,
-        denied: Vec<Ipv4Subnet>,
+        (denied, access): (Vec<Ipv4Subnet>, Access),
         name_servers: Vec<Ipv4Addr>,
     ) -> io::Result<Self> {
         let interfaces = Interfaces::Named(interface.to_owned());
-        let containers = Containers { interfaces, gateway, api_port, denied, allowed: Vec::new() };
+        let containers =
+            Containers { interfaces, gateway, api_port, policy: Policy { denied, access, allowed: Vec::new() } };
         let chains = containers.bridge_chains(&or_those_of_the_host(&name_servers));
         let firewall = Firewall::start(name, containers.clone(), chains)?;
         let warnings = Mutex::new(firewall.warnings());

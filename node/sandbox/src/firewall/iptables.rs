@@ -54,7 +54,7 @@ fn installation(node: &str, chains: &[Chain]) -> String {
                 let target = match rule.verdict {
                     Verdict::Accept if table == "filter" => "ACCEPT",
                     Verdict::Accept => "RETURN",
-                    Verdict::Drop => "DROP",
+                    Verdict::Drop | Verdict::Reject => "DROP",
                     Verdict::Masquerade => "MASQUERADE",
                 };
                 rules += &format!("-A {name} {matches}-j {target}\n");

@@ -53,6 +53,8 @@ pub(super) mod uapi {
     pub const DATA_VERDICT: u16 = 2;
     pub const VERDICT_CODE: u16 = 1;
     pub const GEN_ID: u16 = 1;
+    pub const REJECT_TYPE: u16 = 1;
+    pub const REJECT_ICMP_CODE: u16 = 2;
 }
 
 /// Prefix of the tables of all nodes.
@@ -65,11 +67,23 @@ const DESTINATION_OFFSET: i32 = 16;
 /// Offset of the destination port in a TCP or UDP header.
 pub(super) const PORT_OFFSET: i32 = 2;
 
+/// Ahead of the iptables copy in the `mangle` table, which would drop what these rules reject.
+const FILTER_PRIORITY: i32 = libc::NF_IP_PRI_MANGLE - 1;
+
+/// The ICMP code "communication administratively prohibited".
+const ICMP_PROHIBITED: u8 = 13;
+
+/// Shown while a [`Table`] cannot reject.
+pub(crate) const CANNOT_REJECT: &str = "blocked connections of actions hang instead of failing at once: load the kernel \
+     module nft_reject_ipv4, then restart the node";
+
 #[derive(Debug)]
 pub(crate) struct Table {
     socket: Netlink,
     name: String,
     flags: i32,
+    /// `false` once the kernel has turned out to lack the module.
+    pub can_reject: bool,
 }
 
 impl Table {
@@ -78,16 +92,27 @@ impl Table {
     pub(super) fn owned(node: &str) -> io::Result<Self> {
         // With the process id in the name, a ruleset saved during an earlier run does not collide with this table.
         let name = format!("{TABLE_PREFIX}-{node}-{}", std::process::id());
-        Ok(Self { socket: open()?, name, flags: TABLE_F_OWNER })
+        Ok(Self { socket: open()?, name, flags: TABLE_F_OWNER, can_reject: true })
     }
 
     /// A table in the network namespace in which `socket` was [opened](open). It lasts as long as that namespace.
     pub(crate) fn through(socket: OwnedFd) -> Self {
-        Self { socket: socket.into(), name: TABLE_PREFIX.to_owned(), flags: 0 }
+        Self { socket: socket.into(), name: TABLE_PREFIX.to_owned(), flags: 0, can_reject: true }
     }
 
     /// Creates the table or replaces its rules, atomically.
     pub(crate) fn load(&mut self, chains: &[Chain]) -> io::Result<()> {
+        match self.try_load(chains) {
+            // A missing module is reported for each rule, which can overflow the socket's buffer.
+            Err(error) if self.can_reject && matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENOBUFS)) => {
+                self.can_reject = false;
+                self.try_load(chains)
+            }
+            loaded => loaded,
+        }
+    }
+
+    fn try_load(&mut self, chains: &[Chain]) -> io::Result<()> {
         let mut table = message(libc::NFT_MSG_NEWTABLE, libc::NLM_F_CREATE, libc::NFPROTO_IPV4);
         table.text(TABLE_NAME, &self.name);
         number(&mut table, TABLE_FLAGS, self.flags);
@@ -98,10 +123,25 @@ impl Table {
             let Some(declaration) = self.chain(chain) else { continue };
             batch.push(declaration);
             for test in comparisons(&chain.scope) {
-                batch.push(self.rule(chain, [Comparison { equal: !test.equal, ..test }], Verdict::Accept));
+                batch.push(self.rule(
+                    chain,
+                    [Comparison { equal: !test.equal, ..test }],
+                    Action::Return(libc::NF_ACCEPT),
+                ));
             }
             for rule in &chain.rules {
-                batch.push(self.rule(chain, rule.matches.iter().flat_map(comparisons), rule.verdict));
+                let tests = || rule.matches.iter().flat_map(comparisons);
+                let action = match rule.verdict {
+                    Verdict::Accept => Action::Return(libc::NF_ACCEPT),
+                    Verdict::Masquerade => Action::Masquerade,
+                    Verdict::Reject if self.can_reject => {
+                        // The kernel limits the rate of ICMP errors, but not that of resets.
+                        batch.push(self.rule(chain, tests().chain([is_protocol(libc::IPPROTO_TCP)]), Action::Reset));
+                        Action::Prohibit
+                    }
+                    Verdict::Drop | Verdict::Reject => Action::Return(libc::NF_DROP),
+                };
+                batch.push(self.rule(chain, tests(), action));
             }
         }
         let last = batch.pop().map(Request::acknowledged);
@@ -111,10 +151,10 @@ impl Table {
 
     fn chain(&self, chain: &Chain) -> Option<Request> {
         let (kind, hook, priority) = match chain.stage {
-            Stage::Prerouting => ("filter", libc::NF_INET_PRE_ROUTING, libc::NF_IP_PRI_MANGLE),
-            Stage::Input => ("filter", libc::NF_INET_LOCAL_IN, libc::NF_IP_PRI_MANGLE),
-            Stage::Forward => ("filter", libc::NF_INET_FORWARD, libc::NF_IP_PRI_MANGLE),
-            Stage::Output => ("filter", libc::NF_INET_LOCAL_OUT, libc::NF_IP_PRI_MANGLE),
+            Stage::Prerouting => ("filter", libc::NF_INET_PRE_ROUTING, FILTER_PRIORITY),
+            Stage::Input => ("filter", libc::NF_INET_LOCAL_IN, FILTER_PRIORITY),
+            Stage::Forward => ("filter", libc::NF_INET_FORWARD, FILTER_PRIORITY),
+            Stage::Output => ("filter", libc::NF_INET_LOCAL_OUT, FILTER_PRIORITY),
             Stage::Nat => ("nat", libc::NF_INET_POST_ROUTING, libc::NF_IP_PRI_NAT_SRC),
             Stage::AdmitInput | Stage::AdmitForward => return None,
         };
@@ -129,23 +169,39 @@ impl Table {
         Some(request)
     }
 
-    fn rule(&self, chain: &Chain, tests: impl IntoIterator<Item = Comparison>, verdict: Verdict) -> Request {
+    fn rule(&self, chain: &Chain, tests: impl IntoIterator<Item = Comparison>, action: Action) -> Request {
         let mut request = message(libc::NFT_MSG_NEWRULE, libc::NLM_F_CREATE | libc::NLM_F_APPEND, libc::NFPROTO_IPV4);
         request.text(RULE_TABLE, &self.name);
         request.text(RULE_CHAIN, chain.name);
         request.nested(RULE_EXPRESSIONS, |list| {
             tests.into_iter().for_each(|test| test.encode(list));
-            let code = match verdict {
-                Verdict::Accept => libc::NF_ACCEPT,
-                Verdict::Drop => libc::NF_DROP,
-                Verdict::Masquerade => return expression(list, "masq", &[], |_| {}),
-            };
-            expression(list, "immediate", &[(DREG, libc::NFT_REG_VERDICT)], |data| {
-                data.nested(IMMEDIATE_DATA, |data| data.nested(DATA_VERDICT, |data| number(data, VERDICT_CODE, code)));
-            });
+            match action {
+                Action::Return(code) => expression(list, "immediate", &[(DREG, libc::NFT_REG_VERDICT)], |data| {
+                    data.nested(IMMEDIATE_DATA, |data| {
+                        data.nested(DATA_VERDICT, |data| number(data, VERDICT_CODE, code))
+                    });
+                }),
+                Action::Masquerade => expression(list, "masq", &[], |_| {}),
+                Action::Reset => expression(list, "reject", &[(REJECT_TYPE, libc::NFT_REJECT_TCP_RST)], |_| {}),
+                Action::Prohibit => {
+                    expression(list, "reject", &[(REJECT_TYPE, libc::NFT_REJECT_ICMP_UNREACH)], |data| {
+                        data.bytes(REJECT_ICMP_CODE, &[ICMP_PROHIBITED]);
+                    })
+                }
+            }
         });
         request
     }
+}
+
+/// The last expression of a rule.
+#[derive(Clone, Copy)]
+enum Action {
+    /// A verdict code of netfilter.
+    Return(i32),
+    Masquerade,
+    Reset,
+    Prohibit,
 }
 
 /// Loads a field of the packet into a register, optionally masks it, and compares it.
@@ -189,7 +245,7 @@ fn comparisons(test: &Match) -> Vec<Comparison> {
     };
     let port = |protocol: i32, port: &u16| {
         let destination_port = payload(libc::NFT_PAYLOAD_TRANSPORT_HEADER, PORT_OFFSET, 2);
-        vec![equals(meta(libc::NFT_META_L4PROTO), &[protocol as u8]), equals(destination_port, &port.to_be_bytes())]
+        vec![is_protocol(protocol), equals(destination_port, &port.to_be_bytes())]
     };
     match test {
         Match::In(interfaces) => vec![interface(libc::NFT_META_IIFNAME, interfaces)],
@@ -209,6 +265,11 @@ fn comparisons(test: &Match) -> Vec<Comparison> {
             vec![Comparison { load, mask: Some(ESTABLISHED_OR_RELATED.to_ne_bytes()), value: vec![0; 4], equal: false }]
         }
     }
+}
+
+fn is_protocol(protocol: i32) -> Comparison {
+    let load = ("meta", vec![(META_KEY, libc::NFT_META_L4PROTO)]);
+    Comparison { load, mask: None, value: vec![protocol as u8], equal: true }
 }
 
 fn expression(list: &mut Request, name: &str, numbers: &[(u16, i32)], more: impl FnOnce(&mut Request)) {

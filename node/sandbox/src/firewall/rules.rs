@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use crate::{destination::Destination, spec::Ipv4Subnet};
+use crate::{access::Access, destination::Destination, network::COMMON_PREFIX, spec::Ipv4Subnet};
 
 /// Networks that no container may reach.
 const FORBIDDEN: [([u8; 4], u8); 8] = [
@@ -87,6 +87,8 @@ impl Interfaces {
 pub(crate) enum Verdict {
     Accept,
     Drop,
+    /// Drops the packet and tells its sender. iptables can only drop it, because its `mangle` table has no `REJECT`.
+    Reject,
     Masquerade,
 }
 
@@ -97,27 +99,61 @@ pub(crate) struct Containers {
     /// The host's address on their network.
     pub gateway: Ipv4Addr,
     pub api_port: Option<u16>,
+    pub policy: Policy,
+}
+
+/// The operator's settings.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Policy {
     pub denied: Vec<Ipv4Subnet>,
     /// Exceptions to every rule about destinations.
     pub allowed: Vec<Destination>,
+    pub access: Access,
+}
+
+impl Policy {
+    /// The rules about destinations. Each of `host` matches addresses of the host, and `host_verdict` applies to those of
+    /// their ports that no setting names.
+    fn rules(&self, host: &[Match], host_verdict: Option<Verdict>) -> Vec<Rule> {
+        let mut rules: Vec<_> = self.allowed.iter().copied().map(accept).collect();
+        for port in self.access.node_ports.iter().flat_map(|port| [Match::TcpPort(*port), Match::UdpPort(*port)]) {
+            rules.extend(host.iter().map(|host| rule([host.clone(), port.clone()], Verdict::Reject)));
+        }
+        let is_within_forbidden = |wanted: &Destination| {
+            forbidden().any(|network| network.overlaps(&wanted.network) && network.size() >= wanted.network.size())
+        };
+        let (within_forbidden, others): (Vec<_>, Vec<_>) =
+            self.access.destinations.iter().copied().partition(is_within_forbidden);
+        rules.extend(within_forbidden.into_iter().map(accept));
+        rules.extend(forbidden().map(reject));
+        rules.extend(others.into_iter().map(accept));
+        rules.extend(host.iter().filter_map(|host| Some(rule([host.clone()], host_verdict?))));
+        rules.extend(self.denied.iter().copied().map(reject));
+        rules
+    }
+
+    /// The rules inside a sandbox that pasta connects through `eth0`, on a host with the addresses `host`.
+    pub(crate) fn inner_chain(&self, host: &[Ipv4Subnet]) -> Chain {
+        let host: Vec<_> = host.iter().copied().map(Match::To).collect();
+        let scope = Match::Out(Interfaces::Named("eth0".to_owned()));
+        chain("OUT", Stage::Output, scope, self.rules(&host, Some(Verdict::Reject)))
+    }
 }
 
 impl Containers {
     /// The host's rules for sandboxes that have veth pairs and addresses in `subnet`.
     pub(crate) fn sandbox_chains(&self, subnet: Ipv4Subnet) -> Vec<Chain> {
         let (from, to) = (Match::In(self.interfaces.clone()), Match::Out(self.interfaces.clone()));
-        let mut destinations = vec![rule([Match::NotFrom(subnet)], Verdict::Drop)];
-        destinations.extend(self.exceptions());
-        destinations.push(rule([Match::ToHost], Verdict::Drop));
-        destinations.extend(drop_to(self.denied.iter().copied()));
+        let policy = || self.api().into_iter().chain(self.policy.rules(&[Match::ToHost], Some(Verdict::Reject)));
+        let destinations = [rule([Match::NotFrom(subnet)], Verdict::Drop)].into_iter().chain(policy()).collect();
         // Broadcasts to the host's networks, and packets that another tool has redirected to the host.
-        let host = self.exceptions().chain([rule([], Verdict::Drop)]).collect();
+        let host = policy().chain([rule([], Verdict::Drop)]).collect();
         vec![
             chain("PRE", Stage::Prerouting, from.clone(), destinations),
             chain("HOST", Stage::Input, from.clone(), host),
-            self.only_replies(),
+            self.only_replies(Interfaces::Prefix(COMMON_PREFIX.to_owned())),
             chain("POST", Stage::Nat, Match::From(subnet), vec![rule([], Verdict::Masquerade)]),
-            self.admit_api(),
+            self.admit(),
             chain("FROM", Stage::AdmitForward, from, vec![rule([], Verdict::Accept)]),
             chain("TO", Stage::AdmitForward, to, vec![rule([], Verdict::Accept)]),
         ]
@@ -127,38 +163,47 @@ impl Containers {
     pub(crate) fn bridge_chains(&self, name_servers: &[Ipv4Addr]) -> Vec<Chain> {
         // The node connects to these containers, and its address on the bridge may lie in a denied network.
         let mut destinations = vec![rule([Match::Established], Verdict::Accept)];
-        destinations.extend(self.exceptions());
+        destinations.extend(self.api());
         for server in name_servers.iter().filter_map(|server| Ipv4Subnet::containing(*server, 32)) {
             let ports = [Match::UdpPort(53), Match::TcpPort(53)];
             destinations.extend(ports.map(|port| rule([Match::To(server), port], Verdict::Accept)));
         }
-        destinations.extend(drop_to(self.denied.iter().copied()));
+        destinations.extend(self.policy.rules(&[Match::ToHost], None));
         let from = Match::In(self.interfaces.clone());
-        vec![chain("PRE", Stage::Prerouting, from, destinations), self.only_replies(), self.admit_api()]
+        vec![
+            chain("PRE", Stage::Prerouting, from, destinations),
+            self.only_replies(self.interfaces.clone()),
+            self.admit(),
+        ]
     }
 
-    /// Accepts packets to the node's API and to the allowed destinations.
-    fn exceptions(&self) -> impl Iterator<Item = Rule> {
+    /// Accepts packets to the node's API.
+    fn api(&self) -> Option<Rule> {
         let api = Ipv4Subnet::containing(self.gateway, 32).zip(self.api_port);
-        let api = api.map(|(network, port)| Destination { network, port: Some(port) });
-        api.into_iter().chain(self.allowed.iter().copied()).map(accept)
+        api.map(|(network, port)| accept(Destination { network, port: Some(port) }))
     }
 
-    fn admit_api(&self) -> Chain {
-        chain("IN", Stage::AdmitInput, Match::In(self.interfaces.clone()), self.exceptions().collect())
+    /// Lets what the other chains have passed through the host's own firewall.
+    fn admit(&self) -> Chain {
+        let allowed = self.policy.allowed.iter().chain(&self.policy.access.destinations).copied().map(accept);
+        chain(
+            "IN",
+            Stage::AdmitInput,
+            Match::In(self.interfaces.clone()),
+            self.api().into_iter().chain(allowed).collect(),
+        )
     }
 
-    /// Keeps other containers, of any node, and other hosts from opening connections to these containers.
-    fn only_replies(&self) -> Chain {
-        let rules = vec![rule([Match::Established], Verdict::Accept), rule([], Verdict::Drop)];
+    /// Keeps other containers, of any node, and other hosts from opening connections to these containers. Only `siblings`
+    /// get an answer.
+    fn only_replies(&self, siblings: Interfaces) -> Chain {
+        let rules = vec![
+            rule([Match::Established], Verdict::Accept),
+            rule([Match::In(siblings)], Verdict::Reject),
+            rule([], Verdict::Drop),
+        ];
         chain("MID", Stage::Forward, Match::Out(self.interfaces.clone()), rules)
     }
-}
-
-/// The rules inside a sandbox that pasta connects through `eth0`.
-pub(crate) fn inner_chain(allowed: &[Destination], denied: impl Iterator<Item = Ipv4Subnet>) -> Chain {
-    let rules = allowed.iter().copied().map(accept).chain(drop_to(denied)).collect();
-    chain("OUT", Stage::Output, Match::Out(Interfaces::Named("eth0".to_owned())), rules)
 }
 
 fn accept(destination: Destination) -> Rule {
@@ -166,9 +211,8 @@ fn accept(destination: Destination) -> Rule {
     rule(matches.collect::<Vec<_>>(), Verdict::Accept)
 }
 
-/// Drops packets to the forbidden networks and to `denied`.
-fn drop_to(denied: impl Iterator<Item = Ipv4Subnet>) -> impl Iterator<Item = Rule> {
-    forbidden().chain(denied).map(|network| rule([Match::To(network)], Verdict::Drop))
+fn reject(network: Ipv4Subnet) -> Rule {
+    rule([Match::To(network)], Verdict::Reject)
 }
 
 fn rule(matches: impl Into<Vec<Match>>, verdict: Verdict) -> Rule {

@@ -79,16 +79,18 @@ impl Routing {
     }
 
     /// Creates a pair: `name` here, which is up, and `eth0` in the network namespace of `peer_pid`.
-    pub(crate) fn add_veth(&mut self, name: &str, peer_pid: i32) -> io::Result<()> {
+    pub(crate) fn add_veth(&mut self, name: &str, peer_pid: i32, mtu: u32) -> io::Result<()> {
         const VETH_INFO_PEER: u16 = 1;
         let mut request = Request::new(libc::RTM_NEWLINK, CREATE_NEW, &link(0, libc::IFF_UP));
         request.text(libc::IFLA_IFNAME, name);
+        request.bytes(libc::IFLA_MTU, &mtu.to_ne_bytes());
         request.nested(libc::IFLA_LINKINFO, |info| {
             info.bytes(libc::IFLA_INFO_KIND, b"veth");
             info.nested(libc::IFLA_INFO_DATA, |data| {
                 data.nested(VETH_INFO_PEER, |peer| {
                     peer.0.extend(link(0, 0));
                     peer.text(libc::IFLA_IFNAME, "eth0");
+                    peer.bytes(libc::IFLA_MTU, &mtu.to_ne_bytes());
                     peer.bytes(libc::IFLA_NET_NS_PID, &peer_pid.to_ne_bytes());
                 });
             });

@@ -61,6 +61,9 @@ impl Trial<'_> {
             }
         };
         report.ok(CHECK, format!("the {} back end starts", backend.name()));
+        if let Some(scratch_space) = backend.scratch_space() {
+            report.ok("scratch space", scratch_space);
+        }
         let kinds = Kinds::new(self.manifest, &backend.kinds());
         runtimes::check(self.config, self.manifest, &kinds, backend.name(), report);
         interrupted.run_until_cancelled(self.run_actions(&*backend, &kinds, api_addr, report)).await;

@@ -112,7 +112,7 @@ mod slow {
         suite::Running,
     };
 
-    /// Returns the targets that accept or refuse a connection.
+    /// Returns the targets that accept a connection.
     const PROBE: &str = "
 import socket
 def main(arguments):
@@ -123,8 +123,6 @@ def main(arguments):
         s.settimeout(20 if target in arguments['open'] else 0.3)
         try:
             s.connect((host, int(port)))
-        except ConnectionRefusedError:
-            pass
         except OSError:
             continue
         reached.append(target)
@@ -146,7 +144,8 @@ def main(arguments):
     #[test]
     fn containers_are_kept_from_metadata_and_denied_networks_across_a_reload_and_a_crash() {
         isolated(|| async {
-            let _lan = Lan::make();
+            accept_all(Lan::make().listen_outside(53));
+            sh("ip link set uplink mtu 1400");
             // As on Google Cloud, the metadata address is also the name server.
             own_resolv_conf("nameserver 169.254.169.254\n");
             sh("echo '{}' >/run/daemon.json");
@@ -176,6 +175,7 @@ def main(arguments):
             accept_all(TcpListener::bind(("0.0.0.0", API_PORT)).expect("a free port"));
             let api = format!("{}:{API_PORT}", backend.gateway().expect("a gateway"));
             let mut action = start_prober(&backend).await;
+            assert!(sh("ip -o link show type bridge | grep whisp-").contains("mtu 1400"));
             let denied = format!("{DENIED}:80");
             let open = [&api, INTERNET, "169.254.169.254:53"];
             assert_reaches_only(&mut action, &open, &[METADATA, &denied]).await;
@@ -187,8 +187,16 @@ def main(arguments):
             action.destroy().await;
 
             options.denied_networks.truncate(1);
+            let [service, node_port] = [2222, 2223].map(|port| {
+                accept_all(TcpListener::bind(("0.0.0.0", port)).expect("a free port"));
+                format!("{HOST}:{port}")
+            });
+            options.access.add(HOST).expect("an address");
+            (options.access.node_ports, options.mtu) = (vec![2223], Some(1280));
             let backend = DockerBackend::start_with(config, options).await.expect("a back end");
             let (mut action, sibling) = (start_prober(&backend).await, start_prober(&backend).await);
+            assert!(sh("ip -o link show type bridge | grep whisp-").contains("mtu 1280"));
+            assert_reaches_only(&mut action, &[&service], &[&node_port]).await;
             let found = Engine.must("GET", &format!("/containers/{}/json", sibling.container.name()), &Value::Null);
             let network = found["NetworkSettings"]["Networks"].as_object().and_then(|all| all.values().next());
             let address =
@@ -207,7 +215,7 @@ def main(arguments):
             eventually("a warning", || conflict().is_some()).await;
             sh(conflict().expect("it stays").split('`').find(|part| part.starts_with("nft ")).expect("a command"));
             eventually("no warning", || conflict().is_none()).await;
-            assert_reaches_only(&mut action, &open, &[&format!("{HOST}:2222")]).await;
+            assert_reaches_only(&mut action, &open, &[&service]).await;
 
             action.destroy().await;
             sibling.destroy().await;

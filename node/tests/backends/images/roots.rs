@@ -54,8 +54,9 @@ async fn a_container_gets_its_layers_and_settings_and_a_private_writable_root() 
         ("write('/data/replaced', 'mine') and os.remove('/data/setuid')", json!(null)),
         ("write('/dev/stdout', 'by name')", json!(7)),
         ("write('/proc/self/comm', 'x')", json!("Read-only file system")),
-        // Half of the 128 MB.
-        ("[write(f'/big{n}', 'x' * 2**20) for n in range(65)]", json!("No space left on device")),
+        ("os.path.isfile('/.dockerenv')", json!(true)),
+        // More than a scratch disk has, or half of the 128 MB without one.
+        ("[write(f'/big{n}', 'x' * 2**20) for n in range(600)]", json!("No space left on device")),
     ] {
         assert_eq!(evaluate(&mut first, expression).await, expected, "{expression}");
     }
@@ -65,6 +66,10 @@ async fn a_container_gets_its_layers_and_settings_and_a_private_writable_root() 
         let limits =
             format!("[(int(open(path).read()), os.access(path, os.W_OK)) for path in {files} if os.path.exists(path)]");
         assert_eq!(evaluate(&mut first, &limits).await, json!([[128 << 20, false]]));
+        let types =
+            "[line.split()[2] for line in open('/proc/mounts') if line.split()[1].startswith('/sys/fs/cgroup')]";
+        let types = evaluate(&mut first, types).await;
+        assert!(types == json!(["tmpfs", "cgroup"]) || types == json!(["cgroup2"]), "{types}");
     }
 
     let mut second = fixture.run("app:1").await;

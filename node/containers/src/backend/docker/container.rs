@@ -11,7 +11,7 @@ use std::{
 
 use async_trait::async_trait;
 use bollard::models::ContainerInspectResponse;
-use protocol::ActivationId;
+use protocol::{ActivationId, ActivationStatus};
 use tokio::{
     net::TcpStream,
     time::{self, Instant},
@@ -270,6 +270,11 @@ impl Container for DockerContainer {
             false => End::Now,
         };
         self.logs.collect(request, end).await
+    }
+
+    async fn had_memory_kill(&mut self, status: ActivationStatus) -> bool {
+        // Application errors are routine, and a call to the engine costs more than a warm activation.
+        status == ActivationStatus::DeveloperError && self.state().await.is_ok_and(|state| state.killed_for_memory)
     }
 
     async fn why_lost(&mut self, _: Endpoint) -> Loss {

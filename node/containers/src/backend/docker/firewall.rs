@@ -18,23 +18,34 @@ pub(super) enum Firewall {
 }
 
 impl Firewall {
-    /// `dns`: the name servers configured for containers.
-    pub async fn start(network: &Network, options: DockerOptions, dns: &[String]) -> Self {
-        let missing =
-            |reason: &str, remedy| Self::Missing { warning: warning(reason, remedy, network.bridge(), &options) };
+    /// `dns`: the name servers configured for containers. An error says why the allowed networks cannot be honoured.
+    pub async fn start(network: &Network, options: DockerOptions, dns: &[String]) -> Result<Self, String> {
+        if let Some(port) = options.access.loopback_ports.first() {
+            return Err(format!(
+                "Docker containers cannot reach 127.0.0.1:{port} in containers.allowed_networks; make the server listen on \
+                 another address of this host and list that"
+            ));
+        }
+        let missing = |reason: &str, remedy| match options.access.is_empty() {
+            true => Ok(Self::Missing { warning: warning(reason, remedy, network.bridge(), &options) }),
+            false => {
+                Err(format!("containers.allowed_networks needs the node's firewall rules, but {reason}; {remedy}"))
+            }
+        };
         // Rules for the operator's network would also apply to the other containers on it.
         let Some(Bridge { interface, gateway }) = network.bridge().filter(|_| network.is_own()).cloned() else {
             let reason = format!("the node does not manage the Docker network '{}'", network.name());
             return missing(&reason, "remove containers.docker.network");
         };
-        let (name, api_port, denied) = (network.name().to_owned(), options.api_port, options.denied_networks.clone());
+        let (name, api_port) = (network.name().to_owned(), options.api_port);
+        let policy = (options.denied_networks.clone(), options.access.clone());
         let servers: Vec<Ipv4Addr> = dns.iter().filter_map(|server| server.parse().ok()).collect();
         let started =
-            spawn_blocking(move || BridgeFirewall::start(&name, (&interface, gateway), api_port, denied, servers));
+            spawn_blocking(move || BridgeFirewall::start(&name, (&interface, gateway), api_port, policy, servers));
         match started.await.unwrap_or_else(|error| Err(error.into())).map(Arc::new) {
             Ok(rules) => {
                 let upkeep = tokio::spawn(Arc::clone(&rules).maintain());
-                Self::Enforced { rules, _upkeep: AbortOnDropHandle::new(upkeep) }
+                Ok(Self::Enforced { rules, _upkeep: AbortOnDropHandle::new(upkeep) })
             }
             Err(error) if rustix::process::geteuid().is_root() => {
                 missing(&error.to_string(), "install iptables and give the node CAP_NET_ADMIN")

@@ -10,7 +10,7 @@ use std::{
 
 use bollard::models::{Ipam, IpamConfig, NetworkCreateRequest, NetworkInspect};
 use parking_lot::Mutex;
-use whisp_sandbox::BridgeFirewall;
+use whisp_sandbox::{BridgeFirewall, ETHERNET_MTU, uplink_mtu};
 
 use super::{
     OWNER, Ownership, StartError,
@@ -25,6 +25,8 @@ const ENABLE_ICC: &str = "com.docker.network.bridge.enable_icc";
 /// Bridge option that names the host's interface.
 const BRIDGE_NAME: &str = "com.docker.network.bridge.name";
 
+const MTU: &str = "com.docker.network.driver.mtu";
+
 #[derive(Debug)]
 pub(super) struct Network {
     engine: Engine,
@@ -34,6 +36,8 @@ pub(super) struct Network {
     /// Address range at startup, reused if the network has to be recreated.
     subnet: Mutex<Option<IpamConfig>>,
     icc_enabled: bool,
+    /// For a node-managed network.
+    mtu: u32,
     bridge: Option<Bridge>,
 }
 
@@ -46,7 +50,12 @@ pub(super) struct Bridge {
 
 impl Network {
     /// Uses the `configured` network, or creates one with the labels of `ownership`.
-    pub async fn start(engine: Engine, configured: Option<String>, ownership: Ownership) -> Result<Self, StartError> {
+    pub async fn start(
+        engine: Engine,
+        configured: Option<String>,
+        ownership: Ownership,
+        mtu: Option<u32>,
+    ) -> Result<Self, StartError> {
         let [usual, alternative] = ownership.network_names();
         let own = configured.is_none().then_some(ownership);
         let name = configured.unwrap_or(usual);
@@ -56,7 +65,13 @@ impl Network {
                 reason: "each container needs its own IP address; use a bridge network".to_owned(),
             });
         }
-        let mut network = Self { engine, name, own, subnet: Mutex::default(), icc_enabled: false, bridge: None };
+        if own.is_none() && mtu.is_some() {
+            let reason =
+                format!("containers.mtu applies only to the node's own network; create yours with `--opt {MTU}=...`");
+            return Err(StartError::Network { name, reason });
+        }
+        let mtu = mtu.unwrap_or_else(uplink_mtu);
+        let mut network = Self { engine, name, own, subnet: Mutex::default(), icc_enabled: false, mtu, bridge: None };
         let mut found = network.inspect().await;
         if let (Some(own), Ok(existing)) = (&network.own, &found)
             && own.is_foreign(existing.labels.as_ref())
@@ -79,12 +94,19 @@ impl Network {
         }
         let icc_enabled =
             found.options.as_ref().and_then(|options| options.get(ENABLE_ICC)).is_none_or(|on| on != "false");
+        let found_mtu = found.options.as_ref().and_then(|options| options.get(MTU)?.parse().ok());
         let subnet = found.ipam.and_then(|ipam| ipam.config?.into_iter().find(|subnet| address(subnet).is_some()));
         let bridge = match subnet.as_ref().and_then(address) {
             Some(IpAddr::V4(gateway)) => network.find_bridge(gateway).await?,
             _ => None,
         };
-        Ok(Self { subnet: Mutex::new(subnet), icc_enabled, bridge, ..network })
+        let network = Self { subnet: Mutex::new(subnet), icc_enabled, bridge, ..network };
+        if network.is_own() && found_mtu.unwrap_or(ETHERNET_MTU) != mtu {
+            // A previous run has left it, and Docker cannot change a network.
+            network.remove().await?;
+            network.create().await?;
+        }
+        Ok(network)
     }
 
     /// Looks for the interface that has the address `gateway`. The operator's network need not have one, because the
@@ -174,7 +196,11 @@ impl Network {
         let subnet = self.subnet.lock().clone();
         // Firewall rules, the operator's too, match the interface, so its name must be the same each time.
         let interface = self.bridge.as_ref().map_or(&self.name, |bridge| &bridge.interface).clone();
-        let options = HashMap::from([(ENABLE_ICC.to_owned(), "false".to_owned()), (BRIDGE_NAME.to_owned(), interface)]);
+        let options = HashMap::from([
+            (ENABLE_ICC.to_owned(), "false".to_owned()),
+            (BRIDGE_NAME.to_owned(), interface),
+            (MTU.to_owned(), self.mtu.to_string()),
+        ]);
         let request = NetworkCreateRequest {
             name: self.name.clone(),
             driver: Some("bridge".to_owned()),

@@ -30,7 +30,7 @@ use super::{
     ProcessBackend,
     cache::Layer,
     code::{CodeCache, CodeError, Launcher},
-    container::{destroy, killed_for_memory},
+    container::killed_for_memory,
     images::MountedImage,
     platform, sandbox_spec, text,
 };
@@ -272,7 +272,7 @@ impl AppProcess for SandboxedApp {
     async fn remove(&self) {
         let sandbox = self.sandbox.write().await.take();
         if let Some(sandbox) = sandbox {
-            destroy(&self.name, sandbox, self.is_paused.load(Ordering::SeqCst)).await;
+            sandbox.destroy().await;
         }
         self.code.lock().layers.clear();
     }

@@ -3,7 +3,7 @@
 use std::{convert::Infallible, io, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use protocol::messages;
+use protocol::{ActivationStatus, messages};
 use tokio::time::Instant;
 use whisp_sandbox::Sandbox;
 
@@ -16,11 +16,9 @@ use super::{
 };
 use crate::{
     backend::{BinaryCode, CollectedLogs, Connection, Container, CreateError, LogRequest, Loss, PreparedCode},
-    logs::{ConcurrentLogs, LogWatcher, Stream},
+    logs::{self, ConcurrentLogs, LogWatcher, Stream},
     runtime::{Endpoint, archive::Format},
 };
-
-const LOG_TARGET: &str = "node::containers::backend::process::container";
 
 /// Timeout and interval for polling the exit reason. The kernel counts an OOM kill before delivering it, so a short
 /// wait suffices. OpenWhisk waits two seconds because Docker reports late.
@@ -37,7 +35,6 @@ pub(super) struct ProcessContainer {
     code_cache: Option<Arc<CodeCache>>,
     /// The mounted layers, held to protect them from eviction.
     layers: Vec<Arc<Layer>>,
-    paused: bool,
     /// Whether the launcher may load `inspect.js`.
     pub may_inspect: bool,
 }
@@ -52,7 +49,7 @@ impl ProcessContainer {
         code_cache: Option<Arc<CodeCache>>,
     ) -> Self {
         let layers = Vec::new();
-        Self { name, sandbox, launcher_socket, output, launcher, code_cache, layers, paused: false, may_inspect: false }
+        Self { name, sandbox, launcher_socket, output, launcher, code_cache, layers, may_inspect: false }
     }
 
     fn log(&mut self, text: &str) {
@@ -91,12 +88,13 @@ pub(super) async fn killed_for_memory(sandbox: &Sandbox) -> bool {
     }
 }
 
-pub(super) async fn destroy(name: &str, sandbox: Sandbox, paused: bool) {
-    // A frozen process handles the kill signal only after it is thawed.
-    if paused && let Err(error) = sandbox.thaw().await {
-        tracing::warn!(target: LOG_TARGET, container = name, %error, "failed to unpause container before removal");
+/// Reports a memory kill that the activation has survived, as it can on cgroup v1, which kills only one process. That ends
+/// the container, so that no later activation is blamed.
+pub(super) fn note_memory_kill(sandbox: &Sandbox, request: LogRequest, logs: &mut CollectedLogs) {
+    if !request.developer_error && sandbox.killed_for_memory() {
+        logs.lines.push(logs::node_line("The action exhausted its memory, and one of its processes was killed."));
+        logs.unreliable = true;
     }
-    sandbox.destroy().await;
 }
 
 #[async_trait]
@@ -156,6 +154,7 @@ impl Container for ProcessContainer {
 
     async fn collect_logs(&mut self, request: LogRequest) -> CollectedLogs {
         let mut logs = self.output.collect_flushed(request);
+        note_memory_kill(&self.sandbox, request, &mut logs);
         // The pool prefers the container that ran last, so this one would take activations away from the debugger.
         logs.unreliable |= self.may_inspect && logs.lines.iter().any(|line| line.ends_with(NO_DEBUGGER));
         logs
@@ -179,20 +178,21 @@ impl Container for ProcessContainer {
         Loss::CommandExited
     }
 
+    async fn had_memory_kill(&mut self, _: ActivationStatus) -> bool {
+        self.sandbox.killed_for_memory()
+    }
+
     async fn pause(&mut self) -> io::Result<()> {
-        self.paused = true;
         self.sandbox.freeze().await
     }
 
     async fn resume(&mut self) -> io::Result<()> {
-        self.sandbox.thaw().await?;
-        self.paused = false;
-        Ok(())
+        self.sandbox.thaw().await
     }
 
     async fn destroy(self: Box<Self>) {
-        let Self { name, sandbox, paused, layers, .. } = *self;
-        destroy(&name, sandbox, paused).await;
+        let Self { sandbox, layers, .. } = *self;
+        sandbox.destroy().await;
         drop(layers);
     }
 }

@@ -12,7 +12,7 @@ use std::{
 };
 
 use async_trait::async_trait;
-use protocol::ByteSize;
+use protocol::{ActivationStatus, ByteSize};
 use tokio::{
     net::TcpSocket,
     time::{self, Instant},
@@ -27,7 +27,7 @@ use crate::{
         CollectedLogs, Connection, Container, ContainerSpec, CreateError, LogRequest, Loss,
         docker::images::Image,
         process::{
-            container::{destroy, killed_for_memory},
+            container::{killed_for_memory, note_memory_kill},
             output::Output,
             platform, sandbox_spec,
         },
@@ -96,7 +96,6 @@ impl Starter {
             sentinelled: image.sentinelled,
             is_user_image: image.is_user_image,
             was_reached: false,
-            paused: false,
         })
     }
 
@@ -144,7 +143,6 @@ pub(super) struct ImageContainer {
     is_user_image: bool,
     /// The runtime has accepted a connection, so it is no longer starting.
     was_reached: bool,
-    paused: bool,
 }
 
 /// Connects to the runtime, retrying until `deadline` while it refuses. `None` if the container has exited.
@@ -201,27 +199,30 @@ impl Container for ImageContainer {
 
     async fn collect_logs(&mut self, request: LogRequest) -> CollectedLogs {
         let wait_for_sentinels = request.wait_for_sentinels && self.sentinelled;
-        self.output.collect(LogRequest { wait_for_sentinels, ..request }).await
+        let mut logs = self.output.collect(LogRequest { wait_for_sentinels, ..request }).await;
+        note_memory_kill(&self.sandbox, request, &mut logs);
+        logs
     }
 
     async fn why_lost(&mut self, _: Endpoint) -> Loss {
         if killed_for_memory(&self.sandbox).await { Loss::OutOfMemory } else { Loss::Unexplained }
     }
 
+    async fn had_memory_kill(&mut self, _: ActivationStatus) -> bool {
+        self.sandbox.killed_for_memory()
+    }
+
     async fn pause(&mut self) -> io::Result<()> {
-        self.paused = true;
         self.sandbox.freeze().await
     }
 
     async fn resume(&mut self) -> io::Result<()> {
-        self.sandbox.thaw().await?;
-        self.paused = false;
-        Ok(())
+        self.sandbox.thaw().await
     }
 
     async fn destroy(self: Box<Self>) {
-        let Self { name, sandbox, paused, image, .. } = *self;
-        destroy(&name, sandbox, paused).await;
+        let Self { sandbox, image, .. } = *self;
+        sandbox.destroy().await;
         drop(image);
     }
 }

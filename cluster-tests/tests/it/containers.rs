@@ -1,0 +1,149 @@
+//! What a node provides to its process containers, and what it leaves of them.
+
+use std::{
+    io::{BufRead, BufReader, Write},
+    net::TcpListener,
+    time::Duration,
+};
+
+use cluster_tests::{
+    client::{self, ActionOptions},
+    machine,
+    node::{Options, TestNode, program},
+    proc, wait,
+};
+use serde_json::{Value, json};
+
+fn is_root() -> bool {
+    let is_root = rustix::process::geteuid().is_root();
+    if !is_root {
+        whisp_testkit::skip("disks, cgroups and firewall rules require root");
+    }
+    is_root
+}
+
+fn start(config: &str) -> TestNode {
+    TestNode::start(program(), Options { config: config.to_owned(), ..Options::default() })
+}
+
+fn put_python(node: &TestNode, name: &str, code: &str) {
+    let options = ActionOptions { memory_mb: Some(256), timeout_ms: Some(300_000), ..ActionOptions::default() };
+    node.api().put_action(name, "python:default", code, options);
+}
+
+fn result(node: &TestNode, name: &str, arguments: &Value) -> Value {
+    node.api().invoke(name, arguments).json()["response"]["result"].clone()
+}
+
+#[test]
+fn a_large_file_fits_beside_the_memory_and_a_killed_node_leaves_nothing() {
+    const CODE: &str = "
+def main(args):
+    held = b'x' * (150 << 20)
+    with open('/tmp/large', 'wb') as file:
+        file.write(held)
+    with open('/tmp/large', 'rb') as file:
+        return {'length': sum(map(len, iter(lambda: file.read(1 << 20), b'')))}
+";
+    if !is_root() {
+        return;
+    }
+    machine::own(|| {
+        // The temporary directory may be in memory.
+        let config = "[containers]\npause_grace = '1ms'".to_owned();
+        let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("Cargo creates it");
+        let disk = Some(directory.path().to_owned());
+        let mut node = TestNode::start(program(), Options { config, disk, ..Options::default() });
+        put_python(&node, "large", CODE);
+        assert_eq!(result(&node, "large", &json!({})), json!({ "length": 150 << 20 }));
+
+        let label = proc::cgroup_label(node.pid()).expect("root has cgroups");
+        wait::until(Duration::from_secs(60), "the container to be paused", || {
+            let has = |file: String, text| std::fs::read_to_string(file).is_ok_and(|content| content.contains(text));
+            proc::cgroups(&label).iter().any(|group| has(format!("{group}/cgroup.events"), "frozen 1"))
+                || proc::descendants(node.pid()).iter().any(|it| has(format!("/proc/{}/status", it.pid), "(stopped)"))
+        });
+        node.kill();
+        wait::until(Duration::from_secs(60), "the node's processes to end", || node.orphans().is_empty());
+        assert!(proc::cgroups(&label).is_empty());
+        assert_eq!(
+            machine::run("sh", &["-c", "iptables-save | grep -c ^-A; ip -o link | grep -c wsk; true"]),
+            "0\n0\n"
+        );
+    });
+}
+
+#[test]
+fn the_memory_kill_of_a_child_process_is_reported() {
+    const HOG: &str = "
+import subprocess, sys
+def hog(check):
+    subprocess.run([sys.executable, '-c', 'bytes([1]) * (400 << 20)'], check=check)
+";
+    const EXHAUSTED: &str = "The action exhausted its memory and was aborted.";
+    if !is_root() {
+        return;
+    }
+    let node = start("");
+    put_python(&node, "init", &format!("{HOG}hog(True)\ndef main(args): return {{}}"));
+    assert_eq!(result(&node, "init", &json!({})), json!({ "error": EXHAUSTED }));
+    put_python(
+        &node,
+        "run",
+        &format!("{HOG}def main(args): return args if 'error' in args else hog(args['check']) or {{}}"),
+    );
+    assert_eq!(result(&node, "run", &json!({ "check": true })), json!({ "error": EXHAUSTED }));
+
+    // On cgroup v1 the action survives, so only its log can tell.
+    let record = node.api().invoke_to_record("run", &json!({ "check": false }));
+    let is_logged = client::logs(&record).iter().any(|line| line.contains("one of its processes was killed"));
+    assert!(is_logged || record["response"]["result"]["error"] == EXHAUSTED, "{record}");
+    assert_eq!(result(&node, "run", &json!({ "error": "its own" })), json!({ "error": "its own" }));
+}
+
+#[test]
+fn actions_reach_an_allowed_database_on_the_host_and_are_refused_elsewhere() {
+    const CODE: &str = "
+import socket
+def main(args):
+    try:
+        with socket.create_connection((args['host'], args['port']), timeout=60) as connection:
+            connection.sendall(b'ping\\n')
+            return {'reply': connection.makefile().readline()}
+    except OSError as error:
+        return {'reply': type(error).__name__}
+";
+    if !is_root() {
+        return;
+    }
+    machine::own(|| {
+        let _outside = machine::outside();
+        let here = machine::HERE.to_string();
+        for address in ["127.0.0.1:5432", "0.0.0.0:6379", "127.0.0.1:5433"] {
+            let listener = TcpListener::bind(address).expect("the network is the test's own");
+            std::thread::spawn(move || {
+                for mut client in listener.incoming().flatten() {
+                    let request = BufReader::new(&client).lines().next().expect("a line").expect("text");
+                    write!(client, "{request} {address}").expect("the client waits");
+                }
+            });
+        }
+        let node = start(&format!(
+            "[metrics]\naddr = '0.0.0.0:9464'\n[containers]\nallowed_networks = ['127.0.0.1:5432', '{here}']"
+        ));
+        put_python(&node, "connect", CODE);
+        for (host, port, reply) in [
+            ("127.0.0.1", 5432, "ping 127.0.0.1:5432"),
+            (&here, 6379, "ping 0.0.0.0:6379"),
+            ("127.0.0.1", 5433, "ConnectionRefusedError"),
+            (&here, 9464, "ConnectionRefusedError"),
+            (&machine::METADATA.to_string(), 6379, "ConnectionRefusedError"),
+        ] {
+            assert_eq!(
+                result(&node, "connect", &json!({ "host": host, "port": port }))["reply"],
+                reply,
+                "{host}:{port}"
+            );
+        }
+    });
+}

@@ -1,0 +1,73 @@
+//! Relays TCP connections from a sandbox's 127.0.0.1 to the same port of the host's, where databases listen by default.
+//!
+//! As for DNS, init binds the sockets and passes them to the node.
+
+use std::{io, net::Ipv4Addr, os::fd::OwnedFd, sync::Arc, time::Duration};
+
+use rustix::process::{Resource, getrlimit};
+use tokio::{
+    net::{TcpListener, TcpStream},
+    runtime::Handle,
+    sync::Semaphore,
+    task::JoinSet,
+};
+
+/// Open connections, each of which takes two of the node's descriptors. Further ones wait in the listener's backlog.
+const MAX_PER_SANDBOX_AND_PORT: usize = 64;
+const MAX_PER_NODE: u64 = 2048;
+
+/// Pause after a failed `accept`, which usually means that the node is out of file descriptors.
+const ERROR_PAUSE: Duration = Duration::from_millis(100);
+
+#[derive(Debug)]
+pub(crate) struct LoopbackRelay {
+    pub ports: Vec<u16>,
+    permits: Arc<Semaphore>,
+    runtime: Handle,
+}
+
+impl LoopbackRelay {
+    /// Relays run on the current runtime.
+    pub(crate) fn new(ports: Vec<u16>) -> Self {
+        // At most an eighth of the descriptors, because the store cannot do without its share.
+        let limit = (getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 16).min(MAX_PER_NODE);
+        Self { ports, permits: Arc::new(Semaphore::new(limit as usize)), runtime: Handle::current() }
+    }
+
+    /// Serves one sandbox's `listeners`, one per port, until the result is dropped.
+    pub(crate) fn serve(&self, listeners: Vec<OwnedFd>) -> io::Result<JoinSet<()>> {
+        let _runtime = self.runtime.enter();
+        let mut tasks = JoinSet::new();
+        for (listener, port) in listeners.into_iter().map(std::net::TcpListener::from).zip(&self.ports) {
+            listener.set_nonblocking(true)?;
+            tasks.spawn(accept(TcpListener::from_std(listener)?, *port, Arc::clone(&self.permits)));
+        }
+        Ok(tasks)
+    }
+}
+
+async fn accept(listener: TcpListener, port: u16, permits: Arc<Semaphore>) {
+    let mut connections = JoinSet::new();
+    loop {
+        if connections.len() == MAX_PER_SANDBOX_AND_PORT {
+            connections.join_next().await;
+        }
+        let Ok((client, _)) = listener.accept().await else {
+            tokio::time::sleep(ERROR_PAUSE).await;
+            continue;
+        };
+        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
+        connections.spawn(async move {
+            // The action sees a failure as a closed connection.
+            let _ = relay(client, port).await;
+            drop(permit);
+        });
+    }
+}
+
+async fn relay(mut client: TcpStream, port: u16) -> io::Result<()> {
+    let mut server = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?;
+    client.set_nodelay(true)?;
+    server.set_nodelay(true)?;
+    tokio::io::copy_bidirectional(&mut client, &mut server).await.map(drop)
+}
