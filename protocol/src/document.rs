@@ -54,6 +54,9 @@ impl Table {
     /// Who changed what. Keys begin with `{namespace}/`, or with `/` for the operators' changes.
     #[doc(hidden)]
     pub const AUDIT: Self = Self(22);
+    /// The progress of scheduled backups.
+    #[doc(hidden)]
+    pub const BACKUPS: Self = Self(23);
 
     pub(crate) const fn required_level(self) -> FeatureLevel {
         match self {
@@ -63,7 +66,8 @@ impl Table {
             | Self::ROLE_KEYS
             | Self::KEY_USES
             | Self::QUOTAS
-            | Self::AUDIT => FeatureLevel::APPLICATIONS,
+            | Self::AUDIT
+            | Self::BACKUPS => FeatureLevel::APPLICATIONS,
             _ => FeatureLevel::PROGRAMMING_MODEL,
         }
     }

@@ -6,7 +6,8 @@
 //! - `log_store.rs`, `flusher.rs`: entries and votes, with one fsync for all waiting groups.
 //! - `state_machine.rs`, [`apply`]: apply entries atomically. The rules are pure functions.
 //! - `snapshot.rs`: streams and installs snapshots in bounded memory. `checksum.rs`: compares replicas.
-//! - [`backup`], `restore.rs`: write all groups to one file, and restore them into a new cluster.
+//! - [`backup`], `restore.rs`: write all groups to one file, and restore them into a new cluster. `offline.rs` reads
+//!   a stopped node.
 //! - `query/`: reads for the node. [`Observer`]: change notifications for its caches.
 //! - `identity.rs`, `outbox.rs`, `timer_record.rs`: node-local state, which is not replicated.
 //! - `key_spaces/`, `keys.rs`, [`format`]: the disk format.
@@ -47,6 +48,7 @@ mod keys;
 mod log_bound;
 mod log_store;
 pub mod mistakes;
+mod offline;
 mod options;
 mod outbox;
 mod query;
@@ -69,6 +71,8 @@ pub use flusher::FlushStats;
 pub use identity::{Identity, Member, Tokens};
 pub use log_bound::keep_log_short;
 pub use log_store::{EntryTooLarge, LogStore, READ_BYTES, check_size};
+#[doc(hidden)]
+pub use offline::StoreCopy;
 pub use options::{Faults, InstallStage, Options};
 pub use query::{ActivationQuery, MetaReader, NewestSession, ShardReader, Stored, Unfinished};
 pub use restore::Restoring;

@@ -113,7 +113,7 @@ impl LogStore {
 
     /// Reads the entries of `start..end`, up to `limit` bytes but at least one if there is any. A gap between entries
     /// is an error; entries missing at either end are not.
-    fn read_blocking(&self, start: u64, end: u64, limit: usize) -> Result<Vec<Entry>, StoreError> {
+    pub(crate) fn read_blocking(&self, start: u64, end: u64, limit: usize) -> Result<Vec<Entry>, StoreError> {
         let mut entries: Vec<Entry> = Vec::new();
         if start >= end {
             return Ok(entries);

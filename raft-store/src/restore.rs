@@ -138,8 +138,8 @@ impl Restoring {
 }
 
 impl StateMachine {
-    /// Changes the state directly, which is valid only while the group has no log. The change is durable on return.
-    fn rewrite(
+    /// Changes the state directly, which is valid only outside a running group. The change is durable on return.
+    pub(crate) fn rewrite(
         &self,
         change: impl FnOnce(&mut Overlay<View<Live<'_>>>) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {

@@ -63,7 +63,7 @@ impl StateMachine {
     }
 
     /// Applies `entries` as one batch. Blocks.
-    fn apply_batch(&self, entries: &[Entry]) -> Result<Vec<Reply>, StoreError> {
+    pub(crate) fn apply_batch(&self, entries: &[Entry]) -> Result<Vec<Reply>, StoreError> {
         let Some(last) = entries.last() else { return Ok(Vec::new()) };
         // The read lock is held to the end, so that the generation cannot change. Installing a snapshot takes the write
         // lock, but never runs concurrently with apply.

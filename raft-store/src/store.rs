@@ -44,6 +44,7 @@ use crate::{
     wal,
 };
 
+pub(crate) const LOCK_FILE: &str = "whisp.lock";
 /// Timeout for locking the data directory. An exiting process, or a child that it has forked and that has not called
 /// `exec` yet, holds the lock briefly.
 const LOCK_PATIENCE: Duration = Duration::from_secs(1);
@@ -404,15 +405,24 @@ impl Group {
 
 /// Locks the directory for this process. RocksDB takes its own lock too late, after the WAL has been checked.
 fn lock(dir: &Path) -> Result<File, OpenError> {
+    let file = File::options().create(true).truncate(false).write(true).open(dir.join(LOCK_FILE));
+    acquire(file.map_err(|source| OpenError::Io { dir: dir.to_owned(), source })?, File::try_lock, dir)
+}
+
+/// Locks `file`, the [`LOCK_FILE`] of `dir`.
+pub(crate) fn acquire(
+    file: File,
+    try_lock: fn(&File) -> Result<(), TryLockError>,
+    dir: &Path,
+) -> Result<File, OpenError> {
     let io = |source| OpenError::Io { dir: dir.to_owned(), source };
-    let file = File::options().create(true).truncate(false).write(true).open(dir.join("whisp.lock")).map_err(io)?;
     let deadline = Instant::now() + LOCK_PATIENCE;
     loop {
-        match file.try_lock() {
+        match try_lock(&file) {
             Ok(()) => return Ok(file),
             Err(TryLockError::WouldBlock) if Instant::now() < deadline => thread::sleep(Duration::from_millis(10)),
             Err(TryLockError::WouldBlock) => {
-                return Err(OpenError::InUse { dir: dir.to_owned(), detail: "whisp.lock is held".to_owned() });
+                return Err(OpenError::InUse { dir: dir.to_owned(), detail: format!("{LOCK_FILE} is held") });
             }
             Err(TryLockError::Error(source)) => return Err(io(source)),
         }

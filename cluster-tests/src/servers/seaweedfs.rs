@@ -103,6 +103,29 @@ impl SeaweedFs {
     pub fn delete(&self, key: &str) {
         send(self.address, "DELETE", key, "").expect("the object is deleted");
     }
+
+    /// Begins a multipart upload, and abandons it.
+    #[track_caller]
+    pub fn begin_upload(&self, key: &str) {
+        request(self.address, "POST", key, "?uploads=", "").expect("the upload begins");
+    }
+
+    #[track_caller]
+    pub fn keys(&self) -> Vec<String> {
+        self.listed("")
+    }
+
+    #[track_caller]
+    pub fn unfinished_uploads(&self) -> Vec<String> {
+        self.listed("?uploads=")
+    }
+
+    #[track_caller]
+    fn listed(&self, query: &str) -> Vec<String> {
+        let listing = request(self.address, "GET", "", query, "").expect("the bucket is listed");
+        let listing = String::from_utf8_lossy(&listing);
+        listing.split("<Key>").filter_map(|rest| Some(rest.split_once("</Key>")?.0.to_owned())).collect()
+    }
 }
 
 impl Drop for SeaweedFs {
@@ -115,6 +138,10 @@ impl Drop for SeaweedFs {
 }
 
 fn send(address: SocketAddr, method: &str, key: &str, body: &str) -> Result<Vec<u8>, String> {
+    request(address, method, key, "", body)
+}
+
+fn request(address: SocketAddr, method: &str, key: &str, query: &str, body: &str) -> Result<Vec<u8>, String> {
     let encode = |byte: u8| match byte.is_ascii_alphanumeric() || b"/-_.~".contains(&byte) {
         true => char::from(byte).to_string(),
         false => format!("%{byte:02X}"),
@@ -126,7 +153,7 @@ fn send(address: SocketAddr, method: &str, key: &str, body: &str) -> Result<Vec<
     if !body.is_empty() {
         command.args(["--data-raw", body]);
     }
-    command.arg(format!("http://{address}/{BUCKET}/{}", key.bytes().map(encode).collect::<String>()));
+    command.arg(format!("http://{address}/{BUCKET}/{}{query}", key.bytes().map(encode).collect::<String>()));
     let output = command.output().map_err(|error| error.to_string())?;
     if output.status.success() {
         return Ok(output.stdout);

@@ -1,5 +1,8 @@
 //! A cluster is backed up under writes, and another one goes on from there.
 
+mod offline;
+mod scheduled;
+
 use std::{
     collections::HashMap,
     fs,
@@ -47,6 +50,25 @@ fn refused(arguments: &[&str], data_dir: &Path) -> String {
     text
 }
 
+/// Runs `whisp ARGUMENTS`, which must succeed, and returns its output.
+#[track_caller]
+fn whisp(arguments: &[&str]) -> String {
+    let output = Command::new(program()).args(arguments).output().expect("the program can be run");
+    assert!(output.status.success(), "{arguments:?}: {output:?}");
+    String::from_utf8_lossy(&output.stdout).trim().to_owned()
+}
+
+fn text(path: &Path) -> &str {
+    path.to_str().expect("UTF-8")
+}
+
+/// Stores an action whose code is a blob of about `kilobytes`, and returns the code.
+fn put_large(api: &Api, name: &str, kilobytes: usize) -> String {
+    let code = format!("function main(p) {{ return p }} // {name} {}", "x".repeat(kilobytes << 10));
+    api.put_action(name, "nodejs:20", &code, ActionOptions::default());
+    code
+}
+
 /// Fills all nodes with work that does not end before `gate` is there, and returns its ids.
 fn fill_with_work(nodes: &[TestNode], gate: &Path) -> Vec<String> {
     let slow = json!({ "simulate": { "until": gate } });
@@ -69,8 +91,7 @@ fn a_new_cluster_goes_on_where_a_backup_was_taken() {
     let mut old = Cluster::start(program.clone(), 3);
     let (api, key) = (old.nodes[0].api(), old.nodes[0].key().to_owned());
     put(&api, "work", 1);
-    let code = format!("function main(p) {{ return p }} // {}", "x".repeat(1500 << 10));
-    api.put_action("large", "nodejs:20", &code, ActionOptions::default());
+    let code = put_large(&api, "large", 1500);
     api.put("/packages/tools", &json!({ "parameters": [{ "key": "a", "value": 1 }] })).expect(200);
     api.put("/packages/bound", &json!({ "binding": { "namespace": "tester", "name": "tools" } })).expect(200);
     put(&api, "tools/inside", 1);

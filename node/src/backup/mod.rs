@@ -1,10 +1,26 @@
 //! Backs up a cluster to one file and restores it as a new cluster. See [`raft_store::backup`] for the file format and
 //! decision 0015 for the design.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | `take`, `offline` | reading a running cluster, or a stopped node |
+//! | `code` | the code blobs that both need |
+//! | `schedule` | periodic backups to a directory or a bucket |
+//! | `encryption` | keys, and reading and writing age files |
+//! | `restore` | verifying a file, and building a data directory from it |
 
+mod code;
+pub(crate) mod encryption;
+pub(crate) mod offline;
 mod restore;
+pub(crate) mod schedule;
 mod take;
 
 pub use self::{
     restore::{RestoreError, UNFINISHED, restore},
     take::Source,
+};
+pub(crate) use self::{
+    restore::{restore_with, verify},
+    schedule::problem,
 };

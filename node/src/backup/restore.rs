@@ -1,21 +1,25 @@
-//! Offline restore: builds the data directory of a new cluster's first node from a backup.
+//! Verifies a backup, and builds the data directory of a new cluster's first node from it.
 
 use std::{
+    collections::BTreeSet,
     fs::{self, File, TryLockError},
-    io,
+    io::{self, BufReader, Read},
     path::{Path, PathBuf},
     time::Duration,
 };
 
+use protocol::level::FeatureLevel;
 use raft_store::{
-    OpenError, Options, Restoring, StillOpen, Store, StoreError,
-    backup::{BackupError, Part, Reader},
+    GroupId, OpenError, Options, Restoring, StillOpen, Store, StoreError,
+    backup::{About, BackupError, Part, Reader},
 };
 use whisp_cluster::{
     blobs::files::{BlobError, Blobs},
     membership::bootstrap,
 };
 use whisp_entities::auth::{DataKey, DataKeyError};
+
+use super::encryption::Identities;
 
 /// Name of the store directory until the restore completes. Other files of a partial restore are harmless.
 pub const UNFINISHED: &str = "store.part";
@@ -56,17 +60,19 @@ fn failed(path: &Path) -> impl Fn(io::Error) -> RestoreError {
 /// # Errors
 /// [`RestoreError`].
 pub fn restore(file: &Path, data_dir: &Path, tell: &mut dyn FnMut(&str, u64)) -> Result<(), RestoreError> {
-    check_empty(data_dir)?;
-    let unreadable = |source| RestoreError::Backup { file: file.to_owned(), source };
-    let open = || {
-        let opened = File::open(file).map_err(BackupError::Io);
-        opened.and_then(Reader::open).map_err(unreadable)
-    };
-    let (about, mut reader) = open()?;
-    while reader.next_part().map_err(unreadable)?.is_some() {
-        tell("checked", reader.bytes());
-    }
+    restore_with(file, &Identities::default(), data_dir, tell)
+}
 
+/// Like [`restore`], for a backup that may be encrypted.
+pub fn restore_with(
+    file: &Path,
+    keys: &Identities,
+    data_dir: &Path,
+    tell: &mut dyn FnMut(&str, u64),
+) -> Result<(), RestoreError> {
+    check_empty(data_dir)?;
+    verify(file, keys, tell)?;
+    let (about, mut reader) = open(file, keys)?;
     let (unfinished, _lock) = claim(data_dir)?;
     let store = Store::open(&unfinished, Options::default())?;
     store.raise_data_version(reader.level())?;
@@ -74,8 +80,7 @@ pub fn restore(file: &Path, data_dir: &Path, tell: &mut dyn FnMut(&str, u64)) ->
     let blobs = Blobs::open(data_dir.join("blobs"))?;
     let founder = bootstrap::founder(uuid::Uuid::new_v4().to_string());
     let mut restoring = Restoring::new(store.clone(), founder.clone(), about.taken_ms);
-    let (_, mut reader) = open()?;
-    while let Some(part) = reader.next_part().map_err(unreadable)? {
+    while let Some(part) = reader.next_part().map_err(unreadable(file))? {
         match part {
             Part::State { group, index, chunk } => restoring.write(group, index, &chunk)?,
             Part::Code(part) => {
@@ -95,6 +100,43 @@ pub fn restore(file: &Path, data_dir: &Path, tell: &mut dyn FnMut(&str, u64)) ->
     // The rename commits the restore.
     fs::rename(&unfinished, data_dir.join("store")).map_err(failed(&unfinished))?;
     File::open(data_dir).and_then(|dir| dir.sync_all()).map_err(failed(data_dir))
+}
+
+/// What a complete backup holds.
+pub struct Contents {
+    pub taken_ms: u64,
+    pub level: FeatureLevel,
+    pub shards: BTreeSet<u16>,
+    pub code_blobs: u64,
+}
+
+/// Reads all of `file` and checks its checksums. Blocking.
+pub fn verify(file: &Path, keys: &Identities, tell: &mut dyn FnMut(&str, u64)) -> Result<Contents, RestoreError> {
+    let (about, mut reader) = open(file, keys)?;
+    let mut contents =
+        Contents { taken_ms: about.taken_ms, level: reader.level(), shards: BTreeSet::new(), code_blobs: 0 };
+    while let Some(part) = reader.next_part().map_err(unreadable(file))? {
+        match part {
+            Part::State { group, .. } => {
+                if let Some(GroupId::Shard(shard)) = GroupId::of_number(group) {
+                    contents.shards.insert(shard.0);
+                }
+            }
+            Part::Code(part) => contents.code_blobs += u64::from(part.sha256.is_some()),
+            Part::End | Part::BrokenOff(_) => {}
+        }
+        tell("checked", reader.bytes());
+    }
+    Ok(contents)
+}
+
+fn open(file: &Path, keys: &Identities) -> Result<(About, Reader<Box<dyn Read>>), RestoreError> {
+    let plaintext = File::open(file).and_then(|opened| keys.decrypt(BufReader::new(opened)));
+    plaintext.map_err(BackupError::Io).and_then(Reader::open).map_err(unreadable(file))
+}
+
+fn unreadable(file: &Path) -> impl Fn(BackupError) -> RestoreError {
+    move |source| RestoreError::Backup { file: file.to_owned(), source }
 }
 
 /// Rejects a non-empty directory, unless it holds an interrupted restore.

@@ -1,33 +1,25 @@
 //! Online backup: streams a point-in-time snapshot of each group in turn.
 
-use std::{
-    collections::HashMap,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use protocol::{
-    FullyQualifiedName, ShardId, codec,
-    document::Table,
-    entity::{Entity, SemVer, action::CodeRef},
-    level::FeatureLevel,
-    peer::blobs::{PART, StoreBlobPart},
-};
+use protocol::{FullyQualifiedName, ShardId, entity::SemVer, level::FeatureLevel};
 use raft_store::{
     GroupId,
     backup::{About, Part, Writer},
 };
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use whisp_base::{clock, task};
 use whisp_cluster::{
     blobs::{ShareError, SharedBlobs},
-    entities::{blob_of, code_file},
     raft::{
         Groups, PROPOSE_TIMEOUT, ProposeError,
         backup_snapshots::{CopyError, GroupCopy},
     },
 };
 use whisp_entities::{EntityError, auth::DataKey};
+
+use super::code::{self, Blob, References};
 
 /// Number of parts buffered for the client.
 const BUFFERED_PARTS: usize = 4;
@@ -44,9 +36,16 @@ pub struct Source {
     pub key: DataKey,
 }
 
+/// A backup in progress.
+pub(super) struct Stream {
+    pub bytes: mpsc::Receiver<Bytes>,
+    /// Whether it is complete, after the last bytes.
+    pub outcome: oneshot::Receiver<Result<(), TakeError>>,
+}
+
 /// Why a backup was aborted.
 #[derive(Debug, thiserror::Error)]
-enum TakeError {
+pub(super) enum TakeError {
     #[error("shard {0} does not answer (if it is permanently lost, skip it with `--without-shards`): {1}")]
     Shard(ShardId, ProposeError),
     #[error(transparent)]
@@ -74,25 +73,31 @@ impl Source {
     /// # Errors
     /// [`ProposeError`] if the cluster has no leader.
     pub async fn backup(&self, without: Vec<ShardId>) -> Result<mpsc::Receiver<Bytes>, ProposeError> {
-        let taken_ms = clock::unix_ms();
+        Ok(self.stream(without, clock::unix_ms()).await?.bytes)
+    }
+
+    /// Like [`Self::backup`], for a caller that does not decode the parts.
+    pub(super) async fn stream(&self, without: Vec<ShardId>, taken_ms: u64) -> Result<Stream, ProposeError> {
         // Read before the first snapshot and after the last: if both reads agree, all snapshots have this level.
         let level = self.level(PROPOSE_TIMEOUT).await?;
         let meta = self.groups.copy(GroupId::Meta).await?;
-        let (out, taken) = mpsc::channel(BUFFERED_PARTS);
+        let ((out, bytes), (report, outcome)) = (mpsc::channel(BUFFERED_PARTS), oneshot::channel());
         let (writer, first) = Writer::begin_at(level, &About { taken_ms, data_key: self.key.bytes() });
         let mut task = BackupTask { source: self.clone(), level, writer, out, began: Instant::now(), bytes: 0.0 };
         task::spawn(async move {
-            let last = match task.all(first, &meta, &without).await {
+            let outcome = task.all(first, &meta, &without).await;
+            let last = match &outcome {
                 Ok(()) => Part::End,
                 Err(error) => {
                     tracing::warn!(%error, "backup aborted");
                     Part::BrokenOff(error.to_string())
                 }
             };
-            // Fails only if the client has disconnected.
+            // Both fail only if nobody listens.
             let _ = task.part(&last).await;
+            let _ = report.send(outcome);
         });
-        Ok(taken)
+        Ok(Stream { bytes, outcome })
     }
 
     /// The cluster's current feature level.
@@ -118,29 +123,20 @@ struct BackupTask {
 impl BackupTask {
     async fn all(&mut self, first: Vec<u8>, meta: &GroupCopy, without: &[ShardId]) -> Result<(), TakeError> {
         self.send(first).await?;
-        // Each code blob, with one action that references it, and the version if that is an earlier one.
-        let mut files: HashMap<[u8; 32], (CodeRef, FullyQualifiedName, Option<SemVer>)> = HashMap::new();
+        let mut references = References::default();
         while let Some(chunk) = meta.next_chunk().await? {
-            for (name, entity) in raft_store::entities_in(&chunk).map_err(EntityError::from)? {
-                files.extend(code_file(&name, &entity)?.map(|code| (code.sha256, (code, name, None))));
-            }
-            for (key, value) in raft_store::documents_in(&chunk, Table::ARCHIVED_ACTIONS).map_err(EntityError::from)? {
-                let version: Entity =
-                    codec::decode(&value).map_err(|error| EntityError::Corrupted(format!("{key}: {error}")))?;
-                if let (Some(code), Entity::Action(action)) = (blob_of(&version), &version) {
-                    files.entry(code.sha256).or_insert_with(|| (code.clone(), action.fqn(), Some(action.version)));
-                }
-            }
+            references.add_chunk(&chunk)?;
             self.state(meta, chunk).await?;
         }
         // Copy blobs early: an unreferenced blob is kept for a day at most.
-        for (code, action, version) in files.values() {
-            let read = self.source.blobs.read_once(code).await;
-            let read = read.map_err(|cause| match *version {
-                None => TakeError::Code { action: action.clone(), cause },
-                Some(version) => TakeError::EarlierCode { action: action.clone(), version, cause },
-            });
-            self.code(code, read?).await?;
+        for Blob { code, mut actions } in references.into_blobs() {
+            let bytes = self.source.blobs.read_once(&code).await.map_err(|cause| match actions.swap_remove(0) {
+                (action, None) => TakeError::Code { action, cause },
+                (action, Some(version)) => TakeError::EarlierCode { action, version, cause },
+            })?;
+            for part in code::parts(code.sha256, &bytes) {
+                self.part(&part).await?;
+            }
         }
         // One shard at a time, because an open snapshot pins disk space on its node.
         for shard in self.source.groups.shards().filter(|shard| !without.contains(shard)) {
@@ -159,19 +155,6 @@ impl BackupTask {
     async fn state(&mut self, copy: &GroupCopy, chunk: Vec<u8>) -> Result<(), TakeError> {
         let (group, index) = copy.position();
         self.part(&Part::State { group, index, chunk }).await
-    }
-
-    async fn code(&mut self, code: &CodeRef, bytes: Bytes) -> Result<(), TakeError> {
-        let upload = *uuid::Uuid::new_v4().as_bytes();
-        let mut offset = 0;
-        for chunk in bytes.chunks(PART) {
-            let end = offset + chunk.len();
-            let sha256 = (end == bytes.len()).then_some(code.sha256);
-            let part = StoreBlobPart { upload, offset: offset as u64, chunk: chunk.to_vec(), sha256 };
-            self.part(&Part::Code(part)).await?;
-            offset = end;
-        }
-        Ok(())
     }
 
     async fn part(&mut self, part: &Part) -> Result<(), TakeError> {

@@ -1,13 +1,16 @@
 //! `whisp cluster`.
 
 mod backup;
+mod backup_key;
 mod finalize;
+mod offline_report;
 mod verify;
 
 use clap::Subcommand;
 
 use self::{
     backup::{Backup, Restore},
+    backup_key::BackupKey,
     finalize::Finalize,
     verify::Verify,
 };
@@ -15,14 +18,20 @@ use super::{CliError, audit::OfCluster};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Back up a running cluster to one file
+    /// Back up a cluster to one file, or verify such a file
     ///
     /// The backup contains users and their keys, limits, packages, actions with their code, triggers, rules,
-    /// activation records, and accepted activations that have not finished. Run this command on any node.
+    /// activation records, and accepted activations that have not finished. Run this command on any node. If the cluster
+    /// has lost its quorum for good, stop a surviving node and use --offline.
     ///
     /// THE FILE CONTAINS SECRETS: all keys, parameters and results. It is created readable only by its owner. It does
     /// not contain the [parameter_storage] keys, so back up the configuration file too.
     Backup(Backup),
+    /// Create a key pair for scheduled backups
+    ///
+    /// Writes the private key to a file and prints the public key, which goes into `recipients` under [backups]. Keep
+    /// the file away from the nodes: without it, the backups cannot be restored.
+    BackupKey(BackupKey),
     /// Create a new cluster from a backup
     ///
     /// Creates the data directory of the first node; run it as the user that will run the node. Then start the node
@@ -47,6 +56,7 @@ pub enum Command {
 pub fn run(command: Command) -> Result<(), CliError> {
     match command {
         Command::Backup(command) => command.run(),
+        Command::BackupKey(command) => command.run(),
         Command::Restore(command) => command.run(),
         Command::Verify(command) => command.run(),
         Command::Finalize(command) => command.run(),

@@ -7,9 +7,8 @@ use protocol::{
     ShardId,
     kv::{Answer, Entry, MAX_VALUE_BYTES, Read},
 };
-use raft_store::{Options, Store};
+use raft_store::{GroupId, Options, Store};
 use whisp_base::clock;
-use whisp_cluster::raft::replay_log;
 use whisp_project::SavedKey;
 
 /// That node has one shard.
@@ -28,7 +27,8 @@ pub(super) fn read(
         return Err(io::Error::other("the node's data is gone"));
     }
     let store = Store::open(&directory, Options::default()).map_err(io::Error::other)?;
-    tokio::runtime::Builder::new_current_thread().build()?.block_on(replay_log(&store, SHARD))?;
+    // A killed node has acknowledged writes that are only in its log. It is the sole voter.
+    store.replay_log(GroupId::Shard(SHARD))?;
 
     let (reader, now_ms) = (store.shard(SHARD), clock::unix_ms());
     let unexpected = || io::Error::other("unexpected reply to a state request");

@@ -24,7 +24,9 @@ fn the_example_names_every_key() {
         assignment.unwrap_or(line)
     });
     let table: toml::Table = toml::from_str(&all.collect::<Vec<_>>().join("\n")).unwrap();
-    parse(&table.to_string().replace("accept_terms = false", "accept_terms = true")).unwrap();
+    let mut valid = table.clone();
+    valid.remove("backups"); // Its keys exclude each other, and name files.
+    parse(&valid.to_string().replace("accept_terms = false", "accept_terms = true")).unwrap();
     // serde names all fields of a struct when it refuses an unknown one.
     fn check(table: &toml::Table, prefix: &str) {
         if ["containers.docker.extra_args", "runtimes.interpreters"].contains(&prefix) {

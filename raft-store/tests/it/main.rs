@@ -7,6 +7,7 @@ mod crash;
 mod damage;
 mod limits;
 mod network;
+mod offline;
 mod own;
 mod reads;
 mod replicas;

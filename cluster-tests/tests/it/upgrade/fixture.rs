@@ -102,6 +102,16 @@ impl Fixture {
         start_restored(&self.program, &self.backup(), self.text("key"))
     }
 
+    /// Replaces the backup with one that this build takes from the data directory.
+    pub fn with_offline_backup(self) -> Self {
+        fs::remove_file(self.backup()).expect("a backup");
+        let mut command = Command::new(&self.program);
+        command.args(["cluster", "backup", text(&self.backup()), "--offline", "--data-dir"]);
+        let output = command.arg(self.folder.path().join("data")).output().expect("the program can be run");
+        assert!(output.status.success(), "{output:?}");
+        self
+    }
+
     fn backup(&self) -> PathBuf {
         self.folder.path().join("backup")
     }

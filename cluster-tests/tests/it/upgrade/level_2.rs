@@ -148,6 +148,30 @@ fn the_work_in_a_backup_runs_after_finalize() {
 }
 
 #[test]
+fn the_work_in_an_offline_backup_runs_before_finalize() {
+    let fixture = Fixture::of_level(2).with_offline_backup();
+    upgrade(&fixture, fixture.start_on_backup(), Run::BeforeFinalize);
+}
+
+#[test]
+fn scheduled_backups_begin_at_finalize() {
+    let (mut node, folder) = (Fixture::of_level(2).start_on_data_dir(), tempfile::tempdir().expect("a folder"));
+    let recipient = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
+    // Its work waits at the gate, so it would not drain.
+    node.kill();
+    node.configure(&format!(
+        "{}[backups]\ndirectory = {:?}\nrecipients = ['{recipient}']",
+        fixture::CONFIG,
+        folder.path()
+    ));
+    node.start_again();
+    wait::until(TIMEOUT, "a warning", || node.log().contains("[backups] needs feature level 3"));
+    wait_for_stage(&node, 2, "finalize");
+    finalize(&node);
+    wait::until(TIMEOUT, "a backup", || node.metric("whisp_backup_size_bytes") > 0.0);
+}
+
+#[test]
 fn a_backup_keeps_level_2_and_its_work_runs_before_finalize() {
     let (fixture, folder) = (Fixture::of_level(2), tempfile::tempdir().expect("a folder"));
     let (node, backup) = (fixture.start_on_backup(), folder.path().join("backup"));

@@ -1,15 +1,12 @@
-//! Reads of key-value stores other than single queries: batches, sizes for usage reports, and the data of `whisp dev`.
+//! Reads of key-value stores other than single queries: batches, and sizes for usage reports.
 
-use std::{io, sync::Arc};
-
-use futures_util::{future::try_join_all, stream};
-use openraft::{RaftLogReader, storage::RaftStateMachine};
+use futures_util::future::try_join_all;
 use protocol::{
     EntityName, ShardId,
     kv::{Answer, Read, Size},
     peer::{Lane, PeerCall, leader::NotDone},
 };
-use raft_store::{GroupId, Raft, Store};
+use raft_store::{GroupId, Raft};
 use serde::{Deserialize, Serialize};
 use whisp_base::{clock, task::boxed};
 
@@ -98,20 +95,4 @@ impl Groups {
     pub async fn kv_sizes(&self, shard: ShardId) -> Result<Vec<(EntityName, Size)>, ProposeError> {
         self.ask(&GetKvSizes(shard), PROPOSE_TIMEOUT).await
     }
-}
-
-/// Applies the rest of a shard's log, as a restart would: a killed node has acknowledged writes that are only there.
-/// Only for a stopped node that was the sole voter, because another's log may hold uncommitted entries.
-///
-/// # Errors
-/// If the disk cannot be read or written.
-#[doc(hidden)]
-#[boxed]
-pub async fn replay_log(store: &Store, shard: ShardId) -> io::Result<()> {
-    let group = GroupId::Shard(shard);
-    let mut machine = store.state_machine(group, Arc::new(()));
-    let (applied, _) = machine.applied_state().await?;
-    let entries = store.log(group).try_get_log_entries(applied.map_or(0, |id| id.index + 1)..).await?;
-    let unanswered: Vec<_> = entries.into_iter().map(|entry| Ok((entry, None))).collect();
-    machine.apply(stream::iter(unanswered)).await
 }

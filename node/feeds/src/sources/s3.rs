@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | `bucket`, `client`, `listing` | address, credentials, requests and responses |
 //! | `actions` | the package's other actions |
+//! | `storage` | multipart uploads, for the node's backups |
 //! | `config` | the feed's parameters |
 //! | `poll` | listings, events and batches |
 //! | `index`, `indexes` | what a feed has reported, and keeping that between its connections |
@@ -23,6 +24,8 @@ mod indexes;
 mod listing;
 mod poll;
 mod sketch;
+#[doc(hidden)]
+pub mod storage;
 mod summary;
 #[cfg(test)]
 mod tests;

@@ -13,9 +13,10 @@ use raft_store::backup::Reader;
 use serde_json::json;
 use whisp_client::progress::Progress;
 
+use super::offline_report;
 use crate::{
     admin::TakeBackup,
-    backup,
+    backup::{self, encryption::Identities},
     cli::{CliError, Target, client, print, print_text},
     config::DEFAULT_DATA_DIR,
 };
@@ -26,8 +27,17 @@ const NOT_WRITTEN: &str = "no backup was written";
 
 #[derive(Debug, clap::Args)]
 pub struct Backup {
-    /// Backup file to create; must not exist
+    /// Backup file to create, which must not exist, or to verify
     file: PathBuf,
+    /// Read the data directory of a stopped node, without changing it, and list what that node lacks
+    #[arg(long)]
+    offline: bool,
+    /// Check that an existing file is a complete and intact backup; needs no node
+    #[arg(long, conflicts_with_all = ["offline", "without_shards"])]
+    verify: bool,
+    /// File with the private key of an encrypted backup
+    #[arg(long, value_name = "FILE", requires = "verify", conflicts_with_all = ["offline", "without_shards"])]
+    identity: Option<PathBuf>,
     /// Skip shards that have permanently lost two of their three replicas; their activations are not backed up
     #[arg(long, value_name = "N,...", value_delimiter = ',')]
     without_shards: Vec<u16>,
@@ -37,8 +47,11 @@ pub struct Backup {
 
 #[derive(Debug, clap::Args)]
 pub struct Restore {
-    /// File written by `whisp cluster backup`
+    /// File written by `whisp cluster backup`, or a scheduled backup
     file: PathBuf,
+    /// File with the private key of an encrypted backup
+    #[arg(long, value_name = "FILE")]
+    identity: Option<PathBuf>,
     /// Data directory of the new cluster's first node; it must be empty or absent
     #[arg(long, value_name = "DIR", env = "WHISP_DATA_DIR", default_value = DEFAULT_DATA_DIR)]
     data_dir: PathBuf,
@@ -46,27 +59,96 @@ pub struct Restore {
 
 impl Backup {
     pub fn run(self) -> Result<(), CliError> {
-        let Self { file, without_shards, target } = self;
-        let bytes = take(&file, &target, &TakeBackup { without_shards })?;
-        let text = format!("{}: {}, contains secrets", file.display(), mb(bytes));
-        print(&target, &text, &json!({ "file": file, "bytes": bytes }))
+        match self {
+            Self { verify: true, .. } => self.verify(),
+            Self { offline: true, .. } => self.take_offline(),
+            _ => self.take(),
+        }
     }
+
+    fn take(self) -> Result<(), CliError> {
+        let Self { file, without_shards, target, .. } = self;
+        let bytes = create(&file, |out| {
+            let stream = client::stream(&target, "/backup", &TakeBackup { without_shards })?;
+            Ok(receive(stream, out, Transfer::begin(None, !target.json))?)
+        })?;
+        print(&target, &written(&file, bytes), &json!({ "file": file, "bytes": bytes }))
+    }
+
+    fn take_offline(self) -> Result<(), CliError> {
+        let Self { file, without_shards, target, .. } = self;
+        if target.remote.is_some() {
+            return Err(CliError::Usage("--offline reads a directory on this machine; pass --data-dir".to_owned()));
+        }
+        if let (Ok(folder), Ok(data_dir)) = (folder_of(&file).canonicalize(), target.data_dir.canonicalize())
+            && folder.starts_with(data_dir)
+        {
+            return Err(CliError::Refused(format!(
+                "{} is inside the data directory; choose another place",
+                file.display()
+            )));
+        }
+        let report = create(&file, |mut out| {
+            let mut progress = Transfer::begin(None, !target.json);
+            let tell = &mut |bytes| progress.report("written", bytes);
+            Ok(backup::offline::take(&target.data_dir, &without_shards, &mut out, tell)?)
+        })?;
+        let text = [vec![written(&file, report.bytes)], offline_report::lines(&report)].concat().join("\n");
+        let mut json = json!(report);
+        json["file"] = json!(file.to_string_lossy());
+        print(&target, &text, &json)?;
+        eprintln!("whisp: warning: {}", offline_report::WARNING);
+        Ok(())
+    }
+
+    fn verify(self) -> Result<(), CliError> {
+        let Self { file, identity, target, .. } = self;
+        let (keys, bytes) = (identities(identity.as_deref())?, file.metadata().ok().map(|metadata| metadata.len()));
+        let mut progress = Transfer::begin(bytes, !target.json);
+        let contents = backup::verify(&file, &keys, &mut |phase, bytes| progress.report(phase, bytes));
+        let contents = contents.map_err(|error| CliError::Failed(error.into()))?;
+        drop(progress);
+        let (taken, level) = (format!("{:.0}", backup::schedule::time(contents.taken_ms)), contents.level);
+        let (name, shards, blobs) = (file.to_string_lossy(), &contents.shards, contents.code_blobs);
+        let text = format!(
+            "{name} is intact: taken {taken}, feature level {level}, shards: {}, code blobs: {blobs}",
+            shards.len()
+        );
+        let json = json!({
+            "file": name, "bytes": bytes, "taken": taken, "level": level, "shards": shards, "code_blobs": blobs,
+        });
+        print(&target, &text, &json)
+    }
+}
+
+fn written(file: &Path, bytes: u64) -> String {
+    format!("{}: {}, contains secrets", file.display(), mb(bytes))
+}
+
+fn identities(file: Option<&Path>) -> anyhow::Result<Identities> {
+    file.map_or_else(|| Ok(Identities::default()), Identities::read)
+}
+
+fn folder_of(file: &Path) -> &Path {
+    file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 impl Restore {
     pub fn run(self) -> Result<(), CliError> {
+        let keys = identities(self.identity.as_deref())?;
         let size = self.file.metadata().ok().map(|metadata| metadata.len());
         let mut progress = Transfer::begin(size, true);
         let report = &mut |phase: &str, bytes| progress.report(phase, bytes);
-        backup::restore(&self.file, &self.data_dir, report).map_err(|error| CliError::Failed(error.into()))?;
+        backup::restore_with(&self.file, &keys, &self.data_dir, report)
+            .map_err(|error| CliError::Failed(error.into()))?;
         drop(progress);
         let (file, dir) = (self.file.display(), self.data_dir.display());
         print_text(&format!("restored {file} into {dir}; start the new cluster's first node on that directory"))
     }
 }
 
-/// Writes the backup to a temporary file and renames it once it is complete and synced. Returns its size.
-fn take(file: &Path, target: &Target, what: &TakeBackup) -> Result<u64, CliError> {
+/// Lets `write` fill a temporary file that only its owner can read, and renames that once it is complete and synced.
+pub(super) fn create<T>(file: &Path, write: impl FnOnce(&File) -> Result<T, CliError>) -> Result<T, CliError> {
     if file.exists() {
         return Err(CliError::Refused(format!("{} already exists; refusing to overwrite it", file.display())));
     }
@@ -82,11 +164,10 @@ fn take(file: &Path, target: &Target, what: &TakeBackup) -> Result<u64, CliError
     let written = (|| {
         // Overwrite whatever an interrupted backup left.
         out.set_len(0).and_then(|()| out.set_permissions(Permissions::from_mode(0o600))).with_context(named)?;
-        let bytes = receive(client::stream(target, "/backup", what)?, &out, Transfer::begin(None, !target.json))?;
+        let outcome = write(&out)?;
         out.sync_all().and_then(|()| fs::rename(&unfinished, file)).with_context(named)?;
-        let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        File::open(folder).and_then(|folder| folder.sync_all()).with_context(named)?;
-        Ok(bytes)
+        File::open(folder_of(file)).and_then(|folder| folder.sync_all()).with_context(named)?;
+        Ok(outcome)
     })();
     if written.is_err() {
         // A partial backup is useless and may be large.

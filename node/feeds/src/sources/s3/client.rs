@@ -33,9 +33,9 @@ pub(super) const MAX_KEYS: i64 = 1000;
 /// From connecting to the last byte.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum size of a page in bytes: twice that of [`MAX_KEYS`] encoded keys of the greatest length.
-const MAX_PAGE: usize = 8 << 20;
+pub(super) const MAX_PAGE: usize = 8 << 20;
 /// Maximum size in bytes of an error, and of any other response that has neither a page nor an object.
-const MAX_STATUS_BODY: usize = 64 << 10;
+pub(super) const MAX_STATUS_BODY: usize = 64 << 10;
 /// Characters of a server's error text that are passed on.
 const MAX_MESSAGE: usize = 500;
 
@@ -165,7 +165,7 @@ impl Client {
         Ok(signer.signed_url(method, &name, lifetime).await?)
     }
 
-    async fn send(
+    pub async fn send(
         &self,
         method: Method,
         url: &str,
@@ -210,7 +210,7 @@ impl HttpConnector for Existing {
 }
 
 /// Other members of the error document are dropped, because they can repeat the request's headers.
-fn status_error(status: StatusCode, reply: &Reply) -> ClientError {
+pub(super) fn status_error(status: StatusCode, reply: &Reply) -> ClientError {
     #[derive(Default, Deserialize)]
     #[serde(rename_all = "PascalCase")]
     struct Document {

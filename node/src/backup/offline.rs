@@ -1,0 +1,197 @@
+//! Offline backup: what one stopped node holds, for a cluster that has lost its quorum for good.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    io::{self, Write},
+    os::unix::fs::PermissionsExt,
+    path::Path,
+    time::Duration,
+};
+
+use anyhow::{Context, bail, ensure};
+use protocol::{EntityName, ShardId, cluster::ClusterSettings, codec, command::MetaKey};
+use raft_store::{
+    GroupId, OpenError, SnapshotData, StoreCopy,
+    backup::{About, Part, Writer},
+};
+use serde::Serialize;
+use whisp_base::clock;
+use whisp_cluster::blobs::files;
+use whisp_entities::auth::DataKey;
+
+use super::code::{self, Blob, References};
+
+/// Timeout for closing the copy of the store.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// A voter keeps all blobs in the first, and another node caches some in the second.
+const BLOB_DIRECTORIES: [&str; 2] = ["blobs", "blob-copies"];
+
+/// What an offline backup has and lacks.
+#[derive(Debug, Default, Serialize)]
+pub struct Report {
+    pub bytes: u64,
+    pub groups: Vec<SavedGroup>,
+    pub missing_shards: Vec<MissingShard>,
+    pub missing_code: Vec<MissingCode>,
+}
+
+#[derive(Debug, Serialize)]
+pub struct SavedGroup {
+    pub group: String,
+    /// The last entry of the node's log.
+    pub index: u64,
+    /// Entries that the node held but had not applied.
+    pub replayed_entries: u64,
+    /// Records that waited on the node for the shard to have a quorum.
+    pub outbox_records: u64,
+}
+
+#[derive(Debug, Serialize)]
+pub struct MissingShard {
+    pub shard: u16,
+    /// Those that have an entity.
+    pub namespaces: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+pub struct MissingCode {
+    pub action: String,
+    /// `None` for the current version.
+    pub version: Option<String>,
+}
+
+/// Writes a backup of the stopped node in `data_dir` to `out`, and changes nothing in that directory. The shards in
+/// `without` are skipped. `tell` receives the bytes written. Blocks.
+pub fn take(
+    data_dir: &Path,
+    without: &[u16],
+    out: &mut dyn Write,
+    tell: &mut dyn FnMut(u64),
+) -> anyhow::Result<Report> {
+    let (dir, shown) = (data_dir.join("store"), data_dir.display());
+    ensure!(
+        dir.try_exists().with_context(|| format!("cannot read {shown}"))?,
+        "{shown} is not a node's data directory"
+    );
+    let scratch =
+        tempfile::Builder::new().prefix("whisp-backup-").permissions(PermissionsExt::from_mode(0o700)).tempdir();
+    let scratch = scratch.context("cannot create a temporary directory; set TMPDIR to a writable one")?;
+    let copy = match StoreCopy::open(&dir, scratch.path()) {
+        Err(OpenError::InUse { .. }) => bail!("a node is running in {shown}; stop it first, or omit --offline"),
+        opened => opened?,
+    };
+    let report = write(&copy, data_dir, without, out, tell);
+    copy.close(CLOSE_TIMEOUT)?;
+    report
+}
+
+fn write(
+    copy: &StoreCopy,
+    data_dir: &Path,
+    without: &[u16],
+    out: &mut dyn Write,
+    tell: &mut dyn FnMut(u64),
+) -> anyhow::Result<Report> {
+    let (store, taken_ms) = (copy.store(), clock::unix_ms());
+    let replayed_entries = store.replay_log(GroupId::Meta)?;
+    let settings = store.meta().get(&MetaKey::Setting(ClusterSettings::SETTING.to_owned()))?;
+    let (Some(settings), Some((index, mut meta))) = (settings, copy.snapshot(GroupId::Meta)?) else {
+        bail!("the node in {} never received its cluster's data; use another node's directory", data_dir.display());
+    };
+    let ClusterSettings { shards, .. } =
+        codec::decode(&settings.value).context("cannot read the cluster's settings")?;
+    if let Some(shard) = without.iter().find(|shard| **shard >= shards) {
+        bail!("there is no shard {shard}; the cluster has {shards}");
+    }
+
+    // The data version is raised before any group's level, so it also covers an interrupted finalize.
+    let about = About { taken_ms, data_key: DataKey::open(data_dir, true)?.bytes() };
+    let (writer, first) = Writer::begin_at(store.data_version(), &about);
+    let mut output = Output { writer, out, tell, bytes: 0 };
+    output.write(&first)?;
+
+    let mut report = Report::default();
+    let (mut references, mut namespaces) = (References::default(), BTreeMap::<ShardId, BTreeSet<EntityName>>::new());
+    while let Some(chunk) = meta.next_chunk()? {
+        references.add_chunk(&chunk)?;
+        for (name, _) in raft_store::entities_in(&chunk)? {
+            namespaces.entry(ShardId::of(&name.path.namespace, shards)).or_default().insert(name.path.namespace);
+        }
+        output.part(&Part::State { group: GroupId::Meta.number(), index, chunk })?;
+    }
+    report.groups.push(SavedGroup { group: GroupId::Meta.to_string(), index, replayed_entries, outbox_records: 0 });
+
+    for Blob { code, actions } in references.into_blobs() {
+        match read_blob(data_dir, &code.sha256)? {
+            Some(bytes) => code::parts(code.sha256, &bytes).try_for_each(|part| output.part(&part))?,
+            None => report.missing_code.extend(actions.into_iter().map(|(action, version)| MissingCode {
+                action: format!("/{action}"),
+                version: version.map(|version| version.to_string()),
+            })),
+        }
+    }
+    report.missing_code.sort_by(|one, other| one.action.cmp(&other.action));
+
+    for shard in (0..shards).map(ShardId) {
+        let unreadable = || format!("cannot read shard {shard} (skip it with `--without-shards`)");
+        let prepared =
+            if without.contains(&shard.0) { None } else { prepare(copy, shard, taken_ms).with_context(unreadable)? };
+        let Some((saved, mut state)) = prepared else {
+            let namespaces = namespaces.get(&shard).into_iter().flatten().map(ToString::to_string).collect();
+            report.missing_shards.push(MissingShard { shard: shard.0, namespaces });
+            continue;
+        };
+        while let Some(chunk) = state.next_chunk().with_context(unreadable)? {
+            output.part(&Part::State { group: GroupId::Shard(shard).number(), index: saved.index, chunk })?;
+        }
+        report.groups.push(saved);
+    }
+    output.part(&Part::End)?;
+    Ok(Report { bytes: output.bytes, ..report })
+}
+
+/// Applies all that the node knows of `shard`. Returns `None` if it has no replica.
+fn prepare(copy: &StoreCopy, shard: ShardId, now_ms: u64) -> anyhow::Result<Option<(SavedGroup, SnapshotData)>> {
+    let group = GroupId::Shard(shard);
+    let replayed_entries = copy.store().replay_log(group)?;
+    let outbox_records = copy.apply_outbox(shard, now_ms)?;
+    let saved = |index| SavedGroup { group: group.to_string(), index, replayed_entries, outbox_records };
+    Ok(copy.snapshot(group)?.map(|(index, state)| (saved(index), state)))
+}
+
+/// Returns `None` if the node has no intact copy.
+fn read_blob(data_dir: &Path, sha256: &[u8; 32]) -> anyhow::Result<Option<Vec<u8>>> {
+    for directory in BLOB_DIRECTORIES {
+        let path = data_dir.join(directory).join(files::hex(sha256));
+        match fs::read(&path) {
+            Ok(bytes) if files::sha256(&bytes) == *sha256 => return Ok(Some(bytes)),
+            Ok(_) => {}
+            // A bad sector must not prevent the recovery of everything else.
+            Err(error) if error.kind() == io::ErrorKind::NotFound || error.raw_os_error() == Some(libc::EIO) => {}
+            Err(error) => return Err(error).with_context(|| format!("cannot read {}", path.display())),
+        }
+    }
+    Ok(None)
+}
+
+struct Output<'a> {
+    writer: Writer,
+    out: &'a mut dyn Write,
+    tell: &'a mut dyn FnMut(u64),
+    bytes: u64,
+}
+
+impl Output<'_> {
+    fn part(&mut self, part: &Part) -> anyhow::Result<()> {
+        let bytes = self.writer.part(part);
+        self.write(&bytes)
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
+        self.out.write_all(bytes).context("cannot write the backup")?;
+        self.bytes += bytes.len() as u64;
+        (self.tell)(self.bytes);
+        Ok(())
+    }
+}
