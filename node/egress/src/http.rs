@@ -1,8 +1,15 @@
 //! What HTTP clients in workers have in common.
 
-use std::{error::Error, time::Duration};
+use std::{
+    error::Error,
+    time::{Duration, SystemTime},
+};
 
-use reqwest::{ClientBuilder, redirect::Policy};
+use reqwest::{
+    ClientBuilder,
+    header::{DATE, HeaderMap, RETRY_AFTER},
+    redirect::Policy,
+};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_REDIRECTS: usize = 5;
@@ -25,6 +32,14 @@ pub fn install_crypto_provider() {
     let _ = rustls::crypto::ring::default_provider().install_default();
 }
 
+/// The delay that a response asks for. A date counts from the response's `Date`, or else from `now`.
+pub fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
+    let text = |name| headers.get(name)?.to_str().ok();
+    let date = |name| httpdate::parse_http_date(text(name)?).ok();
+    let seconds = text(RETRY_AFTER)?.parse().ok().map(Duration::from_secs);
+    seconds.or_else(|| Some(date(RETRY_AFTER)?.duration_since(date(DATE).unwrap_or(now)).unwrap_or_default()))
+}
+
 /// An error and its causes on one line. Clients often keep the useful part in the innermost cause.
 pub fn describe(error: &dyn Error) -> String {
     let mut text = error.to_string();
@@ -34,4 +49,25 @@ pub fn describe(error: &dyn Error) -> String {
         }
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retry_after_is_seconds_or_a_date() {
+        for (value, date, expected) in [
+            ("120", "", Some(120)),
+            ("Thu, 01 Jan 1970 00:01:00 GMT", "", Some(50)),
+            ("Thu, 01 Jan 1970 00:01:00 GMT", "Thu, 01 Jan 1970 00:00:53 GMT", Some(7)),
+            ("Thu, 01 Jan 1970 00:00:01 GMT", "", Some(0)),
+            ("-1", "", None),
+            ("soon", "", None),
+        ] {
+            let headers = HeaderMap::from_iter([(RETRY_AFTER, value.parse().unwrap()), (DATE, date.parse().unwrap())]);
+            let delay = retry_after(&headers, SystemTime::UNIX_EPOCH + Duration::from_secs(10));
+            assert_eq!(delay, expected.map(Duration::from_secs), "{value}");
+        }
+    }
 }

@@ -23,6 +23,8 @@ pub use fetch::{FETCH_COMMAND, FetchError, fetch_main};
 #[doc(hidden)]
 pub use framing::Framing;
 pub use host::{Egress, EgressConfig, EgressError, WorkerSpec};
+#[doc(hidden)]
+pub use http::retry_after;
 pub use http::{describe, http_client, install_crypto_provider};
 pub use runtime::run_worker;
 pub use worker::Worker;

@@ -1,5 +1,7 @@
 //! The node's side of a pull. It trusts neither the registry nor the worker, and checks every size and digest itself.
 
+mod client;
+mod retry;
 mod wire;
 mod worker;
 

@@ -1,5 +1,6 @@
 //! OCI images on the process back end, pulled from a registry on loopback.
 
+mod interruptions;
 mod pulls;
 mod roots;
 

@@ -2,38 +2,26 @@
 //!
 //! Its sandbox applies the address rules to every connection, including those to token servers and redirect targets.
 
-use std::{io, process::ExitCode, time::Duration};
+use std::process::ExitCode;
 
-use futures_util::TryStreamExt;
-use oci_client::{
-    Client, Reference, RegistryOperation,
-    client::{Certificate, CertificateEncoding, ClientConfig, ClientProtocol},
-    errors::OciDistributionError,
-    manifest::{
-        IMAGE_MANIFEST_LIST_MEDIA_TYPE, IMAGE_MANIFEST_MEDIA_TYPE, OCI_IMAGE_INDEX_MEDIA_TYPE, OCI_IMAGE_MEDIA_TYPE,
-    },
-    secrets::RegistryAuth,
-};
+use reqwest::{Method, Response, StatusCode, header::CONTENT_RANGE};
+use sha2::{Digest, Sha256};
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     net::{UnixStream, unix::OwnedWriteHalf},
 };
-use whisp_egress::{describe, run_worker};
+use whisp_egress::run_worker;
 
 use super::{
-    Auth,
-    wire::{self, Request, Target},
+    client::{Client, read_document},
+    digest_of, mismatch,
+    retry::{Failure, Retries},
+    wire::{self, Request},
 };
 use crate::reference::is_digest;
 
 /// The hidden subcommand for which `main` calls [`pull_main`].
 pub const PULL_COMMAND: &str = "pull-image";
-
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-const READ_TIMEOUT: Duration = Duration::from_secs(60);
-
-const MANIFEST_TYPES: [&str; 4] =
-    [OCI_IMAGE_INDEX_MEDIA_TYPE, IMAGE_MANIFEST_LIST_MEDIA_TYPE, OCI_IMAGE_MEDIA_TYPE, IMAGE_MANIFEST_MEDIA_TYPE];
 
 /// Entry point of `whisp pull-image`.
 pub fn pull_main() -> ExitCode {
@@ -41,11 +29,11 @@ pub fn pull_main() -> ExitCode {
         let (requests, mut node) = connection.into_split();
         let mut requests = BufReader::new(requests).lines();
         let Some(target) = requests.next_line().await? else { return Ok(()) };
-        let repository = Repository::open(serde_json::from_str(&target)?).await.map_err(explain);
+        let mut client = Client::new(serde_json::from_str(&target)?);
         while let Some(request) = requests.next_line().await? {
-            let served = match &repository {
-                Ok(repository) => repository.serve(serde_json::from_str(&request)?, &mut node).await.map_err(explain),
-                Err(cause) => Err(cause.clone()),
+            let served = match &mut client {
+                Ok(client) => serve(client, &serde_json::from_str(&request)?, &mut node).await,
+                Err(failure) => Err(failure.cause.clone()),
             };
             wire::write_end(&mut node, served.err().as_deref()).await?;
         }
@@ -53,83 +41,84 @@ pub fn pull_main() -> ExitCode {
     })
 }
 
-struct Repository {
-    client: Client,
-    auth: RegistryAuth,
-    registry: String,
-    name: String,
-}
-
-impl Repository {
-    async fn open(Target { registry, repository, access }: Target) -> Result<Self, OciDistributionError> {
-        let authority = |pem: String| Certificate { encoding: CertificateEncoding::Pem, data: pem.into_bytes() };
-        let client = Client::try_from(ClientConfig {
-            protocol: if access.plain_http { ClientProtocol::Http } else { ClientProtocol::Https },
-            extra_root_certificates: access.authorities.into_iter().map(authority).collect(),
-            connect_timeout: Some(CONNECT_TIMEOUT),
-            read_timeout: Some(READ_TIMEOUT),
-            user_agent: concat!("whisp/", env!("CARGO_PKG_VERSION")),
-            ..ClientConfig::default()
-        })?;
-        let auth = match access.auth {
-            Auth::Anonymous => RegistryAuth::Anonymous,
-            Auth::Basic { user, password } => RegistryAuth::Basic(user, password),
-            Auth::Bearer(token) => RegistryAuth::Bearer(token),
-        };
-        let this = Self { client, auth, registry, name: repository };
-        // The client would also log in by itself, but would not report a failure to do so.
-        this.client.auth(&this.reference("latest"), &this.auth, RegistryOperation::Pull).await?;
-        Ok(this)
-    }
-
-    fn reference(&self, version: &str) -> Reference {
-        let new = if is_digest(version) { Reference::with_digest } else { Reference::with_tag };
-        new(self.registry.clone(), self.name.clone(), version.to_owned())
-    }
-
-    async fn serve(&self, request: Request, node: &mut OwnedWriteHalf) -> Result<(), OciDistributionError> {
-        match request {
-            Request::Digest { tag } => {
-                let digest = self.client.fetch_manifest_digest(&self.reference(&tag), &self.auth).await?;
-                wire::write_data(node, digest.as_bytes()).await?;
-            }
-            Request::Manifest { version } => {
-                let reference = self.reference(&version);
-                let (manifest, _) = self.client.pull_manifest_raw(&reference, &self.auth, &MANIFEST_TYPES).await?;
-                wire::write_data(node, &manifest).await?;
-            }
-            Request::Blob { digest } => {
-                let mut blob = self.client.pull_blob_stream(&self.reference(&digest), digest.as_str()).await?;
-                while let Some(chunk) = blob.try_next().await? {
-                    wire::write_data(node, &chunk).await?;
-                }
-            }
+/// Answers one request, in as many attempts as [`Retries`] allows.
+async fn serve(client: &mut Client, request: &Request, node: &mut OwnedWriteHalf) -> Result<(), String> {
+    let mut retries = match request {
+        Request::Digest { .. } => Retries::for_tag_check(),
+        Request::Manifest { .. } | Request::Blob { .. } => Retries::for_download(),
+    };
+    let mut reply = Reply { node, sent: 0 };
+    loop {
+        let sent_before = reply.sent;
+        let Err(failure) = attempt(client, request, &mut reply).await else { return Ok(()) };
+        if reply.sent > sent_before {
+            retries.progress();
         }
-        Ok(())
+        tokio::time::sleep(retries.delay(failure)?).await;
     }
 }
 
-/// The cause as users see it. Leaves out URLs, which may be signed, and responses that are not a registry's errors.
-fn explain(error: OciDistributionError) -> String {
-    match error {
-        OciDistributionError::UnauthorizedError { .. } | OciDistributionError::AuthenticationFailure(_) => {
-            "the registry denied access; the image does not exist or needs other credentials".to_owned()
-        }
-        OciDistributionError::RegistryError { envelope, .. } => {
-            let messages: Vec<_> = envelope.errors.into_iter().map(|error| error.message).collect();
-            format!("the registry answered: {}", messages.join("; "))
-        }
-        OciDistributionError::ServerError { code, .. } => format!("the registry answered with status {code}"),
-        OciDistributionError::RegistryTokenDecodeError(_) => "the registry's token is invalid".to_owned(),
-        OciDistributionError::RequestError(error) => {
-            format!("the request to the registry failed: {}", describe(&error.without_url()))
-        }
-        OciDistributionError::IoError(error) => format!("the download failed: {}", innermost(&error)),
-        error => error.to_string(),
+/// The data of one response to the node.
+struct Reply<'a> {
+    node: &'a mut OwnedWriteHalf,
+    sent: u64,
+}
+
+impl Reply<'_> {
+    async fn send(&mut self, data: &[u8]) -> Result<(), Failure> {
+        self.sent += data.len() as u64;
+        wire::write_data(self.node, data).await.map_err(|error| Failure::permanent(error.to_string()))
     }
 }
 
-fn innermost(error: &io::Error) -> String {
-    let causes = std::iter::successors(Some(error as &dyn std::error::Error), |&cause| cause.source());
-    causes.last().map(ToString::to_string).unwrap_or_default()
+async fn attempt(client: &mut Client, request: &Request, reply: &mut Reply<'_>) -> Result<(), Failure> {
+    match request {
+        Request::Digest { tag } => {
+            let digest = match reported_digest(&client.manifest(Method::HEAD, tag).await?) {
+                Some(digest) => digest,
+                None => digest_of(Sha256::new_with_prefix(manifest(client, tag).await?)),
+            };
+            reply.send(digest.as_bytes()).await
+        }
+        // Never resumed, because a tag may move between two attempts.
+        Request::Manifest { version } => reply.send(&manifest(client, version).await?).await,
+        Request::Blob { digest } => continue_blob(client, digest, reply).await,
+    }
+}
+
+async fn manifest(client: &mut Client, version: &str) -> Result<Vec<u8>, Failure> {
+    let response = client.manifest(Method::GET, version).await?;
+    let reported = reported_digest(&response);
+    let bytes = read_document(response).await?;
+    // For a tag, the node has no digest to compare with.
+    match reported.filter(|reported| *reported != digest_of(Sha256::new_with_prefix(&bytes))) {
+        Some(reported) => Err(Failure::permanent(mismatch(&reported).to_string())),
+        None => Ok(bytes),
+    }
+}
+
+fn reported_digest(response: &Response) -> Option<String> {
+    let digest = response.headers().get("docker-content-digest")?.to_str().ok()?;
+    is_digest(digest).then(|| digest.to_owned())
+}
+
+/// Sends the part of a blob that the node does not have yet. The node verifies the whole.
+async fn continue_blob(client: &mut Client, digest: &str, reply: &mut Reply<'_>) -> Result<(), Failure> {
+    let Some(mut response) = client.blob(digest, reply.sent).await? else { return Ok(()) };
+    let repeated = first_byte(&response).and_then(|first| usize::try_from(reply.sent.checked_sub(first)?).ok());
+    let mut repeated = repeated.ok_or_else(|| Failure::permanent("the registry sent another range than requested"))?;
+    while let Some(mut chunk) = response.chunk().await? {
+        repeated -= chunk.split_to(repeated.min(chunk.len())).len();
+        reply.send(&chunk).await?;
+    }
+    Ok(())
+}
+
+/// Where in its blob the body of `response` begins.
+fn first_byte(response: &Response) -> Option<u64> {
+    if response.status() != StatusCode::PARTIAL_CONTENT {
+        return Some(0);
+    }
+    let range = response.headers().get(CONTENT_RANGE)?.to_str().ok()?;
+    range.strip_prefix("bytes ")?.split_once('-')?.0.parse().ok()
 }

@@ -15,7 +15,7 @@ use super::{Fixture, evaluate};
 use crate::support::noise;
 
 /// An image that is only pulled, and takes a little more than `bytes`.
-fn filler(name: &str, bytes: usize) -> Image {
+pub(super) fn filler(name: &str, bytes: usize) -> Image {
     Image::new(&["/missing"]).with_layer(Layer::default().file(name, noise(bytes)))
 }
 
