@@ -154,14 +154,18 @@ impl Collector for Metrics {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         let problems = self.0.status(now()).problems.len();
         ConstGauge::new(problems as i64).encode(list::TLS_PROBLEMS.encode(&mut encoder)?)?;
-        let mut expiry = list::TLS_EXPIRY.encode(&mut encoder)?;
         let (certificates, mut seen) = (self.0.all(), HashSet::new());
-        for certificate in &certificates {
-            let labels = [("source", certificate.source.as_str()), ("name", certificate.names[0].as_str())];
-            // Duplicate series would fail the whole scrape.
-            if seen.insert(labels) {
-                ConstGauge::new(certificate.not_after).encode(expiry.encode_family(&labels)?)?;
-            }
+        let labelled =
+            certificates.iter().map(|it| ([("source", it.source.as_str()), ("name", it.names[0].as_str())], it));
+        // Duplicate series would fail the whole scrape.
+        let series: Vec<_> = labelled.filter(|(labels, _)| seen.insert(*labels)).collect();
+        let mut expiry = list::TLS_EXPIRY.encode(&mut encoder)?;
+        for (labels, certificate) in &series {
+            ConstGauge::new(certificate.not_after).encode(expiry.encode_family(labels)?)?;
+        }
+        let mut lifetime = list::TLS_LIFETIME.encode(&mut encoder)?;
+        for (labels, certificate) in &series {
+            ConstGauge::new(certificate.lifetime()).encode(lifetime.encode_family(labels)?)?;
         }
         Ok(())
     }

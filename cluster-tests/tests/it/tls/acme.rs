@@ -1,12 +1,21 @@
 //! Certificates from ACME, against Pebble.
 
-use std::time::Duration;
+use std::{
+    io::{BufRead, BufReader, Write},
+    net::TcpListener,
+    sync::Arc,
+    time::Duration,
+};
 
 use cluster_tests::{
     https::{self, LISTENER},
     node::{TestNode, free_address, program},
-    servers::pebble::Pebble,
+    servers::{TestCa, pebble::Pebble},
     wait,
+};
+use rustls::{
+    ServerConfig, ServerConnection, StreamOwned,
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
 };
 
 use super::{TIMEOUT, problems, start, wait_for_problem};
@@ -45,6 +54,9 @@ fn failures_are_explained_and_configured_and_granted_domains_get_certificates() 
     node.command(&["domain", "grant", "shop.test", "tester"]);
     wait_for_certificate(&node, "shop.test", &root);
     assert!(node.api().get("//metrics").text.contains(r#"expiry_seconds{source="acme",name="shop.test"}"#));
+    let (metrics, name) = (node.api().get("//metrics").text, r#"lifetime_seconds{source="acme",name="shop.test"} "#);
+    let lifetime: u64 = metrics.split_once(name).unwrap().1.lines().next().unwrap().parse().unwrap();
+    assert!(lifetime.abs_diff(LONG.as_secs()) <= 1, "{lifetime}");
     node.command(&["domain", "revoke", "shop.test"]);
     wait::until(TIMEOUT, "the revoked domain's certificate to go", || {
         https::connect(address, "shop.test", &root).is_err()
@@ -59,6 +71,36 @@ fn failures_are_explained_and_configured_and_granted_domains_get_certificates() 
     node.command(&["tls", "renew", "fn.test"]);
     wait_for_problem(&node, "Connection refused");
     assert_eq!(https::certificate(address, "fn.test", &root).unwrap(), first);
+}
+
+/// Pebble has no rate limits, so a stand-in refuses.
+#[test]
+fn a_rate_limit_sets_the_time_of_the_next_order() {
+    let (ca, listener) = (TestCa::generate(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let (identity, address) = (ca.issue(&["127.0.0.1"]), listener.local_addr().unwrap());
+    let ca_file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&ca_file, ca.pem()).unwrap();
+    let chain = vec![CertificateDer::from_pem_slice(identity.certificate.as_bytes()).unwrap()];
+    let key = PrivateKeyDer::from_pem_slice(identity.key.as_bytes()).unwrap();
+    let builder = ServerConfig::builder_with_provider(https::provider().into()).with_safe_default_protocol_versions();
+    let tls = Arc::new(builder.unwrap().with_no_client_auth().with_single_cert(chain, key).unwrap());
+    std::thread::spawn(move || {
+        for connection in listener.incoming().flatten() {
+            let mut stream = StreamOwned::new(ServerConnection::new(Arc::clone(&tls)).unwrap(), connection);
+            BufReader::new(&mut stream).lines().map_while(Result::ok).find(String::is_empty);
+            let problem = r#"{"type": "urn:ietf:params:acme:error:rateLimited", "status": 429}"#;
+            let head = "HTTP/1.1 429 Too Many Requests\r\nRetry-After: 172800\r\nConnection: close";
+            write!(stream, "{head}\r\nContent-Length: {}\r\n\r\n{problem}", problem.len()).unwrap();
+        }
+    });
+
+    let started = jiff::Timestamp::now();
+    let acme = format!("accept_terms = true\ndomains = ['fn.test']\ndirectory = 'https://{address}/dir'");
+    let node = start(&format!("{LISTENER}[tls.acme]\n{acme}\nca_file = '{}'\n", ca_file.path().display()));
+    wait_for_problem(&node, "next attempt by ");
+    let problem = problems(&node);
+    let next: jiff::Timestamp = problem.split_once("next attempt by ").unwrap().1[..20].parse().unwrap();
+    assert!((172_800..173_400).contains(&(next.as_second() - started.as_second())), "{problem}");
 }
 
 mod slow {

@@ -60,6 +60,8 @@ metrics! {
         "TLS handshakes with clients: completed, failed or timed_out";
     TLS_EXPIRY: Gauge "whisp_tls_certificate_expiry_seconds" ["source", "name"]
         "Expiry of each served certificate in seconds since the Unix epoch; the source is file, acme or cluster_ca";
+    TLS_LIFETIME: Gauge "whisp_tls_certificate_lifetime_seconds" ["source", "name"]
+        "Length of each served certificate's validity period";
     TLS_PROBLEMS: Gauge "whisp_tls_problems" [] "Certificates that failed to load or renew, or are about to expire";
     GATEWAY_CALLS: Counter "whisp_gateway_calls_total" ["status"] "Calls to gateway APIs";
     GATEWAY_DURATION: Histogram "whisp_gateway_call_seconds" []
@@ -67,8 +69,10 @@ metrics! {
     GATEWAY_ROUTES: Gauge "whisp_gateway_routes" [] "Operations in the gateway's routing table";
     GATEWAY_UNRECORDED: Counter "whisp_gateway_unrecorded_calls_total" []
         "Gateway calls missing from API usage because it could not be stored in time";
+    PROBLEMS: Gauge "whisp_problems" ["kind"]
+        "Problems that this node has or sees in its cluster, as `whisp status` lists them";
     RAFT_LEADER: Gauge "whisp_raft_leader" ["group"]
-        "Node id of the group's leader as seen by this node, or 0 if there is none";
+        "Node id of the group's leader as seen by this node, or 0 if there is none or it lacks a quorum";
     RAFT_TERM: Gauge "whisp_raft_term" ["group"] "Raft term of the group, which increases with each election";
     RAFT_APPLIED: Gauge "whisp_raft_applied_index" ["group"] "Index of the last log entry applied on this node";
     RAFT_LAG: Gauge "whisp_raft_lag_entries" ["group"]
@@ -190,6 +194,13 @@ metrics! {
         "WebSockets and event streams of apps that clients hold on this node";
     STATUS: Counter "openwhisk_action_status_total" ["kind", "status"]
         "Activations by outcome: success, application_error, action_developer_error or whisk_internal_error";
+    BACKUPS: Counter "whisp_backups_total" ["outcome"]
+        "Scheduled backups that this node attempted: succeeded or failed";
+    BACKUP_LAST_SUCCESS: Gauge "whisp_backup_last_success_timestamp_seconds" []
+        "Start of the cluster's last complete scheduled backup in seconds since the Unix epoch, or 0";
+    BACKUP_MAX_AGE: Gauge "whisp_backup_max_age_seconds" []
+        "Age at which that backup is too old: twice backups.interval";
+    BACKUP_SIZE: Gauge "whisp_backup_size_bytes" [] "Size of that backup";
 }
 
 impl Metric {

@@ -1,6 +1,6 @@
 //! ACME's replicated state, and the schedule of orders. Times are seconds since the Unix epoch.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use protocol::document::{Document, Table};
 use serde::{Deserialize, Serialize};
@@ -17,6 +17,8 @@ pub(super) const LEASE: i64 = 180;
 /// The delay after a first failure. Doubling it allows five attempts in the first hour, which is Let's Encrypt's limit.
 const FIRST_BACKOFF: i64 = 120;
 const MAX_BACKOFF: i64 = 6 * 3600;
+/// The period of Let's Encrypt's longest rate limit.
+const MAX_RETRY_AFTER: i64 = 7 * 86_400;
 /// The stored cause of a failure is cut to this many characters.
 const MAX_ERROR: usize = 1000;
 const KEY_SEALED_AS: &str = "key of an ACME certificate";
@@ -127,9 +129,12 @@ impl DomainState {
         Self { next_order: now + LEASE, is_leased: true, ..self }
     }
 
-    /// The state after an order failed. The previous certificate stays.
-    pub(super) fn failed(self, error: &str, now: i64) -> Self {
-        let backoff = (FIRST_BACKOFF << self.failures.min(16)).min(MAX_BACKOFF);
+    /// The state after an order failed. The previous certificate stays. The CA's `retry_after` replaces the backoff.
+    pub(super) fn failed(self, error: &str, retry_after: Option<Duration>, now: i64) -> Self {
+        let backoff = match retry_after {
+            Some(delay) => i64::try_from(delay.as_secs()).unwrap_or(i64::MAX).clamp(FIRST_BACKOFF, MAX_RETRY_AFTER),
+            None => (FIRST_BACKOFF << self.failures.min(16)).min(MAX_BACKOFF),
+        };
         let error = error.chars().take(MAX_ERROR).map(|c| if c.is_control() { ' ' } else { c }).collect();
         let failures = self.failures.saturating_add(1);
         Self { next_order: now + backoff, is_leased: false, failures, last_error: Some(error), issued: self.issued }
@@ -167,11 +172,13 @@ mod tests {
 
         let mut delays = Vec::new();
         for _ in 0..70 {
-            state = state.leased(0).failed("no\nway", 0);
+            state = state.leased(0).failed("no\nway", None, 0);
             delays.push(state.next_order);
         }
         assert_eq!(delays[..9], [120, 240, 480, 960, 1920, 3840, 7680, 15_360, 21_600]);
         assert_eq!(delays[69], 21_600);
+        let requested = |seconds| state.clone().failed("", Some(Duration::from_secs(seconds)), 0).next_order;
+        assert_eq!([0, 600, 86_400, u64::MAX].map(requested), [120, 600, 86_400, 604_800]);
         assert!(state.problem("a.test").unwrap().contains("failed: no way;"));
         assert!(!state.is_abandoned(21_600 + 86_400) && state.is_abandoned(21_601 + 86_400));
         assert_eq!(state.issued.unwrap().certificate(&data_key).unwrap().names, ["a.test"]);

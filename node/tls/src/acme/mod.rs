@@ -6,6 +6,7 @@
 
 pub(crate) mod documents;
 mod order;
+mod transport;
 
 use std::time::Duration;
 
@@ -15,7 +16,10 @@ use whisp_cluster::{
     raft::{Groups, PROPOSE_TIMEOUT},
 };
 
-use self::documents::{Challenge, DomainState, LEASE, state_key, states};
+use self::{
+    documents::{Challenge, DomainState, LEASE, state_key, states},
+    transport::RetryAfter,
+};
 use crate::{
     AcmeConfig, TlsError,
     certificate::{format_time, now},
@@ -93,14 +97,15 @@ async fn order_next(cluster: &Cluster, acme: &AcmeConfig) -> Result<Duration, Tl
         return Ok(RETRY_DELAY);
     };
     tracing::info!(target: LOG_TARGET, %domain, directory = %acme.directory, "ordering a certificate");
-    let ordered = tokio::time::timeout(ORDER_TIMEOUT, order::order(cluster, acme, domain)).await;
+    let retry_after = RetryAfter::default();
+    let ordered = tokio::time::timeout(ORDER_TIMEOUT, order::order(cluster, acme, domain, retry_after.clone())).await;
     match ordered.unwrap_or_else(|_| Err(TlsError::Order(format!("the CA did not finish within {ORDER_TIMEOUT:?}")))) {
         Ok(issued) => {
             store_certificate(groups, &key, &issued).await?;
             tracing::info!(target: LOG_TARGET, %domain, renewal = %format_time(issued.next_order), "certificate issued");
         }
         Err(error) => {
-            let state = state.failed(&error.to_string(), now());
+            let state = state.failed(&error.to_string(), *retry_after.lock(), now());
             tracing::error!(target: LOG_TARGET, "{}", state.problem(domain).unwrap_or_default());
             // A failure must not overwrite the outcome of a later order.
             groups.write_if(vec![DomainState::unchanged(&key, Some(lease))], vec![state.put(&key)]).await?;

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use instant_acme::{
-    Account, AccountBuilder, AuthorizationStatus, ChallengeType, Identifier, NewAccount, NewOrder, Order, OrderStatus,
-    RetryPolicy,
+    Account, AuthorizationStatus, ChallengeType, Identifier, NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
 };
 use protocol::document::Document;
 
@@ -12,6 +11,7 @@ use super::{
     ORDER_TIMEOUT,
     documents::{Challenge, DomainState, LEASE, StoredAccount, account_key},
     is_token,
+    transport::{RetryAfter, Transport},
 };
 use crate::{
     AcmeConfig, TlsError,
@@ -25,15 +25,21 @@ const POLLING: RetryPolicy =
     RetryPolicy::new().initial_delay(Duration::from_millis(250)).backoff(1.5).timeout(ORDER_TIMEOUT);
 
 /// Returns the state of `domain` with its new certificate.
-pub(super) async fn order(cluster: &Cluster, acme: &AcmeConfig, domain: &str) -> Result<DomainState, TlsError> {
+pub(super) async fn order(
+    cluster: &Cluster,
+    acme: &AcmeConfig,
+    domain: &str,
+    retry_after: RetryAfter,
+) -> Result<DomainState, TlsError> {
+    let transport = Transport::new(acme, retry_after)?;
     let identifiers = [Identifier::Dns(domain.to_owned())];
     let request = NewOrder::new(&identifiers);
-    let mut order = match account(cluster, acme).await?.new_order(&request).await {
+    let mut order = match account(cluster, acme, &transport).await?.new_order(&request).await {
         Err(instant_acme::Error::Api(problem)) if problem.r#type.as_deref() == Some(UNKNOWN_ACCOUNT) => {
             // Test CAs lose their accounts from time to time.
             cluster.groups.write_if(Vec::new(), vec![StoredAccount::delete(&account_key(acme))]).await?;
             cluster.groups.up_to_date(whisp_cluster::raft::PROPOSE_TIMEOUT).await?;
-            account(cluster, acme).await?.new_order(&request).await?
+            account(cluster, acme, &transport).await?.new_order(&request).await?
         }
         placed => placed?,
     };
@@ -82,29 +88,24 @@ async fn validate(cluster: &Cluster, order: &mut Order, published: &mut Vec<Stri
 }
 
 /// The cluster's account, which is registered on first use.
-async fn account(cluster: &Cluster, acme: &AcmeConfig) -> Result<Account, TlsError> {
+async fn account(cluster: &Cluster, acme: &AcmeConfig, transport: &Transport) -> Result<Account, TlsError> {
     let key = account_key(acme);
     let stored = match document::<StoredAccount>(&cluster.groups, &key).await? {
         Some(stored) => stored.value,
-        None => insert(&cluster.groups, &key, register(cluster, acme).await?).await?,
+        None => insert(&cluster.groups, &key, register(cluster, acme, transport).await?).await?,
     };
     let credentials = cluster.key.unseal(SEALED_AS, &stored.sealed_credentials);
     let credentials =
         credentials.and_then(|json| serde_json::from_str(&json).ok()).ok_or(TlsError::Sealed(SEALED_AS))?;
-    Ok(client(acme)?.from_credentials(credentials).await?)
+    Ok(transport.account().from_credentials(credentials).await?)
 }
 
-async fn register(cluster: &Cluster, acme: &AcmeConfig) -> Result<StoredAccount, TlsError> {
+async fn register(cluster: &Cluster, acme: &AcmeConfig, transport: &Transport) -> Result<StoredAccount, TlsError> {
     let contact = acme.email.as_ref().map(|email| format!("mailto:{email}"));
     let contact = Vec::from_iter(contact.as_deref());
     // An `AcmeConfig` exists only if the operator has accepted the terms.
     let account = NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
-    let (_, credentials) = client(acme)?.create(&account, acme.directory.clone(), None).await?;
+    let (_, credentials) = transport.account().create(&account, acme.directory.clone(), None).await?;
     let credentials = serde_json::to_string(&credentials).map_err(instant_acme::Error::from)?;
     Ok(StoredAccount { sealed_credentials: cluster.key.seal(SEALED_AS, &credentials) })
-}
-
-fn client(acme: &AcmeConfig) -> Result<AccountBuilder, TlsError> {
-    let Some(path) = &acme.ca_file else { return Ok(Account::builder()?) };
-    Account::builder_with_root(path).map_err(|error| TlsError::File { path: path.clone(), reason: error.to_string() })
 }
