@@ -29,9 +29,15 @@ pub(super) fn resolve(address: Address, seeds: &[String]) -> Result<Address, Cli
     Err(failure)
 }
 
-/// Connecting a UDP socket consults the routing table and sends nothing.
+/// Prefers IPv4 if the seed has addresses of both families and both have a route.
 fn source_address(seed: &str) -> io::Result<IpAddr> {
-    let peer = seed.to_socket_addrs()?.min_by_key(SocketAddr::is_ipv6).ok_or(io::ErrorKind::AddrNotAvailable)?;
+    let sources = seed.to_socket_addrs()?.map(route_to);
+    let best = sources.min_by_key(|source| (source.is_err(), source.as_ref().is_ok_and(IpAddr::is_ipv6)));
+    best.ok_or(io::ErrorKind::AddrNotAvailable)?
+}
+
+/// Connecting a UDP socket consults the routing table and sends nothing.
+fn route_to(peer: SocketAddr) -> io::Result<IpAddr> {
     let any: IpAddr = if peer.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0))?;
     socket.connect(peer)?;

@@ -6,6 +6,10 @@ use std::{
     str::FromStr,
 };
 
+use rustix::{
+    io::Errno,
+    net::{AddressFamily, SocketFlags, SocketType, socket_with},
+};
 use serde::{Deserialize, Deserializer};
 
 use super::ConfigError;
@@ -24,9 +28,13 @@ pub(crate) enum Address {
 
 impl Address {
     /// The address to listen on for the setting `key`. Without a host, that is every IPv4 interface. A name stands for
-    /// its first IPv4 address or, if it has none, its first IPv6 address. Blocks while a name is resolved.
+    /// its first IPv4 address or, if it has none, its first IPv6 address. `[::]` is every interface in both
+    /// families, or in IPv4 on a kernel without IPv6. Blocks while a name is resolved.
     pub(super) fn listen(self, key: &'static str) -> Result<SocketAddr, ConfigError> {
         match self {
+            Self::Ip(address) if address.ip() == Ipv6Addr::UNSPECIFIED && !kernel_has_ipv6() => {
+                Ok((Ipv4Addr::UNSPECIFIED, address.port()).into())
+            }
             Self::Ip(address) => Ok(address),
             Self::Port(port) => Ok((Ipv4Addr::UNSPECIFIED, port).into()),
             Self::Name { host, port } if host.eq_ignore_ascii_case("localhost") => {
@@ -47,6 +55,13 @@ impl Address {
             other => other,
         }
     }
+}
+
+fn kernel_has_ipv6() -> bool {
+    !matches!(
+        socket_with(AddressFamily::INET6, SocketType::STREAM, SocketFlags::CLOEXEC, None),
+        Err(Errno::AFNOSUPPORT)
+    )
 }
 
 /// Validates the address of a peer for the setting `key` and returns it as `host:port`. `default_host` stands in for a

@@ -21,6 +21,10 @@ pub(crate) fn bind(address: SocketAddr) -> Result<OwnedFd, NodeError> {
     let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let bound = net::socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC, None).and_then(|socket| {
         net::sockopt::set_socket_reuseaddr(&socket, true)?;
+        if address.is_ipv6() {
+            // Whatever `net.ipv6.bindv6only` says: containers reach a listener on `[::]` over IPv4.
+            net::sockopt::set_ipv6_v6only(&socket, false)?;
+        }
         net::bind(&socket, &address)?;
         Ok(socket)
     });

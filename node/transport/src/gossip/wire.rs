@@ -6,6 +6,7 @@ use std::{
 };
 
 use async_trait::async_trait;
+use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
 use tokio::{net::UdpSocket, runtime::Handle};
 
 /// Large enough for any UDP datagram.
@@ -33,10 +34,15 @@ impl Udp {
     /// # Errors
     /// If the address is in use or not local.
     pub fn bind(address: SocketAddr, on: &Handle) -> io::Result<Self> {
-        let socket = std::net::UdpSocket::bind(address)?;
-        socket.set_nonblocking(true)?;
+        let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
+        let socket = net::socket_with(family, SocketType::DGRAM, SocketFlags::CLOEXEC | SocketFlags::NONBLOCK, None)?;
+        if address.is_ipv6() {
+            // `[::]` stands for both families, as it does for the TCP listener.
+            net::sockopt::set_ipv6_v6only(&socket, false)?;
+        }
+        net::bind(&socket, &address)?;
         let _on = on.enter();
-        Ok(Self { socket: UdpSocket::from_std(socket)?, v6: address.is_ipv6() })
+        Ok(Self { socket: UdpSocket::from_std(socket.into())?, v6: address.is_ipv6() })
     }
 
     /// Where it listens.
