@@ -1,9 +1,9 @@
 //! The cluster's data key, which verifies and encrypts credentials.
 
 use std::{
-    fs::{File, OpenOptions},
+    fs::{File, OpenOptions, Permissions},
     io::{self, Read, Write},
-    os::unix::fs::{MetadataExt, OpenOptionsExt},
+    os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt},
     path::{Path, PathBuf},
 };
 
@@ -51,7 +51,7 @@ pub enum DataKeyError {
 
 impl DataKey {
     /// Reads the key of `data_dir`. If there is none and `has_data` is false, makes one, which is on the disk when this
-    /// returns.
+    /// returns. Revokes access that the file's group was given.
     ///
     /// # Errors
     /// [`DataKeyError`] names the file and what is wrong with it.
@@ -70,11 +70,28 @@ impl DataKey {
         };
         let mode = file.metadata().map_err(failed)?.mode() & 0o777;
         if mode & 0o077 != 0 {
-            return Err(DataKeyError::Exposed { path, mode });
+            // For a pod with `fsGroup`, the kubelet gives the group access to every file when it mounts the volume.
+            if mode & 0o007 != 0 || file.set_permissions(Permissions::from_mode(mode & 0o700)).is_err() {
+                return Err(DataKeyError::Exposed { path, mode });
+            }
+            tracing::warn!(path = %path.display(), "the data key was accessible to its group; revoked that access");
         }
-        let mut text = String::new();
+        Self::read(data_dir)
+    }
+
+    /// Reads the key of `data_dir` whatever its mode, and changes nothing.
+    ///
+    /// # Errors
+    /// [`DataKeyError`] names the file and what is wrong with it.
+    #[doc(hidden)]
+    pub fn read(data_dir: &Path) -> Result<Self, DataKeyError> {
+        let (path, mut text) = (data_dir.join(FILE), String::new());
         // A valid key file is shorter than this limit.
-        file.take(256).read_to_string(&mut text).map_err(failed)?;
+        match File::open(&path).and_then(|file| file.take(256).read_to_string(&mut text)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(DataKeyError::Gone(path)),
+            Err(source) => return Err(DataKeyError::Io { path, source }),
+            Ok(_) => {}
+        }
         let key = text.strip_prefix(HEADER).and_then(|digits| <[u8; 32]>::from_hex(digits.trim_end()).ok());
         key.map(|key| Self::of(&key)).ok_or(DataKeyError::Malformed(path))
     }
@@ -160,8 +177,6 @@ fn write(data_dir: &Path, path: &Path, key: &[u8; 32]) -> io::Result<DataKey> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt;
-
     use super::*;
 
     #[test]
@@ -174,8 +189,14 @@ mod tests {
         assert_eq!(first.mac("key"), again.mac("key"));
         assert_eq!(again.unseal("uuid", &first.seal("uuid", "key")).as_deref(), Some("key"));
 
-        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o640)).unwrap();
-        assert!(matches!(DataKey::open(dir.path(), true), Err(DataKeyError::Exposed { mode: 0o640, .. })));
+        std::fs::set_permissions(&path, Permissions::from_mode(0o660)).unwrap();
+        assert_eq!(DataKey::read(dir.path()).unwrap().bytes(), first.bytes());
+        assert_eq!(path.metadata().unwrap().mode() & 0o777, 0o660);
+        assert_eq!(DataKey::open(dir.path(), true).unwrap().bytes(), first.bytes());
+        assert_eq!(path.metadata().unwrap().mode() & 0o777, 0o600);
+
+        std::fs::set_permissions(&path, Permissions::from_mode(0o644)).unwrap();
+        assert!(matches!(DataKey::open(dir.path(), true), Err(DataKeyError::Exposed { mode: 0o644, .. })));
     }
 
     #[test]
@@ -201,7 +222,7 @@ mod tests {
             let dir = tempfile::tempdir().unwrap();
             let path = dir.path().join(FILE);
             std::fs::write(&path, text).unwrap();
-            std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).unwrap();
+            std::fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
             assert!(matches!(DataKey::open(dir.path(), true), Err(DataKeyError::Malformed(_))), "{text:?}");
         }
     }
