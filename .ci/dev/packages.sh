@@ -29,6 +29,7 @@ has_package() { # NAME
     procps) have ps ;;
     python3-venv) python3 -c 'import ensurepip' 2>/dev/null ;;
     systemd-container) have systemd-nspawn ;;
+    tzdata) [[ -e /usr/share/zoneinfo/UTC ]] ;;
     xz-utils) have xz ;;
     zlib1g-dev) [[ -f $(static_library z) ]] ;;
     *) have "$1" ;;
