@@ -13,14 +13,15 @@ import tempfile
 from pathlib import Path
 
 from rattler import Channel, Client
-from rattler.package_streaming import download_to_path, extract
+from rattler.package_streaming import download_to_path, extract, extract_tar_bz2
 
 DOWNLOAD_TIMEOUT_SECONDS = 300
+OLD_FORMAT = ".tar.bz2"
 
 
 async def download(name: str, version: str, build: str, platform: str, expected: str, directory: Path) -> Path:
     """Downloads a package into `directory`, or exits if it is unavailable or its SHA-256 is not `expected`."""
-    filename = f"{name}-{version}-{build}.conda"
+    filename = f"{name}-{version}-{build}" + ("" if build.endswith(OLD_FORMAT) else ".conda")
     url = f"{Channel('conda-forge').base_url}{platform}/{filename}"
     archive = directory / filename
     try:
@@ -37,7 +38,12 @@ def main() -> None:
     name, version, build, platform, expected, directory = sys.argv[1:]
     destination = Path(directory)
     with tempfile.TemporaryDirectory(dir=destination.parent) as scratch:
-        extract(asyncio.run(download(name, version, build, platform, expected, Path(scratch))), destination)
+        archive = asyncio.run(download(name, version, build, platform, expected, Path(scratch)))
+        if build.endswith(OLD_FORMAT):
+            with archive.open("rb") as file:
+                extract_tar_bz2(file, directory)  # type: ignore[arg-type]  # Its annotations are wrong.
+        else:
+            extract(archive, destination)
 
 
 if __name__ == "__main__":

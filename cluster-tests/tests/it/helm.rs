@@ -1,4 +1,5 @@
-//! The chart in deploy/helm, against a real Kubernetes API server. No kubelet runs, so no pod does.
+//! The chart in deploy/helm, against a real Kubernetes API server, and in pods of a real kubelet.
 
 mod kubernetes;
 mod slow;
+mod worker;

@@ -53,7 +53,9 @@ securityContext:
   privileged: true
   runAsUser: 0
   runAsGroup: 0
-podSecurityContext: {}
+podSecurityContext:
+  # If you or an admission policy set fsGroup, the kubelet need not change every file at every start.
+  fsGroupChangePolicy: OnRootMismatch
 
 # "required" puts each pod on a machine of its own, "preferred" also allows fewer machines, and "none" adds no rule.
 antiAffinity: preferred
@@ -76,6 +78,8 @@ podDisruptionBudget:
 service:
   type: ClusterIP
   port: 3233
+  # PreferDualStack adds an address of the other family in a dual-stack cluster.
+  ipFamilyPolicy: SingleStack
   annotations: {}
 
 dashboard:

@@ -1,4 +1,4 @@
-//! A Kubernetes API server with its etcd, on loopback. It validates and stores objects; no controller acts on them.
+//! A Kubernetes API server with its etcd, on loopback. It validates and stores objects; `worker.rs` acts on them.
 
 use std::{
     path::{Path, PathBuf},
@@ -28,6 +28,11 @@ pub struct Kubernetes {
 impl Kubernetes {
     /// `tools` is the directory that `./dev` installed the programs in.
     pub fn start(tools: &Path) -> Self {
+        Self::start_with(tools, &["--advertise-address=127.0.0.1".to_owned()])
+    }
+
+    /// Like [`Self::start`], with the server's `arguments` for its cluster's network.
+    pub fn start_with(tools: &Path, arguments: &[String]) -> Self {
         let (etcd_address, address) = (free_address(), free_address());
         let etcd_url = format!("http://{etcd_address}");
         let mut etcd = ServerProcess::new("etcd");
@@ -47,23 +52,38 @@ impl Kubernetes {
         server.write("tokens.csv", format!("{TOKEN},admin,1,system:masters\n"));
         let mut command = Command::new(tools.join("bin/kube-apiserver"));
         command.args([format!("--etcd-servers={etcd_url}"), format!("--secure-port={}", address.port())]);
-        command.args([format!("--bind-address={}", address.ip()), format!("--advertise-address={}", address.ip())]);
+        command.arg(format!("--bind-address={}", address.ip())).args(arguments);
         command.args(["--endpoint-reconciler-type=none", "--allow-privileged", "--token-auth-file=tokens.csv"]);
         command.args(["--tls-cert-file=cert.pem", "--tls-private-key-file=key.pem", "--service-account-issuer=test"]);
         command.args(["--service-account-key-file=cert.pem", "--service-account-signing-key-file=key.pem"]);
         server.spawn(&mut command);
         let (url, client) = (format!("https://{address}"), https::client(&ca.pem()));
+        let kubeconfig = json!({
+            "apiVersion": "v1",
+            "kind": "Config",
+            "current-context": "test",
+            "contexts": [{ "name": "test", "context": { "cluster": "test", "user": "admin", "namespace": "whisp" } }],
+            "clusters": [{
+                "name": "test",
+                "cluster": { "server": url, "certificate-authority-data": STANDARD.encode(ca.pem()) },
+            }],
+            "users": [{ "name": "admin", "user": { "token": TOKEN } }],
+        });
+        server.write("kubeconfig", kubeconfig.to_string());
         server.wait_until(|| client.get(format!("{url}/readyz")).bearer_auth(TOKEN).send()?.error_for_status());
         Self { server, _etcd: etcd, tools: tools.to_owned(), url, client }
     }
 
-    /// A shell in the repository whose `helm` uses this server and none of the user's settings.
+    pub fn kubeconfig(&self) -> PathBuf {
+        self.server.dir().join("kubeconfig")
+    }
+
+    /// A shell in the repository whose `helm` and `kubectl` use this server and none of the user's settings.
     pub fn shell(&self, script: &str) -> Command {
         let mut command = Command::new("/bin/sh");
         command.args(["-ec", script]).current_dir(repository(""));
-        command.env_clear().env("PATH", self.tools.join("bin")).env("HOME", self.server.dir());
-        command.env("HELM_KUBEAPISERVER", &self.url).env("HELM_KUBETOKEN", TOKEN).env("HELM_NAMESPACE", "whisp");
-        command.env("HELM_KUBECAFILE", self.server.dir().join("ca.pem"));
+        command.env_clear().env("PATH", format!("{}/bin:/usr/bin:/bin", self.tools.display()));
+        command.env("HOME", self.server.dir()).env("KUBECONFIG", self.kubeconfig());
         command
     }
 

@@ -1,5 +1,7 @@
 //! Installs and upgrades the chart, and runs the containers that it describes in Docker.
 
+mod pods;
+
 use std::{fs, net::SocketAddr, time::Duration};
 
 use cluster_tests::{client::Api, servers, wait};
@@ -86,8 +88,9 @@ fn assert_optional_objects(kubernetes: &Kubernetes) {
          --set antiAffinity=required,priorityClassName=high,nodeSelector.disk=ssd,tolerations[0].operator=Exists \
          --set podLabels.team=a,podAnnotations.note=b,image.pullSecrets[0]=pull,podSecurityContext.fsGroup=1 \
          --set extraEnv[0].name=WHISP_LOG,extraEnv[0].value=debug --set-json 'extraVolumes=[{{\"name\":\"v\"}}]' \
-         --set extraVolumeMounts[0].name=v,extraVolumeMounts[0].mountPath=/v"
+         --set extraVolumeMounts[0].name=v,extraVolumeMounts[0].mountPath=/v,service.ipFamilyPolicy=PreferDualStack"
     )));
+    assert_eq!(kubernetes.find("api/v1", "services/whisp").unwrap()["spec"]["ipFamilyPolicy"], "PreferDualStack");
     let ingress = kubernetes.find("apis/networking.k8s.io/v1", "ingresses/whisp").unwrap();
     assert_eq!(ingress["spec"]["tls"], json!([{ "hosts": ["fn.example.com"], "secretName": "fn" }]));
     assert!(kubernetes.secret("whisp-config", "whisp.toml").contains(r#""https://fn.example.com""#));
@@ -171,18 +174,16 @@ impl Container {
             let mode = if mount["readOnly"] == true { "ro" } else { "rw,nocopy" };
             docker.arg(format!("--volume={source}:{}:{mode}", text(&mount["mountPath"])));
         }
-        let mut arguments: Vec<String> = list(&spec["args"]).iter().map(text).collect();
         for variable in list(&spec["env"]) {
             let (key, from) = (text(&variable["name"]), &variable["valueFrom"]);
             let value = match &from["secretKeyRef"] {
                 Value::Object(secret) => kubernetes.secret(&text(&secret["name"]), &text(&secret["key"])),
                 _ if from["fieldRef"]["fieldPath"] == "metadata.name" => name.to_owned(),
-                _ => text(&variable["value"]),
+                _ => text(&variable["value"]).replace("$(POD_NAME)", name),
             };
-            arguments.iter_mut().for_each(|argument| *argument = argument.replace(&format!("$({key})"), &value));
             docker.arg(format!("--env={key}={value}"));
         }
-        output(docker.arg(text(&spec["image"])).args(arguments));
+        output(docker.arg(text(&spec["image"])).args(list(&spec["args"]).iter().map(text)));
         let ip = engine.docker(&["inspect", "--format={{.NetworkSettings.Networks.pods.IPAddress}}", name]);
         Self { spec, ip, _config: config }
     }

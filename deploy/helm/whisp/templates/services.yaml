@@ -8,6 +8,9 @@ metadata:
   {{- end }}
 spec:
   type: {{ .Values.service.type }}
+  {{- with .Values.service.ipFamilyPolicy }}
+  ipFamilyPolicy: {{ . }}
+  {{- end }}
   selector: {{- include "whisp.selector" . | nindent 4 }}
   ports:
     - { name: api, port: {{ .Values.service.port }}, targetPort: api, appProtocol: http }

@@ -43,18 +43,9 @@ spec:
           {{- $repository := required "set image.repository to where you pushed the image built from deploy/Dockerfile" .Values.image.repository }}
           image: {{ printf "%s:%s" $repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
-          args:
-            - start
-            - --node-name=$(POD_NAME)
-            - --api-addr=0.0.0.0:3233
-            - --metrics-addr=0.0.0.0:9233
-            - --cluster-addr=0.0.0.0:7233
-            - {{ printf "--advertise-addr=$(POD_NAME).%s:7233" (include "whisp.peerDomain" .) | quote }}
-            - {{ printf "--join=%s" (include "whisp.seeds" .) | quote }}
-            - --bootstrap-expect={{ min .Values.replicas 3 }}
-            {{- if .Values.dashboard.enabled }}
-            - --dashboard-addr=127.0.0.1:3280
-            {{- end }}
+          args: [start]
+          # Puts the cause of a failed start into `kubectl describe pod`.
+          terminationMessagePolicy: FallbackToLogsOnError
           env:
             # Variables instead of flags, so that they also apply to `kubectl exec POD -- whisp ...`.
             - { name: WHISP_CONFIG, value: /etc/whisp/whisp.toml }
@@ -65,6 +56,17 @@ spec:
             - name: WHISP_TOKEN
               valueFrom:
                 secretKeyRef: { name: {{ include "whisp.tokenSecret" . | quote }}, key: token }
+            - { name: WHISP_NODE_NAME, value: "$(POD_NAME)" }
+            # Both families, or only IPv4 on a kernel without IPv6.
+            - { name: WHISP_API_ADDR, value: "[::]:3233" }
+            - { name: WHISP_METRICS_ADDR, value: "[::]:9233" }
+            - { name: WHISP_CLUSTER_ADDR, value: "[::]:7233" }
+            - { name: WHISP_ADVERTISE_ADDR, value: {{ printf "$(POD_NAME).%s:7233" (include "whisp.peerDomain" .) | quote }} }
+            - { name: WHISP_JOIN, value: {{ include "whisp.seeds" . | quote }} }
+            - { name: WHISP_BOOTSTRAP_EXPECT, value: {{ min .Values.replicas 3 | quote }} }
+            {{- if .Values.dashboard.enabled }}
+            - { name: WHISP_DASHBOARD_ADDR, value: "127.0.0.1:3280" }
+            {{- end }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}

@@ -1,0 +1,162 @@
+//! The chart's pods on one machine, under a real kubelet.
+
+use std::{
+    collections::HashSet,
+    net::SocketAddr,
+    sync::mpsc::{Receiver, RecvTimeoutError, channel},
+    thread,
+    time::Duration,
+};
+
+use cluster_tests::{
+    client::{ActionOptions, Api},
+    wait,
+};
+use serde_json::{Value, json};
+
+use super::TIMEOUT;
+use crate::{
+    helm::worker::{IPV4, IPV6, Worker, with_worker},
+    packages::documented,
+};
+
+const PODS: [&str; 3] = ["whisp-0", "whisp-1", "whisp-2"];
+const UPGRADE: &str = "helm upgrade whisp deploy/helm/whisp --reuse-values";
+
+/// Shows that it reaches the cluster's DNS server and its node's API, and has not kept the pod's groups.
+const INSPECT: &str = "
+import os, socket, time, urllib.request
+def main(args):
+    time.sleep(0.1)
+    return {
+        'dns': bool(socket.getaddrinfo('whisp.whisp', 3233)),
+        'api': urllib.request.urlopen(os.environ['__OW_API_HOST'] + '/ping', timeout=30).status,
+        'groups': os.getgroups(),
+    }
+";
+const ECHO: &str = "import time\ndef main(args):\n    time.sleep(0.2)\n    return args";
+
+#[test]
+fn no_call_fails_during_a_rolling_upgrade_or_the_deletion_of_a_pod() {
+    with_worker(IPV4, |worker| {
+        let (service, key) = install(worker, "podSecurityContext.fsGroup=2000");
+        let accepted = under_load(service, &key, || {
+            worker.run(&format!("{UPGRADE} --set image.tag=next"));
+            wait_for_pods(worker);
+            worker.run("kubectl delete pod whisp-0 --timeout=3m");
+            wait_for_pods(worker);
+        });
+        let api = Api::new(service, &key);
+        for id in accepted {
+            let record = api.record(&id, TIMEOUT);
+            assert_eq!(record["response"]["success"], true, "{record}");
+        }
+        let images = worker.run("kubectl get pods -o jsonpath={.items[*].spec.containers[0].image}");
+        assert_eq!(images.matches("whisp:next").count(), 3, "{images}");
+        assert_each_pod_runs_actions(worker, &key);
+    });
+}
+
+#[test]
+fn pods_with_only_ipv6_return_after_a_kill_a_token_rotation_and_the_deletion_of_all() {
+    with_worker(IPV6, |worker| {
+        let (_, key) = install(worker, "podSecurityContext.fsGroup=2000,podSecurityContext.fsGroupChangePolicy=Always");
+        // The kubelet sends SIGKILL before the node has stopped its paused containers.
+        worker.run("kubectl delete pod whisp-1 --grace-period=1 --timeout=3m");
+        wait_for_pods(worker);
+        assert!(worker.run("kubectl logs whisp-1").contains("the data key was accessible to its group"));
+        assert_each_pod_runs_actions(worker, &key);
+
+        // All pods come back at once, with other addresses and the new token.
+        worker.run(&documented("operate/kubernetes.md", "Rotate it"));
+        worker.run("kubectl delete pods --all --timeout=3m");
+        wait_for_pods(worker);
+        assert_each_pod_runs_actions(worker, &key);
+    });
+}
+
+/// Follows the documentation, and creates the actions. Returns the Service's address and a user's key.
+fn install(worker: &Worker, settings: &str) -> (SocketAddr, String) {
+    let commands = documented("operate/kubernetes.md", "Install");
+    let command = |part| commands.lines().find(|line| line.contains(part)).unwrap();
+    worker.run(&format!("{} --set {settings}", command("helm install")));
+    worker.run(&format!("{} --timeout=3m", command("rollout status")));
+    let key = worker.run(command("user create"));
+    let service = worker.api_address("service/whisp", ".spec.clusterIP");
+    let api = Api::new(service, &key);
+    wait::eventually(TIMEOUT, "kube-proxy to route to the pods", || api.request("GET", "//ping", None));
+    for (name, code) in [("inspect", INSPECT), ("echo", ECHO)] {
+        api.put_action(
+            name,
+            "python:default",
+            code,
+            ActionOptions { memory_mb: Some(128), ..ActionOptions::default() },
+        );
+    }
+    assert_each_pod_runs_actions(worker, &key);
+    (service, key)
+}
+
+/// Waits until all pods are of the current revision and ready, and checks that none has crashed.
+fn wait_for_pods(worker: &Worker) {
+    wait::eventually(2 * TIMEOUT, "the pods", || {
+        let set = worker.kubernetes.stateful_set();
+        let is_ready = |name: &&str| {
+            worker.kubernetes.find("api/v1", &format!("pods/{name}")).is_some_and(|pod| {
+                let container = &pod["status"]["containerStatuses"][0];
+                assert!(container["restartCount"].as_u64().unwrap_or(0) == 0, "{name} crashed: {container}");
+                pod["metadata"]["labels"]["controller-revision-hash"] == set["status"]["updateRevision"]
+                    && pod["metadata"]["deletionTimestamp"].is_null()
+                    && container["ready"] == true
+            })
+        };
+        let is_current = set["status"]["observedGeneration"] == set["metadata"]["generation"];
+        if is_current && PODS.iter().all(is_ready) { Ok(()) } else { Err(set["status"].clone()) }
+    });
+}
+
+#[track_caller]
+fn assert_each_pod_runs_actions(worker: &Worker, key: &str) {
+    for pod in PODS {
+        let whisp = |arguments| -> Value {
+            serde_json::from_str(&worker.run(&format!("kubectl exec {pod} -- whisp {arguments} --json"))).unwrap()
+        };
+        wait::eventually(TIMEOUT, "gossip to list all pods", || {
+            let nodes = whisp("node list");
+            let live = nodes.as_array().unwrap().iter().filter(|node| node["state"] == "live");
+            if live.count() == 2 { Ok(()) } else { Err(nodes) }
+        });
+        let api = Api::new(worker.api_address(&format!("pod/{pod}"), ".status.podIP"), key);
+        let result = api.invoke("inspect", &json!({})).expect(200)["response"]["result"].take();
+        assert_eq!(result, json!({ "dns": true, "api": 200, "groups": [] }), "{pod}");
+        // Among other things, the kernel enforces the memory limits.
+        assert_eq!(whisp("status")["backend"]["warnings"], json!([]), "{pod}");
+    }
+}
+
+/// Runs `change` while clients call the Service, none of which retries. Returns the IDs of the non-blocking calls.
+fn under_load(service: SocketAddr, key: &str, change: impl FnOnce()) -> HashSet<String> {
+    let repeat = |stop: Receiver<()>, call: &mut dyn FnMut()| {
+        while stop.recv_timeout(Duration::from_millis(200)) == Err(RecvTimeoutError::Timeout) {
+            call();
+        }
+    };
+    let invoke = |api: &Api| {
+        let arguments = json!({ "n": rand::random::<u32>() });
+        assert_eq!(api.invoke("echo", &arguments).expect(200)["response"]["result"], arguments);
+    };
+    let mut accepted = HashSet::new();
+    thread::scope(|scope| {
+        // The clients stop when the senders are dropped, also by a panic.
+        let [(_first, kept), (_second, fresh), (_third, queued)] = [(); 3].map(|()| channel());
+        let (api, accepted) = (Api::new(service, key), &mut accepted);
+        scope.spawn(move || repeat(kept, &mut || invoke(&api)));
+        scope.spawn(move || repeat(fresh, &mut || invoke(&Api::new(service, key))));
+        scope.spawn(move || {
+            repeat(queued, &mut || assert!(accepted.insert(Api::new(service, key).fire("echo", &json!({})))));
+        });
+        change();
+    });
+    assert!(!accepted.is_empty());
+    accepted
+}
