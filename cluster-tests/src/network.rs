@@ -142,6 +142,14 @@ impl Network {
         self.switch.links.write().unwrap_or_else(PoisonError::into_inner)[from][to] = link;
     }
 
+    /// Sets the links between `host` and all other hosts, in both directions. The caller still reaches it.
+    pub fn set_all(&self, host: usize, link: Link) {
+        for other in (1..=self.hosts.len()).filter(|other| *other != host) {
+            self.set(host, other, link);
+            self.set(other, host, link);
+        }
+    }
+
     /// All links are as at the beginning.
     pub fn heal(&self) {
         let mut links = self.switch.links.write().unwrap_or_else(PoisonError::into_inner);

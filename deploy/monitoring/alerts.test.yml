@@ -132,6 +132,23 @@ tests:
               summary: The certificate for example.com has less than a day left
               description: Replace its file, or run `whisp status` to see why it is not renewed.
 
+  - name: a certificate that lasts a day has five minutes more than a tenth of that left
+    interval: 1m
+    input_series:
+      - series: whisp_tls_certificate_expiry_seconds{job="whisp", instance="a", source="acme", name="example.com"}
+        values: 8940x20
+      - series: whisp_tls_certificate_lifetime_seconds{job="whisp", instance="a", source="acme", name="example.com"}
+        values: 86400x20
+    alert_rule_test:
+      - { alertname: WhispCertificateExpiring, eval_time: 9m }
+      - alertname: WhispCertificateExpiring
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: whisp, name: example.com }
+            exp_annotations:
+              summary: The certificate for example.com has less than a day left
+              description: Replace its file, or run `whisp status` to see why it is not renewed.
+
   - name: one node loses its lease for good, another for an election
     interval: 15s
     input_series:
@@ -171,8 +188,46 @@ tests:
             exp_annotations:
               summary: Node a sees no leader in 2 of its Raft groups
               description: >-
-                Namespaces in those groups get 503. `whisp status` lists the groups and their voters; bring a majority
-                of them back.
+                Namespaces in those groups get 503. `whisp status` names the missing nodes; bring a majority of the
+                voters back.
+
+  - name: one node keeps its problems, and those of another pass
+    interval: 1m
+    input_series:
+      - series: whisp_problems{job="whisp", instance="a", kind="node_down"}
+        values: 0 2x10
+      - series: whisp_problems{job="whisp", instance="a", kind="packet_loss"}
+        values: 0 1x10
+      - series: whisp_problems{job="whisp", instance="a", kind="cannot_create_containers"}
+        values: 0 1x10
+      - series: whisp_problems{job="whisp", instance="b", kind="packet_loss"}
+        values: 0 1 1 0x10
+    alert_rule_test:
+      - { alertname: WhispMemberDown, eval_time: 5m }
+      - alertname: WhispMemberDown
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: whisp }
+            exp_annotations:
+              summary: 2 of the members of whisp are down or unreachable
+              description: >-
+                `whisp status` on another node names them. Restart them, or add nodes and run `whisp node remove NAME`.
+      - { alertname: WhispPacketLoss, eval_time: 5m }
+      - alertname: WhispPacketLoss
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: whisp, instance: a, kind: packet_loss }
+            exp_annotations:
+              summary: Node a loses packets on its links to other nodes
+              description: Check its network interface and switch port, or the whole network if most nodes lose packets.
+      - { alertname: WhispCannotCreateContainers, eval_time: 1m }
+      - alertname: WhispCannotCreateContainers
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: whisp, instance: a, kind: cannot_create_containers }
+            exp_annotations:
+              summary: Node a cannot create containers
+              description: '`whisp status` on that node names the cause. Other nodes take its work until it recovers.'
 
   - name: one node of three misses a peer, beside a cluster of one
     interval: 1m
@@ -421,3 +476,38 @@ tests:
               description: >-
                 Each loss left a failed record, which `whisp activation list TRIGGER` shows. "failed" is an event that
                 is too large or undecodable; "gap" is a skipped tick or events that the source no longer had.
+
+  - name: backups stop in one cluster, never succeed in another, and continue in a third
+    interval: 1m
+    input_series:
+      - series: whisp_backup_last_success_timestamp_seconds{job="whisp-stopped", instance="a"}
+        values: 0x9 600x70
+      - series: whisp_backup_max_age_seconds{job="whisp-stopped", instance="a"}
+        values: 1200x80
+      - series: whisp_backup_last_success_timestamp_seconds{job="whisp-never", instance="b"}
+        values: 0x80
+      - series: whisp_backup_max_age_seconds{job="whisp-never", instance="b"}
+        values: 1200x80
+      - series: whisp_backup_last_success_timestamp_seconds{job="whisp-fine", instance="c"}
+        values: 0+60x80
+      - series: whisp_backup_last_success_timestamp_seconds{job="whisp-fine", instance="isolated"}
+        values: 0x80
+      - series: whisp_backup_max_age_seconds{job="whisp-fine", instance="c"}
+        values: 1200x80
+    alert_rule_test:
+      - { alertname: WhispBackupTooOld, eval_time: 50m }
+      - alertname: WhispBackupTooOld
+        eval_time: 61m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: whisp-never }
+            exp_annotations:
+              summary: Cluster whisp-never has no recent backup
+              description: >-
+                The last scheduled backup is older than twice backups.interval, or none has succeeded. `whisp status`
+                shows the cause.
+          - exp_labels: { severity: warning, job: whisp-stopped }
+            exp_annotations:
+              summary: Cluster whisp-stopped has no recent backup
+              description: >-
+                The last scheduled backup is older than twice backups.interval, or none has succeeded. `whisp status`
+                shows the cause.

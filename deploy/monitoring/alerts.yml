@@ -65,7 +65,12 @@ groups:
             `whisp status` on that node names the certificate and the cause.
 
       - alert: WhispCertificateExpiring
-        expr: min by (job, name) (whisp_tls_certificate_expiry_seconds) - time() < 24 * 3600
+        # Some CAs issue for a day, so the certificate must also be in the last tenth of its lifetime.
+        expr: >-
+          min by (job, name) (
+            whisp_tls_certificate_expiry_seconds - time() < 24 * 3600
+            unless whisp_tls_certificate_expiry_seconds - time() > whisp_tls_certificate_lifetime_seconds / 10
+          )
         for: 5m
         labels:
           severity: critical
@@ -94,8 +99,28 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} sees no leader in {{ $value }} of its Raft groups
           description: >-
-            Namespaces in those groups get 503. `whisp status` lists the groups and their voters; bring a majority of
-            them back.
+            Namespaces in those groups get 503. `whisp status` names the missing nodes; bring a majority of the voters
+            back.
+
+      # Unlike WhispNodeDown, this fires for a node that service discovery has dropped.
+      - alert: WhispMemberDown
+        expr: max by (job) (whisp_problems{kind="node_down"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $value }} of the members of {{ $labels.job }} are down or unreachable'
+          description: >-
+            `whisp status` on another node names them. Restart them, or add nodes and run `whisp node remove NAME`.
+
+      - alert: WhispPacketLoss
+        expr: whisp_problems{kind="packet_loss"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Node {{ $labels.instance }} loses packets on its links to other nodes
+          description: Check its network interface and switch port, or the whole network if most nodes lose packets.
 
       - alert: WhispPeerUnreachable
         expr: whisp_gossip_members < on (job) group_left () count by (job) (whisp_gossip_members) - 1
@@ -128,6 +153,19 @@ groups:
           description: >-
             The cluster tolerates one failure less. Look in `whisp node list` for a node that is down, and otherwise for
             a slow disk or link.
+
+      - alert: WhispBackupTooOld
+        expr: |
+          time() - max by (job) (whisp_backup_last_success_timestamp_seconds)
+            > max by (job) (whisp_backup_max_age_seconds)
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: Cluster {{ $labels.job }} has no recent backup
+          description: >-
+            The last scheduled backup is older than twice backups.interval, or none has succeeded. `whisp status` shows
+            the cause.
 
       - alert: WhispMixedVersions
         expr: count by (job) (count by (job, version) (whisp_info)) > 1
@@ -169,6 +207,15 @@ groups:
           description: >-
             The fault is not in the actions' code. The error is in the result of each activation and in the log of its
             node.
+
+      - alert: WhispCannotCreateContainers
+        expr: whisp_problems{kind="cannot_create_containers"} > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Node {{ $labels.instance }} cannot create containers
+          description: '`whisp status` on that node names the cause. Other nodes take its work until it recovers.'
 
       - alert: WhispContainerStartsFailing
         expr: rate(node_container_start_failures_total[5m]) > 0

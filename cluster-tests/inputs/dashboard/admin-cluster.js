@@ -1,4 +1,4 @@
-// The admin pages of n1 in a cluster of three nodes that run with --dev. The script drains n2 and kills n3.
+// The admin pages of n1 in a cluster of three nodes that run with --dev. The script drains n2, and kills n3 and n2.
 const assert = require('node:assert/strict');
 
 const { checkAccessibility } = require('./accessibility');
@@ -43,7 +43,7 @@ require('./harness').run(async ({ page, open, until, screenshot, input }) => {
   await row('n2').getByText('Live').waitFor();
 
   process.kill(input.thirdPid, 'SIGKILL');
-  await page.getByText('Down or unreachable: n3.').waitFor();
+  await page.getByText('n3 is down or unreachable.').waitFor();
   assert.ok(await page.getByRole('button', { name: 'Drain n3' }).isDisabled());
   await tab('Raft');
   await waitForLeadersAmong(['n1', 'n2']);
@@ -55,4 +55,10 @@ require('./harness').run(async ({ page, open, until, screenshot, input }) => {
   await page.getByRole('link', { name: 'n3' }).click();
   await page.getByText('This node sent no report').waitFor();
   await screenshot('admin-down');
+
+  await open('/cluster');
+  await page.getByText('n3 is down or unreachable.').waitFor();
+  process.kill(input.secondPid, 'SIGKILL');
+  await page.getByText('Start or reconnect a majority of the nodes').waitFor();
+  await screenshot('admin-no-quorum');
 });

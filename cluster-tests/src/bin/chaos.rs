@@ -210,6 +210,13 @@ fn leaders_go(arguments: &Arguments, program: &Path, nodes: usize) -> bool {
         println!("{seen}");
         is_well &= seen.wrong.is_empty();
     }
+    if arguments.losses > 0 && nodes >= 5 {
+        println!("  nodes are lost with accepted work while the leader loses packets");
+        let times = arguments.losses.div_ceil(2);
+        let seen = takeover::lose_nodes_under_lossy_leader(&mut cluster, &network, times, RECORDED_WITHIN);
+        println!("{seen}");
+        is_well &= seen.wrong.is_empty();
+    }
     if !arguments.without_quorum_loss {
         is_well &= refuses_in_time(&mut cluster);
     }

@@ -10,7 +10,13 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::{Findings, Starts, failover::Times, lost_with};
-use crate::{client::Api, cluster::Cluster, node::TestNode, wait};
+use crate::{
+    client::Api,
+    cluster::Cluster,
+    network::{Link, Network},
+    node::TestNode,
+    wait,
+};
 
 const ACTION: &str = "during-take-over";
 /// Pieces of work for each node: more than it has memory for.
@@ -76,10 +82,58 @@ impl fmt::Display for TakeOver {
 /// # Panics
 /// If a node accepts or runs nothing before its loss, or does not come back.
 pub fn lose_nodes(cluster: &mut Cluster, times: usize, within: Duration) -> TakeOver {
+    repeat(cluster, times, |seen, cluster, number| {
+        let case = Case::of(number);
+        seen.lose(cluster, case, &victims(cluster, case.role), None, within);
+    })
+}
+
+/// Like [`lose_nodes`] on five nodes, of which one is lost just as the leader of `meta` begins to lose 10 to 30% of its
+/// packets. The other three must keep their sessions.
+///
+/// # Panics
+/// As [`lose_nodes`].
+pub fn lose_nodes_under_lossy_leader(
+    cluster: &mut Cluster,
+    network: &Network,
+    times: usize,
+    within: Duration,
+) -> TakeOver {
+    repeat(cluster, times, |seen, cluster, number| {
+        let has_recovered = |node: &TestNode| node.status()["problems"].as_array().is_none_or(Vec::is_empty);
+        wait::until(EVER, "the packet loss to be forgotten", || cluster.nodes.iter().all(has_recovered));
+        let (leader, shard) = (victims(cluster, Role::Meta)[0], cluster.shard_of("tester"));
+        // The shard keeps a quorum with sound links.
+        let is_spare = |place: usize| !(cluster.nodes[leader].holds(&shard) && cluster.nodes[place].holds(&shard));
+        let victim = (0..).find(|place| *place != leader && is_spare(*place)).expect("two nodes lack the shard");
+        let observer = (0..).find(|place| ![leader, victim].contains(place)).expect("a majority stays");
+        let sessions = |cluster: &Cluster| {
+            let mut sessions = cluster.nodes[observer].status()["sessions"].as_array().cloned().unwrap_or_default();
+            sessions.retain(|it| [leader, victim].iter().all(|place| it["node_name"] != format!("n{}", place + 1)));
+            sessions
+        };
+        let before = sessions(cluster);
+        let loss = Loss { network, node: leader, share: [0.3, 0.2, 0.1][number % 3] };
+        seen.lose(cluster, Case { role: Role::Neither, ..Case::of(number) }, &[victim], Some(loss), within);
+        if sessions(cluster) != before {
+            seen.wrong.timing.push(format!("the session of a healthy node expired at {} packet loss", loss.share));
+        }
+    })
+}
+
+/// Packet loss on all links of the node at this place in the cluster.
+#[derive(Clone, Copy)]
+struct Loss<'n> {
+    network: &'n Network,
+    node: usize,
+    share: f64,
+}
+
+fn repeat(cluster: &mut Cluster, times: usize, mut lose: impl FnMut(&mut TakeOver, &mut Cluster, usize)) -> TakeOver {
     let body = json!({ "exec": { "kind": "nodejs:20", "code": "x" } });
     cluster.nodes[0].api().put(&format!("/actions/{ACTION}?overwrite=true"), &body).expect(200);
     let mut seen = TakeOver::default();
-    (0..times).for_each(|number| seen.lose(cluster, Case::of(number), within));
+    (0..times).for_each(|number| lose(&mut seen, cluster, number));
     if seen.lost < times || seen.waited < times {
         seen.wrong.misses.push("too little ran on the nodes that were lost, or too little waited".to_owned());
     }
@@ -102,9 +156,9 @@ fn victims(cluster: &Cluster, role: Role) -> Vec<usize> {
 }
 
 impl TakeOver {
-    fn lose(&mut self, cluster: &mut Cluster, case: Case, within: Duration) {
-        let victims = victims(cluster, case.role);
-        let survivor = (0..).find(|place| !victims.contains(place)).expect("a majority stays");
+    fn lose(&mut self, cluster: &mut Cluster, case: Case, victims: &[usize], loss: Option<Loss<'_>>, within: Duration) {
+        let faulty: Vec<usize> = victims.iter().copied().chain(loss.map(|loss| loss.node)).collect();
+        let survivor = (0..).find(|place| !faulty.contains(place)).expect("a majority stays");
         let (starts, folder) = (Starts::default(), tempfile::tempdir().expect("a folder in the temporary one"));
         let gate = folder.path().join("gate");
         let work = json!({ "simulate": { "until": gate, "noted_in": starts.path() } });
@@ -113,11 +167,13 @@ impl TakeOver {
         wait::until(EVER, "the work to spread", || cluster.nodes[victims[0]].busy(ACTION) > 1);
 
         let gone = Instant::now();
+        loss.inspect(|loss| loss.network.set_all(loss.node + 1, Link { loss: loss.share, ..Link::default() }));
         let mut each = |act: fn(&mut TestNode)| victims.iter().for_each(|victim| act(&mut cluster.nodes[*victim]));
         each(if case.is_killed { TestNode::kill } else { |node| node.signal(Signal::STOP) });
         let waited = pieces.len() - starts.times().len();
         std::fs::write(&gate, "").expect("a file can be written");
         let records = self.records(&cluster.nodes[survivor].api(), pieces, case, gone, within);
+        loss.inspect(|loss| loss.network.heal());
 
         let mut each = |act: fn(&mut TestNode)| victims.iter().for_each(|victim| act(&mut cluster.nodes[*victim]));
         each(if case.is_killed { TestNode::launch } else { |node| node.signal(Signal::CONT) });
@@ -125,7 +181,7 @@ impl TakeOver {
         cluster.settle();
         // Not before: who has stood still goes on with what it had in hand.
         self.wrong.violations.extend(starts.violations(&records));
-        self.judge(&records, &victims);
+        self.judge(&records, &faulty);
         self.waited += waited;
     }
 

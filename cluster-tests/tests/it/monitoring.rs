@@ -1,5 +1,6 @@
 //! The alert rules and the Grafana dashboard in `deploy/monitoring`, against promtool and a real Prometheus.
 
+mod faults;
 mod promql;
 
 use std::{collections::BTreeSet, fs, net::SocketAddr, path::Path, process::Command, time::Duration};
@@ -36,7 +37,9 @@ fn every_alert_passes_its_unit_test() {
 fn alerts_and_panels_read_what_a_node_exports() {
     let Some(directory) = servers::installed("prometheus") else { return };
     let arguments = vec!["--tls-addr".to_owned(), "127.0.0.1:0".to_owned()];
-    let mut node = TestNode::start(program(), Options { arguments, ..with_config("") });
+    let backups = tempfile::tempdir().unwrap();
+    let mut node = TestNode::start(program(), Options { arguments, ..with_backups(backups.path()) });
+    wait::until(TIMEOUT, "a backup", || node.metric("whisp_backup_last_success_timestamp_seconds") > 0.0);
     // Some series exist only after the first activation and gateway call.
     let annotations = Some(json!([{ "key": "web-export", "value": true }]));
     node.api().put_action("echo", "nodejs:20", "echo", ActionOptions { annotations, ..ActionOptions::default() });
@@ -44,7 +47,7 @@ fn alerts_and_panels_read_what_a_node_exports() {
     node.api().get("//api/tester/shop/items").expect(200);
     wait::until(TIMEOUT, "the call to be counted", || node.metric("whisp_gateway_calls_total") > 0.0);
 
-    let mut prometheus = Prometheus::start(&directory, node.address());
+    let mut prometheus = Prometheus::start(&directory, &[node.address()], &read("alerts.yml"));
     prometheus.pin_time();
 
     let groups = prometheus.api.get("//api/v1/rules").expect(200);
@@ -67,6 +70,12 @@ fn alerts_and_panels_read_what_a_node_exports() {
     prometheus.time = None;
     let down = format!(r#"ALERTS{{alertname="WhispNodeDown", instance="{}"}}"#, node.address());
     wait::until(TIMEOUT, "the stopped node to be noticed", || !prometheus.query(&down).is_empty());
+}
+
+/// The recipient is the example in the documentation of age.
+fn with_backups(directory: &Path) -> Options {
+    let recipient = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
+    with_config(&format!("[backups]\ndirectory = {directory:?}\nrecipients = [{recipient:?}]"))
 }
 
 /// Runs every query of the dashboard, with the values that Grafana gives its variables by default.
@@ -103,12 +112,13 @@ struct Prometheus {
 
 impl Prometheus {
     /// Starts the server in `directory` with the shipped configuration, at shorter intervals.
-    fn start(directory: &Path, target: SocketAddr) -> Self {
+    fn start(directory: &Path, targets: &[SocketAddr], alerts: &str) -> Self {
         let (mut process, address) = (ServerProcess::new("prometheus"), free_address());
         let config = read("prometheus.yml");
         assert!(config.contains("127.0.0.1:3233"));
-        process.write("prometheus.yml", config.replace("127.0.0.1:3233", &target.to_string()).replace("15s", "1s"));
-        process.write("alerts.yml", read("alerts.yml"));
+        let targets = targets.iter().map(ToString::to_string).collect::<Vec<_>>().join(r#"", ""#);
+        process.write("prometheus.yml", config.replace("127.0.0.1:3233", &targets).replace("15s", "1s"));
+        process.write("alerts.yml", alerts);
         process.spawn(
             Command::new(directory.join("prometheus"))
                 .args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"])

@@ -14,6 +14,7 @@ use crate::{
     AcquireError, Lease, Need, Pools,
     backend::{ALLOW_CONCURRENT, ContainerSpec, CreateError},
     container::{Live, Outcome, Task},
+    creation_health::trial_kind,
     placement::Placed,
     pool::{Responder, State},
     pool_state::{ContainerId, Effect, Effects, Held, Refusal},
@@ -116,8 +117,11 @@ impl Pools {
     pub(crate) fn perform(&self, task: Task, cancel: CancellationToken) -> impl Future<Output = Outcome> + use<> {
         let lost = task.if_lost();
         let started = Instant::now();
-        let metrics = self.inner.metrics.clone();
-        let created = if let Task::Start { id, .. } = &task { Some(*id) } else { None };
+        let pools = self.clone();
+        let (created, kind) = match &task {
+            Task::Start { id, spec, .. } => (Some(*id), trial_kind(spec)),
+            Task::Pause { .. } | Task::Resume { .. } => (None, None),
+        };
         let running = self.inner.runtime.spawn(cancel.run_until_cancelled_owned(task.run(self.inner.backend.clone())));
         let running = self.clone().report_if_slow(created, running);
         async move {
@@ -125,11 +129,13 @@ impl Pools {
                 error!(target: LOG_TARGET, error = %aborted, "a container task was aborted");
                 None
             });
-            let outcome = outcome.unwrap_or(lost);
-            if let Outcome::Started { result: Ok(_), .. } = &outcome {
-                metrics.started_in(started.elapsed());
+            if let Some(Outcome::Started { result, .. }) = &outcome {
+                pools.inner.creation.record(kind, result.as_ref().err());
+                if result.is_ok() {
+                    pools.inner.metrics.started_in(started.elapsed());
+                }
             }
-            outcome
+            outcome.unwrap_or(lost)
         }
     }
 
@@ -217,8 +223,13 @@ impl Pools {
                     return pools.decide(|state| state.cell_called_off(cell, id, bytes));
                 }
             }
+            let kind = trial_kind(&spec);
             let creation = pools.inner.runtime.spawn(Live::create_at_rest(pools.inner.backend.clone(), spec));
-            let error = match pools.clone().report_if_slow(Some(id), creation).await {
+            let created = pools.clone().report_if_slow(Some(id), creation).await;
+            if let Ok(result) = &created {
+                pools.inner.creation.record(kind, result.as_ref().err());
+            }
+            let error = match created {
                 Ok(Ok(live)) => {
                     info!(target: LOG_TARGET, container = live.container.name(), "prewarmed container started");
                     return pools.decide(|state| state.cell_created(cell, id, bytes, live, Instant::now()));

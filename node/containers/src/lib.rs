@@ -6,6 +6,7 @@
 //! | [`action_actor`], [`placement`] | one actor per action: answers misses and scales its pool |
 //! | [`pool_state`], [`memory`], [`prewarm`] | per-action state and node-wide admission, without a clock or I/O |
 //! | `effects`, [`container`] | execution of their decisions |
+//! | `creation_health` | trials that tell whether the node can create containers |
 //! | [`lease`], `shared` | a container in use by one or several activations |
 //! | [`min_warm`] | the annotation that keeps containers initialized, and its fair shares |
 //! | `unpooled` | containers that need no memory and bypass the queue |
@@ -21,6 +22,7 @@ pub mod app;
 pub mod backend;
 pub mod config;
 pub mod container;
+mod creation_health;
 mod effects;
 pub mod kinds;
 pub mod lease;

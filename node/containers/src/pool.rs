@@ -26,6 +26,7 @@ use crate::{
     backend::{Backend, CreateError},
     config,
     container::Live,
+    creation_health::CreationHealth,
     metrics::PoolMetrics,
     placement::Placed,
     pool_state::{ActionPool, Counters, Limits, PoolState, WaiterId},
@@ -123,6 +124,7 @@ pub(crate) struct Inner {
     published_idle: Mutex<Vec<u32>>,
     pub actors: Actors,
     pub metrics: PoolMetrics,
+    pub creation: CreationHealth,
     next_waiter: AtomicU64,
     /// One permit per unpooled container.
     pub unpooled: Arc<Semaphore>,
@@ -167,6 +169,7 @@ impl Pools {
             state: Mutex::new(state),
             published_idle: Mutex::default(),
             actors: Actors::start_on(arbiters, config.limits.run_buffer)?,
+            creation: CreationHealth::default(),
             next_waiter: AtomicU64::new(0),
             unpooled: Arc::new(Semaphore::new(unpooled::MAX_CONTAINERS)),
             changed: Notify::new(),

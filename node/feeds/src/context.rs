@@ -117,7 +117,9 @@ impl Context {
     pub fn placement(&self) -> Placement {
         let takes_work = |node: NodeId| {
             if node == self.groups.node() {
-                !self.draining.load(Ordering::Relaxed) && !self.groups.store().space().was_short()
+                !self.draining.load(Ordering::Relaxed)
+                    && !self.groups.store().space().was_short()
+                    && !self.members.is_impaired()
             } else {
                 self.members.takes_work(node)
             }

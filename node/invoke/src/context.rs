@@ -102,9 +102,14 @@ impl Context {
         self.stopping.is_cancelled()
     }
 
+    /// Whether an operator has drained or stopped this node.
+    pub fn is_drained(&self) -> bool {
+        self.draining.load(Ordering::SeqCst) || self.is_stopping()
+    }
+
     /// Whether this node is to take no new work, if another can.
     pub fn is_draining(&self) -> bool {
-        self.draining.load(Ordering::SeqCst) || self.is_stopping()
+        self.is_drained() || self.pools.cannot_create()
     }
 
     /// The free disk space monitor.

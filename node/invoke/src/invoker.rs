@@ -299,9 +299,15 @@ impl Invoker {
         self.0.backlog.queued()
     }
 
-    /// Whether this node is to take no new work, if another can.
+    /// Whether this node is drained or stopping, and so takes no new work if another can.
     pub fn is_draining(&self) -> bool {
-        self.0.context.is_draining()
+        self.0.context.is_drained()
+    }
+
+    /// Whether this node advertises that it takes work.
+    #[doc(hidden)]
+    pub fn takes_work(&self) -> bool {
+        self.0.scheduler.node_load(Default::default()).takes_work()
     }
 
     /// Schedules work from `inbox`, which ended sessions of this node or others left behind. Returns when scheduling

@@ -19,6 +19,7 @@ use tokio::sync::Notify;
 use whisp_cluster::sessions::lifecycle::Waiting;
 use whisp_containers::{
     AcquireError, Lease,
+    backend::CreateError,
     placement::{
         LocalState, Placed, Placement,
         rules::{self, Wish},
@@ -102,6 +103,7 @@ impl Scheduler {
         source: Source,
         active: Option<&ActiveGuard>,
     ) -> Scheduled {
+        let could_create = !self.context.pools.cannot_create();
         let mut placement: Option<Box<dyn Placement>> = None;
         if !matches!(source, Source::Peer { .. }) && !self.context.members.live().is_empty() {
             if !self.context.is_draining() && !self.context.space().was_short() {
@@ -133,7 +135,15 @@ impl Scheduler {
             };
             let left = match placed {
                 Some(Ok(Placed::Here(lease))) => return Scheduled::Here(Ok(lease)),
-                Some(Err(error)) => return Scheduled::Here(Err(error)),
+                Some(Err(error)) => {
+                    // Nothing ran, so work that was placed here just before the node broke can still go to a peer.
+                    let may_leave = could_create
+                        && matches!(error, AcquireError::Create(CreateError::Platform(_)))
+                        && !self.context.members.live().is_empty()
+                        && self.context.pools.trial_fails().await;
+                    let left = if may_leave { self.leave(job, action, source, None).await } else { None };
+                    return left.map_or(Scheduled::Here(Err(error)), Scheduled::Left);
+                }
                 Some(Ok(Placed::Forward(peer))) => {
                     // The new request joins the local queue only when polled, that is, if no peer takes the work.
                     answer.set(request(None));

@@ -4,7 +4,7 @@
 //!
 //! | request | response |
 //! | --- | --- |
-//! | `GET /status` | [`Status`], plus the members `upgrade`, `timers`, `tls`, `token_warning` and `dashboard_url` |
+//! | `GET /status` | [`Status`], plus the members `problems`, `upgrade`, `timers`, `tls`, `token_warning` and `dashboard_url` |
 //! | `GET /overview` | all nodes and Raft groups; see `overview.rs` |
 //! | `GET /metrics` | OpenMetrics text |
 //! | `POST /users/create` [`NewUser`] | [`NamespaceCredentials`], plus `warnings` if it inherits something |
@@ -35,6 +35,7 @@ mod error;
 pub(crate) mod images;
 mod nodes;
 mod overview;
+pub(crate) mod problems;
 pub(crate) mod purge;
 pub(crate) mod quotas;
 pub(crate) mod remote;
@@ -89,6 +90,7 @@ pub(crate) struct AdminState {
     pub nodes: Nodes,
     pub backup: backup::Source,
     pub status: Arc<StatusCollector>,
+    pub diagnosis: problems::Diagnosis,
     pub registry: Arc<Registry>,
     pub usage: Reports,
     pub tls: Option<tls::TlsSource>,
@@ -295,7 +297,16 @@ async fn status(admin: Data<AdminState>) -> Answer<FullStatus> {
     let tls = admin.tls.as_ref().map(tls::TlsSource::status);
     let upgrade = Some(upgrade::progress::collect(&admin.nodes).await?);
     let token_warning = cluster_token::warning(&admin)?;
-    Ok(Json(FullStatus { status, upgrade, timers, tls, token_warning, dashboard_url: admin.dashboard_url.clone() }))
+    let problems = Some(admin.diagnosis.problems()?);
+    Ok(Json(FullStatus {
+        status,
+        problems,
+        upgrade,
+        timers,
+        tls,
+        token_warning,
+        dashboard_url: admin.dashboard_url.clone(),
+    }))
 }
 
 async fn exposition(request: actix_web::HttpRequest, admin: Data<AdminState>) -> HttpResponse {

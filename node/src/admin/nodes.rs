@@ -137,7 +137,10 @@ impl Nodes {
                 _ if here => self.invoker.load(),
                 member => member.map(|member| member.load.clone()).unwrap_or_default(),
             };
-            let draining = if here { self.draining.load(Ordering::SeqCst) } else { load.draining };
+            // A node that cannot create containers also advertises itself as draining.
+            let conditions = self.members.conditions(entry.node);
+            let is_peer_drained = load.draining && (conditions.is_drained || !conditions.cannot_create_containers);
+            let draining = if here { self.draining.load(Ordering::SeqCst) } else { is_peer_drained };
             NodeInfo {
                 id: entry.node.0,
                 name: entry.name.clone(),

@@ -18,6 +18,7 @@ use self::{
 };
 use super::{
     AdminState, Answer, NodeInfo, NodeState,
+    problems::Problem,
     upgrade::progress::{self, Progress},
 };
 
@@ -26,6 +27,7 @@ pub(super) struct Overview {
     cluster_id: String,
     /// The ID of the node that served the request.
     node: u64,
+    problems: Vec<Problem>,
     nodes: Vec<Member>,
     groups: Vec<Group>,
     upgrade: Progress,
@@ -50,7 +52,8 @@ pub(super) async fn get(admin: Data<AdminState>) -> Answer<Overview> {
     let ids = [GroupId::Meta].into_iter().chain(cluster.shards().map(GroupId::Shard));
     let groups = ids.map(|id| Group::merge(id.to_string(), &views)).collect();
     let cluster_id = cluster.settings().cluster_id.clone();
-    Ok(Json(Overview { cluster_id, node: cluster.node().0, nodes, groups, upgrade: upgrade? }))
+    let problems = admin.diagnosis.problems()?;
+    Ok(Json(Overview { cluster_id, node: cluster.node().0, problems, nodes, groups, upgrade: upgrade? }))
 }
 
 async fn member(mut info: NodeInfo, local: NodeId, reporter: &Reporter) -> Member {

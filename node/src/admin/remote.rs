@@ -37,7 +37,10 @@ pub(crate) enum Denied {
     InvalidToken,
     #[error("The admin token is invalid, expired or revoked, and too many attempts from this address have failed.")]
     TooManyFailures,
-    #[error("Admin tokens cannot be verified without a majority of the nodes; use the admin socket.")]
+    #[error(
+        "This node cannot reach a quorum, so it cannot verify admin tokens. Start or reconnect a majority of the nodes; \
+         `whisp status` on the node's host names those that are missing."
+    )]
     Unavailable,
 }
 

@@ -14,7 +14,7 @@ use whisp_base::clock;
 use whisp_cluster::raft::{GroupReport, Groups};
 use whisp_containers::{backend::Backend, pool::Pools, report::PoolReport};
 
-use super::upgrade::progress::Progress;
+use super::{problems::Problem, upgrade::progress::Progress};
 use crate::{config::NodeConfig, metrics};
 
 /// The response to `GET /status`.
@@ -22,6 +22,9 @@ use crate::{config::NodeConfig, metrics};
 pub(crate) struct FullStatus {
     #[serde(flatten)]
     pub status: Status,
+    /// `None` from a node whose binary does not report them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problems: Option<Vec<Problem>>,
     /// `None` from a node whose binary has no feature levels.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upgrade: Option<Progress>,
@@ -37,6 +40,14 @@ pub(crate) struct FullStatus {
     /// `None` if the dashboard is off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dashboard_url: Option<String>,
+}
+
+impl FullStatus {
+    /// The problems, of which an older node reports only a full disk.
+    pub fn known_problems(&self) -> Vec<Problem> {
+        let disk_full = || self.status.disk.is_short.then(|| Problem::disk_full(&self.status.node_name));
+        self.problems.clone().unwrap_or_else(|| Vec::from_iter(disk_full()))
+    }
 }
 
 /// A snapshot of a node's state.

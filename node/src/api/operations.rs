@@ -21,7 +21,7 @@ use super::{
 #[serde(rename_all = "lowercase")]
 enum Health {
     Up,
-    /// Live, but drained, shutting down or short of disk space.
+    /// Live, but it takes no work: it is drained, shutting down or has a fault.
     Unhealthy,
     /// Gossip does not list the node as live.
     Down,
@@ -51,8 +51,7 @@ fn invokers(state: &ApiState) -> Result<BTreeMap<String, Health>, ApiError> {
     let live = state.invoker.members().live();
     let health = |node| {
         let takes_work = if node == state.groups.node() {
-            let is_leaving = state.serving.is_stopping() || state.invoker.is_draining();
-            Some(!is_leaving && !state.groups.store().space().was_short())
+            Some(!state.serving.is_stopping() && state.invoker.takes_work())
         } else {
             live.iter().find(|member| member.node == node).map(|member| member.load.takes_work())
         };

@@ -84,11 +84,11 @@ fn load(arguments: start::Arguments) -> Result<(NodeConfig, Manifest), String> {
 }
 
 fn check_node(config: &NodeConfig, manifest: &Manifest, report: &mut Report) -> Result<(), CliError> {
+    let node = running::find(&config.data_dir);
+    running::check(&node, config, report);
     machine::open_files(config, report);
     machine::memory(config, report);
     machine::clock(config, report);
-    let node = running::find(&config.data_dir);
-    running::check(&node, config, report);
     let api_addr = addresses::check(config, &node, report);
 
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();

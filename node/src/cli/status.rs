@@ -6,7 +6,12 @@ use whisp_cluster::timing::{TimerReport, TimersMs};
 use whisp_tls::Source;
 
 use super::{CliError, Target, client, print};
-use crate::admin::{FullStatus, Status, tls::TlsStatus, upgrade::progress::Progress};
+use crate::admin::{
+    FullStatus, Status,
+    problems::{Problem, Severity},
+    tls::TlsStatus,
+    upgrade::progress::Progress,
+};
 
 pub fn run(target: &Target) -> Result<(), CliError> {
     let full: FullStatus = client::get(target, "/status")?;
@@ -15,7 +20,17 @@ pub fn run(target: &Target) -> Result<(), CliError> {
     let tls = full.tls.as_ref().map(render_tls).unwrap_or_default();
     let mut token = Lines(String::new());
     token.add("WARNING", full.token_warning.clone().unwrap_or_default());
-    print(target, &(render(&full.status) + &token.0 + &tls + &timers + &upgrade), &full)
+    let problems = render_problems(&full.known_problems());
+    print(target, &(problems + &render(&full.status) + &token.0 + &tls + &timers + &upgrade), &full)
+}
+
+fn render_problems(problems: &[Problem]) -> String {
+    let mut lines = Lines(String::new());
+    for Problem { severity, message, fix, .. } in problems {
+        let label = if *severity == Severity::Error { "ERROR" } else { "WARNING" };
+        lines.add(label, format!("{message}\nfix: {fix}"));
+    }
+    lines.0
 }
 
 fn render_tls(tls: &TlsStatus) -> String {
@@ -79,9 +94,7 @@ fn render(status: &Status) -> String {
     let disk = &status.disk;
     lines.add("data", format!("{}, {} free", status.data_dir.display(), mib(disk.free_bytes)));
     if disk.is_short {
-        let wanted = format!("{} plus the startup reserve", mib(disk.min_free_bytes));
-        let text = "the disk is almost full: writes and non-blocking invocations are refused until more than";
-        lines.add("WARNING", format!("{text} {wanted} is free"));
+        lines.add("", format!("writes need more than {} plus the startup reserve", mib(disk.min_free_bytes)));
     }
     lines.add("cluster", status.cluster_id.clone());
     if let Some(bytes) = status.resident_bytes {
@@ -235,7 +248,7 @@ node        here (id 1), whisp 0.1.0, process 7, dev mode: public guest key enab
 up          1 h 2 min
 API         http://127.0.0.1:3233/api/v1
 data        whisp-data, 100 MB free
-WARNING     the disk is almost full: writes and non-blocking invocations are refused until more than 256 MB plus the startup reserve is free
+            writes need more than 256 MB plus the startup reserve
 cluster     c
 memory      50 MB resident, excluding containers
 back end    process: nodejs:20 python:3.11

@@ -51,12 +51,20 @@ pub struct StatusSource {
 /// # Errors
 /// If the socket cannot be made.
 pub fn serve(data_dir: &Path, admin: Admin) -> std::io::Result<Server> {
+    let (groups, invoker) = (admin.nodes.groups.clone(), admin.nodes.invoker.clone());
+    let status = Arc::new(admin.status.collector());
     let state = AdminState {
+        diagnosis: crate::admin::problems::Diagnosis {
+            config: Arc::clone(&status.config),
+            groups,
+            invoker,
+            pools: status.pools.clone(),
+        },
         usage: Reports::new(admin.nodes.groups.clone(), Prices::default()),
         users: admin.users,
         nodes: admin.nodes,
         backup: admin.backup,
-        status: Arc::new(admin.status.collector()),
+        status,
         registry: admin.registry,
         tls: None,
         host_names: Default::default(),

@@ -125,7 +125,7 @@ pub(super) async fn join(
     let works = {
         let (members, draining, store) = (members.clone(), Arc::clone(&draining), store.clone());
         move |other: NodeId| match other == node {
-            true => !draining.load(Ordering::SeqCst) && !store.space().was_short(),
+            true => !draining.load(Ordering::SeqCst) && !store.space().was_short() && !members.is_impaired(),
             false => members.takes_work(other),
         }
     };
@@ -137,6 +137,7 @@ pub(super) async fn join(
         let (key, inbox, draining) = (key.clone(), inbox.clone(), Arc::clone(&draining));
         let (own_code, others) = (Arc::clone(&own_code), members.clone());
         async move {
+            groups.use_gossip(&others);
             // Renew the lease from the start: a session without renewals expires.
             task::spawn(whisp_cluster::read_lease::keep_lease(groups.clone()));
             task::spawn(groups.clone().monitor_timers());

@@ -29,7 +29,7 @@ use super::{
     listen, open, telemetry, threads, tls,
 };
 use crate::{
-    admin::{self, AdminState, Nodes, Reporter, StatusCollector},
+    admin::{self, AdminState, Nodes, Reporter, StatusCollector, problems::Diagnosis},
     api::{self, ActivationStats, ApiState, HttpMetrics, Services, Serving},
     backup,
     config::{ApiHost, NodeConfig},
@@ -133,6 +133,7 @@ impl Node {
         let arbiters = config.resources.actor_threads;
         let pools = Pools::start_with(pool_config, Arc::clone(&backend), work.handle().clone(), pool_metrics, arbiters)
             .map_err(NodeError::io("cannot start the actors' thread"))?;
+        task::spawn_on(work.handle(), pools.clone().run_trials());
 
         // Invocation.
         task::spawn_on(work.handle(), records.clone().send_kept());
@@ -222,11 +223,19 @@ impl Node {
             auth::remove_guest(&users).await?;
         }
         metrics::register_work(&mut registry, pools.clone(), invoker.clone());
+        let diagnosis = Diagnosis {
+            config: Arc::clone(&config),
+            groups: groups.clone(),
+            invoker: invoker.clone(),
+            pools: pools.clone(),
+        };
+        registry.register_collector(Box::new(diagnosis.clone()));
         let http_metrics = HttpMetrics::register(&mut registry);
         let idempotency = api::Idempotency::new(config.idempotency, &mut registry);
         let kv = Arc::new(whisp_invoke::kv::Kv::new(groups.clone(), config.max_state_size, &mut registry));
         task::spawn_on(work.handle(), Arc::clone(&kv).keep_reclaiming());
         let cancellations = api::CancellationMetrics::register(&mut registry);
+        backup::schedule::start(&backup, &config, work.handle(), &mut registry);
         let registry = Arc::new(registry);
         let status = StatusCollector {
             config: Arc::clone(&config),
@@ -253,6 +262,7 @@ impl Node {
             nodes,
             backup,
             status: Arc::new(status),
+            diagnosis,
             registry: Arc::clone(&registry),
             usage: usage.clone(),
             host_names: gateway.host_names().clone(),

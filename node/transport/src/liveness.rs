@@ -3,6 +3,7 @@
 //! Gossip updates the view within a second, and responses to calls carry fresher load reports. The view is
 //! advisory: membership, session expiry and ownership of work are decided in the `meta` group.
 
+mod conditions;
 mod kinds;
 mod table;
 #[cfg(test)]
@@ -30,6 +31,8 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use whisp_base::{clock, task::boxed};
 
+#[doc(hidden)]
+pub use self::conditions::Conditions;
 pub use self::kinds::PeerKinds;
 use self::{
     kinds::KindList,
@@ -114,6 +117,10 @@ struct Inner {
     /// This node's kinds; `None` until they are published.
     kinds: watch::Sender<Option<KindList>>,
     peer_kinds: Mutex<Arc<PeerKinds>>,
+    /// This node's conditions.
+    conditions: watch::Sender<Conditions>,
+    peer_conditions: Mutex<BTreeMap<NodeId, Conditions>>,
+    is_lossy_outlier: watch::Sender<bool>,
     addresses: watch::Sender<Addresses>,
     datagrams: Arc<Datagrams>,
     running: TaskTracker,
@@ -174,6 +181,51 @@ impl Members {
     pub fn publish_kinds(&self, kinds: &[String]) {
         let kinds = Some(KindList::new(kinds));
         self.0.kinds.send_if_modified(|shown| std::mem::replace(shown, kinds) != *shown);
+    }
+
+    /// Publishes this node's conditions. Gossip itself determines `loses_packets`.
+    #[doc(hidden)]
+    pub fn publish_conditions(&self, conditions: Conditions) {
+        self.0.change_conditions(|shown| Conditions { loses_packets: shown.loses_packets, ..conditions });
+    }
+
+    /// This node's conditions as last published.
+    #[doc(hidden)]
+    pub fn own_conditions(&self) -> Conditions {
+        *self.0.conditions.borrow()
+    }
+
+    /// The conditions of a live peer.
+    #[doc(hidden)]
+    pub fn conditions(&self, node: NodeId) -> Conditions {
+        self.0.peer_conditions.lock().get(&node).copied().unwrap_or_default()
+    }
+
+    /// Whether this node's links lose packets while those of most nodes do not, so that it should neither lead nor be
+    /// given work. Cheap.
+    #[doc(hidden)]
+    pub fn is_lossy_outlier(&self) -> bool {
+        *self.0.is_lossy_outlier.borrow()
+    }
+
+    /// Waits until [`Self::is_lossy_outlier`].
+    #[doc(hidden)]
+    pub async fn becomes_lossy_outlier(&self) {
+        // The sender lives as long as `self`.
+        let _ = self.0.is_lossy_outlier.subscribe().wait_for(|is_outlier| *is_outlier).await;
+    }
+
+    /// Whether this node advertises that it takes no work because of its containers or links.
+    #[doc(hidden)]
+    pub fn is_impaired(&self) -> bool {
+        self.own_conditions().cannot_create_containers || self.is_lossy_outlier()
+    }
+
+    /// The nodes that were marked dead in the last minute, each with the least time for which it has been silent.
+    #[doc(hidden)]
+    pub fn recently_lost(&self) -> Vec<(NodeId, Duration)> {
+        let silence = |(node, since): (NodeId, Instant)| (node, now() - since + gossip::DEAD_AFTER);
+        self.0.table.lock().lost().map(silence).collect()
     }
 
     /// Whether `kind` is among this node's published kinds. True if none were published.
@@ -243,7 +295,8 @@ impl Inner {
                         tokio::join!(
                             self.publish_load(&me, &gossip),
                             self.publish_kinds(&gossip),
-                            self.follow(me.node, &gossip),
+                            self.publish_conditions(&gossip),
+                            self.follow(me.node, &gossip, messages.watch_loss()),
                             self.search(&gossip),
                         )
                     } => {
@@ -286,18 +339,55 @@ impl Inner {
         }
     }
 
+    /// Publishes this node's conditions whenever they change.
+    async fn publish_conditions(&self, gossip: &ChitchatHandle) {
+        let mut published = self.conditions.subscribe();
+        loop {
+            let value = published.borrow_and_update().encode();
+            gossip.with_chitchat(|chitchat| chitchat.self_node_state().set(conditions::KEY, &value)).await;
+            if published.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    fn change_conditions(&self, change: impl FnOnce(Conditions) -> Conditions) {
+        self.conditions.send_if_modified(|shown| std::mem::replace(shown, change(*shown)) != *shown);
+    }
+
+    /// Compares this node's packet loss with that of its live `peers`.
+    fn update_conditions(&self, loses_packets: bool, peers: BTreeMap<NodeId, Conditions>) {
+        let lossy_peers = peers.values().filter(|peer| peer.loses_packets).count();
+        let is_outlier = loses_packets && (lossy_peers == 0 || 2 * (lossy_peers + 1) <= peers.len());
+        *self.peer_conditions.lock() = peers;
+        match (self.conditions.borrow().loses_packets, loses_packets) {
+            (false, true) => tracing::warn!(target: LOG_TARGET, "this node's links to its peers lose packets"),
+            (true, false) => tracing::info!(target: LOG_TARGET, "this node's links no longer lose packets"),
+            _ => {}
+        }
+        self.change_conditions(|shown| Conditions { loses_packets, ..shown });
+        self.is_lossy_outlier.send_if_modified(|shown| std::mem::replace(shown, is_outlier) != is_outlier);
+    }
+
     /// Updates the table from chitchat's live nodes and their state.
-    async fn follow(&self, me: NodeId, gossip: &ChitchatHandle) {
+    async fn follow(&self, me: NodeId, gossip: &ChitchatHandle, mut is_lossy: watch::Receiver<bool>) {
         let mut living = gossip.with_chitchat(|chitchat| chitchat.live_nodes_watcher()).await;
         loop {
-            let (news, kinds) = read(me, &living.borrow_and_update());
+            let (news, kinds, conditions) = read(me, &living.borrow_and_update());
+            self.update_conditions(*is_lossy.borrow_and_update(), conditions);
             let kinds = self.peer_kinds.lock().updated(kinds, now());
             *self.peer_kinds.lock() = Arc::new(kinds);
             if self.table.lock().apply_gossip(news, now()) {
                 self.live_changed();
             }
             // Also refresh without a change, to expire load reports taken from responses.
-            if let Ok(Err(_)) = timeout(GOSSIP_DELAY, living.changed()).await {
+            let changed = async {
+                tokio::select! {
+                    changed = living.changed() => changed,
+                    changed = is_lossy.changed() => changed,
+                }
+            };
+            if let Ok(Err(_)) = timeout(GOSSIP_DELAY, changed).await {
                 return;
             }
         }
@@ -348,15 +438,19 @@ fn write(me: &Myself, load: NodeLoad) -> String {
 fn read(
     me: NodeId,
     living: &BTreeMap<ChitchatId, NodeState>,
-) -> (BTreeMap<NodeId, NodeNews>, BTreeMap<NodeId, KindList>) {
-    let decode = |(id, state): (&ChitchatId, &NodeState)| {
-        let node = id.node_id.parse().ok().map(NodeId).filter(|node| *node != me)?;
-        let bytes = STANDARD_NO_PAD.decode(state.get(STATE_KEY)?).ok()?;
-        Some((node, (codec::decode(&bytes).ok()?, state.get(kinds::KEY).and_then(KindList::decode))))
-    };
-    let states: BTreeMap<NodeId, (NodeNews, Option<KindList>)> = living.iter().filter_map(decode).collect();
-    let kinds = states.iter().filter_map(|(node, (_, kinds))| Some((*node, kinds.clone()?))).collect();
-    (states.into_iter().map(|(node, (news, _))| (node, news)).collect(), kinds)
+) -> (BTreeMap<NodeId, NodeNews>, BTreeMap<NodeId, KindList>, BTreeMap<NodeId, Conditions>) {
+    let mut states = BTreeMap::new();
+    for (id, state) in living {
+        let node = id.node_id.parse().ok().map(NodeId).filter(|node| *node != me);
+        let bytes = state.get(STATE_KEY).and_then(|news| STANDARD_NO_PAD.decode(news).ok());
+        let news = bytes.and_then(|bytes| codec::decode::<NodeNews>(&bytes).ok());
+        states.extend(node.zip(news).map(|(node, news)| (node, (news, state))));
+    }
+    let values = |key: &'static str| states.iter().map(move |(node, (_, state))| (*node, state.get(key)));
+    let kinds = values(kinds::KEY).filter_map(|(node, value)| Some((node, KindList::decode(value?)?))).collect();
+    let conditions = values(conditions::KEY).map(|(node, value)| (node, Conditions::decode(value.unwrap_or_default())));
+    let conditions = conditions.collect();
+    (states.into_iter().map(|(node, (news, _))| (node, news)).collect(), kinds, conditions)
 }
 
 /// The clock that tests can set.

@@ -70,7 +70,7 @@ mod slow {
                 });
                 if agrees { Ok(()) } else { Err(overview) }
             });
-            let input = json!({ "secondUrl": format!("http://{}", second.address()), "thirdPid": third.pid() });
+            let input = json!({ "secondUrl": format!("http://{}", second.address()), "secondPid": second.pid(), "thirdPid": third.pid() });
             browser.run(first, "admin-cluster.js", input);
         });
     }

@@ -20,6 +20,7 @@ use raft_store::{
     mistakes::{Mistake, makes},
 };
 use whisp_base::task::boxed;
+use whisp_transport::liveness::Members;
 
 use super::shard_placement;
 use crate::raft::{Groups, leader::is_alone};
@@ -212,6 +213,10 @@ impl Reconciler {
         let here = self.groups.node().0;
         let mut busy = false;
         self.follow_sessions();
+        // Such a node would take healthy peers for unresponsive, and it is about to lead nothing.
+        if self.groups.gossip().is_some_and(Members::is_lossy_outlier) {
+            return false;
+        }
         for (group, raft) in self.groups.hosted_groups() {
             let (leader, term) = {
                 let metrics = raft.metrics();

@@ -36,9 +36,6 @@ mod requests;
 mod server;
 pub(crate) mod shared_index;
 
-#[doc(hidden)]
-pub use self::kv::replay_log;
-
 use std::{
     collections::HashMap,
     sync::{
@@ -65,8 +62,8 @@ use raft_store::{GroupId, Observer, Raft, Store, Timers};
 use rand::seq::IteratorRandom;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
-use whisp_base::task::boxed;
-use whisp_transport::peers::Peers;
+use whisp_base::task::{self, boxed};
+use whisp_transport::{liveness::Members, peers::Peers};
 
 use self::{
     backup_snapshots::BackupSnapshots,
@@ -78,7 +75,7 @@ use self::{
     server::Hosted,
     shared_index::SharedIndex,
 };
-use crate::{metrics::Counts, read_lease::renewal::Reads, timing::NodeTimers};
+use crate::{membership::lossy_leader, metrics::Counts, read_lease::renewal::Reads, timing::NodeTimers};
 
 const LOG_TARGET: &str = "node::cluster::raft";
 
@@ -195,6 +192,7 @@ struct Inner {
     read_index: SharedIndex,
     backup_snapshots: BackupSnapshots,
     proposers: OnceLock<Vec<Proposer>>,
+    gossip: OnceLock<Members>,
     /// Last known leaders of remote groups, by group number; 0: unknown.
     leaders: Vec<AtomicU64>,
     /// The incarnation of this process; 0 before it has one.
@@ -296,6 +294,7 @@ impl Groups {
             read_index: SharedIndex::default(),
             backup_snapshots: BackupSnapshots::default(),
             proposers: OnceLock::new(),
+            gossip: OnceLock::new(),
             incarnation: AtomicU64::new(0),
             sequence: AtomicU64::new(0),
             feature_level: AtomicU32::new(FeatureLevel::ACTIONS.0),
@@ -333,6 +332,18 @@ impl Groups {
         let founding = Some(ClusterSettings { cluster_id: uuid::Uuid::new_v4().to_string(), shards });
         let (node, peers, address) = (NodeId(1), Peers::none(), String::new());
         Self::start(Setup { node, store, peers, address, timers, observer, founding }).await
+    }
+
+    /// Lets gossip inform reports, session expiry and leadership. Call it once, on the Raft runtime.
+    #[doc(hidden)]
+    pub fn use_gossip(&self, members: &Members) {
+        if self.0.gossip.set(members.clone()).is_ok() {
+            task::spawn(lossy_leader::run(self.clone(), members.clone()));
+        }
+    }
+
+    pub(crate) fn gossip(&self) -> Option<&Members> {
+        self.0.gossip.get()
     }
 
     pub fn node(&self) -> NodeId {
@@ -514,9 +525,17 @@ impl Groups {
         self.0.leaders[group.number() as usize].store(leader, Ordering::Relaxed);
     }
 
-    /// State of each group that is here, for status and metrics.
+    /// State of each group that is here, for status and metrics. A leader that is unreachable or lacks a quorum is not
+    /// named.
     pub fn report(&self) -> Vec<GroupReport> {
-        self.hosted_groups().iter().map(|(group, raft)| GroupReport::of(*group, raft)).collect()
+        let reachable = self.reachable();
+        let reports = self.hosted_groups().into_iter().map(|(group, raft)| {
+            let mut report = GroupReport::of(group, &raft);
+            let has_quorum = self.local_quorum(group, &reachable).is_none_or(|quorum| !quorum.is_lost());
+            report.leader = report.leader.filter(|leader| has_quorum && reachable.contains(NodeId(*leader)));
+            report
+        });
+        reports.collect()
     }
 
     /// Waits until a group fails on a disk error or an entry that cannot be applied, and returns the group and cause. A

@@ -37,6 +37,8 @@ struct Session {
     /// A closed one stays until its lease has ended: its process may still run.
     open: bool,
     heard: Duration,
+    /// `heard` is only the start of this leadership, so [`Grants::heard_before`] may correct it.
+    is_heard_assumed: bool,
     applied: u64,
     /// What the node has to apply to get its next lease, and since when.
     goal: (u64, Duration),
@@ -72,15 +74,19 @@ impl Grants {
     /// `applied`. Their liveness timers restart.
     pub fn lead(&mut self, leader: Leader, applied: u64, open: impl IntoIterator<Item = SessionId>, now: Duration) {
         self.step_down();
-        let sessions = open.into_iter().map(|session| (session, Session::new(applied, now))).collect();
+        let sessions = open
+            .into_iter()
+            .map(|session| (session, Session { is_heard_assumed: true, ..Session::new(applied, now) }))
+            .collect();
         self.leading = Some(Leading { leader, newest: applied, looked: now, sessions });
     }
 
-    /// Backdates the liveness timer of the previous leader `node` to `last`, since its failure probably caused the
-    /// election.
+    /// Backdates the liveness timer of `node` to `last`, unless it has sent a heartbeat to this leader.
     pub fn heard_before(&mut self, node: NodeId, last: Duration) {
         let sessions = self.leading.iter_mut().flat_map(|leading| &mut leading.sessions);
-        sessions.filter(|(id, _)| id.node == node).for_each(|(_, session)| session.heard = session.heard.min(last));
+        sessions
+            .filter(|(id, session)| id.node == node && session.is_heard_assumed)
+            .for_each(|(_, session)| session.heard = session.heard.min(last));
     }
 
     /// This node leads no more. Its leases run on: a new leader is not elected before they end, unless it is this node again.
@@ -129,7 +135,7 @@ impl Grants {
         if !session.open {
             return Err(Renewed::Ended);
         }
-        session.heard = now;
+        session.restart_timer(now);
 
         let keeps_up = session.keeps_up(leading.newest, self.lengths.apply_timeout(), now);
         let length = quorum.map_or(Duration::ZERO, |Quorum { sent_at, refusal }| {
@@ -215,7 +221,7 @@ impl Grants {
         let stood_still = now.saturating_sub(leading.looked) > limit / 2;
         leading.looked = now;
         if stood_still {
-            leading.sessions.values_mut().for_each(|session| session.heard = now);
+            leading.sessions.values_mut().for_each(|session| session.restart_timer(now));
         }
         let silent = |session: &Session| session.open && now.saturating_sub(session.heard) >= limit;
         leading.sessions.iter().filter(|(_, session)| silent(session)).map(|(id, _)| *id).collect()
@@ -234,7 +240,20 @@ impl Grants {
 impl Session {
     fn new(newest: u64, now: Duration) -> Self {
         let (until, granted) = (Duration::ZERO, Duration::ZERO);
-        Self { open: true, heard: now, applied: 0, goal: (newest, now), until, recorded: 0, granted }
+        Self {
+            open: true,
+            heard: now,
+            is_heard_assumed: false,
+            applied: 0,
+            goal: (newest, now),
+            until,
+            recorded: 0,
+            granted,
+        }
+    }
+
+    fn restart_timer(&mut self, now: Duration) {
+        (self.heard, self.is_heard_assumed) = (now, false);
     }
 
     /// Whether the node applies entries fast enough for writes to wait for it: it must reach the index of its last
@@ -318,6 +337,15 @@ mod tests {
         assert_eq!(grants.silent(ms(3000), ms(2000)), []);
         assert_eq!(grants.silent(ms(3000), ms(3000)), [session(2)]);
         assert_eq!(grants.silent(ms(3000), ms(4000)), [session(1), session(2)]);
+    }
+
+    #[test]
+    fn a_session_that_this_leader_has_heard_or_opened_is_not_backdated() {
+        let mut grants = leader();
+        grant(&mut grants, 2, 10, 10, 1100);
+        grants.opened(session(3), ms(1100));
+        [2, 3].into_iter().for_each(|node| grants.heard_before(NodeId(node), ms(0)));
+        assert_eq!([2000, 3000].map(|now| grants.silent(ms(3000), ms(now))), [[], []]);
     }
 
     #[test]

@@ -24,6 +24,7 @@ use whisp_base::{
     clock::boot_now,
     task::{self, boxed},
 };
+use whisp_transport::liveness::Members;
 
 use super::{Ended, Holder, Leases, Lengths, Quorum, RENEW_EVERY, RaftClock};
 use crate::{
@@ -38,8 +39,8 @@ const LOG_TARGET: &str = "node::cluster::reads";
 
 /// A session expires after this long without a heartbeat.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
-/// Minimum time that the previous leader gets to send a heartbeat after an election.
-const FORMER_LEADER_GRACE: Duration = Duration::from_secs(1);
+/// Minimum time that a node gets to send a heartbeat after an election, however long it has been silent.
+const ELECTION_GRACE: Duration = Duration::from_secs(1);
 /// A leader without a quorum acknowledgement for this long may itself be partitioned.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout of one renewal request, unless two heartbeat intervals are longer.
@@ -55,6 +56,8 @@ pub(crate) struct Reads {
     raft_clock: Mutex<RaftClock>,
     /// The leader that last answered this node.
     former: Mutex<Option<Former>>,
+    /// The limit for backdating liveness timers in this leadership, which leaves them [`ELECTION_GRACE`].
+    earliest_heard: Mutex<Duration>,
     /// What instants are counted from.
     began: Instant,
     /// Set while a task is expiring sessions.
@@ -83,6 +86,7 @@ impl Reads {
             holder: Holder::new(),
             raft_clock: Mutex::new(RaftClock::new(boot, Duration::ZERO)),
             former: Mutex::default(),
+            earliest_heard: Mutex::default(),
             began,
             expiring: AtomicBool::new(false),
         }
@@ -153,14 +157,12 @@ impl Reads {
                 let applied = self.meta.applied();
                 let open = self.sessions().into_iter().filter(|(_, open)| *open).map(|(session, _)| session);
                 let now = boot_now();
-                self.leases.with(|grants| {
-                    grants.lead(leader, applied, open.collect::<Vec<_>>(), now);
-                    if let Some(former) = *self.former.lock() {
-                        let grace = FORMER_LEADER_GRACE + self.timers.latency.appends(1);
-                        let earliest = (now + grace).saturating_sub(SESSION_TIMEOUT);
-                        grants.heard_before(former.node, former.answered.max(earliest));
-                    }
-                });
+                let grace = ELECTION_GRACE + self.timers.latency.appends(1);
+                *self.earliest_heard.lock() = (now + grace).saturating_sub(SESSION_TIMEOUT);
+                self.leases.with(|grants| grants.lead(leader, applied, open.collect::<Vec<_>>(), now));
+                // The failure of the previous leader probably caused the election.
+                let former = *self.former.lock();
+                former.inspect(|former| self.backdate(former.node, former.answered));
             }
             Some(_) if sessions_changed => {
                 for (session, open) in self.sessions() {
@@ -173,6 +175,12 @@ impl Reads {
             }
             Some(_) => {}
         }
+    }
+
+    /// Counts the silence of `node` from `last`, so that an election does not restart its session timeout.
+    fn backdate(&self, node: NodeId, last: Duration) {
+        let last = last.max(*self.earliest_heard.lock());
+        self.leases.with(|grants| grants.heard_before(node, last));
     }
 
     /// Remembers who leads, and whether it has just answered.
@@ -279,7 +287,14 @@ fn expire_silent(groups: &Groups, reads: &Arc<Reads>, meta: &Raft) {
     if reads.quorum(meta).is_none_or(|answered| boot_now().saturating_sub(answered) > QUORUM_TIMEOUT) {
         return;
     }
-    let silent = reads.leases.with(|grants| grants.silent(SESSION_TIMEOUT, boot_now()));
+    for (node, silence) in groups.gossip().map(Members::recently_lost).unwrap_or_default() {
+        reads.backdate(node, boot_now().saturating_sub(silence));
+    }
+    let mut silent = reads.leases.with(|grants| grants.silent(SESSION_TIMEOUT, boot_now()));
+    // A leader that loses packets misses the heartbeats of healthy nodes, but gossip reaches it by many paths.
+    if let Some(members) = groups.gossip().filter(|members| members.is_lossy_outlier()) {
+        silent.retain(|session| members.live().iter().all(|member| member.node != session.node));
+    }
     if silent.is_empty() || reads.expiring.swap(true, Ordering::SeqCst) {
         return;
     }

@@ -322,6 +322,27 @@ async fn failures_to_create_reach_one_caller_each() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_cannot_create_containers_only_while_its_trials_fail() {
+    let fake = Fake::default();
+    let pools = start(&fake, limits(1024));
+    tokio::spawn(pools.clone().run_trials());
+    // Only the second creation fails, so the trial succeeds.
+    fake.switches.fail_every.store(2, SeqCst);
+    acquire(&pools, &need("a", 128)).await.destroy();
+    assert!(pools.acquire(need("b", 128), None).await.is_err());
+    until(&pools, "the trial", |_| fake.counts.created.load(SeqCst) == 3).await;
+    assert!(!pools.trial_fails().await);
+
+    fake.switches.fail_every.store(1, SeqCst);
+    assert!(pools.acquire(need("b", 128), None).await.is_err());
+    until(&pools, "a failed trial", |_| pools.cannot_create()).await;
+    assert!(pools.creation_error().is_some_and(|error| error.ends_with("failed")));
+    fake.switches.fail_every.store(0, SeqCst);
+    until(&pools, "a recovery without calls", |_| !pools.cannot_create()).await;
+    shut_down(&pools, &fake).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_back_end_that_panics_costs_no_memory_and_no_caller_hangs() {
     let (fake, a) = (Fake::default(), need("a", 256));
     let pools = start(&fake, limits(256));

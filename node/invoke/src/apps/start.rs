@@ -44,9 +44,10 @@ pub(crate) async fn start(
         };
         server.start(&launch, output, start_timeout(action)).await
     };
-    started
-        .await
-        .map_err(|error| Failure { output: action.mask_lines(server.last_output()), ..failure(action, error) })?;
+    started.await.map_err(|error| {
+        context.pools.app_start_failed(crate::scheduler::kinds::managed_kind(action), &error);
+        Failure { output: action.mask_lines(server.last_output()), ..failure(action, error) }
+    })?;
     lease.start_took += began.elapsed();
     lease.set_initialized();
     Ok(())

@@ -133,7 +133,7 @@ impl Reconciler {
     fn current_hosts(&self) -> Hosts {
         let members = self.invoker.members();
         let (peers, kinds) = (members.live(), members.peer_kinds());
-        let own = (!self.invoker.is_draining()).then(|| self.invoker.0.context.groups.node());
+        let own = (!self.invoker.0.context.is_draining()).then(|| self.invoker.0.context.groups.node());
         let mut hosts = Hosts::new();
         for kind in self.index.requests.values().map(|request| &request.kind) {
             if !hosts.contains_key(kind) {

@@ -15,6 +15,7 @@ use protocol::{
 };
 use whisp_cluster::sessions::lifecycle::Waiting;
 use whisp_entities::resolved::ResolvedAction;
+use whisp_transport::liveness::Conditions;
 
 use super::Invoker;
 use crate::{
@@ -111,14 +112,28 @@ impl Invoker {
         self.with_accepted(self.0.scheduler.node_load(self.0.context.pools.load(0)))
     }
 
+    /// What keeps this node from taking work.
+    #[doc(hidden)]
+    pub fn conditions(&self) -> Conditions {
+        let context = &self.0.context;
+        Conditions {
+            is_drained: context.is_drained(),
+            is_disk_short: context.space().was_short(),
+            cannot_create_containers: context.pools.cannot_create(),
+            ..context.members.own_conditions()
+        }
+    }
+
     fn with_accepted(&self, load: NodeLoad) -> NodeLoad {
         NodeLoad { queued: load.queued + self.queued() as u32, ..load }
     }
 
     /// Periodically publishes this node's load and wakes a waiter to check the peers' load. Never returns.
     pub async fn tell_load(self) {
+        let context = &self.0.context;
         loop {
-            self.0.context.members.publish(self.load());
+            context.members.publish_conditions(self.conditions());
+            context.members.publish(self.load());
             self.0.scheduler.load_changed.notify_one();
             tokio::time::sleep(LOAD_REPORT_INTERVAL).await;
         }

@@ -218,8 +218,9 @@ impl Scheduler {
 
     /// Completes the load of the `pools` with the state of the node.
     pub fn node_load(&self, pools: NodeLoad) -> NodeLoad {
-        let (draining, disk_short) = (self.context.is_draining(), self.context.space().was_short());
-        NodeLoad { cores: self.cores, draining, disk_short, ..pools }
+        // The format is frozen, so lossy links use the flag that has the right effect: no work and no leadership.
+        let disk_short = self.context.space().was_short() || self.context.members.is_lossy_outlier();
+        NodeLoad { cores: self.cores, draining: self.context.is_draining(), disk_short, ..pools }
     }
 
     /// The placement request for `work`. It is `owned` if it is accepted work of this node.

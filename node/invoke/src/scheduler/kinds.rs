@@ -111,7 +111,7 @@ pub(crate) fn unsupported(action: &ResolvedAction) -> Response {
 }
 
 /// `None` for a blackbox action: every backend offers that kind, and decides by the image. Likewise for a built-in one.
-fn managed_kind(action: &ResolvedAction) -> Option<&str> {
+pub(crate) fn managed_kind(action: &ResolvedAction) -> Option<&str> {
     match &action.action.exec {
         Exec::Managed { kind, .. } => (kind != BUILTIN).then_some(kind),
         Exec::Blackbox { .. } | Exec::Sequence { .. } => None,

@@ -28,6 +28,8 @@ pub(super) struct NodeReport {
     dashboard_url: Option<String>,
     disk: DiskStatus,
     backend: BackendStatus,
+    /// Why the node cannot create containers.
+    creation_error: Option<String>,
     pub containers: PoolReport,
     /// Includes prewarmed containers and those of omitted actions.
     container_count: usize,
@@ -86,6 +88,7 @@ impl Reporter {
             dashboard_url: self.dashboard_url.clone(),
             disk,
             backend,
+            creation_error: self.status.pools.creation_error(),
             containers,
             container_count,
             omitted_actions,

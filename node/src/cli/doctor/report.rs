@@ -27,7 +27,7 @@ struct Finding {
 enum Status {
     Ok,
     Warning,
-    /// A node would not start, or would not run actions.
+    /// A node would not start, would not run actions or refuses requests.
     Error,
 }
 
@@ -68,8 +68,10 @@ impl Report {
         } else {
             print(&format!("\n{}, {}", counted(errors, "error"), counted(warnings, "warning")));
         }
+        let is_running = self.findings.iter().any(|it| it.status == Status::Error && it.check == super::running::CHECK);
         match errors {
             0 => Ok(()),
+            _ if is_running => Err(CliError::Refused("the running node cannot serve all requests".to_owned())),
             _ => Err(CliError::Refused("a node with these settings would not start or run actions".to_owned())),
         }
     }

@@ -7,12 +7,12 @@ use whisp_cluster::{raft::GroupTimers, timing::TimersMs};
 
 use super::report::Report;
 use crate::{
-    admin::{self, FullStatus},
+    admin::{self, FullStatus, problems::Severity},
     cli::{Target, client},
     config::{BackendChoice, NodeConfig},
 };
 
-const CHECK: &str = "node";
+pub(super) const CHECK: &str = "node";
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) enum NodeState {
@@ -61,25 +61,18 @@ pub(super) fn check(node: &NodeState, config: &NodeConfig, report: &mut Report) 
         NodeState::Running(full) => full,
     };
     let status = &full.status;
+    for problem in full.known_problems() {
+        match problem.severity {
+            Severity::Error => report.error(CHECK, problem.message, problem.fix),
+            Severity::Warning => report.warning(CHECK, problem.message, problem.fix),
+        }
+    }
     report.ok(CHECK, format!("{} runs as process {}, whisp {}", status.node_name, status.pid, status.version));
     for warning in status.backend.warnings.iter().chain(full.timers.iter().flat_map(|timers| &timers.warnings)) {
         report.relay(CHECK, warning.clone());
     }
     for problem in full.tls.iter().flat_map(|tls| &tls.status.problems).chain(&full.token_warning) {
         report.relay(CHECK, problem.clone());
-    }
-    if status.disk.is_short {
-        let problem = "its disk is almost full, so it refuses writes and non-blocking invocations";
-        report.error(CHECK, problem, "free some space; the node then recovers by itself");
-    }
-    let leaderless: Vec<&str> =
-        status.groups.iter().filter(|group| group.leader.is_none()).map(|group| group.group.as_str()).collect();
-    if !leaderless.is_empty() {
-        report.warning(
-            CHECK,
-            format!("it knows no leader of {}", leaderless.join(", ")),
-            "start or reconnect the other nodes; `whisp node list` shows which are down",
-        );
     }
     if status.containers.draining {
         report.warning(CHECK, "it is drained and takes no new work", "run `whisp node undrain`");

@@ -2,10 +2,11 @@
 //!
 //! [`socket`] adapts chitchat to a [`wire`], [`digest_filter`] removes dead nodes from its messages, and [`sealed`]
 //! encrypts them in the format of [`seal`]. [`addresses`] tracks where to look for missing nodes.
-//! [`crate::liveness`] defines the gossiped state.
+//! [`loss`] detects packet loss. [`crate::liveness`] defines the gossiped state.
 
 pub mod addresses;
 pub mod digest_filter;
+pub mod loss;
 pub mod seal;
 pub mod sealed;
 #[cfg(test)]
@@ -22,6 +23,9 @@ use protocol::NodeId;
 
 /// Gossip interval. Each round contacts three other nodes. Long simulations use a longer interval.
 pub const TICK: Duration = Duration::from_millis(200);
+
+/// A node that is marked dead has been silent for at least this long; see [`failure_detector`].
+pub const DEAD_AFTER: Duration = Duration::from_millis(1650);
 
 /// How long chitchat remembers and occasionally probes a dead node. The node is not advertised; see
 /// [`digest_filter`].

@@ -9,18 +9,26 @@ use chitchat::{
     ChitchatMessage, Deserializable, Serializable,
     transport::{Socket, Transport},
 };
-use tokio::time::Instant;
+use tokio::{sync::watch, time::Instant};
 
-use super::{digest_filter::Living, wire::Wire};
+use super::{digest_filter::Living, loss::LossDetector, wire::Wire};
 
 const LOG_TARGET: &str = "node::cluster::gossip::socket";
 
 /// Opens sockets on one wire, one after the other.
-pub struct Messages(Arc<dyn Wire>);
+pub struct Messages {
+    wire: Arc<dyn Wire>,
+    is_lossy: watch::Sender<bool>,
+}
 
 impl Messages {
     pub fn over(wire: impl Wire) -> Self {
-        Self(Arc::new(wire))
+        Self { wire: Arc::new(wire), is_lossy: watch::Sender::default() }
+    }
+
+    /// Whether this node's links lose packets.
+    pub fn watch_loss(&self) -> watch::Receiver<bool> {
+        self.is_lossy.subscribe()
     }
 }
 
@@ -28,13 +36,21 @@ impl Messages {
 impl Transport for Messages {
     /// The wire is bound already.
     async fn open(&self, _listen_addr: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
-        Ok(Box::new(MessageSocket { wire: self.0.clone(), living: Living::default(), datagram: Vec::new() }))
+        Ok(Box::new(MessageSocket {
+            wire: self.wire.clone(),
+            living: Living::default(),
+            loss: LossDetector::default(),
+            is_lossy: self.is_lossy.clone(),
+            datagram: Vec::new(),
+        }))
     }
 }
 
 struct MessageSocket {
     wire: Arc<dyn Wire>,
     living: Living,
+    loss: LossDetector,
+    is_lossy: watch::Sender<bool>,
     /// Reused receive buffer.
     datagram: Vec<u8>,
 }
@@ -42,6 +58,10 @@ struct MessageSocket {
 #[async_trait]
 impl Socket for MessageSocket {
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
+        // Chitchat answers a `Syn` with a `SynAck`, and that with an `Ack`.
+        if matches!(message, ChitchatMessage::Syn { .. } | ChitchatMessage::SynAck { .. }) {
+            self.loss.request_sent(to, Instant::now().into_std());
+        }
         let message = message.serialize_to_vec();
         let message = self.living.tell(&message, Instant::now()).unwrap_or(message);
         if let Err(error) = self.wire.send(&message, to).await {
@@ -54,7 +74,10 @@ impl Socket for MessageSocket {
         loop {
             match self.wire.recv(&mut self.datagram).await {
                 Ok(from) => match self.read() {
-                    Some(message) => return Ok((from, message)),
+                    Some(message) => {
+                        self.detect_loss(from, &message);
+                        return Ok((from, message));
+                    }
                     None => tracing::debug!(target: LOG_TARGET, %from, "failed to decode gossip message"),
                 },
                 Err(error) => {
@@ -68,6 +91,13 @@ impl Socket for MessageSocket {
 }
 
 impl MessageSocket {
+    fn detect_loss(&mut self, from: SocketAddr, message: &ChitchatMessage) {
+        if matches!(message, ChitchatMessage::SynAck { .. } | ChitchatMessage::Ack { .. }) {
+            let is_lossy = self.loss.response_received(from, Instant::now().into_std());
+            self.is_lossy.send_if_modified(|shown| std::mem::replace(shown, is_lossy) != is_lossy);
+        }
+    }
+
     fn read(&self) -> Option<ChitchatMessage> {
         let message = self.living.hear(&self.datagram);
         ChitchatMessage::deserialize(&mut message.as_deref().unwrap_or(&self.datagram)).ok()

@@ -17,11 +17,16 @@ use crate::gossip::TICK;
 /// For this long after a response, gossip may still deliver an older load.
 pub const GOSSIP_DELAY: Duration = TICK.saturating_mul(3);
 
+/// How long the time of a node's loss is kept.
+const REMEMBER_LOSS: Duration = Duration::from_secs(60);
+
 #[derive(Default)]
 pub struct Table {
     known: BTreeMap<NodeId, Entry>,
     /// Snapshot of `known`, shared with readers.
     live: Arc<[Member]>,
+    /// When nodes that were live were marked dead.
+    lost: BTreeMap<NodeId, Instant>,
 }
 
 struct Entry {
@@ -36,6 +41,10 @@ impl Table {
         self.live.clone()
     }
 
+    pub fn lost(&self) -> impl Iterator<Item = (NodeId, Instant)> {
+        self.lost.iter().map(|(node, since)| (*node, *since))
+    }
+
     /// Replaces the live set. Returns whether the nodes, their names, addresses or versions changed.
     pub fn apply_gossip(&mut self, living: BTreeMap<NodeId, NodeNews>, now: Instant) -> bool {
         let mut before = std::mem::take(&mut self.known);
@@ -47,6 +56,8 @@ impl Table {
             (node, known)
         };
         self.known = living.into_iter().map(learn).collect();
+        self.lost.extend(before.into_keys().map(|node| (node, now)));
+        self.lost.retain(|node, since| !self.known.contains_key(node) && now < *since + REMEMBER_LOSS);
         let live: Arc<[Member]> = self.known.iter().map(|(node, known)| known.member(*node)).collect();
         let changed = !live.iter().map(identity_fields).eq(self.live.iter().map(identity_fields));
         self.live = live;

@@ -25,7 +25,10 @@ pub(super) fn prepare_caller(stream: &TcpStream) -> io::Result<()> {
     sockopt::set_tcp_keepidle(stream, PROBE_INTERVAL)?;
     sockopt::set_tcp_keepintvl(stream, PROBE_INTERVAL)?;
     sockopt::set_tcp_keepcnt(stream, PROBE_COUNT)?;
-    set_unsent(stream, UNSENT)
+    // With few packets in flight, retransmit six times before backing off. Otherwise four losses in a row stall
+    // heartbeats for as long as a session lasts.
+    set_option(stream, libc::TCP_THIN_LINEAR_TIMEOUTS, 1)?;
+    set_option(stream, libc::TCP_NOTSENT_LOWAT, UNSENT)
 }
 
 /// For the side that is connected to.
@@ -34,16 +37,16 @@ pub(super) fn prepare_server(stream: &TcpStream) -> io::Result<()> {
     Ok(sockopt::set_tcp_user_timeout(stream, USER_TIMEOUT.as_millis() as u32)?)
 }
 
-/// `rustix` does not know this option.
-fn set_unsent(stream: &TcpStream, bytes: libc::c_int) -> io::Result<()> {
+/// Sets a TCP option that `rustix` does not know.
+fn set_option(stream: &TcpStream, option: libc::c_int, value: libc::c_int) -> io::Result<()> {
     let descriptor = stream.as_fd().as_raw_fd();
     // SAFETY: the descriptor is open as long as `stream` is, and the value is read during the call, with its own size.
     let done = unsafe {
         libc::setsockopt(
             descriptor,
             libc::IPPROTO_TCP,
-            libc::TCP_NOTSENT_LOWAT,
-            (&raw const bytes).cast(),
+            option,
+            (&raw const value).cast(),
             size_of::<libc::c_int>() as libc::socklen_t,
         )
     };

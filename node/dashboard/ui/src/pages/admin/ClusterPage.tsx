@@ -46,16 +46,15 @@ export function ClusterPage() {
 }
 
 function Problems({ overview }: { overview: Overview }) {
-  const { nodes, groups, upgrade } = overview;
-  const down = nodes.filter((node) => node.state === 'silent').map((node) => node.name);
-  const leaderless = groups.filter((group) => !hasLeader(overview, group)).map((group) => group.group);
+  const { problems, nodes, upgrade } = overview;
   return (
     <>
-      {!nodes.some(takesWork) && (
-        <Notice tone="danger">No node takes new work. Undrain one, or free disk space.</Notice>
-      )}
-      {leaderless.length > 0 && <Notice tone="danger">No live leader: {leaderless.join(', ')}.</Notice>}
-      {down.length > 0 && <Notice tone="warning">Down or unreachable: {down.join(', ')}.</Notice>}
+      {problems.map(({ severity, message, fix }) => (
+        <Notice key={message} tone={severity === 'error' ? 'danger' : 'warning'}>
+          <strong>{message}.</strong> Next step: {fix}.
+        </Notice>
+      ))}
+      {!nodes.some(takesWork) && <Notice tone="danger">No node takes new work. Undrain or repair one.</Notice>}
       {upgrade.next_step !== 'none' && <Advice upgrade={upgrade} />}
     </>
   );

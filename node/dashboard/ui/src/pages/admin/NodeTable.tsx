@@ -61,6 +61,7 @@ function describe({ state, report, running }: Member): [Tone, string] {
   if (state === 'silent') return ['danger', 'Down'];
   if (state === 'draining') return ['warning', running > 0 ? 'Draining' : 'Drained'];
   if (!report) return ['warning', 'No report'];
+  if (report.creation_error) return ['danger', 'Failing'];
   return report.disk.is_short ? ['danger', 'Disk full'] : ['success', 'Live'];
 }
 

@@ -49,7 +49,8 @@ export function sum<T>(items: readonly T[], value: (item: T) => number | undefin
 }
 
 export function takesWork(node: Member): boolean {
-  return (node.state === 'here' || node.state === 'live') && !node.report?.disk.is_short;
+  const hasFault = node.report?.disk.is_short === true || Boolean(node.report?.creation_error);
+  return (node.state === 'here' || node.state === 'live') && !hasFault;
 }
 
 /** A Raft group can still name a node that was removed. */

@@ -4,9 +4,19 @@ export interface Overview {
   cluster_id: string;
   /** The ID of the node that serves this page. */
   node: number;
+  /** Errors first. */
+  problems: Problem[];
   nodes: Member[];
   groups: Group[];
   upgrade: Upgrade;
+}
+
+export interface Problem {
+  kind: string;
+  severity: 'error' | 'warning';
+  message: string;
+  /** The next step. */
+  fix: string;
 }
 
 export interface Member {
@@ -30,6 +40,8 @@ export interface Report {
   dashboard_url: string | null;
   disk: { free_bytes: number; min_free_bytes: number; is_short: boolean };
   backend: { name: string; kinds: string[]; warnings: string[] };
+  /** Why the node cannot create containers. */
+  creation_error: string | null;
   containers: {
     memory_total: number;
     memory_used: number;

@@ -1,0 +1,167 @@
+//! Detects packet loss on this node's own links, from gossip requests that get no response. No I/O, no clock.
+//!
+//! Gossip sends at a steady rate whatever is lost, whereas TCP backs off and yields few samples. A request counts as
+//! lost only after its peer has answered a later one, so a peer that is dead, paused or short of CPU causes no loss.
+
+use std::{
+    collections::{HashMap, VecDeque},
+    net::SocketAddr,
+    time::{Duration, Instant},
+};
+
+use super::TICK;
+
+/// Responses and losses count for this long.
+const WINDOW: Duration = Duration::from_secs(3);
+/// How long a response may lag behind that to another request.
+const REORDER_TIMEOUT: Duration = Duration::from_millis(250);
+/// This many consecutive requests without a response are an outage, which elections handle, and not packet loss.
+const OUTAGE: usize = 7;
+/// Links are lossy from this many losses in the window, if they are also a tenth of the requests.
+const MIN_LOSSES: usize = 4;
+/// Links stay lossy for this long after the last evidence, so that leadership does not flap.
+const HOLD_DOWN: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Default)]
+pub struct LossDetector {
+    links: HashMap<SocketAddr, Link>,
+    last_event: Option<Instant>,
+    lossy_until: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct Link {
+    last_used: Instant,
+    /// Requests sent since the last response.
+    pending: usize,
+    /// For each unanswered request, when the response to another one arrived.
+    overtaken: VecDeque<Instant>,
+    losses: VecDeque<Instant>,
+    responses: VecDeque<Instant>,
+}
+
+impl LossDetector {
+    pub fn request_sent(&mut self, to: SocketAddr, now: Instant) {
+        self.link(to, now).pending += 1;
+    }
+
+    /// Returns whether this node's links are lossy.
+    pub fn response_received(&mut self, from: SocketAddr, now: Instant) -> bool {
+        self.link(from, now).match_response(now);
+        if self.exceeds_threshold() {
+            self.lossy_until = Some(now + HOLD_DOWN);
+        }
+        self.lossy_until.is_some_and(|until| now < until)
+    }
+
+    /// Expires old samples and returns the link to `peer`.
+    fn link(&mut self, peer: SocketAddr, now: Instant) -> &mut Link {
+        // Requests are sent every tick, so a longer gap means that this process stalled with responses unread.
+        let has_stalled = self.last_event.replace(now).is_some_and(|last| now > last + 2 * TICK);
+        self.links.retain(|_, link| {
+            if has_stalled {
+                link.overtaken.clear();
+            }
+            for samples in [&mut link.losses, &mut link.responses] {
+                samples.drain(..samples.partition_point(|at| *at + WINDOW <= now));
+            }
+            now < link.last_used + WINDOW
+        });
+        let link = self.links.entry(peer).or_insert_with(|| Link {
+            last_used: now,
+            pending: 0,
+            overtaken: VecDeque::new(),
+            losses: VecDeque::new(),
+            responses: VecDeque::new(),
+        });
+        link.last_used = now;
+        link
+    }
+
+    /// Ignores the worst links, which may be the fault of the peer: as many as a cluster of this size tolerates.
+    fn exceeds_threshold(&self) -> bool {
+        let answering = self.links.values().filter(|link| !link.responses.is_empty());
+        let mut links: Vec<(usize, usize)> = answering.map(|link| (link.losses.len(), link.responses.len())).collect();
+        links.sort_unstable();
+        links.truncate(links.len().saturating_sub(if links.len() < 4 { 1 } else { 2 }));
+        let (losses, responses) = links.iter().fold((0, 0), |sum, link| (sum.0 + link.0, sum.1 + link.1));
+        losses >= MIN_LOSSES && 10 * losses >= losses + responses
+    }
+}
+
+impl Link {
+    /// Messages carry no sequence numbers, so a response is matched with the newest request that lacks one.
+    fn match_response(&mut self, now: Instant) {
+        self.responses.push_back(now);
+        match std::mem::take(&mut self.pending) {
+            0 => _ = self.overtaken.pop_back().or_else(|| self.losses.pop_back()),
+            pending if pending <= OUTAGE => self.overtaken.extend(std::iter::repeat_n(now, pending - 1)),
+            _ => {}
+        }
+        let overdue = self.overtaken.partition_point(|at| *at + REORDER_TIMEOUT < now);
+        self.losses.extend(self.overtaken.drain(..overdue).map(|_| now));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::{Rng, SeedableRng, rngs::StdRng};
+
+    use super::*;
+
+    /// Sends ten requests a second to each of `peers` for a minute. `delay` gives the round trip of a request to a peer
+    /// at a time, or `None` if it is lost. Returns the times at which the links were lossy. All are milliseconds.
+    fn lossy_times(peers: u16, mut delay: impl FnMut(u16, u64) -> Option<u64>) -> Vec<u64> {
+        let mut events = Vec::new();
+        for (at, peer) in (0..60_000).step_by(100).flat_map(|at| (0..peers).map(move |peer| (at, peer))) {
+            events.push((at, false, peer));
+            events.extend(delay(peer, at).map(|delay| (at + delay, true, peer)));
+        }
+        events.sort_unstable();
+        let (mut detector, start, mut lossy) = (LossDetector::default(), Instant::now(), Vec::new());
+        for (at, is_response, peer) in events {
+            let (peer, now) = (([127, 0, 0, 1], peer).into(), start + Duration::from_millis(at));
+            if !is_response {
+                detector.request_sent(peer, now);
+            } else if detector.response_received(peer, now) {
+                lossy.push(at);
+            }
+        }
+        lossy
+    }
+
+    #[test]
+    fn loss_on_all_links_is_detected_soon_and_forgotten_after_the_hold_down() {
+        for (peers, seed) in [2, 4, 8].into_iter().flat_map(|peers| (0..20).map(move |seed| (peers, seed))) {
+            let mut rng = StdRng::seed_from_u64(seed);
+            // 30% in each direction.
+            let lossy =
+                lossy_times(peers, |_, at| (!(10_000..20_000).contains(&at) || rng.random_bool(0.49)).then_some(1));
+            let (first, last) = (lossy[0], lossy[lossy.len() - 1]);
+            assert!((10_000..13_000).contains(&first) && (27_000..34_000).contains(&last), "{first} to {last}");
+        }
+    }
+
+    #[test]
+    fn lossy_peers_are_not_blamed_on_this_node() {
+        let mut rng = StdRng::seed_from_u64(1);
+        for (peers, faulty) in [(1, 1), (2, 1), (3, 1), (4, 2)] {
+            assert_eq!(lossy_times(peers, |peer, _| (peer >= faulty || rng.random_bool(0.4)).then_some(1)), [0_u64; 0]);
+        }
+    }
+
+    #[test]
+    fn outages_pauses_delays_and_rare_losses_are_not_packet_loss() {
+        let mut rng = StdRng::seed_from_u64(1);
+        assert_eq!(lossy_times(2, |_, at| (at % 5000 >= 1000).then_some(1)), [0_u64; 0], "outages");
+        for pause in [300, 600, 2000] {
+            assert_eq!(
+                lossy_times(2, |_, at| Some(1 + pause - (at % 3000).min(pause))),
+                [0_u64; 0],
+                "pauses of {pause} ms"
+            );
+        }
+        assert_eq!(lossy_times(4, |_, _| Some(rng.random_range(50..200))), [0_u64; 0], "jitter");
+        assert_eq!(lossy_times(2, |_, _| rng.random_bool(0.99).then_some(1)), [0_u64; 0], "rare losses");
+    }
+}

@@ -1,0 +1,52 @@
+//! What keeps a node from taking work. Its load says only that it takes none, which older releases understand.
+
+/// The gossip key. Its value is the names of the conditions that hold, one per line. Unknown names are ignored.
+pub(super) const KEY: &str = "conditions.1";
+
+/// A node's report on itself. All are false for a node of an older release.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Conditions {
+    pub is_drained: bool,
+    pub is_disk_short: bool,
+    pub cannot_create_containers: bool,
+    pub loses_packets: bool,
+}
+
+impl Conditions {
+    fn by_name(&mut self) -> [(&'static str, &mut bool); 4] {
+        [
+            ("drained", &mut self.is_drained),
+            ("disk", &mut self.is_disk_short),
+            ("containers", &mut self.cannot_create_containers),
+            ("packet-loss", &mut self.loses_packets),
+        ]
+    }
+
+    pub(super) fn encode(mut self) -> String {
+        let names: Vec<&str> = self.by_name().into_iter().filter(|(_, holds)| **holds).map(|(name, _)| name).collect();
+        names.join("\n")
+    }
+
+    pub(super) fn decode(value: &str) -> Self {
+        let mut conditions = Self::default();
+        for (name, holds) in conditions.by_name() {
+            *holds = value.lines().any(|line| line == name);
+        }
+        conditions
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_encoding_is_frozen() {
+        let all =
+            Conditions { is_drained: true, is_disk_short: true, cannot_create_containers: true, loses_packets: true };
+        assert_eq!((KEY, all.encode().as_str()), ("conditions.1", "drained\ndisk\ncontainers\npacket-loss"));
+        assert_eq!(Conditions::decode(&all.encode()), all);
+        assert_eq!(Conditions::decode("later\ndisk"), Conditions { is_disk_short: true, ..Conditions::default() });
+    }
+}
