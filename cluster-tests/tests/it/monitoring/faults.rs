@@ -110,7 +110,9 @@ fn a_broken_backend_a_dead_node_and_a_lost_quorum_are_reported_and_raise_alerts(
     // The survivor now leads some groups and follows in others.
     cluster.nodes[1].kill();
     let survivor = &cluster.nodes[0];
-    let status = wait_for_first_line(survivor, "ERROR       no quorum: 1 of 3 voters reachable");
+    wait_for_first_line(survivor, "ERROR       no quorum: 1 of 3 voters reachable");
+    // The groups in that output were read earlier than its first line.
+    let status = survivor.command(&["status"]);
     assert!(status.contains("fix: start or reconnect n") && status.matches(": no leader").count() == 5, "{status}");
     assert_doctor_fails(survivor, "no quorum: 1 of 3");
     prometheus.wait_for_alert("WhispNoLeader", Some(survivor));
