@@ -242,7 +242,9 @@ async fn containers_reach_the_gateway_and_not_each_other() {
     api.join().expect("it was called");
     // The node reaches it there, as it has just done; a neighbour does not.
     let url = format!("http://{}:8080/run", address.as_str().expect("an address"));
-    assert_eq!(running.run(json!({ "url": url, "timeout": 2000 })).await.result(), json!({"failed": "timeout"}));
+    // Without root the node has no rules, and Docker's own drop the packets.
+    let failure = if fixture.backend.warnings().is_empty() { "ECONNREFUSED" } else { "timeout" };
+    assert_eq!(running.run(json!({ "url": url, "timeout": 2000 })).await.result(), json!({"failed": failure}));
     running.destroy().await;
     neighbour.destroy().await;
     fixture.stop().await;
