@@ -6,10 +6,11 @@
 ARG BASE=debian:12-slim
 
 FROM ${BASE} AS runtime
-# passt connects the sandboxes of an unprivileged container, and iptables those of a privileged one.
+# passt connects the sandboxes of an unprivileged container, and iptables those of a privileged one, which also
+# formats their scratch disks with e2fsprogs.
 RUN apt-get update \
     && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends \
-        ca-certificates iptables libssl3 nodejs passt python3 tini \
+        ca-certificates e2fsprogs iptables libssl3 nodejs passt python3 tini \
     && rm -rf /var/lib/apt/lists/* \
     && useradd --uid 10001 --user-group --no-create-home --home-dir /var/lib/whisp --shell /usr/sbin/nologin whisp \
     && install -d -m 700 -o whisp -g whisp /var/lib/whisp

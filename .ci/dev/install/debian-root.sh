@@ -6,7 +6,7 @@ say "building a Debian root for the package tests"
 
 # The root runs a binary that was linked on this machine, so its libraries must be at least as new.
 suite=$(source /etc/os-release && [[ $ID == debian ]] && echo "${VERSION_CODENAME:-}") || suite=
-available='ca-certificates iptables nodejs passt python3 tini'
+available='ca-certificates e2fsprogs iptables nodejs passt python3 tini'
 
 # The mount namespace keeps mmdebstrap's bind mounts away from the removal of $scratch after a failure.
 # shellcheck disable=SC2016 # mmdebstrap passes the tree to its hooks as $1.

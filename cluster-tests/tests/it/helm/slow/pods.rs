@@ -23,12 +23,15 @@ use crate::{
 const PODS: [&str; 3] = ["whisp-0", "whisp-1", "whisp-2"];
 const UPGRADE: &str = "helm upgrade whisp deploy/helm/whisp --reuse-values";
 
-/// Shows that it reaches the cluster's DNS server and its node's API, and has not kept the pod's groups.
+/// Shows that it reaches the cluster's DNS server and its node's API, has not kept the pod's groups, and can write more
+/// than fits into its memory.
 const INSPECT: &str = "
-import os, socket, time, urllib.request
+import os, socket, tempfile, urllib.request
 def main(args):
-    time.sleep(0.1)
+    with tempfile.TemporaryFile() as file:
+        written = sum(file.write(bytes(1 << 20)) for _ in range(150))
     return {
+        'written_mb': written >> 20,
         'dns': bool(socket.getaddrinfo('whisp.whisp', 3233)),
         'api': urllib.request.urlopen(os.environ['__OW_API_HOST'] + '/ping', timeout=30).status,
         'groups': os.getgroups(),
@@ -128,7 +131,7 @@ fn assert_each_pod_runs_actions(worker: &Worker, key: &str) {
         });
         let api = Api::new(worker.api_address(&format!("pod/{pod}"), ".status.podIP"), key);
         let result = api.invoke("inspect", &json!({})).expect(200)["response"]["result"].take();
-        assert_eq!(result, json!({ "dns": true, "api": 200, "groups": [] }), "{pod}");
+        assert_eq!(result, json!({ "written_mb": 150, "dns": true, "api": 200, "groups": [] }), "{pod}");
         // Among other things, the kernel enforces the memory limits.
         assert_eq!(whisp("status")["backend"]["warnings"], json!([]), "{pod}");
     }
