@@ -79,7 +79,7 @@ service:
   type: ClusterIP
   port: 3233
   # PreferDualStack adds an address of the other family in a dual-stack cluster.
-  ipFamilyPolicy: SingleStack
+  ipFamilyPolicy: ""
   annotations: {}
 
 dashboard:
