@@ -21,7 +21,7 @@ main() {
   if [[ $profile == full || ${arguments[*]} =~ slow|environment|pinned|interpreter|backends ]]; then install_interpreters; fi
   if [[ $profile == full || ${arguments[*]} =~ slow|client|shell ]]; then require_packages fish man-db zsh; fi
   if [[ $profile == full || ${arguments[*]} =~ slow|systemd ]]; then build_vm_image; fi
-  if [[ $profile == full || ${arguments[*]} =~ slow|packages|compose|helm ]]; then install_dist_test_tools; fi
+  if [[ $profile == full || ${arguments[*]} =~ slow|packages|compose|helm|pods ]]; then install_dist_test_tools; fi
   record_phase setup "$SECONDS" ok
 
   if [[ $selection == filtered ]]; then
