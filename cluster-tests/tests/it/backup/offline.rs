@@ -31,6 +31,8 @@ fn a_survivor_becomes_a_new_cluster_that_old_members_cannot_disturb() {
     let mut cluster = Cluster::start(program(), 3);
     // The restored node gets id 1 too, so old members will call it by its own id, address and token.
     cluster.nodes.sort_by_key(|node| node.status()["node"].as_u64());
+    // A follower learns of commits late, and cannot put records into its log.
+    cluster.drain(0);
     let [survivor, second, third] = &mut cluster.nodes[..] else { unreachable!("there are three") };
     let (old_id, data_dir) = (survivor.status()["cluster_id"].take(), survivor.data_dir());
 
@@ -48,6 +50,7 @@ fn a_survivor_becomes_a_new_cluster_that_old_members_cannot_disturb() {
     put(&api, "newest", 7);
     api.put(&state::at("n"), &json!(41)).expect(200);
     second.kill();
+    survivor.command(&["node", "undrain"]);
     // Without a quorum, this record waits in the survivor's outbox.
     let isolated = survivor.api().invoke("answer", &json!({})).expect(200);
     wait::until(TIMEOUT, "the record to be on disk", || {
