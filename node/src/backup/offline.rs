@@ -106,7 +106,7 @@ fn write(
     }
 
     // The data version is raised before any group's level, so it also covers an interrupted finalize.
-    let about = About { taken_ms, data_key: DataKey::open(data_dir, true)?.bytes() };
+    let about = About { taken_ms, data_key: DataKey::read(data_dir)?.bytes() };
     let (writer, first) = Writer::begin_at(store.data_version(), &about);
     let mut output = Output { writer, out, tell, bytes: 0 };
     output.write(&first)?;
