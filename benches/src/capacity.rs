@@ -9,7 +9,7 @@ use serde::Deserialize;
 use crate::{
     report::number,
     saved::{Report, Row},
-    sections::{cluster, scaling},
+    sections::{cluster, nodes, scaling},
 };
 
 /// The CPU times of the functions for which capacity is computed.
@@ -42,6 +42,8 @@ struct Costs {
     shard_blocking_rate: f64,
     shard_accepted_rate: f64,
     entity_write_rate: f64,
+    /// What each node beyond three adds to a call. `None` without the section `nodes`.
+    cpu_per_node_us: Option<f64>,
 }
 
 impl Costs {
@@ -53,7 +55,12 @@ impl Costs {
         };
         let cpu = |section, system| figure(section, system, |row| row.node_cpu_us);
         let rate = |section, system| figure(section, system, |row| row.per_second);
+        let calls = report.rows("nodes").filter(|row| row.system == nodes::CALLS);
+        let by_size: Vec<f64> = calls.filter_map(|row| row.node_cpu_us).collect();
+        let [smallest, .., largest] = nodes::SIZES;
+        let growth = by_size.first().zip(by_size.get(nodes::SIZES.len() - 1)).map(|(first, last)| last - first);
         Ok(Costs {
+            cpu_per_node_us: growth.map(|growth| growth.max(0.0) / (largest - smallest) as f64),
             blocking_cpu_us: cpu("scaling", scaling::THREE_NODES)?,
             accepted_cpu_us: cpu("scaling", scaling::EXECUTED)?,
             forward_cpu_us: (cpu("cluster", cluster::FORWARDED)? - cpu("cluster", cluster::LOCAL)?).max(0.0),
@@ -100,6 +107,9 @@ pub fn render(report: &Report, clusters: &[Simulated]) -> anyhow::Result<String>
     ] {
         lines.push(format!("| {what} | {}{unit} |", number(value)));
     }
+    let growth =
+        costs.cpu_per_node_us.map_or("not measured; run `./dev bench nodes`".to_owned(), |us| number(us) + " µs");
+    lines.push(format!("| Node CPU that each further node adds to a call, from 3 to 25 | {growth} |"));
 
     lines.push(String::new());
     let mut row = |what: &str, source: &str, cell: &dyn Fn(&Simulated) -> String| {
@@ -119,8 +129,13 @@ pub fn render(report: &Report, clusters: &[Simulated]) -> anyhow::Result<String>
     ] {
         for function_ms in FUNCTION_CPU_MS {
             row(&format!("{calls} per second, {function_ms} ms of function CPU"), "Computed", &|cluster| {
-                let Capacity { calls_per_second, shards } =
-                    capacity(cluster, 1e3 * function_ms + platform_cpu_us, costs.forward_cpu_us, shard_rate);
+                let size_cpu_us = costs.cpu_per_node_us.unwrap_or(0.0) * f64::from(cluster.nodes.saturating_sub(3));
+                let Capacity { calls_per_second, shards } = capacity(
+                    cluster,
+                    1e3 * function_ms + platform_cpu_us + size_cpu_us,
+                    costs.forward_cpu_us,
+                    shard_rate,
+                );
                 format!("{} (shards: {shards})", number(two_digits(calls_per_second)))
             });
         }

@@ -1,17 +1,18 @@
-//! Three nodes that form a cluster on loopback.
+//! Nodes that form a cluster on loopback.
 
 use std::{
     path::Path,
     time::{Duration, Instant},
 };
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use futures_util::future::try_join_all;
 use serde_json::Value;
 
 use crate::whisp::{Backend, Setup, Whisp};
 
 const SIZE: usize = 3;
+const TOKEN: &str = "of the benchmarks";
 const FORMATION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts the nodes `name-1` to `name-3`, and waits until each votes in every group.
@@ -22,8 +23,7 @@ pub async fn start(binary: &Path, folder: &Path, name: &str, backend: Backend) -
     let addresses = [(); SIZE].map(|()| whisp_testkit::free_address().to_string());
     let (all, size) = (addresses.join(","), SIZE.to_string());
     let nodes = (1..).zip(&addresses).map(|(number, address)| {
-        let arguments =
-            ["--cluster-addr", address, "--join", &all, "--bootstrap-expect", &size, "--token", "of the benchmarks"];
+        let arguments = ["--cluster-addr", address, "--join", &all, "--bootstrap-expect", &size, "--token", TOKEN];
         let setup = Setup { arguments: arguments.map(str::to_owned).to_vec(), ..Setup::new(backend) };
         async move { Whisp::start(binary, folder, &format!("{name}-{number}"), setup).await }
     });
@@ -38,4 +38,26 @@ pub async fn start(binary: &Path, folder: &Path, name: &str, backend: Backend) -
         ensure!(Instant::now() < deadline, "the nodes formed no cluster within {FORMATION_TIMEOUT:?}: {status}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+}
+
+/// Adds nodes without prewarmed containers until there are `size`.
+///
+/// # Errors
+/// If one does not start.
+pub(crate) async fn grow(
+    binary: &Path,
+    folder: &Path,
+    name: &str,
+    nodes: &mut Vec<Whisp>,
+    size: usize,
+) -> anyhow::Result<()> {
+    let members: Value = serde_json::from_slice(&nodes[0].command(&["node", "list", "--json"])?)?;
+    let seed = members[0]["address"].as_str().context("the first node has no cluster address")?;
+    while nodes.len() < size {
+        let address = whisp_testkit::free_address().to_string();
+        let arguments = ["--cluster-addr", &address, "--join", seed, "--token", TOKEN].map(str::to_owned).to_vec();
+        let setup = Setup { arguments, prewarm: Some(Vec::new()), ..Setup::new(Backend::Process) };
+        nodes.push(Whisp::start(binary, folder, &format!("{name}-{}", nodes.len() + 1), setup).await?);
+    }
+    Ok(())
 }

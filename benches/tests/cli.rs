@@ -55,6 +55,11 @@ fn the_capacity_model_combines_a_report_with_a_simulation() {
     ] {
         assert!(model.contains(expected), "{expected} is not in {model}");
     }
+    let mut calibrated = sections.clone();
+    let rows = [100, 0, 2_300].map(|cpu| row("calls of warm functions in turn", 0, cpu));
+    calibrated.as_array_mut().unwrap().push(json!({ "name": "nodes", "budgets": [], "rows": rows }));
+    // Seven further nodes add 100 µs each.
+    assert!(capacity(&calibrated).unwrap().contains("1 ms of function CPU | Computed | 14,000 (shards: 3) |"));
     let none = json!([]);
     assert!(capacity(&none).unwrap_err().contains("run `./dev bench cluster scaling`"));
 }

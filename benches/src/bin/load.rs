@@ -39,7 +39,7 @@ struct Arguments {
     /// memory]
     #[arg(value_name = "BENCHMARK")]
     questions: Vec<Question>,
-    /// Also measure accept, entities, history, model, alarms, kafka, tls and gateway
+    /// Also measure the other benchmarks, except soak and baseline
     #[arg(long, conflicts_with = "questions")]
     all: bool,
     /// Rough results from fewer and shorter rounds

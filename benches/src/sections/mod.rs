@@ -7,6 +7,7 @@ mod apps;
 mod baseline;
 pub(crate) mod cluster;
 mod cold;
+mod density;
 mod docker;
 mod entities;
 mod executed;
@@ -17,6 +18,7 @@ mod image;
 mod kafka;
 mod memory;
 mod model;
+pub(crate) mod nodes;
 mod payload;
 pub(crate) mod scaling;
 mod secrets;
@@ -91,6 +93,10 @@ pub enum Question {
     Secrets,
     /// Reads and writes of state, against etcd and among ten million keys
     State,
+    /// A thousand functions called in turn, a burst, and a full node; also against --baseline
+    Density,
+    /// CPU time of idling, writes and warm calls on 3, 9 and 25 nodes
+    Nodes,
 }
 
 impl Question {
@@ -112,7 +118,7 @@ impl Question {
     ];
 
     /// What `--all` runs: everything except the soak and the comparison with another build.
-    pub const ALL: [Question; 23] = [
+    pub const ALL: [Question; 25] = [
         Question::Warm,
         Question::Payload,
         Question::Waiting,
@@ -136,6 +142,8 @@ impl Question {
         Question::Gateway,
         Question::Secrets,
         Question::State,
+        Question::Density,
+        Question::Nodes,
     ];
 
     /// Measures with the default [`Options`].
@@ -174,6 +182,8 @@ impl Question {
             Question::Baseline => baseline::measure(bench, options).await,
             Question::State => state::measure(bench, options).await,
             Question::Secrets => secrets::measure(bench, options).await,
+            Question::Density => density::measure(bench, options).await,
+            Question::Nodes => nodes::measure(bench).await,
             Question::Soak => soak::measure(bench, options).await,
         }
     }

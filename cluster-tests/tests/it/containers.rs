@@ -7,6 +7,7 @@ use std::{
 };
 
 use cluster_tests::{
+    apps::{self, Visitor},
     client::{self, ActionOptions},
     machine,
     node::{Options, TestNode, program},
@@ -146,4 +147,49 @@ def main(args):
             );
         }
     });
+}
+
+#[test]
+fn idle_containers_are_charged_what_they_use_and_get_their_limit_back() {
+    const COUNT: &str = "
+calls = 0
+def main(args):
+    global calls
+    calls += 1
+    return {'calls': calls, 'length': len(b'x' * (args.get('mb', 0) << 20))}
+";
+    if !is_root() {
+        return;
+    }
+    let config = "[containers]\nprewarm = []".to_owned();
+    let node = TestNode::start(program(), Options { memory: "512MB", config, ..Options::default() });
+    let (api, names) = (node.api(), ["a", "b", "c", "d", "e", "f"]);
+    names.iter().for_each(|name| put_python(&node, name, COUNT));
+    let exec = json!({ "kind": "nodejs:default", "code": "let calls = 0; main = () => ({ calls: ++calls })" });
+    api.put("/actions/shared", &json!({ "exec": exec, "limits": { "concurrency": 8 } })).expect(200);
+    apps::deploy(&api, "site", &apps::server(&[]));
+    let visitor = Visitor::new(node.address(), "site");
+    let label = proc::cgroup_label(node.pid()).expect("root has cgroups");
+    let limit = |group: &String| {
+        let read = |file| std::fs::read_to_string(format!("{group}/{file}")).ok()?.trim().parse::<u64>().ok();
+        // The parent group and prepared sandboxes have no limit.
+        read("memory.limit_in_bytes").or_else(|| read("memory.max")).filter(|bytes| *bytes < 1 << 40)
+    };
+
+    for (round, mb) in [(1, 0), (2, 200), (3, 0)] {
+        for name in names {
+            assert_eq!(result(&node, name, &json!({ "mb": mb })), json!({ "calls": round, "length": mb << 20 }));
+            let limits: Vec<u64> = proc::cgroups(&label).iter().filter_map(limit).collect();
+            assert!(limits.contains(&(256 << 20)) && limits.iter().sum::<u64>() <= 512 << 20, "{limits:?}");
+        }
+        assert_eq!(result(&node, "shared", &json!({})), json!({ "calls": round }));
+        assert!(visitor.get("/").status().is_success());
+    }
+    assert_eq!(node.metric("node_container_evictions_total"), 0.0);
+    assert_eq!(node.metric("node_container_start_seconds_count"), 8.0);
+    let killed = result(&node, "a", &json!({ "mb": 300 }));
+    assert_eq!(
+        killed["error"], "The action exhausted its memory and was aborted.",
+        "the limit is no higher than before"
+    );
 }

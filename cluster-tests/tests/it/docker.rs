@@ -91,6 +91,35 @@ fn lines(record: &Value) -> Vec<&str> {
 }
 
 #[test]
+fn idle_containers_are_charged_what_they_use_and_get_their_limit_back() {
+    let Some(engine) = Engine::find() else { return };
+    let image = Image::nodejs(engine);
+    let manifest =
+        json!({"runtimes": {"nodejs": [{"kind": "nodejs:20", "default": true, "image": manifest_image(&image)}]}});
+    let (config, _folder) = config_of(&manifest, "prewarm = []");
+    let node = TestNode::start(program(), Options { backend: "docker", memory: "512MB", config, ..Options::default() });
+    let (api, names) = (node.api(), ["a", "b", "c"]);
+    let code =
+        "let calls = 0; function main({ mb }) { return { calls: ++calls, length: Buffer.alloc(mb << 20, 1).length } }";
+    names.iter().for_each(|name| api.put_action(name, "nodejs:default", code, ActionOptions::default()));
+    for round in 1..=2 {
+        for name in names {
+            let record = api.invoke(name, &json!({ "mb": 0 })).expect(200);
+            assert_eq!(record["response"]["result"]["calls"], round);
+        }
+    }
+    let limit = |container: &Value| {
+        let path = format!("/containers/{}/json", container["Id"].as_str().expect("an id"));
+        let (_, body) = engine.ask("GET", &path, "", &[]).expect("the engine answers");
+        serde_json::from_slice::<Value>(&body).expect("JSON")["HostConfig"]["Memory"].as_u64().expect("a limit")
+    };
+    let limits: Vec<u64> = containers(engine, &node.data_dir()).iter().map(limit).collect();
+    assert!(limits.len() == 3 && limits.iter().sum::<u64>() <= 512 << 20, "{limits:?}");
+    let record = api.invoke("a", &json!({ "mb": 150 })).expect(200);
+    assert_eq!(record["response"]["result"], json!({ "calls": 3, "length": 150 << 20 }));
+}
+
+#[test]
 fn runtime_actions_stay_warm_log_and_call_back() {
     let Some(engine) = Engine::find() else { return };
     let image = Image::nodejs(engine);

@@ -90,6 +90,10 @@ impl Backend for Catalog {
         self.inner.gateway()
     }
 
+    fn can_shrink(&self) -> bool {
+        self.inner.can_shrink()
+    }
+
     fn overlaps(&self, kind: &str) -> bool {
         kind != BUILTIN && self.inner.overlaps(kind)
     }

@@ -6,6 +6,10 @@ use protocol::ByteSize;
 use serde::Deserialize;
 use whisp_sandbox::Ipv4Subnet;
 
+/// The `idle_timeout` if none is set, which leaves the removal of idle containers to eviction.
+#[doc(hidden)]
+pub const NO_IDLE_TIMEOUT: Duration = Duration::from_secs(30 * 24 * 3600);
+
 #[derive(Debug, Clone, PartialEq)]
 pub struct Containers {
     /// Default `process`.
@@ -20,7 +24,7 @@ pub struct Containers {
     pub creations: usize,
     /// A container that idles this long is paused; 0: never. Default 10 s.
     pub pause_grace: Option<Duration>,
-    /// A container that idles this long is removed. Default 10 min.
+    /// A container that idles this long is removed. Default 30 days.
     pub idle_timeout: Duration,
     /// A file in the format of OpenWhisk's `runtimes.json` that restricts the usable kinds. Default: OpenWhisk's
     /// manifest plus any other kinds installed on this machine.

@@ -8,12 +8,14 @@ use std::{
 };
 
 use tokio::runtime::Handle;
+use tokio_util::sync::DropGuard;
 
 use crate::{
     backend::{Backend, Container, ContainerSpec, CreateError},
     pool_state::{ActionId, ContainerId, Idle, Share},
     runtime::proxy_client::ProxyConnection,
     shared::{Common, Part},
+    shrink::Capacity,
 };
 
 /// A running or paused container with its connection.
@@ -28,6 +30,10 @@ pub struct Live {
     /// Data of the container's user, which is dropped with the last handle to the container.
     #[doc(hidden)]
     pub attachment: Option<Arc<dyn Any + Send + Sync>>,
+    /// Held until `/init` has succeeded, because the runtime takes CPU time until then.
+    pub(crate) boot_permit: Option<DropGuard>,
+    /// The memory limit may have been lowered.
+    is_shrunk: bool,
     /// Set if the container is shared; `container` is then a handle to it.
     common: Option<Arc<Common>>,
     /// The runtime that created the container. Runs the owner task if the container becomes shared.
@@ -53,6 +59,8 @@ impl Live {
             initialized: false,
             start_took,
             attachment: None,
+            boot_permit: None,
+            is_shrunk: false,
             common: None,
             runtime,
         })
@@ -84,6 +92,14 @@ impl Live {
         self.container.pause().await
     }
 
+    /// Restores the memory `limit` before any process runs again.
+    async fn resume(&mut self, limit: u64) -> io::Result<()> {
+        if std::mem::take(&mut self.is_shrunk) {
+            self.container.set_memory_limit(limit).await?;
+        }
+        self.container.resume().await
+    }
+
     /// Kills it and removes all it had.
     pub async fn destroy(self) {
         drop(self.connection);
@@ -93,25 +109,38 @@ impl Live {
 
 impl Share for Live {
     fn split(self) -> (Self, Self) {
-        let Self { container, connection, initialized, start_took, attachment, common, runtime } = self;
+        let Self {
+            container,
+            connection,
+            initialized,
+            start_took,
+            attachment,
+            boot_permit,
+            is_shrunk,
+            common,
+            runtime,
+        } = self;
         let common = common.unwrap_or_else(|| Common::new(container, &runtime));
         if let Some(connection) = connection {
             common.leave_connection(connection);
         }
-        let part = |connection| Self {
+        let part = |connection, boot_permit| Self {
             container: Box::new(Part(common.clone())),
             connection,
             initialized,
             start_took,
             attachment: attachment.clone(),
+            boot_permit,
+            is_shrunk,
             common: Some(common.clone()),
             runtime: runtime.clone(),
         };
-        (part(None), part(common.take_connection()))
+        (part(None, None), part(common.take_connection(), boot_permit))
     }
 
     fn join(mut self, other: Self) -> Self {
         self.initialized |= other.initialized;
+        self.start_took = self.start_took.max(other.start_took);
         self.attachment = self.attachment.or(other.attachment);
         if let (Some(common), Some(connection)) = (&self.common, other.connection) {
             common.leave_connection(connection);
@@ -157,16 +186,26 @@ pub enum Outcome {
 
 impl Task {
     pub async fn run(self, backend: Arc<dyn Backend>) -> Outcome {
+        self.run_with(backend, None).await
+    }
+
+    /// With a `capacity`, a pause also shrinks the container.
+    pub(crate) async fn run_with(self, backend: Arc<dyn Backend>, capacity: Option<Capacity>) -> Outcome {
         match self {
             Self::Start { action, id, spec } => {
                 Outcome::Started { action, id, result: Live::create(backend, spec).await }
             }
             Self::Pause { action, mut idle } => {
-                let result = idle.held.container.pause().await;
+                let live = &mut idle.held.container;
+                let result = live.pause().await;
+                if let Some(capacity) = capacity.filter(|_| result.is_ok() && live.initialized) {
+                    live.is_shrunk = true;
+                    idle.held.bytes = capacity.shrink(&mut *live.container, idle.held.bytes).await;
+                }
                 Outcome::Paused { action, idle, result }
             }
             Self::Resume { action, mut idle } => {
-                let result = idle.held.container.container.resume().await;
+                let result = idle.held.container.resume(idle.held.bytes).await;
                 Outcome::Resumed { action, idle, result }
             }
         }

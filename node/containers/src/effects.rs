@@ -25,6 +25,9 @@ const LOG_TARGET: &str = "node::containers::effects";
 
 /// A creation slower than this is assumed to be waiting on something remote, such as a registry.
 const SLOW_CREATION: Duration = Duration::from_secs(5);
+/// A new container counts against the limit on concurrent creations until it is initialized, but no longer than this:
+/// its code may be waiting for I/O.
+const BOOT_TIMEOUT: Duration = Duration::from_millis(150);
 /// Delay before replacing a stem cell while actions run, so that the activation that took it can finish first.
 const REFILL_DELAY: Duration = Duration::from_millis(100);
 
@@ -122,7 +125,10 @@ impl Pools {
             Task::Start { id, spec, .. } => (Some(*id), trial_kind(spec)),
             Task::Pause { .. } | Task::Resume { .. } => (None, None),
         };
-        let running = self.inner.runtime.spawn(cancel.run_until_cancelled_owned(task.run(self.inner.backend.clone())));
+        let running = self
+            .inner
+            .runtime
+            .spawn(cancel.run_until_cancelled_owned(task.run_with(self.inner.backend.clone(), self.inner.capacity)));
         let running = self.clone().report_if_slow(created, running);
         async move {
             let outcome = running.await.unwrap_or_else(|aborted| {
@@ -154,9 +160,15 @@ impl Pools {
     pub(crate) fn settle(&self, outcome: Outcome) {
         let now = Instant::now();
         match outcome {
-            Outcome::Started { action, id, result: Ok(live) } => {
+            Outcome::Started { action, id, result: Ok(mut live) } => {
                 info!(target: LOG_TARGET, container = live.container.name(), "container started");
-                self.decide(|state| state.started(action, id, live, now));
+                let (booted, pools) = (CancellationToken::new(), self.clone());
+                live.boot_permit = Some(booted.clone().drop_guard());
+                self.decide(|state| state.booting(action, id, live, now));
+                task::spawn_on(&self.inner.runtime, async move {
+                    let _ = tokio::time::timeout(BOOT_TIMEOUT, booted.cancelled()).await;
+                    pools.decide(|state| state.takes_long(id));
+                });
             }
             Outcome::Started { action, id, result: Err(error) } => {
                 // The activation's record holds the text; whether it is the user's fault or ours is known there.

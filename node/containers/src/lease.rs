@@ -3,7 +3,7 @@
 use std::{
     ops::{Deref, DerefMut},
     sync::Arc,
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::{
     container::Live,
     pool::{Pool, Pools},
-    pool_state::{ActionId, ContainerId, Held, Share},
+    pool_state::{ActionId, ContainerId, Held, Observation, Share},
 };
 
 /// How an activation obtained its container.
@@ -60,9 +60,17 @@ struct Slot {
     action: ActionId,
     id: ContainerId,
     bytes: u64,
+    /// When the lease began, and the container's `start_took` at that time.
+    since: (Instant, Duration),
 }
 
 impl Slot {
+    fn observe(&self, live: &Live, now: Instant) -> Observation {
+        let (began, start_before) = self.since;
+        let initialization = live.start_took.saturating_sub(start_before);
+        Observation { run: (now - began).saturating_sub(initialization), start: live.start_took }
+    }
+
     fn held(&self, start: StartKind, container: Live) -> Held<Live> {
         Held { id: self.id, bytes: self.bytes, start, container }
     }
@@ -71,20 +79,22 @@ impl Slot {
 impl Lease {
     pub(crate) fn new(pools: Pools, pool: Arc<Pool>, action: ActionId, held: Held<Live>) -> Self {
         let Held { id, bytes, start, container } = held;
-        Self { start, owner: Owner::Pool(Slot { pools, pool, action, id, bytes }), live: Some(container) }
+        let since = (Instant::now(), container.start_took);
+        Self { start, owner: Owner::Pool(Slot { pools, pool, action, id, bytes, since }), live: Some(container) }
     }
 
     /// The lease for an [`Initialization`](crate::pool_state::Initialization). Dropping it reports a failure.
     pub(crate) fn warm_up(pools: Pools, pool: Arc<Pool>, action: ActionId, held: Held<Live>) -> Self {
         let Held { id, bytes, start, container } = held;
+        let since = (Instant::now(), container.start_took);
         // A concurrent action's container is always reached through a shared handle, whose owner task reads its output.
         let live = if pool.need.slots > 1 { container.split().1 } else { container };
-        Self { start, owner: Owner::WarmUp(Slot { pools, pool, action, id, bytes }), live: Some(live) }
+        Self { start, owner: Owner::WarmUp(Slot { pools, pool, action, id, bytes, since }), live: Some(live) }
     }
 
     /// Returns the container of a successful [`Lease::warm_up`] to its pool.
     pub(crate) fn finish_warm_up(mut self) {
-        self.initialized = true;
+        (self.initialized, self.boot_permit) = (true, None);
         if let Owner::WarmUp(slot) = &self.owner
             && let Some(live) = self.live.take()
         {
@@ -98,7 +108,7 @@ impl Lease {
 
     /// Records that `/init` succeeded. A shared container now accepts other activations.
     pub fn set_initialized(&mut self) {
-        self.initialized = true;
+        (self.initialized, self.boot_permit) = (true, None);
         if let Owner::Pool(slot) = &self.owner
             && let Some(live) = self.live.take_if(|live| live.is_shared())
         {
@@ -118,7 +128,8 @@ impl Lease {
             && let Some(live) = self.live.take()
         {
             let now = Instant::now();
-            if let Some(held) = slot.pool.put_warm(slot.held(StartKind::Warm, live), now) {
+            let observation = Some(slot.observe(&live, now));
+            if let Some(held) = slot.pool.put_warm(slot.held(StartKind::Warm, live), observation, now) {
                 slot.pools.decide(|state| state.hand_back(slot.action, held, now));
             }
         }

@@ -5,7 +5,7 @@
 //! | [`pool`], [`need`] | the entry point, and the warm path |
 //! | [`action_actor`], [`placement`] | one actor per action: answers misses and scales its pool |
 //! | [`pool_state`], [`memory`], [`prewarm`] | per-action state and node-wide admission, without a clock or I/O |
-//! | `effects`, [`container`] | execution of their decisions |
+//! | `effects`, [`container`], `shrink` | execution of their decisions |
 //! | `creation_health` | trials that tell whether the node can create containers |
 //! | [`lease`], `shared` | a container in use by one or several activations |
 //! | [`min_warm`] | the annotation that keeps containers initialized, and its fair shares |
@@ -39,6 +39,7 @@ pub mod prewarm;
 pub mod report;
 pub mod runtime;
 mod shared;
+mod shrink;
 mod unpooled;
 
 pub use lease::{Lease, StartKind};

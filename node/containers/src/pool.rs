@@ -32,6 +32,7 @@ use crate::{
     pool_state::{ActionPool, Counters, Limits, PoolState, WaiterId},
     prewarm::StemCell,
     report::PoolReport,
+    shrink::Capacity,
     unpooled,
 };
 
@@ -125,6 +126,8 @@ pub(crate) struct Inner {
     pub actors: Actors,
     pub metrics: PoolMetrics,
     pub creation: CreationHealth,
+    /// `None` if paused containers keep their limits.
+    pub capacity: Option<Capacity>,
     next_waiter: AtomicU64,
     /// One permit per unpooled container.
     pub unpooled: Arc<Semaphore>,
@@ -163,8 +166,13 @@ impl Pools {
         metrics: PoolMetrics,
         arbiters: usize,
     ) -> std::io::Result<Self> {
-        let state = State::new(config.limits.clone(), config.stem_cells.clone());
+        let mut state = State::new(config.limits.clone(), config.stem_cells.clone());
+        let capacity = backend.can_shrink().then(|| Capacity::new(config.limits.memory.bytes()));
+        if capacity.is_some() {
+            state.enable_shrinking();
+        }
         let inner = Inner {
+            capacity,
             counters: Arc::clone(state.counters()),
             state: Mutex::new(state),
             published_idle: Mutex::default(),
@@ -319,6 +327,20 @@ impl Pools {
 
     fn idle_hash(&self, key: &PoolKey) -> Option<u32> {
         self.actors().with_pool(key, |pool| pool.idle_hash()).flatten()
+    }
+
+    /// The actions with a container that has not been used for `age`.
+    #[doc(hidden)]
+    pub fn unused_for(&self, age: Duration) -> Vec<PoolKey> {
+        Instant::now().checked_sub(age).map_or_else(Vec::new, |cutoff| self.inner.state.lock().unused_since(cutoff))
+    }
+
+    /// Removes the containers of `key` that have not been used for `age`.
+    #[doc(hidden)]
+    pub fn remove_unused(&self, key: &PoolKey, age: Duration) {
+        if let Some(cutoff) = Instant::now().checked_sub(age) {
+            self.decide(|state| state.remove_unused(key, cutoff));
+        }
     }
 
     /// The state right now.

@@ -2,8 +2,8 @@
 //!
 //! | scope | modules | state |
 //! | --- | --- | --- |
-//! | one action | `action`, `action_pool`, `lifecycle`, `warm_ups` | its containers and waiters, behind its own lock |
-//! | the node | `admission`, `eviction`, `fairness`, `stem_cells` | memory, the run buffer, queued starts, prewarmed containers |
+//! | one action | `action`, `action_pool`, `history`, `lifecycle`, `scaling`, `warm_ups` | its containers and waiters, behind its own lock |
+//! | the node | `admission`, `backfill`, `eviction`, `fairness`, `shrinking`, `stem_cells` | memory, the run buffer, queued starts, prewarmed containers |
 //!
 //! A warm hit involves only the action's [`ActionPool`]. Every other event goes through [`PoolState`], which locks one
 //! action at a time and then admits the waiters that fit.
@@ -11,11 +11,12 @@
 //! A waiter gets the first of these that is available:
 //! 1. A container of its action: the fullest shared one with a free slot, the most recently used idle one, a pending or
 //!    initializing one with a spare slot, a paused one, one being paused, or one being warmed up for its minimum.
-//! 2. A stem cell of exactly its kind and memory.
-//! 3. A new container, if memory is free or evicting idle containers of any action (least recently used first) would
-//!    free enough. Unclaimed warm-ups count as idle.
-//! 4. An entry in the run buffer, which is round robin between namespaces and FIFO within one. Not even the warm path
-//!    overtakes it, so small requests cannot starve a large one. A long queue also serves its newest entries; see
+//! 2. A busy container of its action that will be free before a start could finish.
+//! 3. A stem cell of exactly its kind and memory.
+//! 4. A new container, if memory is free, or pausing and then evicting idle containers of any action would free enough.
+//!    Unclaimed warm-ups count as idle. A paused container that was shrunk needs memory in the same way.
+//! 5. An entry in the run buffer, which is round robin between namespaces and FIFO within one. Only `backfill` overtakes
+//!    it, so small requests cannot starve a large one. A long queue also serves its newest entries; see
 //!    [`RunBuffer`](crate::memory::RunBuffer).
 //!
 //! A waiter with a reserved slot in a pending container is *admitted*. A container that becomes free goes to its
@@ -26,13 +27,17 @@
 mod action;
 mod action_pool;
 mod admission;
+mod backfill;
 mod counters;
 mod decision;
 mod eviction;
 mod fairness;
+mod history;
 mod lifecycle;
 #[cfg(test)]
 mod random_tests;
+mod scaling;
+mod shrinking;
 mod stem_cells;
 mod table;
 #[cfg(test)]
@@ -47,6 +52,8 @@ pub(crate) use action_pool::ActionPool;
 use admission::Admission;
 pub(crate) use counters::Counters;
 pub use decision::{ContainerId, Effect, Effects, Held, Limits, Refusal, Share, WaiterId};
+#[doc(hidden)]
+pub use history::Observation;
 use protocol::peer::gossip::NodeLoad;
 pub use table::ActionId;
 use table::Actions;
@@ -91,10 +98,16 @@ impl<C: Share, W, E> PoolState<C, W, E> {
     /// Ends a lease whose container is initialized and can be reused.
     pub fn give_back(&mut self, id: ActionId, mut held: Held<C>, now: Instant) -> Effects<C, W, E> {
         held.start = StartKind::Warm;
-        match self.actions.pool(id).put_warm(held, now) {
+        match self.actions.pool(id).put_warm(held, None, now) {
             None => Vec::new(),
             Some(held) => self.hand_back(id, held, now),
         }
+    }
+
+    /// Records the timings of a lease that is about to be given back.
+    #[doc(hidden)]
+    pub fn observe(&mut self, id: ActionId, observation: Observation, now: Instant) {
+        self.apply(id, |action, _| action.history.observe(observation, now));
     }
 
     /// Returns a container unused because its waiter was cancelled.
@@ -120,6 +133,11 @@ impl<C: Share, W, E> PoolState<C, W, E> {
 
     pub fn started(&mut self, id: ActionId, container: ContainerId, value: C, now: Instant) -> Effects<C, W, E> {
         self.node.creating.remove(&container);
+        self.booting(id, container, value, now)
+    }
+
+    /// Like [`PoolState::started`], but the container counts as a concurrent creation until [`PoolState::takes_long`].
+    pub(crate) fn booting(&mut self, id: ActionId, container: ContainerId, value: C, now: Instant) -> Effects<C, W, E> {
         self.update(id, |action, node| action.started(container, value, now, node))
     }
 
@@ -145,11 +163,23 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         self.update_key(key, |action, node| action.expire(now, node))
     }
 
+    /// The actions with a container that nobody has used since `cutoff`. Visits every action.
+    pub(crate) fn unused_since(&self, cutoff: Instant) -> Vec<PoolKey> {
+        let unused = self.actions.iter().filter(|(_, pool)| pool.lock().unused().any(|idle| idle.last_used <= cutoff));
+        unused.map(|(_, pool)| pool.need.key.clone()).collect()
+    }
+
+    /// Removes the containers of `key` that nobody has used since `cutoff`, down to its minimum.
+    pub(crate) fn remove_unused(&mut self, key: &PoolKey, cutoff: Instant) -> Effects<C, W, E> {
+        self.update_key(key, |action, node| action.remove_unused(cutoff, node))
+    }
+
     /// When [`PoolState::tick`] may have something to do for `key`; `None`: not before the next request.
     pub fn next_tick(&mut self, key: &PoolKey, now: Instant) -> Option<Instant> {
         self.actions.pool(self.actions.find(key)?).next_tick(&self.node.limits, now)
     }
 
+    /// The container's `bytes` are lower than before if the backend has lowered its limit.
     pub fn paused(&mut self, id: ActionId, idle: Idle<C>, now: Instant) -> Effects<C, W, E> {
         self.update(id, |action, node| action.paused(idle, now, node))
     }
@@ -278,6 +308,8 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         let mut action = self.actions.pool(id).lock();
         let result = event(&mut action, &mut self.node);
         self.node.eviction.include(&mut action);
+        self.node.pause_order.include(&mut action);
+        self.node.backfill.include(&action);
         result
     }
 
@@ -290,6 +322,8 @@ impl<C: Share, W, E> PoolState<C, W, E> {
     fn forget_if_unused(&mut self, id: ActionId) {
         if let Some(pool) = self.actions.remove_if_unused(id) {
             self.node.eviction.remove(id, &mut pool.lock());
+            self.node.pause_order.remove(id, &mut pool.lock());
+            self.node.backfill.remove(id);
             self.node.effects.push(Effect::ActionGone { need: Arc::clone(&pool.need) });
         }
     }

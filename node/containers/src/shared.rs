@@ -18,7 +18,9 @@ use tokio::{
 
 use crate::{
     app::AppServer,
-    backend::{BinaryCode, CollectedLogs, Connection, Container, CreateError, LogRequest, Loss, PreparedCode},
+    backend::{
+        BinaryCode, CollectedLogs, Connection, Container, CreateError, Footprint, LogRequest, Loss, PreparedCode,
+    },
     logs::{ConcurrentLogs, LiveLog, LogWatcher},
     runtime::{Endpoint, proxy_client::ProxyConnection},
 };
@@ -49,6 +51,8 @@ enum Command {
     HadMemoryKill(ActivationStatus, oneshot::Sender<bool>),
     Pause(oneshot::Sender<io::Result<()>>),
     Resume(oneshot::Sender<io::Result<()>>),
+    Footprint(oneshot::Sender<io::Result<Footprint>>),
+    SetMemoryLimit(u64, oneshot::Sender<io::Result<()>>),
     Destroy(oneshot::Sender<()>),
 }
 
@@ -111,6 +115,8 @@ async fn own(mut container: Box<dyn Container>, mut commands: mpsc::Receiver<Com
             Some(Command::HadMemoryKill(status, reply)) => drop(reply.send(container.had_memory_kill(status).await)),
             Some(Command::Pause(reply)) => drop(reply.send(container.pause().await)),
             Some(Command::Resume(reply)) => drop(reply.send(container.resume().await)),
+            Some(Command::Footprint(reply)) => drop(reply.send(container.footprint().await)),
+            Some(Command::SetMemoryLimit(bytes, reply)) => drop(reply.send(container.set_memory_limit(bytes).await)),
             Some(Command::Destroy(reply)) => {
                 container.destroy().await;
                 let _ = reply.send(());
@@ -185,6 +191,14 @@ impl Container for Part {
 
     async fn resume(&mut self) -> io::Result<()> {
         self.0.ask(Command::Resume).await.unwrap_or_else(|| Err(gone()))
+    }
+
+    async fn footprint(&mut self) -> io::Result<Footprint> {
+        self.0.ask(Command::Footprint).await.unwrap_or_else(|| Err(gone()))
+    }
+
+    async fn set_memory_limit(&mut self, bytes: u64) -> io::Result<()> {
+        self.0.ask(|reply| Command::SetMemoryLimit(bytes, reply)).await.unwrap_or_else(|| Err(gone()))
     }
 
     async fn destroy(self: Box<Self>) {

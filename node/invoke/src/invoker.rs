@@ -22,6 +22,7 @@ mod idempotency;
 mod kinds;
 mod logs;
 mod min_warm;
+mod obsolete;
 mod purge;
 mod redrive;
 mod rules;

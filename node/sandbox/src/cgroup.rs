@@ -9,12 +9,14 @@
 //! | `cgroup/delegation.rs` | whether the node may manage its v2 group |
 //! | `cgroup/unified.rs` | the node's groups in v2 |
 //! | `cgroup/group.rs` | one sandbox's groups |
+//! | `cgroup/resize.rs` | measuring a paused sandbox and changing its limit |
 //! | `cgroup/cleanup.rs` | killing and removal |
 
 mod cleanup;
 mod delegation;
 mod group;
 mod hierarchy;
+mod resize;
 mod unified;
 
 use std::{
@@ -57,6 +59,8 @@ pub(crate) struct Cgroups {
     freezer: Option<Controller>,
     /// Folders of this node, without repetition.
     folders: Vec<PathBuf>,
+    /// The process limit of all containers together.
+    max_tasks: Option<u64>,
     leaf: Option<Leaf>,
     placement: Placement,
     /// Explains a missing `memory`, or [`Placement::Outside`].
@@ -88,6 +92,7 @@ impl Cgroups {
             found.claim_v1(hierarchy, &memberships, node);
         }
         found.claim_v2(&hierarchies, &memberships, node);
+        found.max_tasks = found.pids.as_ref().map(combined_pids);
         found.limit_parents();
         found
     }
@@ -184,6 +189,11 @@ impl Cgroups {
             "cpu" => &mut self.cpu,
             _ => &mut self.freezer,
         }
+    }
+
+    /// How many groups like `group` the process limit allows. A fifth of it stays free for running containers.
+    pub(crate) fn max_groups_like(&self, group: &Cgroup) -> u64 {
+        self.max_tasks.zip(group.tasks()).map_or(u64::MAX, |(limit, tasks)| limit / 5 * 4 / tasks.max(1))
     }
 
     pub(crate) fn limits_memory(&self) -> bool {

@@ -13,7 +13,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
@@ -64,13 +64,26 @@ pub(crate) struct Disk {
     pub reservation: Reservation,
 }
 
-/// Counts a disk's full size as taken until it is dropped.
+/// Counts a disk's full size as taken until it is released or dropped.
 #[derive(Debug)]
-pub(crate) struct Reservation(Arc<AtomicU64>);
+pub(crate) struct Reservation {
+    in_use: Arc<AtomicU64>,
+    length: u64,
+    is_held: AtomicBool,
+}
+
+impl Reservation {
+    /// For a sandbox that is paused. What it has written is already missing from the free space.
+    pub(crate) fn release(&self) {
+        if self.is_held.swap(false, Ordering::Relaxed) {
+            self.in_use.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+}
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
+        self.release();
     }
 }
 
@@ -120,10 +133,17 @@ impl Disks {
         made.ok()
     }
 
-    /// Files are sparse, so this is what keeps containers from filling the store's disk together.
     fn reserve(&self, length: u64) -> io::Result<Reservation> {
-        let count = self.in_use.fetch_add(1, Ordering::Relaxed) + 1;
-        let reservation = Reservation(Arc::clone(&self.in_use));
+        let reservation = Reservation { in_use: Arc::clone(&self.in_use), length, is_held: AtomicBool::new(false) };
+        self.hold(&reservation).map(|()| reservation)
+    }
+
+    /// Files are sparse, so this is what keeps containers from filling the store's disk together.
+    pub(crate) fn hold(&self, reservation: &Reservation) -> io::Result<()> {
+        if reservation.is_held.swap(true, Ordering::Relaxed) {
+            return Ok(());
+        }
+        let (count, length) = (self.in_use.fetch_add(1, Ordering::Relaxed) + 1, reservation.length);
         let stat = rustix::fs::statvfs(&self.directory)?;
         if stat.f_bavail * stat.f_frsize < (count * length).saturating_add(self.options.reserve.bytes()) {
             return Err(io::Error::other(format!(
@@ -132,7 +152,7 @@ impl Disks {
                 self.options.size.as_mib()
             )));
         }
-        Ok(reservation)
+        Ok(())
     }
 }
 

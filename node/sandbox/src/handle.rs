@@ -32,6 +32,19 @@ use crate::{
 
 const LOG_TARGET: &str = "node::containers::backend::sandbox::handle";
 
+/// How long processes get to stop after SIGSTOP.
+const STOP_TIMEOUT: std::time::Duration = std::time::Duration::from_millis(100);
+
+/// What a suspended container takes from its host.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+pub struct Usage {
+    /// In bytes.
+    pub memory: u64,
+    /// How many such containers the host has addresses and process IDs for.
+    pub max_sandboxes: u64,
+}
+
 /// A container's sandbox. Dropping it kills everything inside at once and removes it in the background.
 #[derive(Debug)]
 pub struct Sandbox {
@@ -335,15 +348,50 @@ impl Sandbox {
     /// # Errors
     /// If they do not stop within 2 s.
     pub async fn freeze(&self) -> io::Result<()> {
-        self.set_frozen(true).await
+        self.set_frozen(true).await?;
+        self.reservation().inspect(|reservation| reservation.release());
+        Ok(())
     }
 
     /// Resumes all processes of the container.
     ///
     /// # Errors
-    /// If the processes do not resume within 2 s.
+    /// If the processes do not resume within 2 s, or the host's disk no longer has room for the scratch space.
     pub async fn thaw(&self) -> io::Result<()> {
+        if let Some((disks, reservation)) = self.shared.disks.as_ref().zip(self.reservation()) {
+            disks.hold(reservation)?;
+        }
         self.set_frozen(false).await
+    }
+
+    /// Measures the suspended container.
+    ///
+    /// # Errors
+    /// Without a memory cgroup, or if its processes still run.
+    #[doc(hidden)]
+    pub async fn usage(&self) -> io::Result<Usage> {
+        let cgroup = self.cgroup().ok_or(io::ErrorKind::NotConnected)?;
+        let init = if let Some(Kind::Prepared(sandbox)) = &self.kind { Some(sandbox.pid) } else { None };
+        // Signals take effect after `freeze` has returned.
+        let deadline = tokio::time::Instant::now() + STOP_TIMEOUT;
+        while !cgroup.can_freeze() && !cgroup.is_stopped(init) {
+            if tokio::time::Instant::now() > deadline {
+                return Err(io::Error::new(io::ErrorKind::TimedOut, "the container's processes did not stop"));
+            }
+            tokio::time::sleep(STOP_TIMEOUT / 100).await;
+        }
+        let max_sandboxes = self.shared.cgroups.max_groups_like(cgroup).min(self.shared.max_sandboxes());
+        Ok(Usage { memory: cgroup.memory_usage()?, max_sandboxes })
+    }
+
+    /// Changes the memory limit of the suspended container to `bytes`, which must exceed its [`Sandbox::usage`].
+    ///
+    /// # Errors
+    /// If the limit cannot be set, or a process has been killed for exceeding it.
+    #[doc(hidden)]
+    pub fn set_memory_limit(&self, bytes: u64) -> io::Result<()> {
+        self.cgroup().ok_or(io::ErrorKind::NotConnected)?.resize(bytes)?;
+        if self.killed_for_memory() { Err(io::ErrorKind::OutOfMemory.into()) } else { Ok(()) }
     }
 
     /// Whether any process has been killed for exceeding the memory limit. Does not wait.
@@ -397,6 +445,13 @@ impl Sandbox {
         match self.kind.as_ref()? {
             Kind::Prepared(sandbox) => Some(&sandbox.pidfd),
             Kind::Plain(plain) => plain.process().map(|(_, pidfd)| pidfd),
+        }
+    }
+
+    fn reservation(&self) -> Option<&crate::disk::Reservation> {
+        match self.kind.as_ref()? {
+            Kind::Prepared(sandbox) => sandbox.reservation.as_ref(),
+            Kind::Plain(_) => None,
         }
     }
 

@@ -143,6 +143,12 @@ impl SandboxHost {
         Ok(Arc::new(Self { shared, tasks: Mutex::new(tasks) }))
     }
 
+    /// Whether the kernel enforces memory limits, which are otherwise polled.
+    #[doc(hidden)]
+    pub fn limits_memory(&self) -> bool {
+        self.shared.cgroups.limits_memory()
+    }
+
     /// Warnings about missing isolation or networking, shown by `whisp status`.
     pub fn warnings(&self) -> Vec<String> {
         let shared = &self.shared;
@@ -409,6 +415,12 @@ impl Shared {
 
     pub(crate) fn free_slot(&self, slot: u64) {
         self.slots.lock().taken.remove(&slot);
+    }
+
+    /// The number of addresses, less a sixteenth for prepared sandboxes, workers and builds.
+    pub(crate) fn max_sandboxes(&self) -> u64 {
+        let count = self.slots.lock().count;
+        count - count / 16
     }
 
     /// Removes a sandbox in the background; it is killed at once.

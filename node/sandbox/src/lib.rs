@@ -81,6 +81,8 @@ pub use disk::DiskOptions;
 #[doc(hidden)]
 pub use firewall::BridgeFirewall;
 pub use handle::Sandbox;
+#[doc(hidden)]
+pub use handle::Usage;
 pub use host::{SandboxHost, remove_cgroups};
 #[doc(hidden)]
 pub use identity::stored_token;

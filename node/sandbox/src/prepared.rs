@@ -51,7 +51,7 @@ pub(crate) struct PreparedSandbox {
     plug: crate::connectivity::NetworkGuard,
     /// Until it is adopted.
     disk: Option<Disk>,
-    reservation: Option<Reservation>,
+    pub(crate) reservation: Option<Reservation>,
 }
 
 /// Descriptors received from init. Each is closed as early as possible, because a node has many containers.

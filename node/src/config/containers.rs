@@ -163,7 +163,7 @@ impl Raw {
             pause_grace: self.pause_grace.map_or(Some(Duration::from_secs(10)), |HumanDuration(grace)| {
                 Some(grace).filter(|grace| !grace.is_zero())
             }),
-            idle_timeout: self.idle_timeout.map_or(Duration::from_secs(600), Duration::from),
+            idle_timeout: self.idle_timeout.map_or(whisp_containers::config::NO_IDLE_TIMEOUT, Duration::from),
             runtimes_manifest: self.runtimes_manifest,
             prewarm,
             prewarm_interval: self.prewarm_interval.map_or(Duration::from_secs(600), Duration::from),

@@ -36,6 +36,9 @@ use crate::{
     metrics,
 };
 
+/// Without an idle timeout, containers of replaced and deleted versions are removed after this long without use.
+const OBSOLETE_AFTER: Duration = Duration::from_secs(600);
+
 impl Node {
     /// Starts everything and returns once requests are served. Runs on an actix system.
     ///
@@ -165,6 +168,9 @@ impl Node {
         task::spawn_on(work.handle(), invoker.publish_kinds(Arc::clone(&backend)));
         task::spawn_on(work.handle(), invoker.clone().log_kind_warnings());
         task::spawn_on(work.handle(), invoker.keep_warm(&mut registry));
+        if config.containers.idle_timeout == whisp_containers::config::NO_IDLE_TIMEOUT {
+            task::spawn_on(work.handle(), invoker.clone().remove_obsolete_containers(OBSOLETE_AFTER));
+        }
         if lost > 0 {
             tracing::info!(lost, "activations interrupted by the restart were recorded as lost");
         }

@@ -66,6 +66,28 @@ except OSError as error:
 }
 
 #[test]
+fn a_paused_container_reserves_no_space_until_it_resumes() {
+    isolated(|| async {
+        // A disk with room for one quota.
+        let data = on_disk();
+        let path = data.path().display().to_string();
+        sh(&format!("cd {path}; truncate -s 128M image; mkfs.ext4 -q image; mount -o loop image {path}"));
+        let world = start(data, ByteSize::mib(64), ByteSize(0)).await;
+        let mut paused = world.create("paused", ByteSize::mib(64)).await;
+        python(&mut paused, "import time; print(flush=True); time.sleep(1000)", &[], &[]).await.line().await;
+        assert_eq!(output(&world, 64, TYPES).await, "tmpfs tmpfs tmpfs");
+        paused.freeze().await.unwrap();
+        let mut running = world.create("running", ByteSize::mib(64)).await;
+        assert_eq!(python(&mut running, TYPES, &[], &[]).await.output().await, "ext4 ext4 tmpfs");
+        assert!(paused.thaw().await.unwrap_err().to_string().contains("no room"));
+        paused.destroy().await;
+        running.destroy().await;
+        world.host.shutdown().await;
+        sh(&format!("umount -l {path}"));
+    });
+}
+
+#[test]
 fn a_killed_node_leaves_no_disk() {
     isolated(|| async {
         let world = start(on_disk(), ByteSize::mib(64), ByteSize(0)).await;

@@ -8,6 +8,7 @@ mod kinds;
 mod table;
 #[cfg(test)]
 mod tests;
+mod warm;
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -37,6 +38,7 @@ pub use self::kinds::PeerKinds;
 use self::{
     kinds::KindList,
     table::{GOSSIP_DELAY, Table},
+    warm::WarmActions,
 };
 use crate::{
     gossip,
@@ -62,6 +64,9 @@ const MAX_STATE_BYTES: usize = 765;
 
 /// How often a node that has live peers probes a missing one.
 const SEARCH_EVERY: Duration = Duration::from_secs(1);
+
+/// Minimum interval between two filters of warm actions, each of which goes to all nodes.
+const WARM_EVERY: Duration = Duration::from_secs(2);
 
 /// How long DNS results are cached.
 const RESOLVE_EVERY: Duration = Duration::from_secs(10);
@@ -121,6 +126,7 @@ struct Inner {
     conditions: watch::Sender<Conditions>,
     peer_conditions: Mutex<BTreeMap<NodeId, Conditions>>,
     is_lossy_outlier: watch::Sender<bool>,
+    peer_warm: Mutex<BTreeMap<NodeId, WarmActions>>,
     addresses: watch::Sender<Addresses>,
     datagrams: Arc<Datagrams>,
     running: TaskTracker,
@@ -199,6 +205,13 @@ impl Members {
     #[doc(hidden)]
     pub fn conditions(&self, node: NodeId) -> Conditions {
         self.0.peer_conditions.lock().get(&node).copied().unwrap_or_default()
+    }
+
+    /// Whether `node` probably had an idle container for the action `key` a few seconds ago. Complements its load, which
+    /// is fresher but lists only some actions.
+    #[doc(hidden)]
+    pub fn was_warm(&self, node: NodeId, key: u32) -> bool {
+        self.0.peer_warm.lock().get(&node).is_some_and(|warm| warm.may_contain(key))
     }
 
     /// Whether this node's links lose packets while those of most nodes do not, so that it should neither lead nor be
@@ -296,6 +309,7 @@ impl Inner {
                             self.publish_load(&me, &gossip),
                             self.publish_kinds(&gossip),
                             self.publish_conditions(&gossip),
+                            self.publish_warm(&gossip),
                             self.follow(me.node, &gossip, messages.watch_loss()),
                             self.search(&gossip),
                         )
@@ -339,6 +353,19 @@ impl Inner {
         }
     }
 
+    /// Publishes all actions of this node's load.
+    async fn publish_warm(&self, gossip: &ChitchatHandle) {
+        let mut load = self.load.subscribe();
+        loop {
+            let value = WarmActions::new(&load.borrow_and_update().idle).encode();
+            gossip.with_chitchat(|chitchat| chitchat.self_node_state().set(warm::KEY, &value)).await;
+            sleep(WARM_EVERY).await;
+            if load.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
     /// Publishes this node's conditions whenever they change.
     async fn publish_conditions(&self, gossip: &ChitchatHandle) {
         let mut published = self.conditions.subscribe();
@@ -373,7 +400,8 @@ impl Inner {
     async fn follow(&self, me: NodeId, gossip: &ChitchatHandle, mut is_lossy: watch::Receiver<bool>) {
         let mut living = gossip.with_chitchat(|chitchat| chitchat.live_nodes_watcher()).await;
         loop {
-            let (news, kinds, conditions) = read(me, &living.borrow_and_update());
+            let PeerStates { news, kinds, conditions, warm } = read(me, &living.borrow_and_update());
+            *self.peer_warm.lock() = warm;
             self.update_conditions(*is_lossy.borrow_and_update(), conditions);
             let kinds = self.peer_kinds.lock().updated(kinds, now());
             *self.peer_kinds.lock() = Arc::new(kinds);
@@ -433,24 +461,29 @@ fn write(me: &Myself, load: NodeLoad) -> String {
     STANDARD_NO_PAD.encode(NodeNews { name, api_addr, cluster_addr, version, load }.encode(MAX_STATE_BYTES))
 }
 
+/// The values of the live peers, by gossip key.
+#[derive(Default)]
+struct PeerStates {
+    news: BTreeMap<NodeId, NodeNews>,
+    kinds: BTreeMap<NodeId, KindList>,
+    conditions: BTreeMap<NodeId, Conditions>,
+    warm: BTreeMap<NodeId, WarmActions>,
+}
+
 /// Decodes the state of all live nodes except `me`. A restarted node briefly appears twice; entries are sorted by
 /// generation, so the newer one wins.
-fn read(
-    me: NodeId,
-    living: &BTreeMap<ChitchatId, NodeState>,
-) -> (BTreeMap<NodeId, NodeNews>, BTreeMap<NodeId, KindList>, BTreeMap<NodeId, Conditions>) {
-    let mut states = BTreeMap::new();
-    for (id, state) in living {
-        let node = id.node_id.parse().ok().map(NodeId).filter(|node| *node != me);
+fn read(me: NodeId, living: &BTreeMap<ChitchatId, NodeState>) -> PeerStates {
+    let mut peers = PeerStates::default();
+    for (id, state) in living.iter().rev() {
+        let node = id.node_id.parse().ok().map(NodeId).filter(|node| *node != me && !peers.news.contains_key(node));
         let bytes = state.get(STATE_KEY).and_then(|news| STANDARD_NO_PAD.decode(news).ok());
-        let news = bytes.and_then(|bytes| codec::decode::<NodeNews>(&bytes).ok());
-        states.extend(node.zip(news).map(|(node, news)| (node, (news, state))));
+        let Some((node, news)) = node.zip(bytes.and_then(|bytes| codec::decode(&bytes).ok())) else { continue };
+        peers.news.insert(node, news);
+        peers.kinds.extend(state.get(kinds::KEY).and_then(KindList::decode).map(|kinds| (node, kinds)));
+        peers.conditions.insert(node, Conditions::decode(state.get(conditions::KEY).unwrap_or_default()));
+        peers.warm.insert(node, WarmActions::decode(state.get(warm::KEY).unwrap_or_default()));
     }
-    let values = |key: &'static str| states.iter().map(move |(node, (_, state))| (*node, state.get(key)));
-    let kinds = values(kinds::KEY).filter_map(|(node, value)| Some((node, KindList::decode(value?)?))).collect();
-    let conditions = values(conditions::KEY).map(|(node, value)| (node, Conditions::decode(value.unwrap_or_default())));
-    let conditions = conditions.collect();
-    (states.into_iter().map(|(node, (news, _))| (node, news)).collect(), kinds, conditions)
+    peers
 }
 
 /// The clock that tests can set.

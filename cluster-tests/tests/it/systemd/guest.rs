@@ -26,7 +26,7 @@ def main(args):
     global calls
     calls += 1
     status = dict(line.split(":\t", 1) for line in open("/proc/self/status").read().splitlines() if ":\t" in line)
-    return {"calls": calls, "cgroup": open("/proc/self/cgroup").read().strip()[3:], "uid": os.getuid(),
+    return {"calls": calls, "length": len(b"x" * (64 << 20)), "cgroup": open("/proc/self/cgroup").read().strip()[3:], "uid": os.getuid(),
             "seccomp": status["Seccomp"], "capabilities": status["CapEff"], "data": os.path.exists("/var/lib/whisp")}
 "#;
 
@@ -145,12 +145,13 @@ impl<'a> GuestNode<'a> {
         }
     }
 
-    /// Checks that an idle container below `group` is frozen and then used again. Returns its group.
+    /// Checks that an idle container below `group` is frozen and shrunk, and can then allocate again. Returns its group.
     pub fn assert_pauses_and_resumes_below(&self, group: &str) -> String {
         let first = self.call("inspect");
         let own = format!("/sys/fs/cgroup{}", first["cgroup"].as_str().unwrap());
         assert!(own.starts_with(&format!("{group}/whisp-w")), "{own} is not below {group}");
         self.vm.wait_for(&format!("grep 'frozen 1' {own}/cgroup.events"));
+        self.vm.wait_for(&format!("[ $(cat {own}/memory.max) -lt {} ]", 48 << 20));
         assert_eq!(self.call("inspect")["calls"], first["calls"].as_u64().unwrap() + 1);
         own
     }
@@ -160,7 +161,7 @@ impl<'a> GuestNode<'a> {
         let own = self.assert_pauses_and_resumes_below(group);
         let pid = self.status()["pid"].clone();
         let read = |files: &str| self.vm.run(&format!("cd {own}; cat {files}")).replace('\n', " ");
-        assert_eq!(read("memory.max memory.swap.max cpu.weight"), "268435456 0 100");
+        assert_eq!(read("memory.swap.max cpu.weight"), "0 100");
         assert_eq!(read("../cpu.weight ../../whisp_node/cpu.weight"), "100 100");
         assert_eq!(read("cgroup.type ../cgroup.type ../../cgroup.type"), "domain domain domain");
         self.vm.run(&format!("grep -x {pid} {group}/whisp_node/cgroup.procs"));

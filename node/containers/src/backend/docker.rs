@@ -28,6 +28,7 @@ pub(super) mod images;
 mod log_file;
 mod log_queue;
 mod logs;
+mod memory;
 mod metrics;
 mod network;
 mod removal;
@@ -366,6 +367,10 @@ impl Shared {
 impl Backend for DockerBackend {
     fn name(&self) -> &'static str {
         "docker"
+    }
+
+    fn can_shrink(&self) -> bool {
+        true
     }
 
     /// Among OpenWhisk's runtimes only Node.js accepts concurrent activations. Blackbox images are trusted to.

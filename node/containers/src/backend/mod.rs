@@ -12,6 +12,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use protocol::{ActivationId, ActivationStatus, ByteSize};
 
+#[doc(hidden)]
+pub use crate::shrink::Footprint;
 use crate::{logs::LogWatcher, runtime::Endpoint};
 pub use crate::{
     logs::{CollectedLogs, ConcurrentLogs, LogRequest, PendingLogs},
@@ -58,6 +60,12 @@ pub trait Backend: Send + Sync + 'static {
     #[doc(hidden)]
     fn scratch_space(&self) -> Option<String> {
         None
+    }
+
+    /// Whether its containers support [`Container::set_memory_limit`].
+    #[doc(hidden)]
+    fn can_shrink(&self) -> bool {
+        false
     }
 
     /// Warnings for `whisp status`, such as a missing sandbox.
@@ -197,6 +205,21 @@ pub trait Container: Send + Sync {
     async fn pause(&mut self) -> std::io::Result<()>;
 
     async fn resume(&mut self) -> std::io::Result<()>;
+
+    /// Measures a paused container.
+    #[doc(hidden)]
+    async fn footprint(&mut self) -> std::io::Result<Footprint> {
+        Err(std::io::ErrorKind::Unsupported.into())
+    }
+
+    /// Changes the memory limit of a paused container to `bytes`, which exceed its [`Container::footprint`].
+    ///
+    /// # Errors
+    /// The limit is then unknown. Also if a process was killed for lack of memory, so that the container is replaced.
+    #[doc(hidden)]
+    async fn set_memory_limit(&mut self, _bytes: u64) -> std::io::Result<()> {
+        Err(std::io::ErrorKind::Unsupported.into())
+    }
 
     /// Kills the whole process tree and removes everything it had, files included, even if it is paused. Never fails: what
     /// cannot be removed now is logged and tried again by the backend.

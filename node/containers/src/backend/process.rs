@@ -434,6 +434,10 @@ impl Backend for ProcessBackend {
         self.builder.clone().ok_or("builds need the sandbox, which --unsafe-no-sandbox disables")
     }
 
+    fn can_shrink(&self) -> bool {
+        self.host.limits_memory()
+    }
+
     fn overlaps(&self, kind: &str) -> bool {
         let is_node = |interpreter: &Interpreter| interpreter.language == Language::Node;
         let in_image = self.images.as_ref().is_some_and(|images| images.overlaps(kind));

@@ -1,11 +1,16 @@
 //! The containers and waiters of one action, and the slots of its shared containers.
 
-use std::{collections::VecDeque, sync::Arc, time::Instant};
+use std::{
+    collections::VecDeque,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use super::{
     ActionId, Held, Share, WaiterId,
     counters::Usage,
     eviction::Rank,
+    history::History,
     warm_ups::{Stage, WarmUps},
 };
 use crate::{Need, StartKind, memory::Ticket, report::ActionReport};
@@ -62,6 +67,9 @@ pub(super) struct Action<C, W> {
     pub id: Option<ActionId>,
     /// The action's entry in the eviction order, if any.
     pub rank: Option<Rank>,
+    /// Likewise in the order of pausing.
+    pub pause_rank: Option<Instant>,
+    pub history: History,
     /// The number of containers to keep without calls.
     pub minimum: usize,
     /// Most recently used last. Empty while a waiter is admitted, since a freed container goes to the first waiter.
@@ -81,6 +89,9 @@ pub(super) struct Action<C, W> {
     /// Starts that have begun, except those of warm-ups.
     pub creating: usize,
     pub warm_ups: WarmUps,
+    /// Slots that are expected from busy containers, and the waiting that this has caused since the last start.
+    pub deferred: usize,
+    pub deferred_time: Duration,
     /// In arrival order, except for waiters promoted in a long queue. The first `admitted` have reserved slots in
     /// [`Action::pending_slots`]; the others have a ticket in the run buffer.
     pub waiters: VecDeque<Waiter<W>>,
@@ -94,6 +105,10 @@ impl<C, W> Action<C, W> {
             need,
             id: None,
             rank: None,
+            pause_rank: None,
+            history: History::default(),
+            deferred: 0,
+            deferred_time: Duration::ZERO,
             minimum: 0,
             idle: Vec::new(),
             paused: VecDeque::new(),
@@ -132,10 +147,12 @@ impl<C, W> Action<C, W> {
         self.queued + self.creating + self.resuming + self.pausing_claimed + self.warm_ups.claimed()
     }
 
-    /// Slots that will open in pending and initializing containers without any lease ending. At least `admitted`.
+    /// Slots that will open in pending and initializing containers, and those of deferred waiters. At least `admitted`.
     pub fn pending_slots(&self) -> usize {
         let closed = self.shared.iter().filter(|shared| shared.sharing == Sharing::Closed);
-        self.coming() * self.need.slots + closed.map(|shared| self.need.slots - shared.users).sum::<usize>()
+        self.coming() * self.need.slots
+            + closed.map(|shared| self.need.slots - shared.users).sum::<usize>()
+            + self.deferred
     }
 
     /// Containers in use.
@@ -165,20 +182,25 @@ impl<C, W> Action<C, W> {
         self.existing() > self.minimum
     }
 
+    /// The idle and paused containers.
+    pub fn unused(&self) -> impl Iterator<Item = &Idle<C>> {
+        self.idle.iter().chain(self.paused.iter().map(|(idle, _)| idle))
+    }
+
     /// The rank of the container that eviction would take.
     pub fn lowest_rank(&self) -> Option<Rank> {
-        let evictable = self.idle.iter().chain(self.paused.iter().map(|(idle, _)| idle));
-        let oldest = evictable.map(|idle| idle.last_used).chain(self.warm_ups.evictable_since()).min();
+        let oldest = self.unused().map(|idle| idle.last_used).chain(self.warm_ups.evictable_since()).min();
         oldest.map(|last_used| self.rank_at(last_used))
     }
 
-    /// Whether the eviction order already covers a container that becomes idle at `now`.
+    /// Whether the orders of eviction and pausing already cover a container that becomes idle at `now`.
     pub fn is_ranked_before(&self, now: Instant) -> bool {
-        self.rank.is_some_and(|bound| bound <= self.rank_at(now))
+        self.pause_rank.is_some_and(|bound| bound <= now) && self.rank.is_some_and(|bound| bound <= self.rank_at(now))
     }
 
     fn rank_at(&self, last_used: Instant) -> Rank {
-        Rank { is_reserved: !self.has_surplus(), last_used }
+        let due = last_used + self.history.bonus(self.bytes(), self.existing() <= 1);
+        Rank { is_reserved: !self.has_surplus(), due, last_used }
     }
 
     /// Takes the idle or paused container that was used least recently. No warm-up may be unclaimed.
@@ -205,7 +227,8 @@ impl<C, W> Action<C, W> {
     }
 
     pub fn usage(&self) -> Usage {
-        Usage { leases: self.busy, running: self.used(), waiters: self.waiters.len() }
+        let long_running_bytes = if self.history.is_brief() { 0 } else { self.used() * self.bytes() as usize };
+        Usage { leases: self.busy, running: self.used(), waiters: self.waiters.len(), long_running_bytes }
     }
 
     pub fn report(&self) -> ActionReport {

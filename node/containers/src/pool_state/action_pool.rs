@@ -14,7 +14,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    ActionId, ContainerId, Counters, Held, Idle, Limits, Share,
+    ActionId, ContainerId, Counters, Held, Idle, Limits, Observation, Share,
     action::{Action, Released, Sharing},
     counters::Usage,
 };
@@ -52,8 +52,9 @@ impl<C: Share, W> ActionPool<C, W> {
 
     /// Ends the lease of an initialized container. Returns `held` if admission has to handle it instead.
     #[must_use]
-    pub fn put_warm(&self, held: Held<C>, now: Instant) -> Option<Held<C>> {
+    pub fn put_warm(&self, held: Held<C>, observation: Option<Observation>, now: Instant) -> Option<Held<C>> {
         let mut action = self.lock();
+        observation.inspect(|observation| action.history.observe(*observation, now));
         let shared = action.shared.iter().find(|shared| shared.held.id == held.id);
         let gate = &self.counters.gate;
         let is_local = action.waiters.is_empty()

@@ -1,14 +1,20 @@
 //! Node-wide admission: queues a request, finds memory for the waiter at the head of the run buffer, and begins starts.
 
-use std::{collections::BTreeSet, sync::Arc, time::Instant};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::Arc,
+    time::Instant,
+};
 
 use protocol::ByteSize;
 
 use super::{
-    ActionPool, ContainerId, Effect, Effects, Held, Limits, Phase, PoolState, Refusal, Share, WaiterId,
+    ActionId, ActionPool, ContainerId, Effect, Effects, Held, Idle, Limits, Phase, PoolState, Refusal, Share, WaiterId,
     action::{Action, Waiter},
+    backfill::Candidates,
     eviction::EvictionOrder,
     fairness::{FairBuffer, Starts},
+    shrinking::PauseOrder,
     warm_ups::Stage,
 };
 use crate::{
@@ -26,7 +32,17 @@ pub(super) struct Admission<C, W, E> {
     pub buffer: FairBuffer,
     pub cells: Cells<C>,
     pub eviction: EvictionOrder,
+    /// Pausing can lower a container's charge.
+    pub can_shrink: bool,
+    pub pause_order: PauseOrder,
+    /// The memory of the containers that are being paused.
+    pub pausing_bytes: u64,
+    /// Admitted resumes of shrunk containers, which wait for memory to be released.
+    pub resumes: VecDeque<(ActionId, Idle<C>)>,
     pub starts: Starts,
+    pub backfill: Candidates,
+    /// When the last request arrived.
+    pub now: Option<Instant>,
     /// Creations that count against the concurrency limit.
     pub creating: BTreeSet<ContainerId>,
     /// The effects of the current event.
@@ -58,7 +74,8 @@ impl<C: Share, W, E> PoolState<C, W, E> {
         }
         let (id, ticket) = (self.actions.register(pool), Ticket(self.node.next_ticket));
         self.node.next_ticket += 1;
-        pool.lock().waiters.push_back(Waiter { id: waiter, ticket, reply, since: now });
+        self.node.now = Some(now);
+        self.apply(id, |action, _| action.waiters.push_back(Waiter { id: waiter, ticket, reply, since: now }));
         self.node.buffer.push(&pool.need.key.namespace, ticket, id, now);
         self.serve();
         if let Some((ticket, id)) = self.node.buffer.shed(&pool.need.key.namespace, ticket) {
@@ -71,29 +88,53 @@ impl<C: Share, W, E> PoolState<C, W, E> {
     /// Admits waiters from the head of the run buffer until one does not fit.
     pub(super) fn serve(&mut self) {
         while let Some((ticket, id)) = self.node.buffer.head() {
-            if !self.apply(id, |action, node| action.admit_without_start(ticket, node)) {
-                let bytes = self.actions.pool(id).need.memory.bytes();
-                if !self.make_room(bytes, |_| true) {
+            if !self.admit_to_existing(ticket, id).unwrap_or_else(|| self.admit_to_start(id)) {
+                self.backfill(id);
+                // Backfilling may have served the head itself.
+                if self.node.buffer.head() == Some((ticket, id)) {
                     break;
                 }
-                self.apply(id, Action::queue_start);
+                continue;
             }
             self.node.buffer.serve(ticket);
         }
+        self.begin_resumes();
         self.begin_starts();
+    }
+
+    /// Admits the waiter with `ticket` without a start. `Some(false)`: it waits for the memory to resume a container.
+    pub(super) fn admit_to_existing(&mut self, ticket: Ticket, id: ActionId) -> Option<bool> {
+        let is_admitted = self.apply(id, |action, node| action.admit_without_memory(ticket, node));
+        is_admitted.then_some(true).or_else(|| self.admit_to_shrunk(id))
+    }
+
+    fn admit_to_start(&mut self, id: ActionId) -> bool {
+        let fits = self.make_room(self.actions.pool(id).need.memory.bytes(), |_| true);
+        if fits {
+            self.apply(id, Action::queue_start);
+            self.evict_ahead();
+        }
+        fits
     }
 
     /// Begins queued starts in order, then refills the stem cells if nothing is waiting.
     fn begin_starts(&mut self) {
         while self.node.creating.len() < self.node.limits.creations
+            && self.node.resumes.is_empty()
             && let Some(&id) = self.node.starts.front()
             && self.node.memory.has_room(self.actions.pool(id).need.memory.bytes())
         {
             self.node.starts.pop_front();
             self.apply(id, |action, node| {
                 action.queued -= 1;
-                node.cells.cold_start(&action.need);
-                node.begin_start(action);
+                // The run buffer has been served already, so it must not be left waiting for this memory.
+                if node.buffer.is_empty() && action.is_start_too_late() {
+                    node.memory.uncommit(action.bytes());
+                    action.deferred += 1;
+                } else {
+                    node.cells.cold_start(&action.need);
+                    node.begin_start(action);
+                }
             });
         }
         if self.node.is_uncontended() {
@@ -110,7 +151,13 @@ impl<C, W, E> Admission<C, W, E> {
             buffer: FairBuffer::new(limits.run_buffer),
             cells: Cells::new(cells),
             eviction: EvictionOrder::default(),
+            can_shrink: false,
+            pause_order: PauseOrder::default(),
+            pausing_bytes: 0,
+            resumes: VecDeque::new(),
             starts: Starts::new(),
+            backfill: Candidates::default(),
+            now: None,
             creating: BTreeSet::new(),
             effects: Vec::new(),
             next_container: 0,
@@ -130,7 +177,13 @@ impl<C, W, E> Admission<C, W, E> {
 
     /// Whether containers may be started in advance: no call is waiting for memory or for its start to begin.
     pub fn is_uncontended(&self) -> bool {
-        self.phase == Phase::Open && self.buffer.is_empty() && self.starts.is_empty()
+        self.phase == Phase::Open && self.buffer.is_empty() && self.starts.is_empty() && self.resumes.is_empty()
+    }
+
+    /// Whether `bytes` would fit without the containers that are idle or, if that frees memory, being paused.
+    pub fn may_fit(&self, bytes: u64) -> bool {
+        let pausing = if self.can_shrink { self.pausing_bytes } else { 0 };
+        self.memory.committed() - self.memory.evictable() - pausing + bytes <= self.memory.limit()
     }
 
     /// Begins to create a container for `action`. Its memory must be committed.

@@ -16,6 +16,8 @@ pub(super) struct Usage {
     /// Containers in use; fewer than `leases` if they are shared.
     pub running: usize,
     pub waiters: usize,
+    /// The memory of the containers in use, unless the action is brief.
+    pub long_running_bytes: usize,
 }
 
 /// The totals of a node. Each is exact, but they are not updated together.
@@ -27,12 +29,21 @@ pub(crate) struct Counters {
     leases: AtomicUsize,
     running: AtomicUsize,
     waiters: AtomicUsize,
+    long_running_bytes: AtomicUsize,
 }
 
 impl Counters {
     pub(super) fn new(memory: &Memory) -> Self {
-        let (occupied, leases, running, waiters) = Default::default();
-        Self { gate: Arc::clone(memory.gate()), memory_limit: memory.limit(), occupied, leases, running, waiters }
+        let (occupied, leases, running, waiters, long_running_bytes) = Default::default();
+        Self {
+            gate: Arc::clone(memory.gate()),
+            memory_limit: memory.limit(),
+            occupied,
+            leases,
+            running,
+            waiters,
+            long_running_bytes,
+        }
     }
 
     /// Records that an action's usage has changed.
@@ -46,6 +57,11 @@ impl Counters {
         replace(&self.leases, before.leases, after.leases);
         replace(&self.running, before.running, after.running);
         replace(&self.waiters, before.waiters, after.waiters);
+        replace(&self.long_running_bytes, before.long_running_bytes, after.long_running_bytes);
+    }
+
+    pub(super) fn long_running_bytes(&self) -> u64 {
+        self.long_running_bytes.load(Relaxed) as u64
     }
 
     pub(super) fn set_occupied(&self, bytes: u64) {

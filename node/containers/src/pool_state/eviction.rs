@@ -13,11 +13,16 @@ use crate::PoolKey;
 /// never displaces containers that are in regular use.
 const UNUSED_AFTER: Duration = Duration::from_secs(10);
 
+/// Eviction ahead of need keeps this fraction of the memory free.
+const RESERVE_DIVISOR: u64 = 64;
+
 /// A container's position in the eviction order. The lowest is evicted first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rank {
     /// The action would fall below its minimum without the container.
     pub is_reserved: bool,
+    /// `last_used`, moved into the future by what the container is worth.
+    pub due: Instant,
     pub last_used: Instant,
 }
 
@@ -47,26 +52,37 @@ impl EvictionOrder {
 }
 
 impl<C: Share, W, E> PoolState<C, W, E> {
-    /// Whether `bytes` fit, if necessary after evicting the lowest ranks that `may_evict` allows. Evicts nothing if all
-    /// idle containers together are too small.
+    /// Whether `bytes` fit, if necessary after evicting the lowest ranks that `may_evict` allows. Pauses containers first
+    /// if that frees memory, and then returns false until they are paused. Does nothing if all idle containers together
+    /// are too small.
     pub(super) fn make_room(&mut self, bytes: u64, may_evict: impl Fn(Rank) -> bool) -> bool {
         if self.node.memory.fits(bytes) {
             return true;
         }
         // Close the gate before reading the idle memory, so that no container becomes idle unnoticed.
         self.node.memory.gate().close();
-        if !self.node.memory.fits_by_evicting(bytes) {
+        if !self.node.may_fit(bytes) {
             return false;
         }
-        while !self.node.memory.fits(bytes) {
-            let Some(&(bound, id)) = self.node.eviction.0.first().filter(|(bound, _)| may_evict(*bound)) else {
-                return false;
-            };
-            self.apply(id, |action, node| {
+        if self.node.can_shrink {
+            self.pause_for(bytes);
+            if self.node.pausing_bytes > 0 {
+                return self.node.memory.fits(bytes);
+            }
+        }
+        while !self.node.memory.fits(bytes) && self.evict(&may_evict) {}
+        self.node.memory.fits(bytes)
+    }
+
+    /// Evicts the container with the lowest rank, if `may_evict` allows that. The gate must be closed.
+    pub(super) fn evict(&mut self, may_evict: impl Fn(Rank) -> bool) -> bool {
+        while let Some(&(bound, id)) = self.node.eviction.0.first() {
+            let verdict = self.apply(id, |action, node| {
                 node.eviction.remove(id, action);
                 // If the bound was out of date, `apply` enters the action again at its true rank.
+                let is_allowed = (action.lowest_rank() == Some(bound)).then(|| may_evict(bound))?;
                 // A warm-up goes before the action's other containers, which are ready for calls.
-                if action.lowest_rank() == Some(bound)
+                if is_allowed
                     && !action.warm_ups.evict(&mut node.memory)
                     && let Some(held) = action.take_least_recently_used()
                 {
@@ -74,10 +90,28 @@ impl<C: Share, W, E> PoolState<C, W, E> {
                     node.memory.uncommit(held.bytes);
                     node.effects.push(Effect::Destroy { held, evicted: true });
                 }
+                Some(is_allowed)
             });
             self.forget_if_unused(id);
+            if let Some(has_evicted) = verdict {
+                return has_evicted;
+            }
         }
-        true
+        false
+    }
+
+    /// After a start has filled a node with shrunk containers, evicts a few more. Pausing the new container then frees
+    /// enough for the next start, which need not wait for a destruction.
+    pub(super) fn evict_ahead(&mut self) {
+        let reserve = self.node.memory.limit() / RESERVE_DIVISOR;
+        if !self.node.can_shrink || self.node.pausing_bytes > 0 || self.node.memory.fits(reserve) {
+            return;
+        }
+        self.node.memory.gate().close();
+        // Waiters need their actions' containers more.
+        if self.node.buffer.len() == 1 && self.least_recently_used().is_none() {
+            while !self.node.memory.fits(reserve) && self.evict(|rank| !rank.is_reserved) {}
+        }
     }
 
     /// Exempts `minimum` containers of `pool` from the idle timeout, and puts them last in the eviction order.

@@ -13,8 +13,8 @@ use crate::{StartKind, memory::Ticket};
 /// Waiters.
 impl<C: Share, W> Action<C, W> {
     /// Gives the waiter with `ticket` an existing container, or a slot in a pending one. Returns false if the action
-    /// needs another container.
-    pub fn admit_without_start<E>(&mut self, ticket: Ticket, node: &mut Admission<C, W, E>) -> bool {
+    /// needs memory, to resume a shrunk container or for another one.
+    pub fn admit_without_memory<E>(&mut self, ticket: Ticket, node: &mut Admission<C, W, E>) -> bool {
         self.promote(ticket);
         if let Some(held) = self.take_shared_slot() {
             self.hand_to_first(held, node);
@@ -25,7 +25,9 @@ impl<C: Share, W> Action<C, W> {
         } else if self.pending_slots() > self.admitted {
             // A spare slot in a shared container, or a start whose waiter was cancelled or served elsewhere.
             self.admitted += 1;
-        } else if let Some((idle, _)) = self.paused.pop_back() {
+        } else if self.paused.back().is_some_and(|(idle, _)| idle.held.bytes == self.bytes())
+            && let Some((idle, _)) = self.paused.pop_back()
+        {
             self.admitted += 1;
             node.memory.not_idle(idle.held.bytes);
             self.resume(idle, node);
@@ -34,6 +36,10 @@ impl<C: Share, W> Action<C, W> {
             self.admitted += 1;
         } else if self.warm_ups.claim(&mut node.memory) {
             self.admitted += 1;
+        } else if !self.paused.is_empty() && node.may_fit(self.bytes()) {
+            return false;
+        } else if self.defer_waiter() {
+            // It gets the next container that is returned.
         } else if let Some(held) = node.cells.take(&self.need) {
             // The cell goes to the first waiter. If that waiter was admitted, this one inherits its reservation.
             let held = self.lend(held);
@@ -89,20 +95,21 @@ impl<C: Share, W> Action<C, W> {
         self.cancel_excess_starts(node);
     }
 
-    /// Cancels the queued starts, and then the claims on warm-ups, that no admitted waiter needs.
+    /// Cancels the queued starts, then the deferrals, and then the claims on warm-ups that no admitted waiter needs.
     fn cancel_excess_starts<E>(&mut self, node: &mut Admission<C, W, E>) {
         for _ in 0..self.excess() {
             self.queued -= 1;
             node.starts.cancel(&self.need.key.namespace, self.id());
             node.memory.uncommit(self.bytes());
         }
+        self.deferred -= self.deferred.min(self.pending_slots().saturating_sub(self.admitted));
         while self.warm_ups.claimed() > 0 && self.pending_slots() - self.need.slots >= self.admitted {
             self.warm_ups.release_claim(&mut node.memory);
         }
     }
 
     /// Requeues admitted waiters whose reserved slots were lost, newest first, at their original positions.
-    fn requeue_unreserved<E>(&mut self, node: &mut Admission<C, W, E>) {
+    pub fn requeue_unreserved<E>(&mut self, node: &mut Admission<C, W, E>) {
         while self.pending_slots() < self.admitted {
             self.admitted -= 1;
             let waiter = &self.waiters[self.admitted];
@@ -192,6 +199,7 @@ impl<C: Share, W> Action<C, W> {
             Some(held) => node.destroy(held),
             None => node.release(self.bytes()),
         }
+        self.deferred = 0;
         self.requeue_unreserved(node);
     }
 }
@@ -200,6 +208,7 @@ impl<C: Share, W> Action<C, W> {
 impl<C: Share, W> Action<C, W> {
     /// Pauses and removes the containers that have been idle for long enough.
     pub fn expire<E>(&mut self, now: Instant, node: &mut Admission<C, W, E>) {
+        self.end_overdue_deferrals(now, node);
         let is_due = |deadline: Option<Instant>| deadline.is_some_and(|deadline| deadline <= now);
         while is_due(self.paused_deadline(&node.limits))
             && let Some((idle, _)) = self.paused.pop_front()
@@ -208,25 +217,39 @@ impl<C: Share, W> Action<C, W> {
             node.destroy(idle.held);
         }
         while let Some(at) = self.idle.iter().position(|idle| is_due(self.idle_deadline(idle, &node.limits))) {
-            let idle = self.idle.remove(at);
-            node.memory.not_idle(idle.held.bytes);
             if node.limits.pause_grace.is_some() {
-                self.pausing += 1;
-                node.effects.push(Effect::Pause { action: self.id(), need: Arc::clone(&self.need), idle });
+                self.pause(at, node);
             } else {
+                let idle = self.idle.remove(at);
+                node.memory.not_idle(idle.held.bytes);
                 node.destroy(idle.held);
             }
         }
     }
 
-    pub fn paused<E>(&mut self, idle: Idle<C>, now: Instant, node: &mut Admission<C, W, E>) {
+    pub fn remove_unused<E>(&mut self, cutoff: Instant, node: &mut Admission<C, W, E>) {
+        while self.has_surplus()
+            && self.unused().any(|idle| idle.last_used <= cutoff)
+            && let Some(held) = self.take_least_recently_used()
+        {
+            node.memory.not_idle(held.bytes);
+            node.destroy(held);
+        }
+    }
+
+    pub fn paused<E>(&mut self, mut idle: Idle<C>, now: Instant, node: &mut Admission<C, W, E>) {
         self.pausing -= 1;
+        node.pausing_bytes -= self.bytes();
+        if self.pausing_claimed > 0 {
+            self.pausing_claimed -= 1;
+            idle.held.bytes = self.bytes();
+            return self.resume(idle, node);
+        }
+        node.release(self.bytes() - idle.held.bytes);
         if node.phase == Phase::Closed {
             node.destroy(idle.held);
-        } else if self.pausing_claimed > 0 {
-            self.pausing_claimed -= 1;
-            self.resume(idle, node);
         } else {
+            self.history.paused_bytes = Some(idle.held.bytes);
             node.memory.idle(idle.held.bytes);
             self.paused.push_back((idle, now));
         }
@@ -234,6 +257,7 @@ impl<C: Share, W> Action<C, W> {
 
     pub fn pause_failed<E>(&mut self, held: Option<Held<C>>, node: &mut Admission<C, W, E>) {
         self.pausing -= 1;
+        node.pausing_bytes -= self.bytes();
         self.pausing_claimed = self.pausing_claimed.min(self.pausing);
         self.lose(held, node);
     }
@@ -255,7 +279,7 @@ impl<C: Share, W> Action<C, W> {
 
     /// Rejects all waiters and destroys the unleased containers.
     pub fn close<E>(&mut self, node: &mut Admission<C, W, E>) {
-        (self.admitted, self.pausing_claimed, self.minimum) = (0, 0, 0);
+        (self.admitted, self.pausing_claimed, self.deferred, self.minimum) = (0, 0, 0, 0);
         for waiter in self.waiters.drain(..) {
             node.buffer.remove(&self.need.key.namespace, waiter.ticket);
             node.effects.push(Effect::Refuse { reply: waiter.reply, refusal: Refusal::ShuttingDown });
@@ -277,7 +301,7 @@ impl<C, W> Action<C, W> {
         // Busy containers become idle, and waiters may get a stem cell, without the actor being notified.
         let users = self.busy + self.pausing + self.coming() + self.waiters.len();
         let later = (users > 0).then(|| now + limits.pause_grace.unwrap_or(limits.idle_timeout));
-        idle.chain(self.paused_deadline(limits)).chain(later).min()
+        idle.chain(self.paused_deadline(limits)).chain(later).chain(self.next_deferral_check(now)).min()
     }
 
     /// When `idle` is paused, or removed if pausing is disabled.

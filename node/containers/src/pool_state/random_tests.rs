@@ -34,13 +34,15 @@ struct Setup {
     /// Their number follows the cold starts.
     reactive: bool,
     pauses: bool,
+    /// Pauses lower the charge, and leases report their timings.
+    adapts: bool,
 }
 
 fn setups() -> impl Strategy<Value = Setup> {
     let memory = prop::sample::select(vec![64u64, 128, 256, 512]);
     let actions = prop::collection::vec((memory, prop::sample::select(vec![1usize, 1, 2, 3, 8])), 1..6);
-    (any::<u64>(), 512u64..2048, actions, 1usize..4, 1usize..30, 1usize..6, 0usize..3, any::<[bool; 2]>()).prop_map(
-        |(seed, memory_mb, actions, namespaces, run_buffer, creations, cells, [reactive, pauses])| Setup {
+    (any::<u64>(), 512u64..2048, actions, 1usize..4, 1usize..30, 1usize..6, 0usize..3, any::<[bool; 3]>()).prop_map(
+        |(seed, memory_mb, actions, namespaces, run_buffer, creations, cells, [reactive, pauses, adapts])| Setup {
             seed,
             steps: 400,
             memory_mb,
@@ -51,6 +53,7 @@ fn setups() -> impl Strategy<Value = Setup> {
             cells,
             reactive,
             pauses,
+            adapts,
         },
     )
 }
@@ -84,6 +87,9 @@ struct World {
     /// Leases of containers that others used, too.
     shared: usize,
     evicted: usize,
+    adapts: bool,
+    /// Resumes that restored a lowered limit.
+    regrown: usize,
 }
 
 impl World {
@@ -128,7 +134,12 @@ impl World {
             served: 0,
             shared: 0,
             evicted: 0,
+            adapts: setup.adapts,
+            regrown: 0,
         };
+        if setup.adapts {
+            world.state.enable_shrinking();
+        }
         let effects = world.state.open();
         world.take_in(effects);
         world
@@ -149,7 +160,12 @@ impl World {
                 Effect::Start { action, id, need } => self.creating.push((action, id, need.memory.bytes())),
                 Effect::CreateCell { cell, id, config } => self.cells.push((cell, id, config.memory.bytes())),
                 Effect::Pause { action, idle, .. } => self.pausing.push((action, idle)),
-                Effect::Resume { action, idle, .. } => self.resuming.push((action, idle)),
+                Effect::Resume { action, need, idle } => {
+                    assert_eq!(idle.held.bytes, need.memory.bytes(), "it runs with its full limit");
+                    self.regrown +=
+                        usize::from(self.alive.insert(idle.held.container, idle.held.bytes) < Some(idle.held.bytes));
+                    self.resuming.push((action, idle));
+                }
                 Effect::Destroy { held, evicted } => {
                     self.evicted += usize::from(evicted);
                     let bytes = self.alive.remove(&held.container).expect("a container is destroyed once");
@@ -230,6 +246,10 @@ impl World {
             self.initialize_at(at);
         }
         let (action, held) = self.leases.swap_remove(at);
+        if self.adapts && well && !unused {
+            let run = Duration::from_millis(if held.bytes > 128 << 20 { 200 } else { 2 });
+            self.state.observe(action, Observation { run, start: Duration::from_millis(600) }, self.now);
+        }
         let effects = match (well, unused) {
             (true, true) => self.state.hand_back(action, held, self.now),
             (true, false) => self.state.give_back(action, held, self.now),
@@ -279,7 +299,11 @@ impl World {
     fn end_pause_or_resume(&mut self, well: bool) {
         let lost = self.random.random_bool(0.3);
         if let Some(at) = Self::pick(&mut self.random, &self.pausing) {
-            let (action, idle) = self.pausing.swap_remove(at);
+            let (action, mut idle) = self.pausing.swap_remove(at);
+            if well && self.adapts && self.random.random_bool(0.9) {
+                idle.held.bytes = self.random.random_range(1..40) << 20;
+                self.alive.insert(idle.held.container, idle.held.bytes);
+            }
             let effects = match (well, lost) {
                 (true, _) => self.state.paused(action, idle, self.now),
                 (false, false) => self.state.pause_failed(action, Some(idle.held)),
@@ -394,6 +418,9 @@ impl World {
             }
             assert!(action.admitted <= action.pending_slots(), "a promise is backed by room on its way");
             assert!(action.admitted <= action.waiters.len());
+            assert!(action.deferred == 0 || action.busy > 0, "a deferred waiter has a lease to wait for");
+            let is_covered = |idle: &Idle<u64>| action.pause_rank.is_some_and(|bound| bound <= idle.last_used);
+            assert!(action.idle.iter().all(|idle| idle.held.start != StartKind::Warm || is_covered(idle)));
             let without_one = action.pending_slots() - action.need.slots.min(action.pending_slots());
             assert!(action.queued == 0 || without_one < action.admitted, "no start in excess is begun");
             assert!(action.warm_ups.claimed() == 0 || without_one < action.admitted, "only waiters protect a warm-up");
@@ -407,6 +434,11 @@ impl World {
                 assert!(shared.sharing == Sharing::Condemned || (shared.sharing == Sharing::Closed) == new);
             }
         }
+        for (id, idle) in &self.state.node.resumes {
+            queued_bytes += self.state.actions.pool(*id).need.memory.bytes() - idle.held.bytes;
+            assert!(places.insert(idle.held.container), "one place");
+        }
+        assert_eq!(self.state.node.pausing_bytes, self.pausing.iter().map(|(_, idle)| idle.held.bytes).sum::<u64>());
         let is_evicted =
             |action, id| self.state.actions.pool(action).warm_up_token(id).is_some_and(|token| token.is_cancelled());
         let initializing = self.initializing.iter().map(|entry| (entry.action, entry.held.id, entry.held.bytes));
@@ -432,17 +464,21 @@ impl World {
         // Nobody waits in vain: the head needs more than there is, even if all that is idle were evicted.
         if let Some((_, id)) = self.state.node.buffer.head() {
             let action = self.state.actions.pool(id).lock();
-            assert!(action.idle.is_empty() && action.paused.is_empty() && action.pausing == action.pausing_claimed);
+            let needs_memory = action.paused.back().is_none_or(|(idle, _)| idle.held.bytes < action.bytes());
+            assert!(action.idle.is_empty() && needs_memory && action.pausing == action.pausing_claimed);
             assert_eq!((action.with_free_slot(), action.warm_ups.unclaimed()), (0, 0));
             assert_eq!(action.pending_slots(), action.admitted);
             let bytes = action.bytes();
-            assert!(!self.state.memory().fits_by_evicting(bytes));
+            let awaits_pause = self.state.node.can_shrink && !self.pausing.is_empty();
+            assert!(awaits_pause || !self.state.memory().fits_by_evicting(bytes));
         }
         if let Some(id) = self.state.node.starts.front().copied() {
             let bytes = self.state.actions.pool(id).lock().bytes();
             let slots_used = self.creating.len() + self.cells.len();
             assert!(
-                slots_used == self.creations || !self.state.memory().has_room(bytes),
+                slots_used == self.creations
+                    || !self.state.node.resumes.is_empty()
+                    || !self.state.memory().has_room(bytes),
                 "a start does not wait in vain"
             );
         }
@@ -471,7 +507,11 @@ impl World {
         self.take_in(effects);
         assert!(self.waiting.is_empty(), "all are refused");
         for _ in 0..10_000 {
-            let under_way = self.creating.len() + self.cells.len() + self.pausing.len() + self.resuming.len();
+            let under_way = self.state.node.resumes.len()
+                + self.creating.len()
+                + self.cells.len()
+                + self.pausing.len()
+                + self.resuming.len();
             if under_way + self.initializing.len() + self.leases.len() + self.destroying.len() == 0 {
                 break;
             }
@@ -524,6 +564,7 @@ fn histories_reach_evictions_queues_and_service() {
         cells: 1,
         reactive: true,
         pauses: true,
+        adapts: false,
     };
     let mut world = World::new(&setup);
     let mut queued = 0;
@@ -535,6 +576,14 @@ fn histories_reach_evictions_queues_and_service() {
     assert!(world.shared > 50, "{} came to others", world.shared);
     assert!(world.evicted > 50, "{} evicted", world.evicted);
     assert!(queued > 500, "{queued} steps with a queue");
+
+    let mut world = World::new(&Setup { adapts: true, ..setup });
+    let mut deferred = 0;
+    for _ in 0..setup.steps {
+        world.step();
+        deferred += world.state.actions.iter().filter(|(_, pool)| pool.lock().deferred > 0).count();
+    }
+    assert!(world.regrown > 10 && deferred > 10, "{} limits restored, {deferred} deferrals", world.regrown);
 }
 
 /// With leases that end well, one namespace's waiters are served in the order in which they came, over all actions.
@@ -553,6 +602,7 @@ fn admission_is_first_come_first_served() {
             cells: 0,
             reactive: false,
             pauses: false,
+            adapts: false,
         };
         let mut world = World::new(&setup);
         let mut highest_admitted = None;

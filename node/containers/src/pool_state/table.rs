@@ -61,6 +61,10 @@ impl<C, W> Actions<C, W> {
         self.get(id).unwrap_or_else(|| panic!("action {id:?} was removed while still referenced"))
     }
 
+    pub fn contains(&self, id: ActionId) -> bool {
+        self.get(id).is_some()
+    }
+
     fn get(&self, id: ActionId) -> Option<&Arc<ActionPool<C, W>>> {
         let slot = &self.slots[id.index as usize];
         slot.pool.as_ref().filter(|_| slot.generation == id.generation)

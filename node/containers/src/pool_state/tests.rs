@@ -11,6 +11,8 @@ use crate::{Need, prewarm::CellId};
 mod cells;
 mod fairness;
 mod minimum;
+mod scaling;
+mod shrinking;
 
 type State = PoolState<&'static str, u32, &'static str>;
 type Did = Effect<&'static str, u32, &'static str>;
@@ -120,6 +122,22 @@ impl Node {
         let at = self.leases.iter().position(|lease| lease.0 == waiter).expect("it has a lease");
         let (_, action, held) = self.leases.remove(at);
         let effects = self.state.give_back(action, held, self.now);
+        self.did(effects);
+    }
+
+    /// Gives the container back after a run and a start of so many milliseconds.
+    fn give_back_after(&mut self, waiter: u32, run: u64, start: u64) {
+        let (_, action, _) = self.leases.iter().find(|lease| lease.0 == waiter).expect("it has a lease");
+        let [run, start] = [run, start].map(Duration::from_millis);
+        self.state.observe(*action, Observation { run, start }, self.now);
+        self.give_back(waiter);
+    }
+
+    /// Ends the first pause with this charge.
+    fn paused_with(&mut self, memory_mb: u64) {
+        let (action, mut idle) = self.pausing.remove(0);
+        idle.held.bytes = memory_mb << 20;
+        let effects = self.state.paused(action, idle, self.now);
         self.did(effects);
     }
 

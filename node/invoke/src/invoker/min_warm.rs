@@ -76,7 +76,7 @@ impl Invoker {
     }
 
     /// A stand-in for an activation of `action` by its own namespace. `None` if that namespace cannot run it.
-    fn warm_up_work(&self, action: &ResolvedAction) -> Option<AcceptedWork> {
+    pub(super) fn warm_up_work(&self, action: &ResolvedAction) -> Option<AcceptedWork> {
         let owner = self.0.context.keys.owner(&action.action.path.namespace).ok()??;
         let now_ms = clock::unix_ms();
         let work = AcceptedWork {

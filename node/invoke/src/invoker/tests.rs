@@ -634,3 +634,28 @@ async fn a_queued_blocking_call_runs_the_version_that_is_current_at_its_start() 
     assert!(matches!(&answer, Ok(Invoked::Done(record)) if record.version == updated), "{answer:?}");
     rig.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_containers_of_current_versions_are_kept() {
+    let rig = Rig::start(4).await;
+    let call = async |name: &str, ms| {
+        let action = rig.action(name, ms).await;
+        rig.invoker.invoke(rig.invocation(&action, Some(WAIT_TIMEOUT))).await.expect("it runs");
+        action
+    };
+    let kept = call("kept", 0).await;
+    call("updated", 0).await;
+    let updated = call("updated", 1).await;
+    rig.context().entities.delete_action(call("deleted", 0).await.action.fqn()).await.expect("it is deleted");
+    let revisions = |rig: &Rig| {
+        let mut revisions: Vec<u64> = rig.context().pools.report().actions.iter().map(|pool| pool.revision).collect();
+        revisions.sort_unstable();
+        revisions
+    };
+    assert_eq!(revisions(&rig).len(), 4);
+    let removal = tokio::spawn(rig.invoker.clone().remove_obsolete_containers(Duration::from_millis(50)));
+    rig.until("two containers to remain", async |rig| revisions(rig).len() <= 2).await;
+    assert_eq!(revisions(&rig), [kept.revision.0, updated.revision.0]);
+    removal.abort();
+    rig.stop().await;
+}

@@ -1,6 +1,7 @@
 //! Compares this node's load with its peers', and forwards activations to them.
 
 use std::{
+    borrow::Cow,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -194,13 +195,23 @@ impl Scheduler {
     ) -> Option<NodeId> {
         let live = self.context.members.live();
         let others = self.candidates(live.iter().filter(|other| !unable.contains(&other.node)), action);
-        let best = |own| rules::better_place(own, others.iter().copied().map(known), wish);
+        let loads: Vec<Cow<'_, NodeLoad>> = others.iter().map(|other| self.load_for(other, wish)).collect();
+        let known = || others.iter().zip(&loads).map(|(other, load)| Known { load, ..known(other) });
+        let best = |own| rules::better_place(own, known(), wish);
         if self.runs_here(action) {
             return best(own);
         }
         // The work cannot stay, so any peer is better than this node, even a draining one.
         let excluded = NodeLoad { draining: true, ..NodeLoad::default() };
         best(&excluded).or_else(|| others.choose(&mut rand::rng()).map(|other| other.node))
+    }
+
+    /// The load of `peer`, which lists the action of `wish` as idle if it was left out only for lack of space. That
+    /// information is older, so it no longer counts once a peer has sent the work back.
+    fn load_for<'a>(&self, peer: &'a Member, wish: &Wish) -> Cow<'a, NodeLoad> {
+        let is_omitted =
+            wish.refusals == 0 && !peer.load.has_idle(wish.key) && self.context.members.was_warm(peer.node, wish.key);
+        if is_omitted { Cow::Owned(NodeLoad { idle: vec![wish.key], ..peer.load }) } else { Cow::Borrowed(&peer.load) }
     }
 
     /// Fails `work` after contact with `node`, which had it, was lost.

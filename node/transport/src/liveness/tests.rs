@@ -96,6 +96,18 @@ async fn three_nodes_on_loopback_tell_each_other_their_load() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn peers_learn_of_all_warm_actions_although_the_load_lists_a_sample() {
+    let network = Network::default();
+    let (first, second) = (begin(&network, 1, 1, &[2]), begin(&network, 2, 1, &[1]));
+    let idle: Vec<u32> = (0..1000).map(|number| number * 4_000_037).collect();
+    first.publish(NodeLoad { idle: idle.clone(), ..NodeLoad::default() });
+    until("all are known", || idle.iter().all(|key| second.was_warm(NodeId(1), *key))).await;
+    assert!(second.live()[0].load.idle.len() < 200);
+    first.publish(NodeLoad::default());
+    until("none is known", || !idle.iter().any(|key| second.was_warm(NodeId(1), *key))).await;
+}
+
 #[tokio::test]
 async fn an_address_in_use_is_an_error_and_a_free_one_is_not() {
     let on = Handle::current();

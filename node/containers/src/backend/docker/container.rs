@@ -21,10 +21,11 @@ use super::{
     engine::{Call, Engine, EngineError},
     log_queue::LogQueue,
     logs::{End, Logs},
+    memory,
     removal::Claim,
 };
 use crate::{
-    backend::{CONNECT_RETRY, CollectedLogs, Connection, Container, LogRequest, Loss},
+    backend::{CONNECT_RETRY, CollectedLogs, Connection, Container, Footprint, LogRequest, Loss},
     logs::{LogWatcher, PendingLogs},
     runtime::Endpoint,
 };
@@ -311,6 +312,15 @@ impl Container for DockerContainer {
 
     async fn resume(&mut self) -> io::Result<()> {
         self.thaw().await
+    }
+
+    async fn footprint(&mut self) -> io::Result<Footprint> {
+        memory::footprint(&self.engine, self.claim.name()).await
+    }
+
+    async fn set_memory_limit(&mut self, bytes: u64) -> io::Result<()> {
+        memory::set_limit(&self.engine, self.claim.name(), bytes).await?;
+        self.ensure_running().await
     }
 
     async fn rest(&mut self) -> io::Result<()> {

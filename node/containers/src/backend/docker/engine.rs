@@ -37,6 +37,8 @@ pub(super) enum Call {
     Inspect,
     Pause,
     Unpause,
+    Stats,
+    Update,
     Remove,
     List,
     Logs,
@@ -56,6 +58,8 @@ impl Call {
             Self::Inspect => "inspect",
             Self::Pause => "pause",
             Self::Unpause => "unpause",
+            Self::Stats => "stats",
+            Self::Update => "update",
             Self::Remove => "remove",
             Self::List => "list",
             Self::Logs => "logs",
@@ -73,6 +77,8 @@ impl Call {
             Self::Inspect => "inspect a container",
             Self::Pause => "pause a container",
             Self::Unpause => "resume a container",
+            Self::Stats => "measure a container",
+            Self::Update => "change a memory limit",
             Self::Remove => "remove a container",
             Self::List => "list containers",
             Self::Logs => "read logs",
@@ -89,7 +95,7 @@ impl Call {
         match self {
             Self::Pull => PULL_TIMEOUT,
             Self::Version => PROBE_TIMEOUT,
-            Self::Pause | Self::Unpause => Duration::from_secs(10),
+            Self::Pause | Self::Unpause | Self::Stats | Self::Update => Duration::from_secs(10),
             _ => Duration::from_secs(60),
         }
     }

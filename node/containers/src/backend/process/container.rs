@@ -15,7 +15,9 @@ use super::{
     output::Output,
 };
 use crate::{
-    backend::{BinaryCode, CollectedLogs, Connection, Container, CreateError, LogRequest, Loss, PreparedCode},
+    backend::{
+        BinaryCode, CollectedLogs, Connection, Container, CreateError, Footprint, LogRequest, Loss, PreparedCode,
+    },
     logs::{self, ConcurrentLogs, LogWatcher, Stream},
     runtime::{Endpoint, archive::Format},
 };
@@ -86,6 +88,10 @@ pub(super) async fn killed_for_memory(sandbox: &Sandbox) -> bool {
         }
         tokio::time::sleep(REASON_POLL).await;
     }
+}
+
+pub(super) async fn footprint(sandbox: &Sandbox) -> io::Result<Footprint> {
+    sandbox.usage().await.map(|usage| Footprint { memory: usage.memory, max_containers: usage.max_sandboxes })
 }
 
 /// Reports a memory kill that the activation has survived, as it can on cgroup v1, which kills only one process. That ends
@@ -188,6 +194,14 @@ impl Container for ProcessContainer {
 
     async fn resume(&mut self) -> io::Result<()> {
         self.sandbox.thaw().await
+    }
+
+    async fn footprint(&mut self) -> io::Result<Footprint> {
+        footprint(&self.sandbox).await
+    }
+
+    async fn set_memory_limit(&mut self, bytes: u64) -> io::Result<()> {
+        self.sandbox.set_memory_limit(bytes)
     }
 
     async fn destroy(self: Box<Self>) {

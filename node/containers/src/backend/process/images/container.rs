@@ -24,7 +24,7 @@ use whisp_sandbox::{
 use super::store::Cached;
 use crate::{
     backend::{
-        CollectedLogs, Connection, Container, ContainerSpec, CreateError, LogRequest, Loss,
+        CollectedLogs, Connection, Container, ContainerSpec, CreateError, Footprint, LogRequest, Loss,
         docker::images::Image,
         process::{
             container::{killed_for_memory, note_memory_kill},
@@ -218,6 +218,14 @@ impl Container for ImageContainer {
 
     async fn resume(&mut self) -> io::Result<()> {
         self.sandbox.thaw().await
+    }
+
+    async fn footprint(&mut self) -> io::Result<Footprint> {
+        crate::backend::process::container::footprint(&self.sandbox).await
+    }
+
+    async fn set_memory_limit(&mut self, bytes: u64) -> io::Result<()> {
+        self.sandbox.set_memory_limit(bytes)
     }
 
     async fn destroy(self: Box<Self>) {

@@ -1,0 +1,61 @@
+//! What a node has observed of an action: how long it runs, what a start costs, and how often it is called.
+
+use std::time::{Duration, Instant};
+
+/// A call counts half after this long. Doubling a container's worth thus keeps it for as much longer.
+const HALF_LIFE: Duration = Duration::from_secs(20 * 60);
+/// Milliseconds of start time per megabyte below which a container counts as free to replace.
+const CHEAP: f32 = 1.0 / 16.0;
+/// An action that holds a container for less than this is brief.
+const BRIEF: Duration = Duration::from_millis(50);
+
+/// The timings of one lease.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+pub struct Observation {
+    /// How long the container was held, apart from its initialization.
+    pub run: Duration,
+    /// The time that its creation and initialization took.
+    pub start: Duration,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct History {
+    /// A moving average. `None` while unknown.
+    pub run: Option<Duration>,
+    /// The fastest start, because the others competed for CPU.
+    pub start: Duration,
+    /// When the last lease ended.
+    pub last_return: Option<Instant>,
+    /// The number of calls, decayed until `last_return`.
+    calls: f32,
+    /// The charge of the container that was paused last, in bytes.
+    pub paused_bytes: Option<u64>,
+}
+
+impl History {
+    pub fn observe(&mut self, Observation { run, start }: Observation, now: Instant) {
+        self.run = Some(self.run.map_or(run, |average| (3 * average + run) / 4));
+        if self.last_return.is_none() || start < self.start {
+            self.start = start;
+        }
+        let age = self.last_return.replace(now).map_or(Duration::ZERO, |last| now.saturating_duration_since(last));
+        self.calls = self.calls * (-age.div_duration_f32(HALF_LIFE)).exp2() + 1.0;
+    }
+
+    pub fn is_brief(&self) -> bool {
+        self.run.is_some_and(|run| run < BRIEF)
+    }
+
+    /// How much later than under LRU a container of `bytes` is evicted. The order is that of frequency times start cost
+    /// over size, in a form that does not change as time passes. Frequency only protects the action's last container,
+    /// since the others serve overlapping calls.
+    ///
+    /// Source: "FaasCache" (ASPLOS 2021) for the priority; LRFU (Lee et al., 2001) for the decay.
+    pub fn bonus(&self, bytes: u64, is_last: bool) -> Duration {
+        let megabytes = (self.paused_bytes.unwrap_or(bytes) >> 20).max(1) as f32;
+        let cost = (self.start.as_secs_f32() * 1e3 / megabytes / CHEAP).max(1.0);
+        let frequency = if is_last { self.calls.max(1.0) } else { 1.0 };
+        HALF_LIFE.mul_f32((cost * frequency).log2())
+    }
+}

@@ -1,0 +1,77 @@
+//! Lowers the memory limit of a paused container to what it uses.
+
+use std::io;
+
+use crate::backend::Container;
+
+const LOG_TARGET: &str = "node::containers::shrink";
+
+/// Room above the use, for what the kernel allocates on behalf of a paused container.
+const MARGIN: u64 = 1 << 20;
+/// Limits are multiples of this, and so of any page size.
+const GRANULARITY: u64 = 64 << 10;
+/// Containers may take the open files of the node divided by this, which is under half of them.
+const DESCRIPTORS_PER_CONTAINER: u64 = 18;
+
+/// What a paused container takes from its host.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+pub struct Footprint {
+    /// Memory, in bytes.
+    pub memory: u64,
+    /// How many such containers the host has addresses and process IDs for.
+    pub max_containers: u64,
+}
+
+/// The memory for all containers of a node, and how many containers its file descriptors allow.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Capacity {
+    memory: u64,
+    containers: u64,
+}
+
+impl Capacity {
+    pub fn new(memory: u64) -> Self {
+        let descriptors = rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(u64::MAX);
+        Self { memory, containers: descriptors / DESCRIPTORS_PER_CONTAINER }
+    }
+
+    /// A container is charged at least its share of the scarcest resource, so that memory admission bounds them all.
+    fn limit_for(self, footprint: Footprint) -> u64 {
+        let share = self.memory.div_ceil(self.containers.min(footprint.max_containers).max(1));
+        (footprint.memory + MARGIN).max(share).next_multiple_of(GRANULARITY)
+    }
+
+    /// Returns the charge of the paused `container`, whose limit is `full`. That limit must be restored in any case.
+    pub async fn shrink(self, container: &mut dyn Container, full: u64) -> u64 {
+        let shrunk = async {
+            let limit = self.limit_for(container.footprint().await?);
+            if limit < full {
+                container.set_memory_limit(limit).await?;
+            }
+            Ok::<u64, io::Error>(limit.min(full))
+        };
+        let shrunk = shrunk.await;
+        shrunk.unwrap_or_else(|error| {
+            let container = container.name();
+            tracing::warn!(target: LOG_TARGET, container, %error, "failed to lower a memory limit; it stays charged in full");
+            full
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_scarcest_resource_sets_the_limit() {
+        let limit_mb = |containers, max_containers| {
+            Capacity { memory: 2000 << 20, containers }.limit_for(Footprint { memory: 7 << 20, max_containers }) >> 20
+        };
+        assert_eq!(
+            [limit_mb(1000, 1000), limit_mb(100, 1000), limit_mb(1000, 50), limit_mb(1000, 0)],
+            [8, 20, 40, 2000]
+        );
+    }
+}
