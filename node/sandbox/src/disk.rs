@@ -32,6 +32,9 @@ use crate::{root::ON_DISK, spec::User};
 
 const LOG_TARGET: &str = "node::containers::backend::sandbox::disk";
 
+/// Disks for the sandboxes that are prepared, or belong to builds and workers.
+const SPARE: u64 = 4;
+
 /// `f_type` of tmpfs and ramfs.
 const IN_MEMORY: [u64; 2] = [0x0102_1994, 0x8584_58f6];
 
@@ -41,6 +44,8 @@ pub struct DiskOptions {
     pub size: ByteSize,
     /// Free space that must remain if all sandboxes fill theirs.
     pub reserve: ByteSize,
+    /// The sum of the running sandboxes' memory limits, at most. It bounds how many can write at once.
+    pub memory: Option<ByteSize>,
     /// The operator has asked for it, so a host that cannot provide it deserves a warning.
     pub is_expected: bool,
 }
@@ -73,8 +78,7 @@ pub(crate) struct Reservation {
 }
 
 impl Reservation {
-    /// For a sandbox that is paused. What it has written is already missing from the free space.
-    pub(crate) fn release(&self) {
+    fn release(&self) {
         if self.is_held.swap(false, Ordering::Relaxed) {
             self.in_use.fetch_sub(1, Ordering::Relaxed);
         }
@@ -144,8 +148,7 @@ impl Disks {
             return Ok(());
         }
         let (count, length) = (self.in_use.fetch_add(1, Ordering::Relaxed) + 1, reservation.length);
-        let stat = rustix::fs::statvfs(&self.directory)?;
-        if stat.f_bavail * stat.f_frsize < (count * length).saturating_add(self.options.reserve.bytes()) {
+        if !self.has_room(count, length)? {
             return Err(io::Error::other(format!(
                 "the data directory's disk has no room for {} MB per container; free space on it, or lower \
                  containers.scratch",
@@ -153,6 +156,20 @@ impl Disks {
             )));
         }
         Ok(())
+    }
+
+    /// Releases the reservation of a paused sandbox with a limit of `memory` bytes, unless [`Self::hold`] would then fail on
+    /// a node that is full of such sandboxes. What it has written is already missing from the free space.
+    pub(crate) fn suspend(&self, reservation: &Reservation, memory: u64) {
+        let Some(total) = self.options.memory else { return };
+        if self.has_room(total.bytes() / memory.max(1) + SPARE, reservation.length).is_ok_and(|has_room| has_room) {
+            reservation.release();
+        }
+    }
+
+    fn has_room(&self, count: u64, length: u64) -> io::Result<bool> {
+        let stat = rustix::fs::statvfs(&self.directory)?;
+        Ok(stat.f_bavail * stat.f_frsize >= count.saturating_mul(length).saturating_add(self.options.reserve.bytes()))
     }
 }
 

@@ -349,7 +349,9 @@ impl Sandbox {
     /// If they do not stop within 2 s.
     pub async fn freeze(&self) -> io::Result<()> {
         self.set_frozen(true).await?;
-        self.reservation().inspect(|reservation| reservation.release());
+        if let Some((disks, (reservation, memory))) = self.shared.disks.as_ref().zip(self.reservation()) {
+            disks.suspend(reservation, *memory);
+        }
         Ok(())
     }
 
@@ -358,7 +360,7 @@ impl Sandbox {
     /// # Errors
     /// If the processes do not resume within 2 s, or the host's disk no longer has room for the scratch space.
     pub async fn thaw(&self) -> io::Result<()> {
-        if let Some((disks, reservation)) = self.shared.disks.as_ref().zip(self.reservation()) {
+        if let Some((disks, (reservation, _))) = self.shared.disks.as_ref().zip(self.reservation()) {
             disks.hold(reservation)?;
         }
         self.set_frozen(false).await
@@ -448,7 +450,7 @@ impl Sandbox {
         }
     }
 
-    fn reservation(&self) -> Option<&crate::disk::Reservation> {
+    fn reservation(&self) -> Option<&(crate::disk::Reservation, u64)> {
         match self.kind.as_ref()? {
             Kind::Prepared(sandbox) => sandbox.reservation.as_ref(),
             Kind::Plain(_) => None,

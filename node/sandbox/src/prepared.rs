@@ -51,7 +51,8 @@ pub(crate) struct PreparedSandbox {
     plug: crate::connectivity::NetworkGuard,
     /// Until it is adopted.
     disk: Option<Disk>,
-    pub(crate) reservation: Option<Reservation>,
+    /// With the memory limit of its container.
+    pub(crate) reservation: Option<(Reservation, u64)>,
 }
 
 /// Descriptors received from init. Each is closed as early as possible, because a node has many containers.
@@ -183,7 +184,7 @@ impl PreparedSandbox {
         let Some(Disk { mount, reservation }) = self.disk.take().filter(|_| is_larger) else {
             return self.channel.send(&order, &[]);
         };
-        self.reservation = Some(reservation);
+        self.reservation = Some((reservation, spec.memory.bytes()));
         let ruleset = self.channel.request(&order, &[mount.as_fd()])?.pop();
         if let Some(join_fds) = &mut self.inside.join_fds {
             join_fds.ruleset = ruleset;

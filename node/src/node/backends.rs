@@ -78,6 +78,7 @@ async fn process_backend(
     process.overlap = config.limits.concurrency.max > 1;
     let mut options = config.process.clone();
     options.min_free_disk = Some(config.min_free_disk);
+    options.memory = Some(config.containers.memory);
     let no_images = NodeError::io("cannot enable [images]");
     if images.is_some() && config.containers.unsafe_no_sandbox {
         return Err(no_images(io::Error::other("images need the sandbox, which --unsafe-no-sandbox disables")));

@@ -26,7 +26,7 @@ fn on_disk() -> tempfile::TempDir {
 async fn start(data: tempfile::TempDir, size: ByteSize, reserve: ByteSize) -> World {
     let mut config = SandboxConfig::new(data.path().join("sandbox"), API_PORT);
     (config.init_program, config.ready) = (init_program(), 0);
-    let disks = Some(DiskOptions { size, reserve, is_expected: true });
+    let disks = Some(DiskOptions { size, reserve, memory: Some(ByteSize::mib(64)), is_expected: true });
     World { host: SandboxHost::start_with_disks(config, NetworkOptions::default(), disks).await.unwrap(), data }
 }
 
@@ -66,24 +66,37 @@ except OSError as error:
 }
 
 #[test]
-fn a_paused_container_reserves_no_space_until_it_resumes() {
+fn paused_containers_reserve_no_space_if_the_disk_could_hold_all_that_run() {
     isolated(|| async {
-        // A disk with room for one quota.
-        let data = on_disk();
-        let path = data.path().display().to_string();
-        sh(&format!("cd {path}; truncate -s 128M image; mkfs.ext4 -q image; mount -o loop image {path}"));
-        let world = start(data, ByteSize::mib(64), ByteSize(0)).await;
-        let mut paused = world.create("paused", ByteSize::mib(64)).await;
-        python(&mut paused, "import time; print(flush=True); time.sleep(1000)", &[], &[]).await.line().await;
-        assert_eq!(output(&world, 64, TYPES).await, "tmpfs tmpfs tmpfs");
-        paused.freeze().await.unwrap();
-        let mut running = world.create("running", ByteSize::mib(64)).await;
-        assert_eq!(python(&mut running, TYPES, &[], &[]).await.output().await, "ext4 ext4 tmpfs");
-        assert!(paused.thaw().await.unwrap_err().to_string().contains("no room"));
-        paused.destroy().await;
-        running.destroy().await;
-        world.host.shutdown().await;
-        sh(&format!("umount -l {path}"));
+        // Disks with room for one quota and for six.
+        for (megabytes, is_released) in [(128, false), (512, true)] {
+            let data = on_disk();
+            let path = data.path().display().to_string();
+            sh(&format!(
+                "cd {path}; truncate -s {megabytes}M image; mkfs.ext4 -q -m 0 image; mount -o loop image {path}"
+            ));
+            let world = start(data, ByteSize::mib(64), ByteSize(0)).await;
+            let mut paused = Vec::new();
+            for number in 0..8 {
+                let mut sandbox = world.create(&format!("paused{number}"), ByteSize::mib(64)).await;
+                let program = format!("{TYPES}import time; print(flush=True); time.sleep(1000)");
+                let types = python(&mut sandbox, &program, &[], &[]).await.line().await;
+                assert_eq!(types.starts_with("ext4"), number == 0 || is_released, "{number}: {types}");
+                sandbox.freeze().await.unwrap();
+                paused.push(sandbox);
+            }
+            // More than the memory would admit.
+            let mut resumed = 0;
+            for sandbox in &paused {
+                resumed += usize::from(sandbox.thaw().await.is_ok());
+            }
+            assert_eq!((resumed == 8, resumed >= 5), (!is_released, true));
+            for sandbox in paused {
+                sandbox.destroy().await;
+            }
+            world.host.shutdown().await;
+            sh(&format!("umount -l {path}"));
+        }
     });
 }
 

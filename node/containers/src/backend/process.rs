@@ -82,6 +82,9 @@ pub struct ProcessOptions {
     /// Disk space for each container's files. Zero keeps them in memory. Default 512 MB, where the host allows it.
     #[doc(hidden)]
     pub scratch: Option<ByteSize>,
+    /// The memory for all containers. Without it, paused containers keep their scratch space reserved.
+    #[doc(hidden)]
+    pub memory: Option<ByteSize>,
     /// The package index for `requirements.txt`. Default: pip's.
     pub pip_index_url: Option<String>,
     /// The registry for `package.json`. Default: npm's.
@@ -211,7 +214,12 @@ impl ProcessBackend {
         let socket_dir = config.overlap.then(|| SocketDir::open(&config.state_dir)).transpose().map_err(failed)?;
         let reserve = ByteSize(options.min_free_disk.map_or(0, ByteSize::bytes).saturating_add(DISK_MARGIN.bytes()));
         let size = Some(options.scratch.unwrap_or(DEFAULT_SCRATCH)).filter(|size| size.bytes() > 0);
-        let disks = size.map(|size| DiskOptions { size, reserve, is_expected: options.scratch.is_some() });
+        let disks = size.map(|size| DiskOptions {
+            size,
+            reserve,
+            memory: options.memory,
+            is_expected: options.scratch.is_some(),
+        });
         let host = SandboxHost::start_with_disks(config.sandbox, options.network, disks).await?;
         if let Some(scratch_space) = host.scratch_space() {
             tracing::info!(target: LOG_TARGET, "{scratch_space}");
