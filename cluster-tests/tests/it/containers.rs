@@ -7,7 +7,6 @@ use std::{
 };
 
 use cluster_tests::{
-    apps::{self, Visitor},
     client::{self, ActionOptions},
     machine,
     node::{Options, TestNode, program},
@@ -167,8 +166,6 @@ def main(args):
     names.iter().for_each(|name| put_python(&node, name, COUNT));
     let exec = json!({ "kind": "nodejs:default", "code": "let calls = 0; main = () => ({ calls: ++calls })" });
     api.put("/actions/shared", &json!({ "exec": exec, "limits": { "concurrency": 8 } })).expect(200);
-    apps::deploy(&api, "site", &apps::server(&[]));
-    let visitor = Visitor::new(node.address(), "site");
     let label = proc::cgroup_label(node.pid()).expect("root has cgroups");
     let limit = |group: &String| {
         let read = |file| std::fs::read_to_string(format!("{group}/{file}")).ok()?.trim().parse::<u64>().ok();
@@ -183,10 +180,9 @@ def main(args):
             assert!(limits.contains(&(256 << 20)) && limits.iter().sum::<u64>() <= 512 << 20, "{limits:?}");
         }
         assert_eq!(result(&node, "shared", &json!({})), json!({ "calls": round }));
-        assert!(visitor.get("/").status().is_success());
     }
     assert_eq!(node.metric("node_container_evictions_total"), 0.0);
-    assert_eq!(node.metric("node_container_start_seconds_count"), 8.0);
+    assert_eq!(node.metric("node_container_start_seconds_count"), 7.0);
     let killed = result(&node, "a", &json!({ "mb": 300 }));
     assert_eq!(
         killed["error"], "The action exhausted its memory and was aborted.",

@@ -23,9 +23,7 @@ use whisp_base::task;
 
 use self::{idle::IdleConnections, pacing::Pacer};
 use crate::{
-    backend::{
-        BinaryCode, CollectedLogs, Connection, Container, CreateError, Footprint, LogRequest, Loss, PreparedCode,
-    },
+    backend::{BinaryCode, CollectedLogs, Connection, Container, CreateError, LogRequest, Loss, PreparedCode},
     logs::Stream,
     runtime::Endpoint,
 };
@@ -72,16 +70,6 @@ pub(crate) trait AppProcess: Send + Sync + 'static {
     async fn connect(&self, port: u16) -> io::Result<TcpStream>;
 
     async fn set_paused(&self, is_paused: bool) -> io::Result<()>;
-
-    /// As [`Container::footprint`].
-    async fn footprint(&self) -> io::Result<Footprint> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-
-    /// As [`Container::set_memory_limit`].
-    async fn set_memory_limit(&self, _bytes: u64) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
 
     /// Resumes the process if necessary, and sends SIGTERM.
     async fn terminate(&self);
@@ -270,14 +258,6 @@ impl Container for AppContainer {
 
     async fn resume(&mut self) -> io::Result<()> {
         self.server.process.set_paused(false).await
-    }
-
-    async fn footprint(&mut self) -> io::Result<Footprint> {
-        self.server.process.footprint().await
-    }
-
-    async fn set_memory_limit(&mut self, bytes: u64) -> io::Result<()> {
-        self.server.process.set_memory_limit(bytes).await
     }
 
     async fn destroy(self: Box<Self>) {

@@ -198,9 +198,10 @@ impl Task {
             Self::Pause { action, mut idle } => {
                 let live = &mut idle.held.container;
                 let result = live.pause().await;
-                if let Some(capacity) = capacity.filter(|_| result.is_ok() && live.initialized) {
-                    live.is_shrunk = true;
-                    idle.held.bytes = capacity.shrink(&mut *live.container, idle.held.bytes).await;
+                if let Some(capacity) = capacity.filter(|_| result.is_ok() && live.initialized)
+                    && let Some(charge) = capacity.shrink(&mut *live.container, idle.held.bytes).await
+                {
+                    (live.is_shrunk, idle.held.bytes) = (true, charge);
                 }
                 Outcome::Paused { action, idle, result }
             }

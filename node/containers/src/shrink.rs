@@ -42,21 +42,18 @@ impl Capacity {
         (footprint.memory + MARGIN).max(share).next_multiple_of(GRANULARITY)
     }
 
-    /// Returns the charge of the paused `container`, whose limit is `full`. That limit must be restored in any case.
-    pub async fn shrink(self, container: &mut dyn Container, full: u64) -> u64 {
-        let shrunk = async {
-            let limit = self.limit_for(container.footprint().await?);
-            if limit < full {
-                container.set_memory_limit(limit).await?;
-            }
-            Ok::<u64, io::Error>(limit.min(full))
+    /// Shrinks the paused `container`, whose limit is `full`. Returns its charge if the limit may have changed.
+    pub async fn shrink(self, container: &mut dyn Container, full: u64) -> Option<u64> {
+        let name = container.name().to_owned();
+        let warn = |error: &io::Error| {
+            tracing::warn!(target: LOG_TARGET, container = name, %error, "failed to lower a memory limit; it stays charged in full");
         };
-        let shrunk = shrunk.await;
-        shrunk.unwrap_or_else(|error| {
-            let container = container.name();
-            tracing::warn!(target: LOG_TARGET, container, %error, "failed to lower a memory limit; it stays charged in full");
-            full
-        })
+        let footprint = match container.footprint().await {
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => return None,
+            measured => measured.inspect_err(warn).ok()?,
+        };
+        let limit = Some(self.limit_for(footprint)).filter(|limit| *limit < full)?;
+        Some(container.set_memory_limit(limit).await.inspect_err(warn).map_or(full, |()| limit))
     }
 }
 

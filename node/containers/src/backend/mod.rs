@@ -206,7 +206,7 @@ pub trait Container: Send + Sync {
 
     async fn resume(&mut self) -> std::io::Result<()>;
 
-    /// Measures a paused container.
+    /// Measures a paused container. Unsupported for an app, which needs its full limit to handle SIGTERM.
     #[doc(hidden)]
     async fn footprint(&mut self) -> std::io::Result<Footprint> {
         Err(std::io::ErrorKind::Unsupported.into())

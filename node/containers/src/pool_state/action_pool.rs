@@ -82,10 +82,11 @@ impl<C, W> ActionPool<C, W> {
     }
 
     /// The hash that announces the action as idle, if it has a free slot. Paused containers count, because resuming is
-    /// far cheaper than starting.
+    /// far cheaper than starting, unless running containers hold the memory for that.
     pub fn idle_hash(&self) -> Option<u32> {
         let action = self.lock();
-        (action.idle.len() + action.paused.len() + action.with_free_slot() > 0).then_some(self.hash)
+        let can_resume = !action.paused.is_empty() && self.counters.available_bytes() >= action.bytes();
+        (can_resume || action.idle.len() + action.with_free_slot() > 0).then_some(self.hash)
     }
 
     /// The action's containers, including starting ones.

@@ -64,6 +64,11 @@ impl Counters {
         self.long_running_bytes.load(Relaxed) as u64
     }
 
+    /// The memory that is free or held by idle containers.
+    pub(super) fn available_bytes(&self) -> u64 {
+        self.memory_limit.saturating_sub(self.occupied.load(Relaxed)) + self.gate.idle_bytes()
+    }
+
     pub(super) fn set_occupied(&self, bytes: u64) {
         self.occupied.store(bytes, Relaxed);
     }

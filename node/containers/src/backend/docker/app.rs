@@ -14,7 +14,7 @@ use tokio::{net::TcpStream, sync::Mutex};
 use super::{Shared, container::DockerContainer, engine::Call, logs};
 use crate::{
     app::{AppContainer, AppProcess, Launch, OUT_OF_MEMORY, OutputSink, distinct},
-    backend::{BinaryCode, Connection, Container, ContainerSpec, CreateError, Footprint, Loss, PreparedCode},
+    backend::{BinaryCode, Connection, Container, ContainerSpec, CreateError, Loss, PreparedCode},
     runtime::Endpoint,
 };
 
@@ -86,14 +86,6 @@ impl AppProcess for DockerApp {
         let mut container = self.container.lock().await;
         let container = container.as_mut().ok_or_else(absent)?;
         if is_paused { container.pause().await } else { container.resume().await }
-    }
-
-    async fn footprint(&self) -> io::Result<Footprint> {
-        self.container.lock().await.as_mut().ok_or_else(absent)?.footprint().await
-    }
-
-    async fn set_memory_limit(&self, bytes: u64) -> io::Result<()> {
-        self.container.lock().await.as_mut().ok_or_else(absent)?.set_memory_limit(bytes).await
     }
 
     async fn terminate(&self) {

@@ -36,7 +36,7 @@ use super::{
 };
 use crate::{
     app::{AppContainer, AppProcess, Launch, OUT_OF_MEMORY, OutputSink, distinct},
-    backend::{BinaryCode, Container, ContainerSpec, CreateError, Footprint, PreparedCode},
+    backend::{BinaryCode, Container, ContainerSpec, CreateError, PreparedCode},
     logs::{Stream, pipes::Pipes},
     runtime::archive::{self, Format},
 };
@@ -256,14 +256,6 @@ impl AppProcess for SandboxedApp {
         if is_paused { sandbox.freeze().await } else { sandbox.thaw().await }?;
         self.is_paused.store(is_paused, Ordering::SeqCst);
         Ok(())
-    }
-
-    async fn footprint(&self) -> io::Result<Footprint> {
-        super::container::footprint(self.sandbox.read().await.as_ref().ok_or_else(removed)?).await
-    }
-
-    async fn set_memory_limit(&self, bytes: u64) -> io::Result<()> {
-        self.sandbox.read().await.as_ref().ok_or_else(removed)?.set_memory_limit(bytes)
     }
 
     async fn terminate(&self) {

@@ -49,6 +49,19 @@ fn a_container_that_cannot_shrink_is_evicted_and_one_is_not_evicted_for_its_own_
 }
 
 #[test]
+fn a_shrunk_container_is_advertised_only_while_it_could_resume() {
+    let (a, b) = (need("a", 200), need("b", 200));
+    let mut node = shrinking(300);
+    node.warm_up(&[&a]);
+    node.acquire(&b);
+    node.paused_with(10);
+    node.started();
+    assert!(!node.state.load(1).has_idle(a.key.hash32()));
+    node.give_back(node.waiters);
+    assert!(node.state.load(1).has_idle(a.key.hash32()));
+}
+
+#[test]
 fn without_pausing_nothing_shrinks() {
     let mut state = PoolState::new(Limits { pause_grace: None, ..limits(300) }, Vec::new());
     state.enable_shrinking();

@@ -16,6 +16,8 @@ use super::{
 };
 use crate::source::{Invalid, Parameters};
 
+const LOG_TARGET: &str = "node::feeds::s3::storage";
+
 /// S3's maximum number of parts in an object.
 const MAX_PARTS: usize = 10_000;
 /// Pages of a listing that are read.
@@ -171,7 +173,9 @@ impl Upload {
 async fn retry<T, F: Future<Output = Result<T, ClientError>>>(request: impl Fn() -> F) -> Result<T, ClientError> {
     for delay in RETRY_DELAYS {
         match request().await {
-            Err(error) if error.is_transient() => tracing::warn!(%error, "S3 request failed; retrying"),
+            Err(error) if error.is_transient() => {
+                tracing::warn!(target: LOG_TARGET, %error, "S3 request failed; retrying")
+            }
             outcome => return outcome,
         }
         tokio::time::sleep(delay).await;
