@@ -24,7 +24,7 @@ use whisp_containers::{
 use self::random::Random;
 
 /// Functions, and gigabytes for their containers.
-const NODES: [(usize, u64); 4] = [(100, 2), (300, 2), (300, 6), (1000, 18)];
+const NODES: [(usize, u64); 3] = [(100, 2), (300, 2), (300, 6)];
 const HOUR: Duration = Duration::from_secs(3600);
 /// Quantiles of the mean time between calls, in seconds. The trace's busiest functions would need more than one node.
 const INTERVALS: [(f64, f64); 4] = [(0.0, 7.0 * 86_400.0), (0.45, 3600.0), (0.81, 60.0), (1.0, 2.0)];
