@@ -67,7 +67,7 @@ pub(crate) struct Shared {
     pub(crate) cgroups: Cgroups,
     pub(crate) disks: Option<Disks>,
     pub(crate) watch: Arc<Watch>,
-    /// Removals in progress, which shutdown waits for.
+    /// Preparations and removals in progress, which shutdown waits for.
     pub(crate) removals: TaskTracker,
     pub(crate) runtime: Handle,
     pub(crate) network: Arc<Connectivity>,
@@ -204,11 +204,17 @@ impl SandboxHost {
     /// If a step fails; nothing is left behind.
     pub async fn create(&self, spec: SandboxSpec) -> Result<Sandbox, SandboxError> {
         let shared = Arc::clone(&self.shared);
+        // Taken before the check, so that shutdown either waits for this sandbox or has refused it.
+        let in_progress = shared.removals.token();
         if shared.stopping.load(Ordering::Acquire) {
             return Err(SandboxError::Gone);
         }
         if shared.config.unsafe_no_sandbox {
-            let plain = spawn_blocking(move || Plain::make(&shared, &spec)).await.map_err(panicked)??;
+            let make = move || {
+                let _in_progress = in_progress;
+                Plain::make(&shared, &spec)
+            };
+            let plain = spawn_blocking(make).await.map_err(panicked)??;
             return Ok(Sandbox::plain(Arc::clone(&self.shared), plain));
         }
         let ready = self.take_ready();
@@ -216,6 +222,7 @@ impl SandboxHost {
         // The blocking task outlives cancellation of this future. Its result is a `Sandbox`, which cleans up on
         // drop.
         spawn_blocking(move || {
+            let _in_progress = in_progress;
             let sandbox = match ready {
                 Some(sandbox) => sandbox,
                 None => PreparedSandbox::make(&shared)?,
@@ -275,13 +282,15 @@ async fn refill(shared: Arc<Shared>) {
     loop {
         while shared.ready.lock().len() < shared.config.ready {
             let making = Arc::clone(&shared);
-            let made = spawn_blocking(move || {
+            // Tracked, because a preparation that outlasted shutdown would create the parent cgroups again.
+            let made = shared.removals.spawn_blocking(move || {
                 // Pool or discard the sandbox here, so that it does not leak if the refill task is aborted.
                 PreparedSandbox::make(&making).map(|sandbox| {
+                    let mut ready = making.ready.lock();
                     if making.stopping.load(Ordering::Acquire) {
                         making.discard(sandbox);
                     } else {
-                        making.ready.lock().push(sandbox);
+                        ready.push(sandbox);
                     }
                 })
             });

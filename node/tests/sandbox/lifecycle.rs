@@ -129,6 +129,19 @@ fn creation_takes_a_prepared_sandbox_and_the_pool_is_refilled() {
     });
 }
 
+#[test]
+fn shutdown_during_a_refill_leaves_nothing() {
+    isolated(|| async {
+        for delay_us in [0, 100, 500, 2000] {
+            let World { data, host } = World::start(|config| config.ready = 64).await;
+            std::thread::sleep(Duration::from_micros(delay_us));
+            host.shutdown().await;
+            assert_eq!(sandbox_namespaces(), HashSet::new());
+            super::support::assert_nothing_left(data.path()).await;
+        }
+    });
+}
+
 /// The PID namespaces nested in that of the test.
 fn sandbox_namespaces() -> HashSet<PathBuf> {
     let own = fs::read_link("/proc/self/ns/pid").unwrap();
