@@ -173,13 +173,16 @@ def main(args):
         read("memory.limit_in_bytes").or_else(|| read("memory.max")).filter(|bytes| *bytes < 1 << 40)
     };
 
+    // The record follows the container's return. Two busy containers would leave no memory for the others.
+    let call = |name, arguments| api.invoke_to_record(name, &arguments)["response"]["result"].take();
+
     for (round, mb) in [(1, 0), (2, 200), (3, 0)] {
         for name in names {
-            assert_eq!(result(&node, name, &json!({ "mb": mb })), json!({ "calls": round, "length": mb << 20 }));
+            assert_eq!(call(name, json!({ "mb": mb })), json!({ "calls": round, "length": mb << 20 }));
             let limits: Vec<u64> = proc::cgroups(&label).iter().filter_map(limit).collect();
             assert!(limits.contains(&(256 << 20)) && limits.iter().sum::<u64>() <= 512 << 20, "{limits:?}");
         }
-        assert_eq!(result(&node, "shared", &json!({})), json!({ "calls": round }));
+        assert_eq!(call("shared", json!({})), json!({ "calls": round }));
     }
     assert_eq!(node.metric("node_container_evictions_total"), 0.0);
     assert_eq!(node.metric("node_container_start_seconds_count"), 7.0);

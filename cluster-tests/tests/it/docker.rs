@@ -104,7 +104,8 @@ fn idle_containers_are_charged_what_they_use_and_get_their_limit_back() {
     names.iter().for_each(|name| api.put_action(name, "nodejs:default", code, ActionOptions::default()));
     for round in 1..=2 {
         for name in names {
-            let record = api.invoke(name, &json!({ "mb": 0 })).expect(200);
+            // The record follows the container's return. Two busy containers would leave no memory for the third.
+            let record = api.invoke_to_record(name, &json!({ "mb": 0 }));
             assert_eq!(record["response"]["result"]["calls"], round);
         }
     }
