@@ -126,7 +126,7 @@ listener = socket.create_server(('0.0.0.0', int(sys.argv[1])))
 route = socket.socket(type=socket.SOCK_DGRAM); route.connect(('203.0.113.1', 1))
 print(route.getsockname()[0], flush=True)
 for line in socket.socket(fileno=3).makefile():
-    expected, others, patience = json.loads(line)
+    expected, others, timeout = json.loads(line)
     pending, reached = {}, []
     for target in expected + others:
         host, port = target.split(':')
@@ -140,7 +140,7 @@ for line in socket.socket(fileno=3).makefile():
     deadline = time.monotonic() + 30
     while pending and time.monotonic() < deadline:
         if set(expected) <= set(reached):
-            deadline = min(deadline, time.monotonic() + patience)
+            deadline = min(deadline, time.monotonic() + timeout)
         for s in select.select([], list(pending), [], 0.05)[1]:
             target = pending.pop(s)
             if s.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) == 0:
@@ -177,8 +177,8 @@ impl Prober {
         assert_eq!(self.probe(&[], targets, 30.0).await, [[""; 0]; 2]);
     }
 
-    async fn probe(&mut self, expected: &[&str], others: &[&str], patience_seconds: f64) -> [Vec<String>; 2] {
-        writeln!(self.running.connection, "{}", json!([expected, others, patience_seconds])).unwrap();
+    async fn probe(&mut self, expected: &[&str], others: &[&str], timeout_seconds: f64) -> [Vec<String>; 2] {
+        writeln!(self.running.connection, "{}", json!([expected, others, timeout_seconds])).unwrap();
         let line = self.running.line().await;
         serde_json::from_str(&line).unwrap_or_else(|error| panic!("{error}: {line}"))
     }

@@ -6,7 +6,7 @@
 
 pub mod addresses;
 pub mod digest_filter;
-pub mod loss;
+pub(crate) mod loss;
 pub mod seal;
 pub mod sealed;
 #[cfg(test)]
@@ -25,7 +25,7 @@ use protocol::NodeId;
 pub const TICK: Duration = Duration::from_millis(200);
 
 /// A node that is marked dead has been silent for at least this long; see [`failure_detector`].
-pub const DEAD_AFTER: Duration = Duration::from_millis(1650);
+pub(crate) const DEAD_AFTER: Duration = Duration::from_millis(1650);
 
 /// How long chitchat remembers and occasionally probes a dead node. The node is not advertised; see
 /// [`digest_filter`].

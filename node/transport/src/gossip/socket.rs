@@ -27,7 +27,7 @@ impl Messages {
     }
 
     /// Whether this node's links lose packets.
-    pub fn watch_loss(&self) -> watch::Receiver<bool> {
+    pub(crate) fn watch_loss(&self) -> watch::Receiver<bool> {
         self.is_lossy.subscribe()
     }
 }
