@@ -12,6 +12,7 @@ has_package() { # NAME
     default-jre-headless) have java ;;
     docker.io) have dockerd ;;
     dpkg-dev) have dpkg-shlibdeps ;;
+    e2fsprogs) PATH=$PATH:/usr/sbin:/sbin have mkfs.ext4 ;;
     golang-go) have go ;;
     iproute2) have ip ;;
     libclang-dev) has_libclang ;;

@@ -79,7 +79,7 @@ parse_arguments() {
 }
 
 prepare_tests() {
-  local packages=(git jq npm zip python3-venv golang-go nftables procps)
+  local packages=(git jq npm zip python3-venv golang-go nftables procps e2fsprogs)
   if ((EUID == 0)) && ! docker_is_running; then
     require_toolchain "${packages[@]}" docker.io
     docker_is_running || start_docker
