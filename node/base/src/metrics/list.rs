@@ -128,7 +128,7 @@ metrics! {
     MEMORY_USED: Gauge "node_container_memory_used_bytes" [] "Sum of the memory limits of existing containers";
     MEMORY_IDLE: Gauge "node_container_memory_idle_bytes" [] "Sum of the memory limits of idle and paused containers";
     DOCKER_CALL: Histogram "node_docker_call_seconds" ["call"]
-        "Docker API call latency: create, start, inspect, pause, unpause, remove, list, logs, pull, network, version";
+        "Docker API call latency: create, start, inspect, pause, unpause, stats, update, remove, list, logs, pull, network, version";
     DOCKER_FAILURES: Counter "node_docker_call_failures_total" ["call"] "Docker API calls that failed or timed out";
     IMAGE_PULLS: Counter "node_image_pulls_total" ["outcome"]
         "Image pulls by the process backend: downloaded, unchanged (the cached copy is current) or failed";
