@@ -129,6 +129,13 @@ impl Space {
         }
     }
 
+    /// Waits until the disk is short.
+    #[doc(hidden)]
+    pub async fn shortage(&self) {
+        // `self` keeps the sender alive, so the wait cannot fail.
+        let _ = self.disk.short.subscribe().wait_for(|short| *short).await;
+    }
+
     /// The free space in bytes.
     pub fn free_bytes(&self) -> u64 {
         // If the query fails, the previous value is returned.

@@ -259,7 +259,7 @@ impl Groups {
     /// Whether this node holds a read lease, so that local reads of `meta` include every acknowledged write. Other
     /// nodes may already have seen unacknowledged ones.
     pub fn has_lease(&self) -> bool {
-        self.0.reads.valid()
+        self.0.reads.use_lease()
     }
 
     /// Whether the local `meta` is confirmed, `within` that time, to include every write acknowledged before this call.

@@ -62,7 +62,7 @@
 //! - Voters change through joint configurations (`change_membership`), so each new majority has heard this leader lately.
 //!
 //! By default, heartbeats are sent every 200 ms (240 ms at worst, as ticks are coarse) and voters refuse for 900 ms. Leases
-//! last 810 ms less the age of the heartbeat, and are requested every 50 ms.
+//! last 810 ms less the age of the heartbeat, and are requested every 50 ms, or every 200 ms while no request uses them.
 
 mod grants;
 mod holder;
@@ -87,6 +87,8 @@ pub(crate) use shared_grants::{Ended, Leases};
 
 /// Interval between lease renewals. A node also renews after each apply.
 pub(crate) const RENEW_EVERY: Duration = Duration::from_millis(50);
+/// A node that has a lease but does not use it renews once per heartbeat, and at least this often for its session.
+const RENEW_UNUSED_EVERY: Duration = Duration::from_millis(200);
 
 /// A lease younger than this is not renewed, so the requests after each apply in a busy cluster need no read index.
 const YOUNG: Duration = Duration::from_millis(25);

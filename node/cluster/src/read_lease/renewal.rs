@@ -26,7 +26,7 @@ use whisp_base::{
 };
 use whisp_transport::liveness::Members;
 
-use super::{Ended, Holder, Leases, Lengths, Quorum, RENEW_EVERY, RaftClock};
+use super::{Ended, Holder, Leases, Lengths, Quorum, RENEW_EVERY, RENEW_UNUSED_EVERY, RaftClock};
 use crate::{
     raft::{
         Groups, PROPOSE_TIMEOUT,
@@ -62,6 +62,8 @@ pub(crate) struct Reads {
     began: Instant,
     /// Set while a task is expiring sessions.
     expiring: AtomicBool,
+    /// A request has asked for the lease since the last renewal.
+    is_used: AtomicBool,
 }
 
 /// The last contact with a leader. Times are on the boot clock.
@@ -89,6 +91,7 @@ impl Reads {
             earliest_heard: Mutex::default(),
             began,
             expiring: AtomicBool::new(false),
+            is_used: AtomicBool::new(false),
         }
     }
 
@@ -99,6 +102,23 @@ impl Reads {
     /// May a request that has arrived read `meta` here?
     pub fn valid(&self) -> bool {
         self.holder.valid(boot_now(), self.meta.applied())
+    }
+
+    /// Like [`Self::valid`], and keeps the renewals frequent.
+    pub fn use_lease(&self) -> bool {
+        // Most requests only read the flag, so that cores can share its cache line.
+        if !self.is_used.load(Ordering::Relaxed) {
+            self.is_used.store(true, Ordering::Relaxed);
+        }
+        self.valid()
+    }
+
+    /// The time until the next renewal. A lease in use is kept as long as possible, so that it outlasts a stall.
+    fn renewal_interval(&self) -> Duration {
+        if self.is_used.swap(false, Ordering::Relaxed) || !self.valid() {
+            return RENEW_EVERY;
+        }
+        self.timers.groups().meta.heartbeat.clamp(RENEW_EVERY, RENEW_UNUSED_EVERY)
     }
 
     /// May this node help to elect a leader of `meta`?
@@ -249,7 +269,7 @@ pub async fn run(groups: Groups) {
             expire_silent(&groups, &reads, &meta);
             let applied = ask(&groups, &reads, &meta).await;
             // Renew after the next apply or the interval, whichever comes first.
-            has_applied(&meta, applied + 1, RENEW_EVERY).await;
+            has_applied(&meta, applied + 1, reads.renewal_interval()).await;
         }
     };
     stopped.run_until_cancelled(forever).await;

@@ -44,7 +44,7 @@ impl Backlog {
     /// Releases this node's unstarted activations to their shards for other nodes to run. Never returns, as more may
     /// arrive.
     pub async fn release_waiting(&self) -> Infallible {
-        self.release_waiting_while(|| true).await
+        self.release_waiting_while(|| async { true }).await
     }
 
     /// Does the same whenever this node is short of disk space and a peer takes work. Forwarding would not do, because
@@ -52,11 +52,14 @@ impl Backlog {
     /// start is denied if its turn comes.
     pub async fn release_on_low_disk_space(&self) {
         let has_taker = || self.context.members.live().iter().any(|member| member.load.takes_work());
-        let release = self.release_waiting_while(|| self.context.space().was_short() && has_taker());
+        let release = self.release_waiting_while(|| async {
+            self.context.space().shortage().await;
+            has_taker()
+        });
         self.context.stopping.run_until_cancelled(release).await;
     }
 
-    async fn release_waiting_while(&self, should_release: impl Fn() -> bool) -> Infallible {
+    async fn release_waiting_while<F: Future<Output = bool>>(&self, should_release: impl Fn() -> F) -> Infallible {
         let groups = &self.context.groups;
         let release = |Waiting { id, shard, attempt }| async move {
             let Some(session) = groups.session() else { return };
@@ -71,10 +74,15 @@ impl Backlog {
         // Release concurrently, so that a leaderless shard does not block the others.
         let mut releasing = FuturesUnordered::new();
         let mut poll = tokio::time::interval(FULL_PAUSE);
+        poll.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
+            let check = async {
+                poll.tick().await;
+                should_release().await
+            };
             tokio::select! {
-                _ = poll.tick() => {
-                    if should_release() {
+                is_due = check => {
+                    if is_due {
                         releasing.extend(self.in_flight.release().into_iter().map(release));
                     }
                 }
