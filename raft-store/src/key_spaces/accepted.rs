@@ -46,7 +46,8 @@ key_space!(
     /// The highest fenced incarnation of each node.
     Fences = 0x25: NodeId => u64, |key, out| { out.u64(key.0); }, |from| from.u64().map(NodeId));
 key_space!(
-    /// Unfinished work by its holder.
+    /// Unfinished work by its holder. From feature level 3, granting a start replaces the value with the time, a `u64` of
+    /// milliseconds since the epoch.
     Holders = 0x26: (SessionId, ActivationId) => (),
     |key, out| { out.session(key.0).id(&key.1); }, |from| Some((from.session()?, from.id()?)));
 
@@ -68,7 +69,3 @@ key_space!(
 key_space!(
     /// The number of unfinished activations of each fire.
     FireReferences = 0x2a: ActivationId => u64, |key, out| { out.id(key); }, |from| from.id());
-
-key_space!(
-    /// When the start of queued work was granted, in milliseconds since the epoch. From feature level 3.
-    StartTimes = 0x37: ActivationId => u64, |key, out| { out.id(key); }, |from| from.id());

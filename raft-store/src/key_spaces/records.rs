@@ -21,7 +21,8 @@ day_space!(
     /// Records by id.
     Records = 1: (id: ActivationId) => RecordValue, |out| out.id(id), |from, day| (day, from.id()?));
 day_space!(
-    /// Summaries (records without logs and result) of a namespace, newest start first.
+    /// Summaries (records without logs and result) of a namespace, newest start first. From feature level 3, the value of a
+    /// short record is `()`, and its summary is read from [`Records`].
     ByStart = 2: (namespace: EntityName, start_ms: u64, id: ActivationId) => Activation,
     |out| out.text(namespace.as_str()).newest_first(*start_ms).id(id),
     |from, day| (day, from.name()?, from.newest_first()?, from.id()?));

@@ -24,7 +24,7 @@ use rocksdb::DBRawIterator;
 use crate::{
     apply::{
         self, ReadState,
-        activations::{HOUR_MS, hour_of, level, purge, retries},
+        activations::{self, HOUR_MS, hour_of, level, purge, retries},
         scan_prefix,
     },
     error::StoreError,
@@ -480,9 +480,9 @@ impl<'v> Cursor<'v> {
     /// The summary of the record at the cursor's position `place`. Only the index by start stores summaries.
     fn summary(&self, namespace: &EntityName, place: Place) -> Result<Activation, StoreError> {
         let summary = if self.by_name {
-            apply::get::<ByStart>(self.view, &(self.day, namespace.clone(), place.start_ms, place.id))?
+            activations::find_summary(self.view, &(self.day, namespace.clone(), place.start_ms, place.id))?
         } else {
-            self.iterator.value().map(apply::value::<ByStart>).transpose()?
+            self.iterator.value().map_or(Ok(None), |indexed| activations::summary(self.view, place.id, indexed))?
         };
         summary.ok_or_else(|| indexed_only(self.day, &place.id))
     }

@@ -120,7 +120,7 @@ pub fn start(
         (Some(_), _) | (None, None) => ShardReply::NotGranted,
         (None, Some(owner)) => {
             hold(state, id, Some(owner), UnfinishedValue { started: Some(session), ..unfinished });
-            run_times::start(state, id, now_ms)?;
+            run_times::start(state, session, *id, now_ms)?;
             ShardReply::Granted
         }
     })
@@ -197,11 +197,11 @@ pub fn fence(
     })?;
 
     let (mut taken_back, mut lost) = (0, 0);
-    for (_, id) in held {
+    for (holder, id) in held {
         let unfinished = apply::get::<UnfinishedSpace>(state, &id)?.ok_or_else(|| broken(&id, "a holder"))?;
         if unfinished.started.is_some() {
             let record = apply::get::<IfLost>(state, &id)?.ok_or_else(|| broken(&id, "no record for its loss"))?;
-            let mut record = Arc::new(lost_record(run_times::until(state, record, now_ms)?, node_name));
+            let mut record = Arc::new(lost_record(run_times::until(state, holder, record, now_ms)?, node_name));
             if let Outcome::Final(enclosing) = retries::end_attempt(state, now_ms, &unfinished, &mut record, batch)? {
                 steps::fail(state, enclosing, &record, batch)?;
             }
@@ -232,9 +232,6 @@ pub fn unschedule(state: &mut impl State, id: &ActivationId, unfinished: &Unfini
         apply::delete::<Holders>(state, &(holder, *id));
     }
     apply::delete::<UnfinishedSpace>(state, id);
-    if unfinished.started.is_some() {
-        run_times::forget(state, id)?;
-    }
     match apply::get::<Backlog>(state, &unfinished.namespace)?.unwrap_or(0) {
         0 | 1 => apply::delete::<Backlog>(state, &unfinished.namespace),
         n => apply::put::<Backlog>(state, &unfinished.namespace, &(n - 1)),

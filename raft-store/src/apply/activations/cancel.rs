@@ -24,8 +24,8 @@ pub fn cancel(state: &mut impl State, now_ms: u64, op: &Cancel, batch: &mut Batc
         return Ok(ShardReply::Dropped);
     };
     let (record, ran_ms) = match unfinished.started {
-        Some(_) => {
-            let ran = run_times::until(state, record, now_ms)?;
+        Some(holder) => {
+            let ran = run_times::until(state, holder, record, now_ms)?;
             let ran_ms = ran.duration_ms.unwrap_or(0);
             (Activation { start_ms: ran.start_ms.min(now_ms), ..ran }, ran_ms)
         }

@@ -12,6 +12,7 @@ pub(crate) mod purge;
 mod records;
 
 pub use records::{HOUR_MS, hour_of};
+pub(crate) use records::{find_summary, summary};
 mod retention;
 pub(crate) mod retries;
 mod run_times;

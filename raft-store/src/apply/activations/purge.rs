@@ -8,7 +8,7 @@ use protocol::{
     purge::{PurgeOp, Remainder},
 };
 
-use super::{hour_of, idempotency, kv};
+use super::{find_summary, hour_of, idempotency, kv};
 use crate::{
     apply::{self, ReadState, State, after_prefix},
     error::StoreError,
@@ -55,7 +55,7 @@ fn delete_record(
 ) -> Result<(), StoreError> {
     let (day, hour) = (id.day(), hour_of(start_ms));
     let by_start = (day, namespace.clone(), start_ms, id);
-    let Some(summary) = apply::get::<ByStart>(state, &by_start)? else { return Ok(()) };
+    let Some(summary) = find_summary(state, &by_start)? else { return Ok(()) };
     apply::delete::<ByStart>(state, &by_start);
     apply::delete::<ByName>(state, &(day, namespace.clone(), summary.filter_name.clone(), start_ms, id));
     count_down::<CountByHour>(state, &(day, namespace.clone(), hour))?;

@@ -5,14 +5,16 @@ use std::sync::Arc;
 use protocol::{
     Activation, ActivationId, EntityName, SessionId,
     activation::Response,
+    codec,
     command::{Finish, ShardReply},
     entity::{Parameters, SemVer},
+    level::FeatureLevel,
 };
 use serde::Serialize;
 
-use super::{Batch, ShardChange, accepted, steps, usage};
+use super::{Batch, ShardChange, accepted, level, steps, usage};
 use crate::{
-    apply::{self, State},
+    apply::{self, ReadState, State},
     error::StoreError,
     key_spaces::{
         ByName, ByStart, CountByHour, CountByName, Ended, KeySpace, LogParts, RecordValue, Records, UnfinishedSpace,
@@ -20,6 +22,10 @@ use crate::{
 };
 
 pub const HOUR_MS: u64 = 3_600_000;
+
+/// From level 3, a record with at most this many bytes of result and logs has no summary, which would nearly double its
+/// size. Replicas must agree on the value.
+const SHORT_OUTPUT: usize = 1024;
 
 /// Stores the record of an activation and removes it from the unfinished work. The first record wins.
 pub fn finish(state: &mut impl State, finish: &Finish, batch: &mut Batch) -> Result<ShardReply, StoreError> {
@@ -78,13 +84,43 @@ pub fn store(
     let (namespace, name, start_ms) = (record.namespace.clone(), record.filter_name.clone(), record.start_ms);
     let hour = hour_of(start_ms);
 
-    usage::count(state, &record)?;
-    apply::put_as::<ByStart>(state, &(day, namespace.clone(), start_ms, id), &Summary::of(&record));
+    let level = level(state)?;
+    usage::count(state, level, &record)?;
+    let by_start = (day, namespace.clone(), start_ms, id);
+    if level >= FeatureLevel::APPLICATIONS && has_short_output(&record) {
+        apply::put_as::<ByStart>(state, &by_start, &());
+    } else {
+        apply::put_as::<ByStart>(state, &by_start, &Summary::of(&record));
+    }
     apply::put::<ByName>(state, &(day, namespace.clone(), name.clone(), start_ms, id), &());
     apply::count_up::<CountByHour>(state, &(day, namespace.clone(), hour))?;
     apply::count_up::<CountByName>(state, &(day, namespace, name, hour))?;
     apply::put::<Records>(state, &(day, id), &RecordValue { record, log_parts, session });
     Ok(())
+}
+
+fn has_short_output(record: &Activation) -> bool {
+    let result = record.response.result.as_ref().map_or(0, |result| result.as_str().len());
+    result + record.logs.iter().map(|line| size_of::<u64>() + line.len()).sum::<usize>() <= SHORT_OUTPUT
+}
+
+/// The record `id` without its logs and result. `indexed` is its value in [`ByStart`].
+pub fn summary(state: &impl ReadState, id: ActivationId, indexed: &[u8]) -> Result<Option<Activation>, StoreError> {
+    if indexed != [codec::VERSION] {
+        return apply::value::<ByStart>(indexed).map(Some);
+    }
+    Ok(apply::get::<Records>(state, &(id.day(), id))?.map(|stored| {
+        let record = Arc::unwrap_or_clone(stored.record);
+        Activation { response: Response { result: None, ..record.response }, logs: Vec::new(), ..record }
+    }))
+}
+
+/// The [`summary`] of the record at `key`.
+pub fn find_summary(
+    state: &impl ReadState,
+    key: &<ByStart as KeySpace>::Key,
+) -> Result<Option<Activation>, StoreError> {
+    state.get(&ByStart::key(key))?.map_or(Ok(None), |indexed| summary(state, key.3, &indexed))
 }
 
 /// Hours since the epoch, saturating at `u32::MAX` (in the year 491,936).

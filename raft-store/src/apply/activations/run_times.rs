@@ -1,35 +1,32 @@
 //! How long accepted work has run when the shard ends it, because its node was lost or did not confirm a cancellation.
 
-use protocol::{Activation, ActivationId, level::FeatureLevel};
+use protocol::{Activation, ActivationId, SessionId, codec, level::FeatureLevel};
 use serde::Deserialize;
 
 use super::level;
 use crate::{
     apply::{self, State},
     error::StoreError,
-    key_spaces::StartTimes,
+    key_spaces::{Holders, KeySpace},
 };
 
-/// Records that the start of `id` was granted at `now_ms`.
-pub fn start(state: &mut impl State, id: &ActivationId, now_ms: u64) -> Result<(), StoreError> {
+/// Records that the start of `id` was granted to `holder` at `now_ms`.
+pub fn start(state: &mut impl State, holder: SessionId, id: ActivationId, now_ms: u64) -> Result<(), StoreError> {
     if level(state)? >= FeatureLevel::APPLICATIONS {
-        apply::put::<StartTimes>(state, id, &now_ms);
+        apply::put_as::<Holders>(state, &(holder, id), &now_ms);
     }
     Ok(())
 }
 
-/// Undoes [`start`].
-pub fn forget(state: &mut impl State, id: &ActivationId) -> Result<(), StoreError> {
-    if level(state)? >= FeatureLevel::APPLICATIONS {
-        apply::delete::<StartTimes>(state, id);
-    }
-    Ok(())
-}
-
-/// The record `if_lost` of started work, with the times of a run that is found to have ended at `now_ms`.
+/// The record `if_lost` of work that `holder` has started, with the times of a run that is found to have ended at `now_ms`.
 ///
 /// From level 3 the run counts from its start and for at most its timeout. Below, it counts from its acceptance.
-pub fn until(state: &impl State, mut if_lost: Activation, now_ms: u64) -> Result<Activation, StoreError> {
+pub fn until(
+    state: &impl State,
+    holder: SessionId,
+    mut if_lost: Activation,
+    now_ms: u64,
+) -> Result<Activation, StoreError> {
     #[derive(Deserialize)]
     struct Limits {
         timeout: u64,
@@ -39,8 +36,13 @@ pub fn until(state: &impl State, mut if_lost: Activation, now_ms: u64) -> Result
         let duration_ms = Some(now_ms.saturating_sub(if_lost.start_ms));
         return Ok(Activation { end_ms: Some(now_ms), duration_ms, ..if_lost });
     }
-    // Work that started with its acceptance has no entry.
-    let start_ms = apply::get::<StartTimes>(state, &if_lost.activation_id)?.unwrap_or(if_lost.start_ms);
+    let start_ms = match state.get(&Holders::key(&(holder, if_lost.activation_id)))? {
+        Some(time) if time != [codec::VERSION] => {
+            codec::decode(&time).map_err(|error| StoreError::unreadable("the start time of accepted work", &error))?
+        }
+        // The work started with its acceptance, or below level 3.
+        _ => if_lost.start_ms,
+    };
     if let Some(wait_ms) = if_lost.annotations.get("waitTime").and_then(|wait| wait.read::<u64>().ok()) {
         if_lost.annotations.set("waitTime", wait_ms.saturating_add(start_ms.saturating_sub(if_lost.start_ms)));
     }

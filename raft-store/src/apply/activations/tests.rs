@@ -187,13 +187,19 @@ fn lists_find_records_without_their_logs_and_results() {
         publish: true,
         ..record(id(1))
     };
-    let mut shard = Shard::default();
-    let finish = Finish { session: session(1, 1), record: record.clone().into(), log_parts: 0, store: true };
-    assert_eq!(shard.run(&ShardOp::Finish(finish.into())), ShardReply::Finished);
-    let key = (id(1).day(), namespace(), record.start_ms, id(1));
-    let listed = common::get::<ByStart>(&shard.state, &key).unwrap();
-    let response = Response { result: None, ..record.response.clone() };
-    assert_eq!(listed, Some(Activation { response, logs: vec![], ..record }));
+    let long = Activation { logs: vec!["x".repeat(1024)], ..record.clone() };
+    let summary =
+        Activation { response: Response { result: None, ..record.response.clone() }, logs: vec![], ..record.clone() };
+    for (level, record, has_summary) in [(2, &record, true), (3, &record, false), (3, &long, true)] {
+        let mut shard = Shard::default();
+        shard.run(&ShardOp::RaiseLevel(protocol::level::FeatureLevel(level)));
+        let finish = Finish { session: session(1, 1), record: record.clone().into(), log_parts: 0, store: true };
+        assert_eq!(shard.run(&ShardOp::Finish(finish.into())), ShardReply::Finished);
+        let key = (id(1).day(), namespace(), record.start_ms, id(1));
+        assert_eq!(super::find_summary(&shard.state, &key).unwrap().as_ref(), Some(&summary));
+        let stored = if has_summary { protocol::codec::encode(&summary) } else { vec![1] };
+        assert_eq!(shard.state.0[&ByStart::key(&key)], stored);
+    }
 }
 
 #[test]

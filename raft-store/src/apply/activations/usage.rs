@@ -3,11 +3,10 @@
 use protocol::{
     Activation,
     command::ShardReply,
-    level::Feature,
+    level::{Feature, FeatureLevel},
     usage::{AddUsage, EXTRA_RETENTION_DAYS, Totals, UsageKey, usage_at},
 };
 
-use super::level;
 use crate::{
     apply::{self, State},
     error::StoreError,
@@ -15,9 +14,8 @@ use crate::{
 };
 
 /// Counts a record that is being stored.
-pub fn count(state: &mut impl State, record: &Activation) -> Result<(), StoreError> {
+pub fn count(state: &mut impl State, level: FeatureLevel, record: &Activation) -> Result<(), StoreError> {
     // Replicas of the previous release do not count, and all replicas must hold the same state.
-    let level = level(state)?;
     if level < Feature::Usage.required_level() {
         return Ok(());
     }

@@ -138,7 +138,7 @@ fn work_that_the_shard_ends_is_billed_from_its_start_and_within_its_timeout_from
                 backlog_limit: 9,
             })));
             let start_time =
-                |shard: &Shard| common::get::<crate::key_spaces::StartTimes>(&shard.state, &id(1)).unwrap();
+                |shard: &Shard| protocol::codec::decode::<u64>(shard.state.0.get(&Holders::key(&(owner, id(1))))?).ok();
             if is_started {
                 shard.at(NOW + 12_000, &start(id(1), owner, 0));
             }
