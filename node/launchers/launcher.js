@@ -513,20 +513,21 @@ defineProperty(process, 'env', {
 if (listens) listen();
 else converse();
 
+// Sends a short answer in one call, past the stream, which gets only what the socket does not take at once.
+function sendDirectly(socket, descriptor, text, length) {
+    let rest = text;
+    try {
+        const sent = writeSync(descriptor, text);
+        if (sent === length) return;
+        rest = Buffer.from(text).subarray(sent);
+    } catch (error) {
+        if (error.code !== 'EAGAIN') return socket.destroy(error);
+    }
+    socket.write(rest);
+}
+
 // The one connection there is.
 function converse() {
-    // A short answer goes out in one call, past the stream; what the socket does not take at once is the stream's.
-    const send = (text, length) => {
-        let rest = text;
-        try {
-            const sent = writeSync(SOCKET, text);
-            if (sent === length) return;
-            rest = Buffer.from(text).subarray(sent);
-        } catch (error) {
-            if (error.code !== 'EAGAIN') process.exit(1);
-        }
-        socket.write(rest);
-    };
     // Requests arrive in one reused buffer, without a stream's bookkeeping.
     const arrivals = Buffer.allocUnsafeSlow(64 << 10);
     const onread = {
@@ -537,7 +538,7 @@ function converse() {
         },
     };
     const socket = new net.Socket({ fd: SOCKET, readable: true, writable: true, onread });
-    const receive = attach(socket, send);
+    const receive = attach(socket, (text, length) => sendDirectly(socket, SOCKET, text, length));
     socket.resume();
     socket.on('error', () => process.exit(1));
     // The node is gone, and with it all who could ask.
@@ -558,8 +559,8 @@ function listen() {
             socket.resume();
             return;
         }
-        const receive = attach(socket, (text) => {
-            if (!socket.destroyed) socket.write(text);
+        const receive = attach(socket, (text, length) => {
+            if (!socket.destroyed) sendDirectly(socket, socket._handle.fd, text, length);
         });
         socket.on('data', (piece) => receive(piece, piece.length));
     });

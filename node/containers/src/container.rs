@@ -138,6 +138,10 @@ impl Share for Live {
         (part(None, None), part(common.take_connection(), boot_permit))
     }
 
+    fn is_local(&self) -> bool {
+        self.connection.as_ref().is_some_and(ProxyConnection::is_local)
+    }
+
     fn join(mut self, other: Self) -> Self {
         self.initialized |= other.initialized;
         self.start_took = self.start_took.max(other.start_took);

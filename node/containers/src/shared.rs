@@ -66,9 +66,11 @@ impl Common {
         Arc::new(Self { name, logs, app, commands, connections: Mutex::default() })
     }
 
-    /// Takes an idle connection.
+    /// Takes an idle connection, preferably one that the current worker used last.
     pub fn take_connection(&self) -> Option<ProxyConnection> {
-        self.connections.lock().pop()
+        let mut connections = self.connections.lock();
+        let local = connections.iter().rposition(ProxyConnection::is_local);
+        local.map(|at| connections.remove(at)).or_else(|| connections.pop())
     }
 
     /// Keeps `connection` for reuse if it is healthy.

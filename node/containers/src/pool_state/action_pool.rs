@@ -7,7 +7,7 @@
 use std::{
     ops::{Deref, DerefMut},
     sync::Arc,
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use parking_lot::{Mutex, MutexGuard};
@@ -20,6 +20,9 @@ use super::{
 };
 use crate::{Need, StartKind};
 
+/// A worker prefers its own container to one that was used up to this much later. Older ones are left to be paused.
+const AFFINITY: Duration = Duration::from_millis(10);
+
 /// The containers and waiters of one action and invoking namespace. Its actor shares it with leases and admission.
 #[derive(Debug)]
 pub(crate) struct ActionPool<C, W> {
@@ -31,7 +34,7 @@ pub(crate) struct ActionPool<C, W> {
 }
 
 impl<C: Share, W> ActionPool<C, W> {
-    /// Leases a free slot of a shared container, or else the most recently used idle container.
+    /// Leases a free slot of a shared container, or else a recently used idle container.
     pub fn take_warm(&self) -> Option<(ActionId, Held<C>)> {
         let mut action = self.lock();
         if !action.waiters.is_empty() || !self.counters.gate.is_open() {
@@ -41,11 +44,11 @@ impl<C: Share, W> ActionPool<C, W> {
             action.busy += 1;
             return Some((action.id(), held));
         }
-        let top = action.idle.len().checked_sub(1)?;
+        let at = preferred(&action.idle, C::is_local)?;
         if !self.counters.gate.try_take(action.bytes()) {
             return None;
         }
-        let held = action.idle.remove(top).held;
+        let held = action.idle.remove(at).held;
         action.busy += 1;
         Some((action.id(), action.lend(held)))
     }
@@ -72,6 +75,13 @@ impl<C: Share, W> ActionPool<C, W> {
         }
         None
     }
+}
+
+/// The position in `idle`, which ends with the most recently used, of the container to take.
+fn preferred<C>(idle: &[Idle<C>], is_local: impl Fn(&C) -> bool) -> Option<usize> {
+    let newest = idle.last()?.last_used;
+    let mut recent = idle.iter().enumerate().rev().take_while(|(_, idle)| idle.last_used + AFFINITY >= newest);
+    Some(recent.find(|(_, idle)| is_local(&idle.held.container)).map_or(idle.len() - 1, |(at, _)| at))
 }
 
 impl<C, W> ActionPool<C, W> {
@@ -156,5 +166,22 @@ impl<C, W> Deref for Locked<'_, C, W> {
 impl<C, W> DerefMut for Locked<'_, C, W> {
     fn deref_mut(&mut self) -> &mut Action<C, W> {
         &mut self.action
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_worker_takes_its_own_container_only_if_that_is_recent() {
+        let start = Instant::now();
+        let idle = [("a", 0), ("b", 90), ("b", 95), ("c", 100)].map(|(container, ms)| Idle {
+            held: Held { id: ContainerId(ms), bytes: 1, start: StartKind::Warm, container },
+            last_used: start + Duration::from_millis(ms),
+        });
+        let taken = ["a", "b", "c", "d"].map(|worker| preferred(&idle, |last| *last == worker));
+        assert_eq!(taken, [3, 2, 3, 3].map(Some));
+        assert_eq!(preferred(&idle[..0], |_| true), None);
     }
 }

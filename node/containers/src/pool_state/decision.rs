@@ -24,6 +24,11 @@ pub trait Share: Sized {
     fn split(self) -> (Self, Self);
     /// Merges two handles, keeping the state that `other` recorded.
     fn join(self, other: Self) -> Self;
+    /// Whether the current worker used the container last, and so calls it at less cost than others.
+    #[doc(hidden)]
+    fn is_local(&self) -> bool {
+        false
+    }
 }
 
 #[cfg(test)]

@@ -142,6 +142,11 @@ impl ProxyConnection {
         self.usable && !(self.socket.is_tcp() && self.idle_since.elapsed() >= TCP_IDLE_LIMIT)
     }
 
+    /// Whether the current runtime made the last call. Any other has to register the socket anew.
+    pub(crate) fn is_local(&self) -> bool {
+        self.socket.is_local()
+    }
+
     /// Posts `body`, which is JSON, and reads the answer within `timeout`.
     ///
     /// Dropping the future leaves the connection unusable: the answer could come at any time.

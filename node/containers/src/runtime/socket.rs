@@ -56,6 +56,12 @@ impl Socket {
         Ok(())
     }
 
+    /// Whether [`Self::reader`] would keep its registration.
+    pub fn is_local(&self) -> bool {
+        let runtime = self.registered.as_ref().map(|(runtime, _)| *runtime);
+        runtime.is_some_and(|runtime| Handle::try_current().is_ok_and(|current| current.id() == runtime))
+    }
+
     /// Registered for reading with the runtime of this call.
     pub fn reader(&mut self) -> io::Result<&Registered> {
         let runtime = Handle::current().id();
@@ -191,6 +197,8 @@ mod tests {
         let runtimes = [runtime(), runtime()];
         for runtime in [0, 0, 1, 1, 0] {
             assert_eq!(runtimes[runtime].block_on(heard(&mut socket, &mut theirs)), b"hello");
+            let is_local = runtimes.each_ref().map(|runtime| runtime.block_on(async { socket.is_local() }));
+            assert_eq!(is_local, [runtime == 0, runtime == 1]);
         }
         drop(runtimes);
         assert_eq!(runtime().block_on(heard(&mut socket, &mut theirs)), b"hello", "and those of before are gone");
