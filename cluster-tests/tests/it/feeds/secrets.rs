@@ -54,8 +54,11 @@ fn a_stream_follows_its_secret_and_keeps_its_position() {
     let Some(postgres) = Postgres::start() else { return };
     let node = start();
     let (api, user, feed) = (node.api(), ClientCommand::new(&node), TestFeed::new(&node, "t", POSTGRES));
-    declare(&user, POSTGRES, &inputs(&postgres));
-    assert_contains(&user.fails(1, &["deploy", "--dry-run"]), "the namespace has no secret LOGIN");
+    let bucket = json!({ "bucket": "b", "accessKeyId": "a", "secretAccessKey": { "secret": "LOGIN" } });
+    for (action, inputs) in [("s3/changes", bucket), (POSTGRES, inputs(&postgres))] {
+        declare(&user, action, &inputs);
+        assert_contains(&user.fails(1, &["deploy", "--dry-run"]), "the namespace has no secret LOGIN");
+    }
     set(&api, PASSWORD);
     user.ok(&["deploy"]);
     postgres.write_numbers(0..5);

@@ -71,6 +71,12 @@ fn every_kind_of_save_is_deployed_and_mistakes_can_be_fixed() {
     developer.save("manifest.yaml", &manifest);
     assert!(dev.deployed().contains("deleted action hello/count"));
     dev.api().get("/actions/hello/count").expect(404);
+
+    println!("a secret that is set after the manifest names it");
+    developer.save("manifest.yaml", &format!("{manifest}          secrets: [TOKEN]\n"));
+    assert!(dev.process.wait_for("Waiting for a fix").contains("no secret TOKEN"));
+    dev.api().put("/secrets/TOKEN", &json!({ "value": "hunter2" })).expect(200);
+    assert!(dev.deployed().contains("updated action hello/greet"));
 }
 
 #[test]

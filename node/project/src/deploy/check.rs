@@ -20,7 +20,8 @@ use crate::{
 const MAX_WARM: u64 = 100;
 const MAX_KEPT_VERSIONS: u64 = 50;
 /// The inputs of built-in feeds that can be `{secret: NAME}`.
-const FEED_CREDENTIALS: [&str; 5] = ["password", "clientKey", "iamApiKey", "accessToken", "secret"];
+const FEED_CREDENTIALS: [&str; 8] =
+    ["password", "clientKey", "iamApiKey", "accessToken", "secret", "accessKeyId", "secretAccessKey", "sessionToken"];
 
 /// Where a reference leads once the project is deployed.
 pub(super) enum Target<'a> {

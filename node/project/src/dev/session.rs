@@ -1,6 +1,7 @@
 //! The loop of `whisp dev`: deploys after each change, and prints activations and the node's problems in between.
 
 use std::{
+    collections::BTreeSet,
     path::PathBuf,
     time::{Duration, Instant},
 };
@@ -8,7 +9,7 @@ use std::{
 use whisp_client::{
     Client,
     commands::logs::{Activation, Follower, LiveLogs},
-    output,
+    output, secrets,
 };
 
 use super::{apps, inspect::Inspector, libraries, node::Node, watch::Watch};
@@ -31,12 +32,24 @@ pub(super) struct Session<'a> {
     shown: Vec<String>,
     /// Whether the last deployment failed.
     is_broken: bool,
+    /// The secrets that existed before the last deployment.
+    secrets: BTreeSet<String>,
 }
 
 impl<'a> Session<'a> {
     pub fn new(client: Client, files: &'a ProjectFiles, watch: Watch, inspector: Option<Inspector>) -> Self {
         let deployer = Deployer::new(client.clone());
-        Self { client, deployer, files, watch, paths: Vec::new(), inspector, shown: Vec::new(), is_broken: false }
+        Self {
+            client,
+            deployer,
+            files,
+            watch,
+            paths: Vec::new(),
+            inspector,
+            shown: Vec::new(),
+            is_broken: false,
+            secrets: BTreeSet::new(),
+        }
     }
 
     /// Runs until the node stops.
@@ -59,14 +72,21 @@ impl<'a> Session<'a> {
                 Err(_) => {}
             }
             node.check()?;
-            has_changed = self.watch.changed(LOG_POLL);
+            has_changed = self.watch.changed(LOG_POLL) || self.is_broken && self.refresh_secrets();
         }
         Ok(())
+    }
+
+    /// Returns whether a secret was added or removed, which may have repaired a failed deployment.
+    fn refresh_secrets(&mut self) -> bool {
+        // The next deployment or poll of the logs reports a node that does not answer.
+        secrets::names(&self.client).is_ok_and(|names| std::mem::replace(&mut self.secrets, names) != self.secrets)
     }
 
     /// Reports a failed deployment and carries on, so that the user can fix the cause.
     fn redeploy(&mut self, node: &Node) -> Result<(), Error> {
         let began = Instant::now();
+        self.refresh_secrets();
         match self.load()?.and_then(|project| self.deploy(project, began)) {
             Ok(()) => self.is_broken = false,
             Err(closed @ Error::Client(whisp_client::Error::OutputClosed)) => return Err(closed),
