@@ -23,7 +23,7 @@ mod ports;
 mod relay;
 mod scratch;
 mod session;
-mod signals;
+pub(crate) mod signals;
 pub(crate) mod state;
 mod supervisor;
 mod watch;

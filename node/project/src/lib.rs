@@ -35,7 +35,10 @@ mod yaml;
 #[doc(hidden)]
 pub use self::{
     app::AppCommand,
-    dev::state::{ReadState, SavedKey},
+    dev::{
+        signals::on_stop,
+        state::{ReadState, SavedKey},
+    },
     secret::SecretCommand,
 };
 pub use self::{

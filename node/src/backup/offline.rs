@@ -4,7 +4,6 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
     io::{self, Write},
-    os::unix::fs::PermissionsExt,
     path::Path,
     time::Duration,
 };
@@ -62,9 +61,10 @@ pub struct MissingCode {
 }
 
 /// Writes a backup of the stopped node in `data_dir` to `out`, and changes nothing in that directory. The shards in
-/// `without` are skipped. `tell` receives the bytes written. Blocks.
+/// `without` are skipped. `scratch` is an empty, private directory, and `tell` receives the bytes written. Blocks.
 pub fn take(
     data_dir: &Path,
+    scratch: &Path,
     without: &[u16],
     out: &mut dyn Write,
     tell: &mut dyn FnMut(u64),
@@ -74,10 +74,7 @@ pub fn take(
         dir.try_exists().with_context(|| format!("cannot read {shown}"))?,
         "{shown} is not a node's data directory"
     );
-    let scratch =
-        tempfile::Builder::new().prefix("whisp-backup-").permissions(PermissionsExt::from_mode(0o700)).tempdir();
-    let scratch = scratch.context("cannot create a temporary directory; set TMPDIR to a writable one")?;
-    let copy = match StoreCopy::open(&dir, scratch.path()) {
+    let copy = match StoreCopy::open(&dir, scratch) {
         Err(OpenError::InUse { .. }) => bail!("a node is running in {shown}; stop it first, or omit --offline"),
         opened => opened?,
     };

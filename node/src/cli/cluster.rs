@@ -3,6 +3,7 @@
 mod backup;
 mod backup_key;
 mod finalize;
+mod interrupt;
 mod offline_report;
 mod verify;
 

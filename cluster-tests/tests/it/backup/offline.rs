@@ -119,6 +119,27 @@ fn a_survivor_becomes_a_new_cluster_that_old_members_cannot_disturb() {
     assert_eq!(survivor.different_copies(), [Value::Null; 0]);
 }
 
+#[test]
+fn an_interrupted_backup_leaves_no_file() {
+    let mut node = TestNode::start(program(), Default::default());
+    let digest = Sha256::digest(put_large(&node.api(), "large", 100));
+    node.stop();
+    // Reading the code from a pipe without a writer blocks the backup while its files exist.
+    let blob = node.data_dir().join("blobs").join(format!("{digest:x}"));
+    fs::remove_file(&blob).expect("the code");
+    assert!(Command::new("mkfifo").arg(&blob).status().expect("mkfifo runs").success());
+    let folder = tempfile::tempdir().expect("a folder");
+    let files = || fs::read_dir(folder.path()).expect("a folder").count();
+    for signal in ["-INT", "-TERM"] {
+        let mut command = Command::new(program());
+        command.args(["cluster", "backup", text(&folder.path().join("backup")), "--offline", "--data-dir"]);
+        let mut backup = command.arg(node.data_dir()).env("TMPDIR", folder.path()).spawn().expect("whisp runs");
+        wait::until(TIMEOUT, "the partial file and the temporary directory", || files() == 2);
+        assert!(Command::new("kill").args([signal, &backup.id().to_string()]).status().expect("kill runs").success());
+        assert_eq!((backup.wait().expect("it exits").code(), files()), (Some(130), 0));
+    }
+}
+
 mod slow {
     use super::*;
 

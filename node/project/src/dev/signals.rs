@@ -5,7 +5,7 @@ use std::io;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// From now on, each SIGINT and SIGTERM calls `handler` on another thread instead of ending the process.
-pub(super) fn on_stop(mut handler: impl FnMut() + Send + 'static) -> io::Result<()> {
+pub fn on_stop(mut handler: impl FnMut() + Send + 'static) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     let (mut interrupt, mut terminate) = {
         let _context = runtime.enter();

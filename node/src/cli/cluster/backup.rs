@@ -13,7 +13,7 @@ use raft_store::backup::Reader;
 use serde_json::json;
 use whisp_client::progress::Progress;
 
-use super::offline_report;
+use super::{interrupt::OnInterrupt, offline_report};
 use crate::{
     admin::TakeBackup,
     backup::{self, encryption::Identities},
@@ -68,7 +68,7 @@ impl Backup {
 
     fn take(self) -> Result<(), CliError> {
         let Self { file, without_shards, target, .. } = self;
-        let bytes = create(&file, |out| {
+        let bytes = create(&file, |out, _| {
             let stream = client::stream(&target, "/backup", &TakeBackup { without_shards })?;
             Ok(receive(stream, out, Transfer::begin(None, !target.json))?)
         })?;
@@ -88,10 +88,16 @@ impl Backup {
                 file.display()
             )));
         }
-        let report = create(&file, |mut out| {
+        let report = create(&file, |mut out, on_interrupt| {
+            let scratch = on_interrupt.register(|| {
+                let private = Permissions::from_mode(0o700);
+                let directory = tempfile::Builder::new().prefix("whisp-backup-").permissions(private).tempdir();
+                directory.map(|directory| (directory.path().to_owned(), directory))
+            });
+            let scratch = scratch.context("cannot create a temporary directory; set TMPDIR to a writable one")?;
             let mut progress = Transfer::begin(None, !target.json);
             let tell = &mut |bytes| progress.report("written", bytes);
-            Ok(backup::offline::take(&target.data_dir, &without_shards, &mut out, tell)?)
+            Ok(backup::offline::take(&target.data_dir, scratch.path(), &without_shards, &mut out, tell)?)
         })?;
         let text = [vec![written(&file, report.bytes)], offline_report::lines(&report)].concat().join("\n");
         let mut json = json!(report);
@@ -148,7 +154,10 @@ impl Restore {
 }
 
 /// Lets `write` fill a temporary file that only its owner can read, and renames that once it is complete and synced.
-pub(super) fn create<T>(file: &Path, write: impl FnOnce(&File) -> Result<T, CliError>) -> Result<T, CliError> {
+pub(super) fn create<T>(
+    file: &Path,
+    write: impl FnOnce(&File, &OnInterrupt) -> Result<T, CliError>,
+) -> Result<T, CliError> {
     if file.exists() {
         return Err(CliError::Refused(format!("{} already exists; refusing to overwrite it", file.display())));
     }
@@ -156,15 +165,19 @@ pub(super) fn create<T>(file: &Path, write: impl FnOnce(&File) -> Result<T, CliE
     unfinished.push(".part");
     let unfinished = PathBuf::from(unfinished);
     let named = || format!("cannot write {}", unfinished.display());
-    let out = File::options().write(true).create(true).truncate(false).mode(0o600).open(&unfinished);
-    let out = out.with_context(named)?;
-    if out.try_lock().is_err() {
-        return Err(CliError::Refused(format!("another backup is writing to {}", unfinished.display())));
-    }
+    let on_interrupt = OnInterrupt::listen()?;
+    let out = on_interrupt.register(|| {
+        let out = File::options().write(true).create(true).truncate(false).mode(0o600).open(&unfinished);
+        let out = out.with_context(named)?;
+        if out.try_lock().is_err() {
+            return Err(CliError::Refused(format!("another backup is writing to {}", unfinished.display())));
+        }
+        Ok((unfinished.clone(), out))
+    })?;
     let written = (|| {
-        // Overwrite whatever an interrupted backup left.
+        // Overwrite whatever a killed backup left.
         out.set_len(0).and_then(|()| out.set_permissions(Permissions::from_mode(0o600))).with_context(named)?;
-        let outcome = write(&out)?;
+        let outcome = write(&out, &on_interrupt)?;
         out.sync_all().and_then(|()| fs::rename(&unfinished, file)).with_context(named)?;
         File::open(folder_of(file)).and_then(|folder| folder.sync_all()).with_context(named)?;
         Ok(outcome)

@@ -20,7 +20,7 @@ impl BackupKey {
     pub fn run(self) -> Result<(), CliError> {
         let (identity, recipient) = encryption::generate();
         let named = || format!("cannot write {}", self.file.display());
-        create(&self.file, |mut out| Ok(out.write_all(identity.as_bytes()).with_context(named)?))?;
+        create(&self.file, |mut out, _| Ok(out.write_all(identity.as_bytes()).with_context(named)?))?;
         print_text(&recipient.to_string())
     }
 }
