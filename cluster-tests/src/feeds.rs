@@ -56,6 +56,13 @@ impl TestFeed {
             api.put_action(HANDLER, "nodejs:default", "function main(args) { return args }", ActionOptions::default());
         }
         api.put_rule(&format!("{trigger}-rule"), trigger, HANDLER);
+        Self::existing(node, key, trigger, action)
+    }
+
+    /// A feed that the user with `key` has created before.
+    #[doc(hidden)]
+    pub fn existing(node: &TestNode, key: &str, trigger: &str, action: &str) -> Self {
+        let api = Api::new(node.address(), key);
         Self { api, key: key.to_owned(), trigger: trigger.to_owned(), action: action.to_owned() }
     }
 

@@ -1,9 +1,10 @@
-//! Upgrades. `level_1` and `level_2` open data that those releases wrote, and `slow` runs the previous release's binary.
+//! Upgrades. `level_1` to `level_3` open data that those releases wrote, and `slow` runs the previous release's binary.
 
 pub(crate) mod fixture;
 mod hosts;
 mod level_1;
 mod level_2;
+mod level_3;
 mod load;
 mod slow;
 mod team;

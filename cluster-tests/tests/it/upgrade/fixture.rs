@@ -1,6 +1,6 @@
 //! `fixtures/level-N.zip`: a data directory and a backup that a release wrote, with what a test should find in them.
 //!
-//! [`level_1`](super::level_1) and [`level_2`](super::level_2) describe the content. Its keys protect nothing.
+//! The module `level_N` describes the content. Its keys protect nothing.
 
 use std::{
     fs::{self, File, Permissions},

@@ -40,14 +40,19 @@ pub enum Run {
     AfterFinalize,
 }
 
-/// Fills a node of level 2 with entities, records, dead letters and unfinished work.
 pub fn write(node: TestNode) -> Fixture {
+    let expected = fill(&node);
+    Fixture::capture(node, expected)
+}
+
+/// Fills a node with entities, records, dead letters and unfinished work. Returns [`Fixture::expected`].
+pub fn fill(node: &TestNode) -> Value {
     let api = node.api();
-    work::open_gate(&node);
+    work::open_gate(node);
     work::create_entities(&api);
     put_annotated(&api, "page", "web-export", json!(true));
     crate::gateway::add(&api, "/site", "GET /page", "page", "json").expect(200);
-    TestFeed::create(&node, "hook", "webhook/receive", &json!({ "token": HOOK_TOKEN }));
+    TestFeed::create(node, "hook", "webhook/receive", &json!({ "token": HOOK_TOKEN }));
 
     let keyed = invoke_with_key(&api).activation_id();
     let sequence = api.invoke("twice", &json!({})).activation_id();
@@ -58,23 +63,22 @@ pub fn write(node: TestNode) -> Fixture {
     work::put_flaky(&api, json!({ "error": "declined" }));
     let mut unfinished = vec![work::fail_first_attempt(&api), work::fail_first_attempt(&api)];
     let running = work::hold(&api);
-    work::wait_for_start(std::slice::from_ref(&node), &running);
-    work::close_gate(&node);
+    work::wait_for_start(std::slice::from_ref(node), &running);
+    work::close_gate(node);
     work::put_flaky(&api, json!({}));
     unfinished.extend([work::enqueue(&api), work::enqueue(&api)].concat());
 
     let records = [&keyed, &sequence, &fire, &unfinished[0].1];
     let records = records.map(|id| (format!("/activations/{id}"), api.record(id, TIMEOUT)));
     let entities = READS.map(|path| (path.to_owned(), api.get(path).expect(200)));
-    let expected = json!({
+    json!({
         "key": node.key(),
         "reads": entities.into_iter().chain(records).collect::<Value>(),
         "keyed": keyed,
         "dead_letters": dead_letters,
         "running": running,
         "unfinished": unfinished,
-    });
-    Fixture::capture(node, expected)
+    })
 }
 
 fn invoke_with_key(api: &Api) -> Reply {

@@ -10,12 +10,12 @@ const VALUE: &str = "hunter2";
 const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 
 /// What a team has stored.
+#[derive(serde::Serialize, serde::Deserialize)]
 pub struct Team {
     /// Of a viewer, an invoker and a revoked deployer.
     keys: [String; 3],
     /// The newest entries of the audit trail.
     trail: Value,
-    changes: TestFeed,
 }
 
 /// A simulated action returns the variable `ANSWER`.
@@ -60,12 +60,12 @@ impl Team {
         deployer.put(&state::at("n"), &json!(40)).expect(200);
         deployer.put("/actions/confidential", &action()).expect(200);
         TestFeed::as_user(node, &keys[2], "signed", "webhook/receive").succeeds("CREATE", &signed_webhook());
-        let changes = TestFeed::create(node, "watched", "state/changes", &json!({ "prefix": "n" }));
+        TestFeed::create(node, "watched", "state/changes", &json!({ "prefix": "n" }));
         node.api().delete("/keys/deployer").expect(200);
         let trail = node.api().get("/audit?limit=1000").expect(200);
         let is_of_secret = |entry: &Value| entry["request"] == "PUT secrets/ANSWER" && entry["key"] == "deployer";
         assert!(trail.as_array().expect("a list").iter().any(is_of_secret), "{trail}");
-        Self { keys, trail, changes }
+        Self { keys, trail }
     }
 
     pub fn assert_works(&self, node: &TestNode) {
@@ -79,7 +79,8 @@ impl Team {
             |by| node.api().post(&state::at(&format!("n?increment={by}")), &json!({})).expect(200)["value"].take();
         assert_eq!([2, -2].map(add), [42, 40]);
         let etag = node.api().get(&state::at("n")).headers["etag"].clone();
-        self.changes.through(node).wait_for("the change", |payloads| payloads.iter().any(|it| it["etag"] == etag));
+        let changes = TestFeed::existing(node, node.key(), "watched", "state/changes");
+        changes.wait_for("the change", |payloads| payloads.iter().any(|it| it["etag"] == etag));
         let url = format!("http://{}/api/v1/hooks/tester/signed/{TOKEN}", node.address());
         assert_eq!([VALUE, "wrong"].map(|secret| post_signed(&url, secret)), [202, 403]);
         let next = self.trail[0]["id"].as_u64().expect("an ID") + 1;
