@@ -15,3 +15,11 @@ use_workerd() {
   install_once "$directory" "$native/workerd" npm .ci/tools/workerd workerd || say "continuing without workerd"
   prepend_path "$directory/$native"
 }
+
+use_restate() {
+  local directory native=node_modules/@restatedev/restate-server-linux-x64/bin
+  [[ $(uname -m) != aarch64 ]] || native=node_modules/@restatedev/restate-server-linux-arm64/bin
+  directory=$cache/tools/restate-$(digest <.ci/tools/restate/package-lock.json)
+  install_once "$directory" "$native/restate-server" npm .ci/tools/restate Restate || say "continuing without Restate"
+  prepend_path "$directory/$native"
+}

@@ -4,6 +4,7 @@
 pub mod etcd;
 mod grpc;
 pub mod nginx;
+pub(crate) mod restate;
 pub mod workerd;
 
 use std::{

@@ -6,9 +6,9 @@ use anyhow::{Context, ensure};
 
 use crate::{
     comparison::{Round, System},
-    endpoint::{RoundRobin, Target},
+    endpoint::{Endpoint, RoundRobin, Target},
     floor::Runtime,
-    load::closed_loop,
+    load::{Sample, closed_loop},
     whisp::Whisp,
 };
 
@@ -25,35 +25,40 @@ pub(super) async fn system<'a>(name: &str, nodes: &'a [Whisp]) -> anyhow::Result
     let target = |node: &Whisp| Target::fixed(node.address(), node.accepted_invoke(ACTION), 202);
     let calls: RoundRobin<Target> = nodes.iter().map(target).collect();
     let run = async move |round: Round| {
-        tokio::time::sleep(round.settle).await;
-        let before = records(first).await?;
-        let start = Instant::now();
-        let mut sample = closed_loop(&calls, round.clients, Duration::ZERO, round.duration).await?;
-        wait_for_records(first, before + sample.answered - sample.failures).await?;
-        sample.elapsed = start.elapsed();
+        let sample = until_executed(&calls, round, async || records(first).await).await?;
         check_newest_succeeded(first).await?;
         anyhow::Ok(sample)
     };
     Ok(System::from_fn(name, run).on(nodes))
 }
 
+/// Runs one round of `calls`, and waits until the count that `executed` returns includes all that were accepted.
+pub(super) async fn until_executed(
+    calls: &impl Endpoint,
+    round: Round,
+    executed: impl AsyncFn() -> anyhow::Result<u64>,
+) -> anyhow::Result<Sample> {
+    tokio::time::sleep(round.settle).await;
+    let before = executed().await?;
+    let start = Instant::now();
+    let mut sample = closed_loop(calls, round.clients, Duration::ZERO, round.duration).await?;
+    let expected = before + sample.answered - sample.failures;
+    let (mut count, mut progressed) = (executed().await?, Instant::now());
+    while count < expected {
+        ensure!(progressed.elapsed() < STALL_TIMEOUT, "{} accepted calls were not executed", expected - count);
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let now = executed().await?;
+        if now > count {
+            (count, progressed) = (now, Instant::now());
+        }
+    }
+    sample.elapsed = start.elapsed();
+    Ok(sample)
+}
+
 async fn records(node: &Whisp) -> anyhow::Result<u64> {
     let response = node.call(&node.request("GET", &format!("/activations?count=true&name={ACTION}"), b"")).await?;
     response["activations"].as_u64().with_context(|| format!("no count in {response}"))
-}
-
-async fn wait_for_records(node: &Whisp, expected: u64) -> anyhow::Result<()> {
-    let (mut recorded, mut progressed) = (records(node).await?, Instant::now());
-    while recorded < expected {
-        let missing = expected - recorded;
-        ensure!(progressed.elapsed() < STALL_TIMEOUT, "{missing} accepted activations have no record");
-        tokio::time::sleep(POLL_INTERVAL).await;
-        let now = records(node).await?;
-        if now > recorded {
-            (recorded, progressed) = (now, Instant::now());
-        }
-    }
-    Ok(())
 }
 
 /// An activation that fails before it runs has a record too, and would count as throughput.

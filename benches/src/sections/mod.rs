@@ -9,6 +9,7 @@ pub(crate) mod cluster;
 mod cold;
 mod density;
 mod docker;
+mod durable;
 mod entities;
 mod executed;
 mod gateway;
@@ -97,6 +98,8 @@ pub enum Question {
     Density,
     /// CPU time of idling, writes and warm calls on 3, 9 and 25 nodes
     Nodes,
+    /// Executed 202s on one node, against Restate's one-way calls
+    Durable,
 }
 
 impl Question {
@@ -118,7 +121,7 @@ impl Question {
     ];
 
     /// What `--all` runs: everything except the soak and the comparison with another build.
-    pub const ALL: [Question; 25] = [
+    pub const ALL: [Question; 26] = [
         Question::Warm,
         Question::Payload,
         Question::Waiting,
@@ -144,6 +147,7 @@ impl Question {
         Question::State,
         Question::Density,
         Question::Nodes,
+        Question::Durable,
     ];
 
     /// Measures with the default [`Options`].
@@ -184,6 +188,7 @@ impl Question {
             Question::Secrets => secrets::measure(bench, options).await,
             Question::Density => density::measure(bench, options).await,
             Question::Nodes => nodes::measure(bench).await,
+            Question::Durable => durable::measure(bench, options).await,
             Question::Soak => soak::measure(bench, options).await,
         }
     }

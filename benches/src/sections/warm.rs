@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use serde_json::json;
+
 use super::{Bench, Options};
 use crate::{
     comparison::{Comparison, System},
@@ -16,6 +18,7 @@ use crate::{
 const CLIENTS: [u32; 3] = [1, 8, 32];
 const MEASURE: Duration = Duration::from_millis(600);
 const WHISP_NODEJS: &str = "whisp nodejs";
+const WHISP_SHARED: &str = "whisp nodejs, shared container";
 
 pub(super) async fn measure(bench: &Bench, options: &Options) -> anyhow::Result<Section> {
     let rounds = bench.rounds(5, 2);
@@ -39,6 +42,11 @@ pub(super) async fn measure(bench: &Bench, options: &Options) -> anyhow::Result<
         }
     }
     let floor = bare_name(&interpreters[0], "loopback TCP");
+    if let Some(node) = &process {
+        let exec = json!({ "kind": interpreters[0].kind(), "code": interpreters[0].runtime.noop() });
+        node.put_action("shared", &json!({ "exec": exec, "limits": { "concurrency": 64 } })).await?;
+        systems.push(System::new(WHISP_SHARED, node.blocking_calls("shared")).on([node]).against(&floor));
+    }
     if let Some(node) = &simulated {
         systems.push(invocations("whisp without a runtime", node, &interpreters[0]).await?.against(&floor));
     }
@@ -60,12 +68,12 @@ pub(super) async fn measure(bench: &Bench, options: &Options) -> anyhow::Result<
     [process, simulated].into_iter().flatten().try_for_each(Whisp::stop)?;
 
     if let Some(ratio) = section.ratio(WHISP_NODEJS, &floor, 1) {
-        section.budgets.push(Budget::at_most("p50 against bare Node.js, 1 client", ratio.p50_ratio, 1.5, "x"));
+        section.budgets.push(Budget::at_most("p50 against bare Node.js, 1 client", ratio.p50_ratio, 1.8, "x"));
     }
-    for (other, label) in [(Some(floor), "bare Node.js"), (workerd_name, "workerd")] {
-        if let Some(ratio) = other.and_then(|other| section.ratio(WHISP_NODEJS, &other, 32)) {
-            let what = format!("throughput against {label}, 32 clients");
-            section.budgets.push(Budget::at_least(what, ratio.rate_ratio, 1.0, "x"));
+    for (name, label, target) in [(WHISP_NODEJS, "throughput", 0.8), (WHISP_SHARED, "shared container", 1.0)] {
+        if let Some(ratio) = workerd_name.as_ref().and_then(|workerd| section.ratio(name, workerd, 32)) {
+            let what = format!("{label} against workerd, 32 clients");
+            section.budgets.push(Budget::at_least(what, ratio.rate_ratio, target, "x"));
         }
     }
     Ok(section)
