@@ -129,16 +129,20 @@ fn creation_takes_a_prepared_sandbox_and_the_pool_is_refilled() {
     });
 }
 
+/// A preparation that outlasted the shutdown would create the parent cgroups again.
 #[test]
-fn shutdown_during_a_refill_leaves_nothing() {
+fn shutdown_waits_for_a_sandbox_that_is_being_prepared() {
     isolated(|| async {
-        for delay_us in [0, 100, 500, 2000] {
-            let World { data, host } = World::start(|config| config.ready = 64).await;
-            std::thread::sleep(Duration::from_micros(delay_us));
-            host.shutdown().await;
-            assert_eq!(sandbox_namespaces(), HashSet::new());
-            super::support::assert_nothing_left(data.path()).await;
-        }
+        let init = super::support::init_program();
+        let script = format!("#!/bin/sh\necho >>/tmp/starts\n/bin/sleep 0.5\nexec '{}' \"$@\"\n", init.display());
+        fs::write("/tmp/slow-init", script).unwrap();
+        super::support::tool("chmod", &["+x", "/tmp/slow-init"]);
+        let world = World::start(|config| (config.ready, config.init_program) = (2, "/tmp/slow-init".into())).await;
+        // The reaper and the first sandbox came before it.
+        eventually("the refill begins", || fs::read("/tmp/starts").unwrap().len() == 3).await;
+        world.host.shutdown().await;
+        assert_eq!(super::support::processes_with("/tmp/slow-init"), [0; 0]);
+        super::support::assert_nothing_left(world.data.path()).await;
     });
 }
 
