@@ -59,6 +59,6 @@ require('./harness').run(async ({ page, open, until, screenshot, input }) => {
   await open('/cluster');
   await page.getByText('n3 is down or unreachable.').waitFor();
   process.kill(input.secondPid, 'SIGKILL');
-  await page.getByText('Start or reconnect a majority of the nodes').waitFor();
+  await page.getByText('no quorum: 1 of 3 voters reachable').waitFor();
   await screenshot('admin-no-quorum');
 });
