@@ -8,10 +8,10 @@ use protocol::peer::{
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt, copy},
+    io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional},
     net::TcpStream,
     sync::{Notify, Semaphore, mpsc},
-    task::JoinSet,
+    task::{JoinHandle, JoinSet},
     time::{sleep, timeout},
 };
 
@@ -436,21 +436,18 @@ async fn calls_under_way_are_bounded_and_all_are_answered() {
     }
 }
 
-/// Leads to `to` until it is told to swallow everything.
-async fn link(to: String, swallow: Arc<Notify>) -> String {
+/// Proxies one connection to `to` until `stop` is notified. The task then returns both sockets, still open.
+async fn link(to: String, stop: Arc<Notify>) -> (String, JoinHandle<(TcpStream, TcpStream)>) {
     let (listener, address) = listener().await;
-    tokio::spawn(async move {
-        let (near, _) = listener.accept().await.expect("a connection");
-        let far = TcpStream::connect(to).await.expect("a connection");
-        let ((mut from_near, mut to_near), (mut from_far, mut to_far)) = (near.into_split(), far.into_split());
+    let proxy = tokio::spawn(async move {
+        let (mut near, _) = listener.accept().await.expect("a connection");
+        let mut far = TcpStream::connect(to).await.expect("a connection");
         tokio::select! {
-            _ = copy(&mut from_near, &mut to_far) => {}
-            _ = copy(&mut from_far, &mut to_near) => {}
-            () = swallow.notified() => {}
+            ended = copy_bidirectional(&mut near, &mut far) => panic!("the connection ended: {ended:?}"),
+            () = stop.notified() => (near, far),
         }
-        std::future::pending::<()>().await;
     });
-    address
+    (address, proxy)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -460,10 +457,13 @@ async fn a_silent_link_is_given_up_and_a_slow_peer_is_not() {
     let slow = a.call(B, &Act(3000), LONG);
 
     let (c, _) = start("t", introduction("c", NodeId(3))).await;
-    let swallow = Arc::new(Notify::new());
-    c.learn(B, &link(a.address(B).expect("known"), Arc::clone(&swallow)).await);
+    let stop = Arc::new(Notify::new());
+    let (address, proxy) = link(a.address(B).expect("known"), Arc::clone(&stop)).await;
+    c.learn(B, &address);
     assert_eq!(c.call(B, &Act(0), LONG).await, Ok(()));
-    swallow.notify_one();
+    stop.notify_one();
+    // Until its task has ended, the proxy could still forward the next call.
+    let _silent_sockets = proxy.await.expect("no panic");
     let lost = c.call(B, &Act(0), LONG);
 
     let (slow, lost) = tokio::join!(slow, lost);
