@@ -1,9 +1,9 @@
 //! Read leases of `meta`: why an invocation may trust the copy of entities on its own node.
 //!
-//! Every node sends the leader [`Renew`](protocol::peer::lease::Renew) every [`RENEW_EVERY`] and after each apply, one
-//! request at a time, and gets a lease to read its local replica for a fraction of a second. A write is acknowledged
-//! once every lease holder has applied it or its lease has expired. An invocation that starts afterwards, on any node,
-//! therefore never runs an older version.
+//! Every node sends the leader [`Renew`](protocol::peer::lease::Renew) after each apply and every [`RENEW_EVERY`], or
+//! less often while its lease is unused. It sends one request at a time, and gets a lease to read its local replica for
+//! a fraction of a second. A write is acknowledged once every lease holder has applied it or its lease has expired. An
+//! invocation that starts afterwards, on any node, therefore never runs an older version.
 //!
 //! [`Grants`] is the leader's side and [`Holder`] the node's, both without clock or I/O. [`Leases`] adds locking and
 //! waiting to `Grants`, and `renewal` drives both sides. [`RaftClock`] converts Raft's instants to the lease clock.

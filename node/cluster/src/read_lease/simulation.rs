@@ -71,6 +71,8 @@ enum TimerMode {
     Fixed,
     /// Every process draws its own timers.
     Changing,
+    /// Fixed Raft timers, and most renewals at the longest interval of an unused lease.
+    SlowRenewal,
 }
 
 /// Mistakes that only changing timers reveal. They are frequent enough to need no recorded seed.
@@ -147,6 +149,14 @@ fn no_read_under_a_lease_is_older_than_what_was_answered() {
 fn no_read_is_older_while_timers_change() {
     let count = run_all(0..1_000, TimerMode::Changing);
     assert!(count.timer_changes > 500 && count.answers > 5_000 && count.reads > 200_000, "{count:?}");
+}
+
+#[test]
+fn no_read_is_older_while_unused_leases_are_renewed_less_often() {
+    let count = run_all(0..1_000, TimerMode::SlowRenewal);
+    assert!(count.leaderships > 1_500 && count.answers > 5_000 && count.reads > 200_000, "{count:?}");
+    let mistake = Some(Mistake::CountsWhenGranted);
+    assert!((0..1_000).any(|seed| matches!(run(seed, TimerMode::SlowRenewal, mistake), Err(Wrong::OldRead { .. }))));
 }
 
 #[test]

@@ -111,7 +111,7 @@ pub struct Node {
 pub struct History {
     pub dice: Dice,
     pub mistake: Option<Mistake>,
-    mode: TimerMode,
+    pub mode: TimerMode,
     pub agenda: Agenda<Event>,
     pub now: u64,
     pub nodes: Vec<Node>,
@@ -446,7 +446,7 @@ impl TimerMode {
     /// The timers of a new process.
     fn timers(self, dice: &mut Dice) -> Timers {
         match self {
-            Self::Fixed => Timers::USUAL,
+            Self::Fixed | Self::SlowRenewal => Timers::USUAL,
             Self::Changing => Timers::any(dice),
         }
     }

@@ -6,11 +6,11 @@ use protocol::{
 };
 
 use super::{
-    Mistake, Wrong,
+    Mistake, TimerMode, Wrong,
     history::{Asked, Call, Event, History, Job},
     world::us,
 };
-use crate::read_lease::{Quorum, RENEW_EVERY, Recorded};
+use crate::read_lease::{Quorum, RENEW_EVERY, RENEW_UNUSED_EVERY, Recorded};
 
 /// A node may get one more lease after a write, if it kept up so far (90 ms); that lease ends (198 ms); and clocks differ.
 const LONGEST_WAIT: u64 = 350_000;
@@ -49,7 +49,9 @@ impl History {
     }
 
     pub fn ask_regularly(&mut self, node: usize) -> Result<(), Wrong> {
-        self.plan(node, RENEW_EVERY.as_micros() as u64, Job::AskForLease);
+        let is_unused = self.mode == TimerMode::SlowRenewal && !self.dice.one_in(4);
+        let interval = if is_unused { RENEW_UNUSED_EVERY } else { RENEW_EVERY };
+        self.plan(node, interval.as_micros() as u64, Job::AskForLease);
         self.ask(node)
     }
 
