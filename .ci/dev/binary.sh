@@ -16,6 +16,11 @@ build_binary() { # PROFILE
   )
 }
 
+# True if the arguments select the program under test, so that the release build is not needed.
+names_binary() { # ARGS...
+  [[ " $* " =~ \ --whisp[\ =] ]]
+}
+
 # Leaves a development build at target/debug/whisp. It differs from the tests' only as run-profile.toml says.
 build_development_binary() {
   require_toolchain

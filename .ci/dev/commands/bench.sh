@@ -14,7 +14,7 @@ main() {
     simulate_placement
     extra_arguments=(--simulation "$cache/placement.json")
   else
-    build_binary release
+    if names_binary "$@"; then use_rocksdb; else build_binary release; fi
     prepare_peers "$@"
   fi
   lock_shared_target

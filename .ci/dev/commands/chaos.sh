@@ -8,13 +8,20 @@ scenarios='package(=cluster-tests) & test(/^(chaos|leases|disk|power)::/)'
 
 main() {
   [[ $EUID == 0 || " $* " =~ \ (-h|--help)\  ]] || fail "chaos needs root to create network namespaces"
-  build_binary release
+  local binary=()
+  if names_binary "$@"; then
+    require_toolchain
+    use_rocksdb
+  else
+    build_binary release
+    binary=(--whisp "$root/target/release/whisp")
+  fi
   use_etcd
   use_tool cargo-nextest
   use_shared_target
   say "building the chaos driver"
   cargo build "${like_tests[@]}" --bin chaos 9>&-
-  phase "random faults" "$CARGO_TARGET_DIR/debug/chaos" --whisp "$root/target/release/whisp" "$@"
+  phase "random faults" env -C "$caller_directory" "$(realpath "$CARGO_TARGET_DIR/debug/chaos")" "${binary[@]}" "$@"
   if (($# == 0)); then phase scenarios run_nextest full --workspace --test it --no-fail-fast -E "$scenarios"; fi
   report_and_exit
 }

@@ -16,9 +16,13 @@ pub fn repository(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
 }
 
-/// A directory with the output of `./dev dist` for the program under test.
+/// A directory with the output of `./dev dist` for the program under test, or with a copy of `WHISP_TEST_PACKAGES`.
 pub fn dist() -> TempDir {
     let out = tempfile::tempdir().unwrap();
+    if let Some(packages) = std::env::var_os("WHISP_TEST_PACKAGES") {
+        output(Command::new("cp").arg("-rT").arg(repository("").join(packages)).arg(out.path()));
+        return out;
+    }
     let binary = program();
     output(Command::new(repository("dev")).args(["dist", "--binary"]).arg(binary).arg("--out").arg(out.path()));
     out

@@ -27,6 +27,8 @@ fn the_package_runs_an_example_and_keeps_its_data() {
     assert_has_its_files(&debian, "/usr");
     let printed = debian.run_as_user(&documented("start/install.md", "Next steps"));
     assert!(printed.contains("Hello, you!"), "{printed}");
+    deploy_app(&debian);
+    assert_app_counts(&debian, 1);
 
     // Reinstalling runs the same maintainer scripts as an upgrade.
     let pid = debian.run(&format!("sed -i '1i node_name = \"edited\"' /etc/whisp.toml; {MAIN_PID}"));
@@ -34,6 +36,7 @@ fn the_package_runs_an_example_and_keeps_its_data() {
     assert_ne!(debian.run(MAIN_PID), pid);
     assert_example_answers(&debian);
     assert!(debian.run("whisp node list").contains("edited"));
+    assert_app_counts(&debian, 2);
 
     debian.run_as_user("sudo apt-get remove whisp");
     assert_eq!(debian.run(MAIN_PID), "0");
@@ -62,6 +65,8 @@ fn the_tarball_runs_an_example() {
     assert!(printed.contains("Hello, world!"), "{printed}");
     assert_is_private_and_sandboxed(&debian);
     assert_has_its_files(&debian, "/usr/local");
+    deploy_app(&debian);
+    assert_app_counts(&debian, 1);
 }
 
 #[test]
@@ -76,6 +81,29 @@ fn assert_example_answers(debian: &Debian) {
     debian.wait_for("curl --fail --silent --show-error 127.0.0.1:3233/ready");
     let result: Value = serde_json::from_str(&debian.run_as_user("whisp action invoke greet --result")).unwrap();
     assert_eq!(result, json!({ "greeting": "Hello, world!" }));
+}
+
+/// An app that returns a secret, and counts its visits in the namespace's state.
+fn deploy_app(debian: &Debian) {
+    let printed = debian.run_as_user(
+        r#"mkdir shop
+        cat >shop/server.js <<'END'
+const { state } = require('@whisp/state');
+require('node:http').createServer(async (request, response) => {
+  const visits = request.url === '/visit' ? await state.increment('visits') : 0;
+  response.end(JSON.stringify({ password: process.env.PASSWORD, visits }));
+}).listen(process.env.PORT);
+END
+        echo opensesame | whisp secret set PASSWORD
+        whisp app deploy shop shop --secret PASSWORD"#,
+    );
+    assert!(printed.contains("http://shop.localhost:3233"), "{printed}");
+}
+
+fn assert_app_counts(debian: &Debian, visits: u32) {
+    let body = debian.run_as_user("curl --fail --silent --show-error http://shop.localhost:3233/visit");
+    assert_eq!(serde_json::from_str::<Value>(&body).unwrap(), json!({ "password": "opensesame", "visits": visits }));
+    assert_eq!(debian.run_as_user("whisp state get visits"), visits.to_string());
 }
 
 fn assert_is_private_and_sandboxed(debian: &Debian) {
