@@ -114,6 +114,11 @@ fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     let program = arguments.whisp.clone().unwrap_or_else(cluster_tests::node::program);
+    // Nodes start in directories of their own.
+    let Some(program) = program.canonicalize().ok().filter(|program| program.is_file()) else {
+        eprintln!("chaos: there is no program at {}", program.display());
+        return ExitCode::FAILURE;
+    };
     let (sender, outcome) = std::sync::mpsc::channel();
     machine::own(move || {
         let _ = sender.send(run(&arguments, &program));
