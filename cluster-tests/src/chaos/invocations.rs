@@ -226,7 +226,10 @@ impl Invocations {
                     return;
                 }
                 let slow = json!({ "simulate": { "after_ms": 500, "noted_in": self.starts.path() } });
-                (0..BURST_SIZE).take_while(|_| clients.go_on()).for_each(|_| self.fire_one(clients, by, &slow));
+                // A fault can stall the client. The rest of its burst would then overlap with later ones.
+                let deadline = Instant::now() + BURST_INTERVAL / 2;
+                let burst = (0..BURST_SIZE).take_while(|_| clients.go_on() && Instant::now() < deadline);
+                burst.for_each(|_| self.fire_one(clients, by, &slow));
             } else {
                 self.fire_one(clients, by, &self.arguments(&mut rng));
             }
