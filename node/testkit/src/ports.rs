@@ -9,8 +9,9 @@ use std::{
     },
 };
 
-/// Below the ephemeral range, so that no outgoing connection takes a port while its node is down.
-const PORTS: Range<u16> = 10_000..32_000;
+/// Below the ephemeral range, so that no outgoing connection takes a port while its node is down. Above 10080, the
+/// last of the Fetch standard's "bad ports", to which Node.js and Chromium refuse to connect.
+const PORTS: Range<u16> = 10_081..32_000;
 /// Distance between the first candidates of consecutive process ids, so that a released port is not reused at once.
 const STRIDE: usize = 16;
 
