@@ -1,4 +1,4 @@
-# ./dev chaos [ARGS...]: random faults against the release binary, then, without arguments, the fixed scenarios.
+# ./dev chaos [ARGS...]: random faults against the release binary or --whisp, then, without arguments, the fixed scenarios.
 
 source .ci/dev/binary.sh
 source .ci/dev/nextest.sh
