@@ -28,8 +28,11 @@ impl FeatureLevel {
     /// Envelopes for work, the start times of accepted work, a list of deleted users, purges, state, and apps.
     #[doc(hidden)]
     pub const APPLICATIONS: Self = Self(3);
+    /// Feeds, their work and apps that belong to a namespace instead of a user.
+    #[doc(hidden)]
+    pub const OPERATIONS: Self = Self(4);
     /// The highest level that this build supports, and the level of a new cluster.
-    pub const NEWEST: Self = Self::APPLICATIONS;
+    pub const NEWEST: Self = Self::OPERATIONS;
 
     /// The setting of `meta` that holds the cluster's level.
     pub const SETTING: &str = "feature-level";
@@ -41,7 +44,7 @@ impl fmt::Display for FeatureLevel {
     }
 }
 
-/// Something that users can ask for and that a cluster refuses below its level.
+/// A feature of level 2. Released programs match on this enum, so later levels use [`LevelTooLow`] directly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Feature {
     Triggers,
@@ -106,14 +109,29 @@ impl Feature {
 
 /// The cluster's level is too low for a feature.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "{} need feature level {}, but the cluster is at level {level}. Upgrade every node, then run `whisp cluster finalize`.",
-    feature.name(),
-    feature.required_level()
-)]
+#[error("{}", LevelTooLow::from(*self))]
 pub struct NotFinalized {
     pub feature: Feature,
     pub level: FeatureLevel,
+}
+
+/// The refusal of something that needs a higher level than the cluster has.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "{what_needs} feature level {required}, but the cluster is at level {level}. Upgrade every node, then run `whisp cluster finalize`."
+)]
+pub struct LevelTooLow {
+    /// The subject and verb of the message, such as "Apps need".
+    pub what_needs: String,
+    pub required: FeatureLevel,
+    pub level: FeatureLevel,
+}
+
+impl From<NotFinalized> for LevelTooLow {
+    fn from(NotFinalized { feature, level }: NotFinalized) -> Self {
+        Self { what_needs: format!("{} need", feature.name()), required: feature.required_level(), level }
+    }
 }
 
 impl Entity {

@@ -19,7 +19,7 @@ use protocol::{
     EntityName, codec,
     command::{MetaCommand, MetaOp, MetaTxn},
     document::{Document, Table},
-    level::FeatureLevel,
+    level::{FeatureLevel, LevelTooLow},
 };
 use raft_store::{MetaReader, StoreError};
 use serde::{Deserialize, Serialize};
@@ -93,12 +93,8 @@ pub enum Trails {
 pub enum AuditError {
     #[error("The limit must be 1 to {MAX_PAGE}.")]
     Limit,
-    #[error(
-        "Changes are recorded from feature level {needed}, but the cluster is at level {0}. Upgrade every node, then \
-         run `whisp cluster finalize`.",
-        needed = FeatureLevel::APPLICATIONS
-    )]
-    NotFinalized(FeatureLevel),
+    #[error(transparent)]
+    NotFinalized(#[from] LevelTooLow),
     #[error(transparent)]
     Failed(#[from] ProposeError),
 }
@@ -164,9 +160,7 @@ impl Groups {
             return Err(AuditError::Limit);
         }
         self.up_to_date(PROPOSE_TIMEOUT).await?;
-        if !self.has_level(FeatureLevel::APPLICATIONS) {
-            return Err(AuditError::NotFinalized(self.feature_level()));
-        }
+        self.require_level(FeatureLevel::APPLICATIONS, "The audit trail needs")?;
         let prefix = match trails {
             Trails::All => String::new(),
             Trails::Operators => prefix(None),

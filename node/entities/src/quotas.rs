@@ -50,7 +50,7 @@ pub async fn get(groups: &Groups, namespace: &EntityName) -> Result<(Quota, Used
 pub async fn set(groups: &Groups, namespace: &EntityName, update: Quota) -> Result<(), EntityError> {
     for _ in 0..ATTEMPTS {
         groups.up_to_date(PROPOSE_TIMEOUT).await?;
-        check_level(groups)?;
+        groups.require_level(FeatureLevel::APPLICATIONS, "Quotas need")?;
         let (meta, owned) = (groups.store().meta(), namespace.clone());
         let (revision, old) = blocking(move || read(&meta, &owned)).await?.unzip();
         let old = old.unwrap_or_default();
@@ -70,17 +70,6 @@ pub async fn delete(groups: &Groups, namespace: &EntityName) -> Result<(), Entit
         groups.write_if(Vec::new(), vec![Quota::delete(namespace.as_str())]).await?;
     }
     Ok(())
-}
-
-fn check_level(groups: &Groups) -> Result<(), EntityError> {
-    let (needed, level) = (FeatureLevel::APPLICATIONS, groups.feature_level());
-    if groups.has_level(needed) {
-        return Ok(());
-    }
-    Err(EntityError::bad_request(format!(
-        "Quotas need feature level {needed}, but the cluster is at level {level}. Upgrade every node, then run `whisp \
-         cluster finalize`."
-    )))
 }
 
 fn read(source: &impl Source, namespace: &EntityName) -> Result<Option<(Revision, Quota)>, EntityError> {

@@ -209,12 +209,7 @@ impl Entities {
     }
 
     fn check_secrets_level(&self) -> Result<(), EntityError> {
-        let refusal = "Secrets need feature level 3. Upgrade every node, then run `whisp cluster finalize`.";
-        self.0
-            .groups
-            .has_level(FeatureLevel::APPLICATIONS)
-            .then_some(())
-            .ok_or_else(|| EntityError::bad_request(refusal))
+        Ok(self.0.groups.require_level(FeatureLevel::APPLICATIONS, "Secrets need")?)
     }
 }
 

@@ -12,7 +12,7 @@ use std::{collections::HashSet, sync::Arc};
 
 use protocol::{EntityName, FullyQualifiedName};
 
-pub(crate) use self::manage::{not_finalized, retire_all};
+pub(crate) use self::manage::retire_all;
 pub use self::{
     manage::{HostError, list, release},
     names::{DEFAULT_APPS_DOMAIN, HostNames, parse_apps_domain},

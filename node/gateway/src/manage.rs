@@ -289,10 +289,13 @@ impl StoredApis {
     /// Validates `swagger` and stores it under its base path.
     fn put(&self, gateway: &Gateway, swagger: &Value) -> Result<MetaTxn, GatewayError> {
         let (json, Definition { base_path, title, segments, needs_level_3, .. }) = storable(swagger, &self.namespace)?;
-        if needs_level_3 && !gateway.0.groups.has_level(FeatureLevel::APPLICATIONS) {
-            return Err(
-                hosts::not_finalized("The method ANY, greedy paths and 'x-scope-claim'", &gateway.0.groups).into()
-            );
+        if needs_level_3 {
+            let what_needs = "The method ANY, greedy paths and 'x-scope-claim' need";
+            gateway
+                .0
+                .groups
+                .require_level(FeatureLevel::APPLICATIONS, what_needs)
+                .map_err(|error| error.to_string())?;
         }
         let key = api_key(&self.namespace, &base_path);
         let old = self.entries.iter().find(|(other, _)| *other == key).map(|(_, stored)| &stored.value);

@@ -6,7 +6,7 @@ use protocol::{
     error::{ErrorBody, Malformed},
     idempotency::KeyRefusal,
     json::{ObjectError, ObjectWriter},
-    level::NotFinalized,
+    level::{LevelTooLow, NotFinalized},
     messages,
 };
 use whisp_cluster::raft::ProposeError;
@@ -183,6 +183,12 @@ impl From<ArgumentsError> for ApiError {
             ArgumentsError::Malformed(error) => error.into(),
             ArgumentsError::Final => Self::bad_request(messages::FINAL_PARAMETERS),
         }
+    }
+}
+
+impl From<LevelTooLow> for ApiError {
+    fn from(error: LevelTooLow) -> Self {
+        EntityError::from(error).into()
     }
 }
 

@@ -85,10 +85,7 @@ async fn route(
     // The names of keys may be secrets, such as session ids.
     let reads_size = matches!((call.method(), path), (&Method::GET | &Method::HEAD, []));
     roles::require(&call.access, if reads_size { Role::Viewer } else { Role::Deployer })?;
-    if !call.state.groups.has_level(FeatureLevel::APPLICATIONS) {
-        let text = "State needs feature level 3. Upgrade every node, then run `whisp cluster finalize`.";
-        return Err(ApiError::bad_request(text));
-    }
+    call.state.groups.require_level(FeatureLevel::APPLICATIONS, "State needs")?;
     let kv = &call.state.services()?.kv;
     match (call.method(), path) {
         // A client turns the keys `.` and `..` into a trailing slash.

@@ -2,7 +2,12 @@
 
 use std::io;
 
-use protocol::{ErrorCode, error::Malformed, level::NotFinalized, messages};
+use protocol::{
+    ErrorCode,
+    error::Malformed,
+    level::{LevelTooLow, NotFinalized},
+    messages,
+};
 use raft_store::StoreError;
 
 use crate::{
@@ -99,6 +104,12 @@ impl From<BlobError> for EntityError {
 impl From<Malformed> for EntityError {
     fn from(error: Malformed) -> Self {
         Self::bad_request(messages::malformed_content(error))
+    }
+}
+
+impl From<LevelTooLow> for EntityError {
+    fn from(error: LevelTooLow) -> Self {
+        Self::bad_request(error.to_string())
     }
 }
 

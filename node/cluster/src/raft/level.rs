@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use protocol::level::{Feature, FeatureLevel, NotFinalized};
+use protocol::level::{Feature, FeatureLevel, LevelTooLow, NotFinalized};
 
 use super::{Groups, ProposeError};
 
@@ -40,6 +40,18 @@ impl Groups {
         Err(NotFinalized { feature, level: self.feature_level() })
     }
 
+    /// Checks that the cluster has reached `required`. `what_needs` begins the refusal, as in "Apps need".
+    ///
+    /// # Errors
+    /// [`LevelTooLow`], whose text tells the user what to do.
+    #[doc(hidden)]
+    pub fn require_level(&self, required: FeatureLevel, what_needs: &str) -> Result<(), LevelTooLow> {
+        if self.has_level(required) {
+            return Ok(());
+        }
+        Err(LevelTooLow { what_needs: what_needs.to_owned(), required, level: self.feature_level() })
+    }
+
     /// Whether the cluster has reached `level`. Reads the store only until it has.
     #[doc(hidden)]
     pub fn has_level(&self, level: FeatureLevel) -> bool {
@@ -48,9 +60,6 @@ impl Groups {
 
     /// Rejects a proposal that an older member could not decode, before it is batched with others.
     pub(super) fn check_level(&self, required: FeatureLevel) -> Result<(), ProposeError> {
-        if required == FeatureLevel::ACTIONS || self.has_level(required) {
-            return Ok(());
-        }
-        Err(ProposeError::Fatal(format!("the command needs feature level {required}; run `whisp cluster finalize`")))
+        self.require_level(required, "The command needs").map_err(|error| ProposeError::Fatal(error.to_string()))
     }
 }

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use protocol::{
     cluster::{NodeEntry, NodeTable},
     command::{Condition, MetaCommand, MetaKey, MetaOp, MetaReply, MetaTxn},
-    level::FeatureLevel,
+    level::{FeatureLevel, LevelTooLow},
     peer::token::{Phase, Rotation, SyncToken},
 };
 use raft_store::{StoreError, Tokens};
@@ -51,8 +51,8 @@ pub enum RotateError {
     Retired,
     #[error("the nodes are already changing to another token; run the command without a new token first")]
     OtherRotation,
-    #[error("rotating the token needs feature level 3; upgrade every node, then run `whisp cluster finalize`")]
-    NotFinalized,
+    #[error(transparent)]
+    NotFinalized(#[from] LevelTooLow),
     /// One reason per node.
     #[error("rotating the token needs every member: {}", .0.join("; "))]
     NotReady(Vec<String>),
@@ -69,7 +69,7 @@ pub enum RotateError {
 impl RotateError {
     /// Whether the caller is at fault.
     pub fn is_refusal(&self) -> bool {
-        matches!(self, Self::Invalid | Self::Retired | Self::OtherRotation | Self::NotFinalized)
+        matches!(self, Self::Invalid | Self::Retired | Self::OtherRotation | Self::NotFinalized(_))
     }
 }
 
@@ -86,9 +86,7 @@ impl Groups {
     #[boxed]
     pub async fn rotate_token(&self, wanted: Option<String>, force: bool) -> Result<Progress, RotateError> {
         self.up_to_date(PROPOSE_TIMEOUT).await?;
-        if !self.has_level(FeatureLevel::APPLICATIONS) {
-            return Err(RotateError::NotFinalized);
-        }
+        self.require_level(FeatureLevel::APPLICATIONS, "rotating the token needs")?;
         let (table, before, tokens) = (self.node_table()?, self.token_rotation()?, self.store().tokens()?);
         let token = choose(wanted, &tokens, before.as_ref().map(|before| before.value))?;
         if before.is_none() && token == tokens.primary {

@@ -23,11 +23,7 @@ impl Entities {
         limits: &EffectiveLimits,
     ) -> Result<(), EntityError> {
         let Some(app) = App::of(action).map_err(EntityError::bad_request)? else { return Ok(()) };
-        if !self.0.groups.has_level(FeatureLevel::APPLICATIONS) {
-            return Err(EntityError::bad_request(
-                "Apps need feature level 3. Upgrade every node, then run `whisp cluster finalize`.",
-            ));
-        }
+        self.0.groups.require_level(FeatureLevel::APPLICATIONS, "Apps need")?;
         check(&app, action).map_err(EntityError::bad_request)?;
         if !has_concurrency && stored.is_none_or(|stored| stored.annotations.get(app::ANNOTATION).is_none()) {
             // Such a handler takes one request at a time, so more containers must start instead.

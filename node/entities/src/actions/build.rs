@@ -115,14 +115,7 @@ impl Entities {
     /// If the cluster may have a node that does not know built actions.
     #[doc(hidden)]
     pub fn check_build_level(&self) -> Result<(), EntityError> {
-        let (needed, level) = (FeatureLevel::APPLICATIONS, self.0.groups.feature_level());
-        if level >= needed {
-            return Ok(());
-        }
-        Err(EntityError::bad_request(format!(
-            "Builds need feature level {needed}, but the cluster is at level {level}. Upgrade every node, then run \
-             `whisp cluster finalize`."
-        )))
+        Ok(self.0.groups.require_level(FeatureLevel::APPLICATIONS, "Builds need")?)
     }
 
     /// Validates `put`, for which [`Self::needs_build`] is true, so that no build is wasted on it.

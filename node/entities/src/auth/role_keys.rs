@@ -15,7 +15,7 @@ use protocol::{
     command::{Condition, MetaKey, MetaTxn},
     document::Document,
     identity::Identity,
-    level::FeatureLevel,
+    level::{FeatureLevel, LevelTooLow},
 };
 use serde::{Deserialize, Serialize};
 use whisp_base::clock;
@@ -98,12 +98,8 @@ pub enum KeyError {
     TooManySignIns,
     #[error("This key is not from a sign-in, so it stays valid.")]
     NotSignedIn,
-    #[error(
-        "Keys with roles need feature level {needed}, but the cluster is at level {0}. Upgrade every node, then run \
-         `whisp cluster finalize`.",
-        needed = FeatureLevel::APPLICATIONS
-    )]
-    NotFinalized(FeatureLevel),
+    #[error(transparent)]
+    NotFinalized(#[from] LevelTooLow),
     #[error(transparent)]
     Failed(#[from] UserError),
 }
@@ -154,9 +150,7 @@ impl RoleKeys {
     async fn writable_keys(&self, namespace: &EntityName) -> Result<Keys, KeyError> {
         // Reading catches up with the leader, so the level is current too.
         let (keys, groups) = (self.users.named_keys(namespace).await?, &self.users.groups);
-        if !groups.has_level(FeatureLevel::APPLICATIONS) {
-            return Err(KeyError::NotFinalized(groups.feature_level()));
-        }
+        groups.require_level(FeatureLevel::APPLICATIONS, "Keys with roles need")?;
         Ok(keys)
     }
 

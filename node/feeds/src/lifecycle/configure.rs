@@ -76,10 +76,7 @@ impl Call<'_> {
     }
 
     fn require_level_3(&self, option: &str) -> Result<(), Failure> {
-        if self.context.groups.has_level(FeatureLevel::APPLICATIONS) {
-            return Ok(());
-        }
-        let remedy = "upgrade all nodes and run `whisp cluster finalize`";
-        Err(Failure::Refused(format!("{option} needs feature level 3: {remedy}")))
+        let checked = self.context.groups.require_level(FeatureLevel::APPLICATIONS, &format!("{option} needs"));
+        checked.map_err(|error| Failure::Refused(error.to_string()))
     }
 }

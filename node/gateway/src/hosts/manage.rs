@@ -64,9 +64,9 @@ impl Gateway {
     pub async fn bind_host(&self, turn: Turn, host: &str, action: FullyQualifiedName) -> Result<String, HostError> {
         let (gateway, host, key) = (self.clone(), parse(host)?, MetaKey::AuthKey(turn.caller.uuid));
         change(&self.0.groups, move |groups| {
-            if !groups.has_level(FeatureLevel::APPLICATIONS) {
-                return Err(refused(not_finalized("Host names of apps", groups)));
-            }
+            groups
+                .require_level(FeatureLevel::APPLICATIONS, "Host names of apps need")
+                .map_err(|error| refused(error.to_string()))?;
             let entry = Entry::read(groups, &gateway.0.names, &host)?;
             let mut txn = entry.bind(groups, &gateway.0.names, &action)?;
             // A request that outlives its user must not leave a host name behind.
@@ -143,15 +143,6 @@ pub(crate) fn retire_all(groups: &Groups, namespace: &EntityName, txn: &mut Meta
         }
         std::ops::ControlFlow::Continue(())
     })
-}
-
-pub(crate) fn not_finalized(what: &str, groups: &Groups) -> String {
-    format!(
-        "{what} need feature level {}, but the cluster is at level {}. Upgrade every node, then run `whisp cluster \
-         finalize`.",
-        FeatureLevel::APPLICATIONS,
-        groups.feature_level()
-    )
 }
 
 /// `text` as a label or a domain, in lower case.
