@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::{
     machine::Disk,
     network::{Host, Network},
-    node::{Options, TestNode, free_address},
+    node::{self, Options, TestNode, free_address},
     wait,
 };
 
@@ -241,12 +241,24 @@ impl Cluster {
     }
 }
 
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        // After a failure, each node first prints the end of its log, which should not be about the shutdown.
+        if !thread::panicking() {
+            node::stop_immediately(&mut self.nodes);
+        }
+    }
+}
+
 /// Nodes without containers, with a configuration such as [`RELAXED`] or [`USUAL`].
 pub fn with_config(config: &str) -> Options {
     Options { backend: "simulated", config: config.to_owned(), ..Options::default() }
 }
 
 fn options(like: &Options, number: usize, places: &[Place], expect: usize) -> Options {
+    if places.len() > 1 {
+        whisp_testkit::assert_in_module(&["cluster", "chaos", "slow"]);
+    }
     let others = places.iter().map(|place| place.address.to_string()).collect::<Vec<_>>().join(",");
     let here = &places[number];
     let arguments = ["--cluster-addr", &here.address.to_string(), "--join", &others, "--token", TOKEN];

@@ -27,6 +27,8 @@ const READY: Duration = Duration::from_secs(60);
 const API_PORT: u16 = 3233;
 /// How long a node may take to stop while nothing runs on it.
 const STOP: Duration = Duration::from_secs(60);
+/// How long a node may take to stop without a drain, before it is killed.
+const IMMEDIATE_STOP: Duration = Duration::from_secs(10);
 
 /// The program under test: `WHISP_BIN`, else the `whisp` in the build directory of this executable.
 ///
@@ -462,22 +464,37 @@ impl TestNode {
     }
 }
 
+/// Stops the running `nodes` together and without a drain. Unlike SIGKILL, this removes their cgroups, interfaces and
+/// firewall rules.
+pub(crate) fn stop_immediately(nodes: &mut [TestNode]) {
+    let mut running = Vec::new();
+    for node in nodes {
+        let Some(child) = node.child.take() else { continue };
+        node.orphans.extend(proc::descendants(child.id().cast_signed()));
+        running.push(child);
+    }
+    let deadline = Instant::now() + IMMEDIATE_STOP;
+    while !running.is_empty() && Instant::now() < deadline {
+        // A second SIGTERM ends the drain. It is repeated because the kernel merges pending signals.
+        for child in &running {
+            let _ = kill_process(Pid::from_child(child), Signal::TERM);
+            let _ = kill_process(Pid::from_child(child), Signal::CONT);
+        }
+        std::thread::sleep(Duration::from_millis(20));
+        running.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
+    }
+    for mut child in running {
+        let _ = child.kill();
+        let _ = child.wait();
+    }
+}
+
 impl Drop for TestNode {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("the node's log:\n{}", tail(&self.log()));
+            eprintln!("the log of {}:\n{}", self.options.name, tail(&self.log()));
         }
-        if let Some(mut child) = self.child.take() {
-            self.orphans.extend(proc::descendants(child.id().cast_signed()));
-            // A clean end removes what a killed node leaves to the next start: cgroups, interfaces, rules.
-            let _ = kill_process(Pid::from_child(&child), Signal::TERM);
-            let deadline = Instant::now() + Duration::from_secs(10);
-            while matches!(child.try_wait(), Ok(None)) && Instant::now() < deadline {
-                std::thread::sleep(Duration::from_millis(20));
-            }
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        stop_immediately(std::slice::from_mut(self));
         for process in self.orphans() {
             if let Some(pid) = Pid::from_raw(process.pid) {
                 let _ = kill_process(pid, Signal::KILL);

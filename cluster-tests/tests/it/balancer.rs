@@ -85,17 +85,6 @@ fn send_until(stopped: &AtomicBool, api: &Api) -> Vec<String> {
 }
 
 #[test]
-fn stopping_a_node_behind_haproxy_loses_no_request() {
-    under_load(RELAXED, Check::Options, |cluster, haproxy| {
-        haproxy.wait_for_requests(0, 5);
-        cluster.nodes[0].stop();
-        haproxy.wait_for(0, "status", |status| status == "DOWN");
-        haproxy.wait_for_requests(1, 5);
-        assert!(cluster.nodes[0].log().contains(DELAYED));
-    });
-}
-
-#[test]
 fn a_configured_delay_serves_requests_until_a_second_signal() {
     let mut node = TestNode::start(program(), with_config("[http]\nshutdown_delay = \"1h\""));
     create_echo(&node);
@@ -120,39 +109,6 @@ fn a_node_that_no_balancer_polls_stops_without_a_delay() {
     assert!(!node.log().contains(DELAYED), "{}", node.log());
 }
 
-/// A balancer without HTTP checks can retry a refused connection, but not a 503.
-#[test]
-fn a_node_with_peers_refuses_connections_instead_of_invocations() {
-    let mut cluster = Cluster::start(program(), 2);
-    let node = &mut cluster.nodes[1];
-    create_echo(node);
-    wait_for_gossip(node);
-    // This request stays in progress until the test sends its body.
-    let mut unfinished = TcpStream::connect(node.address()).unwrap();
-    let key = STANDARD.encode(node.key());
-    let head = format!(
-        "POST /api/v1/namespaces/_/actions/echo?blocking=true HTTP/1.1\r\nHost: whisp\r\nAuthorization: Basic {key}\r\n\
-         Content-Type: application/json\r\nContent-Length: 2\r\n\r\n"
-    );
-    unfinished.write_all(head.as_bytes()).unwrap();
-
-    node.signal(Signal::TERM);
-    let error = wait::eventually(TIMEOUT, "the listener to close", || {
-        match node.api().request("POST", "/actions/echo?blocking=true", Some(&json!({}))) {
-            Ok(reply) => Err(reply.expect(200)),
-            Err(error) => Ok(error),
-        }
-    });
-    assert!(matches!(&error, ureq::Error::Io(error) if error.kind() == ErrorKind::ConnectionRefused), "{error:?}");
-
-    unfinished.write_all(b"{}").unwrap();
-    let mut response = String::new();
-    unfinished.read_to_string(&mut response).unwrap();
-    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
-    assert!(node.ended(TIMEOUT).success());
-    assert!(!node.log().contains("actix_server"), "{}", node.log());
-}
-
 #[test]
 fn the_log_names_the_client_behind_a_trusted_proxy() {
     let config = "[http]\ntrusted_proxies = [\"127.0.0.1\"]\n[auth]\nfailed_logins_per_minute = 1";
@@ -163,6 +119,54 @@ fn the_log_names_the_client_behind_a_trusted_proxy() {
         request.header("Authorization", "Basic !").header("X-Forwarded-For", "198.51.100.7").call().unwrap_err();
     }
     assert_eq!(node.log().matches("too many failed logins client=198.51.100.7").count(), 1, "{}", node.log());
+}
+
+mod cluster {
+    use super::*;
+
+    #[test]
+    fn stopping_a_node_behind_haproxy_loses_no_request() {
+        under_load(RELAXED, Check::Options, |cluster, haproxy| {
+            haproxy.wait_for_requests(0, 5);
+            cluster.nodes[0].stop();
+            haproxy.wait_for(0, "status", |status| status == "DOWN");
+            haproxy.wait_for_requests(1, 5);
+            assert!(cluster.nodes[0].log().contains(DELAYED));
+        });
+    }
+
+    /// A balancer without HTTP checks can retry a refused connection, but not a 503.
+    #[test]
+    fn a_node_with_peers_refuses_connections_instead_of_invocations() {
+        let mut cluster = Cluster::start(program(), 2);
+        let node = &mut cluster.nodes[1];
+        create_echo(node);
+        wait_for_gossip(node);
+        // This request stays in progress until the test sends its body.
+        let mut unfinished = TcpStream::connect(node.address()).unwrap();
+        let key = STANDARD.encode(node.key());
+        let head = format!(
+            "POST /api/v1/namespaces/_/actions/echo?blocking=true HTTP/1.1\r\nHost: whisp\r\nAuthorization: Basic {key}\r\n\
+         Content-Type: application/json\r\nContent-Length: 2\r\n\r\n"
+        );
+        unfinished.write_all(head.as_bytes()).unwrap();
+
+        node.signal(Signal::TERM);
+        let error = wait::eventually(TIMEOUT, "the listener to close", || {
+            match node.api().request("POST", "/actions/echo?blocking=true", Some(&json!({}))) {
+                Ok(reply) => Err(reply.expect(200)),
+                Err(error) => Ok(error),
+            }
+        });
+        assert!(matches!(&error, ureq::Error::Io(error) if error.kind() == ErrorKind::ConnectionRefused), "{error:?}");
+
+        unfinished.write_all(b"{}").unwrap();
+        let mut response = String::new();
+        unfinished.read_to_string(&mut response).unwrap();
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+        assert!(node.ended(TIMEOUT).success());
+        assert!(!node.log().contains("actix_server"), "{}", node.log());
+    }
 }
 
 mod slow {

@@ -195,36 +195,40 @@ fn a_cancelled_process_is_stopped_once_its_container_has_no_other_activation() {
     assert_cancelled(&api.record(&cancelled, TIMEOUT));
 }
 
-#[test]
-fn forwarded_calls_and_accepted_flows_are_cancelled_through_another_node() {
-    let mut cluster = Cluster::start_like(program(), 3, fixture::small_node());
-    let apis: Vec<Api> = cluster.nodes.iter().map(TestNode::api).collect();
-    let steps = Steps::new();
-    steps.put_held(&apis[0], "held", LARGE);
-    steps.put(&apis[0], "last", LARGE);
-    apis[0].put_sequence("chain", &["held", "last"]);
-    for node in &cluster.nodes {
-        wait::until(TIMEOUT, "gossip to list all nodes", || node.metric("whisp_gossip_members") == 2.0);
-    }
+mod cluster {
+    use super::*;
 
-    // A drained node forwards its calls, so each of the three nodes cancels a call that it may know nothing about.
-    cluster.drain(0);
-    for (n, name) in ["held", "chain", "chain"].into_iter().enumerate() {
-        cancel_blocking(&apis[0], &apis[n], name, "running", || {
-            steps.wait_for_starts("held", n + 1);
-            assert_eq!(cluster.nodes[0].busy("held"), 0, "the call was forwarded");
-        });
-    }
+    #[test]
+    fn forwarded_calls_and_accepted_flows_are_cancelled_through_another_node() {
+        let mut cluster = Cluster::start_like(program(), 3, fixture::small_node());
+        let apis: Vec<Api> = cluster.nodes.iter().map(TestNode::api).collect();
+        let steps = Steps::new();
+        steps.put_held(&apis[0], "held", LARGE);
+        steps.put(&apis[0], "last", LARGE);
+        apis[0].put_sequence("chain", &["held", "last"]);
+        for node in &cluster.nodes {
+            wait::until(TIMEOUT, "gossip to list all nodes", || node.metric("whisp_gossip_members") == 2.0);
+        }
 
-    let running = [1, 2].map(|n| apis[n].fire("chain", &json!({})));
-    steps.wait_for_starts("held", 5);
-    let lists = || apis.iter().map(|api| api.get("/active-activations?count=true").json()).collect::<Vec<_>>();
-    assert_eq!(lists(), vec![json!({ "activations": 2 }); 3]);
-    running.iter().for_each(|id| drop(cancel(&apis[0], id, id)));
-    apis.iter().for_each(assert_idle);
-    assert_eq!(steps.starts("last"), [""; 0]);
-    steps.starts("held").iter().for_each(|id| assert_cancelled(&apis[1].record(id, TIMEOUT)));
-    assert_records(&apis[1], &[("held", 5), ("chain", 4)]);
-    assert_eq!(cluster.nodes[0].different_copies(), [Value::Null; 0]);
-    cluster.nodes.iter_mut().for_each(TestNode::kill);
+        // A drained node forwards its calls, so each of the three nodes cancels a call that it may know nothing about.
+        cluster.drain(0);
+        for (n, name) in ["held", "chain", "chain"].into_iter().enumerate() {
+            cancel_blocking(&apis[0], &apis[n], name, "running", || {
+                steps.wait_for_starts("held", n + 1);
+                assert_eq!(cluster.nodes[0].busy("held"), 0, "the call was forwarded");
+            });
+        }
+
+        let running = [1, 2].map(|n| apis[n].fire("chain", &json!({})));
+        steps.wait_for_starts("held", 5);
+        let lists = || apis.iter().map(|api| api.get("/active-activations?count=true").json()).collect::<Vec<_>>();
+        assert_eq!(lists(), vec![json!({ "activations": 2 }); 3]);
+        running.iter().for_each(|id| drop(cancel(&apis[0], id, id)));
+        apis.iter().for_each(assert_idle);
+        assert_eq!(steps.starts("last"), [""; 0]);
+        steps.starts("held").iter().for_each(|id| assert_cancelled(&apis[1].record(id, TIMEOUT)));
+        assert_records(&apis[1], &[("held", 5), ("chain", 4)]);
+        assert_eq!(cluster.nodes[0].different_copies(), [Value::Null; 0]);
+        cluster.nodes.iter_mut().for_each(TestNode::kill);
+    }
 }

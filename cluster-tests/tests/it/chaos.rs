@@ -1,6 +1,8 @@
 //! A bounded part of `./dev chaos`: everything fails for a while, and nothing is lost, doubled or out of order. Nodes that make
 //! a mistake are found out.
 
+mod power;
+
 use std::{thread::sleep, time::Duration};
 
 use cluster_tests::{
@@ -79,11 +81,6 @@ fn a_short_run_of_faults_loses_doubles_and_reorders_nothing() {
 }
 
 #[test]
-fn a_rolling_restart_and_a_few_kills_fail_no_request_on_other_nodes() {
-    restart_and_kill(25, 300, 2, 1);
-}
-
-#[test]
 fn a_removed_node_stays_until_another_has_its_only_copy_of_a_shard() {
     on_hosts(|| {
         let network = Network::new(2);
@@ -111,6 +108,15 @@ fn a_removed_node_stays_until_another_has_its_only_copy_of_a_shard() {
         let api = cluster.nodes[1].api();
         assert_eq!((increment(&api, "first"), &increment(&api, "second")["value"]), (first, &json!(2)));
     });
+}
+
+mod alone {
+    use super::*;
+
+    #[test]
+    fn a_rolling_restart_and_a_few_kills_fail_no_request_on_other_nodes() {
+        restart_and_kill(25, 300, 2, 1);
+    }
 }
 
 mod slow {

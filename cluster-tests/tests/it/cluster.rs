@@ -1,5 +1,13 @@
 //! Three nodes as one: any answers, and the loss of one costs the others nothing.
 
+mod kinds;
+mod leases;
+mod members;
+mod quiescence;
+pub mod timers;
+mod token;
+mod usage;
+
 use std::{
     collections::HashMap,
     fs::FileTimes,

@@ -1,18 +1,8 @@
 //! The dashboard: its listener, the JSON that its pages read, and the pages in Chromium.
 
-mod actions;
-mod active;
-mod admin;
-mod apps;
 mod browser;
-mod dead_letters;
-mod events;
-mod images;
 mod listener;
 mod records;
-mod sso;
-mod state;
-mod team;
 
 use std::net::SocketAddr;
 

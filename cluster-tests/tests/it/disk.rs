@@ -43,42 +43,6 @@ fn a_short_disk_accepts_deletions_and_recovers_by_collecting_replaced_code() {
     on_a_small_disk("min_free_disk = \"32MB\"\ncontainers.prewarm = []\n", "512MB", delete_and_collect);
 }
 
-#[test]
-fn a_member_with_a_full_disk_passes_its_queued_work_to_peers() {
-    if !is_root() {
-        return skip("only root may have disks of its own");
-    }
-    machine::own(|| {
-        let network = Network::new(3);
-        let like = Options { config: format!("min_free_disk = \"64MB\"\n{}", small_node().config), ..small_node() };
-        let program = program();
-        let mut cluster = Cluster::start_on_disks(&network, program, 3, like, 1024);
-        let (steps, api) = (Steps::new(), cluster.nodes[0].api());
-        steps.put_held(&api, "blocker", LARGE);
-        steps.put(&api, "queued", LARGE);
-        for node in &cluster.nodes {
-            node.api().fire("blocker", &json!({}));
-        }
-        steps.wait_for_starts("blocker", 3);
-        let mut ids: Vec<String> = (0..40).map(|_| api.fire("queued", &json!({}))).collect();
-
-        cluster.with_disks().next().expect("a node").1.fill();
-        wait::until(SOON, "the node to notice", || cluster.nodes[0].metric("node_disk_short") == 1.0);
-        // The full node rejects this log entry, so it can no longer know the latest version of any action.
-        wait::until(SOON, "another node to lead", || cluster.leader_of("meta").is_some_and(|leader| leader != 0));
-        steps.put(&cluster.nodes[1].api(), "unrelated", LARGE);
-        assert_eq!(steps.starts("queued"), [""; 0], "the work must wait for memory");
-        steps.release("blocker");
-
-        steps.wait_for_starts("queued", ids.len());
-        let mut started = steps.starts("queued");
-        started.sort();
-        ids.sort();
-        assert_eq!(started, ids);
-        assert_eq!(cluster.nodes[0].metric("node_disk_short"), 1.0);
-    });
-}
-
 /// Runs `test` with a stopped node whose data lies on a disk of 320 MB.
 fn on_a_small_disk(config: &'static str, memory: &'static str, test: fn(&mut TestNode)) {
     if !is_root() {
@@ -360,6 +324,46 @@ fn fill(path: &Path) {
 
 fn text(path: &Path) -> String {
     path.to_str().expect("temporary folders have plain names").to_owned()
+}
+
+mod chaos {
+    use super::*;
+
+    #[test]
+    fn a_member_with_a_full_disk_passes_its_queued_work_to_peers() {
+        if !is_root() {
+            return skip("only root may have disks of its own");
+        }
+        machine::own(|| {
+            let network = Network::new(3);
+            let like = Options { config: format!("min_free_disk = \"64MB\"\n{}", small_node().config), ..small_node() };
+            let program = program();
+            let mut cluster = Cluster::start_on_disks(&network, program, 3, like, 1024);
+            let (steps, api) = (Steps::new(), cluster.nodes[0].api());
+            steps.put_held(&api, "blocker", LARGE);
+            steps.put(&api, "queued", LARGE);
+            for node in &cluster.nodes {
+                node.api().fire("blocker", &json!({}));
+            }
+            steps.wait_for_starts("blocker", 3);
+            let mut ids: Vec<String> = (0..40).map(|_| api.fire("queued", &json!({}))).collect();
+
+            cluster.with_disks().next().expect("a node").1.fill();
+            wait::until(SOON, "the node to notice", || cluster.nodes[0].metric("node_disk_short") == 1.0);
+            // The full node rejects this log entry, so it can no longer know the latest version of any action.
+            wait::until(SOON, "another node to lead", || cluster.leader_of("meta").is_some_and(|leader| leader != 0));
+            steps.put(&cluster.nodes[1].api(), "unrelated", LARGE);
+            assert_eq!(steps.starts("queued"), [""; 0], "the work must wait for memory");
+            steps.release("blocker");
+
+            steps.wait_for_starts("queued", ids.len());
+            let mut started = steps.starts("queued");
+            started.sort();
+            ids.sort();
+            assert_eq!(started, ids);
+            assert_eq!(cluster.nodes[0].metric("node_disk_short"), 1.0);
+        });
+    }
 }
 
 mod slow {

@@ -26,11 +26,6 @@ fn start_cluster(options: Options) -> Cluster {
     Cluster::start_like(program(), 3, options)
 }
 
-/// Ends a test faster than dropping `cluster`, which drains one node after the other.
-fn kill_all(mut cluster: Cluster) {
-    cluster.nodes.iter_mut().filter(|node| node.runs()).for_each(TestNode::kill);
-}
-
 fn put_chain(api: &Api) -> Steps {
     let steps = Steps::new();
     steps.put(api, "first", SMALL);
@@ -75,39 +70,6 @@ fn queued_fires_and_steps_run_after_a_kill_and_restart() {
     node.kill();
     node.start_again();
     backlog.assert_completes(&node.api());
-}
-
-#[test]
-fn queued_fires_and_steps_of_a_killed_node_run_on_the_others() {
-    let mut cluster = start_cluster(fixture::small_node());
-    let (backlog, owner) = Backlog::create(&cluster.nodes);
-    cluster.nodes[owner].kill();
-    let api = cluster.nodes[(owner + 1) % 3].api();
-    // Only the fence of the killed node can end a blocker, and it reassigns the backlog too.
-    wait::until(TIMEOUT, "the killed node to be fenced", || {
-        backlog.blockers.iter().any(|id| api.get(&format!("/activations/{id}")).status == 200)
-    });
-    backlog.assert_completes(&api);
-    kill_all(cluster);
-}
-
-#[test]
-fn sequences_whose_steps_run_on_peers_survive_the_node_that_answered_202() {
-    let mut cluster = start_cluster(fixture::node());
-    let entry = cluster.nodes[0].api();
-    let steps = put_chain(&entry);
-    drain(&cluster.nodes[0], &["n1"]);
-    let ids = [entry.fire("chain", &json!({ "n": 0 })), time_out(&entry, "chain", &json!({ "n": 1 }))];
-    steps.wait_for_starts("held", 2);
-    assert_eq!(cluster.nodes[0].busy("held"), 0, "a drained node forwards its work");
-
-    let fences = |cluster: &Cluster| cluster.nodes[1..].iter().map(|node| node.metric("whisp_fences_total")).sum();
-    let before: f64 = fences(&cluster);
-    cluster.nodes[0].kill();
-    wait::until(TIMEOUT, "all four shards to fence the killed node", || fences(&cluster) >= before + 4.0);
-    steps.release("held");
-    assert_chains_complete(&steps, &cluster.nodes[1].api(), &ids);
-    kill_all(cluster);
 }
 
 #[test]
@@ -193,22 +155,6 @@ fn stop_during_chains(node: &mut TestNode, steps: &Steps, before_signal: impl Fn
 }
 
 #[test]
-fn a_graceful_stop_hands_sequences_to_the_other_nodes() {
-    let mut cluster = start_cluster(fixture::node());
-    let steps = put_chain(&cluster.nodes[0].api());
-    drain(&cluster.nodes[0], &["n2", "n3"]);
-    let (ids, status) = stop_during_chains(&mut cluster.nodes[0], &steps, |node| {
-        for name in ["n2", "n3"] {
-            node.command(&["node", "undrain", name]);
-        }
-        drain(node, &[]);
-    });
-    assert_eq!(status, 200);
-    assert_chains_complete(&steps, &cluster.nodes[1].api(), &ids);
-    kill_all(cluster);
-}
-
-#[test]
 fn a_graceful_stop_of_a_single_node_keeps_sequences_for_its_restart() {
     let mut node = start_node(fixture::node());
     let steps = put_chain(&node.api());
@@ -217,4 +163,54 @@ fn a_graceful_stop_of_a_single_node_keeps_sequences_for_its_restart() {
     assert!(matches!(status, 200 | 202), "{status}");
     node.start_again();
     assert_chains_complete(&steps, &node.api(), &ids);
+}
+
+mod cluster {
+    use super::*;
+
+    #[test]
+    fn queued_fires_and_steps_of_a_killed_node_run_on_the_others() {
+        let mut cluster = start_cluster(fixture::small_node());
+        let (backlog, owner) = Backlog::create(&cluster.nodes);
+        cluster.nodes[owner].kill();
+        let api = cluster.nodes[(owner + 1) % 3].api();
+        // Only the fence of the killed node can end a blocker, and it reassigns the backlog too.
+        wait::until(TIMEOUT, "the killed node to be fenced", || {
+            backlog.blockers.iter().any(|id| api.get(&format!("/activations/{id}")).status == 200)
+        });
+        backlog.assert_completes(&api);
+    }
+
+    #[test]
+    fn sequences_whose_steps_run_on_peers_survive_the_node_that_answered_202() {
+        let mut cluster = start_cluster(fixture::node());
+        let entry = cluster.nodes[0].api();
+        let steps = put_chain(&entry);
+        drain(&cluster.nodes[0], &["n1"]);
+        let ids = [entry.fire("chain", &json!({ "n": 0 })), time_out(&entry, "chain", &json!({ "n": 1 }))];
+        steps.wait_for_starts("held", 2);
+        assert_eq!(cluster.nodes[0].busy("held"), 0, "a drained node forwards its work");
+
+        let fences = |cluster: &Cluster| cluster.nodes[1..].iter().map(|node| node.metric("whisp_fences_total")).sum();
+        let before: f64 = fences(&cluster);
+        cluster.nodes[0].kill();
+        wait::until(TIMEOUT, "all four shards to fence the killed node", || fences(&cluster) >= before + 4.0);
+        steps.release("held");
+        assert_chains_complete(&steps, &cluster.nodes[1].api(), &ids);
+    }
+
+    #[test]
+    fn a_graceful_stop_hands_sequences_to_the_other_nodes() {
+        let mut cluster = start_cluster(fixture::node());
+        let steps = put_chain(&cluster.nodes[0].api());
+        drain(&cluster.nodes[0], &["n2", "n3"]);
+        let (ids, status) = stop_during_chains(&mut cluster.nodes[0], &steps, |node| {
+            for name in ["n2", "n3"] {
+                node.command(&["node", "undrain", name]);
+            }
+            drain(node, &[]);
+        });
+        assert_eq!(status, 200);
+        assert_chains_complete(&steps, &cluster.nodes[1].api(), &ids);
+    }
 }

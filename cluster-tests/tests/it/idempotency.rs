@@ -152,32 +152,36 @@ fn an_expired_key_starts_a_new_activation() {
     steps.wait_for_starts("action", 2);
 }
 
-#[test]
-fn a_key_holds_across_concurrent_requests_and_the_loss_of_a_node() {
-    let mut cluster = Cluster::start_like(program(), 3, fixture::small_node());
-    let apis: Vec<Api> = cluster.nodes.iter().map(TestNode::api).collect();
-    let steps = Steps::new();
-    steps.put(&apis[0], "raced", SMALL);
-    for round in 0..5 {
-        let key = &format!("round {round}");
-        let ids: BTreeSet<String> = thread::scope(|scope| {
-            let call = |api| scope.spawn(move || post_until_confirmed(api, "/actions/raced?blocking=true", key));
-            let callers: Vec<_> = apis.iter().cycle().take(9).map(call).collect();
-            callers.into_iter().map(|caller| caller.join().unwrap().activation_id()).collect()
-        });
-        assert_eq!(Vec::from_iter(ids), steps.starts("raced")[round..]);
-    }
+mod cluster {
+    use super::*;
 
-    // Every node is full, so the keyed activation is still queued when its node is killed.
-    steps.put_held(&apis[0], "blocker", LARGE);
-    steps.put(&apis[0], "queued", LARGE);
-    apis.iter().for_each(|api| drop(api.fire("blocker", &json!({}))));
-    steps.wait_for_starts("blocker", 3);
-    let id = post_until_confirmed(&apis[0], "/actions/queued", "k").activation_id();
-    cluster.nodes[0].kill();
-    assert_eq!(post_until_confirmed(&apis[1], "/actions/queued", "k").activation_id(), id);
-    steps.release("blocker");
-    let record = post_until_confirmed(&apis[2], "/actions/queued?blocking=true", "k").expect(200);
-    assert_eq!((&record["activationId"], steps.starts("queued")), (&json!(id), vec![id]));
-    cluster.nodes[1..].iter_mut().for_each(TestNode::kill);
+    #[test]
+    fn a_key_holds_across_concurrent_requests_and_the_loss_of_a_node() {
+        let mut cluster = Cluster::start_like(program(), 3, fixture::small_node());
+        let apis: Vec<Api> = cluster.nodes.iter().map(TestNode::api).collect();
+        let steps = Steps::new();
+        steps.put(&apis[0], "raced", SMALL);
+        for round in 0..5 {
+            let key = &format!("round {round}");
+            let ids: BTreeSet<String> = thread::scope(|scope| {
+                let call = |api| scope.spawn(move || post_until_confirmed(api, "/actions/raced?blocking=true", key));
+                let callers: Vec<_> = apis.iter().cycle().take(9).map(call).collect();
+                callers.into_iter().map(|caller| caller.join().unwrap().activation_id()).collect()
+            });
+            assert_eq!(Vec::from_iter(ids), steps.starts("raced")[round..]);
+        }
+
+        // Every node is full, so the keyed activation is still queued when its node is killed.
+        steps.put_held(&apis[0], "blocker", LARGE);
+        steps.put(&apis[0], "queued", LARGE);
+        apis.iter().for_each(|api| drop(api.fire("blocker", &json!({}))));
+        steps.wait_for_starts("blocker", 3);
+        let id = post_until_confirmed(&apis[0], "/actions/queued", "k").activation_id();
+        cluster.nodes[0].kill();
+        assert_eq!(post_until_confirmed(&apis[1], "/actions/queued", "k").activation_id(), id);
+        steps.release("blocker");
+        let record = post_until_confirmed(&apis[2], "/actions/queued?blocking=true", "k").expect(200);
+        assert_eq!((&record["activationId"], steps.starts("queued")), (&json!(id), vec![id]));
+        cluster.nodes[1..].iter_mut().for_each(TestNode::kill);
+    }
 }

@@ -127,21 +127,6 @@ fn calls_evict_minimums_that_are_still_initializing() {
 }
 
 #[test]
-fn the_nodes_share_a_minimum_and_take_over_from_a_drained_one() {
-    let like = Options { memory: "2GB", ..with_config(&format!("{RELAXED}{NO_PREWARM}")) };
-    let cluster = Cluster::start_like(program(), 3, like);
-    put(&cluster.nodes[0].api(), "shared", "echo", 4);
-    let warm = || cluster.nodes.iter().map(|node| gauge(node, "warm")).collect::<Vec<_>>();
-    wait::eventually(TIMEOUT, "four containers on three nodes", || {
-        let mut warm = warm();
-        warm.sort_unstable();
-        if warm == [1, 1, 2] { Ok(()) } else { Err(format!("{warm:?}")) }
-    });
-    cluster.nodes[0].command(&["node", "drain"]);
-    wait::until(TIMEOUT, "the others to take over", || warm() == [0, 2, 2]);
-}
-
-#[test]
 fn a_deleted_user_gives_up_its_share() {
     let node = TestNode::start(program(), Options { memory: "1GB", ..with_config(NO_PREWARM) });
     put(&node.api(), "greet", "echo", 2);
@@ -154,4 +139,23 @@ fn a_deleted_user_gives_up_its_share() {
     wait::until(TIMEOUT, "both containers for the remaining namespace", || {
         gauge(&node, "assigned") == 2 && gauge(&node, "warm") == 2
     });
+}
+
+mod cluster {
+    use super::*;
+
+    #[test]
+    fn the_nodes_share_a_minimum_and_take_over_from_a_drained_one() {
+        let like = Options { memory: "2GB", ..with_config(&format!("{RELAXED}{NO_PREWARM}")) };
+        let cluster = Cluster::start_like(program(), 3, like);
+        put(&cluster.nodes[0].api(), "shared", "echo", 4);
+        let warm = || cluster.nodes.iter().map(|node| gauge(node, "warm")).collect::<Vec<_>>();
+        wait::eventually(TIMEOUT, "four containers on three nodes", || {
+            let mut warm = warm();
+            warm.sort_unstable();
+            if warm == [1, 1, 2] { Ok(()) } else { Err(format!("{warm:?}")) }
+        });
+        cluster.nodes[0].command(&["node", "drain"]);
+        wait::until(TIMEOUT, "the others to take over", || warm() == [0, 2, 2]);
+    }
 }

@@ -136,49 +136,53 @@ fn assert_concurrency_sums_blocking_calls_and_the_backlog(cluster: &Cluster) {
     }
 }
 
-#[test]
-fn nodes_exchange_counts_on_demand_and_outlive_a_hung_peer() {
-    let cluster = start();
-    // The hung node must not be one that the others need for a read lease.
-    let leader = cluster.leader_of("meta").expect("a leader");
-    let (node, hung) = (&cluster.nodes[leader], &cluster.nodes[(leader + 1) % 3]);
-    // A missing action is throttled too, and is never forwarded.
-    let attempt = |node: &TestNode| node.api().post("/actions/none", &json!({})).status;
-    let calls = || cluster.nodes.iter().map(calls_on_invocation_lane).sum::<u64>();
-    let before = calls();
-    assert_eq!((attempt(node), calls()), (404, before), "nothing is enforced");
+mod cluster {
+    use super::*;
 
-    hung.command(&["limits", "enforce", "on"]);
-    assert_eq!(node.command(&["limits", "enforce"]), "on: all rate limits are enforced");
-    assert_eq!(node.api().post("/triggers/none", &json!({})).status, 404);
-    thread::sleep(4 * VISIBLE_AFTER);
-    assert_eq!(calls(), before + 2, "one call to each peer, then silence");
+    #[test]
+    fn nodes_exchange_counts_on_demand_and_outlive_a_hung_peer() {
+        let cluster = start();
+        // The hung node must not be one that the others need for a read lease.
+        let leader = cluster.leader_of("meta").expect("a leader");
+        let (node, hung) = (&cluster.nodes[leader], &cluster.nodes[(leader + 1) % 3]);
+        // A missing action is throttled too, and is never forwarded.
+        let attempt = |node: &TestNode| node.api().post("/actions/none", &json!({})).status;
+        let calls = || cluster.nodes.iter().map(calls_on_invocation_lane).sum::<u64>();
+        let before = calls();
+        assert_eq!((attempt(node), calls()), (404, before), "nothing is enforced");
 
-    node.command(&["limits", "set", "tester", "--invocationsPerMinute", "1000", "--firesPerMinute", "0"]);
-    hung.signal(Signal::STOP);
-    let while_hung = (attempt(node), node.api().post("/triggers/none", &json!({})).status);
-    let invokers = wait::eventually(TIMEOUT, "the hung node to be down", || {
-        let reply = node.api().get("//invokers/ready");
-        if reply.status == 500 { Ok((reply.json(), node.api().get("//invokers").text)) } else { Err(reply.text) }
-    });
-    hung.signal(Signal::CONT);
-    assert_eq!(while_hung, (404, 429));
-    assert_eq!(invokers.0, json!({"unhealthy": "1/3"}));
-    assert!(invokers.1.contains(&format!(r#"/n{}":"down""#, (leader + 1) % 3 + 1)), "{}", invokers.1);
+        hung.command(&["limits", "enforce", "on"]);
+        assert_eq!(node.command(&["limits", "enforce"]), "on: all rate limits are enforced");
+        assert_eq!(node.api().post("/triggers/none", &json!({})).status, 404);
+        thread::sleep(4 * VISIBLE_AFTER);
+        assert_eq!(calls(), before + 2, "one call to each peer, then silence");
 
-    // Once the node is back, its requests count again.
-    let key = node.create_user("returner");
-    node.command(&["limits", "enforce", "off"]);
-    node.command(&["limits", "set", "returner", "--concurrentInvocations", "1"]);
-    let (here, there) = (Api::new(node.address(), &key), Api::new(hung.address(), &key));
-    let folder = tempfile::tempdir().expect("a folder");
-    let (gate, started) = (folder.path().join("gate"), folder.path().join("started"));
-    let code = json!({"run": {"until": gate, "noted_in": started}}).to_string();
-    here.put_action("wait", "nodejs:20", &code, ActionOptions::default());
-    wait::until(TIMEOUT, "the node to catch up", || there.get("/actions/wait").status == 200);
-    let call = thread::spawn(move || there.invoke("wait", &json!({})).status);
-    wait::until(TIMEOUT, "the call to run", || started.exists());
-    wait::until(TIMEOUT, "the call to count", || here.post("/actions/none", &json!({})).status == 429);
-    fs::write(&gate, "").expect("the gate opens");
-    assert_eq!(call.join().expect("the call ends"), 200);
+        node.command(&["limits", "set", "tester", "--invocationsPerMinute", "1000", "--firesPerMinute", "0"]);
+        hung.signal(Signal::STOP);
+        let while_hung = (attempt(node), node.api().post("/triggers/none", &json!({})).status);
+        let invokers = wait::eventually(TIMEOUT, "the hung node to be down", || {
+            let reply = node.api().get("//invokers/ready");
+            if reply.status == 500 { Ok((reply.json(), node.api().get("//invokers").text)) } else { Err(reply.text) }
+        });
+        hung.signal(Signal::CONT);
+        assert_eq!(while_hung, (404, 429));
+        assert_eq!(invokers.0, json!({"unhealthy": "1/3"}));
+        assert!(invokers.1.contains(&format!(r#"/n{}":"down""#, (leader + 1) % 3 + 1)), "{}", invokers.1);
+
+        // Once the node is back, its requests count again.
+        let key = node.create_user("returner");
+        node.command(&["limits", "enforce", "off"]);
+        node.command(&["limits", "set", "returner", "--concurrentInvocations", "1"]);
+        let (here, there) = (Api::new(node.address(), &key), Api::new(hung.address(), &key));
+        let folder = tempfile::tempdir().expect("a folder");
+        let (gate, started) = (folder.path().join("gate"), folder.path().join("started"));
+        let code = json!({"run": {"until": gate, "noted_in": started}}).to_string();
+        here.put_action("wait", "nodejs:20", &code, ActionOptions::default());
+        wait::until(TIMEOUT, "the node to catch up", || there.get("/actions/wait").status == 200);
+        let call = thread::spawn(move || there.invoke("wait", &json!({})).status);
+        wait::until(TIMEOUT, "the call to run", || started.exists());
+        wait::until(TIMEOUT, "the call to count", || here.post("/actions/none", &json!({})).status == 429);
+        fs::write(&gate, "").expect("the gate opens");
+        assert_eq!(call.join().expect("the call ends"), 200);
+    }
 }

@@ -112,41 +112,45 @@ fn forward_from(node: &TestNode) {
     node.command(&["node", "drain"]);
 }
 
-#[test]
-fn a_trace_follows_work_to_a_peer_through_sequences_and_rules() {
-    let Some(collector) = Rotel::start() else { return };
-    let cluster = Cluster::start_like(program(), 2, with_config(&format!("{RELAXED}{}", tracing(&collector))));
-    let api = cluster.nodes[0].api();
-    for name in ["a", "b"] {
-        api.put_action(name, "nodejs:20", "echo", ActionOptions::default());
+mod cluster {
+    use super::*;
+
+    #[test]
+    fn a_trace_follows_work_to_a_peer_through_sequences_and_rules() {
+        let Some(collector) = Rotel::start() else { return };
+        let cluster = Cluster::start_like(program(), 2, with_config(&format!("{RELAXED}{}", tracing(&collector))));
+        let api = cluster.nodes[0].api();
+        for name in ["a", "b"] {
+            api.put_action(name, "nodejs:20", "echo", ActionOptions::default());
+        }
+        api.put_sequence("inner", &["b"]);
+        api.put_sequence("outer", &["a", "inner"]);
+        api.put("/triggers/event", &json!({})).expect(200);
+        api.put_rule("one", "event", "a");
+        api.put_rule("other", "event", "outer");
+        forward_from(&cluster.nodes[0]);
+
+        in_trace(&api, 1, "01").invoke("outer", &json!({})).expect(200);
+        in_trace(&api, 2, "01").fire("outer", &json!({}));
+        let fire = in_trace(&api, 3, "01").fire_trigger("event", &json!({}));
+        let trace = |number, count| tree(&collector.wait_for("Trace ID", &trace_id(number), count), CALLER_SPAN);
+        // A blocking flow ends where its caller waits, and an accepted one where its last step ran.
+        let flow = |end: &str| format!("tester/outer@{end}[tester/a@n2[], tester/inner@{end}[tester/b@n2[]]]");
+        assert_eq!(trace(1, 5), format!("{ACTIONS}@n1[{}]", flow("n1")));
+        assert_eq!(trace(2, 5), format!("{ACTIONS}@n1[{}]", flow("n2")));
+        let request = "POST /api/v1/namespaces/{namespace}/triggers";
+        assert_eq!(trace(3, 7), format!("{request}@n1[tester/event@n1[tester/a@n2[], {}]]", flow("n2")));
+
+        let fired = api.record(&rule_activations(&api.record(&fire, TIMEOUT))["a"], TIMEOUT);
+        let header = result(&fired)["__ow_headers"]["traceparent"].as_str().unwrap();
+        assert!(header.contains(&trace_id(3)) && !header.contains(CALLER_SPAN), "{header}");
     }
-    api.put_sequence("inner", &["b"]);
-    api.put_sequence("outer", &["a", "inner"]);
-    api.put("/triggers/event", &json!({})).expect(200);
-    api.put_rule("one", "event", "a");
-    api.put_rule("other", "event", "outer");
-    forward_from(&cluster.nodes[0]);
-
-    in_trace(&api, 1, "01").invoke("outer", &json!({})).expect(200);
-    in_trace(&api, 2, "01").fire("outer", &json!({}));
-    let fire = in_trace(&api, 3, "01").fire_trigger("event", &json!({}));
-    let trace = |number, count| tree(&collector.wait_for("Trace ID", &trace_id(number), count), CALLER_SPAN);
-    // A blocking flow ends where its caller waits, and an accepted one where its last step ran.
-    let flow = |end: &str| format!("tester/outer@{end}[tester/a@n2[], tester/inner@{end}[tester/b@n2[]]]");
-    assert_eq!(trace(1, 5), format!("{ACTIONS}@n1[{}]", flow("n1")));
-    assert_eq!(trace(2, 5), format!("{ACTIONS}@n1[{}]", flow("n2")));
-    let request = "POST /api/v1/namespaces/{namespace}/triggers";
-    assert_eq!(trace(3, 7), format!("{request}@n1[tester/event@n1[tester/a@n2[], {}]]", flow("n2")));
-
-    let fired = api.record(&rule_activations(&api.record(&fire, TIMEOUT))["a"], TIMEOUT);
-    let header = result(&fired)["__ow_headers"]["traceparent"].as_str().unwrap();
-    assert!(header.contains(&trace_id(3)) && !header.contains(CALLER_SPAN), "{header}");
 }
 
 mod slow {
     use super::*;
     use crate::{
-        timers::restart_with,
+        cluster::timers::restart_with,
         upgrade::fixture::{self, Fixture},
     };
 

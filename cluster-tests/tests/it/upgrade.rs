@@ -29,7 +29,7 @@ use raft_store::{Store, backup::Reader};
 use serde_json::{Value, json};
 
 use self::fixture::Fixture;
-use crate::timers::{restart_with, wait_for_timers};
+use crate::cluster::timers::{restart_with, wait_for_timers};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const NEWEST: u32 = FeatureLevel::NEWEST.0;
@@ -133,17 +133,21 @@ fn finalize(node: &TestNode) -> Value {
     serde_json::from_str(&node.command(&["cluster", "finalize", "--yes", "--json"])).expect("one JSON document")
 }
 
-#[test]
-fn a_new_cluster_and_its_joiners_start_at_the_newest_level() {
-    let mut cluster = Cluster::start_like(current(), 1, with_config(USUAL));
-    cluster.join();
-    wait_for_timers(&cluster.nodes[1], "default", true);
-    wait::eventually(TIMEOUT, "both data versions", || {
-        let upgrade = wait_for_stage(&cluster.nodes[1], NEWEST, "none");
-        let is_raised = [0, 1].iter().all(|member| upgrade["members"][member]["data_version"] == NEWEST);
-        if is_raised { Ok(()) } else { Err(upgrade) }
-    });
-    put_annotated(&cluster.nodes[1].api(), "page", "web-export", json!(true));
-    create_new_entities(&cluster.nodes[1]);
-    assert_new_features_work(&cluster.nodes[1]);
+mod cluster {
+    use super::*;
+
+    #[test]
+    fn a_new_cluster_and_its_joiners_start_at_the_newest_level() {
+        let mut cluster = Cluster::start_like(current(), 1, with_config(USUAL));
+        cluster.join();
+        wait_for_timers(&cluster.nodes[1], "default", true);
+        wait::eventually(TIMEOUT, "both data versions", || {
+            let upgrade = wait_for_stage(&cluster.nodes[1], NEWEST, "none");
+            let is_raised = [0, 1].iter().all(|member| upgrade["members"][member]["data_version"] == NEWEST);
+            if is_raised { Ok(()) } else { Err(upgrade) }
+        });
+        put_annotated(&cluster.nodes[1].api(), "page", "web-export", json!(true));
+        create_new_entities(&cluster.nodes[1]);
+        assert_new_features_work(&cluster.nodes[1]);
+    }
 }

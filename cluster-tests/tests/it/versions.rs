@@ -31,72 +31,6 @@ fn run(api: &Api, query: &str) -> [Value; 2] {
 }
 
 #[test]
-fn every_node_runs_the_chosen_version_and_new_voters_get_its_code() {
-    let mut cluster = Cluster::start(program(), 1);
-    let api = cluster.nodes[0].api();
-    let mut first = returning("blob", 100 << 10);
-    first["annotations"].as_array_mut().expect("a list").push(json!({ "key": "keep-versions", "value": 5 }));
-    api.put("/actions/a", &first).expect(200);
-    api.put("/actions/a?overwrite=true", &returning("stable", 0)).expect(200);
-    api.put("/actions/a?overwrite=true&canary=0", &returning("candidate", 0)).expect(200);
-    crate::gateway::add(&api, "/shop", "GET /a", "a", "json").expect(200);
-    cluster.join();
-    cluster.join();
-    cluster.settle();
-    for node in &cluster.nodes {
-        // Only the history references it, and nothing has run it.
-        wait::until(TIMEOUT, "the voter to store the blob", || {
-            fs::read_dir(node.data_dir().join("blobs")).is_ok_and(|blobs| blobs.count() == 1)
-        });
-    }
-
-    for (weight, label) in [(100, "candidate"), (0, "stable")] {
-        api.put("/canaries/a", &json!({ "weight": weight })).expect(200);
-        for node in &cluster.nodes {
-            assert_eq!(run(&node.api(), ""), [label; 2]);
-            assert_eq!(Api::new(node.address(), "").get("//api/tester/shop/a").expect(200)["code"], label);
-        }
-    }
-
-    // Feeds resolve their rules once per batch of events, apart from fires over HTTP.
-    let token = "0123456789abcdef0123456789abcdef";
-    TestFeed::create(&cluster.nodes[0], "hook", "webhook/receive", &json!({ "token": token }));
-    api.put("/actions/fed", &returning("stable", 0)).expect(200);
-    // A candidate that cannot be invoked must not affect the stable version's share.
-    api.put("/packages/gone", &json!({})).expect(200);
-    api.put("/actions/gone/step", &returning("step", 0)).expect(200);
-    let sequence = json!({ "exec": { "kind": "sequence", "components": ["/_/gone/step"] } });
-    api.put("/actions/fed?overwrite=true&canary=0", &sequence).expect(200);
-    api.delete("/packages/gone?force=true").expect(200);
-    api.put_rule("to-fed", "hook", "fed");
-    api.post(&format!("//api/v1/hooks/tester/hook/{token}"), &json!({})).expect(202);
-    let version = wait::eventually(TIMEOUT, "the rule's activation", || {
-        let records = api.get("/activations?name=fed").expect(200);
-        records.get(0).map(|record| record["version"].clone()).ok_or("no record")
-    });
-    assert_eq!(version, "0.0.1");
-
-    // A drained node forwards its invocations.
-    let drained = &cluster.nodes[2];
-    cluster.drain(2);
-    let ran_on_peers = || cluster.nodes[..2].iter().map(|node| node.metric("node_container_starts_total")).sum::<f64>();
-    for (query, label) in [("", "stable"), ("&version=0.0.1", "blob"), ("&version=0.0.3", "candidate")] {
-        wait::until(TIMEOUT, "both invocations to be forwarded", || {
-            let before = ran_on_peers();
-            assert_eq!(run(&drained.api(), query), [label; 2]);
-            ran_on_peers() >= before + 2.0
-        });
-    }
-
-    cluster.nodes[1].api().post("/versions/a", &json!({ "version": "0.0.1" })).expect(200);
-    for node in &cluster.nodes {
-        assert_eq!(run(&node.api(), ""), ["blob"; 2]);
-        node.api().get("/canaries/a").expect(404);
-    }
-    assert_eq!(cluster.nodes[0].different_copies(), [] as [Value; 0]);
-}
-
-#[test]
 fn a_backup_holds_history_and_a_rollback_uses_the_current_key() {
     let program = program();
     let config = |current: &str, ids: &[&str]| {
@@ -144,4 +78,75 @@ fn a_backup_holds_history_and_a_rollback_uses_the_current_key() {
     api.post("/versions/a", &to_secret).expect(200);
     assert_eq!(api.get("/versions/a").expect(200)[0]["encryptionKeys"], json!(["aes-128/b"]));
     assert_eq!(run(&api, ""), ["secret"; 2]);
+}
+
+mod cluster {
+    use super::*;
+
+    #[test]
+    fn every_node_runs_the_chosen_version_and_new_voters_get_its_code() {
+        let mut cluster = Cluster::start(program(), 1);
+        let api = cluster.nodes[0].api();
+        let mut first = returning("blob", 100 << 10);
+        first["annotations"].as_array_mut().expect("a list").push(json!({ "key": "keep-versions", "value": 5 }));
+        api.put("/actions/a", &first).expect(200);
+        api.put("/actions/a?overwrite=true", &returning("stable", 0)).expect(200);
+        api.put("/actions/a?overwrite=true&canary=0", &returning("candidate", 0)).expect(200);
+        crate::gateway::add(&api, "/shop", "GET /a", "a", "json").expect(200);
+        cluster.join();
+        cluster.join();
+        cluster.settle();
+        for node in &cluster.nodes {
+            // Only the history references it, and nothing has run it.
+            wait::until(TIMEOUT, "the voter to store the blob", || {
+                fs::read_dir(node.data_dir().join("blobs")).is_ok_and(|blobs| blobs.count() == 1)
+            });
+        }
+
+        for (weight, label) in [(100, "candidate"), (0, "stable")] {
+            api.put("/canaries/a", &json!({ "weight": weight })).expect(200);
+            for node in &cluster.nodes {
+                assert_eq!(run(&node.api(), ""), [label; 2]);
+                assert_eq!(Api::new(node.address(), "").get("//api/tester/shop/a").expect(200)["code"], label);
+            }
+        }
+
+        // Feeds resolve their rules once per batch of events, apart from fires over HTTP.
+        let token = "0123456789abcdef0123456789abcdef";
+        TestFeed::create(&cluster.nodes[0], "hook", "webhook/receive", &json!({ "token": token }));
+        api.put("/actions/fed", &returning("stable", 0)).expect(200);
+        // A candidate that cannot be invoked must not affect the stable version's share.
+        api.put("/packages/gone", &json!({})).expect(200);
+        api.put("/actions/gone/step", &returning("step", 0)).expect(200);
+        let sequence = json!({ "exec": { "kind": "sequence", "components": ["/_/gone/step"] } });
+        api.put("/actions/fed?overwrite=true&canary=0", &sequence).expect(200);
+        api.delete("/packages/gone?force=true").expect(200);
+        api.put_rule("to-fed", "hook", "fed");
+        api.post(&format!("//api/v1/hooks/tester/hook/{token}"), &json!({})).expect(202);
+        let version = wait::eventually(TIMEOUT, "the rule's activation", || {
+            let records = api.get("/activations?name=fed").expect(200);
+            records.get(0).map(|record| record["version"].clone()).ok_or("no record")
+        });
+        assert_eq!(version, "0.0.1");
+
+        // A drained node forwards its invocations.
+        let drained = &cluster.nodes[2];
+        cluster.drain(2);
+        let ran_on_peers =
+            || cluster.nodes[..2].iter().map(|node| node.metric("node_container_starts_total")).sum::<f64>();
+        for (query, label) in [("", "stable"), ("&version=0.0.1", "blob"), ("&version=0.0.3", "candidate")] {
+            wait::until(TIMEOUT, "both invocations to be forwarded", || {
+                let before = ran_on_peers();
+                assert_eq!(run(&drained.api(), query), [label; 2]);
+                ran_on_peers() >= before + 2.0
+            });
+        }
+
+        cluster.nodes[1].api().post("/versions/a", &json!({ "version": "0.0.1" })).expect(200);
+        for node in &cluster.nodes {
+            assert_eq!(run(&node.api(), ""), ["blob"; 2]);
+            node.api().get("/canaries/a").expect(404);
+        }
+        assert_eq!(cluster.nodes[0].different_copies(), [] as [Value; 0]);
+    }
 }

@@ -5,6 +5,7 @@
 //! | item | purpose |
 //! | --- | --- |
 //! | [`skip`] | reports a test that cannot run on this machine |
+//! | [`assert_in_module`] | checks that a test is named as its scheduling requires |
 //! | [`seed`] | the seed of randomized tests |
 //! | [`free_address`] | a loopback port that no other test gets |
 //! | [`isolation`] | private namespaces for tests that attempt sandbox escapes |
@@ -15,12 +16,15 @@
 pub mod cache;
 pub mod images;
 pub mod isolation;
+mod modules;
 pub mod oci;
 mod ports;
 pub mod registry;
 mod seed;
 mod skip;
 
+#[doc(hidden)]
+pub use modules::assert_in_module;
 pub use ports::free_address;
 pub use seed::seed;
 pub use skip::skip;

@@ -234,7 +234,7 @@ fn queued_work_keeps_its_version() {
     };
     // It takes all memory, so the others stay queued.
     accept("blocker");
-    super::levels::until("the blocker to start", || started.exists());
+    crate::cluster::levels::until("the blocker to start", || started.exists());
 
     for name in ["pinned", "split"] {
         user.action(name, &returning("old"));

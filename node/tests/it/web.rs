@@ -2,7 +2,7 @@
 
 mod access;
 mod arguments;
-mod replicas;
+mod cluster;
 mod responses;
 mod strict;
 mod wire;

@@ -42,52 +42,6 @@ fn text(response: Response) -> String {
 }
 
 #[test]
-fn every_node_serves_a_site_and_a_broken_version_is_not_promoted() {
-    let options = Options { config: format!("{RELAXED}\n{CONFIG}"), ..Options::default() };
-    let cluster = Cluster::start_like(program(), 3, options);
-    let api = cluster.nodes[0].api();
-    // Large enough to be replicated as a blob and served from the disk.
-    let script: String = (0..200_000).map(|number| format!("{number};")).collect();
-    let dist = json!({ "dir": "dist" });
-    deploy(&api, "site", &site(pages("one").file("dist/app.js", 0o644, &script), dist.clone()));
-    let visitors: Vec<_> = cluster.nodes.iter().map(|node| Visitor::new(node.address(), "site")).collect();
-    let get = |node: usize, path: &str, headers: &[(&str, &str)]| send(&visitors[node], Method::GET, path, headers);
-
-    let head = send(&visitors[0], Method::HEAD, "/app.js", &[]);
-    assert_eq!(head.headers()["content-length"], script.len().to_string());
-    assert_eq!(head.headers()["content-type"], "text/javascript; charset=utf-8");
-    let etag = head.headers()["etag"].to_str().unwrap();
-    assert_eq!(text(get(1, "/app.js", &[("if-none-match", etag)])), "304 ");
-    assert_eq!(text(get(2, "/app.js", &[("range", "bytes=-7"), ("if-range", etag)])), "206 199999;");
-    assert!(get(1, "/app.js", &[]).text().unwrap() == script);
-    let gzip = get(2, "/app.js", &[("accept-encoding", "gzip")]);
-    assert_eq!(gzip.headers()["content-encoding"], "gzip");
-    assert!(gzip.bytes().unwrap().len() < script.len() / 2);
-    assert_eq!(get(0, "/docs?a=1", &[]).headers()["location"], "./docs/?a=1");
-    assert_eq!(text(get(0, "/.env", &[HTML])), "404 lost");
-    assert_eq!(visitors[0].request(Method::POST, "/").body("form").send().unwrap().status(), 405);
-    let stats = api.get("/appstats/site").expect(200);
-    let statuses = &stats["versions"][0]["statuses"];
-    assert_eq!([&statuses["2xx"], &statuses["3xx"], &statuses["4xx"], &stats["containers"]], [4, 2, 2, 0], "{stats}");
-
-    for (broken, cause) in [
-        (site(pages("two"), json!({ "dir": "build" })), "no directory `build`"),
-        (site(pages("two"), json!({ "dir": "dist", "fallback": "app.html" })), "the fallback `app.html`"),
-        (site(pages("two").file("dist/big", 0o644, vec![0; 5 << 20]), dist), "`apps.static_disk` of 4 MB"),
-    ] {
-        let error = roll_out(&api, "site", &broken).expect(502)["error"].to_string();
-        assert!(error.contains(cause), "{error}");
-        assert_eq!(text(get(1, "/", &[])), "200 one");
-    }
-    roll_out(&api, "site", &site(pages("two"), json!({ "dir": "dist", "fallback": "index.html" }))).expect(200);
-    assert_eq!(text(get(2, "/users/7", &[HTML])), "200 two");
-    assert_eq!(text(get(2, "/app.js", &[])), "404 lost");
-
-    api.delete("/actions/site").expect(200);
-    wait::until(TIMEOUT, "the site to be gone", || get(2, "/", &[]).status() == 404);
-}
-
-#[test]
 fn files_answer_before_a_server_and_the_fallback_after_it() {
     let node = TestNode::start(program(), Options { config: CONFIG.to_owned(), ..Options::default() });
     let settings = json!({ "dir": "dist", "fallback": "index.html" });
@@ -117,5 +71,59 @@ fn files_answer_before_a_server_and_the_fallback_after_it() {
         let to = redirect.url().join(redirect.headers()["location"].to_str().unwrap()).unwrap();
         assert_eq!(to.as_str(), gateway.url(&format!("{path}/")));
         assert_eq!(text(gateway.get(to.path())), page);
+    }
+}
+
+mod cluster {
+    use super::*;
+
+    #[test]
+    fn every_node_serves_a_site_and_a_broken_version_is_not_promoted() {
+        let options = Options { config: format!("{RELAXED}\n{CONFIG}"), ..Options::default() };
+        let cluster = Cluster::start_like(program(), 3, options);
+        let api = cluster.nodes[0].api();
+        // Large enough to be replicated as a blob and served from the disk.
+        let script: String = (0..200_000).map(|number| format!("{number};")).collect();
+        let dist = json!({ "dir": "dist" });
+        deploy(&api, "site", &site(pages("one").file("dist/app.js", 0o644, &script), dist.clone()));
+        let visitors: Vec<_> = cluster.nodes.iter().map(|node| Visitor::new(node.address(), "site")).collect();
+        let get = |node: usize, path: &str, headers: &[(&str, &str)]| send(&visitors[node], Method::GET, path, headers);
+
+        let head = send(&visitors[0], Method::HEAD, "/app.js", &[]);
+        assert_eq!(head.headers()["content-length"], script.len().to_string());
+        assert_eq!(head.headers()["content-type"], "text/javascript; charset=utf-8");
+        let etag = head.headers()["etag"].to_str().unwrap();
+        assert_eq!(text(get(1, "/app.js", &[("if-none-match", etag)])), "304 ");
+        assert_eq!(text(get(2, "/app.js", &[("range", "bytes=-7"), ("if-range", etag)])), "206 199999;");
+        assert!(get(1, "/app.js", &[]).text().unwrap() == script);
+        let gzip = get(2, "/app.js", &[("accept-encoding", "gzip")]);
+        assert_eq!(gzip.headers()["content-encoding"], "gzip");
+        assert!(gzip.bytes().unwrap().len() < script.len() / 2);
+        assert_eq!(get(0, "/docs?a=1", &[]).headers()["location"], "./docs/?a=1");
+        assert_eq!(text(get(0, "/.env", &[HTML])), "404 lost");
+        assert_eq!(visitors[0].request(Method::POST, "/").body("form").send().unwrap().status(), 405);
+        let stats = api.get("/appstats/site").expect(200);
+        let statuses = &stats["versions"][0]["statuses"];
+        assert_eq!(
+            [&statuses["2xx"], &statuses["3xx"], &statuses["4xx"], &stats["containers"]],
+            [4, 2, 2, 0],
+            "{stats}"
+        );
+
+        for (broken, cause) in [
+            (site(pages("two"), json!({ "dir": "build" })), "no directory `build`"),
+            (site(pages("two"), json!({ "dir": "dist", "fallback": "app.html" })), "the fallback `app.html`"),
+            (site(pages("two").file("dist/big", 0o644, vec![0; 5 << 20]), dist), "`apps.static_disk` of 4 MB"),
+        ] {
+            let error = roll_out(&api, "site", &broken).expect(502)["error"].to_string();
+            assert!(error.contains(cause), "{error}");
+            assert_eq!(text(get(1, "/", &[])), "200 one");
+        }
+        roll_out(&api, "site", &site(pages("two"), json!({ "dir": "dist", "fallback": "index.html" }))).expect(200);
+        assert_eq!(text(get(2, "/users/7", &[HTML])), "200 two");
+        assert_eq!(text(get(2, "/app.js", &[])), "404 lost");
+
+        api.delete("/actions/site").expect(200);
+        wait::until(TIMEOUT, "the site to be gone", || get(2, "/", &[]).status() == 404);
     }
 }

@@ -178,46 +178,6 @@ fn a_label_survives_a_restore_and_is_retired_with_its_last_user() {
     assert_eq!(server_of(&node, "shop.apps.test"), "shop");
 }
 
-#[test]
-fn one_of_the_racing_namespaces_wins_and_every_node_routes_at_once() {
-    let cluster = Cluster::start_like(program(), 3, with_config(RELAXED));
-    let nodes = &cluster.nodes;
-    let user = |index: usize| Api::new(nodes[index].address(), &nodes[0].create_user(&format!("racer{index}")));
-    let users = [0, 1, 2].map(user);
-    // The simulated backend runs no app, but a claimed label no longer serves the API.
-    for label in (0..5).map(|round| format!("label{round}")) {
-        let (host, ready) = (format!("{label}.localhost"), Barrier::new(3));
-        let stale: Vec<_> = nodes.iter().map(|node| node.metric(STALE)).collect();
-        let assert_all = |expected| {
-            nodes.iter().zip(&stale).for_each(|(node, stale)| assert_current(node, *stale, &host, expected));
-        };
-        let claim = |user| {
-            ready.wait();
-            bind(user, &label, "a").status
-        };
-        let statuses = thread::scope(|scope| {
-            users.each_ref().map(|user| scope.spawn(move || claim(user))).map(|racer| racer.join().unwrap())
-        });
-        let mut sorted = statuses;
-        sorted.sort_unstable();
-        assert_eq!(sorted, [200, 409, 409]);
-        assert_all("nobody");
-        users[statuses.iter().position(|status| *status == 200).unwrap()]
-            .delete(&format!("/hosts/{label}"))
-            .expect(200);
-        assert_all("api");
-    }
-
-    // A node that missed the claim has lost its lease, and catches up first.
-    let leader = cluster.leader_of("meta").unwrap();
-    let lagging = &nodes[(leader + 1) % 3];
-    let stale = lagging.metric(STALE);
-    lagging.signal(Signal::STOP);
-    bind(&users[leader], "missed", "a").expect(200);
-    lagging.signal(Signal::CONT);
-    assert_current(lagging, stale, "missed.localhost", "nobody");
-}
-
 /// A node waits only briefly for its leader, and then counts the request as stale. `stale` is that count beforehand.
 #[track_caller]
 fn assert_current(node: &TestNode, stale: f64, host: &str, expected: &str) {
@@ -267,6 +227,50 @@ fn apps_have_certificates_from_the_clusters_ca_or_from_files() {
     };
     restart_with("other.test");
     restart_with("*.apps.test");
+}
+
+mod cluster {
+    use super::*;
+
+    #[test]
+    fn one_of_the_racing_namespaces_wins_and_every_node_routes_at_once() {
+        let cluster = Cluster::start_like(program(), 3, with_config(RELAXED));
+        let nodes = &cluster.nodes;
+        let user = |index: usize| Api::new(nodes[index].address(), &nodes[0].create_user(&format!("racer{index}")));
+        let users = [0, 1, 2].map(user);
+        // The simulated backend runs no app, but a claimed label no longer serves the API.
+        for label in (0..5).map(|round| format!("label{round}")) {
+            let (host, ready) = (format!("{label}.localhost"), Barrier::new(3));
+            let stale: Vec<_> = nodes.iter().map(|node| node.metric(STALE)).collect();
+            let assert_all = |expected| {
+                nodes.iter().zip(&stale).for_each(|(node, stale)| assert_current(node, *stale, &host, expected));
+            };
+            let claim = |user| {
+                ready.wait();
+                bind(user, &label, "a").status
+            };
+            let statuses = thread::scope(|scope| {
+                users.each_ref().map(|user| scope.spawn(move || claim(user))).map(|racer| racer.join().unwrap())
+            });
+            let mut sorted = statuses;
+            sorted.sort_unstable();
+            assert_eq!(sorted, [200, 409, 409]);
+            assert_all("nobody");
+            users[statuses.iter().position(|status| *status == 200).unwrap()]
+                .delete(&format!("/hosts/{label}"))
+                .expect(200);
+            assert_all("api");
+        }
+
+        // A node that missed the claim has lost its lease, and catches up first.
+        let leader = cluster.leader_of("meta").unwrap();
+        let lagging = &nodes[(leader + 1) % 3];
+        let stale = lagging.metric(STALE);
+        lagging.signal(Signal::STOP);
+        bind(&users[leader], "missed", "a").expect(200);
+        lagging.signal(Signal::CONT);
+        assert_current(lagging, stale, "missed.localhost", "nobody");
+    }
 }
 
 mod slow {

@@ -97,69 +97,6 @@ fn a_running_activation_is_followed_and_its_lines_are_printed_once() {
 }
 
 #[test]
-fn apps_are_followed_and_searched_from_any_node_and_a_dead_node_is_reported() {
-    let mut cluster = Cluster::start_like(program(), 3, Options { config: RELAXED.to_owned(), ..Options::default() });
-    let api = cluster.nodes[0].api();
-    apps::deploy(&api, "shop", &logging_app());
-    let shop = Visitor::new(cluster.nodes[0].address(), "shop");
-    shop.json("/say?text=needle%201");
-    let code = "function main() { console.log('Needle 2\\nhay\\nneedle 3\\nNEEDLE 4'); return {}; }";
-    put_job(&api, "job", "nodejs:default", code, json!({}));
-    api.invoke_to_record("job", &json!({}));
-    shop.json("/say?text=needle%205");
-
-    let pages = cluster.nodes.iter().map(|node| wait_for_lines(&node.api(), "/livelogs", 2)).collect::<Vec<_>>();
-    assert!(pages.iter().all(|page| page["lines"] == pages[0]["lines"] && page["warnings"] == json!([])), "{pages:?}");
-    let matches = ["needle 5", "NEEDLE 4", "needle 3", "Needle 2", "needle 1"];
-    for limit in [1, 2, 100] {
-        assert_eq!(search(&cluster.nodes[1].api(), &format!("q=nEedle&limit={limit}")), matches, "pages of {limit}");
-    }
-    assert_eq!(search(&api, "q=needle&source=apps"), ["needle 5", "needle 1"]);
-    assert_eq!(search(&api, "q=needle&name=job"), matches[1..4]);
-    let stranger = Api::new(cluster.nodes[0].address(), &cluster.nodes[0].create_user("stranger"));
-    assert!(
-        search(&stranger, "q=needle").is_empty() && texts(&stranger.get("/livelogs?name=shop").expect(200)).is_empty()
-    );
-    for query in
-        ["livelogs?tail=1001", "livelogs?cursor=x", "livelogs?tail=1&since=1", "logsearch?q=a&limit=0", "logsearch"]
-    {
-        api.get(&format!("/{query}")).expect(400);
-    }
-
-    let name = pages[0]["lines"][0]["node"].as_str().unwrap();
-    let host = cluster.nodes.iter().position(|node| node.status()["node_name"] == name).unwrap();
-    let whisp = ClientCommand::new(&cluster.nodes[(host + 1) % 3]);
-    let found = whisp.run(&["logs", "--search", "needle", "-n", "2", "--strip"]);
-    assert_eq!(found.stdout, "NEEDLE 4\nneedle 5\n");
-    let cursor = found.stderr.split(' ').skip_while(|word| *word != "--cursor").nth(1).unwrap();
-    assert_eq!(whisp.ok(&["logs", "--search", "needle", "--cursor", cursor, "-r"]), "needle 1\nNeedle 2\nneedle 3\n");
-
-    let mut follow = Background::start(&mut whisp.command(&["logs", "shop", "-f"]));
-    follow.wait_for(&format!(" shop {name} | needle 1\n"));
-    shop.json("/say?text=%1B%5B2Jlive");
-    follow.wait_for("| \\u{1b}[2Jlive\n");
-    cluster.nodes[host].kill();
-    follow.wait_for(&format!("warning: Node '{name}' "));
-    let other = cluster.nodes[(host + 1) % 3].api();
-    wait::until(TIMEOUT, "the search to name the node", || {
-        other.get("/logsearch?q=needle&source=apps").json()["missingNodes"] == json!([name])
-    });
-
-    cluster.nodes[host].start_again();
-    Visitor::new(cluster.nodes[host].address(), "shop").json("/say?text=again");
-    follow.wait_for("| again\n");
-    assert_eq!(follow.output().matches("needle").count(), 2, "{}", follow.output());
-    assert_eq!(whisp.ok(&["app", "logs", "shop", "--search", "NEEDLE", "-r"]), "needle 1\nneedle 5\n");
-    assert_eq!(
-        serde_json::from_str::<Value>(&whisp.ok(&["app", "logs", "shop", "-n", "1", "--json"])).unwrap()["text"],
-        "again"
-    );
-    assert!(whisp.run(&["app", "logs", "job"]).stderr.starts_with("warning: no app is named 'job'"));
-    api.delete("/actions/shop").expect(200);
-    wait_for_lines(&other, "/logsearch?q=needle&name=shop", 2);
-}
-
-#[test]
 fn a_flood_is_limited_and_accounted_for_and_a_limit_of_zero_keeps_nothing() {
     let node = TestNode::start(program(), Options::default());
     let (api, mut silent) = (node.api(), logging_app());
@@ -187,4 +124,83 @@ fn a_flood_is_limited_and_accounted_for_and_a_limit_of_zero_keeps_nothing() {
     assert_eq!(noisy.get("/exit").status(), 502);
     wait_for_lines(&api, "/logsearch?q=no+newline&source=apps", 1);
     wait_for_lines(&api, "/logsearch?q=exited+with+code+7&source=apps", 1);
+}
+
+mod cluster {
+    use super::*;
+
+    #[test]
+    fn apps_are_followed_and_searched_from_any_node_and_a_dead_node_is_reported() {
+        let mut cluster =
+            Cluster::start_like(program(), 3, Options { config: RELAXED.to_owned(), ..Options::default() });
+        let api = cluster.nodes[0].api();
+        apps::deploy(&api, "shop", &logging_app());
+        let shop = Visitor::new(cluster.nodes[0].address(), "shop");
+        shop.json("/say?text=needle%201");
+        let code = "function main() { console.log('Needle 2\\nhay\\nneedle 3\\nNEEDLE 4'); return {}; }";
+        put_job(&api, "job", "nodejs:default", code, json!({}));
+        api.invoke_to_record("job", &json!({}));
+        shop.json("/say?text=needle%205");
+
+        let pages = cluster.nodes.iter().map(|node| wait_for_lines(&node.api(), "/livelogs", 2)).collect::<Vec<_>>();
+        assert!(
+            pages.iter().all(|page| page["lines"] == pages[0]["lines"] && page["warnings"] == json!([])),
+            "{pages:?}"
+        );
+        let matches = ["needle 5", "NEEDLE 4", "needle 3", "Needle 2", "needle 1"];
+        for limit in [1, 2, 100] {
+            assert_eq!(
+                search(&cluster.nodes[1].api(), &format!("q=nEedle&limit={limit}")),
+                matches,
+                "pages of {limit}"
+            );
+        }
+        assert_eq!(search(&api, "q=needle&source=apps"), ["needle 5", "needle 1"]);
+        assert_eq!(search(&api, "q=needle&name=job"), matches[1..4]);
+        let stranger = Api::new(cluster.nodes[0].address(), &cluster.nodes[0].create_user("stranger"));
+        assert!(
+            search(&stranger, "q=needle").is_empty()
+                && texts(&stranger.get("/livelogs?name=shop").expect(200)).is_empty()
+        );
+        for query in
+            ["livelogs?tail=1001", "livelogs?cursor=x", "livelogs?tail=1&since=1", "logsearch?q=a&limit=0", "logsearch"]
+        {
+            api.get(&format!("/{query}")).expect(400);
+        }
+
+        let name = pages[0]["lines"][0]["node"].as_str().unwrap();
+        let host = cluster.nodes.iter().position(|node| node.status()["node_name"] == name).unwrap();
+        let whisp = ClientCommand::new(&cluster.nodes[(host + 1) % 3]);
+        let found = whisp.run(&["logs", "--search", "needle", "-n", "2", "--strip"]);
+        assert_eq!(found.stdout, "NEEDLE 4\nneedle 5\n");
+        let cursor = found.stderr.split(' ').skip_while(|word| *word != "--cursor").nth(1).unwrap();
+        assert_eq!(
+            whisp.ok(&["logs", "--search", "needle", "--cursor", cursor, "-r"]),
+            "needle 1\nNeedle 2\nneedle 3\n"
+        );
+
+        let mut follow = Background::start(&mut whisp.command(&["logs", "shop", "-f"]));
+        follow.wait_for(&format!(" shop {name} | needle 1\n"));
+        shop.json("/say?text=%1B%5B2Jlive");
+        follow.wait_for("| \\u{1b}[2Jlive\n");
+        cluster.nodes[host].kill();
+        follow.wait_for(&format!("warning: Node '{name}' "));
+        let other = cluster.nodes[(host + 1) % 3].api();
+        wait::until(TIMEOUT, "the search to name the node", || {
+            other.get("/logsearch?q=needle&source=apps").json()["missingNodes"] == json!([name])
+        });
+
+        cluster.nodes[host].start_again();
+        Visitor::new(cluster.nodes[host].address(), "shop").json("/say?text=again");
+        follow.wait_for("| again\n");
+        assert_eq!(follow.output().matches("needle").count(), 2, "{}", follow.output());
+        assert_eq!(whisp.ok(&["app", "logs", "shop", "--search", "NEEDLE", "-r"]), "needle 1\nneedle 5\n");
+        assert_eq!(
+            serde_json::from_str::<Value>(&whisp.ok(&["app", "logs", "shop", "-n", "1", "--json"])).unwrap()["text"],
+            "again"
+        );
+        assert!(whisp.run(&["app", "logs", "job"]).stderr.starts_with("warning: no app is named 'job'"));
+        api.delete("/actions/shop").expect(200);
+        wait_for_lines(&other, "/logsearch?q=needle&name=shop", 2);
+    }
 }

@@ -27,99 +27,6 @@ fn members(node: &TestNode) -> Vec<String> {
 }
 
 #[test]
-fn a_survivor_becomes_a_new_cluster_that_old_members_cannot_disturb() {
-    let mut cluster = Cluster::start(program(), 3);
-    // The restored node gets id 1 too, so old members will call it by its own id, address and token.
-    cluster.nodes.sort_by_key(|node| node.status()["node"].as_u64());
-    // A follower learns of commits late, and cannot put records into its log.
-    cluster.drain(0);
-    let [survivor, second, third] = &mut cluster.nodes[..] else { unreachable!("there are three") };
-    let (old_id, data_dir) = (survivor.status()["cluster_id"].take(), survivor.data_dir());
-
-    // From now on, the survivor is in every quorum.
-    third.stop();
-    let api = second.api();
-    let code = put_large(&api, "large", 1500);
-    let lost = Sha256::digest(put_large(&api, "damaged", 100));
-    api.put("/secrets/ANSWER", &json!({ "value": "hunter2" })).expect(200);
-    // A simulated action returns the variable `ANSWER`.
-    let annotations = Some(json!([{ "key": "whisp-secrets", "value": ["ANSWER"] }]));
-    api.put_action("answer", "nodejs:20", "echo", ActionOptions { annotations, ..ActionOptions::default() });
-    let early = survivor.api().invoke_to_record("answer", &json!({}));
-    assert!(early["response"]["result"].to_string().contains("hunter2"), "{early}");
-    put(&api, "newest", 7);
-    api.put(&state::at("n"), &json!(41)).expect(200);
-    second.kill();
-    survivor.command(&["node", "undrain"]);
-    // Without a quorum, this record waits in the survivor's outbox.
-    let isolated = survivor.api().invoke("answer", &json!({})).expect(200);
-    wait::until(TIMEOUT, "the record to be on disk", || {
-        let id = hex::decode(isolated["activationId"].as_str().expect("an id")).expect("hexadecimal");
-        let key = |shard: u16| [b"outbox/".as_slice(), &shard.to_be_bytes(), &id].concat();
-        let files = fs::read_dir(data_dir.join("store")).expect("a store").map(|file| file.expect("an entry").path());
-        let logs = files.filter(|file| file.extension().is_some_and(|extension| extension == "log"));
-        let has = |log: &[u8], key: &[u8]| log.windows(key.len()).rev().take(1 << 16).any(|window| window == key);
-        logs.flat_map(fs::read).any(|log| (0..4).any(|shard| has(&log, &key(shard))))
-    });
-
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("backup");
-    let backup = ["cluster", "backup", text(&file), "--offline"];
-    assert!(refused(&backup, &data_dir).contains("a node is running"));
-    survivor.kill();
-    fs::write(data_dir.join("blobs").join(hex::encode(lost)), "bit rot").expect("a file");
-    let before = contents(&data_dir);
-    assert!(refused(&backup, &folder.path().join("absent")).contains("is not a node's data directory"));
-    assert!(refused(&["cluster", "backup", text(&data_dir.join("b")), "--offline"], &data_dir).contains("is inside"));
-    assert!(refused(&[&backup[..], &["--without-shards", "4"]].concat(), &data_dir).contains("there is no shard 4"));
-    let output = survivor.try_command(&backup);
-    let (report, warning) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success() && warning.contains("may run again"), "{output:?}");
-    let missing: Vec<&str> = report.lines().filter(|line| line.contains("MISSING")).collect();
-    assert!(matches!(missing[..], [line] if line.starts_with("code of /tester/damaged:")), "{report}");
-    assert_eq!(contents(&data_dir), before);
-    assert_eq!(fs::read_dir(folder.path()).expect("a folder").count(), 1, "nothing else is left");
-
-    fs::remove_dir_all(&data_dir).expect("a directory");
-    survivor.command(&["cluster", "restore", text(&file)]);
-    survivor.start_again();
-    let new_id = survivor.status()["cluster_id"].take();
-    assert_ne!(new_id, old_id);
-    let api = survivor.api();
-    assert_eq!(api.get("/actions/large?code=true").expect(200)["exec"]["code"], code);
-    assert_eq!(api.get("/actions/newest").expect(200)["parameters"][0]["value"], 7);
-    assert_eq!(api.post(&state::at("n?increment=1"), &json!({})).expect(200)["value"], 42);
-    assert_eq!(api.invoke("answer", &json!({})).expect(200)["response"], early["response"]);
-    for record in [&early, &isolated] {
-        let stored = api.get(&format!("/activations/{}", record["activationId"].as_str().expect("an id"))).expect(200);
-        assert_eq!(stored["response"], record["response"]);
-    }
-
-    // The old members return with a quorum of their own, and write.
-    second.launch();
-    third.start_again();
-    second.wait_ready();
-    assert_eq!(third.status()["cluster_id"], old_id);
-    put(&third.api(), "newest", 8);
-    wait::until(TIMEOUT, "the new cluster to refuse them", || survivor.log().contains("belongs to cluster"));
-    assert_eq!(api.get("/actions/newest").expect(200)["parameters"][0]["value"], 7);
-    put(&api, "after", 1);
-    third.api().get("/actions/after").expect(404);
-    assert_eq!(members(survivor).len(), 1);
-
-    // One of them is emptied and joins the new cluster, although the other is among its join addresses.
-    second.kill();
-    fs::remove_dir_all(second.data_dir()).expect("a directory");
-    second.start_again();
-    assert_eq!(second.status()["cluster_id"], new_id);
-    assert_eq!(second.api().get("/actions/large?code=true").expect(200)["exec"]["code"], code);
-    put_large(&second.api(), "damaged", 100);
-    assert_eq!(api.record(&api.fire("damaged", &json!({})), TIMEOUT)["response"]["success"], true);
-    assert_eq!(members(second).len(), 2);
-    assert_eq!(survivor.different_copies(), [Value::Null; 0]);
-}
-
-#[test]
 fn an_interrupted_backup_leaves_no_file() {
     let mut node = TestNode::start(program(), Default::default());
     let digest = Sha256::digest(put_large(&node.api(), "large", 100));
@@ -137,6 +44,109 @@ fn an_interrupted_backup_leaves_no_file() {
         wait::until(TIMEOUT, "the partial file and the temporary directory", || files() == 2);
         assert!(Command::new("kill").args([signal, &backup.id().to_string()]).status().expect("kill runs").success());
         assert_eq!((backup.wait().expect("it exits").code(), files()), (Some(130), 0));
+    }
+}
+
+mod cluster {
+    use super::*;
+
+    #[test]
+    fn a_survivor_becomes_a_new_cluster_that_old_members_cannot_disturb() {
+        let mut cluster = Cluster::start(program(), 3);
+        // The restored node gets id 1 too, so old members will call it by its own id, address and token.
+        cluster.nodes.sort_by_key(|node| node.status()["node"].as_u64());
+        // A follower learns of commits late, and cannot put records into its log.
+        cluster.drain(0);
+        let [survivor, second, third] = &mut cluster.nodes[..] else { unreachable!("there are three") };
+        let (old_id, data_dir) = (survivor.status()["cluster_id"].take(), survivor.data_dir());
+
+        // From now on, the survivor is in every quorum.
+        third.stop();
+        let api = second.api();
+        let code = put_large(&api, "large", 1500);
+        let lost = Sha256::digest(put_large(&api, "damaged", 100));
+        api.put("/secrets/ANSWER", &json!({ "value": "hunter2" })).expect(200);
+        // A simulated action returns the variable `ANSWER`.
+        let annotations = Some(json!([{ "key": "whisp-secrets", "value": ["ANSWER"] }]));
+        api.put_action("answer", "nodejs:20", "echo", ActionOptions { annotations, ..ActionOptions::default() });
+        let early = survivor.api().invoke_to_record("answer", &json!({}));
+        assert!(early["response"]["result"].to_string().contains("hunter2"), "{early}");
+        put(&api, "newest", 7);
+        api.put(&state::at("n"), &json!(41)).expect(200);
+        second.kill();
+        survivor.command(&["node", "undrain"]);
+        // Without a quorum, this record waits in the survivor's outbox.
+        let isolated = survivor.api().invoke("answer", &json!({})).expect(200);
+        wait::until(TIMEOUT, "the record to be on disk", || {
+            let id = hex::decode(isolated["activationId"].as_str().expect("an id")).expect("hexadecimal");
+            let key = |shard: u16| [b"outbox/".as_slice(), &shard.to_be_bytes(), &id].concat();
+            let files =
+                fs::read_dir(data_dir.join("store")).expect("a store").map(|file| file.expect("an entry").path());
+            let logs = files.filter(|file| file.extension().is_some_and(|extension| extension == "log"));
+            let has = |log: &[u8], key: &[u8]| log.windows(key.len()).rev().take(1 << 16).any(|window| window == key);
+            logs.flat_map(fs::read).any(|log| (0..4).any(|shard| has(&log, &key(shard))))
+        });
+
+        let folder = tempfile::tempdir().expect("a folder");
+        let file = folder.path().join("backup");
+        let backup = ["cluster", "backup", text(&file), "--offline"];
+        assert!(refused(&backup, &data_dir).contains("a node is running"));
+        survivor.kill();
+        fs::write(data_dir.join("blobs").join(hex::encode(lost)), "bit rot").expect("a file");
+        let before = contents(&data_dir);
+        assert!(refused(&backup, &folder.path().join("absent")).contains("is not a node's data directory"));
+        assert!(
+            refused(&["cluster", "backup", text(&data_dir.join("b")), "--offline"], &data_dir).contains("is inside")
+        );
+        assert!(
+            refused(&[&backup[..], &["--without-shards", "4"]].concat(), &data_dir).contains("there is no shard 4")
+        );
+        let output = survivor.try_command(&backup);
+        let (report, warning) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        assert!(output.status.success() && warning.contains("may run again"), "{output:?}");
+        let missing: Vec<&str> = report.lines().filter(|line| line.contains("MISSING")).collect();
+        assert!(matches!(missing[..], [line] if line.starts_with("code of /tester/damaged:")), "{report}");
+        assert_eq!(contents(&data_dir), before);
+        assert_eq!(fs::read_dir(folder.path()).expect("a folder").count(), 1, "nothing else is left");
+
+        fs::remove_dir_all(&data_dir).expect("a directory");
+        survivor.command(&["cluster", "restore", text(&file)]);
+        survivor.start_again();
+        let new_id = survivor.status()["cluster_id"].take();
+        assert_ne!(new_id, old_id);
+        let api = survivor.api();
+        assert_eq!(api.get("/actions/large?code=true").expect(200)["exec"]["code"], code);
+        assert_eq!(api.get("/actions/newest").expect(200)["parameters"][0]["value"], 7);
+        assert_eq!(api.post(&state::at("n?increment=1"), &json!({})).expect(200)["value"], 42);
+        assert_eq!(api.invoke("answer", &json!({})).expect(200)["response"], early["response"]);
+        for record in [&early, &isolated] {
+            let stored =
+                api.get(&format!("/activations/{}", record["activationId"].as_str().expect("an id"))).expect(200);
+            assert_eq!(stored["response"], record["response"]);
+        }
+
+        // The old members return with a quorum of their own, and write.
+        second.launch();
+        third.start_again();
+        second.wait_ready();
+        assert_eq!(third.status()["cluster_id"], old_id);
+        put(&third.api(), "newest", 8);
+        wait::until(TIMEOUT, "the new cluster to refuse them", || survivor.log().contains("belongs to cluster"));
+        assert_eq!(api.get("/actions/newest").expect(200)["parameters"][0]["value"], 7);
+        put(&api, "after", 1);
+        third.api().get("/actions/after").expect(404);
+        assert_eq!(members(survivor).len(), 1);
+
+        // One of them is emptied and joins the new cluster, although the other is among its join addresses.
+        second.kill();
+        fs::remove_dir_all(second.data_dir()).expect("a directory");
+        second.start_again();
+        assert_eq!(second.status()["cluster_id"], new_id);
+        assert_eq!(second.api().get("/actions/large?code=true").expect(200)["exec"]["code"], code);
+        put_large(&second.api(), "damaged", 100);
+        assert_eq!(api.record(&api.fire("damaged", &json!({})), TIMEOUT)["response"]["success"], true);
+        assert_eq!(members(second).len(), 2);
+        assert_eq!(survivor.different_copies(), [Value::Null; 0]);
     }
 }
 

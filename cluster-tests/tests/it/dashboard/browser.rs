@@ -1,5 +1,16 @@
 //! Runs the scripts of `inputs/dashboard/` in Chromium. `harness.js` there describes what a script gets.
 
+mod actions;
+mod active;
+mod admin;
+mod apps;
+mod dead_letters;
+mod events;
+mod images;
+mod sso;
+mod state;
+mod team;
+
 use std::{env, path::PathBuf, process::Command};
 
 use cluster_tests::{
@@ -13,6 +24,7 @@ use whisp_testkit::skip;
 /// Runs `test` in a network namespace of its own. Chromium aborts pending requests, even to loopback, whenever an address
 /// of its host changes, as it does when another test starts a container. Only root's tests change addresses.
 pub fn test(test: impl FnOnce(Browser) + Send + 'static) {
+    whisp_testkit::assert_in_module(&["browser"]);
     if !env::split_paths(&env::var_os("PATH").unwrap_or_default()).any(|dir| dir.join("chromium").exists()) {
         return skip("chromium is not installed");
     }

@@ -210,47 +210,56 @@ fn assert_shares_control_other_namespaces(node: &TestNode) {
     assert_eq!(owner.get("/apisharing?api=/shop").expect(200)["namespaces"], json!(["alice"]));
 }
 
-#[test]
-fn keys_and_rate_limits_hold_across_nodes() {
-    let cluster = Cluster::start(program(), 3);
-    let (nodes, owner) = (&cluster.nodes, cluster.nodes[0].api());
-    for node in nodes {
-        wait::until(TIMEOUT, "gossip to list all nodes", || node.api().get("//invokers/ready").status == 200);
+mod cluster {
+    use super::*;
+
+    #[test]
+    fn keys_and_rate_limits_hold_across_nodes() {
+        let cluster = Cluster::start(program(), 3);
+        let (nodes, owner) = (&cluster.nodes, cluster.nodes[0].api());
+        for node in nodes {
+            wait::until(TIMEOUT, "gossip to list all nodes", || node.api().get("//invokers/ready").status == 200);
+        }
+        put_echo(&owner);
+        let mut policies = api_key();
+        policies["x-ibm-rate-limit"] =
+            json!([{ "rate": 5, "unit": "hour" }, { "rate": 8, "unit": "day", "scope": "api" }]);
+        import(&owner, "/shop", policies.clone(), json!({ "/items": {} })).expect(200);
+
+        // Keys that are issued at the same time on different nodes all work on every node at once.
+        let keys = thread::scope(|scope| {
+            let issuing: Vec<_> =
+                nodes.iter().map(TestNode::api).map(|api| scope.spawn(move || issue(&api, "/shop"))).collect();
+            issuing.into_iter().map(|thread| thread.join().unwrap()).collect::<Vec<_>>()
+        });
+        let with_key = |node: usize, key: usize| call(&nodes[node % 3], "/shop/items", &[("x-api-key", &keys[key].1)]);
+        let retry_after = |reply: Reply| {
+            assert_rejected(&reply, 429, "Rate limit exceeded");
+            reply.headers["retry-after"].parse::<u64>().unwrap()
+        };
+        assert_eq!(
+            [0, 1, 2, 0, 1, 2, 0, 1].map(|node| with_key(node, 0).status),
+            [200, 200, 200, 200, 200, 429, 429, 429]
+        );
+        assert!((1..=3600).contains(&retry_after(with_key(0, 0))));
+        assert_eq!([0, 1, 2, 0].map(|node| with_key(node, 1).status), [200, 200, 200, 429]);
+        assert!((3601..=86_400).contains(&retry_after(with_key(1, 2))));
+        import(&owner, "/shop", policies, json!({ "/items": {}, "/more": {} })).expect(200);
+        assert_eq!(with_key(2, 2).status, 429, "an update keeps the counts");
+        owner.delete(&format!("/apikeys/{}?api=/shop", keys[2].0)).expect(200);
+        assert_eq!([0, 1, 2].map(|node| with_key(node, 2).status), [401; 3]);
+
+        // A burst on all nodes stays within the documented 95 to 100%.
+        let limit = json!({ "x-ibm-rate-limit": [{ "rate": 200, "unit": "hour" }] });
+        import(&owner, "/burst", limit, json!({ "/items": {} })).expect(200);
+        let statuses: Vec<u16> = thread::scope(|scope| {
+            let clients = nodes.iter().cycle().take(6).map(|node| Api::new(node.address(), ""));
+            let burst =
+                |client: Api| (0..40).map(|_| client.get("//api/tester/burst/items").status).collect::<Vec<_>>();
+            let running: Vec<_> = clients.map(|client| scope.spawn(move || burst(client))).collect();
+            running.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
+        });
+        let count = |wanted| statuses.iter().filter(|status| **status == wanted).count();
+        assert!((190..=200).contains(&count(200)) && count(200) + count(429) == statuses.len(), "{statuses:?}");
     }
-    put_echo(&owner);
-    let mut policies = api_key();
-    policies["x-ibm-rate-limit"] = json!([{ "rate": 5, "unit": "hour" }, { "rate": 8, "unit": "day", "scope": "api" }]);
-    import(&owner, "/shop", policies.clone(), json!({ "/items": {} })).expect(200);
-
-    // Keys that are issued at the same time on different nodes all work on every node at once.
-    let keys = thread::scope(|scope| {
-        let issuing: Vec<_> =
-            nodes.iter().map(TestNode::api).map(|api| scope.spawn(move || issue(&api, "/shop"))).collect();
-        issuing.into_iter().map(|thread| thread.join().unwrap()).collect::<Vec<_>>()
-    });
-    let with_key = |node: usize, key: usize| call(&nodes[node % 3], "/shop/items", &[("x-api-key", &keys[key].1)]);
-    let retry_after = |reply: Reply| {
-        assert_rejected(&reply, 429, "Rate limit exceeded");
-        reply.headers["retry-after"].parse::<u64>().unwrap()
-    };
-    assert_eq!([0, 1, 2, 0, 1, 2, 0, 1].map(|node| with_key(node, 0).status), [200, 200, 200, 200, 200, 429, 429, 429]);
-    assert!((1..=3600).contains(&retry_after(with_key(0, 0))));
-    assert_eq!([0, 1, 2, 0].map(|node| with_key(node, 1).status), [200, 200, 200, 429]);
-    assert!((3601..=86_400).contains(&retry_after(with_key(1, 2))));
-    import(&owner, "/shop", policies, json!({ "/items": {}, "/more": {} })).expect(200);
-    assert_eq!(with_key(2, 2).status, 429, "an update keeps the counts");
-    owner.delete(&format!("/apikeys/{}?api=/shop", keys[2].0)).expect(200);
-    assert_eq!([0, 1, 2].map(|node| with_key(node, 2).status), [401; 3]);
-
-    // A burst on all nodes stays within the documented 95 to 100%.
-    let limit = json!({ "x-ibm-rate-limit": [{ "rate": 200, "unit": "hour" }] });
-    import(&owner, "/burst", limit, json!({ "/items": {} })).expect(200);
-    let statuses: Vec<u16> = thread::scope(|scope| {
-        let clients = nodes.iter().cycle().take(6).map(|node| Api::new(node.address(), ""));
-        let burst = |client: Api| (0..40).map(|_| client.get("//api/tester/burst/items").status).collect::<Vec<_>>();
-        let running: Vec<_> = clients.map(|client| scope.spawn(move || burst(client))).collect();
-        running.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
-    });
-    let count = |wanted| statuses.iter().filter(|status| **status == wanted).count();
-    assert!((190..=200).contains(&count(200)) && count(200) + count(429) == statuses.len(), "{statuses:?}");
 }

@@ -61,67 +61,6 @@ fn wait_for_healthy_count(nodes: &[TestNode], count: u64) {
 }
 
 #[test]
-fn a_broken_backend_a_dead_node_and_a_lost_quorum_are_reported_and_raise_alerts() {
-    let Some(directory) = servers::installed("prometheus") else { return };
-    let config = format!("{RELAXED}\n[containers]\nprewarm = []\n");
-    let mut cluster =
-        Cluster::start_like(program(), 3, Options { unsafe_no_sandbox: true, config, ..Options::default() });
-    let prometheus = Prometheus::watch(&directory, &cluster.nodes);
-    cluster.nodes.iter().for_each(|node| drop(wait_for_first_line(node, "node ")));
-    wait_for_healthy_count(&cluster.nodes, 3);
-
-    // A file takes the place of the directory that holds the first node's containers.
-    let (broken, api) = (&cluster.nodes[0], cluster.nodes[0].api());
-    let containers = broken.data_dir().join("sandbox/plain");
-    let _ = fs::remove_dir_all(&containers);
-    fs::write(&containers, "").unwrap();
-    let call = |node: &TestNode, name: &str| {
-        api.put_action(name, "nodejs:default", "main = () => ({})", ActionOptions::default());
-        node.api().invoke(name, &json!({})).expect(200);
-    };
-    call(broken, "finds-the-fault");
-    let cause = "n1 cannot create containers: ";
-    assert!(wait_for_first_line(broken, &format!("ERROR       {cause}")).contains("Not a directory"));
-    wait_for_first_line(
-        &cluster.nodes[1],
-        "WARNING     n1 cannot create containers\n            fix: run `whisp doctor`",
-    );
-    assert_doctor_fails(broken, cause);
-    prometheus.wait_for_alert("WhispCannotCreateContainers", Some(broken));
-    wait_for_healthy_count(&cluster.nodes, 2);
-    assert!(!cluster.nodes[1].command(&["node", "list"]).contains("draining"));
-    assert_eq!(api.get("//ready").status, 200);
-    for (number, node) in cluster.nodes.iter().enumerate() {
-        call(node, &format!("avoids-the-fault-{number}"));
-    }
-    let record = api.record(&api.fire("finds-the-fault", &json!({})), TIMEOUT);
-    assert_eq!(record["response"]["success"], true, "{record}");
-    assert_eq!(broken.metric("node_container_start_failures_total"), 1.0, "only the first call was placed there");
-
-    fs::remove_file(&containers).unwrap();
-    wait_for_healthy_count(&cluster.nodes, 3);
-    wait_for_first_line(broken, "node ");
-
-    cluster.nodes[2].kill();
-    wait_for_first_line(&cluster.nodes[0], "WARNING     n3 is down or unreachable\n            fix: restart");
-    prometheus.wait_for_alert("WhispNodeDown", Some(&cluster.nodes[2]));
-    prometheus.wait_for_alert("WhispMemberDown", None);
-
-    // The survivor now leads some groups and follows in others.
-    cluster.nodes[1].kill();
-    let survivor = &cluster.nodes[0];
-    wait_for_first_line(survivor, "ERROR       no quorum: 1 of 3 voters reachable");
-    // The groups in that output were read earlier than its first line.
-    let status = survivor.command(&["status"]);
-    assert!(status.contains("fix: start or reconnect n") && status.matches(": no leader").count() == 5, "{status}");
-    assert_doctor_fails(survivor, "no quorum: 1 of 3");
-    prometheus.wait_for_alert("WhispNoLeader", Some(survivor));
-    prometheus.wait_for_alert("WhispNoQuorum", Some(survivor));
-    assert_eq!(survivor.metric("whisp_raft_leader"), 0.0);
-    assert_eq!(api.get("//ready").status, 200);
-}
-
-#[test]
 fn a_backup_that_never_succeeds_is_reported_and_raises_an_alert() {
     let Some(directory) = servers::installed("prometheus") else { return };
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -131,34 +70,103 @@ fn a_backup_that_never_succeeds_is_reported_and_raises_an_alert() {
     prometheus.wait_for_alert("WhispBackupTooOld", None);
 }
 
-#[test]
-fn a_leader_that_loses_packets_steps_down_and_expires_no_healthy_session() {
-    let Some(directory) = servers::installed("prometheus") else { return };
-    if !is_root() {
-        return skip("network namespaces require root");
-    }
-    machine::own(move || {
-        let network = Network::new(3);
-        // Long timers, so that the loss itself causes no election.
-        let cluster = Cluster::start_on(&network, program(), 3, with_config(RELAXED));
+mod cluster {
+    use super::*;
+
+    #[test]
+    fn a_broken_backend_a_dead_node_and_a_lost_quorum_are_reported_and_raise_alerts() {
+        let Some(directory) = servers::installed("prometheus") else { return };
+        let config = format!("{RELAXED}\n[containers]\nprewarm = []\n");
+        let mut cluster =
+            Cluster::start_like(program(), 3, Options { unsafe_no_sandbox: true, config, ..Options::default() });
         let prometheus = Prometheus::watch(&directory, &cluster.nodes);
-        let place = wait::eventually(TIMEOUT, "a leader", || cluster.leader_of("meta").ok_or("there is none"));
-        let (lossy, observer) = (&cluster.nodes[place], &cluster.nodes[(place + 1) % 3]);
-        let id = lossy.status()["node"].take();
-        let other_sessions = || items(&observer.status()["sessions"]).filter(|it| it["node"] != id).cloned().collect();
-        let before: Vec<Value> = other_sessions();
+        cluster.nodes.iter().for_each(|node| drop(wait_for_first_line(node, "node ")));
+        wait_for_healthy_count(&cluster.nodes, 3);
 
-        network.set_all(place + 1, Link { loss: 0.25, ..Link::default() });
-        let leaders = || items(&observer.status()["groups"]).map(|group| group["leader"].clone()).collect::<Vec<_>>();
-        wait::eventually(TIMEOUT, "leadership to leave the lossy node", || {
-            Some(leaders()).filter(|all| all.iter().all(|leader| !leader.is_null() && *leader != id)).ok_or("it leads")
+        // A file takes the place of the directory that holds the first node's containers.
+        let (broken, api) = (&cluster.nodes[0], cluster.nodes[0].api());
+        let containers = broken.data_dir().join("sandbox/plain");
+        let _ = fs::remove_dir_all(&containers);
+        fs::write(&containers, "").unwrap();
+        let call = |node: &TestNode, name: &str| {
+            api.put_action(name, "nodejs:default", "main = () => ({})", ActionOptions::default());
+            node.api().invoke(name, &json!({})).expect(200);
+        };
+        call(broken, "finds-the-fault");
+        let cause = "n1 cannot create containers: ";
+        assert!(wait_for_first_line(broken, &format!("ERROR       {cause}")).contains("Not a directory"));
+        wait_for_first_line(
+            &cluster.nodes[1],
+            "WARNING     n1 cannot create containers\n            fix: run `whisp doctor`",
+        );
+        assert_doctor_fails(broken, cause);
+        prometheus.wait_for_alert("WhispCannotCreateContainers", Some(broken));
+        wait_for_healthy_count(&cluster.nodes, 2);
+        assert!(!cluster.nodes[1].command(&["node", "list"]).contains("draining"));
+        assert_eq!(api.get("//ready").status, 200);
+        for (number, node) in cluster.nodes.iter().enumerate() {
+            call(node, &format!("avoids-the-fault-{number}"));
+        }
+        let record = api.record(&api.fire("finds-the-fault", &json!({})), TIMEOUT);
+        assert_eq!(record["response"]["success"], true, "{record}");
+        assert_eq!(broken.metric("node_container_start_failures_total"), 1.0, "only the first call was placed there");
+
+        fs::remove_file(&containers).unwrap();
+        wait_for_healthy_count(&cluster.nodes, 3);
+        wait_for_first_line(broken, "node ");
+
+        cluster.nodes[2].kill();
+        wait_for_first_line(&cluster.nodes[0], "WARNING     n3 is down or unreachable\n            fix: restart");
+        prometheus.wait_for_alert("WhispNodeDown", Some(&cluster.nodes[2]));
+        prometheus.wait_for_alert("WhispMemberDown", None);
+
+        // The survivor now leads some groups and follows in others.
+        cluster.nodes[1].kill();
+        let survivor = &cluster.nodes[0];
+        wait_for_first_line(survivor, "ERROR       no quorum: 1 of 3 voters reachable");
+        // The groups in that output were read earlier than its first line.
+        let status = survivor.command(&["status"]);
+        assert!(status.contains("fix: start or reconnect n") && status.matches(": no leader").count() == 5, "{status}");
+        assert_doctor_fails(survivor, "no quorum: 1 of 3");
+        prometheus.wait_for_alert("WhispNoLeader", Some(survivor));
+        prometheus.wait_for_alert("WhispNoQuorum", Some(survivor));
+        assert_eq!(survivor.metric("whisp_raft_leader"), 0.0);
+        assert_eq!(api.get("//ready").status, 200);
+    }
+
+    #[test]
+    fn a_leader_that_loses_packets_steps_down_and_expires_no_healthy_session() {
+        let Some(directory) = servers::installed("prometheus") else { return };
+        if !is_root() {
+            return skip("network namespaces require root");
+        }
+        machine::own(move || {
+            let network = Network::new(3);
+            // Long timers, so that the loss itself causes no election.
+            let cluster = Cluster::start_on(&network, program(), 3, with_config(RELAXED));
+            let prometheus = Prometheus::watch(&directory, &cluster.nodes);
+            let place = wait::eventually(TIMEOUT, "a leader", || cluster.leader_of("meta").ok_or("there is none"));
+            let (lossy, observer) = (&cluster.nodes[place], &cluster.nodes[(place + 1) % 3]);
+            let id = lossy.status()["node"].take();
+            let other_sessions =
+                || items(&observer.status()["sessions"]).filter(|it| it["node"] != id).cloned().collect();
+            let before: Vec<Value> = other_sessions();
+
+            network.set_all(place + 1, Link { loss: 0.25, ..Link::default() });
+            let leaders =
+                || items(&observer.status()["groups"]).map(|group| group["leader"].clone()).collect::<Vec<_>>();
+            wait::eventually(TIMEOUT, "leadership to leave the lossy node", || {
+                Some(leaders())
+                    .filter(|all| all.iter().all(|leader| !leader.is_null() && *leader != id))
+                    .ok_or("it leads")
+            });
+            prometheus.wait_for_alert("WhispPacketLoss", Some(lossy));
+            wait_for_first_line(observer, &format!("WARNING     n{} loses packets", place + 1));
+            assert!(!leaders().contains(&id), "it is not given its shards back");
+            assert_eq!(other_sessions(), before);
+
+            network.heal();
+            wait::until(TIMEOUT, "the node to lead its shards again", || leaders().contains(&id));
         });
-        prometheus.wait_for_alert("WhispPacketLoss", Some(lossy));
-        wait_for_first_line(observer, &format!("WARNING     n{} loses packets", place + 1));
-        assert!(!leaders().contains(&id), "it is not given its shards back");
-        assert_eq!(other_sessions(), before);
-
-        network.heal();
-        wait::until(TIMEOUT, "the node to lead its shards again", || leaders().contains(&id));
-    });
+    }
 }

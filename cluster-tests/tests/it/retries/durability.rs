@@ -21,32 +21,6 @@ fn hold(api: &Api, name: &str, gate: &Path, starts: &Starts) -> String {
 }
 
 #[test]
-fn a_step_that_is_lost_with_its_node_is_retried_on_another() {
-    let mut cluster = Cluster::start(program(), 3);
-    let (folder, starts, api) = (tempfile::tempdir().unwrap(), Starts::default(), cluster.nodes[0].api());
-    let gate = folder.path().join("gate");
-    // A loaded machine may lose further attempts.
-    put(&api, "held", json!({ "max": 9, "backoff": "1ms" }), json!({}));
-    put(&api, "after", json!({ "max": 9, "backoff": "1ms" }), json!({ "after": true }));
-    api.put_sequence("flow", &["held", "after"]);
-    let flow = hold(&api, "flow", &gate, &starts);
-    let first = starts.times().into_keys().min().unwrap();
-    let victim = wait::eventually(TIMEOUT, "the node that runs the step", || {
-        cluster.nodes.iter().position(|node| node.busy("held") == 1).ok_or("none does")
-    });
-    cluster.nodes[victim].kill();
-    fs::write(&gate, "").unwrap();
-
-    let api = cluster.nodes[(victim + 1) % 3].api();
-    let flow = api.record(&flow, TIMEOUT);
-    assert_eq!(result(&flow)["after"], true, "{flow}");
-    let records = attempts(&api, &first);
-    assert_eq!(result(&records[0]), json!({ "error": lost_with(victim) }));
-    assert_eq!(records[records.len() - 1]["activationId"], logs(&flow)[0]);
-    assert_eq!(starts.violations(&records), [""; 0]);
-}
-
-#[test]
 fn a_redrive_continues_a_composition_that_was_lost_with_its_node() {
     let (mut node, folder, starts) = (start(""), tempfile::tempdir().unwrap(), Starts::default());
     let (api, gate) = (node.api(), folder.path().join("gate"));
@@ -106,4 +80,34 @@ fn a_restored_backup_has_its_dead_letters_and_backoffs_and_retries_running_work(
     assert_eq!(dead_letter(&api, &dead), letter);
     put(&api, "dead", json!(null), json!({}));
     assert_eq!(result(&api.record(&redrive(&api, &dead), TIMEOUT)), json!({ "n": 1 }));
+}
+
+mod cluster {
+    use super::*;
+
+    #[test]
+    fn a_step_that_is_lost_with_its_node_is_retried_on_another() {
+        let mut cluster = Cluster::start(program(), 3);
+        let (folder, starts, api) = (tempfile::tempdir().unwrap(), Starts::default(), cluster.nodes[0].api());
+        let gate = folder.path().join("gate");
+        // A loaded machine may lose further attempts.
+        put(&api, "held", json!({ "max": 9, "backoff": "1ms" }), json!({}));
+        put(&api, "after", json!({ "max": 9, "backoff": "1ms" }), json!({ "after": true }));
+        api.put_sequence("flow", &["held", "after"]);
+        let flow = hold(&api, "flow", &gate, &starts);
+        let first = starts.times().into_keys().min().unwrap();
+        let victim = wait::eventually(TIMEOUT, "the node that runs the step", || {
+            cluster.nodes.iter().position(|node| node.busy("held") == 1).ok_or("none does")
+        });
+        cluster.nodes[victim].kill();
+        fs::write(&gate, "").unwrap();
+
+        let api = cluster.nodes[(victim + 1) % 3].api();
+        let flow = api.record(&flow, TIMEOUT);
+        assert_eq!(result(&flow)["after"], true, "{flow}");
+        let records = attempts(&api, &first);
+        assert_eq!(result(&records[0]), json!({ "error": lost_with(victim) }));
+        assert_eq!(records[records.len() - 1]["activationId"], logs(&flow)[0]);
+        assert_eq!(starts.violations(&records), [""; 0]);
+    }
 }

@@ -41,24 +41,6 @@ fn through_everything<'a>(entry: &TestNode, runner: &'a TestNode) -> Viewer<'a> 
 }
 
 #[test]
-fn a_stream_passes_through_tls_the_gateway_and_a_forwarding_node() {
-    let mut cluster = forwarding_cluster();
-    let viewer = through_everything(&cluster.nodes[0], &cluster.nodes[2]);
-    viewer.assert_incremental();
-    viewer.assert_backpressure();
-    viewer.assert_breaks("fail", "application error", "failed", "it failed");
-    assert_eq!(viewer.get("mode=blocks&count=100").0.bytes().unwrap().len(), 100 * BLOCK);
-    assert_eq!(cluster.nodes[0].metric("whisp_stream_bytes_total"), 0.0);
-    wait::until(TIMEOUT, "one record for each stream", || viewer.owner.all_activations().len() == 4);
-
-    let (mut response, id) = viewer.get("mode=hang");
-    assert_reads(&mut response, "partial");
-    cluster.nodes[2].kill();
-    read_to_string(response).expect_err("the response is broken");
-    assert_eq!(cluster.nodes[0].api().record(&id, TIMEOUT)["response"]["status"], "whisk internal error");
-}
-
-#[test]
 fn the_client_prints_a_stream_and_reports_a_broken_one() {
     let node = start();
     put(&node.api(), "action", NODEJS, 300_000);
@@ -80,6 +62,28 @@ fn the_client_prints_a_stream_and_reports_a_broken_one() {
     node.api().put("/actions/action?overwrite=true", &json!({ "annotations": protected })).expect(200);
     assert_eq!(stream(&["action", "-p", "mode", "words"]).code, 145, "the key is not sent unasked");
     assert_eq!(stream(&["action", "-p", "mode", "words", "--send-key"]).stdout, "one two");
+}
+
+mod cluster {
+    use super::*;
+
+    #[test]
+    fn a_stream_passes_through_tls_the_gateway_and_a_forwarding_node() {
+        let mut cluster = forwarding_cluster();
+        let viewer = through_everything(&cluster.nodes[0], &cluster.nodes[2]);
+        viewer.assert_incremental();
+        viewer.assert_backpressure();
+        viewer.assert_breaks("fail", "application error", "failed", "it failed");
+        assert_eq!(viewer.get("mode=blocks&count=100").0.bytes().unwrap().len(), 100 * BLOCK);
+        assert_eq!(cluster.nodes[0].metric("whisp_stream_bytes_total"), 0.0);
+        wait::until(TIMEOUT, "one record for each stream", || viewer.owner.all_activations().len() == 4);
+
+        let (mut response, id) = viewer.get("mode=hang");
+        assert_reads(&mut response, "partial");
+        cluster.nodes[2].kill();
+        read_to_string(response).expect_err("the response is broken");
+        assert_eq!(cluster.nodes[0].api().record(&id, TIMEOUT)["response"]["status"], "whisk internal error");
+    }
 }
 
 mod slow {

@@ -115,33 +115,6 @@ fn a_backup_is_restored_and_finalized() {
 }
 
 #[test]
-fn timers_may_differ_only_after_finalize() {
-    let mut cluster = Fixture::committed().start_cluster();
-    cluster.join();
-    wait_for_timers(&cluster.nodes[1], "fast", false);
-
-    let default = format!("{}raft.profile = 'default'", fixture::CONFIG);
-    let joiner = &mut cluster.nodes[1];
-    joiner.kill();
-    joiner.configure(&default);
-    joiner.launch();
-    assert_eq!(joiner.ended(TIMEOUT).code(), Some(1));
-    assert!(
-        joiner.log().contains("all nodes must have the same: to change it, stop them all first"),
-        "{}",
-        joiner.log()
-    );
-    joiner.configure(fixture::CONFIG);
-    joiner.start_again();
-
-    finalize(&cluster.nodes[0]);
-    restart_with(&mut cluster.nodes[1], &default);
-    wait_for_timers(&cluster.nodes[1], "default", false);
-    wait_for_timers(&cluster.nodes[0], "fast", true);
-    cluster.nodes.iter_mut().for_each(TestNode::kill);
-}
-
-#[test]
 fn a_backup_has_the_level_of_its_cluster() {
     let (fixture, folder) = (Fixture::committed(), tempfile::tempdir().expect("a folder"));
     let [before, after, newer, target] = ["before", "after", "newer", "target"].map(|name| folder.path().join(name));
@@ -221,6 +194,37 @@ fn the_prompt_finalizes_only_the_list_that_was_approved() {
     let (shown, output) = finalize_on_terminal(&node, || {}, "y");
     assert!(shown.contains("  tester/late\n") && output.status.success(), "{shown}{output:?}");
     wait_for_stage(&node, NEWEST, "none");
+}
+
+mod cluster {
+    use super::*;
+
+    #[test]
+    fn timers_may_differ_only_after_finalize() {
+        let mut cluster = Fixture::committed().start_cluster();
+        cluster.join();
+        wait_for_timers(&cluster.nodes[1], "fast", false);
+
+        let default = format!("{}raft.profile = 'default'", fixture::CONFIG);
+        let joiner = &mut cluster.nodes[1];
+        joiner.kill();
+        joiner.configure(&default);
+        joiner.launch();
+        assert_eq!(joiner.ended(TIMEOUT).code(), Some(1));
+        assert!(
+            joiner.log().contains("all nodes must have the same: to change it, stop them all first"),
+            "{}",
+            joiner.log()
+        );
+        joiner.configure(fixture::CONFIG);
+        joiner.start_again();
+
+        finalize(&cluster.nodes[0]);
+        restart_with(&mut cluster.nodes[1], &default);
+        wait_for_timers(&cluster.nodes[1], "default", false);
+        wait_for_timers(&cluster.nodes[0], "fast", true);
+        cluster.nodes.iter_mut().for_each(TestNode::kill);
+    }
 }
 
 mod slow {

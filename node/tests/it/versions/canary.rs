@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::{annotated, history, returning, run, with_history};
 use crate::{
     client::Client,
-    levels::until,
+    cluster::levels::until,
     sequences::{annotation, both_ways, components, definition, sequence},
     user,
 };

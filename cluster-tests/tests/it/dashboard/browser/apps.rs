@@ -3,8 +3,8 @@
 use cluster_tests::{apps, client::ActionOptions, node::Options};
 use serde_json::json;
 
-use super::{browser, start};
 use crate::apps::logs::logging_app;
+use crate::dashboard::{browser, start};
 
 #[test]
 fn an_app_is_observed_changed_and_deleted() {

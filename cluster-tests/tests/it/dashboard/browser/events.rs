@@ -7,7 +7,7 @@ use cluster_tests::{
 };
 use serde_json::json;
 
-use super::{browser, start};
+use crate::dashboard::{browser, start};
 
 #[test]
 fn triggers_and_rules_are_created_fired_and_deleted() {

@@ -3,7 +3,7 @@
 use cluster_tests::node::Options;
 use serde_json::json;
 
-use super::{browser, start};
+use crate::dashboard::{browser, start};
 
 const PRICES: &str = "[usage]\nprice_per_gb_second = 0.5\ncurrency = \"USD\"\n";
 

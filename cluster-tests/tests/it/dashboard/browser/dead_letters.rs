@@ -3,7 +3,7 @@
 use cluster_tests::cluster::with_config;
 use serde_json::json;
 
-use super::{browser, start};
+use crate::dashboard::{browser, start};
 
 #[test]
 fn dead_letters_are_shown_redriven_and_purged() {

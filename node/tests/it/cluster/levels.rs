@@ -24,7 +24,7 @@ use raft_store::Timers;
 use serde_json::Value;
 use whisp_cluster::upgrade::FinalizeError;
 
-use super::TestNode;
+use crate::TestNode;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const OLD: FeatureLevel = FeatureLevel::ACTIONS;

@@ -3,7 +3,7 @@
 use cluster_tests::cluster::with_config;
 use serde_json::json;
 
-use super::{browser, start};
+use crate::dashboard::{browser, start};
 use crate::flows::fixture::{SMALL, Steps};
 
 #[test]

@@ -238,65 +238,6 @@ fn who_is_gone_for_good_is_replaced_and_its_machine_joins_as_a_new_node() {
 }
 
 #[test]
-fn accepted_work_is_done_once_while_shards_move() {
-    let mut cluster = start(4);
-    assert!(write(&cluster.nodes[0].api(), "work", 0));
-    let leaving = cluster.leader_of(&cluster.shard_of("tester")).expect("it has settled");
-    let starts = Starts::default();
-    let work = json!({ "simulate": { "after_ms": 100, "noted_in": starts.path() } });
-    let apis: Vec<Api> = cluster.nodes.iter().map(TestNode::api).collect();
-    let (over, accepted) = (AtomicBool::new(false), Mutex::new(Vec::new()));
-    thread::scope(|scope| {
-        let _ends = Ends(&over);
-        for (place, api) in apis.iter().enumerate() {
-            let (over, accepted, work) = (&over, &accepted, &work);
-            scope.spawn(move || {
-                while !over.load(Ordering::SeqCst) {
-                    match api.request("POST", "/actions/work", Some(work)) {
-                        Ok(reply) if reply.status == 202 => {
-                            accepted.lock().unwrap_or_else(PoisonError::into_inner).push(reply.activation_id());
-                        }
-                        // It may run, once.
-                        failed => assert_eq!(place, leaving, "{:?}", failed.map(|reply| reply.text)),
-                    }
-                    thread::sleep(3 * PAUSE);
-                }
-            });
-        }
-        cluster.nodes[0].command(&["node", "remove", &number(&cluster.nodes[leaving])]);
-        ends_as_removed(&mut cluster.nodes[leaving]);
-        cluster.settle();
-        cluster.join();
-        cluster.settle();
-    });
-
-    let accepted = accepted.into_inner().unwrap_or_else(PoisonError::into_inner);
-    for node in cluster.nodes.iter().filter(|node| node.runs()) {
-        let api = node.api();
-        let records = wait::eventually(TIMEOUT, "a record of all that was accepted", || {
-            let records = api.all_activations();
-            let mut times: HashMap<&str, usize> = HashMap::new();
-            for record in &records {
-                *times.entry(record["activationId"].as_str().unwrap_or_default()).or_default() += 1;
-            }
-            let missing = accepted.iter().filter(|id| !times.contains_key(id.as_str())).count();
-            let doubled = times.values().filter(|times| **times > 1).count();
-            if missing + doubled == 0 { Ok(records) } else { Err(format!("{missing} are missing, {doubled} doubled")) }
-        });
-        let failed: Vec<&Value> = records.iter().filter(|record| record["statusCode"] != 0).collect();
-        assert!(
-            failed.is_empty(),
-            "{} of {} were lost, though no node was: {}",
-            failed.len(),
-            records.len(),
-            failed[0]
-        );
-        let violations = starts.violations(&records);
-        assert!(violations.is_empty(), "{violations:?}");
-    }
-}
-
-#[test]
 fn a_node_starts_while_a_shard_has_no_majority_and_serves_what_it_can() {
     let mut cluster = start(5);
     assert!(write(&cluster.nodes[0].api(), "work", 1));
@@ -314,6 +255,73 @@ fn a_node_starts_while_a_shard_has_no_majority_and_serves_what_it_can() {
     cluster.nodes[holders[1]].start_again();
     for id in [answer.activation_id(), api.fire("work", &json!({}))] {
         assert_eq!(api.record(&id, TIMEOUT)["response"]["success"], true);
+    }
+}
+
+mod chaos {
+    use super::*;
+
+    #[test]
+    fn accepted_work_is_done_once_while_shards_move() {
+        let mut cluster = start(4);
+        assert!(write(&cluster.nodes[0].api(), "work", 0));
+        let leaving = cluster.leader_of(&cluster.shard_of("tester")).expect("it has settled");
+        let starts = Starts::default();
+        let work = json!({ "simulate": { "after_ms": 100, "noted_in": starts.path() } });
+        let apis: Vec<Api> = cluster.nodes.iter().map(TestNode::api).collect();
+        let (over, accepted) = (AtomicBool::new(false), Mutex::new(Vec::new()));
+        thread::scope(|scope| {
+            let _ends = Ends(&over);
+            for (place, api) in apis.iter().enumerate() {
+                let (over, accepted, work) = (&over, &accepted, &work);
+                scope.spawn(move || {
+                    while !over.load(Ordering::SeqCst) {
+                        match api.request("POST", "/actions/work", Some(work)) {
+                            Ok(reply) if reply.status == 202 => {
+                                accepted.lock().unwrap_or_else(PoisonError::into_inner).push(reply.activation_id());
+                            }
+                            // It may run, once.
+                            failed => assert_eq!(place, leaving, "{:?}", failed.map(|reply| reply.text)),
+                        }
+                        thread::sleep(3 * PAUSE);
+                    }
+                });
+            }
+            cluster.nodes[0].command(&["node", "remove", &number(&cluster.nodes[leaving])]);
+            ends_as_removed(&mut cluster.nodes[leaving]);
+            cluster.settle();
+            cluster.join();
+            cluster.settle();
+        });
+
+        let accepted = accepted.into_inner().unwrap_or_else(PoisonError::into_inner);
+        for node in cluster.nodes.iter().filter(|node| node.runs()) {
+            let api = node.api();
+            let records = wait::eventually(TIMEOUT, "a record of all that was accepted", || {
+                let records = api.all_activations();
+                let mut times: HashMap<&str, usize> = HashMap::new();
+                for record in &records {
+                    *times.entry(record["activationId"].as_str().unwrap_or_default()).or_default() += 1;
+                }
+                let missing = accepted.iter().filter(|id| !times.contains_key(id.as_str())).count();
+                let doubled = times.values().filter(|times| **times > 1).count();
+                if missing + doubled == 0 {
+                    Ok(records)
+                } else {
+                    Err(format!("{missing} are missing, {doubled} doubled"))
+                }
+            });
+            let failed: Vec<&Value> = records.iter().filter(|record| record["statusCode"] != 0).collect();
+            assert!(
+                failed.is_empty(),
+                "{} of {} were lost, though no node was: {}",
+                failed.len(),
+                records.len(),
+                failed[0]
+            );
+            let violations = starts.violations(&records);
+            assert!(violations.is_empty(), "{violations:?}");
+        }
     }
 }
 
@@ -391,7 +399,7 @@ mod slow {
         }
         cluster.nodes.iter_mut().for_each(TestNode::wait_ready);
         assert!(write(&cluster.nodes[1].api(), "work", 1));
-        crate::timers::wait_for_timers(&cluster.nodes[1], "default", true);
+        crate::cluster::timers::wait_for_timers(&cluster.nodes[1], "default", true);
     }
 
     #[test]

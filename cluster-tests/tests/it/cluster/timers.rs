@@ -58,11 +58,6 @@ fn on_slow_hardware(plan: Plan, check: impl FnOnce(Report) + Send + 'static) {
 }
 
 #[test]
-fn slow_disks_and_links_cause_no_election_and_fail_no_request_even_when_the_leader_is_killed() {
-    on_slow_hardware(plan(USUAL, Latency::TOLERATED), |report| report.wrong.assert_correct());
-}
-
-#[test]
 fn a_node_without_settings_follows_its_cluster_through_a_change_of_timers() {
     let mut cluster = Cluster::start_like(program(), 1, with_config(USUAL));
     let timers = wait_for_timers(&cluster.nodes[0], "default", true);
@@ -91,6 +86,15 @@ fn a_node_without_settings_follows_its_cluster_through_a_change_of_timers() {
     cluster.nodes[1].start_again();
     wait_for_timers(&cluster.nodes[1], "default", true);
     cluster.nodes.iter_mut().for_each(TestNode::kill);
+}
+
+mod alone {
+    use super::*;
+
+    #[test]
+    fn slow_disks_and_links_cause_no_election_and_fail_no_request_even_when_the_leader_is_killed() {
+        on_slow_hardware(plan(USUAL, Latency::TOLERATED), |report| report.wrong.assert_correct());
+    }
 }
 
 mod slow {

@@ -12,7 +12,7 @@ use node::{
 };
 use raft_store::Timers;
 
-use super::TestNode;
+use crate::TestNode;
 
 /// More than anything here takes, however busy the machine is.
 const TIMEOUT: Duration = Duration::from_secs(60);

@@ -8,7 +8,7 @@ use cluster_tests::{
 };
 use serde_json::{Value, json};
 
-use super::{browser, client, start, with_dashboard};
+use crate::dashboard::{browser, client, start, with_dashboard};
 use crate::{tls::TIMEOUT, upgrade::fixture::Fixture};
 
 #[test]

@@ -12,7 +12,7 @@ use cluster_tests::{
 use serde_json::json;
 use whisp_testkit::skip;
 
-use super::browser;
+use crate::dashboard::{self, browser};
 
 const CLIENT_SECRET: &str = "needs+encoding: 100%";
 
@@ -44,10 +44,10 @@ fn people_sign_in_by_code_and_by_device() {
             dashboard.client_id = 'dashboard'
             rules = [{{ claims.sub = '*', namespace = 'tester', role = 'owner' }}]\n"
         );
-        let (node, identity) = (super::start(Options { config, ..Options::default() }), ca.issue(&["127.0.0.1"]));
+        let (node, identity) = (dashboard::start(Options { config, ..Options::default() }), ca.issue(&["127.0.0.1"]));
         let settings = json!({
             "issuer": issuer, "cert": identity.certificate, "key": identity.key,
-            "redirectUri": super::url(&node), "clientSecret": CLIENT_SECRET,
+            "redirectUri": dashboard::url(&node), "clientSecret": CLIENT_SECRET,
             "accounts": {
                 "developer": { "email": "developer@example.com", "email_verified": true, "groups": ["dev"] },
                 "unverified": { "email": "developer@example.com", "email_verified": false },

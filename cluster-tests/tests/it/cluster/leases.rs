@@ -156,7 +156,7 @@ mod slow {
         let followers = [(leader + 1) % 3, (leader + 2) % 3];
         for follower in followers {
             cluster.nodes[follower].set_environment(long_leases(mistake).environment);
-            crate::timers::restart_with(&mut cluster.nodes[follower], EAGER);
+            crate::cluster::timers::restart_with(&mut cluster.nodes[follower], EAGER);
         }
         sleep(pause);
         let api = cluster.nodes[leader].api();

@@ -3,8 +3,8 @@
 use cluster_tests::{apps, node::Options};
 use serde_json::json;
 
-use super::{browser, client, start};
 use crate::apps::logs::logging_app;
+use crate::dashboard::{browser, client, start};
 
 const ENCRYPTION: &str =
     "[parameter_storage]\ncurrent = \"aes-128\"\nkeys = { aes-128 = \"MDEyMzQ1Njc4OWFiY2RlZg==\" }\n";

@@ -7,7 +7,7 @@ use whisp_testkit::{
     registry::Registry,
 };
 
-use super::{browser, start};
+use crate::dashboard::{browser, start};
 
 #[test]
 fn the_page_pulls_and_removes_an_image() {

@@ -1,0 +1,4 @@
+//! Several nodes in one process.
+
+pub mod levels;
+mod links;
