@@ -109,6 +109,9 @@ impl<'a> Call<'a> {
         let mut result = json!({ "config": self.source.describe(&feed, &self.context.public_url), "status": status });
         secrets.iter().for_each(|used| result["config"][used.credential.parameter] = used.to_json());
         preview.into_iter().for_each(|preview| result["replace"] = preview);
+        if self.parameters.get("listCredentials") == Some(&Value::Bool(true)) {
+            result["credentials"] = json!(sources::credentials::present(self.source.name(), &feed.config));
+        }
         Ok(result)
     }
 

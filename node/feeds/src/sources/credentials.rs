@@ -62,6 +62,12 @@ pub(crate) fn of(source: &str) -> &'static [Credential] {
     }
 }
 
+/// The names of the credentials that `config` has.
+pub(crate) fn present(source: &str, config: &Value) -> Vec<&'static str> {
+    let is_set = |credential: &&Credential| config.pointer(credential.pointer).is_some_and(|value| !value.is_null());
+    of(source).iter().filter(is_set).map(|credential| credential.parameter).collect()
+}
+
 impl Credential {
     /// A secret can change after CREATE, so its value is checked each time that it is read.
     pub fn parse(&self, value: String, config: &Value) -> Result<String, Invalid> {
