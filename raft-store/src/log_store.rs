@@ -31,7 +31,8 @@ use crate::{
     error::StoreError,
     format::{LogIdRecord, VoteRecord, decode_entry, encode_entry},
     key_spaces::{Committed, KeySpace, LOG_ENTRIES, Purged, VoteSpace, log_key, log_prefix},
-    store::{Group, Inner},
+    state_machine::standing,
+    store::{Group, Inner, Store},
     types::{Entry, GroupId, LogId, TypeConfig, Vote},
     view::bounded,
 };
@@ -168,6 +169,22 @@ impl LogStore {
     async fn read(&self, start: u64, end: u64, limit: usize) -> io::Result<Vec<Entry>> {
         let this = self.clone();
         blocking(move || this.read_blocking(start, end, limit)).await
+    }
+}
+
+impl Store {
+    /// The last entry of `group` that this node has, in its log or in its state. The group need not run. Blocks.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the disk cannot be read.
+    #[doc(hidden)]
+    pub fn last_log_id(&self, group: GroupId) -> Result<Option<LogId>, StoreError> {
+        let log = self.log(group);
+        // In this order, a concurrent purge hides no entry.
+        let logged = log.last_entry_blocking()?;
+        let purged = log.get::<Purged>()?.map(LogId::from);
+        let (applied, _) = standing(&self.inner.frozen(group, &log.group))?;
+        Ok(logged.max(purged).max(applied))
     }
 }
 

@@ -82,11 +82,17 @@ impl StoreCopy {
     /// # Errors
     /// [`StoreError`] on a disk error.
     pub fn apply_outbox(&self, shard: ShardId, now_ms: u64) -> Result<u64, StoreError> {
+        self.apply_outbox_of(self, shard, now_ms)
+    }
+
+    /// Like [`Self::apply_outbox`], with the outbox of `source`, which may be another node's store.
+    #[doc(hidden)]
+    pub fn apply_outbox_of(&self, source: &Self, shard: ShardId, now_ms: u64) -> Result<u64, StoreError> {
         let machine = self.store.state_machine(GroupId::Shard(shard), Arc::new(()));
         let mut stored = 0;
         for accepted in [true, false] {
             loop {
-                let kept = self.store.kept_for_later(shard, accepted, OUTBOX_BATCH)?;
+                let kept = source.store.kept_for_later(shard, accepted, OUTBOX_BATCH)?;
                 if kept.is_empty() {
                     break;
                 }
@@ -97,7 +103,7 @@ impl StoreCopy {
                     }
                     Ok(())
                 })?;
-                kept.iter().try_for_each(|finish| self.store.sent(shard, &finish.record.activation_id))?;
+                kept.iter().try_for_each(|finish| source.store.sent(shard, &finish.record.activation_id))?;
             }
         }
         Ok(stored)

@@ -1,17 +1,17 @@
-//! Offline backup: what one stopped node holds, for a cluster that has lost its quorum for good.
+//! Offline backup: what stopped nodes hold, for a cluster that has lost its quorum for good.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
     io::{self, Write},
-    path::Path,
+    path::{Path, PathBuf},
     time::Duration,
 };
 
 use anyhow::{Context, bail, ensure};
 use protocol::{EntityName, ShardId, cluster::ClusterSettings, codec, command::MetaKey};
 use raft_store::{
-    GroupId, OpenError, SnapshotData, StoreCopy,
+    GroupId, OpenError, SnapshotData, StoreCopy, StoreError,
     backup::{About, Part, Writer},
 };
 use serde::Serialize;
@@ -60,36 +60,77 @@ pub struct MissingCode {
     pub version: Option<String>,
 }
 
-/// Writes a backup of the stopped node in `data_dir` to `out`, and changes nothing in that directory. The shards in
-/// `without` are skipped. `scratch` is an empty, private directory, and `tell` receives the bytes written. Blocks.
+/// A stopped node.
+struct Survivor<'a> {
+    data_dir: &'a Path,
+    copy: StoreCopy,
+}
+
+/// Writes a backup of the stopped nodes in `data_dirs`, at least one, to `out`, and changes nothing in those directories.
+/// The shards in `without` are skipped. `scratch` is an empty, private directory, and `tell` receives the bytes written.
+/// Blocks.
 pub fn take(
-    data_dir: &Path,
+    data_dirs: &[PathBuf],
     scratch: &Path,
     without: &[u16],
     out: &mut dyn Write,
     tell: &mut dyn FnMut(u64),
 ) -> anyhow::Result<Report> {
+    let mut survivors = Vec::new();
+    let opened = data_dirs.iter().enumerate().try_for_each(|(number, data_dir)| {
+        open(data_dir, &scratch.join(number.to_string())).map(|copy| survivors.push(Survivor { data_dir, copy }))
+    });
+    let report = opened.and_then(|()| check_cluster(&survivors)).and_then(|()| write(&survivors, without, out, tell));
+    for survivor in survivors {
+        survivor.copy.close(CLOSE_TIMEOUT)?;
+    }
+    report
+}
+
+fn open(data_dir: &Path, scratch: &Path) -> anyhow::Result<StoreCopy> {
     let (dir, shown) = (data_dir.join("store"), data_dir.display());
     ensure!(
         dir.try_exists().with_context(|| format!("cannot read {shown}"))?,
         "{shown} is not a node's data directory"
     );
-    let copy = match StoreCopy::open(&dir, scratch) {
+    fs::create_dir(scratch).with_context(|| format!("cannot create {}", scratch.display()))?;
+    match StoreCopy::open(&dir, scratch) {
         Err(OpenError::InUse { .. }) => bail!("a node is running in {shown}; stop it first, or omit --offline"),
-        opened => opened?,
-    };
-    let report = write(&copy, data_dir, without, out, tell);
-    copy.close(CLOSE_TIMEOUT)?;
-    report
+        opened => Ok(opened?),
+    }
+}
+
+fn check_cluster(survivors: &[Survivor]) -> anyhow::Result<()> {
+    let cluster_id =
+        |survivor: &Survivor| survivor.copy.store().identity().map(|identity| Some(identity?.member?.cluster_id));
+    for other in &survivors[1..] {
+        let (first_dir, other_dir) = (survivors[0].data_dir.display(), other.data_dir.display());
+        ensure!(
+            cluster_id(other)? == cluster_id(&survivors[0])?,
+            "{first_dir} and {other_dir} belong to different clusters"
+        );
+    }
+    Ok(())
+}
+
+/// The survivor that would win an election in `group`, and so has every committed entry that any of them has.
+fn newest<'a>(survivors: &'a [Survivor<'a>], group: GroupId) -> Result<&'a Survivor<'a>, StoreError> {
+    let mut newest = &survivors[0];
+    for other in &survivors[1..] {
+        if other.copy.store().last_log_id(group)? > newest.copy.store().last_log_id(group)? {
+            newest = other;
+        }
+    }
+    Ok(newest)
 }
 
 fn write(
-    copy: &StoreCopy,
-    data_dir: &Path,
+    survivors: &[Survivor],
     without: &[u16],
     out: &mut dyn Write,
     tell: &mut dyn FnMut(u64),
 ) -> anyhow::Result<Report> {
+    let Survivor { data_dir, copy } = newest(survivors, GroupId::Meta)?;
     let (store, taken_ms) = (copy.store(), clock::unix_ms());
     let replayed_entries = store.replay_log(GroupId::Meta)?;
     let settings = store.meta().get(&MetaKey::Setting(ClusterSettings::SETTING.to_owned()))?;
@@ -104,7 +145,8 @@ fn write(
 
     // The data version is raised before any group's level, so it also covers an interrupted finalize.
     let about = About { taken_ms, data_key: DataKey::read(data_dir)?.bytes() };
-    let (writer, first) = Writer::begin_at(store.data_version(), &about);
+    let level = survivors.iter().map(|it| it.copy.store().data_version()).fold(store.data_version(), Ord::max);
+    let (writer, first) = Writer::begin_at(level, &about);
     let mut output = Output { writer, out, tell, bytes: 0 };
     output.write(&first)?;
 
@@ -120,7 +162,7 @@ fn write(
     report.groups.push(SavedGroup { group: GroupId::Meta.to_string(), index, replayed_entries, outbox_records: 0 });
 
     for Blob { code, actions } in references.into_blobs() {
-        match read_blob(data_dir, &code.sha256)? {
+        match read_blob(survivors, &code.sha256)? {
             Some(bytes) => code::parts(code.sha256, &bytes).try_for_each(|part| output.part(&part))?,
             None => report.missing_code.extend(actions.into_iter().map(|(action, version)| MissingCode {
                 action: format!("/{action}"),
@@ -131,9 +173,16 @@ fn write(
     report.missing_code.sort_by(|one, other| one.action.cmp(&other.action));
 
     for shard in (0..shards).map(ShardId) {
-        let unreadable = || format!("cannot read shard {shard} (skip it with `--without-shards`)");
-        let prepared =
-            if without.contains(&shard.0) { None } else { prepare(copy, shard, taken_ms).with_context(unreadable)? };
+        let unreadable = || {
+            format!(
+                "cannot read shard {shard} (use another node's directory, or omit its data with `--without-shards`)"
+            )
+        };
+        let prepared = if without.contains(&shard.0) {
+            None
+        } else {
+            prepare(survivors, shard, taken_ms).with_context(unreadable)?
+        };
         let Some((saved, mut state)) = prepared else {
             let namespaces = namespaces.get(&shard).into_iter().flatten().map(ToString::to_string).collect();
             report.missing_shards.push(MissingShard { shard: shard.0, namespaces });
@@ -148,19 +197,21 @@ fn write(
     Ok(Report { bytes: output.bytes, ..report })
 }
 
-/// Applies all that the node knows of `shard`. Returns `None` if it has no replica.
-fn prepare(copy: &StoreCopy, shard: ShardId, now_ms: u64) -> anyhow::Result<Option<(SavedGroup, SnapshotData)>> {
+/// Applies all that the nodes know of `shard`. Returns `None` if they have no replica.
+fn prepare(survivors: &[Survivor], shard: ShardId, now_ms: u64) -> anyhow::Result<Option<(SavedGroup, SnapshotData)>> {
     let group = GroupId::Shard(shard);
+    let copy = &newest(survivors, group)?.copy;
     let replayed_entries = copy.store().replay_log(group)?;
-    let outbox_records = copy.apply_outbox(shard, now_ms)?;
+    let outbox_records =
+        survivors.iter().map(|it| copy.apply_outbox_of(&it.copy, shard, now_ms)).sum::<Result<u64, _>>()?;
     let saved = |index| SavedGroup { group: group.to_string(), index, replayed_entries, outbox_records };
     Ok(copy.snapshot(group)?.map(|(index, state)| (saved(index), state)))
 }
 
-/// Returns `None` if the node has no intact copy.
-fn read_blob(data_dir: &Path, sha256: &[u8; 32]) -> anyhow::Result<Option<Vec<u8>>> {
-    for directory in BLOB_DIRECTORIES {
-        let path = data_dir.join(directory).join(files::hex(sha256));
+/// Returns `None` if no node has an intact copy.
+fn read_blob(survivors: &[Survivor], sha256: &[u8; 32]) -> anyhow::Result<Option<Vec<u8>>> {
+    for directory in survivors.iter().flat_map(|it| BLOB_DIRECTORIES.map(|name| it.data_dir.join(name))) {
+        let path = directory.join(files::hex(sha256));
         match fs::read(&path) {
             Ok(bytes) if files::sha256(&bytes) == *sha256 => return Ok(Some(bytes)),
             Ok(_) => {}

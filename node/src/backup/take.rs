@@ -46,7 +46,9 @@ pub(super) struct Stream {
 /// Why a backup was aborted.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum TakeError {
-    #[error("shard {0} does not answer (if it is permanently lost, skip it with `--without-shards`): {1}")]
+    #[error(
+        "shard {0} does not answer (`--offline` saves a replica that is left; `--without-shards` omits its data): {1}"
+    )]
     Shard(ShardId, ProposeError),
     #[error(transparent)]
     Copy(#[from] CopyError),

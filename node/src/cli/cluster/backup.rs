@@ -32,13 +32,16 @@ pub struct Backup {
     /// Read the data directory of a stopped node, without changing it, and list what that node lacks
     #[arg(long)]
     offline: bool,
+    /// Data directories of further stopped nodes of the cluster; each Raft group is read from the newest replica
+    #[arg(long, value_name = "DIR", num_args = 1.., requires = "offline", conflicts_with = "verify")]
+    merge: Vec<PathBuf>,
     /// Check that an existing file is a complete and intact backup; needs no node
     #[arg(long, conflicts_with_all = ["offline", "without_shards"])]
     verify: bool,
     /// File with the private key of an encrypted backup
     #[arg(long, value_name = "FILE", requires = "verify", conflicts_with_all = ["offline", "without_shards"])]
     identity: Option<PathBuf>,
-    /// Skip shards that have permanently lost two of their three replicas; their activations are not backed up
+    /// Omit these shards, with their state and activations; --offline can save a shard that has a replica left
     #[arg(long, value_name = "N,...", value_delimiter = ',')]
     without_shards: Vec<u16>,
     #[command(flatten)]
@@ -76,12 +79,13 @@ impl Backup {
     }
 
     fn take_offline(self) -> Result<(), CliError> {
-        let Self { file, without_shards, target, .. } = self;
+        let Self { file, merge, without_shards, target, .. } = self;
+        let data_dirs = [vec![target.data_dir.clone()], merge].concat();
         if target.remote.is_some() {
             return Err(CliError::Usage("--offline reads a directory on this machine; pass --data-dir".to_owned()));
         }
-        if let (Ok(folder), Ok(data_dir)) = (folder_of(&file).canonicalize(), target.data_dir.canonicalize())
-            && folder.starts_with(data_dir)
+        if let Ok(folder) = folder_of(&file).canonicalize()
+            && data_dirs.iter().any(|dir| dir.canonicalize().is_ok_and(|dir| folder.starts_with(dir)))
         {
             return Err(CliError::Refused(format!(
                 "{} is inside the data directory; choose another place",
@@ -97,7 +101,7 @@ impl Backup {
             let scratch = scratch.context("cannot create a temporary directory; set TMPDIR to a writable one")?;
             let mut progress = Transfer::begin(None, !target.json);
             let tell = &mut |bytes| progress.report("written", bytes);
-            Ok(backup::offline::take(&target.data_dir, scratch.path(), &without_shards, &mut out, tell)?)
+            Ok(backup::offline::take(&data_dirs, scratch.path(), &without_shards, &mut out, tell)?)
         })?;
         let text = [vec![written(&file, report.bytes)], offline_report::lines(&report)].concat().join("\n");
         let mut json = json!(report);
