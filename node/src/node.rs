@@ -7,6 +7,7 @@ mod egress;
 mod error;
 mod feeds;
 mod gateway;
+mod guest;
 mod joining;
 mod sockets;
 mod startup;
@@ -27,7 +28,12 @@ use std::{
 use actix_web::dev::ServerHandle;
 use prometheus_client::registry::Registry;
 use tokio_util::sync::CancellationToken;
-use whisp_cluster::{data_key::DataKey, membership::reconciler, raft::Groups, sessions::lifecycle};
+use whisp_cluster::{
+    data_key::DataKey,
+    membership::{identity_check::IdentityCheck, reconciler},
+    raft::Groups,
+    sessions::lifecycle,
+};
 use whisp_containers::{Pools, backend::Backend};
 use whisp_egress::Egress;
 use whisp_feeds::Feeds;
@@ -84,6 +90,7 @@ pub struct Node {
     members: Members,
     /// Set while the node takes no new work and leads no group.
     draining: Arc<AtomicBool>,
+    identity_check: IdentityCheck,
     /// Cancelled at shutdown to stop session renewal.
     session_renewal: CancellationToken,
     servers: Vec<ServerHandle>,
@@ -115,7 +122,15 @@ impl Node {
                 signal = system::stop_signal() => signal.map_err(NodeError::io("cannot listen for signals")),
                 cause = node.groups.failed() => Err(NodeError::Failed(cause)),
                 () = node.groups.follow_table() => Err(NodeError::Removed(node.groups.node())),
+                rejection = node.identity_check.rejected(&node.groups) => Err(NodeError::rejected(rejection)),
             };
+            if outcome.as_ref().is_err_and(NodeError::is_rejection) {
+                // A drain would go on voting, and close a session that may be another process's.
+                node.groups.peers().stop().await;
+                node.members.stop().await;
+                node.stop(false).await;
+                return Ok((outcome, store));
+            }
             match &outcome {
                 Ok(()) => {}
                 Err(NodeError::Removed(_)) => {
@@ -184,6 +199,9 @@ impl Node {
             version = env!("CARGO_PKG_VERSION"),
             "ready"
         );
+        if let Some(problem) = admin::problems::foreign_cluster(&self.groups) {
+            tracing::warn!("{}; {}", problem.message, problem.fix);
+        }
         if self.draining.load(Ordering::SeqCst) {
             tracing::warn!("this node is drained: it takes no new work until `whisp node undrain`");
         }

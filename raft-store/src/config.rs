@@ -101,6 +101,8 @@ pub fn config(group: GroupId, timers: Timers, sole_voter: bool) -> Result<Config
         removed_leader_step_down: StepDownPolicy::Never,
         // A restarted leader must be elected again, because its new process does not know the read leases it granted.
         enable_leader_restore: Some(false),
+        // A follower that has lost entries must not make its leader panic. The node decides whether it may catch up.
+        allow_log_reversion: Some(true),
         quorum_loss_probe_interval: Some(ms(timers.election_max).saturating_mul(2)),
         // Building a snapshot only records the state machine's position (see `snapshot.rs`), so it is cheap.
         snapshot_policy: SnapshotPolicy::LogsSinceLast(NOTE_AFTER),

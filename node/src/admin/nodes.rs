@@ -12,7 +12,7 @@ use protocol::{NodeId, peer::invoke::Drain};
 use raft_store::StoreError;
 use serde::{Deserialize, Serialize};
 use whisp_cluster::{
-    membership::{TableError, reconciler},
+    membership::{TableError, reconciler, removal::Removal},
     raft::{
         Groups,
         consistency::{CompareError, Compared},
@@ -20,6 +20,8 @@ use whisp_cluster::{
 };
 use whisp_invoke::Invoker;
 use whisp_transport::liveness::Members;
+
+use super::problems::{enumerate, node_name};
 
 /// Timeout of the drain request to a peer.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -75,6 +77,20 @@ pub struct DrainNode {
 pub struct CompareReplicas {
     /// Time to wait for the replicas' checksums.
     pub timeout_ms: u64,
+}
+
+impl CompareReplicas {
+    pub(super) fn timeout(&self) -> Duration {
+        Duration::from_millis(self.timeout_ms).min(LONGEST_COMPARISON)
+    }
+}
+
+/// The response to `POST /nodes/remove`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct RemovalAccepted {
+    /// Names of the nodes that are down and keep replicas from moving.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub waits_for: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -188,9 +204,33 @@ impl Nodes {
     /// Removes a node permanently.
     ///
     /// # Errors
-    /// [`NodesError`].
+    /// [`NodesError::Unreachable`] if the removal needs a node that is down, or another [`NodesError`].
     pub async fn remove(&self, which: &WhichNode) -> Result<(), NodesError> {
-        Ok(self.groups.remove_node(self.find(&which.node)?).await?)
+        self.request_removal(which).await.map(drop)
+    }
+
+    pub(super) async fn request_removal(&self, which: &WhichNode) -> Result<RemovalAccepted, NodesError> {
+        let node = self.find(&which.node)?;
+        let removal = self.groups.request_removal(node).await?;
+        let table = self.groups.node_table()?.value;
+        let name = |node: &NodeId| node_name(&table, *node);
+        let (down, reason, alternative) = match removal {
+            Removal::Accepted { waits_for } => {
+                return Ok(RemovalAccepted { waits_for: waits_for.iter().map(name).collect() });
+            }
+            Removal::NeededForQuorum { down } => {
+                (down, "the other nodes would have no quorum".to_owned(), "add a node, or remove a lost node instead")
+            }
+            Removal::NoQuorum { group, down } => (
+                down,
+                format!("{group} has no quorum to change its members"),
+                "or see `whisp status` after a permanent loss",
+            ),
+        };
+        let missing = enumerate(down.iter().map(name));
+        let text =
+            format!("refusing to remove {}, because {reason}; start {missing} first, {alternative}", name(&node));
+        Err(NodesError::Unreachable(down.first().copied().unwrap_or(node), text))
     }
 
     /// Compares the replicas of every group.
@@ -198,8 +238,7 @@ impl Nodes {
     /// # Errors
     /// [`NodesError::Compare`] if nothing was compared.
     pub async fn compare_replicas(&self, how: &CompareReplicas) -> Result<Vec<Compared>, NodesError> {
-        let within = Duration::from_millis(how.timeout_ms).min(LONGEST_COMPARISON);
-        Ok(self.groups.compare_replicas(within).await?)
+        Ok(self.groups.compare_replicas(how.timeout()).await?)
     }
 
     fn find(&self, name: &str) -> Result<NodeId, NodesError> {

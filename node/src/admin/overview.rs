@@ -7,7 +7,7 @@ mod groups;
 pub(crate) mod report;
 
 use actix_web::web::{Data, Json};
-use futures_util::future::{join, join_all};
+use futures_util::future::{join_all, join3};
 use protocol::NodeId;
 use raft_store::GroupId;
 use serde::Serialize;
@@ -46,14 +46,14 @@ struct Member {
 pub(super) async fn get(admin: Data<AdminState>) -> Answer<Overview> {
     let (cluster, reporter) = (&admin.nodes.groups, Reporter::new(&admin));
     let members = admin.nodes.list()?.into_iter().map(|info| member(info, cluster.node(), &reporter));
-    let (nodes, upgrade) = join(join_all(members), progress::collect(&admin.nodes)).await;
+    let (nodes, upgrade, problems) =
+        join3(join_all(members), progress::collect(&admin.nodes), admin.diagnosis.problems()).await;
     let views: Vec<_> =
         nodes.iter().filter_map(|node| Some((node.info.id, node.report.as_ref()?.groups.as_slice()))).collect();
     let ids = [GroupId::Meta].into_iter().chain(cluster.shards().map(GroupId::Shard));
     let groups = ids.map(|id| Group::merge(id.to_string(), &views)).collect();
     let cluster_id = cluster.settings().cluster_id.clone();
-    let problems = admin.diagnosis.problems()?;
-    Ok(Json(Overview { cluster_id, node: cluster.node().0, problems, nodes, groups, upgrade: upgrade? }))
+    Ok(Json(Overview { cluster_id, node: cluster.node().0, problems: problems?, nodes, groups, upgrade: upgrade? }))
 }
 
 async fn member(mut info: NodeInfo, local: NodeId, reporter: &Reporter) -> Member {

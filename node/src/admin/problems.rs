@@ -1,5 +1,8 @@
 //! What is wrong with the cluster and what to do about it, for `whisp status`, `whisp doctor`, the dashboard and metrics.
 
+pub(crate) mod startup;
+mod view;
+
 use std::{fmt, sync::Arc};
 
 use prometheus_client::{
@@ -8,13 +11,17 @@ use prometheus_client::{
     metrics::gauge::ConstGauge,
 };
 use protocol::NodeId;
-use raft_store::GroupId;
 use serde::{Deserialize, Serialize};
-use whisp_cluster::{membership::reachability::Quorum, raft::Groups};
+use whisp_cluster::{
+    blobs::SharedBlobs,
+    membership::reachability::{Quorum, Reachable},
+    raft::Groups,
+};
 use whisp_containers::Pools;
 use whisp_invoke::Invoker;
-use whisp_transport::liveness::Conditions;
 
+use self::view::View;
+pub(crate) use self::view::{enumerate, node_name};
 use super::NodesError;
 use crate::{backup, config::NodeConfig, metrics::list};
 
@@ -25,7 +32,24 @@ const CANNOT_CREATE_CONTAINERS: &str = "cannot_create_containers";
 const DISK_FULL: &str = "disk_full";
 const PACKET_LOSS: &str = "packet_loss";
 const BACKUP: &str = "backup";
-const KINDS: [&str; 7] = [NO_QUORUM, NO_LEADER, NODE_DOWN, CANNOT_CREATE_CONTAINERS, DISK_FULL, PACKET_LOSS, BACKUP];
+const MISSING_CODE: &str = "missing_code";
+const GROUP_STOPPED: &str = "group_stopped";
+const FOREIGN_CLUSTER: &str = "foreign_cluster";
+const REMOVAL_PENDING: &str = "removal_pending";
+/// The kinds of a node that serves, and so has metrics.
+const KINDS: [&str; 11] = [
+    NO_QUORUM,
+    NO_LEADER,
+    NODE_DOWN,
+    CANNOT_CREATE_CONTAINERS,
+    DISK_FULL,
+    PACKET_LOSS,
+    BACKUP,
+    MISSING_CODE,
+    GROUP_STOPPED,
+    FOREIGN_CLUSTER,
+    REMOVAL_PENDING,
+];
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Problem {
@@ -49,7 +73,7 @@ pub(crate) enum Severity {
 }
 
 impl Problem {
-    fn new(kind: &str, severity: Severity, message: String, fix: impl Into<String>) -> Self {
+    pub fn new(kind: &str, severity: Severity, message: String, fix: impl Into<String>) -> Self {
         Self { kind: kind.to_owned(), severity, message, fix: fix.into(), is_relayed: false }
     }
 
@@ -59,146 +83,72 @@ impl Problem {
     }
 }
 
-/// Where the problems come from. Asks no other node, so it is as quick without a quorum.
+/// Where the problems come from.
 #[derive(Clone)]
 pub(crate) struct Diagnosis {
     pub config: Arc<NodeConfig>,
     pub groups: Groups,
     pub invoker: Invoker,
     pub pools: Pools,
-}
-
-/// The cluster as this node sees it.
-struct View {
-    here: NodeId,
-    members: Vec<Member>,
-    quorums: Vec<Quorum>,
-    /// Local groups without a leader.
-    leaderless: Vec<String>,
-    creation_error: Option<String>,
-}
-
-struct Member {
-    node: NodeId,
-    name: String,
-    /// `None` if it is unreachable.
-    conditions: Option<Conditions>,
+    pub blobs: SharedBlobs,
 }
 
 impl Diagnosis {
-    /// Errors come first.
-    pub fn problems(&self) -> Result<Vec<Problem>, NodesError> {
-        let (here, reachable) = (self.groups.node(), self.groups.reachable());
-        let conditions = |node: NodeId| match node == here {
+    /// Errors come first. Asks the reachable nodes, but needs no quorum.
+    pub async fn problems(&self) -> Result<Vec<Problem>, NodesError> {
+        let reachable = self.groups.reachable();
+        let (quorums, ()) = tokio::join!(self.groups.surveyed_quorums(&reachable), self.blobs.refresh_missing());
+        self.derive(&reachable, quorums?)
+    }
+
+    /// Like [`Self::problems`], without asking or waiting.
+    fn local_problems(&self) -> Result<Vec<Problem>, NodesError> {
+        let reachable = self.groups.reachable();
+        self.derive(&reachable, self.groups.quorums(&reachable)?)
+    }
+
+    fn derive(&self, reachable: &Reachable, quorums: Vec<Quorum>) -> Result<Vec<Problem>, NodesError> {
+        let conditions = |node: NodeId| match node == self.groups.node() {
             true => self.invoker.conditions(),
             false => self.invoker.members().conditions(node),
         };
-        let table = self.groups.node_table()?.value;
-        let members = table.members().map(|entry| Member {
-            node: entry.node,
-            name: if entry.name.is_empty() { format!("node {}", entry.node.0) } else { entry.name.clone() },
-            conditions: reachable.contains(entry.node).then(|| conditions(entry.node)),
-        });
-        let leaderless = self.groups.report().into_iter().filter(|group| group.leader.is_none());
-        let view = View {
-            here,
-            members: members.collect(),
-            quorums: self.groups.quorums(&reachable)?,
-            leaderless: leaderless.map(|group| group.group).collect(),
-            creation_error: self.pools.creation_error(),
-        };
+        let mut view = View::new(&self.groups, reachable, quorums, conditions)?;
+        view.creation_error = self.pools.creation_error();
+        let mut problems = view.problems();
+        problems.extend(stopped_group(&self.groups));
+        problems.extend(foreign_cluster(&self.groups));
+        let code = self.blobs.missing().map(|missing| super::code::describe(&missing));
+        problems.extend(code.map(|(severity, message, fix)| Problem::new(MISSING_CODE, severity, message, fix)));
         let backup = backup::problem(&self.groups, &self.config);
-        let backup = backup.map(|problem| Problem::new(BACKUP, Severity::Warning, problem.summary, problem.next_step));
-        Ok(view.problems().into_iter().chain(backup).collect())
-    }
-}
-
-impl View {
-    fn problems(&self) -> Vec<Problem> {
-        let mut problems = Vec::from_iter(self.lost_quorum().or_else(|| self.missing_leader()));
-        for member in &self.members {
-            problems.extend(self.of_member(member));
-        }
+        problems.extend(backup.map(|it| Problem::new(BACKUP, Severity::Warning, it.summary, it.next_step)));
         problems.sort_by_key(|problem| problem.severity);
-        problems
-    }
-
-    fn lost_quorum(&self) -> Option<Problem> {
-        let lost: Vec<&Quorum> = self.quorums.iter().filter(|quorum| quorum.is_lost()).collect();
-        let first = lost.first()?;
-        let mut missing: Vec<NodeId> = lost.iter().flat_map(|quorum| quorum.unreachable.iter().copied()).collect();
-        missing.sort_unstable();
-        missing.dedup();
-        let start = format!("start or reconnect {}", enumerate(missing.into_iter().map(|node| self.name(node))));
-        let (message, last_resort) = if first.group == GroupId::Meta {
-            let (reachable, voters) = (first.reachable(), first.voters);
-            let effect = "writes, management reads and non-blocking invocations get 503";
-            (
-                format!("no quorum: {reachable} of {voters} voters reachable, so {effect}"),
-                "stop this node and restore a new cluster from `whisp cluster backup FILE --offline --data-dir DIR`",
-            )
-        } else {
-            let shards = enumerate(lost.iter().map(|quorum| quorum.group.to_string()));
-            let effect = "their namespaces get 503 for non-blocking invocations, records and state";
-            (
-                format!("no quorum in {shards}, so {effect}"),
-                "restore a new cluster from `whisp cluster backup FILE --without-shards N,...`",
-            )
-        };
-        Some(Problem::new(
-            NO_QUORUM,
-            Severity::Error,
-            message,
-            format!("{start}; after a permanent loss, {last_resort}"),
-        ))
-    }
-
-    fn missing_leader(&self) -> Option<Problem> {
-        let message = format!("no leader of {}", enumerate(self.leaderless.iter().cloned()));
-        let fix = "an election takes a few seconds; if this lasts, check the nodes' logs and the links between them";
-        (!self.leaderless.is_empty()).then(|| Problem::new(NO_LEADER, Severity::Warning, message, fix))
-    }
-
-    fn of_member(&self, Member { node, name, conditions }: &Member) -> Vec<Problem> {
-        let Some(conditions) = conditions else {
-            let fix =
-                format!("restart or reconnect it; if it is lost, add a node and run `whisp node remove {}`", node.0);
-            return vec![Problem::new(NODE_DOWN, Severity::Warning, format!("{name} is down or unreachable"), fix)];
-        };
-        let (is_here, mut problems) = (*node == self.here, Vec::new());
-        if conditions.cannot_create_containers {
-            let cause = self.creation_error.as_ref().filter(|_| is_here).map(|error| format!(": {error}"));
-            let message = format!("{name} cannot create containers{}", cause.unwrap_or_default());
-            let fix = "run `whisp doctor` on its host; other nodes take its work until it recovers";
-            problems.push(Problem::new(CANNOT_CREATE_CONTAINERS, Severity::Error, message, fix));
-        }
-        if conditions.is_disk_short {
-            problems.push(Problem::disk_full(name));
-        }
-        if conditions.loses_packets {
-            let message = format!("{name} loses packets on its links to other nodes");
-            let fix = "check its network interface and switch port, or the whole network if most nodes lose packets";
-            problems.push(Problem::new(PACKET_LOSS, Severity::Warning, message, fix));
-        }
-        for problem in problems.iter_mut().filter(|_| !is_here) {
-            (problem.severity, problem.is_relayed) = (Severity::Warning, true);
-        }
-        problems
-    }
-
-    /// A group can still have a voter that was removed.
-    fn name(&self, node: NodeId) -> String {
-        let member = self.members.iter().find(|member| member.node == node);
-        member.map_or_else(|| format!("node {}", node.0), |member| member.name.clone())
+        Ok(problems)
     }
 }
 
-/// `a, b and c`.
-fn enumerate(items: impl Iterator<Item = String>) -> String {
-    match items.collect::<Vec<_>>().as_slice() {
-        [others @ .., last] if !others.is_empty() => format!("{} and {last}", others.join(", ")),
-        one => one.concat(),
+fn stopped_group(groups: &Groups) -> Option<Problem> {
+    let message = format!("a Raft group has stopped on this node: {}", groups.failure()?);
+    let fix = "the node exits when its activations have ended; see its log for the cause, and restart it";
+    Some(Problem::new(GROUP_STOPPED, Severity::Error, message, fix))
+}
+
+pub(crate) fn foreign_cluster(groups: &Groups) -> Option<Problem> {
+    let caller = groups.peers().foreign_caller()?;
+    let who = match &caller.cluster_id {
+        Some(cluster) => format!("a member of cluster {cluster} at {}", caller.address),
+        None => format!("a node with another token at {}", caller.address),
+    };
+    if groups.displaced_cluster().is_some() {
+        let message =
+            format!("this node is not ready: it has founded an empty cluster, but {who} expects a member here");
+        let fix = "if this node has lost its disk, stop it, move its data directory aside, start it with the command \
+                   that `whisp token --join-command` prints on a member, and remove its old ID with `whisp node \
+                   remove`; if the new cluster is intended, stop the caller and restart this node";
+        return Some(Problem::new(FOREIGN_CLUSTER, Severity::Error, message, fix));
     }
+    let fix = "correct the caller's token, or stop it if it belongs to an earlier cluster";
+    let message = format!("{who} keeps calling this node and is refused");
+    caller.still_calls.then(|| Problem::new(FOREIGN_CLUSTER, Severity::Warning, message, fix))
 }
 
 impl fmt::Debug for Diagnosis {
@@ -209,7 +159,7 @@ impl fmt::Debug for Diagnosis {
 
 impl Collector for Diagnosis {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
-        let problems = match self.problems() {
+        let problems = match self.local_problems() {
             Ok(problems) => problems,
             // Zeroes would claim that nothing is wrong.
             Err(error) => {
@@ -222,68 +172,5 @@ impl Collector for Diagnosis {
             let count = problems.iter().filter(|problem| problem.kind == kind && !problem.is_relayed).count();
             ConstGauge::new(count as i64).encode(samples.encode_family(&[("kind", kind)])?)
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use protocol::ShardId;
-
-    use super::*;
-
-    /// Node 1 of five. All vote in `meta`, and 3 to 5 in shard 0.
-    fn view(down: &[u64]) -> View {
-        let member = |id| Member {
-            node: NodeId(id),
-            name: format!("n{id}"),
-            conditions: (!down.contains(&id)).then(Conditions::default),
-        };
-        let quorum = |group, voters: &[u64]| {
-            let unreachable = voters.iter().filter(|id| down.contains(id)).copied().map(NodeId).collect();
-            Quorum { group, voters: voters.len(), unreachable }
-        };
-        let quorums = vec![quorum(GroupId::Meta, &[1, 2, 3, 4, 5]), quorum(GroupId::Shard(ShardId(0)), &[3, 4, 5])];
-        View {
-            here: NodeId(1),
-            members: (1..=5).map(member).collect(),
-            quorums,
-            leaderless: vec![],
-            creation_error: None,
-        }
-    }
-
-    fn summary(view: &View) -> Vec<String> {
-        let line =
-            |problem: &Problem| format!("{:?}: {}", problem.severity, problem.message.split(", so").next().unwrap());
-        view.problems().iter().map(line).collect()
-    }
-
-    #[test]
-    fn a_lost_quorum_comes_before_the_nodes_that_are_down() {
-        assert_eq!(summary(&view(&[])), [""; 0]);
-        assert_eq!(summary(&view(&[2])), ["Warning: n2 is down or unreachable"]);
-        assert_eq!(summary(&view(&[2, 3])).len(), 2);
-        assert_eq!(summary(&view(&[4, 5]))[..2], ["Error: no quorum in shard 0", "Warning: n4 is down or unreachable"]);
-        let minority = View { leaderless: vec!["meta".to_owned()], ..view(&[2, 4, 5]) };
-        assert_eq!(
-            summary(&minority)[..2],
-            ["Error: no quorum: 2 of 5 voters reachable", "Warning: n2 is down or unreachable"]
-        );
-        assert!(minority.problems()[0].fix.starts_with("start or reconnect n2, n4 and n5; "));
-        assert_eq!(summary(&View { leaderless: vec!["meta".to_owned()], ..view(&[]) }), ["Warning: no leader of meta"]);
-    }
-
-    #[test]
-    fn a_fault_is_an_error_on_its_own_node_and_a_warning_on_others() {
-        let mut view = View { here: NodeId(2), creation_error: Some("no cgroup".to_owned()), ..view(&[]) };
-        let broken = Conditions { cannot_create_containers: true, ..Conditions::default() };
-        view.members[0].conditions = Some(broken);
-        view.members[1].conditions = Some(broken);
-        view.members[2].conditions = Some(Conditions { is_drained: true, ..Conditions::default() });
-        assert_eq!(
-            summary(&view),
-            ["Error: n2 cannot create containers: no cgroup", "Warning: n1 cannot create containers"]
-        );
-        assert_eq!(view.problems().iter().map(|problem| problem.is_relayed).collect::<Vec<_>>(), [false, true]);
     }
 }

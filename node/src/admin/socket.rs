@@ -20,6 +20,11 @@ const UNFINISHED: &str = "admin.sock.new";
 /// Listens on the socket in `data_dir`, replacing a stale one. The socket is renamed into place only after its
 /// permissions are restricted to the owner.
 pub(super) fn listen(data_dir: &Path) -> io::Result<UnixListener> {
+    listen_as(data_dir, SOCKET)
+}
+
+/// Like [`listen`], for the socket `name`.
+pub(super) fn listen_as(data_dir: &Path, name: &str) -> io::Result<UnixListener> {
     let dir = File::open(data_dir)?;
     let unfinished = short(&dir).join(UNFINISHED);
     match std::fs::remove_file(&unfinished) {
@@ -28,7 +33,7 @@ pub(super) fn listen(data_dir: &Path) -> io::Result<UnixListener> {
     }
     let listener = UnixListener::bind(&unfinished)?;
     std::fs::set_permissions(&unfinished, Permissions::from_mode(0o600))?;
-    std::fs::rename(&unfinished, short(&dir).join(SOCKET))?;
+    std::fs::rename(&unfinished, short(&dir).join(name))?;
     listener.set_nonblocking(true)?;
     Ok(listener)
 }
@@ -49,7 +54,12 @@ pub(super) fn remove(data_dir: &Path) -> io::Result<()> {
 /// # Errors
 /// `NotFound` or `ConnectionRefused`: no node runs there.
 pub fn connect(data_dir: &Path) -> io::Result<UnixStream> {
-    UnixStream::connect(socket_path(&File::open(data_dir)?))
+    connect_to(data_dir, SOCKET)
+}
+
+/// Like [`connect`], for the socket `name`.
+pub(super) fn connect_to(data_dir: &Path, name: &str) -> io::Result<UnixStream> {
+    UnixStream::connect(short(&File::open(data_dir)?).join(name))
 }
 
 /// The path of the socket, valid while `data_dir` is open.

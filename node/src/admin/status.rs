@@ -1,6 +1,7 @@
 //! What `whisp status` shows.
 
 use std::{
+    collections::BTreeMap,
     path::PathBuf,
     sync::{
         Arc,
@@ -8,7 +9,8 @@ use std::{
     },
 };
 
-use raft_store::StoreError;
+use protocol::cluster::ShardMap;
+use raft_store::{GroupId, StoreError};
 use serde::{Deserialize, Serialize};
 use whisp_base::clock;
 use whisp_cluster::raft::{GroupReport, Groups};
@@ -25,6 +27,9 @@ pub(crate) struct FullStatus {
     /// `None` from a node whose binary does not report them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problems: Option<Vec<Problem>>,
+    /// The node that leads each shard once the cluster has settled, by the group's name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub preferred_leaders: BTreeMap<String, u64>,
     /// `None` from a node whose binary has no feature levels.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upgrade: Option<Progress>,
@@ -115,6 +120,12 @@ pub(crate) struct StatusCollector {
 }
 
 impl StatusCollector {
+    pub fn preferred_leaders(&self) -> Result<BTreeMap<String, u64>, StoreError> {
+        let map = self.groups.setting::<ShardMap>(ShardMap::SETTING)?.map(|map| map.value).unwrap_or_default();
+        let preferred = |shard| Some((GroupId::Shard(shard).to_string(), map.replicas(shard).first()?.0));
+        Ok(self.groups.shards().filter_map(preferred).collect())
+    }
+
     /// Blocking: reads the store.
     ///
     /// # Errors

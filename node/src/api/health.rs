@@ -35,12 +35,15 @@ pub fn route(request: &HttpRequest, state: &ApiState) -> Option<Result<HttpRespo
     )
 }
 
-/// `/ready`: 200 · 503 drained or stopping. This only advises load balancers: the node may still serve requests.
+/// `/ready`: 200 · 503 drained, stopping or in the wrong cluster. This only advises load balancers: the node may still serve requests.
 fn ready(request: &HttpRequest, state: &ApiState) -> Result<HttpResponse, ApiError> {
-    let is_ready = state.serving.is_ready() && !state.invoker.is_draining();
+    let is_displacing = state.groups.displaced_cluster().is_some();
+    let is_ready = state.serving.is_ready() && !state.invoker.is_draining() && !is_displacing;
     state.serving.record_poll(poller(request), is_ready);
     if is_ready {
         Ok(respond::text("ready"))
+    } else if is_displacing {
+        Err(ApiError::unavailable("node is empty, and another cluster expects a member here; see `whisp status`"))
     } else {
         Err(ApiError::unavailable("node is drained or shutting down; send requests to another node"))
     }

@@ -131,7 +131,9 @@ fn unreachable(data_dir: &Path, error: &std::io::Error) -> CliError {
     CliError::NoNode(match error.kind() {
         _ if !data_dir.is_dir() => format!("data directory {dir} not found; specify it with --data-dir"),
         ErrorKind::NotFound | ErrorKind::ConnectionRefused if is_locked(data_dir) => {
-            format!("the node on {dir} is not ready: it is waiting for its cluster, starting or stopping; see its log")
+            format!(
+                "the node on {dir} is not ready: it is waiting for its cluster, starting or stopping; see `whisp status` and its log"
+            )
         }
         ErrorKind::NotFound | ErrorKind::ConnectionRefused => {
             format!(

@@ -8,7 +8,7 @@ use clap::Subcommand;
 use serde_json::json;
 
 use super::{CliError, Target, client, print};
-use crate::admin::{Done, DrainNode, NodeInfo, NodeState, WhichNode};
+use crate::admin::{Done, DrainNode, NodeInfo, NodeState, RemovalAccepted, WhichNode, problems::enumerate};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -18,7 +18,7 @@ pub enum Command {
     Drain(drain::Drain),
     /// Return a drained node to service
     Undrain(One),
-    /// Permanently remove a node, running or not; its replicas move to other nodes
+    /// Permanently remove a node, running or not; refused if the other nodes would have no quorum
     Remove(Removed),
 }
 
@@ -47,9 +47,16 @@ pub fn run(command: Command) -> Result<(), CliError> {
         Command::Drain(command) => command.run(),
         Command::Undrain(one) => one.set_draining(false),
         Command::Remove(Removed { node, target }) => {
-            let _: Done = client::post(&target, "/nodes/remove", &WhichNode { node: node.clone() })?;
-            let text = format!("removed node {node}; its replicas move to the other nodes");
-            print(&target, &text, &json!({ "removed": node }))
+            let RemovalAccepted { waits_for } =
+                client::post(&target, "/nodes/remove", &WhichNode { node: node.clone() })?;
+            let text = match enumerate(waits_for.iter().cloned()).as_str() {
+                "" => format!("removed node {node}; its replicas move to the other nodes"),
+                down => format!(
+                    "removed node {node}, but its replicas wait to move until you start or replace {down}; \
+                     do not stop it or delete its data while `whisp status` lists the removal"
+                ),
+            };
+            print(&target, &text, &json!({ "removed": node, "waits_for": waits_for }))
         }
     }
 }

@@ -109,6 +109,7 @@ pub fn run(arguments: Arguments) -> Result<(), CliError> {
     telemetry::init(config.log_format).map_err(|error| CliError::Usage(error.to_string()))?;
     Node::serve(config).map_err(|error| match error {
         NodeError::Removed(_) => CliError::Removed(error.to_string()),
+        error if error.is_rejection() => CliError::Removed(error.to_string()),
         error => CliError::Failed(error.into()),
     })
 }

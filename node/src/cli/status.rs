@@ -2,19 +2,27 @@
 
 use std::fmt::Write;
 
+use serde_json::json;
 use whisp_cluster::timing::{TimerReport, TimersMs};
 use whisp_tls::Source;
 
 use super::{CliError, Target, client, print};
 use crate::admin::{
     FullStatus, Status,
-    problems::{Problem, Severity},
+    problems::{Problem, Severity, startup},
     tls::TlsStatus,
     upgrade::progress::Progress,
 };
 
 pub fn run(target: &Target) -> Result<(), CliError> {
-    let full: FullStatus = client::get(target, "/status")?;
+    let full = client::get::<FullStatus>(target, "/status");
+    if full.is_err()
+        && target.remote.is_none()
+        && let Some(problems) = startup::read(&target.data_dir)
+    {
+        print(target, &render_problems(&problems), &json!({ "ready": false, "problems": problems }))?;
+    }
+    let full = full?;
     let upgrade = full.upgrade.as_ref().map(render_upgrade).unwrap_or_default();
     let timers = full.timers.as_ref().map(render_timers).unwrap_or_default();
     let tls = full.tls.as_ref().map(render_tls).unwrap_or_default();

@@ -59,6 +59,7 @@ pub fn serve(data_dir: &Path, admin: Admin) -> std::io::Result<Server> {
             groups,
             invoker,
             pools: status.pools.clone(),
+            blobs: admin.backup.blobs.clone(),
         },
         usage: Reports::new(admin.nodes.groups.clone(), Prices::default()),
         users: admin.users,

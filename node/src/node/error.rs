@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use protocol::NodeId;
 use whisp_cluster::{
     blobs::files::BlobError,
-    membership::{TableError, bootstrap::EnterError},
+    membership::{TableError, bootstrap::EnterError, identity_check::Rejection},
     raft::StartError,
     read_lease::timers::TimersError,
     sessions::lifecycle::SessionError,
@@ -58,6 +58,15 @@ pub enum NodeError {
 }
 
 impl NodeError {
+    /// This enum is released, so a rejection cannot have a variant of its own.
+    pub(super) fn rejected(rejection: Rejection) -> Self {
+        Self::Io { what: "cannot use this data directory", source: std::io::Error::other(rejection) }
+    }
+
+    pub(crate) fn is_rejection(&self) -> bool {
+        matches!(self, Self::Io { source, .. } if source.get_ref().is_some_and(|cause| cause.is::<Rejection>()))
+    }
+
     pub(super) fn io(what: &'static str) -> impl FnOnce(std::io::Error) -> Self {
         move |source| Self::Io { what, source }
     }

@@ -24,6 +24,7 @@ use whisp_cluster::{
     membership::{
         bootstrap,
         bootstrap::{Candidate, Entered},
+        identity_check::IdentityCheck,
         reconciler, shard_placement,
     },
     raft::{Groups, Setup},
@@ -43,7 +44,7 @@ use whisp_transport::{
 };
 
 use super::{NodeError, listen, threads::on};
-use crate::config::NodeConfig;
+use crate::{admin::problems::startup::StartupReporter, config::NodeConfig};
 
 /// A member of a cluster that does not serve yet.
 pub(super) struct Joined {
@@ -68,6 +69,9 @@ pub(super) struct Joined {
     pub own_code: Arc<OnceLock<SharedBlobs>>,
     /// Number of activations that were running when the previous process ended.
     pub lost: u64,
+    pub identity_check: IdentityCheck,
+    /// To be dropped once the admin socket exists.
+    pub reporter: StartupReporter,
 }
 
 /// Updates the caches with each applied change before the write is acknowledged.
@@ -93,7 +97,8 @@ pub(super) async fn join(
     raft: &Runtime,
     work: &Runtime,
 ) -> Result<Joined, NodeError> {
-    let Admitted { store, peers, address, token, entered, timers } = enter(config, raft, work).await?;
+    let Admitted { store, peers, address, token, entered, timers, identity_check, reporter } =
+        enter(config, raft, work).await?;
     let (node, key) = (entered.member.node, entered.key.clone());
 
     // Create the caches before the groups start, so that they miss no change.
@@ -132,7 +137,9 @@ pub(super) async fn join(
 
     let (records, inbox) = (Records::new(groups.clone()), Inbox::default());
     let own_code = Arc::default();
+    reporter.observe(&groups);
     let begun = {
+        let identity_check = identity_check.clone();
         let (groups, config, records) = (groups.clone(), Arc::clone(config), records.clone());
         let (key, inbox, draining) = (key.clone(), inbox.clone(), Arc::clone(&draining));
         let (own_code, others) = (Arc::clone(&own_code), members.clone());
@@ -141,7 +148,7 @@ pub(super) async fn join(
             // Renew the lease from the start: a session without renewals expires.
             task::spawn(whisp_cluster::read_lease::keep_lease(groups.clone()));
             task::spawn(groups.clone().monitor_timers());
-            let lost = open_session(&groups, &records, &config, &others).await?;
+            let lost = open_session(&groups, &records, &config, &others, &identity_check).await?;
             groups.check_timers().await?;
             bootstrap::entered(groups.store(), &entered.member)?;
             groups.let_in(&key);
@@ -181,6 +188,8 @@ pub(super) async fn join(
         draining,
         own_code,
         lost,
+        identity_check,
+        reporter,
     })
 }
 
@@ -192,6 +201,8 @@ struct Admitted {
     token: String,
     entered: Entered,
     timers: Arc<NodeTimers>,
+    identity_check: IdentityCheck,
+    reporter: StartupReporter,
 }
 
 async fn enter(config: &Arc<NodeConfig>, raft: &Runtime, work: &Runtime) -> Result<Admitted, NodeError> {
@@ -205,6 +216,8 @@ async fn enter(config: &Arc<NodeConfig>, raft: &Runtime, work: &Runtime) -> Resu
         ..raft_store::Options::default()
     };
     let store = Store::open_with_jobs(&store_dir, options, resources.background_jobs)?;
+    let reporter =
+        StartupReporter::start(config, work.handle()).map_err(NodeError::io("cannot create the startup socket"))?;
     let identity = bootstrap::identity(&store, config.cluster.token.as_deref())?;
     let keyring = Keyring::new(&identity.token, store.tokens()?.secondary.as_deref());
     let (peers, address) = peers(config, &identity, keyring, raft, work)?;
@@ -232,12 +245,15 @@ async fn enter(config: &Arc<NodeConfig>, raft: &Runtime, work: &Runtime) -> Resu
     })
     .await;
     let timers = timers?;
+    // After `timing::choose`, which loads the members' addresses, and before any call that changes their view of this node.
+    let identity_check = IdentityCheck::new(entered.member.node, &peers, &store, &store_dir, raft.handle());
+    identity_check.before_start(&address, &config.cluster.join).await.map_err(NodeError::rejected)?;
     // A new node has just contacted every join address, so only a restarted one needs this check.
     if entered.known.is_empty() && !entered.member.founding {
         let join = config.cluster.join.clone();
         task::spawn_on(raft.handle(), bootstrap::name_strangers(peers.clone(), store.clone(), address.clone(), join));
     }
-    Ok(Admitted { store, peers, address, token, entered, timers })
+    Ok(Admitted { store, peers, address, token, entered, timers, identity_check, reporter })
 }
 
 /// Opens a session and returns the number of activations lost with the previous process.
@@ -246,9 +262,11 @@ async fn open_session(
     records: &Records,
     config: &NodeConfig,
     members: &Members,
+    identity_check: &IdentityCheck,
 ) -> Result<u64, NodeError> {
     let node_name = &config.node_name;
     let open = async {
+        identity_check.passed(groups).await;
         tokio::select! {
             sent = records.send_accepted() => sent?,
             // The rest follows when its shard has a leader.
@@ -274,6 +292,8 @@ async fn open_session(
         opened = open => opened,
         // A removed node would otherwise wait for a leader forever.
         () = groups.forgotten() => Err(NodeError::Removed(groups.node())),
+        rejection = identity_check.rejected(groups) => Err(NodeError::rejected(rejection)),
+        cause = groups.failed() => Err(NodeError::Failed(cause)),
         never = groups.report_refused_token() => match never {},
         never = groups.announce(&config.cluster.join, members) => match never {},
     }

@@ -7,6 +7,7 @@ use std::{
 };
 
 use rustix::net;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use whisp_base::{clock, task};
 use whisp_cluster::{blobs::SharedBlobs, raft::Groups, sessions::lifecycle};
@@ -24,7 +25,7 @@ use whisp_invoke::{
 };
 
 use super::{
-    Node, NodeError, Shared, backends, bind, catalog, dashboard, feeds, gateway,
+    Node, NodeError, Shared, backends, bind, catalog, dashboard, feeds, gateway, guest,
     joining::{self, Joined},
     listen, open, telemetry, threads, tls,
 };
@@ -38,6 +39,8 @@ use crate::{
 
 /// Without an idle timeout, containers of replaced and deleted versions are removed after this long without use.
 const OBSOLETE_AFTER: Duration = Duration::from_secs(600);
+/// How long the founder of an empty cluster listens for the members of an earlier one before it reports ready.
+const FOUNDER_DELAY: Duration = Duration::from_millis(1500);
 
 impl Node {
     /// Starts everything and returns once requests are served. Runs on an actix system.
@@ -83,7 +86,10 @@ impl Node {
             draining,
             own_code,
             lost,
+            identity_check,
+            reporter,
         } = joining::join(&config, api_addr, &raft, &work).await?;
+        let joined_at = Instant::now();
 
         // Container backend and pools.
         let mut registry = metrics::registry(&config.node_name, started_ms);
@@ -221,12 +227,16 @@ impl Node {
         });
         let usage = Reports::new(groups.clone(), config.prices.clone());
 
+        if !address.is_empty() && config.cluster.join.is_empty() && groups.is_unused() {
+            tokio::time::sleep_until(joined_at + FOUNDER_DELAY).await;
+        }
+
         // The admin socket, then the public API.
         let users = Users::new(groups.clone(), key);
-        if config.dev {
-            auth::create_guest(&users).await?;
-        } else {
-            auth::remove_guest(&users).await?;
+        tokio::select! {
+            updated = guest::update(&users, &config) => updated?,
+            () = groups.forgotten() => return Err(NodeError::Removed(groups.node())),
+            rejection = identity_check.rejected(&groups) => return Err(NodeError::rejected(rejection)),
         }
         metrics::register_work(&mut registry, pools.clone(), invoker.clone());
         let diagnosis = Diagnosis {
@@ -234,6 +244,7 @@ impl Node {
             groups: groups.clone(),
             invoker: invoker.clone(),
             pools: pools.clone(),
+            blobs: backup.blobs.clone(),
         };
         registry.register_collector(Box::new(diagnosis.clone()));
         let http_metrics = HttpMetrics::register(&mut registry);
@@ -281,6 +292,7 @@ impl Node {
         Reporter::new(&admin).serve_peers(work.handle());
         let admin_server =
             admin::start_server(data_dir, admin.clone()).map_err(NodeError::io("cannot create the admin socket"))?;
+        drop(reporter);
         let mut listeners = vec![open(bound, api_addr)?];
         if api_host.ip() != api_addr.ip() && !api_addr.ip().is_unspecified() {
             // The only address on this host that containers can reach.
@@ -346,6 +358,7 @@ impl Node {
             groups,
             members,
             draining,
+            identity_check,
             session_renewal,
             servers,
             admin,

@@ -45,6 +45,12 @@ impl Groups {
     /// Registers a new node and builds its join response. Idempotent: the same ticket gets the same node id.
     async fn admit(&self, request: &VersionedJoin, key: &DataKey) -> Result<Admission, TableError> {
         let VersionedJoin { join, highest } = request;
+        // The caller has the token of both clusters, and most likely means the other.
+        if let Some(cluster) = self.displaced_cluster().and_then(|caller| caller.cluster_id) {
+            return Ok(Admission::Failed(format!(
+                "this node is empty, and has the address of a member of cluster {cluster}"
+            )));
+        }
         let registered = self.change_table(|table| {
             // This check must stay inside the compare-and-swap. Finalizing rewrites the registry together with the
             // level, so an admission that raced with it conflicts and is checked again.

@@ -22,9 +22,10 @@ use protocol::{
     },
 };
 use raft_store::{Identity, Member, Store, Timers};
-use whisp_base::task::boxed;
+use whisp_base::task::{self, boxed};
 use whisp_transport::peers::{Introduction, PeerError, Peers};
 
+use super::identity_check;
 use crate::{
     config::Cluster,
     data_key::{DataKey, DataKeyError},
@@ -227,7 +228,7 @@ pub fn welcome(peers: &Peers) {
     let (runtime, directory) = (tokio::runtime::Handle::current(), peers.clone());
     peers.serve(&runtime, move |caller, greet: Greet| {
         if let Some(node) = caller.node {
-            directory.learn(node, &greet.address);
+            task::spawn(identity_check::follow_move(directory.clone(), node, greet.address));
         }
         async { Greeted::Member }
     });

@@ -2,15 +2,26 @@
 //!
 //! [`bootstrap`] creates or joins a cluster, `admission` answers join requests and `registry` lists the nodes.
 //! [`shard_placement`] assigns shards to nodes, and [`reconciler`] changes each group's voters and learners to match.
-//! `lossy_leader` moves leadership off a node that loses packets, and `reachability` tells operators about quorums.
+//! `progress` is a leader's view of its followers, and `lossy_leader` moves leadership off a node that loses packets.
+//!
+//! Three modules guard against an operator's mistakes: `removal` checks `whisp node remove`, `identity_check` stops
+//! clones and rolled-back members, and `displaced` recognizes a founder that has lost its disk. `reachability` and
+//! `survey` tell operators about quorums.
 
 mod admission;
 pub mod bootstrap;
+mod displaced;
+#[doc(hidden)]
+pub mod identity_check;
 pub(crate) mod lossy_leader;
+mod progress;
 #[doc(hidden)]
 pub mod reachability;
 pub mod reconciler;
 pub(crate) mod registry;
+#[doc(hidden)]
+pub mod removal;
 pub mod shard_placement;
+mod survey;
 
 pub use self::registry::TableError;

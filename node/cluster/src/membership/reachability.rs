@@ -3,49 +3,54 @@
 
 use std::collections::BTreeSet;
 
-use openraft::async_runtime::WatchReceiver;
 use protocol::{NodeId, cluster::ShardMap, peer::Lane};
 use raft_store::{GroupId, StoreError};
 use whisp_transport::liveness::Members;
 
+use super::survey::Voters;
 use crate::raft::Groups;
 
-/// How many of a group's voters this node can reach.
+/// Which of a group's voters this node can reach.
 #[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Quorum {
     pub group: GroupId,
-    pub voters: usize,
+    pub reachable: Vec<NodeId>,
     pub unreachable: Vec<NodeId>,
 }
 
 impl Quorum {
-    pub fn reachable(&self) -> usize {
-        self.voters - self.unreachable.len()
+    pub fn has_voter(&self, node: NodeId) -> bool {
+        self.reachable.contains(&node) || self.unreachable.contains(&node)
     }
 
     pub fn is_lost(&self) -> bool {
-        2 * self.reachable() <= self.voters && self.voters > 0
+        self.reachable.len() <= self.unreachable.len() && !self.unreachable.is_empty()
     }
 }
 
-/// The nodes that gossip lists as live or that have an open connection. Either suffices, because a firewall may block
-/// gossip, and not all nodes connect to each other.
+/// The nodes that this node can reach; `None` stands for all.
 #[doc(hidden)]
-pub struct Reachable(Option<BTreeSet<NodeId>>);
+pub struct Reachable(pub(super) Option<BTreeSet<NodeId>>);
 
 impl Reachable {
     pub fn contains(&self, node: NodeId) -> bool {
         self.0.as_ref().is_none_or(|nodes| nodes.contains(&node))
     }
 
-    fn quorum(&self, group: GroupId, voters: impl ExactSizeIterator<Item = NodeId>) -> Quorum {
-        Quorum { group, voters: voters.len(), unreachable: voters.filter(|voter| !self.contains(*voter)).collect() }
+    /// The weaker quorum of `configs`, because a membership change needs both its old and its new one.
+    pub(super) fn quorum(&self, group: GroupId, configs: &[Vec<NodeId>]) -> Option<Quorum> {
+        let quorums = configs.iter().map(|voters| {
+            let (reachable, unreachable) = voters.iter().copied().partition(|voter| self.contains(*voter));
+            Quorum { group, reachable, unreachable }
+        });
+        quorums.max_by_key(Quorum::is_lost)
     }
 }
 
 impl Groups {
-    /// Includes every node before [`Groups::use_gossip`].
+    /// The nodes that gossip lists as live or that have an open connection. Either suffices, because a firewall may
+    /// block gossip, and not all nodes connect to each other. Includes every node before [`Groups::use_gossip`].
     #[doc(hidden)]
     pub fn reachable(&self) -> Reachable {
         Reachable(self.gossip().map(|members: &Members| {
@@ -55,25 +60,31 @@ impl Groups {
         }))
     }
 
-    /// The quorum of `meta` and of every shard, including those without a replica on this node.
+    /// The quorum of `meta` and of every shard, including those without a replica on this node. Asks no other node.
     ///
     /// # Errors
     /// If the shard map cannot be read.
     #[doc(hidden)]
     pub fn quorums(&self, reachable: &Reachable) -> Result<Vec<Quorum>, StoreError> {
-        let map = self.setting::<ShardMap>(ShardMap::SETTING)?;
-        let shards = self.shards().filter_map(|shard| {
-            let group = GroupId::Shard(shard);
-            let placed = || Some(reachable.quorum(group, map.as_ref()?.value.replicas(shard).iter().copied()));
-            self.local_quorum(group, reachable).or_else(placed)
-        });
-        Ok(self.local_quorum(GroupId::Meta, reachable).into_iter().chain(shards).collect())
+        self.quorums_of(&self.local_voters(), reachable)
     }
 
-    /// `None` without a local replica that knows its voters. A membership change needs both its old and new quorum.
+    /// Takes each group's newest voters from `known`, or else from the shard map.
+    pub(super) fn quorums_of(&self, known: &[Voters], reachable: &Reachable) -> Result<Vec<Quorum>, StoreError> {
+        let map = self.setting::<ShardMap>(ShardMap::SETTING)?;
+        let newest = |group: GroupId| {
+            let voters = known.iter().filter(|voters| voters.group == group.number()).max_by_key(|voters| voters.since);
+            reachable.quorum(group, &voters?.configs)
+        };
+        let shards = self.shards().filter_map(|shard| {
+            let group = GroupId::Shard(shard);
+            newest(group).or_else(|| reachable.quorum(group, &[map.as_ref()?.value.replicas(shard).to_vec()]))
+        });
+        Ok(newest(GroupId::Meta).into_iter().chain(shards).collect())
+    }
+
+    /// `None` without a local replica that knows its voters.
     pub(crate) fn local_quorum(&self, group: GroupId, reachable: &Reachable) -> Option<Quorum> {
-        let voters = self.hosted(group)?.metrics().borrow_watched().membership_config.get_joint_config().clone();
-        let quorums = voters.iter().map(|voters| reachable.quorum(group, voters.iter().copied().map(NodeId)));
-        quorums.max_by_key(Quorum::is_lost)
+        reachable.quorum(group, &Voters::of(group, &self.hosted(group)?)?.configs)
     }
 }

@@ -10,19 +10,19 @@ use std::{
 };
 
 use futures_util::future::{BoxFuture, join_all};
-use openraft::{BasicNode, ChangeMembers, Instant as _, async_runtime::WatchReceiver};
+use openraft::{BasicNode, ChangeMembers, async_runtime::WatchReceiver};
 use protocol::{
     NodeId, SessionId,
     cluster::{NodeTable, ShardMap},
 };
 use raft_store::{
-    GroupId, Raft, StoreError,
+    GroupId, NewestSession, Raft, StoreError,
     mistakes::{Mistake, makes},
 };
 use whisp_base::task::boxed;
 use whisp_transport::liveness::Members;
 
-use super::shard_placement;
+use super::{progress::Progress, shard_placement};
 use crate::raft::{Groups, leader::is_alone};
 
 const LOG_TARGET: &str = "node::cluster::membership";
@@ -32,54 +32,14 @@ const MAX_VOTERS: usize = 5;
 /// Intervals between rounds, with and without pending changes.
 const BUSY_INTERVAL: Duration = Duration::from_millis(200);
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
-/// A replica that lags by at most this many entries has caught up.
-const MAX_LAG: u64 = 100;
 /// A change that is not committed within this time is retried.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the successor to take over, beyond its election's round trips and fsyncs.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time to lead before yielding to the preferred leader: a node that has just started is busy.
 const SETTLED: Duration = Duration::from_secs(5);
-
-/// The leader's view of each member's replication progress and heartbeats.
-pub(crate) struct Progress {
-    here: u64,
-    last_log: u64,
-    matched: BTreeMap<u64, u64>,
-    heard: BTreeMap<u64, Duration>,
-    /// For how long this node has led.
-    led_for: Duration,
-}
-
-impl Progress {
-    fn of(raft: &Raft, led_for: Duration) -> Self {
-        let metrics = raft.metrics().borrow_watched().clone();
-        let matched = metrics.replication.iter().flatten();
-        let heard = metrics.heartbeat.iter().flatten();
-        Self {
-            here: metrics.id,
-            last_log: metrics.last_log_index.unwrap_or(0),
-            matched: matched.filter_map(|(node, id)| Some((*node, id.as_ref()?.index))).collect(),
-            heard: heard.filter_map(|(node, at)| Some((*node, at.as_ref()?.elapsed()))).collect(),
-            led_for,
-        }
-    }
-
-    /// How long `node` has been silent, as far as this node can know.
-    fn silent_for(&self, node: u64) -> Duration {
-        if node == self.here { Duration::ZERO } else { self.heard.get(&node).copied().unwrap_or(self.led_for) }
-    }
-
-    fn answers(&self, node: u64) -> bool {
-        self.silent_for(node) < IDLE_INTERVAL
-    }
-
-    /// Whether `node` is responsive and lags by at most [`MAX_LAG`] entries.
-    fn has_caught_up(&self, node: u64) -> bool {
-        let near = self.matched.get(&node).is_some_and(|matched| matched + MAX_LAG >= self.last_log);
-        node == self.here || (near && self.answers(node))
-    }
-}
+/// For this long after its start, a node of a new cluster yields at once, because the cluster has no work yet.
+const FORMING: Duration = Duration::from_secs(30);
 
 /// The target membership of a group. The first voter is a shard's preferred leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -94,7 +54,13 @@ impl Wanted {
     }
 }
 
-/// Chooses the voters of `meta`: an odd number, at most five. A voter stays unless it is gone and a replacement is
+/// The number of `meta` voters among so many members: odd, and at most five.
+pub(super) fn meta_voter_count(members: usize) -> usize {
+    let number = members.clamp(1, MAX_VOTERS);
+    number - usize::from(number.is_multiple_of(2))
+}
+
+/// Chooses the voters of `meta`. A voter stays unless it is gone and a replacement is
 /// ready. `members` is in order of preference, both for promotion and for staying when there are too many voters.
 fn meta_voters(
     members: &[u64],
@@ -102,8 +68,7 @@ fn meta_voters(
     is_gone: impl Fn(u64) -> bool,
     is_ready: impl Fn(u64) -> bool,
 ) -> Vec<u64> {
-    let number = members.len().clamp(1, MAX_VOTERS);
-    let number = number - usize::from(number.is_multiple_of(2));
+    let number = meta_voter_count(members.len());
     let mut voters: Vec<u64> = members.iter().copied().filter(|node| now.contains(node)).collect();
     let mut ready: Vec<u64> =
         members.iter().copied().filter(|node| !now.contains(node) && is_ready(*node)).rev().collect();
@@ -132,6 +97,12 @@ fn keep_code(goal: &BTreeSet<u64>, now: &BTreeSet<u64>, without: &BTreeSet<u64>)
     without.is_subset(now) && 2 * without.len() < goal.len()
 }
 
+/// Whether the voters may change from `now` to `goal`. A membership takes effect when it is appended, so without a `live`
+/// quorum of `goal`, the group could neither commit it nor undo it.
+fn keeps_quorum(goal: &BTreeSet<u64>, now: &BTreeSet<u64>, live: &BTreeSet<u64>) -> bool {
+    goal.difference(now).all(|new| live.contains(new)) && 2 * goal.intersection(live).count() > goal.len()
+}
+
 /// Removed nodes that are still running. They must learn of their removal and finish their work first.
 fn leaving(groups: &Groups, table: &NodeTable) -> Result<Vec<u64>, StoreError> {
     let sessions = groups.store().meta().sessions()?;
@@ -151,7 +122,8 @@ pub async fn run<P>(
     P: Future<Output = bool> + Send,
 {
     let (since, ended) = (BTreeMap::new(), BTreeMap::new());
-    let reconciler = Reconciler { groups, evict_after, may_lead: Box::new(may_lead), since, ended };
+    let reconciler =
+        Reconciler { groups, evict_after, may_lead: Box::new(may_lead), started: Instant::now(), since, ended };
     reconcile(reconciler, &|node| Box::pin(prepare(node))).await;
 }
 
@@ -170,6 +142,8 @@ async fn reconcile<'a>(mut reconciler: Reconciler, prepare: &'a Prepare<'a>) {
             let pause = async {
                 match (busy, alone) {
                     (true, _) => tokio::time::sleep(BUSY_INTERVAL).await,
+                    // A node is not notified when it gains leadership.
+                    (false, false) if reconciler.is_forming() => tokio::time::sleep(BUSY_INTERVAL).await,
                     (false, false) => tokio::time::sleep(IDLE_INTERVAL).await,
                     // A single node only needs to react to notifications.
                     (false, true) => std::future::pending().await,
@@ -188,6 +162,7 @@ struct Reconciler {
     groups: Groups,
     evict_after: Duration,
     may_lead: Box<dyn Fn(NodeId) -> bool + Send + Sync>,
+    started: Instant,
     /// Since when this node leads each group, and in which term.
     since: BTreeMap<GroupId, (u64, Instant)>,
     /// Sessions that ended without a successor, and when this node first saw that. Tracked on followers too, so that a
@@ -206,6 +181,12 @@ impl Reconciler {
         let ended = self.ended.iter().find(|(session, _)| session.node.0 == node);
         let without_session = ended.map_or(Duration::ZERO, |(_, since)| since.elapsed());
         progress.silent_for(node).max(without_session) >= self.evict_after
+    }
+
+    /// Whether this process has just started, in a cluster in which no node has ever restarted.
+    fn is_forming(&self) -> bool {
+        let is_new = |sessions: Vec<NewestSession>| sessions.iter().all(|newest| newest.session.incarnation == 1);
+        self.started.elapsed() < FORMING && self.groups.store().meta().sessions().is_ok_and(is_new)
     }
 
     /// One step in each group. True: there is more to do.
@@ -310,10 +291,14 @@ impl Reconciler {
             return added.map(|_| true).map_err(|error| text(&error));
         }
 
+        // Finish an interrupted change before the next one.
         let is_joint = effective.get_joint_config().len() > 1;
+        if let [_, next] = effective.get_joint_config().as_slice() {
+            goal.clone_from(next);
+        }
         if voters != goal || is_joint {
-            let late = goal.iter().find(|node| !voters.contains(node) && !progress.has_caught_up(**node));
-            if !is_joint && late.is_some() {
+            let caught_up = goal.iter().copied().filter(|node| progress.has_caught_up(*node)).collect();
+            if !keeps_quorum(&goal, &voters, &caught_up) {
                 return Ok(true);
             }
             if !goal.contains(&progress.here) {
@@ -334,9 +319,8 @@ impl Reconciler {
                     }
                 }
             }
-            // A membership takes effect when appended: without a quorum of the new voters, commits would stall.
-            let answering = goal.iter().filter(|node| progress.answers(**node)).count();
-            if !is_joint && answering <= goal.len() / 2 {
+            // Last, because copying the code may have taken long.
+            if !keeps_quorum(&goal, &voters, &progress.confirm(raft, goal.clone()).await) {
                 return Ok(true);
             }
             tracing::info!(target: LOG_TARGET, %group, voters = ?goal, "changing voters");
@@ -355,7 +339,7 @@ impl Reconciler {
         let best = wanted.voters[0];
         let belongs_elsewhere = group != GroupId::Meta
             && best != progress.here
-            && progress.led_for > SETTLED
+            && (progress.led_for > SETTLED || self.is_forming())
             && progress.has_caught_up(best)
             && (self.may_lead)(NodeId(best));
         if belongs_elsewhere {
@@ -372,14 +356,9 @@ impl Reconciler {
         progress: &Progress,
         successors: &BTreeSet<u64>,
     ) -> Result<bool, String> {
-        let voters: BTreeSet<u64> = raft.voter_ids().collect();
-        let fit = |node: &&u64| {
-            **node != progress.here
-                && voters.contains(node)
-                && progress.has_caught_up(**node)
-                && (self.may_lead)(NodeId(**node))
-        };
-        let Some(successor) = successors.iter().find(fit).or_else(|| voters.iter().find(fit)) else { return Ok(false) };
+        let others = raft.voter_ids().filter(|node| *node != progress.here && (self.may_lead)(NodeId(*node))).collect();
+        let fit = progress.confirm(raft, others).await;
+        let Some(successor) = successors.intersection(&fit).next().or(fit.first()) else { return Ok(false) };
         transfer(&self.groups, group, raft, NodeId(*successor)).await?;
         Ok(true)
     }
@@ -404,9 +383,13 @@ pub async fn step_down(groups: &Groups, may_lead: impl Fn(NodeId) -> bool) {
             continue;
         }
         let progress = Progress::of(&raft, Duration::ZERO);
-        let successors = raft.voter_ids().filter(|node| *node != progress.here && progress.has_caught_up(*node));
-        let Some(successor) = successors.min_by_key(|node| !may_lead(NodeId(*node))) else { continue };
-        transfers.push(async move { (group, transfer(groups, group, &raft, NodeId(successor)).await) });
+        let others: BTreeSet<u64> = raft.voter_ids().filter(|node| *node != progress.here).collect();
+        let preferred: BTreeSet<u64> = others.iter().copied().filter(|node| may_lead(NodeId(*node))).collect();
+        transfers.push(async move {
+            let fit = progress.confirm(&raft, others).await;
+            let Some(successor) = preferred.intersection(&fit).next().or(fit.first()) else { return (group, Ok(())) };
+            (group, transfer(groups, group, &raft, NodeId(*successor)).await)
+        });
     }
     // Concurrently, because `meta` waits for its leases and each election for several fsyncs.
     for (group, outcome) in join_all(transfers).await {
@@ -471,6 +454,17 @@ mod tests {
         assert!(keep(&[1, 3, 4], &[]) && keep(&[1, 3, 4], &[3]), "one that stays may have no room");
         assert!(!keep(&[1, 3, 4], &[4]) && !keep(&[1, 3, 4], &[1, 3]));
         assert!(keep(&[3], &[]) && !keep(&[3], &[3]), "nobody else would have it");
+    }
+
+    #[test]
+    fn a_change_needs_every_new_voter_and_a_majority_alive() {
+        let keeps = |goal: &[u64], live: &[u64]| {
+            let set = |nodes: &[u64]| nodes.iter().copied().collect::<BTreeSet<_>>();
+            keeps_quorum(&set(goal), &set(&[1, 2, 3]), &set(live))
+        };
+        assert!(keeps(&[1, 2], &[1, 2]) && keeps(&[2, 3, 4], &[1, 2, 4]));
+        assert!(!keeps(&[2, 3], &[1, 2]) && !keeps(&[3], &[1, 2]));
+        assert!(!keeps(&[2, 3, 4], &[1, 2, 3]));
     }
 
     #[test]

@@ -42,6 +42,15 @@ pub enum TableError {
     Unreadable(String),
 }
 
+pub(super) fn mark_removed(table: &mut NodeTable, node: NodeId) -> Result<(), TableError> {
+    if table.members().all(|entry| entry.node == node) {
+        return Err(TableError::Last);
+    }
+    let entry = table.0.iter_mut().find(|entry| entry.node == node).ok_or(TableError::Unknown(node))?;
+    entry.removed = true;
+    Ok(())
+}
+
 impl Groups {
     /// The table as applied here.
     ///
@@ -118,15 +127,7 @@ impl Groups {
     /// [`TableError`].
     #[boxed]
     pub async fn remove_node(&self, node: NodeId) -> Result<(), TableError> {
-        self.change_table(|table| {
-            if table.members().all(|entry| entry.node == node) {
-                return Err(TableError::Last);
-            }
-            let entry = table.0.iter_mut().find(|entry| entry.node == node).ok_or(TableError::Unknown(node))?;
-            entry.removed = true;
-            Ok(())
-        })
-        .await
+        self.change_table(|table| mark_removed(table, node)).await
     }
 
     /// Keeps announcing this node's address, which may have changed across a restart. Peers may have moved too, so

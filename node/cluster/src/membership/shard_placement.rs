@@ -20,7 +20,7 @@ use crate::raft::{Groups, group, leader::LeaderCall};
 const LOG_TARGET: &str = "node::cluster::shards";
 
 /// Replication factor, given enough nodes.
-const REPLICAS: usize = 3;
+pub(super) const REPLICAS: usize = 3;
 /// Interval between checks whether a departing replica can be deleted.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Timeout for fetching a shard's membership from its leader.
@@ -90,6 +90,16 @@ fn holders(table: &NodeTable, now: &ShardMap, lost: &[NodeId], is_gone: impl Fn(
     holders
 }
 
+/// The placement that follows `now`.
+pub(super) fn next_map(
+    table: &NodeTable,
+    now: &ShardMap,
+    lost: &[NodeId],
+    is_gone: impl Fn(NodeId) -> bool,
+) -> ShardMap {
+    balanced(now, &holders(table, now, lost, is_gone))
+}
+
 /// Commits a new shard map if the placement has changed. Runs on the leader of `meta`.
 ///
 /// # Errors
@@ -97,12 +107,11 @@ fn holders(table: &NodeTable, now: &ShardMap, lost: &[NodeId], is_gone: impl Fn(
 pub(crate) async fn place(groups: &Groups, table: &NodeTable, is_gone: impl Fn(NodeId) -> bool) -> Result<(), String> {
     let now = groups.setting::<ShardMap>(ShardMap::SETTING).map_err(|error| error.to_string())?;
     let Some(now) = now else { return Ok(()) };
-    let nodes = holders(table, &now.value, &groups.lost(), is_gone);
-    let next = balanced(&now.value, &nodes);
+    let next = next_map(table, &now.value, &groups.lost(), is_gone);
     if next == now.value {
         return Ok(());
     }
-    tracing::info!(target: LOG_TARGET, nodes = nodes.len(), "rebalancing shards");
+    tracing::info!(target: LOG_TARGET, members = table.members().count(), "rebalancing shards");
     // After a conflicting update, the next round recomputes the map.
     let written = groups.change_setting(ShardMap::SETTING, Some(now.revision), &next).await;
     written.map(drop).map_err(|error| error.to_string())

@@ -20,8 +20,8 @@ use whisp_base::task;
 use whisp_transport::peers::Peers;
 
 use super::{
-    Setting, StartError, elections, leader, network::Network, notifications::Notifications, quiescence::Quiescence,
-    server::Hosted,
+    Setting, StartError, acknowledgements::Acknowledgements, elections, leader, network::Network,
+    notifications::Notifications, quiescence::Quiescence, server::Hosted,
 };
 use crate::{timing::NodeTimers, upgrade};
 
@@ -38,6 +38,7 @@ pub(crate) struct Host {
     pub timers: Arc<NodeTimers>,
     pub hosted: Hosted,
     pub quiescence: Arc<Quiescence>,
+    pub acknowledgements: Acknowledgements,
     pub notifications: Arc<Notifications>,
     /// Groups that are not there yet are created, with this node as their only member.
     pub founding: bool,
@@ -58,7 +59,13 @@ impl Host {
         let observer: Arc<dyn Observer> = Arc::clone(&self.notifications) as _;
         let state_machine = self.store.state_machine(group, observer);
         let quiescence = Arc::clone(&self.quiescence);
-        let network = Network { peers: self.peers.clone(), group, timers: Arc::clone(&self.timers), quiescence };
+        let network = Network {
+            peers: self.peers.clone(),
+            group,
+            timers: Arc::clone(&self.timers),
+            quiescence,
+            acknowledgements: self.acknowledgements.clone(),
+        };
         let raft = Raft::new(self.node.0, Arc::new(config), network, self.store.log(group), state_machine)
             .await
             .map_err(|error| failed(error.to_string()))?;

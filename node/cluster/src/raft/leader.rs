@@ -139,7 +139,7 @@ impl Groups {
 }
 
 fn has_failed(raft: &Raft) -> bool {
-    raft.metrics().borrow_watched().running_state.is_err()
+    super::failure::cause(raft).is_some()
 }
 
 /// Limit on unapplied entries. Followers with a full disk reject entries but still acknowledge heartbeats.

@@ -14,13 +14,17 @@
 //! | `heartbeats` | acknowledging heartbeats ahead of a slow disk |
 //! | `quiescence`, `heartbeat_batch` | stopping the ticks of idle shards, and coalescing their heartbeats |
 //! | `network`, `server` | sending and answering Raft RPCs and snapshots |
+//! | `acknowledgements` | what each follower must still have |
+//! | `failure` | noticing a replica that has stopped |
 //! | `notifications` | notifying caches and watchers of applied changes |
 //! | [`backup_snapshots`] | point-in-time snapshots for backups |
 //! | [`consistency`] | comparing replicas by checksum |
 
+pub(crate) mod acknowledgements;
 pub mod backup_snapshots;
 pub mod consistency;
 mod elections;
+mod failure;
 pub(crate) mod group;
 mod heartbeat_batch;
 mod heartbeats;
@@ -45,7 +49,7 @@ use std::{
     time::Duration,
 };
 
-use openraft::{async_runtime::WatchReceiver, errors::Fatal};
+use openraft::async_runtime::WatchReceiver;
 use parking_lot::RwLock;
 use protocol::{
     EntityName, ErrorCode, NodeId, SessionId, ShardId,
@@ -66,6 +70,7 @@ use whisp_base::task::{self, boxed};
 use whisp_transport::{liveness::Members, peers::Peers};
 
 use self::{
+    acknowledgements::Acknowledgements,
     backup_snapshots::BackupSnapshots,
     heartbeat_batch::HeartbeatBatches,
     leader::{Leader, is_alone},
@@ -75,7 +80,12 @@ use self::{
     server::Hosted,
     shared_index::SharedIndex,
 };
-use crate::{membership::lossy_leader, metrics::Counts, read_lease::renewal::Reads, timing::NodeTimers};
+use crate::{
+    membership::{identity_check, lossy_leader},
+    metrics::Counts,
+    read_lease::renewal::Reads,
+    timing::NodeTimers,
+};
 
 const LOG_TARGET: &str = "node::cluster::raft";
 
@@ -83,8 +93,6 @@ const LOG_TARGET: &str = "node::cluster::raft";
 pub const MAX_COMMAND: usize = MAX_ENTRY - 1024;
 /// A write that is not answered by then is refused with 503; its outcome is unknown. Longer on slow disks and links.
 pub const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Interval between checks for a failed group.
-const FAILURE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Raft timers of the groups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -186,6 +194,7 @@ struct Inner {
     settings: ClusterSettings,
     hosted: Hosted,
     quiescence: Arc<Quiescence>,
+    acknowledgements: Acknowledgements,
     notifications: Arc<Notifications>,
     reads: Arc<Reads>,
     /// Coalesces read index requests to the leader of `meta`.
@@ -252,11 +261,13 @@ impl Groups {
             timers,
             hosted,
             quiescence,
+            acknowledgements: Acknowledgements::default(),
             notifications,
             founding: founding.is_some(),
         };
         let reads = Arc::new(Reads::new(node, host.store.meta(), Arc::clone(&host.timers), alone));
         server::serve(&host, &reads);
+        identity_check::serve_evidence(&host.peers, &host.acknowledgements);
         let meta = host.open(GroupId::Meta).await?;
         let settings = match founding {
             Some(wanted) => group::found(&meta, &host, &wanted).await?,
@@ -278,7 +289,18 @@ impl Groups {
             }
         }
         host.founding = false;
-        let group::Host { node, store, peers, address, timers, hosted, quiescence, notifications, .. } = host;
+        let group::Host {
+            node,
+            store,
+            peers,
+            address,
+            timers,
+            hosted,
+            quiescence,
+            acknowledgements,
+            notifications,
+            ..
+        } = host;
         let groups = Self(Arc::new(Inner {
             leaders: (0..=settings.shards).map(|_| AtomicU64::new(0)).collect(),
             node,
@@ -289,6 +311,7 @@ impl Groups {
             settings,
             hosted,
             quiescence,
+            acknowledgements,
             notifications,
             reads,
             read_index: SharedIndex::default(),
@@ -315,6 +338,7 @@ impl Groups {
         groups.answer::<OpenCopy>();
         groups.backup_snapshots().serve(&groups);
         groups.serve_checksums();
+        groups.serve_surveys();
         Ok(groups)
     }
 
@@ -456,6 +480,7 @@ impl Groups {
             timers: Arc::clone(timers),
             hosted: Arc::clone(hosted),
             quiescence: Arc::clone(quiescence),
+            acknowledgements: self.0.acknowledgements.clone(),
             notifications: Arc::clone(notifications),
             founding: false,
         }
@@ -536,21 +561,6 @@ impl Groups {
             report
         });
         reports.collect()
-    }
-
-    /// Waits until a group fails on a disk error or an entry that cannot be applied, and returns the group and cause. A
-    /// failed group does not recover without a restart. Polls once a second.
-    #[boxed]
-    pub async fn failed(&self) -> String {
-        loop {
-            for (group, raft) in self.hosted_groups() {
-                match &raft.metrics().borrow_watched().running_state {
-                    Ok(()) | Err(Fatal::Stopped) => {}
-                    Err(fatal) => return format!("{group}: {fatal}"),
-                }
-            }
-            tokio::time::sleep(FAILURE_POLL_INTERVAL).await;
-        }
     }
 
     pub(crate) fn is_stopping(&self) -> bool {

@@ -31,9 +31,10 @@ use raft_store::{
     GroupId, Snapshot, SnapshotData, TypeConfig, Vote,
     wire::{Install, Wire},
 };
+use whisp_base::task;
 use whisp_transport::peers::{PeerError, Peers};
 
-use super::quiescence::Quiescence;
+use super::{acknowledgements::Acknowledgements, quiescence::Quiescence};
 use crate::timing::NodeTimers;
 
 /// Entries may take this long to be on the follower's disk, however short the heartbeats are.
@@ -54,6 +55,7 @@ pub(crate) struct Network {
     pub group: GroupId,
     pub timers: Arc<NodeTimers>,
     pub quiescence: Arc<Quiescence>,
+    pub acknowledgements: Acknowledgements,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -65,8 +67,8 @@ impl RaftNetworkFactory<TypeConfig> for Network {
         if self.peers.address(to).is_none() && !node.addr.is_empty() {
             self.peers.learn(to, &node.addr);
         }
-        let Self { peers, group, timers, quiescence } = self.clone();
-        Link { peers, group, to, timers, quiescence, is_old: false }
+        let Self { peers, group, timers, quiescence, acknowledgements } = self.clone();
+        Link { peers, group, to, timers, quiescence, acknowledgements, is_old: false }
     }
 }
 
@@ -77,6 +79,7 @@ pub(crate) struct Link {
     to: NodeId,
     timers: Arc<NodeTimers>,
     quiescence: Arc<Quiescence>,
+    acknowledgements: Acknowledgements,
     /// The member runs a binary of level 1, which serves neither [`Timed`] calls nor heartbeat batches.
     is_old: bool,
 }
@@ -164,10 +167,23 @@ impl RaftNetworkV2<TypeConfig> for Link {
             option.hard_ttl().max(APPEND_TIMEOUT) + self.timers.latency.appends(1)
         };
         let is_batched = call.entries.is_empty() && !self.is_old && self.quiescence.is_quiescent(self.group);
+        let previous = call.prev_log_id.map(|id| id.index);
+        let last = call.entries.last().map(|entry| entry.log_id.index).or(previous);
+        let last_committed = last.min(call.leader_commit.map(|id| id.index));
+        let acknowledged = self.acknowledgements.get(self.to, self.group);
         let call = self.encode(RaftRpc::Append, &call);
         let answer =
             if is_batched { self.call_in_batch(call, within).await } else { self.call_follower(call, within).await };
-        self.decode(answer, within)
+        let answer: AppendEntriesResponse<TypeConfig> = self.decode(answer, within)?;
+        if let Some(index) = last_committed.filter(|_| answer.is_success()) {
+            self.acknowledgements.record(self.to, self.group, index);
+        }
+        if let Some(index) = acknowledged.filter(|_| answer.is_conflict() && previous <= acknowledged) {
+            // A task of its own, because openraft cancels a heartbeat that takes a second round trip.
+            task::spawn(self.acknowledgements.clone().challenge(self.peers.clone(), self.to, self.group, index));
+            return Err(unreachable("follower lacks an entry that it has acknowledged"));
+        }
+        Ok(answer)
     }
 
     /// Sends one append at a time, which read leases depend on. Yields after each response so that Raft processes it

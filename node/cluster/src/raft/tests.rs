@@ -68,6 +68,19 @@ fn record() -> Activation {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_group_that_panics_has_failed() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let groups = start(dir.path()).await;
+    assert_eq!(groups.failure(), None);
+    let raft = groups.hosted(GroupId::Shard(ShardId(2))).expect("a replica");
+    raft.external_request(|_| panic!("on purpose")).await.expect("it still runs");
+    let failure = tokio::time::timeout(Duration::from_secs(30), groups.failed()).await;
+    assert_eq!(failure.expect("the panic is noticed"), "shard 2: panicked");
+    drop(raft);
+    stop(groups).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_of_one_keeps_its_settings_and_fences_its_earlier_process() {
     let dir = tempfile::tempdir().expect("a folder");
     let first = start(dir.path()).await;

@@ -63,13 +63,7 @@ impl Groups {
     pub async fn report_refused_token(&self) -> Infallible {
         loop {
             tokio::time::sleep(PROBE_INTERVAL).await;
-            let table = self.node_table().map(|table| table.value).unwrap_or_default();
-            let mut probes = Vec::new();
-            for member in table.members().filter(|member| member.node != self.node()) {
-                probes.push(self.peers().call(member.node, &GetCapabilities, PROBE_INTERVAL));
-            }
-            let errors: Option<Vec<_>> = join_all(probes).await.into_iter().map(Result::err).collect();
-            if errors.is_some_and(|errors| errors.iter().any(|error| error.is_other_token())) {
+            if self.is_token_refused().await {
                 tracing::error!(
                     target: LOG_TARGET,
                     "the members refuse this node's cluster token; if it was rotated after this node was removed or \
@@ -78,6 +72,19 @@ impl Groups {
                 return std::future::pending().await;
             }
         }
+    }
+
+    /// Whether a member refuses this node's token, and none accepts it.
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn is_token_refused(&self) -> bool {
+        let table = self.node_table().map(|table| table.value).unwrap_or_default();
+        let mut probes = Vec::new();
+        for member in table.members().filter(|member| member.node != self.node()) {
+            probes.push(self.peers().call(member.node, &GetCapabilities, PROBE_INTERVAL));
+        }
+        let errors: Option<Vec<_>> = join_all(probes).await.into_iter().map(Result::err).collect();
+        errors.is_some_and(|errors| errors.iter().any(|error| error.is_other_token()))
     }
 }
 

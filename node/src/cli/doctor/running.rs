@@ -7,7 +7,10 @@ use whisp_cluster::{raft::GroupTimers, timing::TimersMs};
 
 use super::report::Report;
 use crate::{
-    admin::{self, FullStatus, problems::Severity},
+    admin::{
+        self, FullStatus,
+        problems::{Problem, Severity, startup},
+    },
     cli::{Target, client},
     config::{BackendChoice, NodeConfig},
 };
@@ -18,24 +21,28 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) enum NodeState {
     Absent,
     Running(Box<FullStatus>),
-    /// A node may be running, but its status is unavailable for this reason.
-    Unknown(String),
+    /// A node may be running, but its status is unavailable for these reasons.
+    Unknown(Vec<Problem>),
 }
 
 pub(super) fn find(data_dir: &Path) -> NodeState {
-    let has_socket = match admin::connect(data_dir) {
-        Ok(_) => true,
-        Err(error) => error.kind() == ErrorKind::PermissionDenied && data_dir.is_dir(),
-    };
-    if has_socket {
-        client::get_within(&Target::local(data_dir.to_owned(), false), "/status", STATUS_TIMEOUT)
-            .map_or_else(|error| NodeState::Unknown(error.to_string()), NodeState::Running)
-    } else if client::is_locked(data_dir) {
-        let dir = data_dir.display();
-        NodeState::Unknown(format!("a node uses {dir} but is not ready; it may be waiting for its cluster"))
-    } else {
-        NodeState::Absent
+    // First, because a node opens its admin socket before it closes this one.
+    if let Some(problems) = startup::read(data_dir) {
+        return NodeState::Unknown(problems);
     }
+    let unknown =
+        |severity, reason| NodeState::Unknown(vec![Problem::new(CHECK, severity, reason, "see the node's log")]);
+    let if_silent = match admin::connect(data_dir) {
+        Ok(_) => Severity::Error,
+        Err(error) if error.kind() == ErrorKind::PermissionDenied && data_dir.is_dir() => Severity::Warning,
+        Err(_) if client::is_locked(data_dir) => {
+            let reason = format!("a node uses {} but is not ready; it is starting or stopping", data_dir.display());
+            return unknown(Severity::Error, reason);
+        }
+        Err(_) => return NodeState::Absent,
+    };
+    client::get_within(&Target::local(data_dir.to_owned(), false), "/status", STATUS_TIMEOUT)
+        .map_or_else(|error| unknown(if_silent, error.to_string()), NodeState::Running)
 }
 
 /// The Raft timers in effect: the running node's, or else the configured ones.
@@ -54,19 +61,23 @@ pub(super) fn timers(node: &NodeState, config: &NodeConfig) -> GroupTimers {
     }
 }
 
-pub(super) fn check(node: &NodeState, config: &NodeConfig, report: &mut Report) {
-    let full = match node {
-        NodeState::Absent => return report.ok(CHECK, format!("none runs on {}", config.data_dir.display())),
-        NodeState::Unknown(reason) => return report.warning(CHECK, reason, "see the node's log"),
-        NodeState::Running(full) => full,
-    };
-    let status = &full.status;
-    for problem in full.known_problems() {
+fn add_problems(problems: Vec<Problem>, report: &mut Report) {
+    for problem in problems {
         match problem.severity {
             Severity::Error => report.error(CHECK, problem.message, problem.fix),
             Severity::Warning => report.warning(CHECK, problem.message, problem.fix),
         }
     }
+}
+
+pub(super) fn check(node: &NodeState, config: &NodeConfig, report: &mut Report) {
+    let full = match node {
+        NodeState::Absent => return report.ok(CHECK, format!("none runs on {}", config.data_dir.display())),
+        NodeState::Unknown(problems) => return add_problems(problems.clone(), report),
+        NodeState::Running(full) => full,
+    };
+    let status = &full.status;
+    add_problems(full.known_problems(), report);
     report.ok(CHECK, format!("{} runs as process {}, whisp {}", status.node_name, status.pid, status.version));
     for warning in status.backend.warnings.iter().chain(full.timers.iter().flat_map(|timers| &timers.warnings)) {
         report.relay(CHECK, warning.clone());

@@ -112,12 +112,15 @@ impl Directory {
         target
     }
 
+    /// The cluster of `other`, if this node belongs to a different one.
+    pub fn foreign_cluster(&self, other: &Introduction) -> Option<String> {
+        let mine = self.me.cluster.as_ref()?;
+        other.cluster.clone().filter(|theirs| theirs != mine)
+    }
+
     /// Decides whether to accept a peer's handshake.
     pub fn receive(&self, other: &Introduction) -> Reception {
-        let cluster = |who: &Introduction| who.cluster.clone();
-        if let Some((mine, theirs)) = cluster(&self.me).zip(cluster(other))
-            && mine != theirs
-        {
+        if let Some((mine, theirs)) = self.me.cluster.as_ref().zip(self.foreign_cluster(other)) {
             let (me, other) = (&self.me.name, &other.name);
             let why = format!("node {other} belongs to cluster {theirs}, node {me} to cluster {mine}");
             return Reception::Refused(why);
@@ -133,9 +136,9 @@ impl Directory {
         id.map(|id| Arc::clone(&self.nodes.entry(id).or_default().traffic)).unwrap_or_default()
     }
 
-    /// All known nodes that have not been removed.
+    /// All other known nodes that have not been removed.
     pub fn members(&self) -> impl Iterator<Item = (NodeId, Option<&Arc<Target>>, &Traffic)> {
-        let members = self.nodes.iter().filter(|(_, node)| !node.is_removed);
+        let members = self.nodes.iter().filter(|(id, node)| !node.is_removed && Some(**id) != self.me.node);
         members.map(|(id, node)| (*id, node.target.as_ref(), &*node.traffic))
     }
 

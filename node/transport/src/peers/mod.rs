@@ -4,7 +4,7 @@
 //! - `directory.rs`: known and removed peers; `target.rs`: on-demand connections to one peer
 //! - `calls.rs`: outbound calls; `server.rs`: inbound calls
 //! - `connection.rs`: encrypted messages on a socket; `frame.rs`: multiplexing
-//! - `handshake.rs`, `cipher.rs`, `socket.rs`: connection setup
+//! - `handshake.rs`, `cipher.rs`, `socket.rs`: connection setup; `foreign.rs`: refused callers from other clusters
 //!
 //! See decision 0010 for the rationale.
 
@@ -12,6 +12,7 @@ mod calls;
 mod cipher;
 mod connection;
 mod directory;
+mod foreign;
 mod frame;
 mod handshake;
 mod server;
@@ -45,13 +46,17 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use whisp_base::task::{self, boxed};
 
+#[doc(hidden)]
+pub use self::foreign::ForeignCaller;
 pub(crate) use self::handshake::Key;
 use self::{
     calls::{Calls, Reply, Request},
     connection::{Connection, Reader},
     directory::{Directory, Route},
+    foreign::ForeignCalls,
     handshake::{Failure, Greeted, WarningLimiter},
     server::Handler,
+    target::Target,
 };
 use crate::keyring::Keyring;
 
@@ -184,6 +189,7 @@ struct Inner {
     /// All open connections, inbound and outbound.
     connections: Mutex<Vec<Arc<Connection>>>,
     warning_limiter: WarningLimiter,
+    foreign_calls: Mutex<ForeignCalls>,
     /// By [`Lane`].
     counts: [LaneCounts; Lane::ALL.len()],
     /// `None`: there are no connections.
@@ -220,6 +226,7 @@ impl Peers {
             handlers: RwLock::default(),
             connections: Mutex::default(),
             warning_limiter: WarningLimiter::default(),
+            foreign_calls: Mutex::default(),
             counts: Default::default(),
             runtimes,
             tasks: TaskTracker::new(),
@@ -338,6 +345,27 @@ impl Peers {
     ) -> Result<C::Answer, PeerError> {
         let target = self.0.directory.write().target_by_address(address);
         self.ask(Route::To(target), call, within).await
+    }
+
+    /// Like [`Self::call`], on a new connection to `address`, where `node` must answer. That may be this node's own id.
+    #[doc(hidden)]
+    pub async fn call_at<C: PeerCall>(
+        &self,
+        node: NodeId,
+        address: &str,
+        call: &C,
+        within: Duration,
+    ) -> Result<C::Answer, PeerError> {
+        let target = Target::new(address, Some(node));
+        let answer = self.ask(Route::To(Arc::clone(&target)), call, within).await;
+        target.give_up(None);
+        answer
+    }
+
+    /// A node of another cluster that takes this node for one of its members.
+    #[doc(hidden)]
+    pub fn foreign_caller(&self) -> Option<ForeignCaller> {
+        self.0.foreign_calls.lock().caller(std::time::Instant::now())
     }
 
     async fn ask<C: PeerCall>(&self, route: Route, call: &C, within: Duration) -> Result<C::Answer, PeerError> {

@@ -25,10 +25,10 @@ use tokio::{
 };
 
 use super::{
-    Caller, Inner,
+    Caller, Inner, Introduction,
     connection::{Connection, Reader},
     frame::{Message, Received},
-    handshake::{self, Greeted},
+    handshake::{self, Failure, Greeted},
     lane, socket,
 };
 
@@ -77,11 +77,20 @@ pub(super) async fn listen(peers: Arc<Inner>, listener: TcpListener) {
 
 /// Runs the handshake on an inbound connection.
 async fn receive(peers: Arc<Inner>, mut stream: TcpStream, from: SocketAddr) {
+    let mut foreign_cluster = None;
+    let authorize = |who: &Introduction| {
+        foreign_cluster = peers.directory.read().foreign_cluster(who);
+        peers.receive(who)
+    };
     let greeted = async {
         socket::prepare_server(&stream)?;
-        handshake::answer(&mut stream, &peers.keyring, |who| peers.receive(who)).await
+        handshake::answer(&mut stream, &peers.keyring, authorize).await
     };
-    match timeout(handshake::TIMEOUT, greeted).await {
+    let outcome = timeout(handshake::TIMEOUT, greeted).await;
+    if foreign_cluster.is_some() || matches!(outcome, Ok(Err(Failure::OtherToken))) {
+        peers.foreign_calls.lock().record(from.ip(), foreign_cluster, Instant::now());
+    }
+    match outcome {
         Ok(Ok(greeted)) => {
             // Use a new task, because this one may be aborted to limit unauthenticated connections.
             peers.spawn(Lane::Control, serve_on_lane(Arc::clone(&peers), stream, greeted));

@@ -1,0 +1,69 @@
+//! The committed entries that each follower has acknowledged to this process. No follower can lose one of them unless
+//! its disk is rolled back, which [`crate::membership::identity_check`] detects with this record.
+//!
+//! Unlike openraft's progress, the record outlasts a change of leader, and it leaves out uncommitted entries, which a
+//! later leader may truncate.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use protocol::{
+    NodeId,
+    peer::{Lane, PeerCall},
+};
+use raft_store::GroupId;
+use serde::{Deserialize, Serialize};
+use whisp_transport::peers::{PeerError, Peers};
+
+const LOG_TARGET: &str = "node::cluster::raft_network";
+
+const CHALLENGE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A follower has acknowledged the log of a group up to a committed `index`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Acknowledged {
+    pub group: u32,
+    pub index: u64,
+}
+
+/// Sent to a follower that has denied having such an entry. Binaries before level 4 do not serve this call.
+impl PeerCall for Acknowledged {
+    const ID: u16 = 36;
+    const LANE: Lane = Lane::Control;
+    /// Whether the follower has lost the entry, and therefore exits.
+    type Answer = bool;
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct Acknowledgements(Arc<Mutex<BTreeMap<(NodeId, GroupId), u64>>>);
+
+impl Acknowledgements {
+    pub fn record(&self, node: NodeId, group: GroupId, index: u64) {
+        let mut indexes = self.0.lock();
+        let highest = indexes.entry((node, group)).or_default();
+        *highest = index.max(*highest);
+    }
+
+    pub fn get(&self, node: NodeId, group: GroupId) -> Option<u64> {
+        self.0.lock().get(&(node, group)).copied()
+    }
+
+    pub fn of(&self, node: NodeId) -> Vec<Acknowledged> {
+        let indexes = self.0.lock();
+        let of_node = indexes.iter().filter(|((follower, _), _)| *follower == node);
+        of_node.map(|((_, group), index)| Acknowledged { group: group.number(), index: *index }).collect()
+    }
+
+    /// Tells `node` that it had acknowledged `index`. If it stays a member, the record is dropped so that it can catch up.
+    pub async fn challenge(self, peers: Peers, node: NodeId, group: GroupId, index: u64) {
+        match peers.call(node, &Acknowledged { group: group.number(), index }, CHALLENGE_TIMEOUT).await {
+            Ok(true) => tracing::warn!(target: LOG_TARGET, %group, %node, "follower has lost entries and exits"),
+            Ok(false) | Err(PeerError::Unserved(_)) => {
+                tracing::info!(target: LOG_TARGET, %group, %node, "sending a follower entries that it had before");
+                self.0.lock().remove(&(node, group));
+            }
+            // Its next denial repeats the call.
+            Err(error) => tracing::debug!(target: LOG_TARGET, %group, %node, %error, "failed to challenge follower"),
+        }
+    }
+}

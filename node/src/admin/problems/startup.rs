@@ -1,0 +1,110 @@
+//! Tells `whisp status` and `whisp doctor` why a node does not serve yet.
+//!
+//! Scripts take the admin socket as the sign that a node has started, so this uses a socket of its own. The node writes
+//! its problems to each connection as JSON, and closes it.
+
+use std::{
+    io::{self, BufReader, Read},
+    path::{Path, PathBuf},
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use tokio::{io::AsyncWriteExt, net::UnixListener, runtime::Handle, task::JoinHandle};
+use whisp_base::task;
+use whisp_cluster::raft::Groups;
+use whisp_transport::liveness::Conditions;
+
+use super::{Problem, Severity, View};
+use crate::{admin::socket, config::NodeConfig};
+
+const SOCKET: &str = "startup.sock";
+const STARTING: &str = "starting";
+const TOKEN_REFUSED: &str = "token_refused";
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_REPORT: u64 = 1 << 20;
+
+/// Serves the socket until it is dropped.
+pub(crate) struct StartupReporter {
+    data_dir: PathBuf,
+    groups: Arc<OnceLock<Groups>>,
+    server: JoinHandle<()>,
+}
+
+impl StartupReporter {
+    /// The data directory must be this process's own.
+    pub fn start(config: &NodeConfig, runtime: &Handle) -> io::Result<Self> {
+        let _runtime = runtime.enter();
+        let listener = UnixListener::from_std(socket::listen_as(&config.data_dir, SOCKET)?)?;
+        let groups = Arc::default();
+        let server = task::spawn_on(runtime, serve(listener, Arc::clone(&groups), config.cluster.join.join(", ")));
+        Ok(Self { data_dir: config.data_dir.clone(), groups, server })
+    }
+
+    /// Includes the problems of members and quorums from now on.
+    pub fn observe(&self, groups: &Groups) {
+        self.groups.get_or_init(|| groups.clone());
+    }
+}
+
+impl Drop for StartupReporter {
+    fn drop(&mut self) {
+        self.server.abort();
+        if let Err(error) = std::fs::remove_file(self.data_dir.join(SOCKET)) {
+            tracing::warn!(%error, "failed to remove the startup socket");
+        }
+    }
+}
+
+/// The problems of the node that is starting on `data_dir`, errors first. `None` if no such node answers.
+pub(crate) fn read(data_dir: &Path) -> Option<Vec<Problem>> {
+    let stream = socket::connect_to(data_dir, SOCKET).ok()?;
+    stream.set_read_timeout(Some(READ_TIMEOUT)).ok()?;
+    serde_json::from_reader(BufReader::new(stream.take(MAX_REPORT))).ok()
+}
+
+async fn serve(listener: UnixListener, groups: Arc<OnceLock<Groups>>, seeds: String) {
+    loop {
+        let mut stream = match listener.accept().await {
+            Ok((stream, _)) => stream,
+            Err(error) => return tracing::warn!(%error, "failed to accept a connection on the startup socket"),
+        };
+        let problems = match groups.get() {
+            Some(groups) => of_member(groups).await,
+            None if seeds.is_empty() => vec![starting()],
+            None => vec![joining(&seeds)],
+        };
+        // The client may have gone.
+        let _ = stream.write_all(serde_json::json!(problems).to_string().as_bytes()).await;
+    }
+}
+
+async fn of_member(groups: &Groups) -> Vec<Problem> {
+    // The members only seem to be down then, and must not be given up.
+    if groups.is_token_refused().await {
+        let message = "the members refuse this node's cluster token".to_owned();
+        let fix = "if they serve, this data directory predates a rotation: move it aside, and start with an empty one \
+                   and the command that `whisp token --join-command` prints on a member; if they have lost their data, \
+                   save this node's with `whisp cluster backup FILE --offline`";
+        return vec![Problem::new(TOKEN_REFUSED, Severity::Error, message, fix), starting()];
+    }
+    let reachable = groups.reachable();
+    let quorums = groups.surveyed_quorums(&reachable).await;
+    let view = quorums.and_then(|quorums| View::new(groups, &reachable, quorums, |_| Conditions::default()));
+    // A node that has just joined has no registry yet.
+    let mut problems = view.map(|view| view.problems()).unwrap_or_default();
+    problems.push(starting());
+    problems.sort_by_key(|problem| problem.severity);
+    problems
+}
+
+fn starting() -> Problem {
+    let message = "this node is starting and serves no requests yet".to_owned();
+    Problem::new(STARTING, Severity::Error, message, "it needs a quorum to start; if it has one, see its log")
+}
+
+fn joining(seeds: &str) -> Problem {
+    let message = format!("this node serves no requests until it has joined its cluster through {seeds}");
+    let fix = "start those nodes, and check that they have a quorum and can reach this node; see its log";
+    Problem::new(STARTING, Severity::Error, message, fix)
+}
