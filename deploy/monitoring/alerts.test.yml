@@ -200,6 +200,8 @@ tests:
         values: 0 1x10
       - series: whisp_problems{job="whisp", instance="a", kind="cannot_create_containers"}
         values: 0 1x10
+      - series: whisp_problems{job="whisp", instance="a", kind="missing_code"}
+        values: 0 1x10
       - series: whisp_problems{job="whisp", instance="b", kind="packet_loss"}
         values: 0 1 1 0x10
     alert_rule_test:
@@ -220,6 +222,14 @@ tests:
             exp_annotations:
               summary: Node a loses packets on its links to other nodes
               description: Check its network interface and switch port, or the whole network if most nodes lose packets.
+      - { alertname: WhispCodeMissing, eval_time: 5m }
+      - alertname: WhispCodeMissing
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: whisp, instance: a, kind: missing_code }
+            exp_annotations:
+              summary: Node a has missing or damaged code that it cannot repair
+              description: '`whisp status` on that node names the actions and says how to recover them.'
       - { alertname: WhispCannotCreateContainers, eval_time: 1m }
       - alertname: WhispCannotCreateContainers
         eval_time: 2m

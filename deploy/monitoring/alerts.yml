@@ -217,6 +217,15 @@ groups:
           summary: Node {{ $labels.instance }} cannot create containers
           description: '`whisp status` on that node names the cause. Other nodes take its work until it recovers.'
 
+      - alert: WhispCodeMissing
+        expr: whisp_problems{kind="missing_code"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Node {{ $labels.instance }} has missing or damaged code that it cannot repair
+          description: '`whisp status` on that node names the actions and says how to recover them.'
+
       - alert: WhispContainerStartsFailing
         expr: rate(node_container_start_failures_total[5m]) > 0
         for: 10m

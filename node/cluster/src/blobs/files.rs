@@ -28,6 +28,8 @@ pub const UNREFERENCED_FOR: Duration = Duration::from_secs(24 * 3600);
 const UNFINISHED_FOR: Duration = Duration::from_secs(3600);
 /// File name prefix of incomplete uploads.
 const UNFINISHED: &str = "new-";
+/// The modification time that marks a file whose checksum was wrong.
+pub(super) const DAMAGED: SystemTime = SystemTime::UNIX_EPOCH;
 
 /// The code files that actions reference, with their sizes in bytes.
 pub type NamedCode = HashMap<[u8; 32], u64>;
@@ -114,6 +116,7 @@ impl Blobs {
         if self.renew(sha256)? {
             return Ok(());
         }
+        self.recreate_dir()?;
         let unfinished = self.unfinished(uuid::Uuid::new_v4().as_bytes());
         let written = (|| {
             let mut file = File::create_new(&unfinished).map_err(failed("create", &unfinished))?;
@@ -132,6 +135,7 @@ impl Blobs {
     /// # Errors
     /// On a disk error.
     pub fn write_part(&self, upload: &[u8; 16], offset: u64, chunk: &[u8]) -> Result<(), BlobError> {
+        self.recreate_dir()?;
         let path = self.unfinished(upload);
         let file = File::options().write(true).create(true).truncate(false).open(&path);
         file.and_then(|file| file.write_all_at(chunk, offset)).map_err(failed("write", &path))
@@ -206,7 +210,7 @@ impl Blobs {
         };
         if !hash_of_file(&mut file).inspect_err(unreadable).is_ok_and(|found| found == *sha256) {
             // A recent modification time would mark the file as verified.
-            file.set_modified(SystemTime::UNIX_EPOCH).map_err(failed("renew", &path))?;
+            file.set_modified(DAMAGED).map_err(failed("renew", &path))?;
             return Ok(false);
         }
         // The new time must survive a crash, and the rename that created the file may not be synced yet.
@@ -318,6 +322,15 @@ impl Blobs {
             Err(error) if error.is_missing() => Ok(false),
             removed => removed.map(|()| true),
         }
+    }
+
+    /// Lets uploads and repairs succeed after someone has deleted the directory.
+    fn recreate_dir(&self) -> Result<(), BlobError> {
+        if self.0.dir.is_dir() {
+            return Ok(());
+        }
+        make_private(&self.0.dir)?;
+        self.0.dir.parent().map_or(Ok(()), sync_dir)
     }
 
     /// Renames the completed temporary file to its final name.

@@ -3,7 +3,8 @@
 //! - The voters of `meta` keep all referenced blobs. [`SharedBlobs::store`] returns once a majority has the blob on
 //!   disk (`upload.rs`); the action is then proposed on the condition that the voters have not changed.
 //! - Other nodes fetch blobs on demand (`fetch.rs`) and cache them (`cache.rs`).
-//! - Voters, and nodes about to become voters, fetch the blobs that they lack (`repair.rs`).
+//! - Voters, and nodes about to become voters, fetch the blobs that they lack (`repair.rs`). Operators hear of
+//!   those that stay missing (`missing.rs`), and can have all checksums verified (`verify.rs`).
 //! - Unreferenced blobs are removed after a day, or within a minute while the disk is short (`early.rs`).
 //!
 //! `serve.rs` handles requests from peers. Blobs are sent in 1 MiB parts, so a node holds little more than one copy in
@@ -14,13 +15,16 @@ mod cache;
 pub mod early;
 mod fetch;
 pub mod files;
+mod missing;
 mod repair;
 mod serve;
 #[cfg(test)]
 mod tests;
 mod upload;
+mod verify;
 
 use std::{
+    collections::BTreeSet,
     path::Path,
     sync::{
         Arc,
@@ -39,12 +43,18 @@ use tokio::{
 use whisp_base::task::{self, boxed};
 use whisp_transport::peers::Peers;
 
+#[doc(hidden)]
+pub use self::missing::MissingCode;
 pub use self::{
     cache::{CodeCache, DEFAULT_CACHE},
     fetch::NotGiven,
     repair::{Incomplete, prepare},
 };
-use self::{fetch::Flights, repair::Check};
+use self::{
+    fetch::Flights,
+    missing::{Hashes, Health},
+    repair::Check,
+};
 use crate::{
     blobs::files::{BlobError, Blobs, NamedCode},
     entities::{EntityError, named_code},
@@ -88,6 +98,11 @@ pub trait Catalog: Send + Sync {
     fn named(&self) -> Result<NamedCode, EntityError>;
     /// Whether disk space is too low for new data.
     fn is_short(&self) -> bool;
+    /// The versions of actions that reference one of the blobs. May wait for the disk.
+    #[doc(hidden)]
+    fn versions_using(&self, _blobs: &Hashes) -> Result<BTreeSet<String>, EntityError> {
+        Ok(BTreeSet::new())
+    }
 }
 
 impl Catalog for Store {
@@ -101,6 +116,10 @@ impl Catalog for Store {
 
     fn is_short(&self) -> bool {
         self.space().is_short()
+    }
+
+    fn versions_using(&self, blobs: &Hashes) -> Result<BTreeSet<String>, EntityError> {
+        missing::versions_using(&self.meta(), blobs)
     }
 }
 
@@ -165,6 +184,7 @@ struct Cluster {
     flights: Flights,
     /// Serializes repairs, which would otherwise fetch the same blobs.
     completing: tokio::sync::Mutex<()>,
+    health: Health,
     fetched: AtomicU64,
     repaired: AtomicU64,
 }
@@ -205,6 +225,7 @@ impl SharedBlobs {
             repairs: MemoryBudget::new(),
             flights: Flights::default(),
             completing: tokio::sync::Mutex::default(),
+            health: Health::default(),
             fetched: AtomicU64::new(0),
             repaired: AtomicU64::new(0),
         });
@@ -252,7 +273,13 @@ impl SharedBlobs {
                 let local = self.local.clone();
                 Ok(blocking(move || local.read(&sha256)).await??.into())
             }
-            Some(cluster) => cluster.read(sha256, code.size).await,
+            Some(cluster) => {
+                let read = cluster.read(sha256, code.size).await;
+                if read.is_err() && cluster.is_voter() {
+                    cluster.health.note_unreadable(sha256);
+                }
+                read
+            }
         }
     }
 
@@ -271,7 +298,7 @@ impl SharedBlobs {
 
     /// Fetches every blob that the local `meta` references and that is missing or damaged here, and returns their
     /// number. Also renews the retention of the intact ones. Idempotent; may take long. A blob that a majority of the
-    /// voters lacks is lost, and only logged.
+    /// voters lacks is lost, which is reported but is no error here.
     ///
     /// # Errors
     /// If other blobs are still missing. All available blobs have been fetched by then.

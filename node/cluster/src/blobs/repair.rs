@@ -10,9 +10,13 @@ use protocol::{NodeId, peer::blobs::CompleteBlobs};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use whisp_base::{clock, task::boxed};
 
-use super::{Cluster, Groups, NotGiven, ShareError, SharedBlobs, blocking, store_in};
+use super::{
+    Cluster, Groups, NotGiven, ShareError, SharedBlobs, blocking,
+    missing::{Hashes, MissingCode},
+    store_in,
+};
 use crate::{
-    blobs::files::{Listed, NamedCode},
+    blobs::files::{DAMAGED, Listed, NamedCode},
     entities::EntityError,
 };
 
@@ -40,6 +44,20 @@ pub(super) enum Check {
     Length,
     /// Verify its checksum and restart its retention period, unless that was done recently.
     Whole,
+    /// Like `Whole`, however recently that was done.
+    Checksum,
+}
+
+impl Check {
+    /// Whether `file`, which should have `size` bytes, counts as intact without being read.
+    fn trusts(self, file: &Listed, size: u64) -> bool {
+        let is_trusted = match self {
+            Self::Length => file.modified != DAMAGED,
+            Self::Whole => clock::now().duration_since(file.modified).is_ok_and(|age| age < RECENT),
+            Self::Checksum => false,
+        };
+        is_trusted && file.size == size
+    }
 }
 
 /// Why this node does not have all code that actions reference.
@@ -52,7 +70,7 @@ pub enum Incomplete {
     Missing { missing: u64, fetched: u64, cause: ShareError },
 }
 
-/// Repairs a voter's blobs at startup, on promotion and every hour, until `cluster` is dropped.
+/// Repairs a voter's blobs at startup, on promotion, after a failed read and every hour, until `cluster` is dropped.
 pub(super) async fn run(cluster: Weak<Cluster>) {
     let mut ticks = interval(VOTER_POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -65,7 +83,11 @@ pub(super) async fn run(cluster: Weak<Cluster>) {
         let votes = cluster.is_voter();
         let has_become = votes && !voted;
         voted = votes;
-        if Instant::now() < due && !has_become {
+        if votes && cluster.health.missing().is_some() {
+            due = due.min(Instant::now() + RETRY_DELAY);
+        }
+        let is_urgent = has_become || votes && cluster.health.has_unreadable();
+        if Instant::now() < due && !is_urgent {
             continue;
         }
         due = Instant::now() + PERIOD;
@@ -113,52 +135,69 @@ pub async fn prepare(groups: Groups, own: Arc<OnceLock<SharedBlobs>>, node: Node
     false
 }
 
+fn is_lost(error: &ShareError) -> bool {
+    matches!(error, ShareError::NotGiven(NotGiven { lost: true, .. }))
+}
+
 impl Cluster {
     /// Fetches the referenced blobs that are missing locally, and returns their number.
     pub(super) async fn complete(self: &Arc<Self>, look: Check) -> Result<u64, Incomplete> {
         let _alone = self.completing.lock().await;
-        let catalog = Arc::clone(&self.catalog);
-        let named: NamedCode = match blocking(move || catalog.named()).await {
-            Ok(named) => named?,
-            Err(error) => return Err(EntityError::from(error).into()),
-        };
-        let looked = stream::iter(named).map(|(sha256, size)| self.have(sha256, size, look));
-        let mut looked = looked.buffer_unordered(CONCURRENCY);
-        let (mut fetched, mut missing, mut cause) = (0, 0, None);
-        while let Some(outcome) = looked.next().await {
+        let suspects = self.health.take_suspects();
+        let checks = stream::iter(self.named().await?).map(|(sha256, size)| {
+            let look = if suspects.contains(&sha256) { Check::Checksum } else { look };
+            async move { (sha256, self.have(sha256, size, look).await) }
+        });
+        let mut checks = checks.buffer_unordered(CONCURRENCY);
+        let (mut fetched, mut failures) = (0, Vec::new());
+        while let Some((sha256, outcome)) = checks.next().await {
             match outcome {
                 Ok(came) => fetched += u64::from(came),
-                Err(ShareError::NotGiven(error)) if error.lost => {
-                    tracing::error!(target: LOG_TARGET, %error, "action code is lost; upload the action again");
-                }
-                Err(error) => {
-                    missing += 1;
-                    cause = Some(error);
-                }
+                Err(error) => failures.push((sha256, error)),
             }
         }
-        match cause {
+        self.report(&failures).await?;
+        failures.retain(|(_, error)| !is_lost(error));
+        let missing = failures.len() as u64;
+        match failures.pop() {
             None => Ok(fetched),
-            Some(cause) => Err(Incomplete::Missing { missing, fetched, cause }),
+            Some((_, cause)) => Err(Incomplete::Missing { missing, fetched, cause }),
         }
+    }
+
+    /// The referenced blobs.
+    pub(super) async fn named(&self) -> Result<NamedCode, EntityError> {
+        let catalog = Arc::clone(&self.catalog);
+        blocking(move || catalog.named()).await?
+    }
+
+    /// Publishes the blobs that a repair failed to fetch, and logs a loss unless the previous repair found the same.
+    async fn report(&self, failures: &[([u8; 32], ShareError)]) -> Result<(), EntityError> {
+        let Some((_, worst)) = failures.iter().max_by_key(|(sha256, error)| (is_lost(error), *sha256)) else {
+            self.health.set_missing(None);
+            return Ok(());
+        };
+        let blobs: Hashes = failures.iter().map(|(sha256, _)| *sha256).collect();
+        let is_known = self.health.missing().is_some_and(|known| known.is_lost && known.blobs == blobs);
+        for (_, error) in failures {
+            if is_lost(error) && !is_known {
+                tracing::error!(target: LOG_TARGET, %error, "action code is lost; upload the action again");
+            }
+        }
+        let (catalog, wanted) = (Arc::clone(&self.catalog), blobs.clone());
+        let versions = blocking(move || catalog.versions_using(&wanted)).await??;
+        let missing = MissingCode { blobs, is_lost: is_lost(worst), cause: worst.to_string(), versions };
+        self.health.set_missing(Some(missing));
+        Ok(())
     }
 
     /// Ensures that this node stores the blob durably. Returns true if it had to be downloaded.
     async fn have(self: &Arc<Self>, sha256: [u8; 32], size: u64, look: Check) -> Result<bool, ShareError> {
         let cluster = Arc::clone(self);
         let here = blocking(move || {
-            let is_kept = match look {
-                Check::Length => cluster.local.look(&sha256).is_some_and(|file| file.size == size),
-                Check::Whole => {
-                    let was_whole = |file: Listed| {
-                        let age = clock::now().duration_since(file.modified);
-                        file.size == size && age.is_ok_and(|age| age < RECENT)
-                    };
-                    // An unreadable file counts as missing.
-                    cluster.local.look(&sha256).is_some_and(was_whole) || cluster.local.renew(&sha256).unwrap_or(false)
-                }
-            };
-            if is_kept {
+            let is_trusted = cluster.local.look(&sha256).is_some_and(|file| look.trusts(&file, size));
+            // An unreadable file counts as missing.
+            if is_trusted || cluster.local.renew(&sha256).unwrap_or(false) {
                 return Ok(true);
             }
             if cluster.catalog.is_short() {

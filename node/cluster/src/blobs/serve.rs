@@ -15,6 +15,8 @@ const LOG_TARGET: &str = "node::cluster::blobs::serve";
 /// Timeout for applying `meta` up to the caller's index.
 const CATCH_UP: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The refusal of [`CompleteBlobs`] that callers may retry. All releases use this text.
+pub(super) const REPAIR_IN_PROGRESS: &str = "code blob repair is already in progress";
 
 pub(super) fn serve(cluster: &Arc<Cluster>) {
     answer(cluster, || false, renew);
@@ -90,7 +92,7 @@ async fn read_part(cluster: Arc<Cluster>, call: ReadBlobPart) -> Option<BlobPart
 async fn complete(cluster: Arc<Cluster>, call: CompleteBlobs) -> Result<u64, String> {
     // The leader retries after each timeout; do not queue those calls behind the running repair.
     if cluster.completing.try_lock().is_err() {
-        return Err("code blob repair is already in progress".to_owned());
+        return Err(REPAIR_IN_PROGRESS.to_owned());
     }
     let deadline = Instant::now() + CATCH_UP;
     while cluster.catalog.applied() < call.applied {

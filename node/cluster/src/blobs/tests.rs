@@ -396,3 +396,50 @@ async fn a_slow_upload_renews_its_copies_or_fails() {
     let refused = cluster.renew_if_slow(began, code.sha256, &content, &holders, 3).await.unwrap_err();
     assert!(matches!(refused, ShareError::NoMajority { have: 1, of: 3, .. }), "{refused}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_read_reports_damage_until_the_code_is_stored_again() {
+    let rig = Rig::start(1, 1).await;
+    let code = rig.store_everywhere(1, 1, SMALL).await;
+    let node = rig.node(1);
+    node.damage(&code);
+    node.blobs.read(&code).await.unwrap_err();
+    until("the damage is reported", || node.blobs.missing().is_some()).await;
+
+    // The file has the right size, which must not clear the report.
+    node.blobs.refresh_missing().await;
+    let missing = node.blobs.missing().unwrap();
+    assert!(missing.is_lost && missing.blobs == Hashes::from([code.sha256]), "{missing:?}");
+
+    rig.store(1, 1, SMALL).await.unwrap();
+    node.blobs.complete().await.unwrap();
+    assert_eq!(node.blobs.missing(), None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn verification_repairs_each_voter_and_counts_what_it_cannot() {
+    let rig = Rig::start(3, 4).await;
+    let code = rig.store_everywhere(1, 1, SMALL).await;
+    let verify = |node| rig.node(1).blobs.verify_on(NodeId(node), PATIENCE);
+    let file = |node| rig.node(node).blobs.local.path(&code.sha256);
+    fs::remove_dir_all(file(1).parent().unwrap()).unwrap();
+    // Neither the size nor the age of this file shows the damage.
+    fs::write(file(2), bytes(2, SMALL)).unwrap();
+    for node in 1..=4 {
+        assert_eq!(verify(node).await, Ok(0));
+    }
+    assert_eq!([1, 2, 3, 4].map(|node| rig.node(node).has(&code)), [true, true, true, false]);
+
+    rig.meta.short.lock().push(NodeId(3));
+    rig.node(3).damage(&code);
+    assert_eq!(verify(3).await, Ok(1));
+    assert!(!rig.node(3).blobs.missing().unwrap().is_lost, "the other voters have it");
+
+    rig.node(1).damage(&code);
+    rig.node(2).damage(&code);
+    assert_eq!(verify(2).await, Ok(1));
+    assert!(rig.node(2).blobs.missing().unwrap().is_lost);
+
+    rig.node(2).peers.stop().await;
+    verify(2).await.unwrap_err();
+}

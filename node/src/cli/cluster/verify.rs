@@ -6,7 +6,7 @@ use protocol::peer::checksum::Checksum;
 use whisp_cluster::raft::consistency::{Compared, Replica, Verdict};
 
 use crate::{
-    admin::CompareReplicas,
+    admin::{CompareReplicas, code},
     cli::{CliError, Target, client, print},
     config::HumanDuration,
 };
@@ -36,6 +36,16 @@ impl Verify {
 
 /// Combines the groups' verdicts into the command's result.
 fn verdict(groups: &[Compared]) -> Result<(), CliError> {
+    if let [raft_groups @ .., last] = groups
+        && last.group == code::GROUP
+    {
+        verdict(raft_groups)?;
+        let reason = match last.verdict {
+            Verdict::Different => "code is missing or damaged; `whisp status` on those nodes names the actions",
+            _ => "the code could not be verified on all nodes",
+        };
+        return Err(CliError::Refused(reason.to_owned()));
+    }
     let count = |verdict: Verdict| groups.iter().filter(|group| group.verdict == verdict).count();
     let (different, unknown, all) = (count(Verdict::Different), count(Verdict::Unknown), groups.len());
     match (different, unknown) {

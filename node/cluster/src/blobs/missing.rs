@@ -1,0 +1,127 @@
+//! The referenced blobs that a voter lacks and has failed to repair, as `whisp status` reports them.
+
+use std::{
+    collections::{BTreeSet, HashSet},
+    ops::ControlFlow,
+    sync::Arc,
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use protocol::{codec, entity::Entity};
+use raft_store::MetaReader;
+use tokio::time::{Instant, timeout};
+use whisp_base::task::{self, boxed};
+
+use super::{Cluster, SharedBlobs, repair::Check};
+use crate::entities::{EntityError, blob_of};
+
+const LOG_TARGET: &str = "node::cluster::blobs::missing";
+
+/// How long [`SharedBlobs::refresh_missing`] waits for its check, which then continues in the background.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
+/// A check scans all entities, so the pause before the next one is this multiple of its duration, up to the maximum.
+const PAUSE_FACTOR: u32 = 4;
+const MAX_PAUSE: Duration = Duration::from_secs(60);
+
+pub(super) type Hashes = HashSet<[u8; 32]>;
+
+/// The blobs that were still missing or damaged after the last repair.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MissingCode {
+    pub blobs: Hashes,
+    /// Most voters lack one of the blobs, so another repair is unlikely to help.
+    pub is_lost: bool,
+    /// Why one of the blobs could not be fetched.
+    pub cause: String,
+    /// The versions of actions and apps that need the blobs, such as `team/shop 0.0.2`.
+    pub versions: BTreeSet<String>,
+}
+
+/// What reads and repairs have found out about this node's blobs.
+#[derive(Default)]
+pub(super) struct Health {
+    missing: Mutex<Option<Arc<MissingCode>>>,
+    /// Blobs that could not be read since the last repair began.
+    unreadable: Mutex<Hashes>,
+    /// The earliest start of the next check on request. Locked during one.
+    next_refresh: tokio::sync::Mutex<Option<Instant>>,
+}
+
+impl Health {
+    pub fn missing(&self) -> Option<Arc<MissingCode>> {
+        self.missing.lock().clone()
+    }
+
+    pub fn set_missing(&self, missing: Option<MissingCode>) {
+        *self.missing.lock() = missing.map(Arc::new);
+    }
+
+    /// Requests a repair, unless one has already failed for this blob.
+    pub fn note_unreadable(&self, sha256: [u8; 32]) {
+        if self.missing().is_none_or(|missing| !missing.blobs.contains(&sha256)) {
+            self.unreadable.lock().insert(sha256);
+        }
+    }
+
+    pub fn has_unreadable(&self) -> bool {
+        !self.unreadable.lock().is_empty()
+    }
+
+    /// The blobs whose size and age prove nothing, so that a repair must verify their checksums.
+    pub fn take_suspects(&self) -> Hashes {
+        let mut suspects = std::mem::take(&mut *self.unreadable.lock());
+        if let Some(missing) = self.missing() {
+            suspects.extend(missing.blobs.iter().copied());
+        }
+        suspects
+    }
+}
+
+impl SharedBlobs {
+    /// What the last repair left missing. `None` on a node that does not vote, since it need not keep any blob.
+    #[doc(hidden)]
+    pub fn missing(&self) -> Option<Arc<MissingCode>> {
+        self.cluster.as_ref().filter(|cluster| cluster.is_voter())?.health.missing()
+    }
+
+    /// Updates [`Self::missing`] by a repair that checks the files' sizes. Waits for at most a second.
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn refresh_missing(&self) {
+        let Some(cluster) = self.cluster.as_ref().filter(|cluster| cluster.is_voter()) else { return };
+        let refresh = task::spawn_on(&cluster.on, Arc::clone(cluster).refresh());
+        // After a timeout, the caller sees the previous result.
+        let _ = timeout(REFRESH_TIMEOUT, refresh).await;
+    }
+}
+
+impl Cluster {
+    async fn refresh(self: Arc<Self>) {
+        let Ok(mut next) = self.health.next_refresh.try_lock() else { return };
+        let began = Instant::now();
+        if next.is_some_and(|next| began < next) {
+            return;
+        }
+        if let Err(error) = self.complete(Check::Length).await {
+            tracing::warn!(target: LOG_TARGET, %error, "code blob repair is incomplete");
+        }
+        *next = Some(Instant::now() + MAX_PAUSE.min(began.elapsed() * PAUSE_FACTOR));
+    }
+}
+
+/// The current and earlier versions of actions that reference one of `blobs`.
+pub(super) fn versions_using(meta: &MetaReader, blobs: &Hashes) -> Result<BTreeSet<String>, EntityError> {
+    let mut versions = BTreeSet::new();
+    meta.visit_entities_and_versions(&mut |_, value| {
+        // An unreadable entity has already failed the repair, when it listed the blobs.
+        if let Ok(entity) = codec::decode::<Entity>(&value)
+            && let Entity::Action(action) = &entity
+            && blob_of(&entity).is_some_and(|code| blobs.contains(&code.sha256))
+        {
+            versions.insert(format!("{} {}", action.fqn(), action.version));
+        }
+        ControlFlow::Continue(())
+    })?;
+    Ok(versions)
+}
