@@ -13,6 +13,7 @@ use cluster_tests::{
         etcd::Etcd,
         failover, faults,
         latency::{self, Latency},
+        operator::{self, Step},
         overload, quorum, rolling, takeover,
     },
     cluster::{Cluster, FAST, USUAL, with_config},
@@ -40,12 +41,24 @@ struct Arguments {
     /// Raft timers of the clusters
     #[arg(long, value_enum, default_value_t = Profile::Default)]
     profile: Profile,
-    /// Seconds of random faults
+    /// Seconds of random faults, and of the operator's schedule
     #[arg(long, default_value_t = 300)]
     seconds: u64,
-    /// Of the random faults [default: another each time]
+    /// Seed of both [default: another each time]
     #[arg(long)]
     seed: Option<u64>,
+    /// Run only the operator's schedule
+    #[arg(long, conflicts_with_all = ["kills", "losses", "slow_kills", "requests", "rate", "without_flows"])]
+    operator: bool,
+    /// Skip the operator's schedule
+    #[arg(long, conflicts_with = "operator")]
+    without_operator: bool,
+    /// The operator's steps [default: all]
+    #[arg(long, value_enum, value_delimiter = ',', requires = "operator")]
+    steps: Vec<Step>,
+    /// The previous release, to create the operator's cluster with eight shards [default: restore a fixture with two]
+    #[arg(long, value_name = "WHISP", requires = "operator", value_parser = |path: &str| Path::new(path).canonicalize())]
+    previous: Option<PathBuf>,
     /// How often leaders are killed; etcd's, too, to compare with, but at most 20 times
     #[arg(long, default_value_t = 100)]
     kills: usize,
@@ -102,6 +115,10 @@ impl Profile {
 }
 
 impl Arguments {
+    fn takes(&self, step: Step) -> bool {
+        self.steps.is_empty() || self.steps.contains(&step)
+    }
+
     fn mix(&self) -> Mix {
         if self.without_flows { Mix::Actions } else { Mix::WithFlows }
     }
@@ -134,15 +151,19 @@ const STALE: f64 = 0.01;
 
 /// True: nothing was wrong.
 fn run(arguments: &Arguments, program: &Path) -> bool {
-    let is_well = arguments.without_single_node || single_node(program);
+    let is_well = arguments.operator || arguments.without_single_node || single_node(program);
     arguments.nodes.iter().fold(is_well, |is_well, nodes| {
         println!("{nodes} nodes");
         let nodes = usize::from(*nodes);
+        if arguments.operator {
+            return is_well & operator_schedule(arguments, program, nodes);
+        }
         // Each tells more, whatever the other said.
         is_well
             & leaders_go(arguments, program, nodes)
             & slow_hardware(arguments, program, nodes)
             & random_faults(arguments, program, nodes)
+            & operator_schedule(arguments, program, nodes)
     })
 }
 
@@ -269,6 +290,26 @@ fn beats_etcd(network: &Network, kills: usize, median: Duration) -> bool {
         println!("  TOO LATE: etcd's median is lower");
     }
     is_faster
+}
+
+fn operator_schedule(arguments: &Arguments, program: &Path, nodes: usize) -> bool {
+    // A program without flows has no state either.
+    let is_skipped = arguments.without_operator || arguments.without_flows || arguments.seconds == 0;
+    if is_skipped && !arguments.operator {
+        return true;
+    }
+    println!("  an operator's schedule");
+    let report = operator::run(&operator::Plan {
+        program: program.to_owned(),
+        previous: arguments.previous.clone(),
+        nodes,
+        profile: if arguments.profile == Profile::Fast { "fast" } else { "default" },
+        steps: Step::all().iter().copied().filter(|step| arguments.takes(*step)).collect(),
+        time: Duration::from_secs(arguments.seconds),
+        seed: arguments.seed.unwrap_or_else(rand::random),
+    });
+    println!("{report}");
+    report.wrong.is_empty()
 }
 
 fn random_faults(arguments: &Arguments, program: &Path, nodes: usize) -> bool {

@@ -17,6 +17,7 @@
 //! | [`rolling`] | all nodes are restarted under load |
 //! | [`latency`] | all disks and links are slow, and the cluster must stay stable |
 //! | [`quorum`] | a majority is killed, and the remaining node must refuse writes |
+//! | [`operator`] | an operator removes, clones, empties and rolls back nodes, also at the wrong moment |
 //! | [`overload`] | a single node is offered ten times its capacity |
 //! | [`backlog`] | a single node is killed with a backlog of accepted work |
 //! | [`etcd`] | the same kills, for comparison |
@@ -34,6 +35,8 @@ mod findings;
 mod flows;
 pub mod invocations;
 pub mod latency;
+#[doc(hidden)]
+pub mod operator;
 pub mod overload;
 pub mod quorum;
 mod records;
@@ -46,6 +49,7 @@ mod usage;
 
 use std::{
     fmt,
+    net::SocketAddr,
     path::PathBuf,
     sync::atomic::{AtomicBool, AtomicUsize, Ordering},
     thread,
@@ -158,6 +162,8 @@ pub(crate) struct Clients {
     hurried: Vec<Api>,
     began: Instant,
     time: Duration,
+    /// The pause between two operations of a client of registers.
+    think_time: Duration,
     is_over: AtomicBool,
     /// Of any kind.
     faults: Spells,
@@ -199,6 +205,20 @@ struct During {
 }
 
 impl Clients {
+    fn new(nodes: &[SocketAddr], key: &str, time: Duration) -> Self {
+        let apis = |timeout| nodes.iter().map(|node| Api::with_timeout(*node, key, timeout)).collect();
+        Self {
+            apis: apis(TIMEOUT),
+            hurried: apis(HURRY),
+            began: Instant::now(),
+            time,
+            think_time: Duration::from_millis(10),
+            is_over: AtomicBool::new(false),
+            faults: Spells::default(),
+            partitions: Spells::default(),
+        }
+    }
+
     fn go_on(&self) -> bool {
         !self.is_over.load(Ordering::SeqCst)
     }
@@ -240,19 +260,8 @@ pub fn run_with(plan: &Plan, mix: Mix) -> Report {
     let slow_disks = SlowDisks::build();
     let like = slow_disks.preload(Options { config: format!("{FREE}{}", plan.like.config), ..plan.like.clone() });
     let mut cluster = Cluster::start_on_disks(&network, plan.program.clone(), plan.nodes, like, DISK);
-    let apis = |timeout| {
-        let with_timeout = |node: &TestNode| Api::with_timeout(node.address(), node.key(), timeout);
-        cluster.nodes.iter().map(with_timeout).collect::<Vec<_>>()
-    };
-    let clients = Clients {
-        apis: apis(TIMEOUT),
-        hurried: apis(HURRY),
-        began: Instant::now(),
-        time: plan.time,
-        is_over: AtomicBool::new(false),
-        faults: Spells::default(),
-        partitions: Spells::default(),
-    };
+    let addresses: Vec<SocketAddr> = cluster.nodes.iter().map(TestNode::address).collect();
+    let clients = Clients::new(&addresses, cluster.nodes[0].key(), plan.time);
     let registers = Registers::default();
     let state = (mix == Mix::WithFlows).then(Registers::default);
     let mut invocations = Invocations::new(&clients.apis[0]);

@@ -7,7 +7,6 @@ use std::{
     collections::HashSet,
     sync::{Mutex, PoisonError},
     thread::sleep,
-    time::Duration,
 };
 
 use rand::{Rng, rngs::StdRng};
@@ -29,8 +28,6 @@ const LIVE: usize = 3;
 const OPERATIONS: usize = 60;
 /// … and for those with many unknown ends.
 const UNKNOWN: usize = 5;
-/// Between two operations of a client.
-const PAUSE: Duration = Duration::from_millis(10);
 
 /// What an action holds: a number in its parameters, and which revision of it that is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -142,7 +139,7 @@ impl Registers {
                 80..90 => self.end(&call, create(api, &path, call.value), Some(Operation::MaybeCreate(call.value))),
                 _ => self.end(&call, delete(api, &path), Some(Operation::MaybeDelete)),
             }
-            sleep(PAUSE);
+            sleep(clients.think_time);
         }
     }
 

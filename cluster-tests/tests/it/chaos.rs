@@ -120,7 +120,25 @@ mod alone {
 }
 
 mod slow {
+    use cluster_tests::chaos::operator::{self, Step};
+
     use super::*;
+
+    #[test]
+    fn each_slip_of_an_operator_loses_nothing_and_hides_no_outage() {
+        let report = operator::run(&operator::Plan {
+            program: program(),
+            previous: None,
+            nodes: 3,
+            profile: "default",
+            steps: Step::all().to_vec(),
+            time: Duration::ZERO,
+            seed: whisp_testkit::seed(),
+        });
+        println!("{report}");
+        report.wrong.assert_correct();
+        assert_eq!(report.rounds.len(), Step::all().len());
+    }
 
     #[test]
     fn whatever_fails_nothing_is_lost_doubled_or_out_of_order() {

@@ -5,7 +5,7 @@ use std::{collections::HashMap, thread::sleep};
 use rand::{Rng, rngs::StdRng};
 use serde_json::json;
 
-use super::{Clients, LIVE, OPERATIONS, Operation, Outcome, PAUSE, Registers, Stored};
+use super::{Clients, LIVE, OPERATIONS, Operation, Outcome, Registers, Stored};
 use crate::client::Api;
 
 /// Written values are this far apart, so that increments repeat none, and a value has one ETag.
@@ -52,7 +52,7 @@ impl Registers {
                     self.end(&call, outcome, Some(Operation::Swap { old, new, succeeded: None }));
                 }
             }
-            sleep(2 * PAUSE);
+            sleep(2 * clients.think_time);
         }
     }
 }
