@@ -1,4 +1,4 @@
-//! Reads `.env` files.
+//! Reads `.env` files. They have no standard, so a value that the usual readers disagree on gets a warning.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -8,20 +8,33 @@ use crate::app::settings::check_variable;
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
+/// A line number and a message, which never quotes the file.
+type Diagnostic = (usize, String);
+
+struct ParsedValue<'a> {
+    text: String,
+    warning: Option<&'static str>,
+    /// What follows its last line.
+    rest: &'a str,
+}
+
 /// The variables of a file, without `PORT`.
 pub(crate) fn read(path: &Path) -> Result<BTreeMap<String, String>, String> {
     let text = text::read(path, MAX_FILE_BYTES).map_err(|error| error.to_string())?;
-    let mut variables = parse(&text).map_err(|(line, cause)| format!("{}:{line}: {cause}", path.display()))?;
+    let located = |(line, message): Diagnostic| format!("{}:{line}: {message}", path.display());
+    let mut warnings = Vec::new();
+    let mut variables = parse(&text, &mut warnings).map_err(located)?;
+    warnings.into_iter().map(located).for_each(output::warning);
     if variables.remove("PORT").is_some() {
         output::warning(format_args!("PORT in {} is skipped, because Whisp sets it", path.display()));
     }
     Ok(variables)
 }
 
-/// An error has its line, and never quotes the file.
-fn parse(text: &str) -> Result<BTreeMap<String, String>, (usize, String)> {
+fn parse(text: &str, warnings: &mut Vec<Diagnostic>) -> Result<BTreeMap<String, String>, Diagnostic> {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let (mut variables, mut rest) = (BTreeMap::new(), text.trim_start());
+    let mut previous_line = "";
     while !rest.is_empty() {
         let number = text[..text.len() - rest.len()].matches('\n').count() + 1;
         let line = rest.split('\n').next().unwrap_or(rest);
@@ -30,44 +43,93 @@ fn parse(text: &str) -> Result<BTreeMap<String, String>, (usize, String)> {
             continue;
         }
         let (name, _) = line.split_once('=').ok_or((number, "expected NAME=VALUE".to_owned()))?;
-        let (value, after) = value(&rest[name.len() + 1..]).map_err(|cause| (number, cause.to_owned()))?;
-        let name = name.strip_prefix("export ").unwrap_or(name).trim();
+        if continues_base64(previous_line, line) {
+            return Err((
+                number,
+                "this looks like the rest of the previous value; put that value in quotes".to_owned(),
+            ));
+        }
+        let value = value(&rest[name.len() + 1..]).map_err(|cause| (number, cause.to_owned()))?;
+        let name = name.trim_end();
+        let name = name.strip_prefix("export").filter(|name| name.starts_with(is_blank)).unwrap_or(name).trim_start();
         if name != "PORT" {
             check_variable(name).map_err(|cause| (number, cause))?;
         }
-        variables.insert(name.to_owned(), value);
-        rest = after.trim_start();
+        warnings.extend(value.warning.map(|warning| (number, warning.to_owned())));
+        variables.insert(name.to_owned(), value.text);
+        previous_line = line;
+        rest = value.rest.trim_start();
     }
     Ok(variables)
 }
 
-/// The value at the start of `text`, and what follows its last line.
-fn value(text: &str) -> Result<(String, &str), &'static str> {
-    let is_blank = |c: char| c.is_whitespace() && c != '\n';
+/// The padded end of wrapped base64 reads as `NAME=`, which would make a part of the value a visible name.
+fn continues_base64(previous_line: &str, line: &str) -> bool {
+    let previous = previous_line.split_once('=').map_or("", |(_, value)| value.trim());
+    let is_base64 = |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || "+/".contains(c));
+    let is_wrapped = [64, 76].contains(&previous.len()) && is_base64(previous);
+    let line = line.trim_end();
+    let is_unlike_a_name = line.ends_with("==") || line.contains(char::is_lowercase);
+    is_wrapped && is_unlike_a_name && line.len().is_multiple_of(4) && is_base64(line.trim_end_matches('='))
+}
+
+fn is_blank(c: char) -> bool {
+    c.is_whitespace() && c != '\n'
+}
+
+/// The value at the start of `text`.
+fn value(text: &str) -> Result<ParsedValue<'_>, &'static str> {
     let mut characters = text.trim_start_matches(is_blank).chars();
-    let Some(quote @ ('"' | '\'')) = characters.next() else {
-        let (line, rest) = text.split_once('\n').unwrap_or((text, ""));
-        let comment = line.match_indices('#').map(|(at, _)| at).find(|at| line[..*at].ends_with(is_blank));
-        return match line[..comment.unwrap_or(line.len())].trim() {
-            value if value.contains("${") => Err("variables are not expanded; write the value, in quotes to keep `${`"),
-            value => Ok((value.to_owned(), rest)),
-        };
+    match characters.next() {
+        Some(quote @ ('"' | '\'' | '`')) => quoted(characters.as_str(), quote),
+        _ => unquoted(text),
+    }
+}
+
+fn unquoted(text: &str) -> Result<ParsedValue<'_>, &'static str> {
+    let (line, rest) = text.split_once('\n').unwrap_or((text, ""));
+    let comment = line.match_indices('#').map(|(at, _)| at).find(|at| line[..*at].ends_with(is_blank));
+    let value = line[..comment.unwrap_or(line.len())].trim();
+    if value.contains("${") {
+        return Err("variables are not expanded; write the value, in single quotes to keep `${`");
+    }
+    let warning = if value.starts_with(['“', '‘', '„']) {
+        Some("typographic quotes are part of the value; use straight ones")
+    } else {
+        value.contains('#').then_some("`#` is part of the value, but starts a comment for Node.js; add quotes")
     };
-    let mut value = String::new();
+    Ok(ParsedValue { text: value.to_owned(), warning, rest })
+}
+
+/// `text` follows the opening `quote`.
+fn quoted(text: &str, quote: char) -> Result<ParsedValue<'_>, &'static str> {
+    const AMBIGUOUS_ESCAPE: &str =
+        "Node.js and Python read a backslash in this value differently; write the exact text in single quotes";
+    let (mut characters, mut value, mut warning) = (text.chars(), String::new(), None);
     loop {
         match characters.next().ok_or("the quote is not closed")? {
             c if c == quote => break,
-            '\\' if quote == '"' => match characters.next().ok_or("the quote is not closed")? {
-                'n' => value.push('\n'),
-                c @ ('"' | '\\') => value.push(c),
-                c => value.extend(['\\', c]),
-            },
+            '\\' if quote == '"' => {
+                let escaped = characters.next().ok_or("the quote is not closed")?;
+                match escaped {
+                    'n' => value.push('\n'),
+                    'r' => value.push('\r'),
+                    '"' | '\\' => value.push(escaped),
+                    _ => value.extend(['\\', escaped]),
+                }
+                if r#"abftv'"\"#.contains(escaped) {
+                    warning = Some(AMBIGUOUS_ESCAPE);
+                }
+            }
             c => value.push(c),
         }
     }
+    if quote != '\'' && value.contains("${") {
+        warning = Some("variables are not expanded, so `${` is part of the value; use single quotes if you mean that");
+    }
     let (line, rest) = characters.as_str().split_once('\n').unwrap_or((characters.as_str(), ""));
     match line.trim().chars().next() {
-        None | Some('#') => Ok((value, rest)),
+        None | Some('#') => Ok(ParsedValue { text: value, warning, rest }),
         Some(_) => Err("text follows the closing quote"),
     }
 }
@@ -79,19 +141,40 @@ mod tests {
     use super::*;
 
     #[test]
+    fn values_are_exact_and_ambiguous_ones_get_a_warning() {
+        for (written, value, warnings) in [
+            ("`it's \"x\"`", "it's \"x\"", 0),
+            ("`a\nYg==\n` # c", "a\nYg==\n", 0),
+            (r#""a\r\nb""#, "a\r\nb", 0),
+            (r"'${B}\r#'", r"${B}\r#", 0),
+            (r#""pg://${HOST}/d""#, "pg://${HOST}/d", 1),
+            (r#""a\tb""#, r"a\tb", 1),
+            ("a#b", "a#b", 1),
+            ("“a”", "“a”", 1),
+        ] {
+            let mut found = Vec::new();
+            let variables = parse(&format!("export\tA={written}"), &mut found).unwrap();
+            assert_eq!((json!(variables), found.len()), (json!({ "A": value }), warnings), "{written}");
+        }
+    }
+
+    #[test]
     fn a_dotenv_file_is_read_as_people_write_it() {
         let text =
             "# c\r\n\r\nexport A = 1 # one\r\nB=\"x\\n\\\"y\\\" # z\" # c\nC='a\\n\nb'\nD=\nE=p#q=r\rF=\"C:\\tmp\"";
         let expected = json!({ "A": "1", "B": "x\n\"y\" # z", "C": "a\\n\nb", "D": "", "E": "p#q=r", "F": "C:\\tmp" });
-        assert_eq!(json!(parse(text).unwrap()), expected);
+        assert_eq!(json!(parse(text, &mut Vec::new()).unwrap()), expected);
+        let wrapped = format!("A={}\nhunter2=", "a".repeat(76));
         for (text, line, cause) in [
             ("A=1\nhunter2", 2, "NAME=VALUE"),
             ("\nA='hunter2\nB=1", 2, "not closed"),
             ("A=\"a\"hunter2", 1, "closing quote"),
             ("A=${B}/hunter2", 1, "not expanded"),
+            ("A=`a\nhunter2==", 1, "not closed"),
+            (wrapped.as_str(), 2, "previous value"),
             ("a hunter2=1", 1, "only letters"),
         ] {
-            let error = parse(text).unwrap_err();
+            let error = parse(text, &mut Vec::new()).unwrap_err();
             assert!(error.0 == line && error.1.contains(cause) && !error.1.contains("hunter2"), "{error:?}");
         }
     }

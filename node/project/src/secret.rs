@@ -133,7 +133,6 @@ fn import(file: &Path, connection: &Connection) -> Result<(), Error> {
     if connection.json { output::json(&stored) } else { Ok(()) }
 }
 
-/// Removes one line ending, which `echo` and editors add.
 fn read_value(name: &str) -> Result<String, Error> {
     let mut bytes = Vec::new();
     let read = match io::stdin().is_terminal() {
@@ -144,7 +143,7 @@ fn read_value(name: &str) -> Result<String, Error> {
     read.map_err(|error| Error::Failed(format!("Unable to read the value: {error}")))?;
     let text = text::decode(bytes);
     let text = text.ok_or_else(|| Error::Usage("The value is not UTF-8 text; encode it as base64".to_owned()))?;
-    match text.strip_suffix("\r\n").or_else(|| text.strip_suffix('\n')).unwrap_or(&text) {
+    match without_added_line_ending(&text) {
         // More likely a script's unset variable than a wish.
         "" => Err(Error::Usage("The value is empty".to_owned())),
         value if value.len() > MAX_VALUE_BYTES => {
@@ -152,6 +151,12 @@ fn read_value(name: &str) -> Result<String, Error> {
         }
         value => Ok(value.to_owned()),
     }
+}
+
+/// `echo` and editors end a single line with a line ending. Several lines are a file, such as an SSH key, which needs it.
+fn without_added_line_ending(text: &str) -> &str {
+    let line = text.strip_suffix("\r\n").or_else(|| text.strip_suffix('\n')).unwrap_or(text);
+    if line.trim_end().contains('\n') { text } else { line }
 }
 
 /// Reads one line without showing it.
@@ -182,4 +187,16 @@ fn prompt(name: &str, line: &mut Vec<u8>) -> io::Result<()> {
         )));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_single_line_loses_its_line_ending() {
+        for (text, value) in [("a\n", "a"), ("a\r\n", "a"), ("a\n\n", "a\n"), ("a\nb\n", "a\nb\n"), ("a\nb", "a\nb")] {
+            assert_eq!(without_added_line_ending(text), value);
+        }
+    }
 }
