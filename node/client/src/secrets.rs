@@ -48,6 +48,15 @@ pub fn describe_missing(names: &str) -> String {
     format!("the namespace has no secret {names}; create it with `whisp secret set`")
 }
 
+/// For an `--env` that has the name of one of the action's secrets. It is no error, because a build gets the variable.
+#[doc(hidden)]
+pub fn warn_of_replaced_variable(name: &str) {
+    output::warning(format_args!(
+        "the secret {name} replaces the variable {name} at run time; change it with `whisp secret set {name}`, or add \
+         --unset-secret {name}"
+    ));
+}
+
 /// Also keeps `..` out of a request's path.
 ///
 /// # Errors

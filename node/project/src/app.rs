@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `settings`, `environment` | What the user says about the app, and its variables |
 //! | `detect`, `folder` | Choose the form from the app's files |
-//! | `upload` | Which files go into the archive |
+//! | `upload`, `git_rules` | Which files go into the archive |
 //! | `bundle` | Detects, compiles and zips, without a host |
 //! | `hosts` | The namespace's host names, and `whisp app host` |
 //! | `release` | Stores a version and puts it into service |
@@ -15,6 +15,7 @@ mod deploy;
 mod detect;
 mod environment;
 mod folder;
+mod git_rules;
 pub(crate) mod hosts;
 mod manage;
 pub(crate) mod release;

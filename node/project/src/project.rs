@@ -210,6 +210,7 @@ pub(crate) struct App {
     /// Labels and domains. `None` keeps those that it has, and gives a new app its name.
     pub hosts: Option<Vec<String>>,
     pub needs_build: bool,
+    pub is_detected_site: bool,
     /// Its form, and why.
     pub detected: String,
 }

@@ -3,16 +3,19 @@
 use std::{sync::Arc, time::Instant};
 
 use actix_web::HttpResponse;
-use protocol::{EntityName, FullyQualifiedName};
+use protocol::{EntityName, FullyQualifiedName, app::server_files::is_server_file};
 use serde_json::json;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use whisp_cluster::data_key::DataKey;
-use whisp_containers::backend::process::builds::{BuildError, Builder};
+use whisp_containers::{
+    backend::process::builds::{BuildError, Builder},
+    runtime::archive::listing,
+};
 use whisp_entities::{actions::PutAction, precondition::IfMatch, versions::Weight};
 
 use super::{
     actions,
-    body::{BodyPermit, MAX_BODY},
+    body::{BodyPermit, MAX_BODY, blocking},
     error::{self, ApiError},
     extract::Call,
     respond,
@@ -50,12 +53,13 @@ pub async fn put(
     body: Option<BodyPermit>,
 ) -> Result<HttpResponse, ApiError> {
     let (entities, builder, namespace) = (&call.state.entities, builder(call)?, &call.caller.namespace);
+    let is_static_only = call.query.boolean("staticOnly", false)?;
     let pending = entities.plan_build(name.clone(), put, canary, call.state.services()?.builds.key.clone()).await?;
     // From here on the queue bounds the memory, and other requests need not wait for a build.
     drop(body);
     let permit = builder.admit(namespace.as_str()).await.map_err(|error| refusal(&error))?;
     let started = Instant::now();
-    let output = match entities.earlier_output(&pending).await {
+    let mut output: Vec<u8> = match entities.earlier_output(&pending).await {
         Some(output) => output.into(),
         None => match builder.build(&permit, &pending.plan, pending.source.clone()).await {
             Ok(output) => {
@@ -70,9 +74,24 @@ pub async fn put(
             }
         },
     };
+    if let Some(files) = pending.plan.app.as_ref().and_then(|app| app.files.clone()).filter(|_| is_static_only) {
+        output = blocking(move || refuse_server_files(&output, &files.dir).map(|()| output)).await??;
+    }
     let body = call.bodies.reserve(namespace, pending.source.len() as u64).await?;
     let written = entities.put_version(name, pending.finish(output), canary, if_match).await?;
     actions::shown(written, false, body).await
+}
+
+/// Runs before the output is stored, because a new app serves its files from then on.
+fn refuse_server_files(output: &[u8], dir: &str) -> Result<(), ApiError> {
+    // A directory that cannot be listed cannot be served either, which the rollout reports.
+    let files = listing::list(output, dir).unwrap_or_default();
+    let Some(file) = files.iter().find(|file| is_server_file(&file.path)) else { return Ok(()) };
+    Err(ApiError::bad_request(format!(
+        "The build wrote `{dir}/{}`, which is a sign of a server. Name the server with --command, or make everything in \
+         `{dir}` public with --static {dir}. A manifest has the keys `command` and `static`.",
+        file.path.escape_debug()
+    )))
 }
 
 /// Waits until code of `size` bytes may be read. Only a build's output can be large enough to wait.

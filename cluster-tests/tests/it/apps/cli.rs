@@ -107,6 +107,42 @@ fn a_folder_becomes_a_url_and_a_broken_version_changes_nothing() {
 }
 
 #[test]
+fn a_build_that_writes_a_server_is_a_site_only_on_request() {
+    let (node, user) = start();
+    let build = "mkdir -p dist/server && printf home > dist/index.html && touch dist/server/entry.mjs";
+    let package = json!({ "scripts": { "build": build }, "devDependencies": { "astro": "file:astro" } });
+    user.write("site/package.json", package.to_string());
+    user.write("site/astro/package.json", r#"{"name": "astro", "version": "1.0.0"}"#);
+    user.write("manifest.yaml", "apps: {site: {source: site}}");
+    for command in [&["app", "deploy", "site", "site"][..], &["deploy"]] {
+        let refused = refusal(&user, command);
+        assert!(refused.contains("`dist/server/entry.mjs`, which is a sign of a server"), "{refused}");
+        node.api().get("/actions/site").expect(404);
+    }
+    user.json(&["app", "deploy", "site", "site", "--static", "dist"]);
+    assert_eq!(visit(&url_of(&node, "site")), (200, "home".to_owned()));
+}
+
+#[test]
+fn a_variable_that_a_secret_replaces_gets_a_warning() {
+    let (node, user) = start();
+    node.api().put("/secrets/A", &json!({ "value": "secret" })).expect(200);
+    user.write("shop/server.js", server("one"));
+    let warns = |arguments: &[&str]| {
+        let finished = user.run(arguments);
+        assert_eq!(finished.code, 0, "{finished:#?}");
+        finished.stderr.contains("the secret A replaces the variable A")
+    };
+    for command in [["app", "deploy", "shop", "shop"], ["action", "update", "plain", "shop/server.js"]] {
+        assert!(!warns(&[&command[..], &["--secret", "A"]].concat()));
+        assert!(warns(&[&command[..], &["--env", "A=1"]].concat()));
+        assert!(!warns(&[&command[..], &["--env", "A=1", "--unset-secret", "A"]].concat()));
+    }
+    user.write("manifest.yaml", "apps: {shop: {source: shop, env: {A: 1}, secrets: A}}");
+    assert!(warns(&["deploy", "--dry-run"]));
+}
+
+#[test]
 fn a_server_error_warns_without_a_probe_and_fails_the_deployment_with_one() {
     let (_node, user) = start();
     user.write(

@@ -31,6 +31,8 @@ pub(crate) struct Bundle {
     /// Whether the host has something to install or build.
     pub needs_build: bool,
     pub build: Option<String>,
+    /// Whether it is a static site although the user has not said so. It must then have no sign of a server.
+    pub is_detected_site: bool,
     /// Why the app has this form. It continues "because ...".
     pub reason: String,
     /// The files in the zip, unless the user made it.
@@ -93,6 +95,9 @@ fn from_folder(folder: &Folder, settings: &Settings) -> Result<Bundle, String> {
     }
     bundle.code = Some(archive.finish().map_err(|error| with_largest(error.to_string(), &files))?.text);
     bundle.files = files.into_iter().map(|(name, _)| name).collect();
+    if let Some(site) = choice.app.files.as_ref().filter(|_| bundle.is_detected_site) {
+        detect::server_signs::check(folder, &site.dir, &bundle.files)?;
+    }
     bundle.ignored = upload::some(ignored);
     bundle.warnings.extend(warnings);
 
@@ -203,6 +208,7 @@ impl Bundle {
             code: None,
             needs_build: false,
             build: choice.build.clone(),
+            is_detected_site: choice.app.form == Form::Static && settings.form.is_none() && settings.files.is_none(),
             reason: choice.reasons.join(", and "),
             files: Vec::new(),
             ignored: String::new(),

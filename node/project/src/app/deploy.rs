@@ -97,9 +97,9 @@ impl Arguments {
         let claims = hosts.missing(&host, &name, wanted, stored.is_some())?.map_err(failed)?;
         let named =
             stored.as_ref().and_then(|stored| serde_json::from_value(json!(stored.annotation_map().get(SECRETS))).ok());
-        let secrets = (!self.secrets.is_empty())
-            .then(|| self.secrets.apply(&host.client, named.unwrap_or_default()))
-            .transpose()?;
+        let secrets = self.secrets.apply(&host.client, named.unwrap_or_default())?;
+        secrets.iter().filter(|name| variables.sets(name)).for_each(|name| secrets::warn_of_replaced_variable(name));
+        let secrets = (!self.secrets.is_empty()).then_some(secrets);
         let bundle = self.bundle(&variables)?;
 
         let mut body = self.body(&bundle, stored.as_ref(), secrets);
@@ -109,7 +109,14 @@ impl Arguments {
         }
         stored.iter().flat_map(|stored| changed_settings(stored, &bundle.app)).for_each(output::warning);
         let is_update = stored.is_some();
-        let release = Release { name: name.clone(), body, build: bundle.needs_build, is_update, weight: self.canary };
+        let release = Release {
+            name: name.clone(),
+            body,
+            build: bundle.needs_build,
+            is_detected_site: bundle.is_detected_site,
+            is_update,
+            weight: self.canary,
+        };
         let started = hosts::claim_for(&host, &name, &claims, || release.run(&host))?;
 
         let hosts = Hosts::read(&host).map_err(|error| error.context(format_args!("app {name} is deployed")))?;

@@ -6,6 +6,7 @@
 mod go;
 mod node;
 mod python;
+pub(super) mod server_signs;
 #[cfg(test)]
 pub(super) mod tests;
 
@@ -337,7 +338,7 @@ fn site(
     }
     let has_index = |dir: &&str| folder.has(&format!("{dir}/{INDEX}"));
     let is_asked_for = settings.form == Some(Form::Static);
-    // A server that was not recognized must not be published as text.
+    // `server_signs` looks further, once the files to upload are known.
     let is_program = ["go.mod", "Dockerfile"].iter().chain(&python::MARKERS).any(|file| folder.has(file));
     let found: Vec<&str> = SITE_DIRECTORIES.into_iter().filter(has_index).collect();
     Ok(match (&settings.files, found.as_slice()) {

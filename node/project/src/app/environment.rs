@@ -51,6 +51,10 @@ impl Changes {
         self.0.values().any(Option::is_some)
     }
 
+    pub fn sets(&self, name: &str) -> bool {
+        self.0.get(name).is_some_and(Option::is_some)
+    }
+
     /// The parameters that replace the `stored` ones, or `None` if those stay. Ciphertexts are sent back as they are.
     pub fn apply(&self, stored: &[Parameter]) -> Option<Value> {
         for (name, _) in

@@ -16,6 +16,8 @@ pub(crate) struct Release {
     /// The action, for its `PUT`.
     pub body: Value,
     pub build: bool,
+    /// Whether the host must refuse a build output that has a server's files.
+    pub is_detected_site: bool,
     /// Whether an earlier version serves in the meantime.
     pub is_update: bool,
     /// The percentage of requests that it gets, if it is to stay a canary.
@@ -47,6 +49,7 @@ impl Release {
         // Without `overwrite`, an action that has appeared since the check is not replaced.
         let route =
             if self.is_update { action.clone().query("overwrite", true).query("canary", 0) } else { action.clone() };
+        let route = if self.build && self.is_detected_site { route.query("staticOnly", true) } else { route };
         let need = if self.build { Need::Compilation } else { Need::Nothing };
         let stored = build::put(client, &route, &self.body, need, &mut Vec::new());
         let Started { version, .. } = stored.map_err(|error| error.context("nothing was stored"))?.json()?;

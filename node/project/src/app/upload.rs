@@ -1,14 +1,19 @@
 //! Decides which of a folder's files are uploaded. An app is public, so in doubt a file stays here.
 
-use std::{collections::BTreeSet, path::Path};
+use std::{
+    collections::{BTreeSet, HashMap},
+    path::Path,
+};
 
-use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use whisp_client::{
     Error,
     source::{Archive, IGNORE_FILE},
 };
 
-use super::folder::{Folder, file_name, is_installed};
+use super::{
+    folder::{Folder, file_name, is_installed},
+    git_rules::GitRules,
+};
 
 /// The one dotfile that is uploaded.
 const WELL_KNOWN: &str = ".well-known";
@@ -24,7 +29,7 @@ pub(super) struct Upload {
     /// The files in the archive, with their sizes.
     pub files: Vec<(String, u64)>,
     pub warnings: Vec<String>,
-    /// What `.gitignore` leaves out.
+    /// What Git's ignore files leave out.
     pub ignored: Vec<String>,
 }
 
@@ -32,9 +37,11 @@ pub(super) struct Upload {
 /// because it usually lists what was built here.
 pub(super) fn select(folder: &Folder, needed: &[String], only: Option<&str>) -> Result<Upload, String> {
     let root = folder.0.canonicalize().map_err(|error| Error::unreadable(&folder.0, &error).to_string())?;
-    let rules = git_rules(folder)?;
+    let top_rules = exempt_directory(GitRules::above(&root)?, &root)?.enter(&root)?;
+    // By the name of the directory whose entries they apply to.
+    let mut rules = HashMap::from([(String::new(), top_rules)]);
     let (mut files, mut settings, mut ignored) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut names, mut forced) = (BTreeSet::from([".".to_owned()]), Vec::<String>::new());
+    let mut names = BTreeSet::from([".".to_owned()]);
     let mut archive = Archive::default();
     let added = archive.add_selected(&root, "", &mut |name, path, listed| {
         let base = file_name(name);
@@ -49,17 +56,23 @@ pub(super) fn select(folder: &Folder, needed: &[String], only: Option<&str>) -> 
         if is_installed(path) || listed == Some(false) || listed.is_none() && PROJECT_FILES.contains(&name) {
             return Ok(false);
         }
-        let is_forced = forced.iter().any(|directory| is_within(name, directory));
-        if !is_forced && rules.matched(name, path.is_dir()).is_ignore() {
-            if listed.is_none() && !needed.iter().any(|needed| is_within(needed, name)) {
-                ignored.push(name.to_owned());
-                return Ok(false);
-            }
-            forced.push(name.to_owned());
+        let parent_rules = &rules[name.rsplit_once('/').map_or("", |(parent, _)| parent)];
+        let is_ignored = parent_rules.ignores(path);
+        let is_needed = listed == Some(true) || needed.iter().any(|needed| is_within(needed, name));
+        if is_ignored && !is_needed {
+            ignored.push(name.to_owned());
+            return Ok(false);
         }
         if path.is_symlink() && path.canonicalize().is_ok_and(|target| !target.starts_with(&root)) {
             let next_step = format!("copy its target into the folder, or list it in {IGNORE_FILE}");
             return Err(Error::Usage(format!("`{name}` is a link that leads out of the folder; {next_step}")));
+        }
+        if path.is_dir() {
+            // The rules that ignore a build's directory often ignore its kinds of files too.
+            let inherited = if is_ignored { GitRules::default() } else { parent_rules.clone() };
+            let own =
+                inherited.enter(path).and_then(|own| if is_needed { exempt_directory(own, path) } else { Ok(own) });
+            rules.insert(name.to_owned(), own.map_err(Error::Usage)?);
         }
         files.extend(path.metadata().ok().filter(|it| it.is_file()).map(|it| (name.to_owned(), it.len())));
         names.insert(name.to_owned());
@@ -109,14 +122,11 @@ fn is_within(name: &str, directory: &str) -> bool {
     Path::new(name).starts_with(directory)
 }
 
-/// The `.gitignore` at the top of the folder.
-fn git_rules(folder: &Folder) -> Result<Gitignore, String> {
-    let mut builder = GitignoreBuilder::new(".");
-    for line in folder.configuration(".gitignore")?.unwrap_or_default().split(['\n', '\r']) {
-        // Git, too, matches nothing with a malformed pattern.
-        let _ = builder.add_line(None, line);
-    }
-    builder.build().map_err(|error| format!(".gitignore: {error}"))
+/// The rules inside a directory that the app needs. `dist/*` counts as `dist`, unless `!` lines select some of its files.
+fn exempt_directory(rules: GitRules, directory: &Path) -> Result<GitRules, String> {
+    let entries = Folder(directory.to_owned()).children("");
+    let ignores_all = entries.iter().all(|name| rules.ignores(&directory.join(name)));
+    if ignores_all { rules.without_catch_all(directory) } else { Ok(rules) }
 }
 
 #[cfg(test)]
@@ -163,6 +173,49 @@ mod tests {
         for (needed, cause) in [("notes.md", "left out"), (".git", "dotfile"), ("out", "has no `out`")] {
             assert!(select(&folder, &[needed.to_owned()], None).err().unwrap().contains(cause), "{needed}");
         }
+    }
+
+    /// What is uploaded of the folder `app`, which has the empty `files`, among the `others`.
+    fn uploaded(others: &[(&str, &str)], files: &[&str], needed: &[&str]) -> String {
+        let paths: Vec<String> = files.iter().map(|name| format!("repo/app/{name}")).collect();
+        let all: Vec<_> = paths.iter().map(|path| (path.as_str(), "")).chain(others.iter().copied()).collect();
+        let (_guard, top) = folder(&all);
+        let needed: Vec<String> = needed.iter().map(|name| (*name).to_owned()).collect();
+        names(&select(&Folder(top.path("repo/app")), &needed, None).unwrap()).join(" ")
+    }
+
+    #[test]
+    fn nested_and_parent_ignore_files_apply_within_the_repository() {
+        let rules = [
+            ("repo/.git/info/exclude", "mine"),
+            (".gitignore", "*.html"),
+            ("repo/.gitignore", "*.pem\n/app/draft\n/a.html"),
+            ("repo/app/t/.gitignore", "\u{feff}/key\r\n!ca.pem"),
+        ];
+        let files = ["a.html", "a.pem", "draft/a", "key", "mine", "t/ca.pem", "t/key"];
+        assert_eq!(uploaded(&rules, &files, &[]), "a.html key t/ca.pem");
+        assert_eq!(uploaded(&rules[1..], &files, &[]), "a.html a.pem draft/a key mine t/ca.pem");
+        let linked = [("repo/.git", "gitdir: ../g/w\n"), ("g/w/commondir", "..\n"), ("g/info/exclude", "mine")];
+        assert_eq!(uploaded(&linked, &["a", "mine"], &[]), "a");
+    }
+
+    #[test]
+    fn the_named_folder_and_what_the_app_needs_are_exempt() {
+        let in_repository = |text| [("repo/.git/HEAD", ""), ("repo/.gitignore", text)];
+        for text in ["*.pem\napp/", "*.pem\napp/*", "*.pem\napp/**", "*.pem\n*", "app/*\n!app/a\n!app/b"] {
+            assert_eq!(uploaded(&in_repository(text), &["a", "b/c", "k.pem"], &["."]), "a b/c", "{text}");
+        }
+        for (outer, inner) in [("out\n*.js", "key"), ("**/out/*", "key"), ("", "key\n*")] {
+            let rules = [&in_repository(outer)[..], &[("repo/app/out/.gitignore", inner)]].concat();
+            let files = ["out/a.js", "out/b.js", "out/key"];
+            for needed in ["out", "out/a.js"] {
+                assert_eq!(uploaded(&rules, &files, &[needed]), "out/a.js out/b.js", "{outer} {needed}");
+            }
+        }
+        let rules = [("repo/app/t/.gitignore", "*"), ("repo/app/.whispignore", "!t/a")];
+        assert_eq!(uploaded(&rules, &["t/a", "t/b"], &[]), "t/a");
+        let rules = [("repo/app/.gitignore", "*"), ("repo/app/.whispignore", "!a")];
+        assert_eq!(uploaded(&rules, &["a", "b"], &["."]), "a");
     }
 
     #[test]

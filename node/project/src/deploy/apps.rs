@@ -21,7 +21,8 @@ impl Planner<'_> {
         let (host, name) = (self.host, &entity.name);
         let hosts = Hosts::read(host)?;
         let mut stored = self.stored_action(entity)?;
-        if let Some((_, package)) = &mut stored {
+        if let Some((action, package)) = &mut stored {
+            action.parameters = action.parameters.iter().map(Parameter::as_variable).collect();
             package.parameters = package.parameters.iter().map(Parameter::as_variable).collect();
         }
         let claims = hosts.missing(host, name, app.hosts.as_deref(), stored.is_some())?.unwrap_or_else(|cause| {
@@ -63,6 +64,7 @@ impl Planner<'_> {
                     name: name.clone(),
                     body,
                     build: app.needs_build,
+                    is_detected_site: app.is_detected_site,
                     is_update: stored.is_some(),
                     weight: None,
                 })

@@ -64,7 +64,12 @@ impl Reader<'_> {
             }
         }
         self.secrets(fields.get("secrets"), &mut annotations);
-        let mut app = App { hosts: self.hosts(fields.get("hosts")), needs_build: false, detected: String::new() };
+        let mut app = App {
+            hosts: self.hosts(fields.get("hosts")),
+            needs_build: false,
+            is_detected_site: false,
+            detected: String::new(),
+        };
         let mut action = Action {
             kind: String::new(),
             kind_at: fields.get("kind").map_or(&entry.at, |node| &node.at).clone(),
@@ -89,6 +94,11 @@ impl Reader<'_> {
                     annotations.extend(bundle.annotations());
                     app.detected = format!("{}, because {}", bundle.description(), bundle.reason);
                     app.needs_build = bundle.needs_build;
+                    app.is_detected_site = bundle.is_detected_site;
+                    // No failed build or start would show that a file is missing.
+                    if bundle.app.form == Form::Static && !bundle.needs_build && !bundle.ignored.is_empty() {
+                        self.warn(&entry.at, format!("the site lacks what Git ignores: {}", bundle.ignored));
+                    }
                     (action.kind, action.code, action.image) = (bundle.kind, bundle.code, bundle.image);
                 }
                 Err(cause) => self.error(&entry.at, with_keys(&cause)),

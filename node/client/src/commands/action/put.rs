@@ -130,10 +130,15 @@ impl Put {
         if let Some(secret) = &self.web_secure {
             secure(secret, &stored, &mut annotations, &mut definition.del_annotations)?;
         }
+        let given = annotations.get(SECRETS).and_then(|names| serde_json::from_str(names.get()).ok());
+        let names = given.or_else(|| stored.annotation(SECRETS)).unwrap_or_default();
+        let names = self.secrets.apply(&target.client, names)?;
+        if !definition.del_annotations.iter().any(|key| key == SECRETS) {
+            let replaced = definition.parameters.iter().filter(|pair| pair.init && names.contains(&pair.key));
+            replaced.for_each(|pair| secrets::warn_of_replaced_variable(&pair.key));
+        }
         if !self.secrets.is_empty() {
-            let given = annotations.get(SECRETS).and_then(|names| serde_json::from_str(names.get()).ok());
-            let names = given.or_else(|| stored.annotation(SECRETS)).unwrap_or_default();
-            annotations.insert(SECRETS.to_owned(), raw(self.secrets.apply(&target.client, names)?));
+            annotations.insert(SECRETS.to_owned(), raw(names));
         }
         let removal = parameters::removal_warning(&target, &stored, &definition.parameters);
         definition.annotations = pairs(annotations);

@@ -207,6 +207,40 @@ fn sites_are_served_as_they_are_or_built() {
 }
 
 #[test]
+fn a_folder_with_signs_of_a_server_is_a_site_only_on_request() {
+    let astro = r#"{"scripts": {"build": "astro build"}, "dependencies": {"astro": "5"}}"#;
+    let (top, public) = (("index.html", ""), ("public/index.html", ""));
+    for (site, sign) in [
+        (top, ("forms/send.php", "")),
+        (top, ("backend/api.js", "")),
+        (top, ("lib/web.js", "const app = require('express')()")),
+        (top, ("lib/web.ts", "import { createServer } from 'node:http'")),
+        (top, ("api/pay.js", "export default async function handler(req, res) {")),
+        (top, ("shop", ELF)),
+        (public, ("config.ru", "")),
+        (public, ("web.rb", "require 'sinatra'")),
+        (public, ("backend/api.js", "import Fastify from 'fastify'")),
+        (("dist/index.html", ""), ("dist/server/entry.mjs", "")),
+        (("package.json", astro), ("astro.config.mjs", "export default { adapter: node() }")),
+    ] {
+        refused(&[site, sign], &[], &[sign.0, "sign of a server", "--static"]);
+        for flags in [["--form", "static"], ["--static", "."]] {
+            let bundle = bundle::prepare(&folder(&[site, sign]).1.0, &settings(&flags)).unwrap();
+            assert_eq!((bundle.app.form, bundle.is_detected_site), (Form::Static, false));
+        }
+    }
+    let sites: [Files<'_>; 4] = [
+        &[top, ("api/a.js", " * require('express')\nrouter.listen(show)"), ("downloads/plot.py", "import numpy")],
+        &[top, ("send.php", ""), (".whispignore", "*.php")],
+        &[("_site/index.html", ""), ("Gemfile", ""), ("_plugins/tags.rb", ""), ("make.py", "")],
+        &[("package.json", astro), ("astro.config.mjs", "// adapter: node()\noutput: 'static'")],
+    ];
+    for files in sites {
+        assert!(bundle::prepare(&folder(files).1.0, &Settings::default()).unwrap().is_detected_site);
+    }
+}
+
+#[test]
 fn doubt_names_the_flag_that_settles_it() {
     refused(&[("notes.txt", "")], &[], &["Procfile", "go.mod", "index.html", "--command"]);
     refused(&[("Dockerfile", ""), ("index.html", "")], &[], &["--image"]);
