@@ -194,8 +194,17 @@ impl Client {
 
     /// The real name of the key's namespace, for which `_` stands.
     pub fn namespace(&self) -> Result<String, Error> {
-        let names: Vec<String> = self.get_as(&Route::new(["namespaces"]))?;
-        names.into_iter().next().ok_or_else(|| Error::Failed("The key has no namespace".to_owned()))
+        self.namespace_and_role().map(|(namespace, _)| namespace)
+    }
+
+    /// Also returns the key's role, which only Whisp 0.3 and later report.
+    #[doc(hidden)]
+    pub fn namespace_and_role(&self) -> Result<(String, Option<String>), Error> {
+        let raw = self.exchange(Method::GET, &self.url(&Route::new(["namespaces"])), None)?;
+        let role = raw.headers.get("x-whisp-role").and_then(|role| role.to_str().ok()).map(str::to_owned);
+        let names: Vec<String> = self.reply(raw).success()?.json()?;
+        let namespace = names.into_iter().next().ok_or_else(|| Error::Failed("The key has no namespace".to_owned()))?;
+        Ok((namespace, role))
     }
 
     /// The document at the host's root, with its `runtimes` and `limits`.

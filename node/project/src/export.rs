@@ -210,7 +210,7 @@ impl Exporter<'_> {
 
     /// Deploying the placeholders that a key below deployer sees would overwrite the real values.
     fn check_not_hidden(&self, stored: &Stored) -> Result<(), Error> {
-        if stored.parameters.iter().chain(&stored.annotations).any(|entry| entry.json() == "(hidden)") {
+        if stored.parameters.iter().chain(&stored.annotations).any(|entry| entry.json() == host::HIDDEN) {
             // The text may be a real value. This route needs the same role as values do.
             let probe = whisp_client::Route::new(["namespaces", "_", "dead-letters"]).query("count", true);
             if let Some(refusal) = self.host.client.get(&probe).err().filter(|error| error.status() == Some(403)) {

@@ -11,16 +11,18 @@ const BOOKKEEPING: [&str; 6] = ["name", "namespace", "triggerName", "authKey", "
 pub(crate) struct RunningFeed {
     pub inputs: Map<String, Value>,
     /// Inputs that the feed has and does not reveal.
-    pub secrets: Vec<&'static str>,
+    pub secrets: Vec<String>,
     /// Whether it reads from a server, and so has a position and perhaps certificates, neither of which it reveals.
     pub is_stream: bool,
-    pub is_active: bool,
+    /// A suspended feed has not ended: it continues once its user is unblocked.
+    pub has_ended: bool,
 }
 
 impl RunningFeed {
     /// `action` is the feed action as `feed` resolves it. Returns `None` if the answer has no `config`.
     pub fn read(host: &Host, feed: &Name, action: &Stored, trigger: &str) -> Result<Option<Self>, Error> {
-        let invocation = host.client.feed(feed, &host.own(trigger), Lifecycle::Read, &Map::new())?;
+        let options = if action.is_builtin_feed() { json!({ "listCredentials": true }) } else { json!({}) };
+        let invocation = host.client.feed(feed, &host.own(trigger), Lifecycle::Read, &options)?;
         Ok(Self::parse(serde_json::from_str(invocation.result()).unwrap_or_default(), action))
     }
 
@@ -28,7 +30,10 @@ impl RunningFeed {
         let mut inputs = result["config"].as_object()?.clone();
         inputs.retain(|key, value| !value.is_null() && !BOOKKEEPING.contains(&key.as_str()));
         let package = action.namespace.strip_prefix("whisk.system/").unwrap_or_default();
-        let mut secrets = restore(package, &mut inputs);
+        let usual = restore(package, &mut inputs);
+        // OpenWhisk and releases before 0.4.0 do not list them.
+        let listed = serde_json::from_value(result["credentials"].clone());
+        let mut secrets: Vec<String> = listed.unwrap_or_else(|_| usual.into_iter().map(str::to_owned).collect());
         // The feed gets the parameters of its package or binding again.
         for parameter in &action.parameters {
             secrets.retain(|secret| *secret != parameter.key);
@@ -36,13 +41,14 @@ impl RunningFeed {
                 inputs.remove(&parameter.key);
             }
         }
-        secrets.retain(|secret| !inputs.contains_key(*secret));
+        secrets.retain(|secret| !inputs.contains_key(secret));
         let is_stream = matches!(package, "messaging" | "mqtt" | "postgres" | "cloudant" | "s3");
-        Some(Self { inputs, secrets, is_stream, is_active: result["status"]["active"] != false })
+        let has_ended = result["status"]["active"] == false && result["status"]["state"] != "suspended";
+        Some(Self { inputs, secrets, is_stream, has_ended })
     }
 }
 
-/// Undoes what the feeds of a system package rename and add. Returns the secrets that such a feed has.
+/// Undoes what the feeds of a system package rename and add. Returns the secrets that such a feed usually has.
 fn restore(package: &str, inputs: &mut Map<String, Value>) -> Vec<&'static str> {
     let mut remove_if = |key: &str, value: Value| inputs.retain(|other, stored| other != key || *stored != value);
     match package {
@@ -118,6 +124,14 @@ mod tests {
 
         let config = json!({ "bucket": "b", "accessKeyId": "a" });
         assert_eq!(restored("s3", json!([]), config.clone()), json!([config, ["secretAccessKey"]]));
+    }
+
+    #[test]
+    fn a_suspended_feed_has_not_ended() {
+        for (state, has_ended) in [("suspended", false), ("disabled", true)] {
+            let read = json!({ "config": {}, "status": { "active": false, "state": state } });
+            assert_eq!(RunningFeed::parse(read, &Stored::default()).unwrap().has_ended, has_ended);
+        }
     }
 
     #[test]

@@ -9,10 +9,17 @@ use whisp_client::{Client, Connection, Error, Name, Properties, Route};
 
 use crate::project::{DEFAULT_PACKAGE, in_package, split_package};
 
+/// What a key below deployer gets in place of a value.
+pub(crate) const HIDDEN: &str = "(hidden)";
+/// The kind of Whisp's own actions.
+const BUILTIN_KIND: &str = "whisp:builtin";
+
 pub(crate) struct Host {
     pub client: Client,
     /// The real name of the key's namespace.
     pub namespace: String,
+    /// Whether it can leave out inherited parameters, which came in the same release as roles.
+    pub shows_own_parameters: bool,
     /// OpenWhisk's gateway needs some token, and Whisp ignores it.
     gateway_token: String,
 }
@@ -42,7 +49,7 @@ pub(crate) struct Parameter {
     pub value: RawJson,
     #[serde(default)]
     pub init: bool,
-    /// If set, `value` is a ciphertext.
+    /// If set, `value` is a ciphertext, or a digest from [`Host::get_for_comparison`].
     pub encryption: Option<String>,
 }
 
@@ -61,6 +68,12 @@ impl Parameter {
 impl Stored {
     pub fn annotation_map(&self) -> Map<String, Value> {
         self.annotations.iter().map(|annotation| (annotation.key.clone(), annotation.json())).collect()
+    }
+
+    /// Whether it is one of Whisp's own feed actions. Their CREATE replaces a running feed, and keeps it if the new inputs
+    /// are wrong.
+    pub fn is_builtin_feed(&self) -> bool {
+        self.exec["kind"] == BUILTIN_KIND && self.annotations.iter().any(|annotation| annotation.key == FEED)
     }
 
     /// `name` or `package/name`.
@@ -148,7 +161,8 @@ pub(crate) struct Api {
 
 impl Host {
     pub fn connect(client: Client) -> Result<Self, Error> {
-        Ok(Self { namespace: client.namespace()?, client, gateway_token: "DUMMY TOKEN".to_owned() })
+        let (namespace, role) = client.namespace_and_role()?;
+        Ok(Self { client, namespace, shows_own_parameters: role.is_some(), gateway_token: "DUMMY TOKEN".to_owned() })
     }
 
     /// Connects as the flags, the environment and `.wskprops` say.
@@ -182,6 +196,22 @@ impl Host {
     pub fn get_brief(&self, collection: &str, name: &Name) -> Result<Lookup, Error> {
         let route = route(collection, name);
         self.get(&if collection == "actions" { route.query("code", false) } else { route })
+    }
+
+    /// Reads an action or package. Where the host can, it has only its own parameters, with digests for ciphertexts.
+    /// An action whose code the host has lost comes without code.
+    pub fn get_for_comparison(&self, collection: &str, name: &Name) -> Result<Lookup, Error> {
+        if !self.shows_own_parameters {
+            return self.get(&route(collection, name));
+        }
+        let route = route(collection, name).query("inherited", false).query("digests", true);
+        let may_lack_code = |error: &Error| collection == "actions" && matches!(error.status(), Some(500 | 503));
+        let without_code = match self.get(&route) {
+            Err(error) if may_lack_code(&error) => self.get(&route.clone().query("code", false))?,
+            outcome => return outcome,
+        };
+        // The host answers now, so a second failure is due to the code and not to an election.
+        self.get(&route).or_else(|error| if may_lack_code(&error) { Ok(without_code) } else { Err(error) })
     }
 
     /// The canary of `action`. `None` also on a host without versions: OpenWhisk, or Whisp below feature level 2.

@@ -17,7 +17,7 @@ pub(crate) struct Marker {
     /// The project that owns the entity.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// A digest of the entity's own inputs. Hosts return them encrypted, or merged with those of a package.
+    /// A digest of the entity's own inputs, for hosts that return them only encrypted or merged with those of a package.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub inputs: Option<String>,
     /// An action's annotations that came from the manifest. Only these are removed when it drops them.
@@ -26,6 +26,9 @@ pub(crate) struct Marker {
     /// A digest of what the trigger's feed was started with, written once it has started; or of a Swagger document.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub digest: Option<String>,
+    /// The `dateChanged` of the built-in feed that `digest` describes. Another date means a manual change.
+    #[serde(rename = "feedChanged", skip_serializing_if = "Option::is_none")]
+    pub feed_changed: Option<u64>,
 }
 
 impl Marker {

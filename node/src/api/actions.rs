@@ -66,7 +66,7 @@ fn summary(entity: &Entity) -> serde_json::Result<Option<String>> {
     serde_json::to_string(&ActionSummary::from(as_text(action).as_ref().unwrap_or(action))).map(Some)
 }
 
-/// `GET …/actions/[{package}/]{name}?code=&version=&inherited=`: 200 · 403 · 404 · 409 something else by that name.
+/// `GET …/actions/[{package}/]{name}?code=&version=&inherited=&digests=`: 200 · 403 · 404 · 409 something else by that name.
 pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
     let with_code = call.query.boolean("code", true);
     let entities = &call.state.entities;
@@ -91,6 +91,10 @@ pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, 
         // Other namespaces must not see its encrypted parameters.
         call.must_own(&found.action.path.namespace, &name)?;
         found.merged = Some(found.action.parameters.clone());
+    }
+    if call.query.boolean("digests", false)? {
+        call.must_own(&found.action.path.namespace, &name)?;
+        found.merged.iter_mut().for_each(|parameters| visible::digest_encrypted(entities.keyring(), parameters));
     }
     found.merged.iter_mut().for_each(|parameters| visible::hide_values(call.access.role, parameters));
     visible::hide_annotations(call.access.role, &mut found.action.annotations);

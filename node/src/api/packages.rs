@@ -49,13 +49,17 @@ fn summary(entity: &Entity) -> serde_json::Result<Option<String>> {
     serde_json::to_string(&PackageSummary::from(package)).map(Some)
 }
 
-/// `GET …/packages/{name}?inherited=`: 200 with what is in it · 403 not to be read · 404 · 409 no package · 422 circular.
+/// `GET …/packages/{name}?inherited=&digests=`: 200 with what is in it · 403 not to be read · 404 · 409 no package · 422 circular.
 pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
     let entities = &call.state.entities;
     let mut found = entities.get_package(&call.caller.namespace, name).await?;
     if !call.query.boolean("inherited", true)? {
         call.must_own(&found.package.namespace, found.package.fqn())?;
         found.parameters = found.package.parameters.clone();
+    }
+    if call.query.boolean("digests", false)? {
+        call.must_own(&found.package.namespace, found.package.fqn())?;
+        visible::digest_encrypted(entities.keyring(), &mut found.parameters);
     }
     visible::hide_values(call.access.role, &mut found.parameters);
     visible::hide_annotations(call.access.role, &mut found.package.annotations);

@@ -1,4 +1,5 @@
 //! What keys with a low role do not see: values of parameters below deployer, and results below invoker.
+//! No key sees an encrypted value, but a deployer can compare it by its digest.
 
 use std::borrow::Cow;
 
@@ -7,9 +8,13 @@ use protocol::{
     annotations::REQUIRE_WHISK_AUTH,
     entity::{Entity, Parameters},
 };
-use whisp_entities::auth::Role;
+use serde_json::Value;
+use sha2::{Digest, Sha256};
+use whisp_entities::{auth::Role, encryption::Keyring};
 
 const HIDDEN: &str = "(hidden)";
+/// The annotation of `whisp deploy`.
+const PROJECT: &str = "whisp-project";
 
 pub(super) fn hide_values(role: Role, parameters: &mut Parameters) {
     if role < Role::Deployer {
@@ -19,13 +24,32 @@ pub(super) fn hide_values(role: Role, parameters: &mut Parameters) {
     }
 }
 
-/// Hides the secret of a web action.
+/// Replaces each ciphertext by the SHA-256 of its value's JSON text, or by null if it cannot be decrypted. A deployer
+/// learns nothing that an action could not tell it; for other roles, [`hide_values`] must follow.
+pub(super) fn digest_encrypted(keyring: &Keyring, parameters: &mut Parameters) {
+    for parameter in parameters.0.iter_mut().filter(|parameter| parameter.encryption.is_some()) {
+        parameter.value = match keyring.unlock(parameter) {
+            Ok(value) => RawJson::string(&hex::encode(Sha256::digest(value.as_str()))),
+            Err(_) => RawJson::null(),
+        };
+        parameter.encryption = Some("sha256".to_owned());
+    }
+}
+
+/// Hides the secret of a web action, and the digest of a feed's inputs, with which a password could be guessed.
 pub(super) fn hide_annotations(role: Role, annotations: &mut Parameters) {
-    if role < Role::Deployer {
-        for annotation in annotations.0.iter_mut().filter(|annotation| annotation.key == REQUIRE_WHISK_AUTH) {
-            if !matches!(annotation.value.as_str(), "true" | "false") {
-                annotation.value = RawJson::string(HIDDEN);
-            }
+    if role >= Role::Deployer {
+        return;
+    }
+    for annotation in &mut annotations.0 {
+        if annotation.key == REQUIRE_WHISK_AUTH && !matches!(annotation.value.as_str(), "true" | "false") {
+            annotation.value = RawJson::string(HIDDEN);
+        } else if annotation.key == PROJECT
+            && let Ok(mut marker) = annotation.value.read::<Value>()
+            && let Some(digest) = marker.get_mut("digest")
+        {
+            *digest = HIDDEN.into();
+            annotation.value = marker.into();
         }
     }
 }

@@ -2,7 +2,11 @@
 
 use std::process::Stdio;
 
-use cluster_tests::{client::Api, client_command::ClientCommand, feeds::dev_options};
+use cluster_tests::{
+    client::Api,
+    client_command::ClientCommand,
+    feeds::{TestFeed, dev_options},
+};
 use serde_json::{Value, json};
 
 use super::{changes, encrypting, object, program, read_feed, snapshot, start};
@@ -141,9 +145,9 @@ fn only_what_differs_is_written() {
     );
     api.post("//api/tester/store/orders", &json!({})).expect(200);
 
-    // The host shows the package's equal value either way.
+    // The package has an equal value.
     edit(&user, "            currency: EUR\n", "");
-    redeploy(&user, &["update action shop/order (inputs)"]);
+    redeploy(&user, &["update action shop/order (input currency)"]);
     user.write("deployment.yaml", "packages:\n  shop:\n    inputs: {currency: CHF}\n");
     redeploy(&user, &["update package shop (input currency)"]);
     assert_eq!(api.invoke("shop/order", &json!({})).expect(200)["response"]["result"]["currency"], "CHF");
@@ -349,12 +353,71 @@ fn pruning_and_undeploying_spare_what_is_not_the_projects() {
 }
 
 #[test]
-fn encrypted_inputs_are_compared_by_their_digest() {
-    let (_node, mut user) = start(encrypting());
-    write_project(&mut user);
+fn inputs_are_compared_with_the_stored_values_whoever_deploys() {
+    for options in [dev_options(), encrypting()] {
+        let (node, mut user) = start(options);
+        let api = node.api();
+        write_project(&mut user);
+        user.ok(&["deploy"]);
+        let colleague = ["deploy", "--auth", &api.create_key("colleague", "deployer")];
+        assert_eq!(changes(&user, &colleague), [""; 0]);
+        user.ok(&["package", "update", "tools", "-p", "separator", "+"]);
+        assert_eq!(changes(&user, &colleague), ["update binding tools (input separator)"]);
+        assert_eq!(changes(&user, &["deploy", "--param", "rate", "2"]), ["update package shop (input rate)"]);
+
+        println!("neither a viewer nor another namespace gets a digest to test guesses with");
+        let viewer_key = api.create_key("viewer", "viewer");
+        let viewer = Api::new(node.address(), &viewer_key);
+        let stranger = Api::new(node.address(), &node.create_user("stranger"));
+        for path in ["packages/shop", "actions/shop/order"] {
+            let path = format!("//api/v1/namespaces/tester/{path}?digests=true");
+            assert_eq!(object(&viewer.get(&path).expect(200)["parameters"])["currency"], "(hidden)");
+            stranger.get(&path).expect(403);
+        }
+        let binding = json!({ "binding": { "namespace": "tester", "name": "shop" } });
+        stranger.put("/packages/bound", &binding).expect(200);
+        assert!(!stranger.get("/packages/bound?digests=true").expect(200).to_string().contains("sha256"));
+        let annotations = object(&api.get("/triggers/yearly").expect(200)["annotations"]);
+        let digest = annotations["whisp-project"]["digest"].as_str().unwrap();
+        for path in ["/triggers", "/triggers/yearly"] {
+            assert!(!viewer.get(path).expect(200).to_string().contains(digest), "{path}");
+        }
+    }
+}
+
+#[test]
+fn a_missing_or_changed_feed_is_repaired_and_an_ended_one_is_not() {
+    let (node, user) = start(dev_options());
+    user.write(
+        "manifest.yaml",
+        "packages:
+  default:
+    triggers:
+      ended: {feed: /whisk.system/alarms/alarm, inputs: {cron: '* * * * * *', maxTriggers: 1}}
+      tick: {feed: /whisk.system/alarms/alarm, inputs: {cron: 0 0 1 jan *}}
+",
+    );
     user.ok(&["deploy"]);
+    let [ended, tick] = ["ended", "tick"].map(|name| TestFeed::existing(&node, node.key(), name, "alarms/alarm"));
+    ended.wait_for_state("disabled");
+    tick.succeeds("DELETE", &json!({}));
+    assert_eq!(changes(&user, &["deploy"]), ["create feed tick (/whisk.system/alarms/alarm)"]);
+    tick.succeeds("UPDATE", &json!({ "cron": "0 0 1 feb *" }));
+    assert_eq!(changes(&user, &["deploy"]), ["update feed tick (restart)"]);
+    assert_eq!(tick.read()["config"]["cron"], "0 0 1 jan *");
     assert_eq!(changes(&user, &["deploy"]), [""; 0]);
-    assert_eq!(changes(&user, &["deploy", "--param", "rate", "2"]), ["update package shop (inputs)"]);
+}
+
+#[test]
+fn code_that_the_host_has_lost_is_uploaded_again() {
+    let (node, user) = start(dev_options());
+    user.write("manifest.yaml", "packages: {default: {actions: {large: {function: large.js}}}}");
+    let code = "// Large enough for a file of its own.\n".repeat(4000);
+    user.write("large.js", &code);
+    user.ok(&["deploy"]);
+    std::fs::remove_dir_all(node.data_dir().join("blobs")).unwrap();
+    assert_eq!(changes(&user, &["deploy"]), ["update action large (code)"]);
+    assert_eq!(node.api().get("/actions/large").expect(200)["exec"]["code"], code);
 }
 
 #[test]

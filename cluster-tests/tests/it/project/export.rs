@@ -251,6 +251,29 @@ fn what_cannot_be_exported_is_reported() {
     assert_eq!(object(&receiver.get("/triggers/orphan").expect(200)["annotations"]).get("feed"), None);
 }
 
+#[test]
+fn every_hidden_credential_of_a_feed_becomes_a_variable() {
+    let bucket = TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoint = format!("http://{}", bucket.local_addr().unwrap());
+    thread::spawn(move || {
+        for mut stream in bucket.incoming().flatten() {
+            BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
+            let empty = "<ListBucketResult><IsTruncated>false</IsTruncated></ListBucketResult>";
+            let _ = write!(stream, "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{empty}");
+        }
+    });
+    let (node, user) = start(dev_options());
+    let mut inputs = json!({ "endpoint": endpoint, "bucket": "box", "accessKeyId": "a", "secretAccessKey": "hunter2" });
+    create_feed(&node.api(), "lasting", "s3/changes", inputs.clone());
+    inputs["sessionToken"] = "hunter3".into();
+    create_feed(&node.api(), "temporary", "s3/changes", inputs);
+    user.json(&["export", "out"]);
+    let manifest = fs::read_to_string(user.home().join("out/manifest.yaml")).unwrap();
+    let variables: Vec<&str> = manifest.split("${TRIGGER_").skip(1).filter_map(|rest| rest.split('}').next()).collect();
+    assert_eq!(variables, ["LASTING_SECRETACCESSKEY", "TEMPORARY_SECRETACCESSKEY", "TEMPORARY_SESSIONTOKEN"]);
+    assert!(!manifest.contains("hunter"), "{manifest}");
+}
+
 /// A user of a stand-in host, which answers each path below `/api/v1` in `routes`, and others with 404.
 fn user_of_stand_in(routes: Value) -> ClientCommand {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use whisp_client::{Error, Route, secrets};
 
-use super::{plan::Planner, runtimes::Runtimes, triggers::BUILTIN_KIND};
+use super::{plan::Planner, runtimes::Runtimes};
 use crate::{
     host::{Lookup, Stored},
     problem::suggestion,
@@ -84,10 +84,16 @@ impl<'a> Planner<'a> {
         let mut named = Vec::new();
         for entity in &self.project.entities {
             let names = entity.annotations.get(SECRETS).and_then(Value::as_array).into_iter().flatten();
-            named.extend(names.filter_map(Value::as_str).map(|name| (entity, name)));
+            for name in names.filter_map(Value::as_str) {
+                named.push((entity, name));
+                if entity.parameters.get(name).is_some_and(|input| input.init) {
+                    let message = format!("the secret {name} replaces the variable {name} at run time");
+                    self.warnings.push(entity.at.problem(message).to_string());
+                }
+            }
             if let Spec::Trigger(Some(feed)) = &entity.spec
                 && let Some(action) = self.locate("actions", &feed.action, removed)?.stored()
-                && action.exec["kind"] == BUILTIN_KIND
+                && action.is_builtin_feed()
             {
                 let inputs =
                     FEED_CREDENTIALS.iter().filter_map(|key| feed.inputs.get(*key).or(feed.inherited.get(*key)));

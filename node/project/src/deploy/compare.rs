@@ -4,12 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::annotations::BINDING;
 use serde_json::{Map, Value};
+use sha2::{Digest, Sha256};
 
 use crate::{
     host::{Parameter, Stored},
     marker::{MARKER, Marker, WSKDEPLOY_MARKER},
     project::{Action, Inputs},
 };
+
+/// The `encryption` of a parameter whose value is the digest of its JSON text.
+const DIGEST: &str = "sha256";
 
 /// Whether `stored` is `declared` after a round trip through JSON, which may round floats or drop their `.0`.
 pub(super) fn is_same(declared: &Value, stored: &Value) -> bool {
@@ -28,25 +32,33 @@ pub(super) fn is_same(declared: &Value, stored: &Value) -> bool {
     }
 }
 
-/// `stored` has the `inherited` parameters of a package merged in, and may be encrypted. In both cases the markers'
-/// digests decide what the values cannot.
+/// OpenWhisk and older releases merge the `inherited` parameters of a package into `stored`, or return ciphertexts. Only
+/// then do the markers' digests decide, which differ between keys.
 pub(super) fn inputs(declared: &Inputs, marker: &Marker, stored: &Stored, inherited: &[Parameter]) -> Vec<String> {
     let parameters: BTreeMap<&String, &Parameter> =
         stored.parameters.iter().map(|stored| (&stored.key, stored)).collect();
     let keys: BTreeSet<&String> = declared.keys().chain(parameters.keys().copied()).collect();
     let differs = |key: &&String| match (declared.get(*key), parameters.get(*key)) {
-        (Some(input), Some(stored)) => {
-            input.init != stored.init || stored.encryption.is_none() && !is_same(&input.value, &stored.json())
-        }
+        (Some(input), Some(stored)) => input.init != stored.init || has_value(stored, &input.value) == Some(false),
         (None, Some(stored)) => !inherited.contains(stored),
         (_, None) => true,
     };
     let mut details: Vec<String> = keys.into_iter().filter(differs).map(|key| format!("input {key}")).collect();
-    let is_opaque = stored.parameters.iter().any(|stored| stored.encryption.is_some() || inherited.contains(stored));
+    let is_ciphertext = |stored: &Parameter| stored.encryption.as_deref().is_some_and(|scheme| scheme != DIGEST);
+    let is_opaque = stored.parameters.iter().any(|stored| is_ciphertext(stored) || inherited.contains(stored));
     if details.is_empty() && is_opaque && Marker::read(stored.annotation_map().get(MARKER)).inputs != marker.inputs {
         details.push("inputs".to_owned());
     }
     details
+}
+
+/// `None` for a ciphertext.
+fn has_value(stored: &Parameter, declared: &Value) -> Option<bool> {
+    match stored.encryption.as_deref() {
+        None => Some(is_same(declared, &stored.json())),
+        Some(DIGEST) => Some(stored.json() == format!("{:x}", Sha256::digest(declared.to_string()))),
+        Some(_) => None,
+    }
 }
 
 /// The declared annotations that are not stored as they are, and the `removed` ones.

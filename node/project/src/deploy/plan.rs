@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     EntityKind, Problem, Project,
-    host::{self, Api, Host, Lookup, Stored},
+    host::{self, Api, Host, Lookup, Parameter, Stored},
     marker::{self, MARKER, Marker},
     project::{Action, DEFAULT_PACKAGE, Entity, Id, Reference, Spec, split_package},
 };
@@ -26,6 +26,8 @@ pub(super) struct Planner<'a> {
     pub force: bool,
     pub runtimes: Runtimes,
     pub apis: Option<BTreeMap<String, Api>>,
+    /// The built-in feeds, by trigger.
+    pub feeds: Option<BTreeMap<String, Stored>>,
     /// The documents that the steps so far lead to, by base path.
     pub previews: HashMap<String, Value>,
     pub problems: Vec<Problem>,
@@ -44,6 +46,7 @@ impl<'a> Planner<'a> {
             force,
             runtimes,
             apis: None,
+            feeds: None,
             previews: HashMap::new(),
             problems: Vec::new(),
             warnings: Vec::new(),
@@ -86,11 +89,16 @@ impl<'a> Planner<'a> {
             Some(provider) => self.lookup("packages", &provider)?.found().unwrap_or_default(),
             None => Stored::default(),
         };
-        let mut details = compare::inputs(&entity.parameters, &marker, &stored, &inherited.parameters);
+        let mut details = compare::inputs(&entity.parameters, &marker, &stored, self.merged_from(&inherited));
         details.extend((stored.provider() != provider).then(|| "location".to_owned()));
         details.extend((stored.publish != public && provider.is_none()).then(|| "public".to_owned()));
         details.extend(self.replaced_metadata(entity, &entity.annotations, &stored));
         Ok(self.step(entity, Some(details), vec![self.put(entity, body)]))
+    }
+
+    /// The parameters of `package` that [`Self::stored`] shows on its actions and bindings.
+    fn merged_from<'p>(&self, package: &'p Stored) -> &'p [Parameter] {
+        if self.host.shows_own_parameters { &[] } else { &package.parameters }
     }
 
     /// The stored action of the same name, and its package.
@@ -115,7 +123,7 @@ impl<'a> Planner<'a> {
         let mut details = match &entity.spec {
             Spec::Action(action) => {
                 let mut details = compare::executable(action, self.runtimes.resolve(&action.kind), stored);
-                details.extend(compare::inputs(&entity.parameters, &marker, stored, &package.parameters));
+                details.extend(compare::inputs(&entity.parameters, &marker, stored, self.merged_from(package)));
                 details
             }
             _ => {
@@ -192,7 +200,9 @@ impl<'a> Planner<'a> {
     pub fn stored(&mut self, entity: &Entity) -> Result<Option<Stored>, Error> {
         let (collection, name) = (entity.kind().collection(), self.host.own(&entity.name));
         let lookup = match entity.kind() {
-            EntityKind::Action => self.host.get(&host::route(collection, &name))?,
+            EntityKind::Action | EntityKind::Package | EntityKind::Binding => {
+                self.host.get_for_comparison(collection, &name)?
+            }
             _ => self.lookup(collection, &name)?,
         };
         if matches!(lookup, Lookup::OtherKind) {

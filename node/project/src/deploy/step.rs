@@ -10,7 +10,8 @@ use super::{Change, Operation};
 use crate::{
     EntityKind,
     app::{hosts, release::Release},
-    host::Host,
+    host::{self, Host},
+    marker::{MARKER, Marker},
     project::Id,
 };
 
@@ -37,6 +38,8 @@ pub(super) enum Request {
     StartFeed(Name, Map<String, Value>),
     /// Replaces the inputs of a built-in feed, which keeps its position.
     UpdateFeed(Name, Map<String, Value>),
+    /// Writes this trigger, with the date of its built-in feed added to the marker.
+    RecordFeed(Name, Value),
     /// A failure is only a warning, because a feed whose action is gone or broken must not keep its trigger forever.
     StopFeed(Name),
 }
@@ -94,6 +97,7 @@ impl Step {
                         warnings.push(format!("feed {name}: {cause}; deploy with --force after the upgrade"));
                     }
                 }
+                Request::RecordFeed(feed, body) => record_feed(host, feed, &host.own(name), body.clone())?,
                 Request::StopFeed(feed) => match client.feed(feed, &host.own(name), Lifecycle::Delete, &json!({})) {
                     // These mean that the host did not run the action, and will when it is asked again.
                     Err(error) if matches!(error.status(), None | Some(429 | 503)) => return Err(error),
@@ -104,6 +108,16 @@ impl Step {
         }
         Ok(())
     }
+}
+
+fn record_feed(host: &Host, feed: &Name, trigger: &Name, mut body: Value) -> Result<(), Error> {
+    let read = host.client.feed(feed, trigger, Lifecycle::Read, &Map::new())?;
+    let feed_changed = result(&read)["status"]["dateChanged"].as_u64();
+    let annotations = body["annotations"].as_array_mut().into_iter().flatten();
+    for annotation in annotations.filter(|annotation| annotation["key"] == MARKER) {
+        annotation["value"] = json!(Marker { feed_changed, ..Marker::read(annotation.get("value")) });
+    }
+    host.client.put(&host::route("triggers", trigger).query("overwrite", true), &body).map(drop)
 }
 
 /// `inputs` as all of a built-in feed's parameters, for its READ or UPDATE.

@@ -1,7 +1,8 @@
 //! Decides how triggers, feeds and rules must be written.
 //!
-//! A feed is written only if its inputs differ from the digest in the trigger's marker. The digest is stored afterwards,
-//! so the next deployment repeats a failed write. A restart loses the position, so a built-in feed is updated if it can be.
+//! A feed is written only if its inputs differ from the digest in the trigger's marker, or if the host reports that a
+//! built-in one is missing or has changed since. The digest is stored afterwards, so the next deployment repeats a failed
+//! write. A restart loses the position, so a built-in feed is updated if it can be.
 
 use std::collections::BTreeSet;
 
@@ -22,10 +23,17 @@ use crate::{
     project::{Entity, Feed, Reference},
 };
 
-/// The kind of Whisp's own feed actions. Their CREATE replaces a running feed, and keeps it if the new inputs are wrong.
-pub(super) const BUILTIN_KIND: &str = "whisp:builtin";
 /// How a built-in feed action says that the trigger has no feed.
 const NO_FEED: &str = "could not find trigger";
+const MISSING_WARNING: &str =
+    "it was missing and starts anew, so events may be lost, and a webhook without a `token` gets a new URL";
+
+/// What has happened to a built-in feed since it was deployed.
+#[derive(PartialEq, Eq)]
+enum FeedDrift {
+    Missing,
+    Changed,
+}
 
 impl Planner<'_> {
     pub(super) fn trigger(&mut self, entity: &Entity, feed: Option<&Feed>) -> Result<Vec<Step>, Error> {
@@ -37,10 +45,12 @@ impl Planner<'_> {
         let mut annotations = entity.annotations.clone();
         annotations.extend(feed.map(|feed| (FEED.to_owned(), feed.action.to_string().into())));
         let marker = self.marker(entity);
-        let body_with = |digest| body(entity, &annotations, &Marker { digest, ..marker.clone() });
+        let body_with =
+            |digest, feed_changed| body(entity, &annotations, &Marker { digest, feed_changed, ..marker.clone() });
         let is_same_feed = old_feed == new_feed;
         let kept = stored.as_ref().filter(|_| is_same_feed);
-        let old_digest = kept.and_then(|stored| Marker::read(stored.annotation_map().get(MARKER)).digest);
+        let Marker { digest: old_digest, feed_changed, .. } =
+            kept.map(|stored| Marker::read(stored.annotation_map().get(MARKER))).unwrap_or_default();
 
         let details = stored.as_ref().map(|stored| {
             let inputs = compare::inputs(&entity.parameters, &marker, stored, &[]);
@@ -48,27 +58,37 @@ impl Planner<'_> {
         });
         let previous = old_feed.clone();
         let stop = old_feed.filter(|_| !is_same_feed).map(Request::StopFeed);
-        let requests = stop.into_iter().chain([self.put(entity, body_with(old_digest.clone()))]).collect();
+        let requests =
+            stop.into_iter().chain([self.put(entity, body_with(old_digest.clone(), feed_changed))]).collect();
         let mut steps = Vec::from_iter(self.step(entity, details, requests));
 
         let Some((feed, action)) = feed.zip(new_feed) else { return Ok(steps) };
         // Not keyed with the caller's key: a colleague's deployment, or a new key, must not restart the feed.
         let digest = marker::digest(&self.host.own(&entity.name).to_string(), &(&feed.inputs, &feed.inherited));
-        if old_digest.as_ref() == Some(&digest) && !self.force {
+        if old_digest.as_deref() == Some(host::HIDDEN) {
+            self.warnings.push(format!("feed {}: comparing it needs the role 'deployer'", entity.name));
             return Ok(steps);
         }
         let stored_action = self.locate("actions", &feed.action, &BTreeSet::new())?.stored().unwrap_or_default();
+        let is_builtin = stored_action.is_builtin_feed();
+        let drift = if is_builtin && old_digest.is_some() { self.drift(&entity.name, feed_changed)? } else { None };
+        if old_digest.as_ref() == Some(&digest) && drift.is_none() && !self.force {
+            return Ok(steps);
+        }
         let start = Request::StartFeed(action.clone(), feed.inputs.clone());
         let mut warning = None;
         let (operation, detail, mut requests) = if !is_same_feed {
             warning = previous.map(|previous| format!("it replaces {previous}, whose waiting events will not fire"));
             (Operation::Create, action.to_string(), vec![start])
+        } else if drift == Some(FeedDrift::Missing) {
+            warning = Some(MISSING_WARNING.to_owned());
+            (Operation::Create, action.to_string(), vec![start])
         } else if old_digest.is_none() && !self.force && self.is_running(entity, feed, &action, &stored_action) {
             (Operation::Update, "keeps running".to_owned(), Vec::new())
-        } else if stored_action.exec["kind"] == BUILTIN_KIND {
+        } else if is_builtin {
             let preview = self.preview(entity, feed, &action)?;
             if preview["keepsPosition"] == true {
-                (Operation::Update, "inputs".to_owned(), vec![Request::UpdateFeed(action, feed.inputs.clone())])
+                (Operation::Update, "inputs".to_owned(), vec![Request::UpdateFeed(action.clone(), feed.inputs.clone())])
             } else {
                 warning = preview["gap"].as_str().map(|cause| {
                     format!("it restarts because {cause}, so events that are waiting at its source will not fire")
@@ -77,15 +97,34 @@ impl Planner<'_> {
             }
         } else {
             warning = Some("it restarts, so its provider may lose events".to_owned());
-            let requests = vec![self.put(entity, body_with(None)), Request::StopFeed(action), start];
+            let requests = vec![self.put(entity, body_with(None, None)), Request::StopFeed(action.clone()), start];
             (Operation::Update, "restart".to_owned(), requests)
         };
-        requests.push(self.put(entity, body_with(Some(digest))));
+        let marked = body_with(Some(digest), None);
+        requests.push(if is_builtin { Request::RecordFeed(action, marked) } else { self.put(entity, marked) });
         let mut step = Step::new(operation, EntityKind::Feed, &entity.name, requests);
         step.change.details.push(detail);
         step.warnings.extend(warning.map(|warning| format!("feed {}: {warning}", entity.name)));
         steps.push(step);
         Ok(steps)
+    }
+
+    /// `deployed_ms` is the marker's date, which releases before 0.4.0 did not write.
+    fn drift(&mut self, trigger: &str, deployed_ms: Option<u64>) -> Result<Option<FeedDrift>, Error> {
+        // Unlike READ, the listing leaves no activation record.
+        if self.feeds.is_none() {
+            self.feeds = Some(self.host.list("feeds")?);
+        }
+        let Some(Stored { status, .. }) = self.feeds.as_ref().and_then(|feeds| feeds.get(trigger)) else {
+            return Ok(Some(FeedDrift::Missing));
+        };
+        if status["state"] == "suspended" {
+            let reason = status["reason"]["message"].as_str().unwrap_or_default();
+            self.warnings.push(format!("feed {trigger} is suspended: {reason}"));
+        }
+        // A feed that has reached its end has a new date too, and must not start again.
+        let is_changed = status["state"] != "disabled" && deployed_ms.is_some_and(|ms| status["dateChanged"] != ms);
+        Ok(is_changed.then_some(FeedDrift::Changed))
     }
 
     /// What a built-in feed says that its new inputs would do: the member `replace` of READ.
@@ -116,7 +155,7 @@ impl Planner<'_> {
     fn is_running(&self, entity: &Entity, feed: &Feed, action: &Name, stored_action: &Stored) -> bool {
         let running = RunningFeed::read(self.host, action, stored_action, &entity.name).ok().flatten();
         running
-            .is_some_and(|running| running.is_active && compare::is_same(&json!(feed.inputs), &json!(running.inputs)))
+            .is_some_and(|running| !running.has_ended && compare::is_same(&json!(feed.inputs), &json!(running.inputs)))
     }
 
     pub(super) fn rule(

@@ -62,7 +62,7 @@ impl Exporter<'_> {
             }
             Err(error) => Err(error.to_string()),
         };
-        if running.as_ref().is_ok_and(|running| !running.is_active) {
+        if running.as_ref().is_ok_and(|running| running.has_ended) {
             self.warnings.push(format!("{owner} has no feed in the export: its feed {feed} has ended or is disabled"));
             return Ok(false);
         }
@@ -96,7 +96,7 @@ impl Exporter<'_> {
         for (key, value) in running.inputs {
             set_input(&mut inputs, &key, escaped(value), false);
         }
-        for key in running.secrets {
+        for key in &running.secrets {
             inputs.set(key, self.variable(owner, key, "is not revealed by the feed"));
         }
         inputs
