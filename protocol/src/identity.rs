@@ -2,7 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::names::EntityName;
+use crate::{
+    document::{Document, Table},
+    names::EntityName,
+};
 
 /// A subject: a person or system that owns namespaces. Key: its name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,6 +33,36 @@ pub struct Identity {
     pub subject: String,
     pub namespace: EntityName,
     pub uuid: String,
+}
+
+/// Notes that a namespace lost a user, so that a later user of the same name does not inherit feeds or queued work.
+/// It is never removed, because dead letters and backoff have no age limit.
+#[doc(hidden)]
+#[derive(Debug, Serialize, Deserialize)]
+pub struct UserDeletion {
+    pub deleted_ms: u64,
+}
+
+impl Document for UserDeletion {
+    const TABLE: Table = Table::DELETED_USERS;
+}
+
+impl UserDeletion {
+    /// The key of the latest deletion of `subject` from `namespace`. No namespace contains a slash.
+    pub fn key(namespace: &EntityName, subject: &str) -> String {
+        format!("{namespace}/{subject}")
+    }
+
+    /// The key of the latest deletion that left `namespace` without users. It is written from feature level 4.
+    pub fn last_user_key(namespace: &EntityName) -> String {
+        Self::key(namespace, "")
+    }
+
+    /// The inverse of [`Self::last_user_key`].
+    pub fn emptied_namespace(key: &str) -> Option<EntityName> {
+        let (namespace, "") = key.split_once('/')? else { return None };
+        EntityName::new(namespace).ok()
+    }
 }
 
 /// The limits of a namespace that differ from the defaults. `None` selects the default.

@@ -49,6 +49,10 @@ pub enum Regression {
     CancelsOnlyNamedAttempt,
     /// Containers keep serving after a secret in their environment has changed.
     KeepsOldSecrets,
+    /// The work of a feed ends with the user who created the feed.
+    TiesFeedWorkToUser,
+    /// Only the action that a request names is checked against the key's role.
+    ChecksOnlyOuterRole,
     /// State is read from the local replica. The chaos test must detect this one.
     ReadsStateFromFollowers,
 }

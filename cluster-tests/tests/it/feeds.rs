@@ -8,6 +8,7 @@ mod github;
 mod kafka;
 mod lifecycle;
 mod mqtt;
+pub(crate) mod owners;
 mod postgres;
 mod s3;
 mod secrets;

@@ -1,5 +1,8 @@
 //! A team shares a namespace through keys with roles. `authorization` has the table of routes.
 
+mod api_keys;
+mod feed_actions;
+
 use std::process::Command;
 
 use cluster_tests::{

@@ -18,10 +18,11 @@ use whisp_cluster::raft::PROPOSE_TIMEOUT;
 use crate::{
     context::{Context, Unavailable},
     host::Refusal,
+    owner::Owner,
     redact::redact,
     source::{Batch, Delivery, Event, MAX_BATCH_BYTES, MAX_BATCH_EVENTS, MAX_POSITION, Position, Source, SourceError},
     sources::kafka::{self, Kafka},
-    subscription::{Loaded, Owner, Subscription},
+    subscription::{Loaded, Subscription},
 };
 
 /// How long a feed waits before it checks a full backlog again.
@@ -219,9 +220,9 @@ impl<'a> Cursor<'a> {
 /// The identity to fire as. `None` if the subscription has changed since it was loaded, or must not fire.
 pub(crate) async fn current_owner(context: &Arc<Context>, loaded: &Loaded) -> Result<Option<Identity>, Unavailable> {
     let (key, subject) = (Subscription::meta_key(&loaded.key()), loaded.subscription.subject.clone());
-    let namespace = loaded.spec().namespace().clone();
+    let (namespace, stored_at) = (loaded.spec().namespace().clone(), loaded.revision);
     // The rules that are resolved next must be current too, or events could be consumed without firing a new rule.
-    let read = move |context: &Context| Ok((context.revision(&key)?, context.owner(&subject, &namespace)?));
+    let read = move |context: &Context| Ok((context.revision(&key)?, context.owner(&subject, &namespace, stored_at)?));
     Ok(match context.read_latest(read).await? {
         (Some(revision), Owner::Allowed(identity)) if revision == loaded.revision => {
             loaded.subscription.disabled.is_none().then_some(identity)

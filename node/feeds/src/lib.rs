@@ -5,6 +5,7 @@
 //! | [`source`], [`sources`] | the interface of an event source, and the built-in ones |
 //! | [`host`] | what feeds need from the rest of the node |
 //! | `subscription` | the documents in `meta` |
+//! | `owner` | the user that a feed fires as |
 //! | `secrets` | credentials that name a secret |
 //! | `lifecycle` | CREATE, READ, UPDATE and DELETE |
 //! | `changes`, `placement` | following `meta`, and choosing the node that runs a feed |
@@ -23,6 +24,7 @@ pub mod host;
 mod lifecycle;
 mod metrics;
 mod monitor;
+mod owner;
 mod placement;
 mod push;
 mod redact;
@@ -48,6 +50,8 @@ use whisp_cluster::{data_key::DataKey, raft::Groups};
 use whisp_egress::Egress;
 use whisp_transport::liveness::Members;
 
+#[doc(hidden)]
+pub use self::owner::{Departure, StoppedFeeds};
 use self::{changes::Changes, connector::Connectors, context::Context, metrics::Metrics, monitor::Monitors};
 pub use self::{
     connector::{CONNECTOR_COMMAND, connector_main},

@@ -112,6 +112,12 @@ impl<'a> Call<'a> {
         if self.parameters.get("listCredentials") == Some(&Value::Bool(true)) {
             result["credentials"] = json!(sources::credentials::present(self.source.name(), &feed.config));
         }
+        if !self.replaces()
+            && let Some(warning) =
+                crate::secrets::outdated_credential(self.source.name(), &feed.config, &secrets, self.parameters)
+        {
+            result["warnings"] = json!([warning]);
+        }
         Ok(result)
     }
 

@@ -15,9 +15,10 @@ use crate::{
     context::{Context, Unavailable},
     cursor::{Halt, current_owner, restore_state, sanitize},
     host::Refusal,
+    owner::Owner,
     source::{Delivery, Event, Feed, MAX_PAYLOAD},
     sources::credentials::SIGNING_SECRET,
-    subscription::{Loaded, Owner},
+    subscription::Loaded,
 };
 
 /// Maximum number of pushed events on a node that await their commit.
@@ -105,7 +106,7 @@ impl Feeds {
         let key = trigger.to_string();
         let read = move |context: &Context| {
             let Some(loaded) = context.load(&key)? else { return Ok(None) };
-            let owner = context.owner(&loaded.subscription.subject, loaded.spec().namespace())?;
+            let owner = context.owner_of(&loaded)?;
             let is_active = matches!((loaded.source.delivery(), owner), (Delivery::Push, Owner::Allowed(_)))
                 && loaded.subscription.disabled.is_none();
             Ok(is_active.then(|| ActiveFeed(Arc::new(loaded))))

@@ -9,8 +9,9 @@ use crate::{
     cursor::{Cursor, Halt, current_owner},
     host::Rules,
     monitor::Monitor,
+    owner::Owner,
     source::{Batch, Delivery, End, Schedule},
-    subscription::{Loaded, Owner, after},
+    subscription::{Loaded, after},
 };
 
 /// Frees the run's permit for other feeds while a shard has no leader.
@@ -53,11 +54,11 @@ pub(crate) fn first_run(context: &Context, loaded: &Loaded, schedule: &dyn Sched
 async fn run_once(context: &Arc<Context>, key: Arc<str>) -> Result<Option<u64>, Halt> {
     let read = move |context: &Context| {
         let Some(loaded) = context.load(&key)? else { return Ok(None) };
-        Ok(Some((context.owner(&loaded.subscription.subject, loaded.spec().namespace())?, loaded)))
+        Ok(Some((context.owner_of(&loaded)?, loaded)))
     };
     let Some((owner, loaded)) = context.read_latest(read).await? else { return Ok(None) };
     if owner == Owner::Deleted {
-        context.delete(loaded.revision, loaded.spec()).await?;
+        context.delete_orphan(&loaded).await?;
         return Ok(None);
     }
     let Delivery::Schedule(schedule) = loaded.source.delivery() else { return Err(Halt::Superseded) };

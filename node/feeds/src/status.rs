@@ -3,7 +3,7 @@
 use std::{collections::HashMap, ops::ControlFlow, sync::Arc, time::Duration};
 
 use futures_util::future::{join, join_all};
-use protocol::{EntityName, NodeId, feed::FeedState};
+use protocol::{EntityName, NodeId, document::Document, feed::FeedState};
 use serde_json::{Value, json};
 use whisp_base::{clock, task::boxed};
 
@@ -11,8 +11,9 @@ use crate::{
     Feeds,
     context::{Context, Unavailable},
     monitor::{GetHealth, Health, State},
+    owner::{Owner, namespaces_own_feeds},
     source::Delivery,
-    subscription::{Owner, Subscription},
+    subscription::Subscription,
 };
 
 /// How long a status waits for the node that runs the feed.
@@ -55,7 +56,13 @@ pub(crate) async fn statuses(
         return Ok(Vec::new());
     }
     let with_owners = |context: &Context| {
-        let with_owner = |feed: Subscription| Ok((context.owner(&feed.subject, feed.spec.namespace())?, feed));
+        let with_owner = |feed: Subscription| {
+            let owner = match context.revision(&Subscription::meta_key(&feed.spec.trigger.to_string()))? {
+                Some(revision) => context.owner(&feed.subject, feed.spec.namespace(), revision)?,
+                None => Owner::Deleted,
+            };
+            Ok((owner, feed))
+        };
         feeds.into_iter().map(with_owner).collect::<Result<Vec<_>, Unavailable>>()
     };
     let feeds = context.read(with_owners).await?;
@@ -72,8 +79,11 @@ pub(crate) async fn statuses(
     let mut health: HashMap<String, Option<Health>> = health.into_iter().flatten().collect();
     let status = |(owner, feed): &(Owner, Subscription)| {
         let key = feed.spec.trigger.to_string();
-        let mut status = render(feed, owner, states.next().flatten(), health.remove(&key));
+        let mut status = render(feed, suspension(context, owner), states.next().flatten(), health.remove(&key));
         status["node"] = placement.owner(&key).and_then(|node| context.changes.node_name(node)).into();
+        if let Owner::Allowed(identity) = owner {
+            status["subject"] = identity.subject.as_str().into();
+        }
         if status["active"] == true
             && let Some(tick) = next_fire(context, feed)
         {
@@ -82,6 +92,16 @@ pub(crate) async fn statuses(
         status
     };
     Ok(feeds.iter().map(status).collect())
+}
+
+/// Why a feed with this `owner` is suspended, if it is.
+fn suspension(context: &Context, owner: &Owner) -> Option<&'static str> {
+    match owner {
+        Owner::Allowed(_) => None,
+        Owner::Blocked if namespaces_own_feeds(&context.groups) => Some("Every user of the namespace is blocked."),
+        Owner::Blocked => Some("The feed's owner is blocked."),
+        Owner::Deleted => Some("The feed is being deleted."),
+    }
 }
 
 /// The first tick after now, if `feed` is a schedule that has one.
@@ -103,13 +123,17 @@ async fn ask(context: &Context, node: NodeId, keys: Vec<String>) -> Vec<(String,
 }
 
 /// `health` is `None` if the feed's node did not answer, and `Some(None)` if it has not started the feed yet.
-fn render(feed: &Subscription, owner: &Owner, stored: Option<FeedState>, health: Option<Option<Health>>) -> Value {
+fn render(
+    feed: &Subscription,
+    suspension: Option<&str>,
+    stored: Option<FeedState>,
+    health: Option<Option<Health>>,
+) -> Value {
     let changed_ms = feed.disabled.as_ref().map_or(feed.changed_ms, |disabled| disabled.since_ms);
     let mut status = json!({ "active": true, "dateChanged": changed_ms, "dateChangedISO": iso(changed_ms) });
-    let reason = match (&feed.disabled, owner) {
-        (Some(disabled), _) => Some((State::Disabled, "AUTO", disabled.reason.as_str())),
-        (None, Owner::Blocked | Owner::Deleted) => Some((State::Suspended, "ADMIN", "The feed's owner is blocked.")),
-        (None, Owner::Allowed(_)) => None,
+    let reason = match &feed.disabled {
+        Some(disabled) => Some((State::Disabled, "AUTO", disabled.reason.as_str())),
+        None => suspension.map(|message| (State::Suspended, "ADMIN", message)),
     };
     let state = match (reason, &health) {
         (Some((state, kind, message)), _) => {

@@ -3,14 +3,14 @@
 //! From before its first side effect until after its last, a feed has exactly one of them:
 //! [`Stage::Creating`] → [`Subscription`] → [`Stage::Deleted`]. So a crash at any point leaks nothing.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use protocol::{
     EntityName, FullyQualifiedName, Revision, codec,
     command::{MetaKey, MetaOp, MetaTxn},
     document::{Document, Table},
     feed::FeedId,
-    identity::{Identity, Subject},
+    identity::Subject,
     kv::watch::Watch,
 };
 use raft_store::MetaReader;
@@ -21,6 +21,7 @@ use whisp_cluster::{data_key::DataKey, documents::Versioned, entities::EntityErr
 
 use crate::{
     context::{Context, Unavailable},
+    owner::Owner,
     secrets::{self, Reference},
     source::{Connector, Feed, Source},
     sources,
@@ -33,7 +34,7 @@ const RELEASE_RETRY_PERIOD: Duration = Duration::from_secs(7 * 86_400);
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Subscription {
     pub spec: Spec,
-    /// The subject that the trigger fires as.
+    /// The subject that created the feed; see [`Context::owner`].
     pub subject: String,
     /// The time of CREATE or of the last UPDATE, in milliseconds since the epoch.
     pub changed_ms: u64,
@@ -164,16 +165,6 @@ impl Loaded {
     }
 }
 
-/// The user that a feed belongs to.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Owner {
-    /// With the subject's current key, so replacing a key does not stop its feeds.
-    Allowed(Identity),
-    Blocked,
-    /// The subject is gone, or no longer has the namespace.
-    Deleted,
-}
-
 /// Blocking reads.
 impl Context {
     pub fn load(&self, key: &str) -> Result<Option<Loaded>, Unavailable> {
@@ -187,15 +178,6 @@ impl Context {
         stored.map(|stored| codec::decode(&stored.value).map_err(Unavailable::unreadable)).transpose()
     }
 
-    pub fn owner(&self, name: &str, namespace: &EntityName) -> Result<Owner, Unavailable> {
-        let Some(Subject { subject, blocked, namespaces }) = self.subject(name)? else { return Ok(Owner::Deleted) };
-        Ok(match namespaces.into_iter().find(|key| key.namespace == *namespace) {
-            None => Owner::Deleted,
-            Some(_) if blocked => Owner::Blocked,
-            Some(key) => Owner::Allowed(Identity { subject, namespace: key.namespace, uuid: key.uuid }),
-        })
-    }
-
     pub fn revision(&self, key: &MetaKey) -> Result<Option<Revision>, Unavailable> {
         Ok(self.groups.store().meta().get(key)?.map(|stored| stored.revision))
     }
@@ -203,12 +185,21 @@ impl Context {
 
 /// Writes. Each returns `None` if the subscription is no longer at `revision`.
 impl Context {
-    pub async fn replace(&self, revision: Revision, with: &Subscription) -> Result<Option<Revision>, Unavailable> {
+    pub async fn replace(
+        self: &Arc<Self>,
+        revision: Revision,
+        with: &Subscription,
+    ) -> Result<Option<Revision>, Unavailable> {
+        // A new revision would revive a feed that is about to be deleted with its user.
+        let (creator, namespace) = (with.subject.clone(), with.spec.namespace().clone());
+        if self.read(move |context| context.owner(&creator, &namespace, revision)).await? == Owner::Deleted {
+            return Ok(None);
+        }
         let key = with.spec.trigger.to_string();
         self.write_if(vec![Subscription::unchanged(&key, Some(revision))], vec![with.put(&key)]).await
     }
 
-    pub async fn disable(&self, loaded: &Loaded, reason: String) -> Result<Option<Revision>, Unavailable> {
+    pub async fn disable(self: &Arc<Self>, loaded: &Loaded, reason: String) -> Result<Option<Revision>, Unavailable> {
         let disabled = Some(Disabled { since_ms: clock::unix_ms(), reason });
         self.replace(loaded.revision, &Subscription { disabled, ..loaded.subscription.clone() }).await
     }

@@ -23,11 +23,12 @@ use crate::{
     changes::Dirty,
     context::{Context, Unavailable},
     monitor::{Monitor, State},
+    owner::{Owner, namespaces_own_feeds},
     placement::Placement,
     schedule, secrets,
     source::{Delivery, Source},
     stream,
-    subscription::{Owner, after},
+    subscription::after,
 };
 
 /// While the cluster has feeds, the interval for noticing a draining node or a step of the wall clock.
@@ -49,6 +50,8 @@ struct Supervisor {
     /// False if the cluster certainly has no feeds.
     has_feeds: bool,
     needs_scan: bool,
+    /// As last seen. Finalizing resumes the feeds of blocked users who have a colleague.
+    namespaces_own_feeds: bool,
     /// Feeds to load or drop.
     outdated: BTreeSet<Key>,
     slots: HashMap<Key, Slot>,
@@ -62,7 +65,8 @@ struct Supervisor {
 struct Slot {
     revision: Revision,
     secrets: Secrets,
-    subject: Box<str>,
+    /// The user that it fires as. Without one, a change of any user may affect the feed.
+    subject: Option<Box<str>>,
     role: Role,
     monitor: Arc<Monitor>,
     activity: Activity,
@@ -89,7 +93,7 @@ struct Plan {
     revision: Revision,
     secrets: Secrets,
     source: &'static dyn Source,
-    subject: Box<str>,
+    subject: Option<Box<str>>,
     role: Role,
     first_run_ms: u64,
 }
@@ -100,6 +104,7 @@ pub(crate) async fn run(context: Arc<Context>, stopping: CancellationToken) {
         placement: Placement::default(),
         has_feeds: false,
         needs_scan: true,
+        namespaces_own_feeds: false,
         outdated: BTreeSet::new(),
         slots: HashMap::new(),
         timers: BTreeSet::new(),
@@ -140,6 +145,9 @@ impl Supervisor {
     }
 
     fn note(&mut self, Dirty { everything, feeds, subjects, secrets }: Dirty) {
+        let was_finalized = !self.namespaces_own_feeds && namespaces_own_feeds(&self.context.groups);
+        self.namespaces_own_feeds |= was_finalized;
+        let everything = everything || was_finalized;
         let placement = self.context.placement();
         self.needs_scan |= everything || placement != self.placement;
         self.placement = placement;
@@ -148,7 +156,7 @@ impl Supervisor {
         if everything || !subjects.is_empty() || !secrets.is_empty() {
             let affected = self.slots.iter().filter(|(_, slot)| {
                 everything
-                    || subjects.contains(&*slot.subject)
+                    || slot.subject.as_deref().map_or(!subjects.is_empty(), |subject| subjects.contains(subject))
                     || slot.secrets.iter().any(|(key, _)| secrets.contains(key))
             });
             self.outdated.extend(affected.map(|(key, _)| Arc::clone(key)));
@@ -186,6 +194,10 @@ impl Supervisor {
     fn adopt(&mut self, key: Key, plan: Option<Plan>) {
         let current = self.slots.get(&key).map(|slot| (slot.revision, slot.role, &slot.secrets));
         if current == plan.as_ref().map(|plan| (plan.revision, plan.role, &plan.secrets)) {
+            // Each commit looks up the owner, so a feed passes to another user without reconnecting.
+            if let Some((slot, plan)) = self.slots.get_mut(&key).zip(plan) {
+                slot.subject = plan.subject;
+            }
             return;
         }
         if let Some(slot) = self.slots.remove(&key) {
@@ -274,7 +286,11 @@ fn scan(context: &Context, placement: &Placement) -> Result<(bool, HashSet<Key>)
 fn plan(context: &Context, key: &str) -> Result<Option<Plan>, Unavailable> {
     let Some(loaded) = context.load(key)? else { return Ok(None) };
     let subscription = &loaded.subscription;
-    let owner = context.owner(&subscription.subject, loaded.spec().namespace())?;
+    let owner = context.owner_of(&loaded)?;
+    let subject = match &owner {
+        Owner::Allowed(identity) => Some(identity.subject.as_str().into()),
+        Owner::Blocked | Owner::Deleted => None,
+    };
     let (role, first_run_ms) = match (owner, loaded.source.delivery()) {
         (Owner::Deleted, _) => (Role::Orphan, 0),
         _ if subscription.disabled.is_some() => (Role::Idle(State::Disabled), 0),
@@ -287,7 +303,6 @@ fn plan(context: &Context, key: &str) -> Result<Option<Plan>, Unavailable> {
             (Role::Schedule, schedule::first_run(context, &loaded, ticks)?)
         }
     };
-    let subject = subscription.subject.as_str().into();
     let namespace = loaded.spec().namespace();
     let secrets =
         loaded.secrets.iter().map(|used| (format!("{namespace}/{}", used.name), used.state.clone())).collect();

@@ -4,10 +4,12 @@
 //! | module | job |
 //! | --- | --- |
 //! | `place`, `start` | find a container here or on a peer, and start its server |
+//! | `api_key` | replace the containers when the key that they got changes |
 //! | `upstream`, `tunnel` | the connection to it, which passes through the peer if necessary |
 //! | `streams` | limit and end long-lived responses and WebSockets |
 //! | `report`, `stats` | count requests, and record failures and a sample |
 
+pub(crate) mod api_key;
 mod place;
 mod report;
 pub(crate) mod start;
@@ -72,12 +74,21 @@ struct Inner {
 }
 
 /// The version of an app that serves one request.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Target {
     /// The app runs as this identity, and is charged to it.
     pub owner: Arc<Identity>,
     pub action: Arc<ResolvedAction>,
     pub app: Arc<App>,
+    /// From [`api_key::variables`].
+    init_env: Vec<(String, String)>,
+}
+
+/// Omits the API key.
+impl std::fmt::Debug for Target {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Target").field("owner", &self.owner).field("action", &self.action).finish_non_exhaustive()
+    }
 }
 
 /// Why a request got no response from its app.
@@ -131,7 +142,7 @@ impl Target {
             key_uuid: self.owner.uuid.clone(),
             transaction_id: String::new(),
             arguments: String::new(),
-            init_env: Vec::new(),
+            init_env: self.init_env.clone(),
             cause: None,
             received_ms: now_ms,
             extra_logging: false,
@@ -186,7 +197,8 @@ impl Apps {
         let owner = owner.map_err(|error| Failure::unavailable(error.message()))?.ok_or_else(not_found)?;
         // Through a binding, another namespace's app would run as its provider.
         let app = action.app.clone().filter(|_| action.binding.is_none()).ok_or_else(not_found)?;
-        Ok(Target { owner, action, app })
+        let init_env = api_key::variables(&self.0.context.keys, &owner, &action);
+        Ok(Target { owner, action, app, init_env })
     }
 }
 

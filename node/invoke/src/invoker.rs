@@ -38,7 +38,8 @@ use std::{
 };
 
 use prometheus_client::registry::Registry;
-use protocol::{ActivationId, command::AcceptedWork};
+use protocol::{ActivationId, command::AcceptedWork, identity::Identity, level::FeatureLevel};
+use raft_store::mistakes::{self, Regression};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use whisp_base::clock;
@@ -230,6 +231,16 @@ impl Invoker {
                 DetachOnDrop::new(Arc::clone(&self.0.backlog).accept_flow(work, action, None), &context.tasks).await
             }
         }
+    }
+
+    /// The caller of work that a feed or web action starts as `user`. From feature level 4, such work belongs to the
+    /// namespace, and continues without that user.
+    #[doc(hidden)]
+    pub fn namespace_caller(&self, user: &Identity) -> Arc<Identity> {
+        let context = &self.0.context;
+        let outlives_user =
+            context.groups.has_level(FeatureLevel::OPERATIONS) && !mistakes::has(Regression::TiesFeedWorkToUser);
+        Arc::new(if outlives_user { context.keys.namespace_identity(user) } else { user.clone() })
     }
 
     /// Gives `invocation` its activation id.

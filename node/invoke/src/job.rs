@@ -13,6 +13,7 @@ use whisp_entities::resolved::ResolvedAction;
 
 use crate::{
     activations::record::{self, Times},
+    apps::api_key,
     start::Unmerged,
     stream::Sink,
     telemetry::Transaction,
@@ -139,7 +140,7 @@ pub(crate) fn pool_key(work: &AcceptedWork, action: &ResolvedAction) -> PoolKey 
         namespace: work.namespace.clone(),
         action: action.action.fqn(),
         revision: action.revision.unpinned(),
-        environment: action.environment,
+        environment: api_key::pool_environment(action, &work.init_env),
     }
 }
 

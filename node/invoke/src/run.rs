@@ -5,7 +5,7 @@ mod call;
 mod end;
 mod init;
 
-use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
+use std::{panic::AssertUnwindSafe, time::Duration};
 
 use futures_util::FutureExt;
 use protocol::{
@@ -21,7 +21,7 @@ use whisp_containers::{
         proxy_client::{AnswerLimits, CallOutcome, Endpoint, Observed, ProxyConnection},
     },
 };
-use whisp_entities::{encryption::UnlockError, resolved::ResolvedAction, secrets::ActionSecrets};
+use whisp_entities::{EntityError, encryption::UnlockError, resolved::ResolvedAction};
 
 use self::{call::call, init::initialize};
 pub(crate) use self::{
@@ -62,14 +62,12 @@ pub(crate) struct Used {
     log_limit: ByteSize,
     /// The action was stopped in mid-run, so its logs end without their sentinels.
     is_killed: bool,
-    /// What its logs must not show.
-    secrets: Option<Arc<ActionSecrets>>,
 }
 
 impl Used {
     /// For work that got no container.
     pub const NOTHING: Self =
-        Self { lease: None, reusable: false, stream: None, log_limit: ByteSize(0), is_killed: false, secrets: None };
+        Self { lease: None, reusable: false, stream: None, log_limit: ByteSize(0), is_killed: false };
 }
 
 /// Runs `job` on the leased container, or on another if that one is found dead before anything was sent.
@@ -106,14 +104,7 @@ async fn run_somewhere(context: &Context, job: &Job, action: &ResolvedAction, mu
                 return Ran {
                     response,
                     times,
-                    used: Used {
-                        lease: Some(lease),
-                        reusable,
-                        stream,
-                        log_limit,
-                        is_killed,
-                        secrets: action.secrets.clone(),
-                    },
+                    used: Used { lease: Some(lease), reusable, stream, log_limit, is_killed },
                 };
             }
             Attempt::NotStarted { reason, was_dead } => (reason, was_dead),
@@ -193,7 +184,11 @@ async fn attempt(
 
     lease.container.begin_activation(work.activation_id);
     let keyring = context.entities.keyring();
-    let arguments = match action.run_arguments(keyring, &work.arguments) {
+    let arguments = match context.entities.with_credentials(action, &work.arguments).await {
+        Ok(arguments) => arguments,
+        Err(error) => return without_credentials(work, &error, times),
+    };
+    let arguments = match action.run_arguments(keyring, &arguments) {
         Ok(arguments) => arguments,
         Err(error) => return unreadable(work, &error, times),
     };
@@ -266,8 +261,9 @@ async fn attempt(
     }
 }
 
+/// Empty if the caller's key was revoked, because a warm container would otherwise keep that of its previous caller.
 fn api_key(context: &Context, work: &AcceptedWork, action: &ResolvedAction) -> Option<String> {
-    action.provides_api_key.then(|| context.keys.credentials_of(&work.key_uuid)).flatten()
+    action.provides_api_key.then(|| context.keys.api_key_for(work).unwrap_or_default())
 }
 
 async fn loss(context: &Context, lease: &mut Lease, during: Endpoint, called: &CallOutcome) -> Loss {
@@ -294,6 +290,16 @@ fn unreadable(work: &AcceptedWork, error: &UnlockError, times: Times) -> Attempt
         "failed to decrypt action parameter"
     );
     refused(&error.to_string(), times)
+}
+
+/// Fails an activation of a built-in action that cannot have its bound credentials; the container is untouched.
+fn without_credentials(work: &AcceptedWork, error: &EntityError, times: Times) -> Attempt {
+    if let EntityError::Refused(_, cause) = error {
+        return refused(cause, times);
+    }
+    tracing::error!(target: LOG_TARGET, activation_id = %work.activation_id, %error, "failed to read bound credentials");
+    let response = failure(ActivationStatus::WhiskError, messages::ACTION_FETCH_ERROR);
+    Attempt::Ran { response, times: Times::never_ran(work.received_ms, clock::unix_ms()), reusable: true }
 }
 
 /// Fails an activation before its container has received anything.

@@ -3,6 +3,7 @@
 //! Every call, rule activation, step, retry and redrive passes [`decide`] just before it starts, because anything may
 //! have changed while it waited. [`Facts::read`] does the reading, so the decision itself has no I/O.
 
+mod feed_action;
 #[cfg(test)]
 mod tests;
 
@@ -18,7 +19,7 @@ use whisp_containers::kinds::BUILTIN;
 use whisp_entities::{
     EntityError,
     arguments::ArgumentsError,
-    auth::Standing,
+    auth::{FeedAccess, Standing},
     resolved::{ActionType, ResolvedAction},
 };
 
@@ -34,6 +35,7 @@ const LOG_TARGET: &str = "node::invoke::accepted::dispatch";
 /// The current state of everything that a decision depends on.
 pub(crate) struct Facts {
     caller: Standing,
+    feed_access: FeedAccess,
     /// The version that the work would run now, or the response if there is none.
     action: Result<Arc<ResolvedAction>, Response>,
     /// Those of the invoking namespace.
@@ -86,27 +88,30 @@ impl Facts {
         Self::with_caller(context, job, action).await
     }
 
-    /// The facts of a blocking call or step that has just resolved `action`. A call has just been authenticated too.
+    /// The facts of a blocking call or step that has just resolved `action`. A call has just been authorized too.
     pub async fn of_new(context: &Context, job: &Job, action: Arc<ResolvedAction>) -> Self {
         if job.flow.is_some() {
             return Box::pin(Self::with_caller(context, job, Ok(action))).await;
         }
         let limits = context.entities.limits_in_effect(&job.work.namespace);
-        Self { caller: Standing::Active, action: Ok(action), limits }
+        Self { caller: Standing::Active, feed_access: FeedAccess::Granted, action: Ok(action), limits }
     }
 
     async fn with_caller(context: &Context, job: &Job, action: Result<Arc<ResolvedAction>, Response>) -> Self {
         let limits = context.entities.limits_in_effect(&job.work.namespace);
+        let feed_access = context.keys.feed_access(&job.work);
         match context.keys.standing(&job.work, job.invoked_ms).await {
-            Ok(caller) => Self { caller, action, limits },
-            Err(error) => Self { caller: Standing::Active, action: Err(unreadable(&job.work, &error)), limits },
+            Ok(caller) => Self { caller, feed_access, action, limits },
+            Err(error) => {
+                Self { caller: Standing::Active, feed_access, action: Err(unreadable(&job.work, &error)), limits }
+            }
         }
     }
 }
 
 /// Can be repeated with newer `facts`: each decision replaces the parameters that the last one merged into `job`.
 pub(crate) fn decide(job: &mut Job, facts: Facts) -> Verdict {
-    let Facts { caller, action, limits } = facts;
+    let Facts { caller, feed_access, action, limits } = facts;
     let version = action.as_ref().ok().map(|action| action.action.version);
     let reject = |work: &AcceptedWork, version, response, visibility| {
         let record = record::fallback(work, version, response, clock::unix_ms());
@@ -151,6 +156,9 @@ pub(crate) fn decide(job: &mut Job, facts: Facts) -> Verdict {
     {
         let response = failure(ActivationStatus::ApplicationError, &error.to_string());
         return reject(&job.work, None, response, Visibility::Normal);
+    }
+    if let Err(text) = feed_action::check(job, &action, feed_access) {
+        return reject(&job.work, version, failure(ActivationStatus::ApplicationError, text), Visibility::Normal);
     }
     if expands {
         return Verdict::Expand(action);

@@ -4,18 +4,18 @@
 //!
 //! | request | response |
 //! | --- | --- |
-//! | `GET /status` | [`Status`], plus the members `problems`, `upgrade`, `timers`, `tls`, `token_warning` and `dashboard_url` |
+//! | `GET /status` | [`Status`], plus the members `problems`, `preferred_leaders`, `upgrade`, `timers`, `tls`, `token_warning` and `dashboard_url` |
 //! | `GET /overview` | all nodes and Raft groups; see `overview.rs` |
 //! | `GET /metrics` | OpenMetrics text |
 //! | `POST /users/create` [`NewUser`] | [`NamespaceCredentials`], plus `warnings` if it inherits something |
 //! | `POST /users/get` [`GetUser`] | list of [`NamespaceCredentials`] |
 //! | `POST /users/rotate` `RotateKey` | [`NamespaceCredentials`] |
 //! | `POST /users/whois` [`Whois`], `POST /users/list` [`ListUsers`] | [`IdentityEntry`], list of them |
-//! | `POST /users/delete` [`DeleteUser`], `POST /users/block` [`BlockUser`] | `{}` |
+//! | `POST /users/delete` [`DeleteUser`], `POST /users/block` [`BlockUser`] | `{}`, plus `warnings` if feeds or keys stop |
 //! | `GET /users/leftovers`, `POST /users/purge` | see `purge.rs` |
 //! | `GET /nodes` | list of [`NodeInfo`] |
 //! | `/token` | see `cluster_token.rs` |
-//! | `POST /nodes/drain` [`DrainNode`], `POST /nodes/remove` [`WhichNode`] | `{}` |
+//! | `POST /nodes/drain` [`DrainNode`], `POST /nodes/remove` [`WhichNode`] | `{}`, plus `waits_for` if a removal waits |
 //! | `POST /backup` [`TakeBackup`] | a self-delimiting backup stream ([`crate::backup`]) |
 //! | `POST /cluster/verify` [`CompareReplicas`] | list of [`Compared`] |
 //! | `GET /cluster/finalize`, `POST /cluster/finalize` | what finalizing would change; `{}` after doing it |
@@ -30,6 +30,8 @@
 
 mod audit;
 pub(crate) mod cluster_token;
+pub(crate) mod code;
+pub(crate) mod departures;
 pub(crate) mod domains;
 mod error;
 pub(crate) mod images;
@@ -66,15 +68,16 @@ use whisp_entities::auth::{Credentials, IdentityEntry, LimitsUpdate, NamespaceCr
 use whisp_invoke::usage::Reports;
 
 use self::error::AdminError;
+pub(crate) use self::{
+    nodes::RemovalAccepted,
+    overview::report::Reporter,
+    socket::socket_path,
+    status::{FullStatus, StatusCollector},
+};
 pub use self::{
     nodes::{CompareReplicas, DrainNode, NodeInfo, NodeState, Nodes, NodesError, Token, WhichNode},
     socket::{SOCKET, connect},
     status::{BackendStatus, DiskStatus, SessionStatus, Status},
-};
-pub(crate) use self::{
-    overview::report::Reporter,
-    socket::socket_path,
-    status::{FullStatus, StatusCollector},
 };
 use crate::backup;
 #[allow(deprecated)]
@@ -219,8 +222,8 @@ fn app(
         .route("/users/rotate", post().to(rotate))
         .route("/users/whois", post().to(whois))
         .route("/users/list", post().to(list))
-        .route("/users/delete", post().to(delete))
-        .route("/users/block", post().to(block))
+        .route("/users/delete", post().to(departures::delete))
+        .route("/users/block", post().to(departures::block))
         .route("/nodes", get().to(nodes))
         .route("/nodes/drain", post().to(drain_node))
         .route("/nodes/remove", post().to(remove_node))
@@ -254,13 +257,17 @@ async fn drain_node(admin: Data<AdminState>, which: Json<DrainNode>) -> Answer<D
     Ok(Json(Done {}))
 }
 
-async fn remove_node(admin: Data<AdminState>, which: Json<WhichNode>) -> Answer<Done> {
-    admin.nodes.remove(&which).await?;
-    Ok(Json(Done {}))
+async fn remove_node(admin: Data<AdminState>, which: Json<WhichNode>) -> Answer<RemovalAccepted> {
+    Ok(Json(admin.nodes.request_removal(&which).await?))
 }
 
 async fn verify(admin: Data<AdminState>, how: Json<CompareReplicas>) -> Answer<Vec<Compared>> {
-    Ok(Json(admin.nodes.compare_replicas(&how).await?))
+    let began = std::time::Instant::now();
+    let mut groups = admin.nodes.compare_replicas(&how).await?;
+    let left = how.timeout().saturating_sub(began.elapsed());
+    let code = code::verify(&admin.diagnosis.blobs, &groups, left).await;
+    groups.extend(code);
+    Ok(Json(groups))
 }
 
 async fn take_backup(admin: Data<AdminState>, what: Json<TakeBackup>) -> HttpResponse {
@@ -295,13 +302,13 @@ async fn status(admin: Data<AdminState>) -> Answer<FullStatus> {
     status.backend.warnings.extend(admin.nodes.invoker.kind_warnings().await);
     let timers = Some(admin.status.groups.timer_report());
     let tls = admin.tls.as_ref().map(tls::TlsSource::status);
-    let upgrade = Some(upgrade::progress::collect(&admin.nodes).await?);
+    let (upgrade, problems) = tokio::join!(upgrade::progress::collect(&admin.nodes), admin.diagnosis.problems());
     let token_warning = cluster_token::warning(&admin)?;
-    let problems = Some(admin.diagnosis.problems()?);
     Ok(Json(FullStatus {
         status,
-        problems,
-        upgrade,
+        problems: Some(problems?),
+        preferred_leaders: admin.status.preferred_leaders().map_err(NodesError::from)?,
+        upgrade: Some(upgrade?),
         timers,
         tls,
         token_warning,
@@ -336,16 +343,6 @@ async fn whois(admin: Data<AdminState>, query: Json<Whois>) -> Answer<IdentityEn
 
 async fn list(admin: Data<AdminState>, query: Json<ListUsers>) -> Answer<Vec<IdentityEntry>> {
     Ok(Json(admin.users.list(&query.namespace, query.pick).await?))
-}
-
-async fn delete(admin: Data<AdminState>, query: Json<DeleteUser>) -> Answer<Done> {
-    admin.users.delete(&query.subject, query.namespace.as_deref()).await?;
-    Ok(Json(Done {}))
-}
-
-async fn block(admin: Data<AdminState>, query: Json<BlockUser>) -> Answer<Done> {
-    admin.users.set_blocked(&query.subject, query.blocked).await?;
-    Ok(Json(Done {}))
 }
 
 async fn limits(admin: Data<AdminState>, query: Json<OfNamespace>) -> Answer<LimitsUpdate> {

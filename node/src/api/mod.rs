@@ -276,7 +276,9 @@ async fn route(call: &Call, path: &[&str], body: &mut Body) -> Result<HttpRespon
         ["namespaces", namespace, ref rest @ ..] if !rest.is_empty() => (call.namespace(namespace)?, rest),
         _ => return Err(ApiError::no_route()),
     };
-    roles::require(&call.access, roles::needed(call.method(), path))?;
+    if let Err(refusal) = roles::require(&call.access, roles::needed(call.method(), path)) {
+        return Err(Box::pin(roles::feed_action_refusal(call, namespace, path)).await.unwrap_or(refusal));
+    }
     let (package, name) = match (call.method(), path) {
         (&Method::POST, &["actions", name]) if !name.is_empty() => (None, name),
         (&Method::POST, &["actions", package, name]) if !name.is_empty() => (Some(package), name),

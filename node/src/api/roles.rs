@@ -1,7 +1,7 @@
 //! The role that each route needs.
 
 use actix_web::http::Method;
-use protocol::{ErrorCode, RawJson, annotations, json::Members};
+use protocol::{EntityName, ErrorCode, RawJson, annotations, json::Members};
 use whisp_entities::{
     arguments::overlay,
     auth::{Access, Role},
@@ -50,7 +50,8 @@ pub(super) fn require(access: &Access, needed: Role) -> Result<(), ApiError> {
     Err(ApiError::new(ErrorCode::Forbidden, text))
 }
 
-/// A feed action creates, shows and deletes feeds, so calling one counts as deploying.
+/// A feed action creates, shows and deletes feeds, so calling one counts as deploying. The invoker checks those that
+/// a flow or rule reaches, when they start.
 ///
 /// # Errors
 /// 403
@@ -59,6 +60,17 @@ pub(super) fn check_action(call: &Call, action: &protocol::entity::Action) -> Re
         return require(&call.access, Role::Deployer);
     }
     Ok(())
+}
+
+/// The refusal of [`check_action`], if `path` invokes a feed action. It names a higher role than the route's own.
+pub(super) async fn feed_action_refusal(call: &Call, namespace: EntityName, path: &[&str]) -> Option<ApiError> {
+    let name = match (call.method(), path) {
+        (&Method::POST, &["actions", name]) => call.entity(namespace, None, name).ok()?,
+        (&Method::POST, &["actions", package, name]) => call.entity(namespace, Some(package), name).ok()?,
+        _ => return None,
+    };
+    let action = call.state.entities.resolve(&call.caller.namespace, &name).await.ok()?;
+    check_action(call, &action.action).err()
 }
 
 /// `payload` with the key for actions as its `authKey`, if that was the caller's own key and must be withheld.

@@ -7,7 +7,7 @@ use serde_json::json;
 use whisp_entities::auth::{Credentials, IdentityEntry, NamespaceCredentials, NewUser};
 
 use super::{CliError, Target, client, print};
-use crate::admin::{BlockUser, DeleteUser, Done, GetUser, ListUsers, RotateKey, Whois, purge::Created};
+use crate::admin::{BlockUser, DeleteUser, GetUser, ListUsers, RotateKey, Whois, departures::Departed, purge::Created};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -167,7 +167,8 @@ pub fn run(command: Command) -> Result<(), CliError> {
         Command::Delete { subject, namespace, target } => {
             let line = if namespace.is_some() { "Namespace deleted" } else { "Subject deleted" };
             let json = json!({ "deleted": { "subject": subject, "namespace": namespace } });
-            let _: Done = client::post(&target, "/users/delete", &DeleteUser { subject, namespace })?;
+            let Departed { warnings } = client::post(&target, "/users/delete", &DeleteUser { subject, namespace })?;
+            warn(&warnings);
             print(&target, line, &json)
         }
         Command::Purge(purge) => purge.run(),
@@ -179,8 +180,12 @@ pub fn run(command: Command) -> Result<(), CliError> {
 /// Creates a user, and warns on stderr of what its namespace inherits.
 pub(super) fn create(target: &Target, new: &NewUser) -> Result<NamespaceCredentials, CliError> {
     let Created { user, warnings } = client::post(target, "/users/create", new)?;
-    warnings.iter().for_each(|warning| eprintln!("whisp: warning: {warning}"));
+    warn(&warnings);
     Ok(user)
+}
+
+fn warn(warnings: &[String]) {
+    warnings.iter().for_each(|warning| eprintln!("whisp: warning: {warning}"));
 }
 
 /// Prints one line per subject, continuing after a failure. Fails if any subject failed.
@@ -190,9 +195,12 @@ fn block(target: &Target, subjects: &[String], blocked: bool) -> Result<(), CliE
     let mut failure = None;
     for subject in subjects.iter().map(|subject| subject.trim()).filter(|subject| !subject.is_empty()) {
         let request = BlockUser { subject: subject.to_owned(), blocked };
-        let done = client::post::<Done>(target, "/users/block", &request);
+        let done = client::post::<Departed>(target, "/users/block", &request);
         let error = match done {
-            Ok(Done {}) => None,
+            Ok(Departed { warnings }) => {
+                warn(&warnings);
+                None
+            }
             Err(error @ CliError::NoNode(_)) => return Err(error),
             Err(error) => Some(error.to_string()),
         };

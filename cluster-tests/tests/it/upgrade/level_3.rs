@@ -1,19 +1,24 @@
 //! Opens `fixtures/level-3.zip`, which version 0.3.0 wrote with [`write`].
 //!
-//! Regenerate it only to add content, and only with that version: `UPDATE_FIXTURES=1 ./dev test upgrade::level_3::slow`.
+//! Regenerate it only to add content: `UPDATE_FIXTURES=1 ./dev test upgrade::slow::fresh_data`.
 //! Nothing in it may expire.
 
 use cluster_tests::{
     apps::{self, Visitor},
     archive::Zip,
+    feeds::TestFeed,
 };
 
 use super::{team::Team, *};
+use crate::{
+    feeds::owners::{add_user, wait_for_deletion, warnings},
+    state,
+};
 
 const LEVEL: u32 = 3;
 
 /// Fills a new node with what level 3 adds, and with the content of level 2 in the formats of level 3.
-fn write(node: TestNode) -> Fixture {
+pub fn write(node: TestNode) -> Fixture {
     let api = node.api();
     let team = Team::create(&node);
     let pages = Zip::default().file("dist/index.html", 0o644, "frozen");
@@ -40,7 +45,7 @@ fn write(node: TestNode) -> Fixture {
 }
 
 #[track_caller]
-fn assert_is_whole(fixture: &Fixture, node: &TestNode) {
+pub fn assert_is_whole(fixture: &Fixture, node: &TestNode) {
     fixture.assert_reads(&node.api());
     level_2::assert_work_runs(fixture, node);
     serde_json::from_value::<Team>(fixture.expected["team"].clone()).expect("a team").assert_works(node);
@@ -62,16 +67,43 @@ fn a_backup_opens_whole() {
     assert_is_whole(&fixture, &fixture.start_on_backup());
 }
 
+#[test]
+fn feeds_belong_to_their_creator_before_finalize_and_to_their_namespace_after() {
+    let node = Fixture::of_level(LEVEL).start_on_data_dir();
+    work::open_gate(&node);
+    let [key, leavers_key] = ["colleague", "leaver"].map(|name| add_user(&node, name));
+    let colleague = Api::new(node.address(), &key);
+    TestFeed::as_user(&node, &leavers_key, "brief", "webhook/receive").succeeds("CREATE", &json!({}));
+    let warned = warnings(&node, "delete", "leaver");
+    assert!(warned.contains("are deleted") && warned.ends_with("feature level 4: tester/brief"), "{warned}");
+    wait_for_deletion(&colleague, "brief", "the user leaver was deleted");
+
+    let warned = warnings(&node, "block", "tester");
+    assert!(
+        warned.contains("are suspended") && warned.contains("tester/hook, tester/signed, tester/watched"),
+        "{warned}"
+    );
+    let watched = TestFeed::existing(&node, &key, "watched", "state/changes");
+    watched.wait_for_state("suspended");
+    let write = || colleague.put(&state::at("n"), &json!(1)).headers["etag"].clone();
+    let wait_for_change = |etag: String| watched.wait_for("the change", |all| all.iter().any(|it| it["etag"] == etag));
+    let while_suspended = write();
+
+    wait_for_stage(&node, LEVEL, "finalize");
+    finalize(&node);
+    wait_for_change(while_suspended);
+    assert!(!warnings(&node, "delete", "tester").contains("feeds"));
+    wait_for_change(write());
+    assert_eq!(watched.read()["status"]["subject"], "colleague");
+    assert_eq!(colleague.get("/feeds").expect(200).as_array().map(Vec::len), Some(3));
+}
+
 mod slow {
     use super::*;
 
     #[test]
     fn what_this_build_writes_opens_whole() {
         let fixture = write(TestNode::start(current(), fixture::options()));
-        if std::env::var_os("UPDATE_FIXTURES").is_some() {
-            assert_eq!(NEWEST, LEVEL, "only a build of this level may write its fixture");
-            fixture.commit_as_level(LEVEL);
-        }
         assert_is_whole(&fixture, &fixture.start_on_data_dir());
     }
 }

@@ -8,15 +8,15 @@ use std::{
 
 use parking_lot::RwLock;
 use protocol::{
-    EntityName, codec,
+    EntityName, Revision, codec,
     command::{AcceptedWork, MetaKey},
     document::Table,
-    identity::{Identity, Subject},
+    identity::{Identity, Subject, UserDeletion},
 };
 use raft_store::{MetaChange, MetaReader, StoreError};
 
 use super::{
-    Role, Standing,
+    Principal, Role, Standing,
     role_keys::index::{Index, NamedKey},
 };
 
@@ -40,6 +40,8 @@ struct State {
     identities: HashMap<Arc<str>, Vec<Arc<Identity>>>,
     /// The identities in `credentials` by namespace and subject. Sorted, so that every node picks the same owner.
     owners: HashMap<EntityName, BTreeMap<Arc<str>, Arc<Identity>>>,
+    /// The revision at which a namespace most recently lost its last user.
+    generations: HashMap<EntityName, Revision>,
     /// A reload failed: what is here may be wrong.
     unusable: bool,
 }
@@ -97,7 +99,7 @@ impl Directory {
         // Most writes are about entities: do not take the lock for them.
         let relevant = |change: &&MetaChange| match change {
             MetaChange::Put { key, .. } | MetaChange::Deleted(key) => {
-                matches!(key, MetaKey::Subject(_) | MetaKey::Document(Table::ROLE_KEYS, _))
+                matches!(key, MetaKey::Subject(_) | MetaKey::Document(Table::ROLE_KEYS | Table::DELETED_USERS, _))
             }
             MetaChange::Reset => true,
             _ => false,
@@ -111,10 +113,13 @@ impl Directory {
             match change {
                 MetaChange::Put { key: MetaKey::Subject(name), value, .. } => state.put_subject(name, value),
                 MetaChange::Deleted(MetaKey::Subject(name)) => state.remove_subject(name),
-                MetaChange::Put { key: MetaKey::Document(_, path), revision, value } => {
+                MetaChange::Put { key: MetaKey::Document(Table::DELETED_USERS, key), revision, .. } => {
+                    state.note_deletion(key, *revision)
+                }
+                MetaChange::Put { key: MetaKey::Document(Table::ROLE_KEYS, path), revision, value } => {
                     state.named.put(path, *revision, value)
                 }
-                MetaChange::Deleted(MetaKey::Document(_, path)) => state.named.remove(path),
+                MetaChange::Deleted(MetaKey::Document(Table::ROLE_KEYS, path)) => state.named.remove(path),
                 MetaChange::Reset => match read(&self.reader) {
                     Ok(read) => *state = read,
                     Err(error) => {
@@ -138,17 +143,32 @@ impl Directory {
     /// `None` if the caller of `work` has the namespace under another key than the one that it used.
     pub(super) fn standing(&self, work: &AcceptedWork) -> Result<Option<Standing>, DirectoryError> {
         let state = self.state.read();
-        let has_namespace =
-            || state.owners.get(&work.namespace).is_some_and(|subjects| subjects.contains_key(work.subject.as_str()));
         if state.unusable {
-            Err(DirectoryError)
-        } else if state.blocked.contains(work.subject.as_str()) {
-            Ok(Some(Standing::Blocked))
-        } else if state.credential(&work.key_uuid).is_some() {
-            Ok(Some(Standing::Active))
-        } else {
-            Ok((!has_namespace()).then_some(Standing::Deleted))
+            return Err(DirectoryError);
         }
+        Ok(match Principal::of(&work.key_uuid) {
+            Principal::Key => state.standing_of_key(work),
+            Principal::Namespace { generation } if generation < state.generation(&work.namespace) => {
+                Some(Standing::Deleted)
+            }
+            Principal::Namespace { .. } if state.owners.contains_key(&work.namespace) => Some(Standing::Active),
+            Principal::Namespace { .. } => Some(Standing::Blocked),
+        })
+    }
+
+    /// See [`Principal::Namespace`].
+    pub(super) fn generation(&self, namespace: &EntityName) -> u64 {
+        self.state.read().generation(namespace)
+    }
+
+    /// `preferred` if that is an unblocked user of `namespace`, and otherwise the first one by name.
+    pub(super) fn acting_user(&self, namespace: &EntityName, preferred: &str) -> Option<Arc<Identity>> {
+        self.state.read().acting_user(namespace, preferred).cloned()
+    }
+
+    /// Whether `namespace` has or had a key below owner.
+    pub(super) fn is_shared(&self, namespace: &EntityName) -> bool {
+        self.state.read().named.is_shared(namespace)
     }
 
     pub(super) fn reader(&self) -> &MetaReader {
@@ -184,10 +204,43 @@ impl State {
             return Some(Credential { identity: Arc::clone(identity), mac: *mac, kind });
         }
         let key = self.named.get(uuid)?;
-        // Absent while the user is blocked.
-        let account = self.owners.get(&key.identity.namespace)?.get(key.identity.subject.as_str())?;
+        let account = self.acting_user(&key.identity.namespace, &key.identity.subject)?;
+        let identity = if account.subject == key.identity.subject {
+            Arc::clone(&key.identity)
+        } else if key.stored.person.is_some() {
+            // A sign-in is a person's own access, so it does not depend on the user that it was issued under.
+            Arc::new(Identity { uuid: key.stored.uuid.clone(), ..Identity::clone(account) })
+        } else {
+            return None;
+        };
         let kind = Kind::Named { key: Arc::clone(key), account: Arc::clone(account) };
-        Some(Credential { identity: Arc::clone(&key.identity), mac: key.stored.mac, kind })
+        Some(Credential { identity, mac: key.stored.mac, kind })
+    }
+
+    fn standing_of_key(&self, work: &AcceptedWork) -> Option<Standing> {
+        let subject = work.subject.as_str();
+        let has_namespace = || self.owners.get(&work.namespace).is_some_and(|users| users.contains_key(subject));
+        match self.credential(&work.key_uuid).map(|credential| credential.kind) {
+            Some(Kind::Named { key, .. }) if key.stored.person.is_some() => Some(Standing::Active),
+            _ if self.blocked.contains(subject) => Some(Standing::Blocked),
+            Some(_) => Some(Standing::Active),
+            None => (!has_namespace()).then_some(Standing::Deleted),
+        }
+    }
+
+    fn acting_user(&self, namespace: &EntityName, preferred: &str) -> Option<&Arc<Identity>> {
+        let users = self.owners.get(namespace)?;
+        users.get(preferred).or_else(|| users.values().next())
+    }
+
+    fn generation(&self, namespace: &EntityName) -> u64 {
+        self.generations.get(namespace).map_or(0, |revision| revision.0)
+    }
+
+    fn note_deletion(&mut self, key: &str, revision: Revision) {
+        if let Some(namespace) = UserDeletion::emptied_namespace(key) {
+            self.generations.insert(namespace, revision);
+        }
     }
 
     fn put_subject(&mut self, name: &str, value: &[u8]) {
@@ -239,6 +292,10 @@ fn read(reader: &MetaReader) -> Result<State, StoreError> {
     })?;
     reader.visit_documents(Table::ROLE_KEYS, "", &mut |path, stored| {
         state.named.put(&path, stored.revision, &stored.value);
+        ControlFlow::Continue(())
+    })?;
+    reader.visit_documents(Table::DELETED_USERS, "", &mut |key, stored| {
+        state.note_deletion(&key, stored.revision);
         ControlFlow::Continue(())
     })?;
     Ok(state)

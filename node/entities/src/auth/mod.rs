@@ -11,12 +11,14 @@ mod actor;
 mod admin_tokens;
 mod authenticate;
 mod credentials;
+mod departure;
 mod directory;
 mod error;
 mod failures;
 mod guest;
 mod limits;
 mod orphans;
+mod principal;
 mod role;
 mod role_keys;
 mod standing;
@@ -29,6 +31,7 @@ pub use self::{
     admin_tokens::{ADMIN_TOKEN_PREFIX, AdminTokenError, AdminTokenInfo, AdminTokens},
     authenticate::Refusal,
     failures::{AddressCounts, FailedLogins},
+    principal::{FeedAccess, Principal},
     role::{Access, Caller, Role},
     role_keys::{CreatedKey, KeyError, KeyInfo, NewKey, Person, RoleKeys},
     standing::Standing,

@@ -5,9 +5,12 @@ use std::ops::ControlFlow;
 use protocol::{
     EntityName,
     command::{Condition, MetaKey, MetaTxn},
-    identity::Subject,
+    document::Document,
+    identity::{Subject, UserDeletion},
+    level::FeatureLevel,
 };
 use raft_store::StoreError;
+use whisp_base::clock;
 use whisp_gateway::GatewayError;
 
 use super::{UserError, Users, users::read};
@@ -33,18 +36,11 @@ impl Users {
         .await
     }
 
-    /// Extends `txn`, which takes `namespace` from `subject`. If nobody else has the namespace, its APIs and domains
-    /// are deleted and its labels retired: they would go public again as soon as anyone got the name.
-    pub(super) async fn release_if_last(
-        &self,
-        subject: &str,
-        namespace: &EntityName,
-        txn: &mut MetaTxn,
-    ) -> Result<(), UserError> {
-        if let Some(has_user) = self.has_user(namespace, Some(subject)).await? {
-            // Otherwise two concurrent deletions could each rely on the other's user.
-            txn.conditions.push(has_user);
-            return Ok(());
+    /// Extends `txn`, which deletes the last user of `namespace`. Its APIs and domains are deleted and its labels
+    /// retired: they would go public again as soon as anyone got the name. Its feeds and their work end likewise.
+    pub(super) async fn release_namespace(&self, namespace: &EntityName, txn: &mut MetaTxn) -> Result<(), UserError> {
+        if self.groups.has_level(FeatureLevel::OPERATIONS) {
+            txn.ops.push(UserDeletion { deleted_ms: clock::unix_ms() }.put(&UserDeletion::last_user_key(namespace)));
         }
         let release = whisp_gateway::release_namespace(&self.groups, namespace).await.map_err(|error| match error {
             GatewayError::Propose(error) => UserError::Propose(error),

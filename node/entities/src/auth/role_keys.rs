@@ -1,11 +1,11 @@
 //! Named keys with a role: the commands of `whisp key`.
 //!
 //! A named key has its own uuid and the subject of the key that created it. It fails while that subject is blocked, and
-//! is deleted when the subject loses the namespace.
+//! is deleted when the subject loses the namespace. A sign-in passes to another user instead.
 
 pub(super) mod index;
 mod sign_ins;
-mod stored;
+pub(super) mod stored;
 mod uses;
 
 use std::sync::{Arc, atomic::Ordering};
@@ -196,23 +196,23 @@ impl RoleKeys {
 }
 
 impl Users {
-    /// Extends `txn`, which takes `namespace` from `subject`, to delete the subject's named keys there.
+    /// Extends `txn` to delete the named keys of `namespace` that `is_revoked` selects.
     pub(super) async fn revoke_named_keys(
         &self,
-        subject: &str,
         namespace: &EntityName,
+        is_revoked: impl Fn(&RoleKey) -> bool,
         txn: &mut MetaTxn,
     ) -> Result<(), UserError> {
         let keys = self.named_keys(namespace).await?;
         if self.groups.has_level(FeatureLevel::APPLICATIONS) {
             txn.conditions.push(keys.none_added);
-            let own = keys.all.iter().filter(|(.., key)| key.subject == subject);
-            txn.ops.extend(own.flat_map(|(at, _, key)| key.removal(at)));
+            let revoked = keys.all.iter().filter(|(.., key)| is_revoked(key));
+            txn.ops.extend(revoked.flat_map(|(at, _, key)| key.removal(at)));
         }
         Ok(())
     }
 
-    async fn named_keys(&self, namespace: &EntityName) -> Result<Keys, UserError> {
+    pub(super) async fn named_keys(&self, namespace: &EntityName) -> Result<Keys, UserError> {
         let namespace = namespace.clone();
         self.blocking(move |reader| Ok(Keys::read(&reader, &namespace)?)).await
     }

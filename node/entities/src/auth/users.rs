@@ -10,11 +10,10 @@ use protocol::{
     EntityName, codec,
     command::{AuthKeyEntry, Condition, MetaCommand, MetaKey, MetaOp, MetaReply, MetaTxn},
     identity::{NamespaceKey, Subject},
-    level::FeatureLevel,
 };
 use raft_store::{MetaReader, StoreError};
 use serde::{Deserialize, Serialize};
-use whisp_base::{clock, task};
+use whisp_base::task;
 use whisp_cluster::raft::{Groups, PROPOSE_TIMEOUT, ProposeError};
 
 use super::{
@@ -224,7 +223,8 @@ impl Users {
             .collect()
     }
 
-    /// Removes a subject, or one of its namespaces. Entities stay; APIs and domains go with a namespace's last user.
+    /// Removes a subject, or one of its namespaces. Entities stay; feeds, APIs and domains go with a
+    /// namespace's last user.
     pub async fn delete(&self, subject: &str, namespace: Option<&str>) -> Result<(), UserError> {
         let subject = subject.trim();
         self.change(async || {
@@ -237,12 +237,8 @@ impl Users {
             let key = MetaKey::Subject(subject.to_owned());
             let mut txn = MetaTxn { conditions: vec![unchanged], ops: Vec::new() };
             for entry in gone {
-                Box::pin(self.release_if_last(subject, &entry.namespace, &mut txn)).await?;
-                Box::pin(self.revoke_named_keys(subject, &entry.namespace, &mut txn)).await?;
+                Box::pin(self.leave(subject, &entry.namespace, &mut txn)).await?;
                 txn.ops.push(MetaOp::Delete(MetaKey::AuthKey(entry.uuid)));
-                if self.groups.has_level(FeatureLevel::APPLICATIONS) {
-                    txn.ops.push(super::standing::note_deletion(subject, &entry.namespace, clock::unix_ms()));
-                }
             }
             document.namespaces = kept;
             txn.ops.push(if namespace.is_some() { put(key, &document) } else { MetaOp::Delete(key) });
@@ -279,7 +275,7 @@ impl Users {
         Err(UserError::Contended)
     }
 
-    async fn existing(&self, subject: &str) -> Result<(Subject, Condition), UserError> {
+    pub(super) async fn existing(&self, subject: &str) -> Result<(Subject, Condition), UserError> {
         self.subject(subject).await?.ok_or_else(|| UserError::NoSubject(subject.to_owned()))
     }
 

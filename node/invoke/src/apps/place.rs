@@ -20,7 +20,7 @@ use whisp_containers::{
 use whisp_entities::resolved::ResolvedAction;
 
 use super::{
-    Apps, Failure, FailureKind, Target, Upstream,
+    Apps, Failure, FailureKind, Target, Upstream, api_key,
     start::{self, start},
     start_timeout,
     upstream::{Permits, Slot},
@@ -75,7 +75,7 @@ impl Target {
             namespace: self.owner.namespace.clone(),
             action: self.action.action.fqn(),
             revision: self.action.revision.unpinned(),
-            environment: self.action.environment,
+            environment: api_key::pool_environment(&self.action, &self.init_env),
         }
     }
 }

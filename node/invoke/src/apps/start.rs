@@ -32,6 +32,7 @@ pub(crate) async fn start(
         if let Some(grants) = &context.grants {
             grants.issue(lease, work, action, &mut env);
         }
+        crate::logs::mask::mask_output(lease, action, &env).await;
         let launch = Launch {
             app: Arc::clone(app),
             name: action.action.name.to_string(),
@@ -46,7 +47,7 @@ pub(crate) async fn start(
     };
     started.await.map_err(|error| {
         context.pools.app_start_failed(crate::scheduler::kinds::managed_kind(action), &error);
-        Failure { output: action.mask_lines(server.last_output()), ..failure(action, error) }
+        Failure { output: server.last_output(), ..failure(action, error) }
     })?;
     lease.start_took += began.elapsed();
     lease.set_initialized();
@@ -92,8 +93,7 @@ fn environment(
     set("__OW_NAMESPACE", work.namespace.to_string());
     set("__OW_ACTION_NAME", action.full_name.clone());
     set("__OW_ACTION_VERSION", action.version.clone());
-    if let Some(key) = action.provides_api_key.then(|| context.keys.credentials_of(&work.key_uuid)).flatten() {
-        set("__OW_API_KEY", key);
-    }
+    // The API key, if the app gets one.
+    env.extend_from_slice(&work.init_env);
     Ok(env)
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use protocol::{
     Activation, ActivationStatus, RawJson,
     activation::Response,
+    annotations::{FEED, is_feed},
     command::AcceptedWork,
     entity::{ActionLimits, Exec, Parameter, Parameters},
     flow::{Awaiting, Flow, Frame, Progress},
@@ -31,6 +32,8 @@ pub(super) fn open(work: &AcceptedWork, action: &ResolvedAction) -> Frame {
     annotations.extend(recorded.binding.clone().map(|binding| Parameter::new("binding", binding)));
     annotations.extend(action.version_annotation());
     annotations.extend(caused_by(work));
+    // Its steps then need the role that a feed action needs.
+    annotations.extend(is_feed(&stored.annotations).then(|| Parameter::new(FEED, true)));
     // The steps inherit the policy from here.
     if retry_policy::of(&stored.annotations).is_some() {
         annotations.extend(stored.annotations.0.iter().find(|entry| entry.key == retry_policy::ANNOTATION).cloned());

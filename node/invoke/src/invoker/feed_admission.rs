@@ -183,7 +183,7 @@ impl Invoker {
             resolved.push(rule);
         }
         let template = Firing {
-            identity: Arc::new(owner.clone()),
+            identity: self.namespace_caller(owner),
             trigger: trigger.fqn(),
             version: trigger.version,
             parameters: parameters_json(trigger),
@@ -228,7 +228,11 @@ fn with_payload(
     if firing.rules.iter().any(|(_, rule)| rule.depends_on_input())
         && let Ok(input) = rule_payload(&firing.parameters, &firing.headers, &firing.payload)
     {
-        firing.rules = firing.rules.into_iter().map(|(link, rule)| (link, rule.for_input(&input))).collect();
+        firing.rules = firing
+            .rules
+            .into_iter()
+            .map(|(link, rule)| (link, rule.for_input(&input, &firing.parameters, &firing.payload)))
+            .collect();
     }
     firing
 }

@@ -27,7 +27,7 @@ use whisp_containers::{
 use whisp_entities::resolved::ResolvedAction;
 
 use super::{Inner, Invoker};
-use crate::{job::need, run, start};
+use crate::{apps::api_key, job::need, run, start};
 
 const LOG_TARGET: &str = "node::invoke::min_warm";
 
@@ -89,7 +89,7 @@ impl Invoker {
             key_uuid: owner.uuid.clone(),
             transaction_id: min_warm::ANNOTATION.to_owned(),
             arguments: String::new(),
-            init_env: Vec::new(),
+            init_env: api_key::variables(&self.0.context.keys, &owner, action),
             cause: None,
             received_ms: now_ms,
             extra_logging: false,
@@ -191,8 +191,10 @@ impl Reconciler {
     async fn target(&self, name: &FullyQualifiedName, count: usize) -> Option<Target> {
         let context = &self.invoker.0.context;
         let action = context.entities.action(name, None).await.ok()??;
-        let need = need(&context.pools, &self.invoker.warm_up_work(&action)?, &action);
-        Some(Target { need, count, initializer: Arc::new(WarmUp { invoker: Arc::downgrade(&self.invoker.0), action }) })
+        let work = self.invoker.warm_up_work(&action)?;
+        let need = need(&context.pools, &work, &action);
+        let warm_up = WarmUp { invoker: Arc::downgrade(&self.invoker.0), action, init_env: work.init_env };
+        Some(Target { need, count, initializer: Arc::new(warm_up) })
     }
 
     fn set_gauge(&self, state: &'static str, containers: usize) {
@@ -205,6 +207,8 @@ struct WarmUp {
     /// Weak, because the invoker's pools own the actor that holds this.
     invoker: Weak<Inner>,
     action: Arc<ResolvedAction>,
+    /// An app's API key as of the choice of the pool.
+    init_env: Vec<(String, String)>,
 }
 
 #[async_trait]
@@ -213,6 +217,7 @@ impl Initializer for WarmUp {
         let stopping = || "the node is shutting down".to_owned();
         let invoker = Invoker(self.invoker.upgrade().ok_or_else(stopping)?);
         let work = invoker.warm_up_work(&self.action).ok_or("the namespace can no longer run the action")?;
+        let work = AcceptedWork { init_env: self.init_env.clone(), ..work };
         let warm_up = run::warm_up(&invoker.0.context, &work, &self.action, lease);
         invoker.0.context.stopping.run_until_cancelled(warm_up).await.ok_or_else(stopping)?
     }

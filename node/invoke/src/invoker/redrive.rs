@@ -6,14 +6,14 @@ use std::sync::Arc;
 use protocol::{
     ActivationId, ErrorCode, FullyQualifiedName,
     command::{ShardOp, ShardReply},
-    envelope::{Envelope, Version, Work},
+    envelope::{Caller, Envelope, Version, Work},
     identity::Identity,
     retry::{Redrive, RedrivenWork, RetryOp, RetryReply},
 };
 use raft_store::mistakes::{self, Regression};
 use whisp_base::clock;
 use whisp_cluster::raft::ProposeError;
-use whisp_entities::{EntityError, resolve::invoked_name, versions::Selector};
+use whisp_entities::{EntityError, auth::Principal, resolve::invoked_name, versions::Selector};
 
 use super::Invoker;
 use crate::{InvocationError, flow};
@@ -57,12 +57,7 @@ impl Invoker {
             return Err(ProposeError::Fatal(format!("the payload of dead letter {id} is unreadable")).into());
         };
         self.choose_version(&mut work).await?;
-        // A dead letter outlives its caller's key. The subject stays, so the work of a blocked user still does not run.
-        if context.keys.credentials_of(&work.caller.key_uuid).is_none()
-            && !context.keys.is_blocked(&work.caller.subject)
-        {
-            work.caller.key_uuid.clone_from(&caller.uuid);
-        }
+        self.renew_caller(&mut work.caller, caller);
         let new_id = ActivationId::new(clock::unix_ms());
         work.received_ms = new_id.unix_ms();
 
@@ -98,6 +93,17 @@ impl Invoker {
             ShardReply::Retry(RetryReply::NoDeadLetter) => Err(RedriveError::Missing),
             ShardReply::BacklogFull { count } => Err(InvocationError::BacklogFull { count, allowed }.into()),
             reply => Err(InvocationError::NotRecorded(format!("{reply:?}")).into()),
+        }
+    }
+
+    /// A dead letter outlives its caller's key, and all users of its namespace. The subject stays, so the own work of a
+    /// blocked user still does not run.
+    fn renew_caller(&self, stored: &mut Caller, requester: &Identity) {
+        let keys = &self.0.context.keys;
+        match Principal::of(&stored.key_uuid) {
+            Principal::Namespace { .. } => stored.key_uuid = keys.namespace_identity(requester).uuid,
+            Principal::Key if keys.credentials_of(&stored.key_uuid).is_some() || keys.is_blocked(&stored.subject) => {}
+            Principal::Key => stored.key_uuid.clone_from(&requester.uuid),
         }
     }
 

@@ -5,7 +5,7 @@ use crate::job::fixtures::{action, sequence, work};
 
 fn facts(caller: Standing, action: &Arc<ResolvedAction>) -> Facts {
     let limits = Arc::new(EffectiveLimits::of(&SystemLimits::default(), None));
-    Facts { caller, action: Ok(Arc::clone(action)), limits }
+    Facts { caller, feed_access: FeedAccess::Granted, action: Ok(Arc::clone(action)), limits }
 }
 
 fn job(origin: Option<Origin>) -> Job {

@@ -250,7 +250,7 @@ impl WebCall<'_> {
             return Err(ApiError::bad_request(messages::runtime_deprecated(kind)));
         }
         let invocation = Invocation {
-            identity: target.owner.clone(),
+            identity: self.state.invoker.namespace_caller(&target.owner),
             action: target.action.clone(),
             arguments: arguments.run,
             init_env: arguments.init_env,

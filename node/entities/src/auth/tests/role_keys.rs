@@ -1,5 +1,7 @@
 //! Named keys against a real store.
 
+use protocol::{ActivationId, FullyQualifiedName, Revision, command::AcceptedWork};
+
 use super::*;
 
 impl Fixture {
@@ -127,4 +129,55 @@ async fn names_lifetimes_and_the_number_of_keys_are_limited() {
     assert!(matches!(refusal("more", None).await, KeyError::TooMany));
     fixture.users.delete("alice", None).await.unwrap();
     assert!(fixture.keys().list(&alice.namespace).await.unwrap().is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sign_ins_and_the_work_of_a_namespace_end_only_with_its_last_user() {
+    let fixture = Fixture::new().await;
+    let ((alice, _), _) = (fixture.owner("alice", "team").await, fixture.owner("bobby", "team").await);
+    let person = Person { provider: "p".to_owned(), id: "i".to_owned(), name: "carol".to_owned() };
+    let (_, sign_in) =
+        fixture.keys().sign_in(person, &alice.namespace, Role::Invoker, Duration::from_secs(3600)).await.unwrap();
+    let of_namespace = fixture.authenticator.namespace_identity(&alice);
+    let all = [&alice.uuid, &sign_in.uuid, &of_namespace.uuid].map(|uuid| work(&alice, uuid));
+    let runnable = async |fixture: &Fixture| {
+        let mut runnable = Vec::new();
+        for work in &all {
+            runnable.push(fixture.authenticator.standing(work, 0).await.unwrap() == Standing::Active);
+        }
+        runnable
+    };
+
+    fixture.users.set_blocked("alice", true).await.unwrap();
+    assert_eq!(runnable(&fixture).await, [false, true, true]);
+    fixture.users.delete("alice", None).await.unwrap();
+    assert_eq!(runnable(&fixture).await, [false, true, true]);
+    assert_eq!(fixture.role(&sign_in), Some(Role::Invoker));
+    fixture.users.set_blocked("bobby", true).await.unwrap();
+    assert_eq!((runnable(&fixture).await, fixture.role(&sign_in)), (vec![false; 3], None));
+
+    fixture.users.delete("bobby", None).await.unwrap();
+    fixture.owner("alice", "team").await;
+    let fixture = fixture.reopened().await;
+    assert_eq!((runnable(&fixture).await, fixture.role(&sign_in)), (vec![false; 3], None));
+    assert_eq!(fixture.authenticator.api_key_for(&all[2]), None);
+    assert_eq!(of_namespace.uuid, "namespace:0", "shards store this form");
+}
+
+fn work(caller: &Identity, key_uuid: &str) -> AcceptedWork {
+    AcceptedWork {
+        activation_id: ActivationId::new(0),
+        action: FullyQualifiedName::parse("team/a").unwrap(),
+        binding: None,
+        revision: Revision(1),
+        subject: caller.subject.clone(),
+        namespace: caller.namespace.clone(),
+        key_uuid: key_uuid.to_owned(),
+        transaction_id: String::new(),
+        arguments: String::new(),
+        init_env: Vec::new(),
+        cause: None,
+        received_ms: 0,
+        extra_logging: false,
+    }
 }

@@ -1,0 +1,180 @@
+//! The user that a feed fires as, and what becomes of the feed when users are blocked or deleted.
+//!
+//! From feature level 4, a feed belongs to its namespace. It fires as its creator while that user may, and otherwise as
+//! the first unblocked user by name. Nothing is rewritten, so this also covers the feeds of earlier releases.
+
+use std::ops::ControlFlow;
+
+use protocol::{
+    EntityName, Revision, codec,
+    document::Document,
+    identity::{Identity, Subject, UserDeletion},
+    level::FeatureLevel,
+};
+use raft_store::StoreError;
+use whisp_cluster::{
+    audit::{Actor, acting},
+    raft::Groups,
+};
+
+use crate::{
+    context::{Context, Unavailable},
+    subscription::{Loaded, Subscription},
+};
+
+const LOG_TARGET: &str = "node::feeds";
+
+/// The user that a feed fires as.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Owner {
+    /// With the subject's current key, so replacing a key does not stop its feeds.
+    Allowed(Identity),
+    /// The feed is suspended.
+    Blocked,
+    /// The feed is about to be deleted.
+    Deleted,
+}
+
+impl Owner {
+    fn of(user: Subject, namespace: &EntityName) -> Self {
+        let Subject { subject, blocked, namespaces } = user;
+        match namespaces.into_iter().find(|key| key.namespace == *namespace) {
+            None => Self::Deleted,
+            Some(_) if blocked => Self::Blocked,
+            Some(key) => Self::Allowed(Identity { subject, namespace: key.namespace, uuid: key.uuid }),
+        }
+    }
+
+    /// The owner of a feed that either of two users can own.
+    fn or(self, other: Self) -> Self {
+        match (self, other) {
+            (first @ Self::Allowed(_), _) | (first, Self::Deleted) => first,
+            (_, second) => second,
+        }
+    }
+}
+
+/// Whether a feed continues without its creator.
+pub(crate) fn namespaces_own_feeds(groups: &Groups) -> bool {
+    groups.has_level(FeatureLevel::OPERATIONS)
+}
+
+impl Context {
+    /// The owner of the feed that `creator` made in `namespace`, and that is stored at `revision`. Blocking.
+    pub fn owner(&self, creator: &str, namespace: &EntityName, revision: Revision) -> Result<Owner, Unavailable> {
+        let as_creator = self.user(creator, namespace)?;
+        let (owner, deletion) = if namespaces_own_feeds(&self.groups) {
+            (self.or_colleague(as_creator, namespace)?, UserDeletion::last_user_key(namespace))
+        } else {
+            (as_creator, UserDeletion::key(namespace, creator))
+        };
+        // Feeds are deleted in the background, and a new user may get the name before that.
+        let deleted_at = self.revision(&UserDeletion::meta_key(&deletion))?;
+        Ok(if deleted_at.is_some_and(|deleted_at| deleted_at.0 > revision.0) { Owner::Deleted } else { owner })
+    }
+
+    /// Blocking.
+    pub fn owner_of(&self, loaded: &Loaded) -> Result<Owner, Unavailable> {
+        self.owner(&loaded.subscription.subject, loaded.spec().namespace(), loaded.revision)
+    }
+
+    /// Deletes a feed whose owner is [`Owner::Deleted`], and says so in the log and the namespace's audit trail.
+    pub async fn delete_orphan(&self, loaded: &Loaded) -> Result<(), Unavailable> {
+        let cause = if namespaces_own_feeds(&self.groups) {
+            "the namespace's last user was deleted".to_owned()
+        } else {
+            format!("the user {} was deleted", loaded.subscription.subject)
+        };
+        let actor = Actor {
+            namespace: Some(loaded.spec().namespace().clone()),
+            who: "system".to_owned(),
+            key: None,
+            from: "cluster".to_owned(),
+            request: cause.clone(),
+        };
+        // Log first: the supervisor aborts this task as soon as the deletion is applied.
+        tracing::warn!(target: LOG_TARGET, trigger = %loaded.feed.trigger, cause, "deleting feed");
+        acting(Some(actor), self.delete(loaded.revision, loaded.spec())).await.map(drop)
+    }
+
+    fn or_colleague(&self, creator: Owner, namespace: &EntityName) -> Result<Owner, Unavailable> {
+        if matches!(creator, Owner::Allowed(_)) {
+            return Ok(creator);
+        }
+        // The host's index usually saves the scan, but it omits blocked users and may be a moment behind the store.
+        let indexed = self.host.default_subject(namespace).map(|name| self.user(&name, namespace)).transpose()?;
+        match (indexed, creator) {
+            (Some(colleague @ Owner::Allowed(_)), _) => Ok(colleague),
+            (None, Owner::Blocked) => Ok(Owner::Blocked),
+            _ => Ok(scan_users(&self.groups, namespace, None)?),
+        }
+    }
+
+    fn user(&self, name: &str, namespace: &EntityName) -> Result<Owner, Unavailable> {
+        Ok(self.subject(name)?.map_or(Owner::Deleted, |user| Owner::of(user, namespace)))
+    }
+}
+
+/// The owner among all users of `namespace` but `except`. Blocking.
+fn scan_users(groups: &Groups, namespace: &EntityName, except: Option<&str>) -> Result<Owner, StoreError> {
+    let mut owner = Owner::Deleted;
+    groups.store().meta().visit_subjects(&mut |name, stored| {
+        if Some(name.as_str()) != except {
+            // An unreadable subject may have the namespace, so it must not cause a deletion.
+            let user = codec::decode(&stored.value).map_or(Owner::Blocked, |user| Owner::of(user, namespace));
+            owner = owner.clone().or(user);
+        }
+        if matches!(owner, Owner::Allowed(_)) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    })?;
+    Ok(owner)
+}
+
+/// How a user loses access to a namespace.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Departure {
+    Block,
+    Delete,
+}
+
+/// The triggers whose feeds do not continue after a [`Departure`].
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct StoppedFeeds {
+    pub deleted: Vec<String>,
+    pub suspended: Vec<String>,
+}
+
+impl StoppedFeeds {
+    /// Predicts the effect of the `departure` of `subject` from `namespace`. Blocking.
+    ///
+    /// # Errors
+    /// If the feeds or users cannot be read.
+    pub fn by(
+        departure: Departure,
+        subject: &str,
+        namespace: &EntityName,
+        groups: &Groups,
+    ) -> Result<Self, StoreError> {
+        let leaver = match departure {
+            Departure::Block => Owner::Blocked,
+            Departure::Delete => Owner::Deleted,
+        };
+        let affects_all = namespaces_own_feeds(groups);
+        let owner = if affects_all { leaver.or(scan_users(groups, namespace, Some(subject))?) } else { leaver };
+        let mut stopped = Self::default();
+        let triggers = match owner {
+            Owner::Allowed(_) => return Ok(stopped),
+            Owner::Blocked => &mut stopped.suspended,
+            Owner::Deleted => &mut stopped.deleted,
+        };
+        let visited = groups.visit_documents::<Subscription>(&format!("{namespace}/"), |trigger, feed| {
+            if affects_all || feed.value.subject == subject {
+                triggers.push(trigger);
+            }
+            ControlFlow::Continue(())
+        });
+        visited.map_err(|error| StoreError::Unreadable { what: "a feed".to_owned(), cause: error.to_string() })?;
+        Ok(stopped)
+    }
+}
