@@ -22,13 +22,14 @@ use tempfile::TempDir;
 use crate::{
     entities::{action_parameters, binding_parameters, package_parameters, secret_value},
     model::{BACKLOG, Model},
-    observation::{Observation, Records, TRIGGER_PREFIX},
+    observation::{FEED_ACTION, Observation, Records, TRIGGER_PREFIX},
     operation::{
         Arguments, Backoff, Body, Call, CancelBy, Definition, Index, Namespace, Operation, Role, SECRET, Target,
     },
 };
 
 pub const TIMEOUT: Duration = Duration::from_secs(30);
+const HOOK_TOKEN: &str = "0123456789abcdef0123456789abcdef";
 const NODE_MB: u64 = 2048;
 const ACTION_MB: u64 = 128;
 /// The calls are held, so they outlast any wait.
@@ -39,7 +40,6 @@ pub fn start_node(regression: Option<&str>) -> TestNode {
     let config = format!(
         r#"
         drain_timeout = "1s"
-        catalog.install = false
         containers.prewarm = []
         raft.shards = 1
         activations.backlog = {BACKLOG}
@@ -98,10 +98,13 @@ impl<'a> Driver<'a> {
         }
     }
 
-    /// Creates a trigger and a rule for each target, which must exist.
+    /// Creates a trigger and a rule for each target, which must exist, and a sequence of the feed action.
     pub fn create_rules(&self) {
+        wait::until(TIMEOUT, "the feed action", || self.colleague.get(&feed_action_path()).status == 200);
+        let exec = json!({ "kind": "sequence", "components": [format!("/whisk.system/webhook/{FEED_ACTION}")] });
+        self.colleague.put(&format!("/actions/{FEED_ACTION}"), &json!({ "exec": exec })).expect(200);
         for target in Target::ALL {
-            let trigger = format!("{TRIGGER_PREFIX}{target:?}");
+            let trigger = trigger(target);
             self.colleague.put(&format!("/triggers/{trigger}"), &json!({})).expect(200);
             let rule = json!({ "trigger": format!("/_/{trigger}"), "action": self.qualified(target) });
             self.colleague.put(&format!("/rules/to-{target:?}"), &rule).expect(200);
@@ -117,7 +120,17 @@ impl<'a> Driver<'a> {
             Operation::InvokeBlocking(call, pin) => {
                 self.invoke(index, call, *pin, &format!("blocking=true&timeout={BLOCKING_WAIT_MS}"))
             }
-            Operation::Fire(call) => self.fire(index, call),
+            Operation::Fire(call) => {
+                self.fire(index, call, &self.caller.clone(), &format!("/triggers/{}", trigger(call.target)))
+            }
+            Operation::Event(call) => {
+                let path = format!("//api/v1/hooks/{caller}/{}/{HOOK_TOKEN}", trigger(call.target));
+                self.fire(index, call, &Api::new(self.node.address(), ""), &path)
+            }
+            Operation::CreateFeeds => self.create_feeds(),
+            Operation::ReadFeedInSequence => self
+                .caller
+                .invoke(FEED_ACTION, &json!({ "lifecycleEvent": "READ", "triggerName": trigger(Target::Alpha) })),
             Operation::Cancel(work, by) => self.cancel(*work, *by),
             Operation::Redrive(work, target) => self.redrive(index, *work, *target),
             Operation::Deploy(target, definition, weight) => {
@@ -169,6 +182,16 @@ impl<'a> Driver<'a> {
                 (self.caller, self.has_named_key) = (self.caller_as_owner.clone(), false);
                 done()
             }
+            Operation::Rotate => self.rotate(&caller),
+            Operation::ReplaceUsers => {
+                let colleague = format!("colleague-{}", self.seed);
+                for subject in [&caller, &colleague] {
+                    admin(self.node, "/users/delete", &json!({ "subject": subject })).expect(200);
+                }
+                self.colleague = create_user(self.node, &colleague, &caller);
+                self.manager = self.colleague.clone();
+                self.perform(index, &Operation::CreateUser, model)
+            }
             Operation::Restart => self.restart(),
             Operation::FillMemory => self.fill_memory(index, model),
             Operation::FreeMemory => self.set_gate(self.filler, Gate::Open),
@@ -205,9 +228,27 @@ impl<'a> Driver<'a> {
         reply
     }
 
-    fn fire(&mut self, index: Index, call: &Call) -> Reply {
-        let reply =
-            self.caller.post(&format!("/triggers/{TRIGGER_PREFIX}{:?}", call.target), &json!(call.payload(index)));
+    fn rotate(&mut self, subject: &str) -> Reply {
+        let rotated = admin(self.node, "/users/rotate", &json!({ "subject": subject })).expect(200);
+        self.caller_as_owner.get("/actions").expect(401);
+        self.caller_as_owner = Api::new(self.node.address(), rotated["credentials"].as_str().expect("a key"));
+        if !self.has_named_key {
+            self.caller = self.caller_as_owner.clone();
+        }
+        done()
+    }
+
+    /// Without `authKey`, the feeds' creator is the first user by name, which is the caller.
+    fn create_feeds(&self) -> Reply {
+        for target in Target::ALL {
+            let create = json!({ "lifecycleEvent": "CREATE", "triggerName": trigger(target), "token": HOOK_TOKEN });
+            self.caller_as_owner.post(&format!("{}?blocking=true", feed_action_path()), &create).expect(200);
+        }
+        done()
+    }
+
+    fn fire(&mut self, index: Index, call: &Call, client: &Api, path: &str) -> Reply {
+        let reply = client.post(path, &json!(call.payload(index)));
         if reply.status == 202 {
             let record = self.colleague.record(&reply.activation_id(), TIMEOUT);
             let id =
@@ -332,6 +373,14 @@ impl<'a> Driver<'a> {
 enum Gate {
     Open,
     Closed,
+}
+
+fn trigger(target: Target) -> String {
+    format!("{TRIGGER_PREFIX}{target:?}")
+}
+
+fn feed_action_path() -> String {
+    format!("//api/v1/namespaces/whisk.system/actions/webhook/{FEED_ACTION}")
 }
 
 fn done() -> Reply {

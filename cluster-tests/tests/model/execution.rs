@@ -141,7 +141,9 @@ impl Execution {
     /// A redrive keeps the policy and a pinned version, and draws the side of a canary again.
     pub fn redrive(entities: &Entities, letter: &DeadLetter) -> Self {
         let mut step = Step { attempt: 1, follows_record: false, ..letter.step.clone() };
-        if !matches!(step.choice, Choice::Pinned(_)) {
+        // Each attempt looks up a component that its flow could not resolve.
+        let stays_open = step.choice == Choice::Open && !letter.flows.is_empty() && !step.is_conductor_run();
+        if !stays_open && !matches!(step.choice, Choice::Pinned(_)) {
             step.choice = Choice::Drawn(entities.resolve(step.target, Choice::Open).expect("an action").revision);
         }
         let mut flows = letter.flows.clone();

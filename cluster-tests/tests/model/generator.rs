@@ -57,7 +57,15 @@ impl Generator {
 
     /// Operations with their relative frequencies. The caller drops the impossible ones.
     fn candidates(&mut self) -> Vec<(u32, Operation)> {
-        [self.submissions(), self.changes(), self.keys_and_secrets(), self.follow_ups(), self.scheduling()].concat()
+        [
+            self.submissions(),
+            self.feeds(),
+            self.changes(),
+            self.keys_and_secrets(),
+            self.follow_ups(),
+            self.scheduling(),
+        ]
+        .concat()
     }
 
     fn submissions(&mut self) -> Vec<(u32, Operation)> {
@@ -74,6 +82,15 @@ impl Generator {
             all.push((if is_rare { 150 } else { 4 }, blocking));
         }
         all
+    }
+
+    fn feeds(&mut self) -> Vec<(u32, Operation)> {
+        let is_accepted = self.model.has_feeds && self.unfinished() < BACKLOG;
+        vec![
+            (if is_accepted { 40 } else { 3 }, Operation::Event(self.call())),
+            (200, Operation::CreateFeeds),
+            (if self.model.role == Role::Invoker { 40 } else { 2 }, Operation::ReadFeedInSequence),
+        ]
     }
 
     /// Changes of entities and of the user.
@@ -97,6 +114,8 @@ impl Generator {
             (if self.model.entities.binding.is_none() { 20 } else { if_used(Target::Bound) }, Operation::Bind),
             (if self.model.entities.is_shared { if_used(Target::Shared) } else { 20 }, Operation::Share),
             (if_busy, Operation::Block),
+            (if_busy, Operation::Rotate),
+            (if_busy / 2, Operation::ReplaceUsers),
             (if self.model.user == User::Blocked { 30 } else { if_busy }, Operation::DeleteUser),
             (60, Operation::Unblock),
             (120, Operation::CreateUser),

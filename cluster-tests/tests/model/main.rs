@@ -74,6 +74,8 @@ mod slow {
         redriving_the_same_version_is_found: "RedrivesSameVersion",
         redriving_a_deleted_version_is_found: "RedrivesDeletedVersion",
         cancelling_only_the_named_attempt_is_found: "CancelsOnlyNamedAttempt",
+        tying_feed_work_to_its_user_is_found: "TiesFeedWorkToUser",
+        checking_only_the_outer_role_is_found: "ChecksOnlyOuterRole",
         keeping_old_secrets_is_found: "KeepsOldSecrets",
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::{
     entities::{Choice, Entities, Unresolved},
     execution::{Conditions, DeadLetter, Execution, Outcome, State},
-    operation::{Call, CancelBy, Index, Namespace, Operation, Role, Target},
+    operation::{Call, CancelBy, Index, Namespace, Operation, Role, Target, Weight},
 };
 
 /// `activations.backlog`, low enough for histories to reach.
@@ -24,6 +24,16 @@ pub struct Model {
     pub role: Role,
     /// How often the user was deleted.
     generation: u32,
+    /// How often the namespace lost its last user.
+    namespace_generation: u32,
+    pub has_feeds: bool,
+}
+
+/// Who a piece of work belongs to, with their generation at its submission.
+#[derive(Debug, Clone, Copy)]
+enum Owner {
+    User(u32),
+    Namespace(u32),
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -39,8 +49,7 @@ pub enum User {
 pub struct Work {
     /// The allowed outcomes so far; never empty. The checks remove those that the node has ruled out.
     pub executions: Vec<Execution>,
-    /// The generation of the user that submitted it.
-    generation: u32,
+    owner: Owner,
     /// False for a blocking call that keeps running after a 503.
     is_accepted: bool,
     pub is_blocking: bool,
@@ -51,7 +60,10 @@ impl Model {
     /// if its effect would depend on timing.
     pub fn statuses(&self, operation: &Operation) -> Option<Vec<u16>> {
         let needed = match operation {
-            Operation::Invoke(..) | Operation::InvokeBlocking(..) | Operation::Fire(_) => Role::Invoker,
+            Operation::Invoke(..)
+            | Operation::InvokeBlocking(..)
+            | Operation::Fire(_)
+            | Operation::ReadFeedInSequence => Role::Invoker,
             Operation::Redrive(..) | Operation::AsCaller(_) => Role::Deployer,
             _ => Role::Viewer,
         };
@@ -64,6 +76,13 @@ impl Model {
         match operation {
             Operation::Invoke(call, pin) => self.invocation(0, call, *pin).map(|_| self.admission(&[202], &[429])),
             Operation::Fire(call) => self.invocation(0, call, None).map(|_| self.admission(&[202], &[429])),
+            Operation::Event(_) if !self.has_feeds => Some(vec![404]),
+            Operation::Event(call) => self.execution(0, call, None).map(|_| self.admission(&[202], &[429])),
+            Operation::CreateFeeds => ok_if(!self.has_feeds && self.can_call_feed_action()),
+            Operation::ReadFeedInSequence => {
+                let status = if self.role < Role::Deployer { 502 } else { 200 };
+                (self.has_feeds && self.can_call_feed_action()).then(|| vec![status])
+            }
             Operation::InvokeBlocking(call, pin) => self.blocking_statuses(call, *pin),
             Operation::Cancel(work, by) => self.cancel_statuses(self.work.get(work)?, *by),
             Operation::Redrive(work, target) => self.redrive_statuses(*work, *target),
@@ -73,7 +92,20 @@ impl Model {
                 (is_valid && (weight.is_none() || action(target).is_some())).then(|| vec![status])
             }
             Operation::Delete(target) => ok_if(action(target).is_some()),
-            Operation::SetWeight(target, _) | Operation::Promote(target) => ok_if(action(target)?.canary.is_some()),
+            Operation::SetWeight(target, weight) => {
+                // The version that gains traffic must be able to run.
+                let canary = action(target)?.canary.as_ref()?;
+                let gaining = match weight {
+                    _ if *weight == canary.weight => return ok_if(true),
+                    Weight::Zero => &canary.stable,
+                    Weight::Hundred => &action(target)?.current,
+                };
+                self.statuses(&Operation::Deploy(*target, gaining.definition.clone(), None))
+            }
+            Operation::Promote(target) => {
+                let candidate = &action(target).filter(|action| action.canary.is_some())?.current;
+                self.statuses(&Operation::Deploy(*target, candidate.definition.clone(), None))
+            }
             Operation::Abort(target) => {
                 // An abort stores the stable version again, so that must still be valid.
                 let stable = &action(target)?.canary.as_ref()?.stable;
@@ -101,7 +133,7 @@ impl Model {
             }
             Operation::Block | Operation::SwitchKey(_) => ok_if(self.user == User::Active),
             Operation::Unblock => ok_if(self.user == User::Blocked),
-            Operation::DeleteUser => ok_if(self.user != User::Deleted),
+            Operation::DeleteUser | Operation::Rotate | Operation::ReplaceUsers => ok_if(self.user != User::Deleted),
             Operation::CreateUser => ok_if(self.user == User::Deleted),
             Operation::Restart => ok_if(self.work.values().all(|work| work.is_accepted || work.has_ended())),
             Operation::FillMemory => ok_if(!self.memory_is_full),
@@ -130,6 +162,12 @@ impl Model {
             Operation::Fire(call) => {
                 self.add(index, vec![Execution::fire(&self.entities, call.target, call.payload(index))]);
             }
+            Operation::Event(call) => {
+                let owner = Owner::Namespace(self.namespace_generation);
+                self.add(index, vec![Execution::fire(&self.entities, call.target, call.payload(index))]).owner = owner;
+            }
+            Operation::CreateFeeds => self.has_feeds = true,
+            Operation::ReadFeedInSequence | Operation::Rotate => {}
             Operation::Cancel(work, _) => {
                 let executions = &mut self.work.get_mut(work).expect("known work").executions;
                 executions.iter_mut().for_each(|execution| execution.cancel(&self.entities));
@@ -137,7 +175,11 @@ impl Model {
             Operation::Redrive(work, target) => {
                 let redrives =
                     self.dead_letters(*work, *target).map(|letter| Execution::redrive(&self.entities, letter));
-                self.add(index, redrives.collect());
+                let owner = match self.work[work].owner {
+                    Owner::User(_) => Owner::User(self.generation),
+                    Owner::Namespace(_) => Owner::Namespace(self.namespace_generation),
+                };
+                self.add(index, redrives.collect()).owner = owner;
                 for execution in &mut self.work.get_mut(work).expect("known work").executions {
                     execution.dead_letters.retain(|letter| letter.step.target != *target);
                 }
@@ -162,6 +204,11 @@ impl Model {
             Operation::Block => self.user = User::Blocked,
             Operation::Unblock => self.user = User::Active,
             Operation::DeleteUser => (self.user, self.generation) = (User::Deleted, self.generation + 1),
+            Operation::ReplaceUsers => {
+                (self.user, self.role, self.has_feeds) = (User::Active, Role::Owner, false);
+                self.generation += 1;
+                self.namespace_generation += 1;
+            }
             Operation::Restart => {
                 self.memory_is_full = false;
                 let executions = self.work.values_mut().flat_map(|work| &mut work.executions);
@@ -178,7 +225,7 @@ impl Model {
     fn advance(&mut self) {
         let mut all = std::mem::take(&mut self.work);
         for work in all.values_mut() {
-            let conditions = self.conditions(work.generation);
+            let conditions = self.conditions(work.owner);
             for next in std::mem::take(&mut work.executions).into_iter().flat_map(|one| one.advance(conditions)) {
                 if !work.executions.contains(&next) {
                     work.executions.push(next);
@@ -188,22 +235,35 @@ impl Model {
         self.work = all;
     }
 
-    fn conditions(&self, generation: u32) -> Conditions<'_> {
+    fn conditions(&self, owner: Owner) -> Conditions<'_> {
         Conditions {
             entities: &self.entities,
             closed_gates: &self.closed_gates,
             memory_is_full: self.memory_is_full,
-            is_authorized: self.user == User::Active && generation == self.generation,
+            is_authorized: match owner {
+                Owner::User(generation) => self.user == User::Active && generation == self.generation,
+                // The colleague is never blocked.
+                Owner::Namespace(generation) => generation == self.namespace_generation,
+            },
         }
     }
 
     fn add(&mut self, index: Index, executions: Vec<Execution>) -> &mut Work {
-        let work = Work { executions, generation: self.generation, is_accepted: true, is_blocking: false };
+        let work = Work { executions, owner: Owner::User(self.generation), is_accepted: true, is_blocking: false };
         self.work.entry(index).or_insert(work)
+    }
+
+    fn can_call_feed_action(&self) -> bool {
+        self.user == User::Active && !self.memory_is_full
     }
 
     /// The work that a call creates, if the caller can make it.
     fn invocation(&self, index: Index, call: &Call, pin: Option<u32>) -> Option<Execution> {
+        self.execution(index, call, pin).filter(|_| self.user == User::Active)
+    }
+
+    /// The work that a call creates, if its namespace can make it.
+    fn execution(&self, index: Index, call: &Call, pin: Option<u32>) -> Option<Execution> {
         let choice = match pin {
             None => Choice::Open,
             // Only the action's own namespace can choose a version.
@@ -216,8 +276,7 @@ impl Model {
         // A call of a sequence is refused if the caller cannot access the package of a component.
         let is_forbidden =
             self.entities.unresolved_components(definition).iter().any(|why| *why != Unresolved::Missing);
-        let is_possible = self.user == User::Active && !is_forbidden;
-        is_possible.then(|| Execution::invoke(&self.entities, call.target, choice, call.payload(index)))
+        (!is_forbidden).then(|| Execution::invoke(&self.entities, call.target, choice, call.payload(index)))
     }
 
     /// `with_room` if the backlog has room, `when_full` if it is full, and both if the model allows either.
@@ -230,7 +289,7 @@ impl Model {
 
     fn blocking_statuses(&self, call: &Call, pin: Option<u32>) -> Option<Vec<u16>> {
         // The call must be held before anything fails, because only failures after the wait are retried.
-        let executions = self.invocation(0, call, pin)?.advance(self.conditions(self.generation));
+        let executions = self.invocation(0, call, pin)?.advance(self.conditions(Owner::User(self.generation)));
         let [execution] = &executions[..] else { return None };
         let step = execution.current_step()?;
         let has_failed = execution.records.iter().any(|record| !matches!(record.outcome, Outcome::Success(_)));

@@ -18,6 +18,8 @@ use crate::{
 
 /// Tells the records of fires from those of actions.
 pub const TRIGGER_PREFIX: &str = "on-";
+/// The name of the feed action, and of the sequence that wraps it. Their records belong to no work.
+pub const FEED_ACTION: &str = "receive";
 /// A backoff above this is that of `Backoff::Hour`.
 const LONG_BACKOFF_MS: u64 = 30 * 60 * 1000;
 
@@ -90,7 +92,7 @@ impl Observation {
     /// The records of the work, its steps and their attempts. `None` selects the orphans, which link to no work.
     pub fn records_of(&self, work: Option<&str>) -> Vec<Record> {
         let activations = self.records().values().filter(|record| !text(&record["name"]).starts_with(TRIGGER_PREFIX));
-        let own = activations.filter(|record| self.owner(id(record)) == work);
+        let own = activations.filter(|record| record["name"] != FEED_ACTION && self.owner(id(record)) == work);
         own.map(|record| Record {
             action: simple_name(&record["name"]),
             code: self.code(id(record)),

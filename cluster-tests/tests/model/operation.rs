@@ -18,6 +18,12 @@ pub enum Operation {
     InvokeBlocking(Call, Option<u32>),
     /// Fires a trigger whose only rule names the target.
     Fire(Call),
+    /// Posts to the webhook of that trigger, without a key. The work belongs to the namespace.
+    Event(Call),
+    /// The caller gives each trigger a webhook.
+    CreateFeeds,
+    /// The caller's key invokes a sequence that reads a feed.
+    ReadFeedInSequence,
     Cancel(Index, CancelBy),
     /// Redrives the dead letter that the work left for the target.
     Redrive(Index, Target),
@@ -51,6 +57,10 @@ pub enum Operation {
     Unblock,
     DeleteUser,
     CreateUser,
+    /// Replaces the caller's own key.
+    Rotate,
+    /// Deletes all users of the caller's namespace, and creates them again.
+    ReplaceUsers,
 
     /// Kills the node and starts it again.
     Restart,
