@@ -12,6 +12,8 @@ const keyTypes = {
 const pairs = new Map();
 let published = Object.keys(keyTypes);
 let downloads = 0;
+// How the device flow goes: { requiresPkce, failedPolls, idToken, userInfo: [status, body] }.
+let script = {};
 
 // A name is a key type, optionally followed by a dash and any text.
 function pair(name) {
@@ -34,7 +36,14 @@ function signature(alg, name, data) {
 }
 
 const routes = {
-  '/.well-known/openid-configuration': () => ({ issuer, jwks_uri: `${issuer}/keys` }),
+  '/.well-known/openid-configuration': () => ({
+    issuer,
+    jwks_uri: `${issuer}/keys`,
+    device_authorization_endpoint: `${issuer}/device`,
+    token_endpoint: `${issuer}/token`,
+    userinfo_endpoint: `${issuer}/userinfo`,
+  }),
+  '/script': (next) => (script = next),
   '/keys': () => {
     downloads += 1;
     return { keys: published.map((kid) => ({ kid, use: 'sig', ...pair(kid).publicKey.export({ format: 'jwk' }) })) };
@@ -47,10 +56,32 @@ const routes = {
   },
 };
 
+// Each takes a form, and returns a status and a body.
+const deviceFlow = {
+  '/device': (form) => {
+    if (script.requiresPkce && form.get('code_challenge_method') !== 'S256') return [400, { error: 'invalid_request' }];
+    const code = `code.${form.get('code_challenge')}`;
+    return [200, { device_code: code, user_code: 'ABCD', verification_uri: issuer, interval: 1 }];
+  },
+  '/token': (form) => {
+    if (script.failedPolls-- > 0) return [503, ''];
+    const verifier = form.get('code_verifier');
+    const challenge = verifier && crypto.createHash('sha256').update(verifier).digest('base64url');
+    if (form.get('device_code') !== `code.${challenge}`) return [400, { error: 'invalid_grant' }];
+    return [200, { access_token: 'access', id_token: script.idToken }];
+  },
+  '/userinfo': () => script.userInfo,
+};
+
 published.forEach(pair);
 http.createServer(async (request, response) => {
   let body = '';
   for await (const chunk of request) body += chunk;
+  if (request.url in deviceFlow) {
+    const [status, reply] = deviceFlow[request.url](new URLSearchParams(body));
+    response.writeHead(status, { connection: 'close' }).end(typeof reply === 'string' ? reply : JSON.stringify(reply));
+    return;
+  }
   const route = routes[request.url];
   response.writeHead(route ? 200 : 404, { 'content-type': 'application/json', connection: 'close' });
   response.end(JSON.stringify(route ? route(JSON.parse(body || 'null')) : null));

@@ -35,6 +35,11 @@ impl Issuer {
         self.api.post("//publish", &json!(keys)).expect(200);
     }
 
+    /// Sets how the device flow goes. `issuer.js` lists the members.
+    pub fn script(&self, script: &Value) {
+        self.api.post("//script", script).expect(200);
+    }
+
     /// How often the key set was downloaded.
     ///
     /// # Panics

@@ -1,5 +1,7 @@
 //! CI signs in with its provider's token. `dashboard/sso.rs` has the flows for people.
 
+mod providers;
+
 use std::fs;
 
 use cluster_tests::{
@@ -96,6 +98,14 @@ fn a_job_exchanges_its_token_for_a_key_with_a_role() {
 
     job.ok(&["login", "--token-file", "token", "--provider", "brief"]);
     assert!(job.fails(145, &["package", "list"]).contains("sign-in has expired"));
+
+    let sign_in = |sub| json!({ "provider": "ci", "token": token(&issuer, "p256", json!({ "sub": sub })) });
+    let keys = ["ada@x.test", "Ada@X.test", "bob@x.test"].map(|sub| key_of(login(&node, sign_in(sub))));
+    let (owner, revoke) = (ClientCommand::new(&node), ["key", "revoke", "--person", "ada@x.test"]);
+    assert!(owner.fails(148, &["key", "revoke", "ada@x.test"]).contains("use --person"));
+    assert!(owner.ok(&revoke).contains("revoked 2 sign-ins"));
+    assert_eq!(keys.map(|key| Api::new(node.address(), &key).get("/packages").status), [401, 401, 200]);
+    assert!(owner.fails(1, &revoke).contains("has no sign-in"));
 
     let key = key_of(login(&node, json!({ "provider": "ci", "token": valid })));
     node.command(&["user", "delete", "tester"]);

@@ -114,6 +114,10 @@ async fn login(
     let mut shown = json!(info);
     shown["key"] = credentials.to_string().into();
     shown["namespace"] = namespace.as_str().into();
+    if let Some(cause) = &grant.warning {
+        tracing::warn!(person = ?grant.person, cause, "signed in with incomplete claims");
+        shown["warnings"] = json!([format!("You may have less access than intended. {cause}")]);
+    }
     Ok(respond::ok(&shown))
 }
 

@@ -36,12 +36,14 @@ impl Http {
         match status.as_u16() {
             200..300 if value.is_object() => Ok(value),
             200..300 => Err("the response is not a JSON object".to_owned()),
-            400..500 if value["error"].is_string() => Ok(value),
+            // Some providers send `slow_down` with 429.
+            400..500 if value["error"] == "slow_down" => Ok(value),
+            _ if is_refusal(status) && value["error"].is_string() => Ok(value),
             _ => Err(format!("the server answered {status}")),
         }
     }
 
-    async fn send(&self, request: RequestBuilder) -> Result<(StatusCode, Vec<u8>), String> {
+    pub async fn send(&self, request: RequestBuilder) -> Result<(StatusCode, Vec<u8>), String> {
         let failed = |error: reqwest::Error| describe(&error.without_url());
         let exchange = async {
             let _permit = self.permits.acquire().await;
@@ -57,6 +59,11 @@ impl Http {
         };
         tokio::time::timeout(TIMEOUT, exchange).await.unwrap_or_else(|_| Err("the request timed out".to_owned()))
     }
+}
+
+/// Whether repeating the request would not help.
+pub(super) fn is_refusal(status: StatusCode) -> bool {
+    status.is_client_error() && ![StatusCode::REQUEST_TIMEOUT, StatusCode::TOO_MANY_REQUESTS].contains(&status)
 }
 
 #[async_trait]

@@ -14,8 +14,8 @@ use whisp_gateway::policy::oidc::{self, Claims, TokenError, Verifier};
 
 use super::{
     Grant, SsoError,
-    http::Http,
-    rules::{name_claim, without_unverified_email},
+    http::{Http, is_refusal},
+    rules::{decisive_missing_claims, name_claim, without_unverified_email},
 };
 use crate::config::sso::{Client, Provider as Config};
 
@@ -25,6 +25,8 @@ const JOB_LIFETIME: Duration = Duration::from_hours(1);
 
 const TOKEN_ENDPOINT: &str = "token_endpoint";
 const DEVICE_ENDPOINT: &str = "device_authorization_endpoint";
+/// Begins a device code that has the form `PREFIX VERIFIER.CODE`. Clients pass it back unchanged, to any node.
+const PKCE_PREFIX: &str = "whisp-pkce.";
 
 pub(crate) struct Provider {
     config: Config,
@@ -70,7 +72,7 @@ impl Provider {
     pub async fn begin_code_flow(&self, redirect_uri: &str) -> Result<Value, SsoError> {
         let client = self.enabled(&self.config.dashboard, "dashboard")?;
         let mut url = self.url(&self.discover().await?, "authorization_endpoint")?;
-        let [state, verifier] = rand::random::<[[u8; 32]; 2]>().map(|bytes| URL_SAFE_NO_PAD.encode(bytes));
+        let (state, verifier) = (random_text(), random_text());
         url.query_pairs_mut().extend_pairs([
             ("response_type", "code"),
             ("client_id", &client.client_id),
@@ -101,17 +103,28 @@ impl Provider {
         if claims.get("nonce").and_then(Value::as_str) != Some(&nonce(&code.verifier)) {
             return Err(SsoError::Rejected("Invalid token: its nonce is not that of this sign-in.".to_owned()));
         }
-        self.grant_to_person(claims, &metadata, &tokens).await
+        self.grant_to_person(claims, &metadata, &tokens, client).await
     }
 
     pub async fn begin_device_flow(&self) -> Result<Value, SsoError> {
         let (client, metadata) = (self.enabled(&self.config.cli, "cli")?, self.discover().await?);
-        let device = self.post(&metadata, DEVICE_ENDPOINT, client, &[("scope", &self.config.scope())]).await?;
+        let scope = self.config.scope();
+        let mut device = self.post(&metadata, DEVICE_ENDPOINT, client, &[("scope", &scope)]).await?;
+        let mut prefix = String::new();
+        // PKCE is no standard part of this flow, and nodes of release 0.3.0 cannot poll with it. So only a provider that
+        // demands a challenge (RFC 7636 section 4.4.1) gets one.
+        if device["error"] == "invalid_request" {
+            let verifier = random_text();
+            let challenge = digest(&verifier);
+            let form = [("scope", scope.as_str()), ("code_challenge", &challenge), ("code_challenge_method", "S256")];
+            device = self.post(&metadata, DEVICE_ENDPOINT, client, &form).await?;
+            prefix = format!("{PKCE_PREFIX}{verifier}.");
+        }
         self.check_accepted(&device)?;
         // The second spelling is Google's.
         let url = ["verification_uri_complete", "verification_url"].into_iter().find(|name| device[name].is_string());
         Ok(json!({
-            "deviceCode": self.text(&device, "device_code")?,
+            "deviceCode": prefix + self.text(&device, "device_code")?,
             "userCode": self.text(&device, "user_code")?,
             "url": self.url(&device, url.unwrap_or("verification_uri"))?.as_str(),
             "intervalSeconds": device["interval"].as_u64().unwrap_or(5),
@@ -121,47 +134,87 @@ impl Provider {
 
     pub async fn poll_device(&self, device_code: &str) -> Result<Progress, SsoError> {
         let (client, metadata) = (self.enabled(&self.config.cli, "cli")?, self.discover().await?);
-        let form = [("grant_type", "urn:ietf:params:oauth:grant-type:device_code"), ("device_code", device_code)];
+        let mut form = vec![("grant_type", "urn:ietf:params:oauth:grant-type:device_code")];
+        match device_code.strip_prefix(PKCE_PREFIX).and_then(|rest| rest.split_once('.')) {
+            Some((verifier, code)) => form.extend([("device_code", code), ("code_verifier", verifier)]),
+            None => form.push(("device_code", device_code)),
+        }
         let tokens = self.post(&metadata, TOKEN_ENDPOINT, client, &form).await?;
         match tokens["error"].as_str() {
             Some("authorization_pending") => Ok(Progress::Pending),
             Some("slow_down") => Ok(Progress::SlowDown),
             _ => {
                 let claims = self.id_token(&tokens, client).await?;
-                self.grant_to_person(claims, &metadata, &tokens).await.map(Progress::Granted)
+                self.grant_to_person(claims, &metadata, &tokens, client).await.map(Progress::Granted)
             }
         }
     }
 
     pub async fn exchange_token(&self, token: &str) -> Result<Grant, SsoError> {
         let audience = self.enabled(&self.config.audience, "audience")?;
-        Grant::new(&self.config, &self.verify(token, audience).await?, JOB_LIFETIME)
+        let claims = self.verify(token, audience).await?;
+        Grant::new(&self.config, &claims, JOB_LIFETIME, None)
     }
 
     /// Many providers leave groups and addresses out of the ID token, and serve them as UserInfo.
-    async fn grant_to_person(&self, mut claims: Claims, metadata: &Value, tokens: &Value) -> Result<Grant, SsoError> {
-        let mut compared = self.config.rules.iter().flat_map(|rule| rule.claims.keys());
-        let affects_roles = compared.any(|name| !claims.contains_key(name));
+    async fn grant_to_person(
+        &self,
+        mut claims: Claims,
+        metadata: &Value,
+        tokens: &Value,
+        client: &Client,
+    ) -> Result<Grant, SsoError> {
+        let affects_roles = !decisive_missing_claims(&self.config.rules, &claims).is_empty();
         let lacks_name = !claims.contains_key(name_claim(&self.config));
+        let mut refusal = None;
         if (affects_roles || lacks_name) && metadata["userinfo_endpoint"].is_string() {
-            match self.user_info(&claims, metadata, tokens).await {
+            match self.user_info(&claims, metadata, tokens, client).await {
                 Ok(info) => claims = info.into_iter().chain(claims).collect(),
-                Err(error) if affects_roles => return Err(error),
-                Err(error) => tracing::warn!(%error, "failed to load a person's name; using their id"),
+                Err(error) if !affects_roles => {
+                    tracing::warn!(%error, "failed to load a person's name; using their id")
+                }
+                // Unlike an outage, this would lock the person out for good. Fewer claims never raise a role.
+                Err(SsoError::Rejected(cause)) => refusal = Some(cause),
+                Err(error) => return Err(error),
             }
         }
-        Grant::new(&self.config, &claims, PERSON_LIFETIME)
+        Grant::new(&self.config, &claims, PERSON_LIFETIME, refusal)
     }
 
-    async fn user_info(&self, claims: &Claims, metadata: &Value, tokens: &Value) -> Result<Claims, SsoError> {
+    async fn user_info(
+        &self,
+        claims: &Claims,
+        metadata: &Value,
+        tokens: &Value,
+        client: &Client,
+    ) -> Result<Claims, SsoError> {
+        let failed = |cause: String| self.unavailable(format!("its userinfo_endpoint failed: {cause}"));
         let request = self.http.client.get(self.url(metadata, "userinfo_endpoint")?);
-        let info = self.http.json(request.bearer_auth(self.text(tokens, "access_token")?)).await;
-        let info = info.map_err(|cause| self.unavailable(format!("its userinfo_endpoint failed: {cause}")))?;
-        self.check_accepted(&info)?;
-        match info {
-            Value::Object(info) if info.get("sub") == claims.get("sub") => Ok(without_unverified_email(info)),
-            _ => Err(self.unavailable("its UserInfo is about another person".to_owned())),
+        let request = request.bearer_auth(self.text(tokens, "access_token")?);
+        let (status, body) = self.http.send(request).await.map_err(failed)?;
+        if is_refusal(status) {
+            return Err(SsoError::Rejected(format!("The provider's UserInfo endpoint answered {status}.")));
         }
+        if !status.is_success() {
+            return Err(failed(format!("the server answered {status}")));
+        }
+        let info = self.parse_user_info(String::from_utf8_lossy(&body).trim(), client).await?;
+        if info.get("sub") != claims.get("sub") {
+            return Err(self.unavailable("its UserInfo is about another person".to_owned()));
+        }
+        Ok(without_unverified_email(info))
+    }
+
+    async fn parse_user_info(&self, body: &str, client: &Client) -> Result<Claims, SsoError> {
+        if let Ok(info) = serde_json::from_str(body) {
+            return Ok(info);
+        }
+        self.verifier.verify_user_info(body, &client.client_id).await.map_err(|error| match error {
+            TokenError::KeysUnavailable(cause) => self.unavailable(cause),
+            TokenError::Invalid(cause) => {
+                SsoError::Rejected(format!("The provider's UserInfo is not a JSON object, and {cause}."))
+            }
+        })
     }
 
     async fn id_token(&self, tokens: &Value, client: &Client) -> Result<Claims, SsoError> {
@@ -211,6 +264,9 @@ impl Provider {
     fn check_accepted(&self, response: &Value) -> Result<(), SsoError> {
         let Some(error) = response["error"].as_str() else { return Ok(()) };
         let detail = response["error_description"].as_str().map_or_else(String::new, |text| format!(" ({text:.400})"));
+        if matches!(error, "server_error" | "temporarily_unavailable") {
+            return Err(self.unavailable(format!("{error}{detail}")));
+        }
         Err(SsoError::Rejected(format!("The identity provider '{}' refused: {error:.100}{detail}.", self.name())))
     }
 
@@ -236,6 +292,10 @@ impl Provider {
 /// Binds the ID token to the browser that holds `verifier`, even if the provider ignores PKCE.
 fn nonce(verifier: &str) -> String {
     digest(&format!("nonce {verifier}"))
+}
+
+fn random_text() -> String {
+    URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>())
 }
 
 fn digest(text: &str) -> String {

@@ -1,6 +1,9 @@
 //! Maps verified claims to a person, namespaces and roles.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use protocol::{EntityName, wildcard};
 use serde::{Deserialize, Serialize};
@@ -25,30 +28,34 @@ pub(crate) struct Grant {
     /// Not empty.
     pub roles: BTreeMap<EntityName, Role>,
     pub lifetime: Duration,
+    /// Why the roles may be lower than the rules intend. Tickets of release 0.3.0 lack it.
+    #[serde(default)]
+    pub warning: Option<String>,
 }
 
 impl Grant {
-    /// Of several rules for one namespace, the highest role counts.
-    pub(super) fn new(provider: &Provider, claims: &Claims, default_lifetime: Duration) -> Result<Self, SsoError> {
+    /// `user_info_refusal` is a sentence that says why `claims` lack those of the UserInfo endpoint.
+    pub(super) fn new(
+        provider: &Provider,
+        claims: &Claims,
+        default_lifetime: Duration,
+        user_info_refusal: Option<String>,
+    ) -> Result<Self, SsoError> {
         let text = |name: &str| claims.get(name).and_then(Value::as_str).filter(|text| !text.is_empty());
         let id = text("sub").filter(|id| id.len() <= MAX_ID_BYTES).ok_or_else(|| {
             SsoError::Rejected(format!("Invalid token: its 'sub' claim must have 1 to {MAX_ID_BYTES} bytes."))
         })?;
         let name = text(name_claim(provider)).unwrap_or(id).chars().filter(|c| !c.is_control());
         let name: String = name.take(MAX_NAME_CHARS).collect();
-        let mut roles = BTreeMap::new();
-        for rule in provider.rules.iter().filter(|rule| matches_all(&rule.claims, claims)) {
-            let role = roles.entry(rule.namespace.clone()).or_insert(rule.role);
-            *role = rule.role.max(*role);
-        }
+        let roles = roles(&provider.rules, claims);
+        let warning = withheld_claims(&provider.rules, claims, user_info_refusal);
         if roles.is_empty() {
             let (provider, compared) = (&provider.name, compared_claims(&provider.rules, claims));
-            return Err(SsoError::Forbidden(format!(
-                "No rule of '{provider}' gives {name} a namespace. An operator can add one for these claims: {compared}."
-            )));
+            let advice = warning.unwrap_or_else(|| format!("An operator can add one for these claims: {compared}."));
+            return Err(SsoError::Forbidden(format!("No rule of '{provider}' gives {name} a namespace. {advice}")));
         }
         let person = Person { provider: provider.name.clone(), id: id.to_owned(), name };
-        Ok(Self { person, roles, lifetime: provider.lifetime.map_or(default_lifetime, Duration::from) })
+        Ok(Self { person, roles, lifetime: provider.lifetime.map_or(default_lifetime, Duration::from), warning })
     }
 
     /// `None` if the person has to choose.
@@ -77,6 +84,46 @@ impl Grant {
     }
 }
 
+/// Of several rules for one namespace, the highest role counts.
+fn roles(rules: &[Rule], claims: &Claims) -> BTreeMap<EntityName, Role> {
+    let mut roles = BTreeMap::new();
+    for rule in rules.iter().filter(|rule| matches_all(&rule.claims, claims)) {
+        let role = roles.entry(rule.namespace.clone()).or_insert(rule.role);
+        *role = rule.role.max(*role);
+    }
+    roles
+}
+
+/// The claims that are missing, and could add a namespace or raise a role.
+pub(super) fn decisive_missing_claims<'a>(rules: &'a [Rule], claims: &Claims) -> BTreeSet<&'a str> {
+    let roles = roles(rules, claims);
+    let would_raise = |rule: &&Rule| roles.get(&rule.namespace).is_none_or(|role| *role < rule.role);
+    let may_match = |rule: &&Rule| {
+        rule.claims.iter().all(|(name, pattern)| claims.get(name).is_none_or(|claim| matches(name, pattern, claim)))
+    };
+    let compared = rules.iter().filter(would_raise).filter(may_match).flat_map(|rule| rule.claims.keys());
+    compared.map(String::as_str).filter(|name| !claims.contains_key(*name)).collect()
+}
+
+/// Explains decisive claims that the person may have, but that the provider did not send.
+fn withheld_claims(rules: &[Rule], claims: &Claims, user_info_refusal: Option<String>) -> Option<String> {
+    let missing = decisive_missing_claims(rules, claims);
+    // OpenID Connect Core 1.0 section 5.6.2, and Entra ID's shorter form.
+    let is_elsewhere = |name: &str| {
+        claims.get("_claim_names").is_some_and(|names| names.get(name).is_some())
+            || (name == "groups" && claims.contains_key("hasgroups"))
+    };
+    if let Some(name) = missing.iter().find(|name| is_elsewhere(name)) {
+        return Some(format!(
+            "The provider left the claim '{name}' out of the token, as Entra ID does for a person with too many groups \
+             (group overage). An operator can have it send only the application's groups, or match on app roles."
+        ));
+    }
+    let missing = Vec::from_iter(missing).join(", ");
+    user_info_refusal
+        .map(|cause| format!("{cause} An operator can have it add these claims to the ID token: {missing}."))
+}
+
 pub(super) fn name_claim(provider: &Provider) -> &str {
     provider.name_claim.as_deref().unwrap_or("email")
 }
@@ -103,19 +150,29 @@ fn compared_claims(rules: &[Rule], claims: &Claims) -> String {
 }
 
 fn matches_all(patterns: &Claims, claims: &Claims) -> bool {
-    patterns.iter().all(|(name, pattern)| claims.get(name).is_some_and(|claim| matches(pattern, claim)))
+    patterns.iter().all(|(name, pattern)| claims.get(name).is_some_and(|claim| matches(name, pattern, claim)))
 }
 
-fn matches(pattern: &Value, claim: &Value) -> bool {
+fn matches(name: &str, pattern: &Value, claim: &Value) -> bool {
     // Providers differ in whether they quote numbers and booleans.
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     match (pattern, claim) {
-        (Value::Array(alternatives), _) => alternatives.iter().any(|pattern| matches(pattern, claim)),
-        (_, Value::Array(values)) => values.iter().any(|claim| matches(pattern, claim)),
+        (Value::Array(alternatives), _) => alternatives.iter().any(|pattern| matches(name, pattern, claim)),
+        (_, Value::Array(values)) => values.iter().any(|claim| matches(name, pattern, claim)),
         (Value::Object(patterns), Value::Object(claims)) => matches_all(patterns, claims),
         (Value::Object(_), _) | (_, Value::Object(_) | Value::Null) => false,
+        (Value::String(pattern), Value::String(address)) if name == "email" => matches_email(pattern, address),
         _ => wildcard::matches(&text(pattern), &text(claim)),
     }
+}
+
+/// A domain has no case, but the part before it may.
+fn matches_email(pattern: &str, address: &str) -> bool {
+    let normalized = |text: &str| match text.rsplit_once('@') {
+        Some((local, domain)) => format!("{local}@{}", domain.to_ascii_lowercase()),
+        None => text.to_owned(),
+    };
+    wildcard::matches(pattern, address) || wildcard::matches(&normalized(pattern), &normalized(address))
 }
 
 #[cfg(test)]
@@ -131,7 +188,7 @@ mod tests {
         ));
         claims["sub"] = "id".into();
         let claims = without_unverified_email(claims.as_object().unwrap().clone());
-        Grant::new(&config.unwrap().sso[0], &claims, Duration::ZERO)
+        Grant::new(&config.unwrap().sso[0], &claims, Duration::ZERO, None)
     }
 
     #[test]
@@ -153,6 +210,9 @@ mod tests {
             ("email = '*@x.test'", json!({ "email": "a@x.test.other", "email_verified": true }), false),
             ("email = '*@x.test'", json!({ "email": "a@x.test", "email_verified": false }), false),
             ("email = '*@x.test'", json!({ "email": "a@x.test" }), false),
+            ("email = ['*@x.TEST']", json!({ "email": "A@X.test", "email_verified": true }), true),
+            ("email = 'a@x.test'", json!({ "email": "A@x.test", "email_verified": true }), false),
+            ("email = '*@k.test'", json!({ "email": "a@\u{212a}.test", "email_verified": true }), false),
         ] {
             assert_eq!(grant(patterns, claims.clone()).is_ok(), expected, "{patterns} for {claims}");
         }

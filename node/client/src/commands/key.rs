@@ -7,7 +7,7 @@ use super::{
     activation::time::{ago, parse_duration},
     api::reports::{cell, print_table, time_cell},
 };
-use crate::{Connection, DEFAULT_NAMESPACE, Error, Route, output};
+use crate::{ApiError, Connection, DEFAULT_NAMESPACE, Error, Route, output};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -27,11 +27,14 @@ pub enum Command {
     },
     /// List the named keys with their roles and last use
     List(Connection),
-    /// Revoke a key
+    /// Revoke a key, or all sign-ins of a person
     Revoke {
         /// Name of the key, from `key list`
-        #[arg(value_parser = parse_name)]
-        name: String,
+        #[arg(value_parser = parse_name, required_unless_present = "person")]
+        name: Option<String>,
+        /// Revoke every sign-in of this person, as the USER column of `key list` names them
+        #[arg(long, conflicts_with = "name")]
+        person: Option<String>,
         #[command(flatten)]
         connection: Connection,
     },
@@ -57,7 +60,7 @@ fn parse_name(text: &str) -> Result<String, &'static str> {
 }
 
 pub fn run(command: Command) -> Result<(), Error> {
-    let route = Route::new(["namespaces", DEFAULT_NAMESPACE, "keys"]);
+    let route = keys_route();
     match command {
         Command::Create { name, role, expires_in, connection } => {
             let new = json!({ "name": name, "role": role, "expiresInMs": expires_in });
@@ -74,12 +77,62 @@ pub fn run(command: Command) -> Result<(), Error> {
             }
             print_table(&["NAME", "ROLE", "USER", "CREATED", "EXPIRES", "LAST USED"], keys.iter().map(row))
         }
-        Command::Revoke { name, connection } => {
-            let revoked = connection.client()?.delete(&route.join(&name));
-            let key: Value = revoked.map_err(|error| error.context("Unable to revoke the key"))?.json()?;
+        Command::Revoke { name: Some(name), connection, .. } => {
+            let key = match connection.client()?.delete(&route.join(&name)) {
+                Err(Error::Api(error)) if error.status == 404 => Err(Error::Api(ApiError {
+                    hint: Some("to revoke a person's sign-ins, use --person".into()),
+                    ..error
+                })),
+                other => other,
+            };
+            let key: Value = key.map_err(|error| error.context("Unable to revoke the key"))?.json()?;
             if connection.json { output::json(&key) } else { output::ok(format_args!("revoked key {name}")) }
         }
+        Command::Revoke { name: None, person, connection } => revoke_sign_ins(&connection, &person.unwrap_or_default()),
     }
+}
+
+fn keys_route() -> Route {
+    Route::new(["namespaces", DEFAULT_NAMESPACE, "keys"])
+}
+
+fn revoke_sign_ins(connection: &Connection, person: &str) -> Result<(), Error> {
+    let client = connection.client()?;
+    let keys: Vec<Value> = client.get_as(&keys_route()).map_err(|error| failed("Unable to list the keys", error))?;
+    if keys.iter().any(|key| key["name"] == person) {
+        output::warning(format_args!("the key named {person} stays; revoke it with `whisp key revoke {person}`"));
+    }
+    // Providers vary the case of an address. Other names, such as ids, may differ only by case.
+    let is_person = |name: &str| name == person || (person.contains('@') && name.eq_ignore_ascii_case(person));
+    let mut sign_ins: Vec<_> = keys.iter().filter(|key| key["person"].as_str().is_some_and(is_person)).collect();
+    if sign_ins.is_empty() {
+        return Err(Error::Failed(format!("'{person}' has no sign-in in this namespace; see `whisp key list`")));
+    }
+    // The caller's own key goes last, because the other requests need it.
+    sign_ins.sort_by_key(|key| key["uuid"].as_str() == client.key().split(':').next());
+    let mut revoked: Vec<Value> = Vec::new();
+    for name in sign_ins.iter().map(|key| cell(&key["name"])) {
+        match client.delete(&keys_route().join(&name)) {
+            Ok(response) => revoked.push(response.json()?),
+            // It has ended meanwhile.
+            Err(error) if error.is_not_found() => {}
+            Err(error) => {
+                return Err(error.context(format_args!(
+                    "Revoked only {} of {} sign-ins",
+                    revoked.len(),
+                    sign_ins.len()
+                )));
+            }
+        }
+    }
+    if connection.json {
+        return output::json(&revoked);
+    }
+    output::ok(format_args!(
+        "revoked {} sign-in{} of {person}",
+        revoked.len(),
+        if revoked.len() == 1 { "" } else { "s" }
+    ))
 }
 
 fn failed(context: &str, error: Error) -> Error {

@@ -21,6 +21,8 @@ const SIGN_IN: &str = "SIGN_IN";
 const MAX_FILE_BYTES: u64 = 1 << 20;
 /// What RFC 8628 adds to the polling interval after `slow_down`.
 const BACKOFF: Duration = Duration::from_secs(5);
+/// Failed polls double the delay up to this.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 #[derive(Debug, clap::Args)]
 pub struct Login {
@@ -67,6 +69,7 @@ impl Login {
         if env::var_os("WHISK_AUTH").is_some_and(|key| !key.is_empty()) {
             output::warning(format_args!("WHISK_AUTH overrides the key in {path}; unset it"));
         }
+        issued["warnings"].as_array().into_iter().flatten().for_each(|warning| output::warning(cell(warning)));
         if self.connection.json {
             return output::json(&issued);
         }
@@ -146,16 +149,29 @@ fn device_flow(client: &Client, mut request: Value) -> Result<Value, Error> {
     request["deviceCode"] = device["deviceCode"].clone();
     let seconds = |name: &str| Duration::from_secs(device[name].as_u64().unwrap_or(0).clamp(1, 3600));
     let (mut interval, deadline) = (seconds("intervalSeconds"), Instant::now() + seconds("expiresInSeconds"));
+    let mut delay = interval;
     while Instant::now() < deadline {
-        thread::sleep(interval);
-        let outcome = post(client, "login", &request)?;
-        match outcome["status"].as_str() {
-            Some("pending") => {}
-            Some("slow_down") => interval += BACKOFF,
-            _ => return Ok(outcome),
+        thread::sleep(delay);
+        match post(client, "login", &request) {
+            Ok(outcome) if outcome["status"] == "pending" => delay = interval,
+            Ok(outcome) if outcome["status"] == "slow_down" => {
+                interval += BACKOFF;
+                delay = interval;
+            }
+            // RFC 8628 section 3.5.
+            Err(error) if is_transient(&error) && Instant::now() < deadline => {
+                delay = (2 * delay).min(MAX_RETRY_DELAY).max(interval);
+                output::warning(format_args!("trying again in {} s: {error}", delay.as_secs()));
+            }
+            outcome => return outcome,
         }
     }
     Err(Error::Failed("the code expired before it was confirmed".to_owned()))
+}
+
+/// Not 429: the limits on sign-ins apply after the code has been used.
+fn is_transient(error: &Error) -> bool {
+    matches!(error.root(), Error::Unreachable(_)) || matches!(error.status(), Some(502..=504))
 }
 
 fn choose(roles: &serde_json::Map<String, Value>) -> Result<String, Error> {

@@ -10,7 +10,7 @@ use super::{
     issuers::{Issuer, Issuers, MIN_REFRESH_INTERVAL},
 };
 
-const MAX_TOKEN_BYTES: usize = 16 << 10;
+const BEARER: TokenKind = TokenKind { max_bytes: 16 << 10, must_expire: true };
 /// Allowance for the difference between the issuer's clock and this node's.
 const LEEWAY_SECONDS: u64 = 60;
 /// Signature checks for one token. More than one key fits only if the token or the keys have no id.
@@ -39,6 +39,14 @@ pub(super) struct TokenPolicy {
     pub scope_claim: Option<String>,
 }
 
+/// The checks that depend on what a JWT is used for.
+#[derive(Clone, Copy)]
+pub(super) struct TokenKind {
+    pub max_bytes: usize,
+    /// Otherwise `exp` is checked only if it is present.
+    pub must_expire: bool,
+}
+
 /// Checks the value of an `Authorization` header, and returns the identity headers for the action.
 pub(super) async fn check(
     issuers: &Issuers,
@@ -54,7 +62,7 @@ pub(super) async fn check(
         Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => token.trim_start(),
         _ => authorization,
     };
-    let claims = verified_claims(issuers, policy, token).await.map_err(rejection)?;
+    let claims = verified_claims(issuers, policy, BEARER, token).await.map_err(rejection)?;
     let scopes = scopes(&claims, policy.scope_claim.as_deref());
     if let Some(missing) = required_scopes.iter().find(|scope| !scopes.contains(&scope.as_str())) {
         let rejection = Rejection::new(403, format!("The token lacks the scope '{missing}'."));
@@ -82,10 +90,11 @@ pub fn is_email_verified(claims: &Object) -> Option<bool> {
 pub(super) async fn verified_claims(
     issuers: &Issuers,
     policy: &TokenPolicy,
+    TokenKind { max_bytes, must_expire }: TokenKind,
     token: &str,
 ) -> Result<Object, TokenError> {
-    if token.len() > MAX_TOKEN_BYTES {
-        return Err(invalid(&format!("it exceeds {MAX_TOKEN_BYTES} bytes")));
+    if token.len() > max_bytes {
+        return Err(invalid(&format!("it exceeds {max_bytes} bytes")));
     }
     let (header, unverified) = split(token).ok_or_else(|| invalid("it is not a signed JWT"))?;
     let algorithm = header.get("alg").and_then(Value::as_str).and_then(|name| name.parse::<Algorithm>().ok());
@@ -110,6 +119,9 @@ pub(super) async fn verified_claims(
         }
         Some(_) => return Err(invalid("it has no 'aud' claim, and its 'client_id' is not an accepted audience")),
         None => validation.set_required_spec_claims(&["exp", "aud"]),
+    }
+    if !must_expire {
+        validation.required_spec_claims.remove("exp");
     }
     validation.set_audience(&policy.audiences);
     validation.validate_nbf = true;

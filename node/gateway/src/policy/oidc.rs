@@ -11,8 +11,12 @@ pub use super::{
 };
 use super::{
     issuers::{Issuer, Issuers},
-    jwt::{self, TokenPolicy},
+    jwt::{self, TokenKind, TokenPolicy},
 };
+
+/// Larger than an API's tokens, because it may list hundreds of groups.
+const ID_TOKEN: TokenKind = TokenKind { max_bytes: MAX_DOCUMENT_BYTES, must_expire: true };
+const USER_INFO: TokenKind = TokenKind { must_expire: false, ..ID_TOKEN };
 
 /// Verifies the tokens of one issuer, and caches its keys.
 pub struct Verifier {
@@ -27,8 +31,18 @@ impl Verifier {
 
     #[boxed]
     pub async fn verify(&self, token: &str, audience: &str) -> Result<Claims, TokenError> {
+        self.claims(ID_TOKEN, token, audience).await
+    }
+
+    /// Verifies a signed UserInfo response (OpenID Connect Core 1.0 section 5.3.2).
+    #[boxed]
+    pub async fn verify_user_info(&self, response: &str, audience: &str) -> Result<Claims, TokenError> {
+        self.claims(USER_INFO, response, audience).await
+    }
+
+    async fn claims(&self, kind: TokenKind, token: &str, audience: &str) -> Result<Claims, TokenError> {
         let policy =
             TokenPolicy { issuer: self.issuer.clone(), audiences: vec![audience.to_owned()], scope_claim: None };
-        jwt::verified_claims(&self.keys, &policy, token).await
+        jwt::verified_claims(&self.keys, &policy, kind, token).await
     }
 }

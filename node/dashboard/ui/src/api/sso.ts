@@ -24,7 +24,7 @@ export interface Choice {
 }
 
 /** The state after the provider's redirect. `undefined` if there was none, or once the sign-in is complete. */
-export const callback = new Store<{ choice?: Choice; error?: string } | undefined>(undefined);
+export const callback = new Store<{ choice?: Choice; error?: string; warning?: string } | undefined>(undefined);
 
 export async function beginSignIn(provider: string): Promise<void> {
   const { url, ...kept } = await request<{ url: string; state: string; verifier: string }>(
@@ -77,13 +77,13 @@ export async function endSession(): Promise<void> {
 }
 
 async function login(provider: string, proof: object): Promise<void> {
-  type Outcome = { key: string; namespace: string; person: string } | Omit<Choice, 'provider'>;
+  type Outcome = { key: string; namespace: string; person: string; warnings?: string[] } | Omit<Choice, 'provider'>;
   callback.set({});
   try {
     const outcome = await request<Outcome>('POST', `${BASE}/login`, { body: { provider, ...proof }, secret: '' });
     if ('ticket' in outcome) return callback.set({ choice: { ...outcome, provider } });
     signIn({ key: outcome.key, namespace: outcome.namespace, person: outcome.person });
-    callback.set(undefined);
+    callback.set(outcome.warnings && { warning: outcome.warnings.join(' ') });
   } catch (error) {
     callback.set({ error: (error as Error).message });
   }

@@ -32,7 +32,8 @@ export function SsoButtons() {
 }
 
 /** What the page shows between the provider's redirect and a complete sign-in. */
-export function SsoCallback({ choice, error }: { choice?: Choice; error?: string }) {
+export function SsoCallback({ choice, error, warning }: { choice?: Choice; error?: string; warning?: string }) {
+  if (warning) return <SsoWarning text={warning} />;
   if (!choice && !error) return <Loading />;
   return (
     <div className="card sign-in stack">
@@ -48,6 +49,18 @@ export function SsoCallback({ choice, error }: { choice?: Choice; error?: string
         ))}
       <Button variant="quiet" onPress={() => callback.set(undefined)}>
         Back
+      </Button>
+    </div>
+  );
+}
+
+function SsoWarning({ text }: { text: string }) {
+  return (
+    <div className="card sign-in stack">
+      <h1>You are signed in</h1>
+      <Notice tone="warning">{text}</Notice>
+      <Button variant="primary" onPress={() => callback.set(undefined)}>
+        Continue
       </Button>
     </div>
   );

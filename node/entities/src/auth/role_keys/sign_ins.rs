@@ -1,4 +1,4 @@
-//! Sign-ins: the expiring keys that single sign-on issues. They belong to the user that owns the namespace.
+//! Sign-ins: the expiring keys that single sign-on issues.
 
 use std::time::Duration;
 
