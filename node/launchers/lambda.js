@@ -2,6 +2,7 @@
 //
 // Usage: node lambda.js FILE.FUNCTION
 const { EntryError, fail, importEntry, refuse, serve } = require('./app-server.js');
+const { patchConsole, withRequestId } = require('./lambda-console.js');
 const { toEvent, toResponse } = require('./lambda-event.js');
 
 /** @typedef {(error?: unknown, result?: unknown) => void} Callback */
@@ -12,15 +13,16 @@ const MAX_BODY = 6 << 20;
 const { AWS_LAMBDA_FUNCTION_NAME: functionName, AWS_LAMBDA_FUNCTION_MEMORY_SIZE: memoryLimitInMB } = process.env;
 const FUNCTION = {
     functionName,
-    functionVersion: '$LATEST',
+    functionVersion: process.env.AWS_LAMBDA_FUNCTION_VERSION,
     invokedFunctionArn: `arn:aws:lambda:whisp:000000000000:function:${functionName}`,
     memoryLimitInMB,
-    logGroupName: `/aws/lambda/${functionName}`,
-    logStreamName: '$LATEST',
+    logGroupName: process.env.AWS_LAMBDA_LOG_GROUP_NAME,
+    logStreamName: process.env.AWS_LAMBDA_LOG_STREAM_NAME,
     callbackWaitsForEmptyEventLoop: false,
 };
 
 void serve(async (entry) => {
+    patchConsole();
     const handler = await load(entry);
     return (request, response) => {
         /** @type {Buffer[]} */
@@ -64,7 +66,8 @@ async function respond(handler, received, response) {
         awsRequestId: event.requestContext.requestId,
         getRemainingTimeInMillis: () => Math.max(0, deadline - Date.now()),
     };
-    const { status, headers, body } = toResponse(await call(handler, event, context));
+    const result = await withRequestId(context.awsRequestId, () => call(handler, event, context));
+    const { status, headers, body } = toResponse(result);
     if (status !== 204 && status !== 304) headers['content-length'] = String(body.length);
     response.writeHead(status, headers).end(body);
 }

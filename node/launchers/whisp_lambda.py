@@ -18,11 +18,13 @@ import threading
 import time
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future, wait
+from types import SimpleNamespace
 
 import whisp_app as app
 import whisp_async as coroutines
 import whisp_http as http
 import whisp_lambda_event as events
+import whisp_lambda_logging as logs
 
 # The process gives up this long before the node does, so that the node sends no further request to a stuck handler.
 DEADLINE_MARGIN_SECONDS = 0.05
@@ -36,17 +38,26 @@ class Context:
     def __init__(self, request_id: str, deadline: float) -> None:
         self.aws_request_id = request_id
         self.function_name = os.environ["AWS_LAMBDA_FUNCTION_NAME"]
-        self.function_version = "$LATEST"
+        self.function_version = os.environ["AWS_LAMBDA_FUNCTION_VERSION"]
         self.invoked_function_arn = f"arn:aws:lambda:whisp:000000000000:function:{self.function_name}"
         self.memory_limit_in_mb = os.environ["AWS_LAMBDA_FUNCTION_MEMORY_SIZE"]
-        self.log_group_name = f"/aws/lambda/{self.function_name}"
-        self.log_stream_name = "$LATEST"
-        self.identity = None
+        self.log_group_name = os.environ["AWS_LAMBDA_LOG_GROUP_NAME"]
+        self.log_stream_name = os.environ["AWS_LAMBDA_LOG_STREAM_NAME"]
+        self.identity = SimpleNamespace(cognito_identity_id=None, cognito_identity_pool_id=None)
+        self.tenant_id = None
         self.client_context = None
         self._deadline = deadline
 
     def get_remaining_time_in_millis(self) -> int:
         return max(0, int((self._deadline - time.time()) * 1000))
+
+    def log(self, msg: object) -> None:
+        text = str(msg)
+        sys.stdout.write(text if text.endswith("\n") else f"{text}\n")
+
+    def __repr__(self) -> str:
+        fields = (f"{name}={value}" for name, value in vars(self).items() if not name.startswith("_"))
+        return f"LambdaContext([{','.join(fields)}])"
 
 
 class Call:
@@ -60,8 +71,9 @@ class Call:
 
 
 class Runner:
-    def __init__(self, handler: Callable[[object, Context], object]) -> None:
+    def __init__(self, handler: Callable[[object, Context], object], log_filter: logs.RequestFilter) -> None:
         self.handler = handler
+        self.log_filter = log_filter
         # `None` makes the main thread check whether it may stop. Only this kind of queue is safe in a signal handler.
         self.calls: queue.SimpleQueue[Call | None] = queue.SimpleQueue()
         self.unanswered: set[Call] = set()
@@ -100,7 +112,9 @@ class Runner:
             # Adapters such as Mangum expect a current event loop.
             if "asyncio" in sys.modules:
                 coroutines.current_loop()
-            result = self.handler(event, Context(event["requestContext"]["requestId"], call.deadline))
+            context = Context(event["requestContext"]["requestId"], call.deadline)
+            self.log_filter.request_id = context.aws_request_id
+            result = self.handler(event, context)
             return events.to_response(coroutines.complete(result) if isinstance(result, Awaitable) else result)
         except Exception:  # noqa: BLE001
             app.report(call.request.method, call.request.target.partition("?")[0])
@@ -112,10 +126,11 @@ def main(entry: str) -> None:
     module, _, function = entry.replace("/", ".").rpartition(".")
     if not module or not function:
         raise app.EntryError(f"the entry '{entry}' must be FILE.FUNCTION, such as lambda_function.lambda_handler.")
+    log_filter = logs.install()
     handler = app.load(module, function)
     if not app.accepts(handler, 2):
         raise app.EntryError(f"'{entry}' cannot be called with (event, context).")
-    runner = Runner(handler)
+    runner = Runner(handler, log_filter)
     signal.signal(signal.SIGTERM, runner.stop)
     listener = socket.create_server((app.HOST, app.PORT), backlog=socket.SOMAXCONN)
     listener.settimeout(None)

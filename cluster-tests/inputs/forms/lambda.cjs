@@ -8,3 +8,12 @@ exports.handler = async (event, context) => {
 
 exports.withCallback = (event, _context, callback) =>
   setTimeout(() => (event.rawPath === '/throw' ? callback(new Error('secret')) : callback(null, 'called back')));
+
+exports.logging = async (event, context) => {
+  await new Promise(setImmediate);
+  console.debug('detail');
+  console.info('paid %s', context.functionVersion);
+  console.fatal('failed', new RangeError('cause'));
+  console.error(`end of ${context.awsRequestId}`);
+  return context.awsRequestId;
+};

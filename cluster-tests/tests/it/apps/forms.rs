@@ -6,6 +6,7 @@ use cluster_tests::{
     apps::{TIMEOUT, Visitor, definition, deploy, read_until, roll_out},
     archive::{Zip, input_text},
     client::Api,
+    client_command::ClientCommand,
     node::{Options, TestNode, program},
     wait,
 };
@@ -26,7 +27,14 @@ fn start(config: &str) -> (TestNode, Api) {
 }
 
 fn files() -> Zip {
-    let paths = ["fetch.mjs", "src/lambda.cjs", "src/lambda_function.py", "src/asgi.py", "src/wsgi.py"];
+    let paths = [
+        "fetch.mjs",
+        "src/lambda.cjs",
+        "src/lambda_function.py",
+        "src/lambda_logging.py",
+        "src/asgi.py",
+        "src/wsgi.py",
+    ];
     let text = |path: &str| input_text(&format!("forms/{}", path.trim_start_matches("src/")));
     paths.into_iter().fold(Zip::default(), |zip, path| zip.file(path, 0o644, text(path)))
 }
@@ -151,6 +159,35 @@ fn lambda_handlers_get_function_url_events() {
     let visitor = serve(&node, "callback", &app(NODEJS, "lambda", "src/lambda.withCallback"));
     assert_eq!(visitor.json("/"), "called back");
     assert_fails(visitor.get("/throw"));
+}
+
+#[test]
+fn lambda_handlers_log_with_the_levels_and_formats_of_aws() {
+    let (node, _) = start("");
+    let user = ClientCommand::new(&node);
+    let (nodejs, python) = ((NODEJS, "src/lambda.logging"), (PYTHON, "src/lambda_logging.handler"));
+    let (info, as_json) = (("AWS_LAMBDA_LOG_LEVEL", "info"), ("AWS_LAMBDA_LOG_FORMAT", "JSON"));
+    let own_format = "logging.basicConfig(level='INFO', format='%(aws_request_id)s: %(message)s')";
+    for (name, (kind, entry), env, expected) in [
+        ("root", python, vec![("SETUP", "log.setLevel('INFO')")], "Z ID paid $LATEST"),
+        ("basic", python, vec![("SETUP", "logging.basicConfig(level='INFO')")], "Z ID paid $LATEST"),
+        ("own", python, vec![("SETUP", own_format)], "ID: paid $LATEST"),
+        ("python", python, vec![info, as_json], r#""requestId": "ID", "errorType": "ValueError""#),
+        ("plain", nodejs, vec![info], "failed RangeError: cause"),
+        ("text", nodejs, vec![info, ("AWS_LAMBDA_LOG_FORMAT", "Text")], "Z ID INFO paid $LATEST"),
+        ("nodejs", nodejs, vec![info, as_json], r#""level":"INFO","requestId":"ID","message":"paid $LATEST""#),
+    ] {
+        let mut app = app(kind, "lambda", entry);
+        app["parameters"] =
+            env.iter().map(|(key, value)| json!({ "key": key, "value": value, "init": true })).collect();
+        let id = serve(&node, name, &app).json("/");
+        let log = wait::eventually(TIMEOUT, "the handler's lines", || {
+            let log = user.ok(&["app", "logs", name, "-n", "100"]);
+            let log = log.replace(id.as_str().unwrap(), "ID").replace('\t', " ");
+            if log.contains("end of ID") && log.contains(expected) { Ok(log) } else { Err(log) }
+        });
+        assert!(!log.contains("detail"), "{log}");
+    }
 }
 
 #[test]

@@ -22,6 +22,7 @@ pub(super) const FILES: &[(&str, &str)] = &[
     ("wait-until.js", include_str!("../../../../launchers/wait-until.js")),
     ("fetch.js", include_str!("../../../../launchers/fetch.js")),
     ("lambda.js", include_str!("../../../../launchers/lambda.js")),
+    ("lambda-console.js", include_str!("../../../../launchers/lambda-console.js")),
     ("lambda-event.js", include_str!("../../../../launchers/lambda-event.js")),
     ("whisp_app.py", include_str!("../../../../launchers/whisp_app.py")),
     ("whisp_asgi.py", include_str!("../../../../launchers/whisp_asgi.py")),
@@ -29,6 +30,7 @@ pub(super) const FILES: &[(&str, &str)] = &[
     ("whisp_http.py", include_str!("../../../../launchers/whisp_http.py")),
     ("whisp_lambda.py", include_str!("../../../../launchers/whisp_lambda.py")),
     ("whisp_lambda_event.py", include_str!("../../../../launchers/whisp_lambda_event.py")),
+    ("whisp_lambda_logging.py", include_str!("../../../../launchers/whisp_lambda_logging.py")),
 ];
 
 /// The variable that lets `launcher.js` load `inspect.js`.

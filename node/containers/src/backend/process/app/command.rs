@@ -99,6 +99,10 @@ impl Host {
         if launch.app.form == Form::Lambda {
             set("AWS_LAMBDA_FUNCTION_NAME", launch.name.clone());
             set("AWS_LAMBDA_FUNCTION_MEMORY_SIZE", self.memory.as_mib().to_string());
+            set("AWS_LAMBDA_FUNCTION_VERSION", "$LATEST".to_owned());
+            set("AWS_LAMBDA_LOG_GROUP_NAME", format!("/aws/lambda/{}", launch.name));
+            set("AWS_LAMBDA_LOG_STREAM_NAME", "$LATEST".to_owned());
+            set("LAMBDA_TASK_ROOT", code.clone());
         }
         env
     }
