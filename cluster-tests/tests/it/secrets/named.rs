@@ -104,6 +104,27 @@ fn an_action_gets_the_current_value_and_nothing_shows_it() {
 }
 
 #[test]
+fn a_canary_moves_no_calls_to_a_version_whose_secret_is_gone() {
+    let (node, user) = start();
+    let api = node.api();
+    api.put("/secrets/TOKEN", &json!({ "value": TOKEN })).expect(200);
+    user.ok(&["action", "create", "old", "reveal.js", "--secret", "TOKEN"]);
+    user.ok(&["action", "update", "old", "reveal.js", "--unset-secret", "TOKEN", "--canary", "50"]);
+    user.ok(&["action", "create", "new", "reveal.js"]);
+    user.ok(&["action", "update", "new", "reveal.js", "--secret", "TOKEN", "--canary", "50"]);
+    user.ok(&["secret", "delete", "TOKEN", "--force"]);
+    let words = |command: &'static str| ["action"].into_iter().chain(command.split(' ')).collect::<Vec<_>>();
+    for command in ["canary abort old", "rollback old", "canary set old 40", "canary promote new", "canary set new 60"]
+    {
+        let error = refusal(&user, &words(command));
+        assert!(error.contains("cannot run") && error.contains("no secret TOKEN"), "{command}: {error}");
+    }
+    for command in ["canary set old 60", "canary promote old", "canary set new 40", "canary abort new"] {
+        user.ok(&words(command));
+    }
+}
+
+#[test]
 fn a_shared_action_has_its_owners_secrets_and_no_binding_changes_its_environment() {
     let (node, user) = start();
     let (api, other) = (node.api(), Api::new(node.address(), &node.create_user("stranger")));

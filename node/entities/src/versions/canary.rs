@@ -85,7 +85,14 @@ impl Entities {
             let stable = stable.map_or_else(|| versions.previous(), |selector| versions.earlier(selector))?;
             let (earlier, _) = archived(&entities.0.meta, &versions.current.fqn(), stable)?;
             let canary = match versions.edit.history.canary {
-                Some(canary) if canary.stable == stable => Canary { weight, ..canary },
+                Some(canary) if canary.stable == stable => {
+                    // Invocations may always move away from a broken version.
+                    if weight != canary.weight {
+                        let gaining = if weight > canary.weight { &versions.current } else { &earlier };
+                        entities.check_runnable(gaining, Missing::Skip)?;
+                    }
+                    Canary { weight, ..canary }
+                }
                 _ => {
                     entities.check_servable(&earlier)?;
                     check_pair(&versions.current, &earlier)?;
@@ -102,8 +109,9 @@ impl Entities {
     /// Sends all invocations to the candidate. Returns the canary as it was.
     #[doc(hidden)]
     pub async fn promote_canary(&self, name: FullyQualifiedName) -> Result<CanaryStatus, EntityError> {
-        self.write_versions(name, DiskUse::Shrinks, |_, mut versions| {
+        self.write_versions(name, DiskUse::Shrinks, |entities, mut versions| {
             let status = CanaryStatus::of(&versions)?;
+            entities.check_runnable(&versions.current, Missing::Refuse)?;
             versions.edit.end_canary();
             Ok((status, versions.into_txn()))
         })

@@ -16,11 +16,16 @@ impl Entities {
     /// Repeats the checks of an update, because limits, kinds, keys and components may have changed since `action`
     /// was current. Blocks on the store.
     pub(super) fn check_servable(&self, action: &Action) -> Result<(), EntityError> {
+        check_kind_allowed(action.exec.kind(), &self.limits_in_effect(&action.path.namespace), &self.0.limits)?;
+        self.check_runnable(action, Missing::Refuse)
+    }
+
+    /// Refuses a version whose every invocation would fail. Blocks on the store.
+    pub(super) fn check_runnable(&self, action: &Action, missing: Missing) -> Result<(), EntityError> {
         let refuse = |cause: &str| EntityError::bad_request(format!("Version {} cannot run: {cause}", action.version));
         let (kind, limits) = (action.exec.kind(), self.limits_in_effect(&action.path.namespace));
-        check_kind_allowed(kind, &limits, &self.0.limits)?;
         match &action.exec {
-            Exec::Sequence { components } => self.check_components(&action.fqn(), components, Missing::Refuse)?,
+            Exec::Sequence { components } => self.check_components(&action.fqn(), components, missing)?,
             _ if self.kinds().is_deprecated(kind) => return Err(refuse(&messages::runtime_deprecated(kind))),
             Exec::Managed { .. } if kind != BUILTIN && self.cluster_kinds().resolve(kind).is_none() => {
                 return Err(refuse(&format!("no node has the kind {kind}.")));
@@ -31,7 +36,10 @@ impl Entities {
         for parameter in &action.parameters.0 {
             self.0.keyring.unlock(parameter).map_err(|error| refuse(&error.to_string()))?;
         }
-        self.check_named_secrets(action)
+        self.check_named_secrets(action).map_err(|error| match error {
+            EntityError::Refused(_, cause) => refuse(&cause),
+            other => other,
+        })
     }
 }
 

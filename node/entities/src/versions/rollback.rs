@@ -13,6 +13,7 @@ use super::{Selector, Versions, checks::Access, index::archived};
 use crate::{
     DiskUse, Entities, EntityError,
     actions::{PlannedCode, plan_write},
+    sequences::Missing,
 };
 
 #[derive(Debug, Clone, Copy)]
@@ -20,7 +21,7 @@ use crate::{
 pub struct Rollback {
     /// `None`: the version that was in service before the current one.
     pub to: Option<Selector>,
-    /// Roll back even if that widens access to the action.
+    /// Roll back even if that widens access to the action, or if a canary's stable version cannot run.
     pub force: bool,
 }
 
@@ -51,7 +52,6 @@ impl Entities {
     ) -> Result<(RolledBack, MetaTxn), EntityError> {
         let Versions { id, current, mut edit, keep } = versions;
         let (earlier, code) = archived(&self.0.meta, &current.fqn(), target)?;
-        // A stable version is in service already, so nothing may prevent the return to it.
         if edit.history.canary.take().is_none_or(|canary| canary.stable != target) {
             self.check_servable(&earlier)?;
             let widened = Access::of(&earlier).wider_than(&Access::of(&current));
@@ -62,6 +62,9 @@ impl Entities {
                     widened.join(", ")
                 )));
             }
+        } else if !force {
+            // A stable version is in service already, so it needs no other check.
+            self.check_runnable(&earlier, Missing::Refuse)?;
         }
         let mut action = Action { version: current.version.next_patch(), updated_ms: clock::unix_ms(), ..earlier };
         // Retention belongs to the action. Restoring a version from before the annotation must not turn history off.

@@ -40,7 +40,8 @@ pub struct Rollback {
     /// A version such as 0.0.3, or a revision such as r1234 [default: the one in service before the current one]
     #[arg(value_name = "VERSION")]
     to: Option<String>,
-    /// Roll back even if that exposes the action to more callers, or gives its code the API key
+    /// Roll back even if that exposes the action to more callers or gives its code the API key, or if a canary's stable
+    /// version cannot run
     #[arg(long)]
     force: bool,
     #[command(flatten)]
