@@ -11,7 +11,7 @@ use whisp_base::clock;
 use whisp_containers::{
     backend::{Backend, CollectedLogs, Connection, Container, ContainerSpec, CreateError, LogRequest, Loss},
     kinds::BUILTIN,
-    logs::LogBuffer,
+    logs::{LogBuffer, LogMask},
     runtime::Endpoint,
 };
 use whisp_egress::Egress;
@@ -141,6 +141,10 @@ impl Container for BuiltinContainer {
 
     async fn connect(&mut self) -> io::Result<Connection> {
         self.connection.try_clone().map(Connection::Unix)
+    }
+
+    async fn mask_logs(&mut self, mask: &Arc<LogMask>) {
+        self.logs.lock().set_mask(mask);
     }
 
     async fn drain_logs(&mut self) -> Infallible {

@@ -4,10 +4,10 @@
 //! [`AppServer::start`] then takes the place of `/init`, and [`AppServer::connect`] that of `/run`.
 
 mod idle;
+mod output;
 mod pacing;
 
 use std::{
-    collections::VecDeque,
     convert::Infallible,
     io,
     sync::{Arc, OnceLock},
@@ -21,10 +21,10 @@ use tokio::{net::TcpStream, runtime::Handle};
 use tokio_util::sync::CancellationToken;
 use whisp_base::task;
 
-use self::{idle::IdleConnections, pacing::Pacer};
+use self::{idle::IdleConnections, output::AppOutput, pacing::Pacer};
 use crate::{
     backend::{BinaryCode, CollectedLogs, Connection, Container, CreateError, LogRequest, Loss, PreparedCode},
-    logs::Stream,
+    logs::{LogMask, Stream},
     runtime::Endpoint,
 };
 
@@ -33,8 +33,6 @@ pub const KIND_PREFIX: &str = "app/";
 
 /// The time between SIGTERM and SIGKILL.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
-/// How much of the end of the output is kept for the report of a failed start.
-const TAIL_BYTES: usize = 8 << 10;
 /// A starting server is polled at this fraction of its start time so far, within the bounds below.
 const POLL_DIVISOR: u32 = 32;
 const MIN_POLL: Duration = Duration::from_millis(1);
@@ -83,7 +81,7 @@ pub struct AppServer {
     /// Set once the process is spawned.
     port: OnceLock<u16>,
     idle: IdleConnections,
-    tail: Arc<Mutex<VecDeque<u8>>>,
+    output: Mutex<AppOutput>,
     exit: OnceLock<String>,
     exited: CancellationToken,
     /// Cancelled when the pool gives the container up.
@@ -100,6 +98,10 @@ impl AppServer {
         self.process.prepare_code(code).await
     }
 
+    pub(crate) fn set_mask(&self, mask: &Arc<LogMask>) {
+        self.output.lock().set_mask(mask);
+    }
+
     /// Spawns the server and waits up to `timeout` until its port accepts a connection.
     ///
     /// # Errors
@@ -112,8 +114,8 @@ impl AppServer {
     ) -> Result<(), CreateError> {
         let port = self.process.spawn(launch).await?;
         self.port.get_or_init(|| port);
-        let watch = self.removed.clone().run_until_cancelled_owned(Arc::clone(self).watch(output));
-        task::spawn_on(&self.runtime, async move { watch.await.unwrap_or_default() });
+        self.output.lock().open(output);
+        task::spawn_on(&self.runtime, Arc::clone(self).watch());
         let began = Instant::now();
         let listening = async {
             while self.process.connect(port).await.is_err() {
@@ -132,25 +134,17 @@ impl AppServer {
         Err(CreateError::Developer(cause))
     }
 
-    async fn watch(self: Arc<Self>, mut sink: OutputSink) {
-        let (tail, pacer) = (Arc::clone(&self.tail), Arc::new(Pacer::default()));
+    async fn watch(self: Arc<Self>) {
+        let (server, pacer) = (Arc::clone(&self), Arc::new(Pacer::default()));
         let counter = Arc::clone(&pacer);
         let mut output: OutputSink = Box::new(move |stream, bytes| {
             counter.count(bytes.len());
-            sink(stream, bytes);
-            let mut tail = tail.lock();
-            tail.extend(&bytes[bytes.len().saturating_sub(TAIL_BYTES)..]);
-            let excess = tail.len().saturating_sub(TAIL_BYTES);
-            tail.drain(..excess);
+            server.output.lock().write(stream, bytes);
         });
-        let exit = pacer.run(self.process.run(&mut output)).await;
-        if !self.idle.is_closed() {
-            let is_mid_line = self.tail.lock().back().is_some_and(|last| *last != b'\n');
-            output(
-                Stream::Stderr,
-                format!("{}whisp: the app {exit}\n", if is_mid_line { "\n" } else { "" }).as_bytes(),
-            );
-        }
+        let exit = self.removed.run_until_cancelled(pacer.run(self.process.run(&mut output))).await;
+        let unexpected = exit.as_ref().filter(|_| !self.idle.is_closed());
+        self.output.lock().close(unexpected.map(|exit| format!("whisp: the app {exit}")));
+        let Some(exit) = exit else { return };
         self.exit.get_or_init(|| exit);
         self.exited.cancel();
     }
@@ -168,10 +162,7 @@ impl AppServer {
 
     /// The last lines of the output.
     pub fn last_output(&self) -> Vec<String> {
-        let mut tail = self.tail.lock();
-        // The first line of a full buffer has lost its beginning.
-        let cut = usize::from(tail.len() == TAIL_BYTES && tail.iter().filter(|byte| **byte == b'\n').count() > 1);
-        String::from_utf8_lossy(tail.make_contiguous()).lines().skip(cut).map(str::to_owned).collect()
+        self.output.lock().last_lines()
     }
 
     /// A new connection, registered with the current runtime.
@@ -207,7 +198,7 @@ impl AppContainer {
             process: Box::new(process),
             port: OnceLock::new(),
             idle: IdleConnections::default(),
-            tail: Arc::default(),
+            output: Mutex::default(),
             exit: OnceLock::new(),
             exited: CancellationToken::new(),
             removed: CancellationToken::new(),
@@ -236,6 +227,10 @@ impl Container for AppContainer {
 
     async fn connect(&mut self) -> io::Result<Connection> {
         Err(io::Error::new(io::ErrorKind::NotConnected, "an app has no action proxy"))
+    }
+
+    async fn mask_logs(&mut self, mask: &Arc<LogMask>) {
+        self.server.set_mask(mask);
     }
 
     async fn drain_logs(&mut self) -> Infallible {

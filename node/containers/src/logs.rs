@@ -8,6 +8,7 @@
 mod concurrent;
 mod frames;
 mod live;
+mod mask;
 mod pending;
 pub(crate) mod pipes;
 
@@ -22,9 +23,13 @@ use parking_lot::Mutex;
 use protocol::{ByteSize, messages};
 use time::UtcDateTime;
 
-#[doc(hidden)]
-pub use self::live::{LiveLog, LogWatcher};
+pub(crate) use self::mask::MaskFilter;
 pub use self::{concurrent::ConcurrentLogs, pending::PendingLogs};
+#[doc(hidden)]
+pub use self::{
+    live::{LiveLog, LogWatcher},
+    mask::{LogMask, SecretPatterns},
+};
 
 /// How to collect the logs of one activation.
 #[derive(Debug, Clone, Copy)]
@@ -87,6 +92,8 @@ pub struct LogBuffer {
     kept: u64,
     /// The capacity was exceeded, so all further lines are dropped.
     overflowed: bool,
+    /// Each stream passes its filter before it is split into lines.
+    filters: [MaskFilter; 2],
     /// The end of each stream that is not in `lines` yet, shorter than [`MAX_MESSAGE`].
     partial: [Vec<u8>; 2],
     /// The stream's last message did not end its line.
@@ -110,27 +117,65 @@ impl LogBuffer {
             lines: VecDeque::new(),
             kept: 0,
             overflowed: false,
+            filters: Default::default(),
             partial: [Vec::new(), Vec::new()],
             mid_line: [false; 2],
             sentinels: [false; 2],
         }
     }
 
+    /// Masks all further output.
+    #[doc(hidden)]
+    pub fn set_mask(&mut self, mask: &Arc<LogMask>) {
+        self.filters.iter_mut().for_each(|filter| filter.mask = Some(Arc::clone(mask)));
+    }
+
     /// Takes `bytes` of `stream` that arrived at `now`.
     pub fn push(&mut self, stream: Stream, bytes: &[u8], now: SystemTime) {
-        let mut stamp = Stamp { now, text: None };
+        self.write(stream, bytes, &mut Stamp { now, text: None });
+    }
+
+    /// Appends a complete or partial line that a log driver has already split and timestamped. A character, secret or
+    /// sentinel that the driver cut in two is joined again.
+    pub fn push_entry(&mut self, stream: Stream, time: &str, message: &[u8]) {
+        let mut stamp = Stamp { now: UNIX_EPOCH, text: Some(time.to_owned()) };
+        self.write(stream, message, &mut stamp);
+        // A short entry may end its line: the log stream of Docker 20.10 omits the newline after a split line.
+        if message.len() < MAX_MESSAGE && !message.ends_with(b"\n") {
+            let mut rest = self.take_unterminated(stream, &mut stamp);
+            self.partial[stream as usize] = rest.split_off(rest.len() - incomplete_character(&rest));
+            self.message(stream, &rest, false, &mut stamp);
+        }
+    }
+
+    fn write(&mut self, stream: Stream, bytes: &[u8], stamp: &mut Stamp) {
+        let mut filter = std::mem::take(&mut self.filters[stream as usize]);
+        filter.write(bytes, &mut |masked| self.split(stream, masked, stamp));
+        self.filters[stream as usize] = filter;
+    }
+
+    /// Removes the end of `stream` that is not in a message yet, and returns it masked.
+    fn take_unterminated(&mut self, stream: Stream, stamp: &mut Stamp) -> Vec<u8> {
+        let mut withheld = Vec::new();
+        self.filters[stream as usize].flush(&mut |masked| withheld.extend_from_slice(masked));
+        self.split(stream, &withheld, stamp);
+        std::mem::take(&mut self.partial[stream as usize])
+    }
+
+    /// Splits masked output into messages.
+    fn split(&mut self, stream: Stream, bytes: &[u8], stamp: &mut Stamp) {
         let mut partial = std::mem::take(&mut self.partial[stream as usize]);
         let mut rest = bytes;
         while !rest.is_empty() {
             let remaining = MAX_MESSAGE - partial.len();
             match memchr(b'\n', &rest[..rest.len().min(remaining + 1)]) {
                 Some(end) if partial.is_empty() => {
-                    self.message(stream, &rest[..end], true, &mut stamp);
+                    self.message(stream, &rest[..end], true, stamp);
                     rest = &rest[end + 1..];
                 }
                 Some(end) => {
                     partial.extend_from_slice(&rest[..end]);
-                    self.message(stream, &partial, true, &mut stamp);
+                    self.message(stream, &partial, true, stamp);
                     partial.clear();
                     rest = &rest[end + 1..];
                 }
@@ -140,32 +185,13 @@ impl LogBuffer {
                     rest = &rest[take..];
                     if partial.len() == MAX_MESSAGE {
                         let split = split_point(&partial);
-                        self.message(stream, &partial[..split], false, &mut stamp);
+                        self.message(stream, &partial[..split], false, stamp);
                         partial.drain(..split);
                     }
                 }
             }
         }
         self.partial[stream as usize] = partial;
-    }
-
-    /// Appends a complete or partial line that a log driver has already split and timestamped. A character or sentinel
-    /// that the driver cut in two moves to the next entry.
-    pub fn push_entry(&mut self, stream: Stream, time: &str, message: &[u8]) {
-        let mut stamp = Stamp { now: UNIX_EPOCH, text: Some(time.to_owned()) };
-        let mut joined = std::mem::take(&mut self.partial[stream as usize]);
-        joined.extend_from_slice(message);
-        if let Some(line) = joined.strip_suffix(b"\n") {
-            self.message(stream, line, true, &mut stamp);
-            joined.clear();
-        } else {
-            // A short entry may end its line: the log stream of Docker 20.10 omits the newline after a split line.
-            let is_full = message.len() >= MAX_MESSAGE;
-            let split = if is_full { split_point(&joined) } else { joined.len() - incomplete_character(&joined) };
-            self.message(stream, &joined[..split], false, &mut stamp);
-            joined.drain(..split);
-        }
-        self.partial[stream as usize] = joined;
     }
 
     /// Whether one of the last 100 uncollected lines contains `text`.
@@ -189,7 +215,7 @@ impl LogBuffer {
     pub(crate) fn end_lines(&mut self, now: SystemTime) {
         let mut stamp = Stamp { now, text: None };
         for stream in [Stream::Stdout, Stream::Stderr] {
-            let rest = std::mem::take(&mut self.partial[stream as usize]);
+            let rest = self.take_unterminated(stream, &mut stamp);
             if !rest.is_empty() {
                 self.message(stream, &rest, true, &mut stamp);
             }
@@ -204,7 +230,7 @@ impl LogBuffer {
         // Output after the sentinels belongs to the next activation, but after a developer error there is none.
         if !self.is_complete() || request.developer_error {
             for stream in [Stream::Stdout, Stream::Stderr] {
-                let rest = std::mem::take(&mut self.partial[stream as usize]);
+                let rest = self.take_unterminated(stream, &mut stamp);
                 if !rest.is_empty() {
                     self.message(stream, &rest, false, &mut stamp);
                 }

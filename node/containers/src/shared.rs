@@ -21,7 +21,7 @@ use crate::{
     backend::{
         BinaryCode, CollectedLogs, Connection, Container, CreateError, Footprint, LogRequest, Loss, PreparedCode,
     },
-    logs::{ConcurrentLogs, LiveLog, LogWatcher},
+    logs::{ConcurrentLogs, LiveLog, LogMask, LogWatcher},
     runtime::{Endpoint, proxy_client::ProxyConnection},
 };
 
@@ -169,6 +169,15 @@ impl Container for Part {
 
     fn concurrent_logs(&self) -> Option<&Arc<ConcurrentLogs>> {
         self.0.logs.as_ref()
+    }
+
+    async fn mask_logs(&mut self, mask: &Arc<LogMask>) {
+        if let Some(logs) = &self.0.logs {
+            logs.set_mask(mask);
+        }
+        if let Some(server) = &self.0.app {
+            server.set_mask(mask);
+        }
     }
 
     async fn drain_logs(&mut self) -> Infallible {

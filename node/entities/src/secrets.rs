@@ -1,9 +1,8 @@
 //! Secrets: named values of a namespace, which are encrypted with the data key and reach only its actions and feeds.
 //!
-//! This file stores them. `binding` gives them to the actions that name them, and `mask` hides them in logs.
+//! This file stores them. `binding` gives them to the actions that name them.
 
 mod binding;
-mod mask;
 
 use std::ops::ControlFlow;
 
@@ -18,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use whisp_base::clock;
 use whisp_cluster::data_key::DataKey;
 
-pub use self::{binding::ActionSecrets, mask::Mask};
+pub use self::binding::ActionSecrets;
 use crate::{DiskUse, Entities, EntityError, Source, resolve::locate, versions::read_live};
 
 const MAX_NAME: usize = 128;
@@ -147,7 +146,7 @@ impl Entities {
         .await
     }
 
-    /// The first few actions whose current or stable version names `secret`, and feeds that do.
+    /// The first few actions whose current or stable version names `secret`, and feeds and bindings that do.
     fn users_of(&self, namespace: &EntityName, secret: &SecretName) -> Result<Vec<String>, EntityError> {
         let (meta, mut actions, mut users) = (&self.0.meta, Vec::new(), Vec::new());
         meta.visit_names(namespace, Collection::Actions, None, &mut |name| {
@@ -170,6 +169,7 @@ impl Entities {
         }
         let feeds = whisp_feeds::users_of_secret(&self.0.groups, self.secrets_key()?, namespace, &secret.0);
         users.extend(feeds.map_err(|error| EntityError::Internal(error.0))?);
+        users.extend(self.bindings_naming(namespace, &secret.0)?);
         users.truncate(MAX_NAMED_USERS);
         Ok(users)
     }

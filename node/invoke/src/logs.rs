@@ -2,6 +2,7 @@
 //!
 //! | module | job |
 //! | --- | --- |
+//! | `mask` | tells a new container which secrets and tokens to mask, also in records |
 //! | `intake` | splits an app's output into lines, limits their rate and queues them |
 //! | `store`, `segments` | write them to this node's disk, within its limits |
 //! | `scan` | reads them, forwards or backwards |
@@ -14,6 +15,7 @@
 
 mod cursor;
 mod intake;
+pub(crate) mod mask;
 mod running;
 mod scan;
 mod segments;

@@ -38,6 +38,21 @@ fn own_lines(name: &str) -> Vec<String> {
 }
 
 #[test]
+fn a_secret_is_masked_where_the_engine_splits_its_line() {
+    let Some(engine) = Engine::find() else { return };
+    let image = Image::nodejs(engine);
+    let (node, _folder) = node(&image, "docker", "");
+    let api = node.api();
+    api.put("/secrets/TOKEN", &json!({"value": "hunter22"})).expect(200);
+    let code = "function main() { console.log('x'.repeat(16380) + 'hunter22'); return {} }";
+    let annotations = json!([{"key": "whisp-secrets", "value": ["TOKEN"]}]);
+    api.put("/actions/log", &json!({"exec": {"kind": "nodejs:20", "code": code}, "annotations": annotations}))
+        .expect(200);
+    let id = api.invoke("log", &json!({})).activation_id();
+    assert_eq!(sorted_lines(&api, &id).concat().replace('x', ""), "stdout: ***");
+}
+
+#[test]
 fn logs_reach_their_own_record_while_the_container_runs_the_next_activation() {
     let Some(engine) = Engine::find() else { return };
     let image = Image::nodejs(engine);

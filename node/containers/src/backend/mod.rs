@@ -14,10 +14,13 @@ use protocol::{ActivationId, ActivationStatus, ByteSize};
 
 #[doc(hidden)]
 pub use crate::shrink::Footprint;
-use crate::{logs::LogWatcher, runtime::Endpoint};
 pub use crate::{
     logs::{CollectedLogs, ConcurrentLogs, LogRequest, PendingLogs},
     runtime::connection::{Connection, Loss},
+};
+use crate::{
+    logs::{LogMask, LogWatcher},
+    runtime::Endpoint,
 };
 
 /// Runs containers: processes in a sandbox, Docker containers, or simulated ones.
@@ -153,6 +156,10 @@ pub trait Container: Send + Sync {
     async fn connect_beside(&mut self) -> std::io::Result<Connection> {
         Err(std::io::ErrorKind::Unsupported.into())
     }
+
+    /// Masks all further output. Call it before the container gets its environment.
+    #[doc(hidden)]
+    async fn mask_logs(&mut self, _mask: &Arc<LogMask>) {}
 
     /// Called before the first request of each activation.
     fn begin_activation(&mut self, _id: ActivationId) {}

@@ -35,7 +35,7 @@ use whisp_base::{clock, http1::parse_request_head};
 
 use super::{Backend, CollectedLogs, Connection, Container, ContainerSpec, CreateError, LogRequest, Loss};
 use crate::{
-    logs::{LogBuffer, SENTINEL, SILENCE, Stream},
+    logs::{LogBuffer, LogMask, SENTINEL, SILENCE, Stream},
     runtime::Endpoint,
 };
 
@@ -244,6 +244,10 @@ impl Container for SimulatedContainer {
     async fn connect(&mut self) -> std::io::Result<Connection> {
         assert!(!self.backend.panics.swap(false, Ordering::SeqCst), "asked to panic");
         self.connection.try_clone().map(Connection::Unix)
+    }
+
+    async fn mask_logs(&mut self, mask: &Arc<LogMask>) {
+        self.state.logs.lock().set_mask(mask);
     }
 
     async fn drain_logs(&mut self) -> Infallible {

@@ -9,7 +9,7 @@ use parking_lot::{Mutex, MutexGuard};
 use protocol::{ActivationId, ByteSize};
 use whisp_base::clock;
 
-use super::{CollectedLogs, LogBuffer, LogRequest, LogWatcher, Stream, frames::FrameDecoder, pipes::Pipes};
+use super::{CollectedLogs, LogBuffer, LogMask, LogRequest, LogWatcher, Stream, frames::FrameDecoder, pipes::Pipes};
 
 /// The running activations of one container together keep at most this many times the largest log limit.
 const CAPACITIES_PER_CONTAINER: u64 = 4;
@@ -37,12 +37,21 @@ struct Buffers {
     running: HashMap<ActivationId, LogBuffer>,
     /// The bytes that `running` keeps.
     kept: u64,
+    mask: Option<Arc<LogMask>>,
 }
 
 impl ConcurrentLogs {
     pub(crate) fn new(pipes: Arc<Pipes>, capacity: ByteSize) -> Self {
-        let buffers = Buffers { capacity, startup: Some(LogBuffer::new(capacity)), running: HashMap::new(), kept: 0 };
+        let buffers =
+            Buffers { capacity, startup: Some(LogBuffer::new(capacity)), running: HashMap::new(), kept: 0, mask: None };
         Self { pipes, state: Mutex::new(State { decoders: Default::default(), buffers }) }
+    }
+
+    /// Masks all further output.
+    pub(crate) fn set_mask(&self, mask: &Arc<LogMask>) {
+        let buffers = &mut self.state.lock().buffers;
+        buffers.running.values_mut().chain(&mut buffers.startup).for_each(|buffer| buffer.set_mask(mask));
+        buffers.mask = Some(Arc::clone(mask));
     }
 
     /// Starts the log of `id`. Call it before the activation's first request.
@@ -50,6 +59,9 @@ impl ConcurrentLogs {
         let buffers = &mut self.read().buffers;
         let mut buffer = buffers.startup.take().unwrap_or_else(|| LogBuffer::new(buffers.capacity));
         buffer.unshare();
+        if let Some(mask) = &buffers.mask {
+            buffer.set_mask(mask);
+        }
         buffers.kept += buffer.kept;
         buffers.running.insert(id, buffer);
     }

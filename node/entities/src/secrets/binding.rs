@@ -15,8 +15,9 @@ use protocol::{
     entity::{Action, Entity, Exec},
 };
 use raft_store::mistakes::{self, Regression};
+use whisp_containers::logs::{LogMask, SecretPatterns};
 
-use super::{Mask, SecretName, dependency};
+use super::{SecretName, dependency};
 use crate::{Entities, EntityError, Source, resolved::ResolvedAction};
 
 const MAX_PER_ACTION: usize = 64;
@@ -27,7 +28,7 @@ const MAX_BYTES_PER_ACTION: usize = 64 << 10;
 pub struct ActionSecrets {
     /// By name. The error says why the action cannot run.
     variables: Result<Vec<(String, String)>, String>,
-    pub mask: Mask,
+    patterns: Arc<SecretPatterns>,
 }
 
 impl fmt::Debug for ActionSecrets {
@@ -37,9 +38,9 @@ impl fmt::Debug for ActionSecrets {
 }
 
 impl ActionSecrets {
-    /// Bytes in memory, roughly.
+    /// Bytes in memory, roughly. Most belong to the searcher of `patterns`.
     pub(crate) fn weight(&self) -> usize {
-        self.variables.iter().flatten().map(|(name, value)| name.len() + 3 * value.len()).sum()
+        self.variables.iter().flatten().map(|(name, value)| name.len() + 32 * value.len()).sum()
     }
 }
 
@@ -67,13 +68,17 @@ impl ResolvedAction {
         Ok(())
     }
 
-    /// Hides the action's secrets in lines of its output.
+    /// The mask for a container of this action that also holds `tokens`.
     #[doc(hidden)]
-    pub fn mask_lines(&self, mut lines: Vec<String>) -> Vec<String> {
-        if let Some(secrets) = &self.secrets {
-            lines.iter_mut().for_each(|line| secrets.mask.apply(line, 0));
-        }
-        lines
+    pub fn log_mask(&self, tokens: &[&str]) -> LogMask {
+        LogMask::new(self.secrets.as_ref().map(|secrets| Arc::clone(&secrets.patterns)), tokens)
+    }
+
+    /// Masks an app's last output, which a peer of release 0.3.0 sends unmasked.
+    #[doc(hidden)]
+    pub fn mask_lines(&self, lines: Vec<String>) -> Vec<String> {
+        let mask = self.log_mask(&[]);
+        lines.iter().map(|line| mask.apply(line)).collect()
     }
 }
 
@@ -121,8 +126,8 @@ impl Entities {
             action.environment = hasher.finish();
         }
         let variables = values.map(|values| values.variables);
-        let mask = Mask::of(variables.iter().flatten().map(|(_, value)| value.as_str()));
-        action.secrets = Some(Arc::new(ActionSecrets { variables, mask }));
+        let patterns = SecretPatterns::new(variables.iter().flatten().map(|(_, value)| value.clone()).collect());
+        action.secrets = Some(Arc::new(ActionSecrets { variables, patterns: Arc::new(patterns) }));
         Ok(())
     }
 

@@ -22,7 +22,7 @@ use protocol::{
 };
 use tokio_util::sync::CancellationToken;
 use whisp_containers::logs::{LiveLog, LogWatcher};
-use whisp_entities::{resolved::ResolvedAction, secrets::ActionSecrets};
+use whisp_entities::resolved::ResolvedAction;
 
 use crate::logs::{RunningLog, Selection};
 
@@ -59,8 +59,6 @@ struct Entry {
     /// The cancellation comes from the node's shutdown, not from a user.
     is_interrupted: AtomicBool,
     log_limit: ByteSize,
-    /// What the log must not show.
-    secrets: Option<Arc<ActionSecrets>>,
     /// Set by the container once the log can be read.
     log: Mutex<Option<Arc<RunningLog>>>,
 }
@@ -72,8 +70,7 @@ impl LogWatcher for Entry {
 
     fn attach(&self, log: LiveLog) {
         if self.log_limit.bytes() > 0 {
-            *self.log.lock() =
-                Some(Arc::new(RunningLog::new(self.current.clone(), log, self.log_limit, self.secrets.clone())));
+            *self.log.lock() = Some(Arc::new(RunningLog::new(self.current.clone(), log, self.log_limit)));
         }
     }
 }
@@ -103,23 +100,10 @@ impl ActiveTable {
         let current = Named { id: work.activation_id, name: Arc::clone(&action.recorded.filter_name) };
         let outermost = flow.map(|flow| Named::from(flow.outermost()));
         let log_limit = ByteSize::mib(action.action.limits.logs_mb.into());
-        self.insert(
-            work.namespace.clone(),
-            outermost.unwrap_or_else(|| current.clone()),
-            current,
-            log_limit,
-            action.secrets.clone(),
-        )
+        self.insert(work.namespace.clone(), outermost.unwrap_or_else(|| current.clone()), current, log_limit)
     }
 
-    fn insert(
-        &self,
-        namespace: EntityName,
-        root: Named,
-        current: Named,
-        log_limit: ByteSize,
-        secrets: Option<Arc<ActionSecrets>>,
-    ) -> ActiveGuard {
+    fn insert(&self, namespace: EntityName, root: Named, current: Named, log_limit: ByteSize) -> ActiveGuard {
         let stripe = self.stripe(root.id);
         let (start_ms, cancellation) = (AtomicU64::new(0), CancellationToken::new());
         let entry = Arc::new(Entry {
@@ -130,7 +114,6 @@ impl ActiveTable {
             cancellation,
             is_interrupted: AtomicBool::new(false),
             log_limit,
-            secrets,
             log: Mutex::default(),
         });
         let mut state = stripe.0.lock();
@@ -258,8 +241,8 @@ mod tests {
     fn an_activation_is_listed_in_its_namespace_while_its_guard_lives() {
         let table = ActiveTable::default();
         let states = || table.list(&namespace("a"), NodeId(1)).iter().map(|active| active.state).collect::<Vec<_>>();
-        let _other = table.insert(namespace("b"), named(2), named(2), ByteSize(0), None);
-        let guard = table.insert(namespace("a"), named(1), named(1), ByteSize(0), None);
+        let _other = table.insert(namespace("b"), named(2), named(2), ByteSize(0));
+        let guard = table.insert(namespace("a"), named(1), named(1), ByteSize(0));
         assert_eq!(states(), [ActiveState::Queued]);
         guard.start(7);
         assert_eq!(states(), [ActiveState::Running { node: NodeId(1), start_ms: Some(7) }]);
@@ -270,7 +253,7 @@ mod tests {
     #[test]
     fn a_cancellation_reaches_later_steps_until_its_tombstone_expires() {
         let (table, now) = (ActiveTable::default(), Instant::now());
-        let step = |root, n| table.insert(namespace("a"), named(root), named(n), ByteSize(0), None);
+        let step = |root, n| table.insert(namespace("a"), named(root), named(n), ByteSize(0));
         let (running, unrelated) = (step(1, 2), step(9, 9));
         assert!(table.cancel(named(1).id, now));
         assert!(running.is_cancelled() && step(1, 3).is_cancelled() && !unrelated.is_cancelled());

@@ -18,7 +18,7 @@ use whisp_containers::Lease;
 use whisp_entities::resolved::ResolvedAction;
 
 const URL: &str = "__OW_STATE_URL";
-const TOKEN: &str = "__OW_STATE_TOKEN";
+pub(crate) const TOKEN: &str = "__OW_STATE_TOKEN";
 /// The base URL of `@adobe/aio-lib-state`.
 const ADOBE_ENDPOINT: &str = "AIO_STATE_ENDPOINT";
 

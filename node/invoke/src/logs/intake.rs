@@ -2,15 +2,11 @@
 //! I/O, and counts every line that it drops.
 
 use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
     time::{Duration, Instant},
 };
 
 use memchr::{memchr, memchr_iter};
-use whisp_entities::secrets::ActionSecrets;
 
 use super::{NOTE_STREAM, now, segments::Entry};
 
@@ -61,16 +57,11 @@ pub(super) struct Source {
     partial: Vec<u8>,
     /// The start of that line was dropped, so the rest is too.
     is_cut: bool,
-    secrets: Option<Arc<ActionSecrets>>,
 }
 
 impl Source {
     pub fn new(stream: &'static str, version: &str) -> Self {
-        Self { stream, version: version.to_owned(), partial: Vec::new(), is_cut: false, secrets: None }
-    }
-
-    pub fn hiding(self, secrets: Option<Arc<ActionSecrets>>) -> Self {
-        Self { secrets, ..self }
+        Self { stream, version: version.to_owned(), partial: Vec::new(), is_cut: false }
     }
 }
 
@@ -135,19 +126,8 @@ impl Intake {
 
     fn queue(&mut self, source: &mut Source, length: usize, stamp: u64) {
         let before = self.queued.len();
-        let line = &source.partial[..length];
-        let masked = source.secrets.as_ref().map(|secrets| {
-            let mut line = String::from_utf8_lossy(line).into_owned();
-            secrets.mask.apply(&mut line, 0);
-            line
-        });
-        Entry {
-            stamp,
-            stream: source.stream,
-            version: &source.version,
-            text: masked.as_ref().map_or(line, String::as_bytes),
-        }
-        .encode(&mut self.queued);
+        Entry { stamp, stream: source.stream, version: &source.version, text: &source.partial[..length] }
+            .encode(&mut self.queued);
         source.partial.drain(..length);
         self.allowance -= (self.queued.len() - before) as i64;
     }

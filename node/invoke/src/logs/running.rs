@@ -7,7 +7,6 @@ use std::{ops::Range, sync::Arc};
 use parking_lot::Mutex;
 use protocol::{ByteSize, cancel::Named, messages};
 use whisp_containers::logs::LiveLog;
-use whisp_entities::secrets::ActionSecrets;
 
 use super::{Line, NOTE_STREAM, Origin, PAGE_BYTES, now, time_of};
 
@@ -17,7 +16,6 @@ pub(crate) struct RunningLog {
     activation: Named,
     log: LiveLog,
     limit: ByteSize,
-    secrets: Option<Arc<ActionSecrets>>,
     stamped: Mutex<Vec<Run>>,
 }
 
@@ -31,8 +29,8 @@ struct Run {
 }
 
 impl RunningLog {
-    pub fn new(activation: Named, log: LiveLog, limit: ByteSize, secrets: Option<Arc<ActionSecrets>>) -> Self {
-        Self { activation, log, limit, secrets, stamped: Mutex::default() }
+    pub fn new(activation: Named, log: LiveLog, limit: ByteSize) -> Self {
+        Self { activation, log, limit, stamped: Mutex::default() }
     }
 
     /// Stamps the new lines after `last`, and returns the lines that follow the stamp `after`.
@@ -69,12 +67,7 @@ impl RunningLog {
                 origin: Origin::Activation(*id),
             }];
         }
-        let line = |text: &String| {
-            let mut line = Line::of_activation(text, name, *id);
-            self.secrets.iter().for_each(|secrets| secrets.mask.apply(&mut line.text, 0));
-            line
-        };
-        self.log.read(run.lines.clone(), bytes).iter().map(line).collect()
+        self.log.read(run.lines.clone(), bytes).iter().map(|text| Line::of_activation(text, name, *id)).collect()
     }
 }
 

@@ -23,7 +23,7 @@ use tokio::sync::{Notify, Semaphore};
 use whisp_base::task;
 use whisp_cluster::raft::Groups;
 use whisp_containers::{app::OutputSink, logs::Stream};
-use whisp_entities::{resolved::ResolvedAction, secrets::ActionSecrets};
+use whisp_entities::resolved::ResolvedAction;
 
 use super::{
     intake::{Intake, Loss, Source, Stamps},
@@ -117,28 +117,17 @@ impl AppLogs {
     /// The sink for a container that runs `action` for `namespace`, which gets the lines as it gets the records.
     pub(crate) fn sink(&self, namespace: &EntityName, action: &ResolvedAction) -> OutputSink {
         let limit = ByteSize::mib(action.action.limits.logs_mb.into());
-        self.sink_of(
-            format!("{namespace}/{}", action.recorded.filter_name),
-            &action.version,
-            limit,
-            action.secrets.as_ref(),
-        )
+        self.sink_of(format!("{namespace}/{}", action.recorded.filter_name), &action.version, limit)
     }
 
-    pub(super) fn sink_of(
-        &self,
-        app: String,
-        version: &str,
-        limit: ByteSize,
-        secrets: Option<&Arc<ActionSecrets>>,
-    ) -> OutputSink {
+    pub(super) fn sink_of(&self, app: String, version: &str, limit: ByteSize) -> OutputSink {
         if limit.bytes() == 0 {
             return Box::new(|_, _| {});
         }
         let log = self.0.log(app);
         log.limit.store(limit.bytes(), Ordering::Relaxed);
         version.clone_into(&mut log.intake.lock().version);
-        let sources = ["stdout", "stderr"].map(|stream| Source::new(stream, version).hiding(secrets.cloned()));
+        let sources = ["stdout", "stderr"].map(|stream| Source::new(stream, version));
         let mut writer = Writer { store: Arc::clone(&self.0), log, sources };
         Box::new(move |stream, bytes| writer.write(stream, bytes))
     }

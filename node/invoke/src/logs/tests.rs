@@ -19,7 +19,7 @@ fn open(dir: &Path, limits: StoreLimits) -> AppLogs {
 
 /// A container of `app` writes `output` and ends.
 fn write(logs: &AppLogs, app: &str, limit: ByteSize, output: &str) {
-    logs.sink_of(app.to_owned(), "0.0.1", limit, None)(Stream::Stdout, output.as_bytes());
+    logs.sink_of(app.to_owned(), "0.0.1", limit)(Stream::Stdout, output.as_bytes());
     assert!(logs.0.flush(false, Instant::now()));
 }
 
@@ -142,7 +142,7 @@ fn lines_that_a_short_or_failing_disk_refuses_are_reported() {
     let (dir, at) = (parent.path().join("logs"), Instant::now());
     let logs = open(&dir, LIMITS);
     let warnings = |namespace| logs.0.scan(&everything(namespace), usize::MAX).unwrap().warnings;
-    logs.sink_of("ns/a".to_owned(), "0.0.1", TEN_MB, None)(Stream::Stderr, b"one\ntwo\nthree\n");
+    logs.sink_of("ns/a".to_owned(), "0.0.1", TEN_MB)(Stream::Stderr, b"one\ntwo\nthree\n");
     assert!(!logs.0.flush(true, at));
     assert_eq!(size_on_disk(&dir), 0);
     assert_eq!(warnings("ns"), ["does not store the output of apps: its disk is almost full"]);
@@ -163,7 +163,7 @@ fn a_purge_removes_one_namespace_with_the_later_output_of_its_containers() {
     let dir = tempfile::tempdir().unwrap();
     let logs = open(dir.path(), LIMITS);
     ["n/a", "ns/a", "ns/p/a", "ns2/a"].into_iter().for_each(|app| write(&logs, app, TEN_MB, &numbered(0..300)));
-    let mut running = logs.sink_of("ns/a".to_owned(), "0.0.1", TEN_MB, None);
+    let mut running = logs.sink_of("ns/a".to_owned(), "0.0.1", TEN_MB);
     running(Stream::Stdout, b"queued\n");
     logs.purge("ns").unwrap();
     running(Stream::Stdout, b"late\n");

@@ -85,9 +85,8 @@ async fn collect_logs<F: FnOnce(Option<Lease>)>(
     if let Some(stream) = &used.stream {
         Arc::make_mut(&mut record).annotations.0.push(stream.annotation());
     }
-    let secrets = used.secrets.take();
     let reusable = used.lease.as_mut().filter(|_| used.reusable);
-    let (mut logs, held) = if let Some(mut pending) = reusable.and_then(|lease| lease.container.detach_logs(request)) {
+    let (logs, held) = if let Some(mut pending) = reusable.and_then(|lease| lease.container.detach_logs(request)) {
         release(used, free);
         ((&mut pending).await, Held::Logs(pending))
     } else {
@@ -102,9 +101,6 @@ async fn collect_logs<F: FnOnce(Option<Lease>)>(
         (logs, Held::Container(used, free))
     };
     if !logs.lines.is_empty() {
-        if let Some(secrets) = secrets {
-            logs.lines.iter_mut().for_each(|line| secrets.mask.apply_to_record(line));
-        }
         // The node's own lines stay last.
         Arc::make_mut(&mut record).logs.splice(..0, logs.lines);
     }

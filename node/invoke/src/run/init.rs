@@ -23,7 +23,7 @@ use whisp_containers::{
 use whisp_entities::resolved::ResolvedAction;
 
 use super::{Attempt, api_key, call::call, loss, not_started, out_of_memory, refused, unreadable};
-use crate::{activations::record::Times, context::Context, job::failure, web};
+use crate::{activations::record::Times, context::Context, job::failure, logs::mask::mask_output, web};
 
 const LOG_TARGET: &str = "node::invoke::run::init";
 
@@ -45,6 +45,8 @@ pub(super) async fn initialize(
     if let Some(grants) = &context.grants {
         grants.issue(lease, work, action, &mut env);
     }
+    env.extend(api_key.map(|key| ("__OW_API_KEY".to_owned(), key.to_owned())));
+    mask_output(lease, action, &env).await;
     let code = match Box::pin(code(context, work, action, lease)).await {
         Ok(code) => code,
         Err(response) => {
@@ -55,7 +57,7 @@ pub(super) async fn initialize(
     };
     // Fetching and unpacking code is waiting time, like an image pull: it does not count towards the timeout.
     times.wait_ms = clock::unix_ms().saturating_sub(work.received_ms);
-    let body = body(work, action, code, env, api_key);
+    let body = body(work, action, code, env);
     times.start_ms = clock::unix_ms();
     let system = context.entities.system_limits();
     let system = AnswerLimits { limit: system.payload, truncation: system.truncation };
@@ -164,13 +166,7 @@ async fn code(
     }
 }
 
-fn body(
-    work: &AcceptedWork,
-    action: &ResolvedAction,
-    code: Code,
-    mut env: Vec<(String, String)>,
-    api_key: Option<&str>,
-) -> String {
+fn body(work: &AcceptedWork, action: &ResolvedAction, code: Code, mut env: Vec<(String, String)>) -> String {
     let stored = &action.action;
     let mut context = |name: &str, value: String| env.push((name.to_owned(), value));
     context("__OW_NAMESPACE", work.namespace.to_string());
@@ -179,9 +175,6 @@ fn body(
     context("__OW_ACTIVATION_ID", work.activation_id.to_string());
     context("__OW_TRANSACTION_ID", transaction_id(&work.transaction_id).to_owned());
     context("__OW_DEADLINE", (clock::unix_ms() + u64::from(stored.limits.timeout_ms)).to_string());
-    if let Some(key) = api_key {
-        context("__OW_API_KEY", key.to_owned());
-    }
     if web::Rules::of(stored) == web::Rules::Strict {
         context(web::STRICT_VARIABLE, "true".to_owned());
     }

@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     backend::{CONNECT_RETRY, CollectedLogs, Connection, Container, Footprint, LogRequest, Loss},
-    logs::{LogWatcher, PendingLogs},
+    logs::{LogMask, LogWatcher, PendingLogs},
     runtime::Endpoint,
 };
 
@@ -258,6 +258,12 @@ impl Container for DockerContainer {
 
     fn watch_logs(&mut self, watcher: Arc<dyn LogWatcher>) {
         self.logs.watcher = Some(watcher);
+    }
+
+    async fn mask_logs(&mut self, mask: &Arc<LogMask>) {
+        if let Some(logs) = self.logs.reader().await {
+            logs.set_mask(mask);
+        }
     }
 
     async fn drain_logs(&mut self) -> Infallible {

@@ -35,7 +35,7 @@ use super::{
 };
 use crate::{
     backend::{CollectedLogs, LogRequest},
-    logs::{LogBuffer, LogWatcher, SILENCE, Stream, longest_wait},
+    logs::{LogBuffer, LogMask, LogWatcher, SILENCE, Stream, longest_wait},
 };
 
 const LOG_TARGET: &str = "node::containers::backend::docker::logs";
@@ -132,6 +132,10 @@ impl Logs {
     /// Opens the driver's log file if accessible. Done eagerly because it may be rotated before the first read.
     pub fn locate(&mut self, path: PathBuf) {
         self.file = LogFile::open(path).ok();
+    }
+
+    pub fn set_mask(&mut self, mask: &Arc<LogMask>) {
+        self.buffer.set_mask(mask);
     }
 
     /// Reads entries into the buffer forever. Cancel safe: each entry is received and buffered in one step.

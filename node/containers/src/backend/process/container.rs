@@ -18,7 +18,7 @@ use crate::{
     backend::{
         BinaryCode, CollectedLogs, Connection, Container, CreateError, Footprint, LogRequest, Loss, PreparedCode,
     },
-    logs::{self, ConcurrentLogs, LogWatcher, Stream},
+    logs::{self, ConcurrentLogs, LogMask, LogWatcher, Stream},
     runtime::{Endpoint, archive::Format},
 };
 
@@ -152,6 +152,10 @@ impl Container for ProcessContainer {
 
     fn watch_logs(&mut self, watcher: Arc<dyn LogWatcher>) {
         self.output.watcher = Some(watcher);
+    }
+
+    async fn mask_logs(&mut self, mask: &Arc<LogMask>) {
+        self.output.set_mask(mask);
     }
 
     async fn drain_logs(&mut self) -> Infallible {

@@ -9,7 +9,7 @@ use whisp_base::clock;
 use crate::{
     backend::{CollectedLogs, LogRequest},
     logs::{
-        ConcurrentLogs, LogBuffer, LogWatcher, SILENCE, Stream, longest_wait,
+        ConcurrentLogs, LogBuffer, LogMask, LogWatcher, SILENCE, Stream, longest_wait,
         pipes::{Pipes, Writers},
     },
 };
@@ -54,6 +54,13 @@ impl Output {
 
     pub fn concurrent(&self) -> Option<&Arc<ConcurrentLogs>> {
         self.concurrent.as_ref()
+    }
+
+    pub fn set_mask(&mut self, mask: &Arc<LogMask>) {
+        match &self.concurrent {
+            Some(concurrent) => concurrent.set_mask(mask),
+            None => self.logs.set_mask(mask),
+        }
     }
 
     /// Reads output into the buffer forever. Cancel safe: bytes are read and buffered in one step.

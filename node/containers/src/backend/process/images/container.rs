@@ -32,7 +32,7 @@ use crate::{
             platform, sandbox_spec,
         },
     },
-    logs::LogWatcher,
+    logs::{LogMask, LogWatcher},
     runtime::Endpoint,
 };
 
@@ -191,6 +191,10 @@ impl Container for ImageContainer {
 
     fn watch_logs(&mut self, watcher: Arc<dyn LogWatcher>) {
         self.output.watcher = Some(watcher);
+    }
+
+    async fn mask_logs(&mut self, mask: &Arc<LogMask>) {
+        self.output.set_mask(mask);
     }
 
     async fn drain_logs(&mut self) -> Infallible {

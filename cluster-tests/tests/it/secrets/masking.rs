@@ -1,0 +1,73 @@
+//! What real interpreters print of a secret is masked.
+
+use cluster_tests::{apps::TIMEOUT, background::Background, client::logs, client_command::ClientCommand};
+
+use super::*;
+
+const NODEJS: &str = "function main() {
+    const { A, B, ACCOUNT, __OW_STATE_TOKEN: token, __OW_API_KEY: key } = process.env;
+    for (const value of [A, B, ACCOUNT, JSON.parse(ACCOUNT).key]) {
+        const body = JSON.stringify({ value });
+        console.log({ value, body }, body, JSON.stringify({ body }));
+        console.error(encodeURIComponent(value), String(new URLSearchParams({ value })));
+    }
+    console.log('x'.repeat(16380) + A);
+    console.log(`token=${token} key=${key.split(':')[1]}.`);
+    return {};
+}";
+
+const PYTHON: &str = "import json, os, urllib.parse as url
+def main(args):
+    for value in [os.environ[name] for name in ('A', 'B', 'ACCOUNT')]:
+        body = json.dumps(value)
+        print([value, value.encode(), body], body, json.dumps(body), json.dumps(value, ensure_ascii=False))
+        print(url.quote(value), url.quote(value, safe=''), url.urlencode({'value': value}))
+    print('x' * 16380 + os.environ['A'])
+    print('token=%s key=%s.' % (os.environ['__OW_STATE_TOKEN'], os.environ['__OW_API_KEY'].split(':')[1]), end='')
+    return {}";
+
+#[track_caller]
+fn assert_masked(log: &str) {
+    let log = log.replace("xx", "");
+    assert!(!log.contains("QQ") && log.contains("token=*** key=***."), "{log}");
+}
+
+#[test]
+fn escaped_and_split_secrets_and_tokens_reach_no_log() {
+    let config = "containers.prewarm = []\n".to_owned();
+    let node = TestNode::start(program(), Options { config, ..Options::default() });
+    let (api, user) = (node.api(), ClientCommand::new(&node));
+    let account = format!("{:#}", json!({ "key": "BEGIN\nQQQQ+QQQQ/QQ==\nEND\n" }));
+    for (name, value) in [("A", "QQ\\ \"'`/é😀\t\x08\x1b\x7f~*!QQ"), ("B", "QQ'\\äQQ"), ("ACCOUNT", &account)] {
+        api.put(&format!("/secrets/{name}"), &json!({ "value": value })).expect(200);
+    }
+    let secrets = ["--secret", "A", "--secret", "B", "--secret", "ACCOUNT"];
+    user.write("log.js", NODEJS);
+    user.write("log.py", PYTHON);
+    for (name, file, concurrency) in [("nodejs", "log.js", "1"), ("shared", "log.js", "4"), ("python", "log.py", "1")] {
+        let create = ["action", "create", name, file, "--concurrency", concurrency, "-a", "provide-api-key", "true"];
+        user.ok(&[&create[..], &secrets].concat());
+        for _start in ["cold", "warm"] {
+            assert_masked(&logs(&api.invoke_to_record(name, &json!({}))).join("\n"));
+        }
+    }
+
+    let listen = "require('http').createServer((_, response) => response.end()).listen(process.env.PORT);";
+    user.write("api/server.js", format!("{NODEJS} main(); {listen}"));
+    let app = "{source: api, secrets: [A, B, ACCOUNT], annotations: {provide-api-key: true}}";
+    user.write("manifest.yaml", format!("packages: {{p: {{apps: {{api: {app}}}}}}}"));
+    user.ok(&["deploy"]);
+    assert_masked(&wait::eventually(TIMEOUT, "the app's output", || {
+        let log = user.ok(&["app", "logs", "p/api", "-n", "100"]);
+        if log.contains("token=") { Ok(log) } else { Err(log) }
+    }));
+
+    user.write("held.js", format!("{NODEJS} function held() {{ main(); return new Promise(() => {{}}); }}"));
+    let create = ["action", "create", "held", "held.js", "--main", "held", "-a", "provide-api-key", "true"];
+    user.ok(&[&create[..], &secrets].concat());
+    let id = api.fire("held", &json!({}));
+    let mut follower = Background::start(&mut user.command(&["logs", "held", "-f", "-n", "100"]));
+    follower.wait_for("token=");
+    assert_masked(&follower.output());
+    user.ok(&["activation", "cancel", &id]);
+}

@@ -1,0 +1,184 @@
+//! Replaces secrets in a container's output, before anything splits or truncates its lines.
+
+mod forms;
+
+use std::{
+    fmt,
+    ops::Range,
+    sync::{Arc, OnceLock},
+};
+
+use aho_corasick::{AhoCorasick, AhoCorasickKind};
+use memchr::{memmem, memrchr};
+
+use super::SENTINEL;
+
+/// Shorter texts occur by chance, and hiding them would garble the log.
+const MIN_LENGTH: usize = 4;
+const REPLACEMENT: &[u8] = b"***";
+
+/// Finds the secrets of one action, in all their forms. The action's containers share it.
+pub struct SecretPatterns {
+    values: Vec<String>,
+    /// Built for the first output, so that an action that logs nothing does not pay for it.
+    searcher: OnceLock<AhoCorasick>,
+}
+
+impl SecretPatterns {
+    pub fn new(values: Vec<String>) -> Self {
+        Self { values, searcher: OnceLock::new() }
+    }
+
+    fn searcher(&self) -> &AhoCorasick {
+        self.searcher.get_or_init(|| {
+            // The default for few patterns is a DFA, which would take megabytes for one private key.
+            let built =
+                AhoCorasick::builder().kind(Some(AhoCorasickKind::ContiguousNFA)).build(forms::of(&self.values));
+            built.expect("the patterns are bounded far below the automaton's capacity")
+        })
+    }
+}
+
+/// What the output of one container must not show.
+pub struct LogMask {
+    secrets: Option<Arc<SecretPatterns>>,
+    /// The container's own tokens, which have no characters to escape.
+    tokens: Vec<memmem::Finder<'static>>,
+}
+
+impl fmt::Debug for LogMask {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("LogMask")
+    }
+}
+
+impl LogMask {
+    pub fn new(secrets: Option<Arc<SecretPatterns>>, tokens: &[&str]) -> Self {
+        let tokens = tokens.iter().filter(|token| token.len() >= MIN_LENGTH);
+        Self { secrets, tokens: tokens.map(|token| memmem::Finder::new(token.as_bytes()).into_owned()).collect() }
+    }
+
+    /// Masks a text that has not been cut.
+    pub fn apply(&self, text: &str) -> String {
+        let mut masked = Vec::new();
+        self.write(text.as_bytes(), 0..text.len(), &mut |bytes| masked.extend_from_slice(bytes));
+        String::from_utf8_lossy(&masked).into_owned()
+    }
+
+    /// Emits `part` of `text`, masked. Returns where it stopped, which is later if a secret crosses the part's end.
+    fn write(&self, text: &[u8], part: Range<usize>, emit: &mut dyn FnMut(&[u8])) -> usize {
+        let mut position = part.start;
+        for secret in self.find(text).into_iter().take_while(|secret| secret.start < part.end) {
+            // Otherwise it overlaps the previous one, and continues its replacement.
+            if secret.start >= position {
+                emit(&text[position..secret.start]);
+                emit(REPLACEMENT);
+            }
+            position = position.max(secret.end);
+        }
+        if position < part.end {
+            emit(&text[position..part.end]);
+        }
+        position.max(part.end)
+    }
+
+    /// The secrets in `text`, by their start. Sentinels are skipped, or a value such as `XXXX` would destroy them.
+    fn find(&self, text: &[u8]) -> Vec<Range<usize>> {
+        let (mut found, mut start) = (Vec::new(), 0);
+        for end in memmem::find_iter(text, SENTINEL).chain([text.len()]) {
+            let within = self.find_unordered(&text[start..end]);
+            found.extend(within.into_iter().map(|range| start + range.start..start + range.end));
+            start = end + SENTINEL.len();
+        }
+        found.sort_unstable_by_key(|range| range.start);
+        found
+    }
+
+    fn find_unordered(&self, text: &[u8]) -> Vec<Range<usize>> {
+        let mut found: Vec<Range<usize>> = Vec::new();
+        if text.len() < MIN_LENGTH {
+            return found;
+        }
+        // Matches arrive by their end. Merging those that overlap bounds their number.
+        for next in self.secrets.iter().flat_map(|secrets| secrets.searcher().find_overlapping_iter(text)) {
+            let mut range = next.range();
+            while let Some(overlapped) = found.pop_if(|last| last.end > range.start) {
+                range.start = range.start.min(overlapped.start);
+            }
+            found.push(range);
+        }
+        for token in &self.tokens {
+            found.extend(token.find_iter(text).map(|start| start..start + token.needle().len()));
+        }
+        found
+    }
+
+    /// How many bytes on each side decide whether a byte is masked.
+    fn context(&self) -> usize {
+        let secrets = self.secrets.iter().map(|secrets| secrets.searcher().max_pattern_len());
+        let tokens = self.tokens.iter().map(|token| token.needle().len());
+        secrets.chain(tokens).max().unwrap_or(0) + SENTINEL.len()
+    }
+}
+
+/// Masks one output stream. No pattern has a newline, so only the end of an unterminated line is withheld.
+#[derive(Clone, Default)]
+pub(crate) struct MaskFilter {
+    /// Without one, the output passes unchanged.
+    pub mask: Option<Arc<LogMask>>,
+    /// The end of the current line, unmasked.
+    window: Vec<u8>,
+    /// Bytes at the start of `window` that were emitted already, and remain as context.
+    emitted: usize,
+}
+
+impl fmt::Debug for MaskFilter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("MaskFilter")
+    }
+}
+
+impl MaskFilter {
+    pub fn write(&mut self, bytes: &[u8], emit: &mut dyn FnMut(&[u8])) {
+        let Some(mask) = &self.mask else { return emit(bytes) };
+        // This is all the output of an activation that logs nothing.
+        if self.window.is_empty() && bytes.strip_suffix(b"\n") == Some(SENTINEL.as_bytes()) {
+            return emit(bytes);
+        }
+        let (lines, rest) = bytes.split_at(memrchr(b'\n', bytes).map_or(0, |end| end + 1));
+        if self.window.is_empty() {
+            mask.write(lines, 0..lines.len(), emit);
+        } else if !lines.is_empty() {
+            self.window.extend_from_slice(lines);
+            self.flush(emit);
+        }
+        if !rest.is_empty() {
+            self.window.extend_from_slice(rest);
+            self.advance(emit);
+        }
+    }
+
+    /// Emits what is withheld, because its line has ended.
+    pub fn flush(&mut self, emit: &mut dyn FnMut(&[u8])) {
+        if let Some(mask) = self.mask.as_ref().filter(|_| !self.window.is_empty()) {
+            let window = std::mem::take(&mut self.window);
+            mask.write(&window, std::mem::take(&mut self.emitted)..window.len(), emit);
+        }
+    }
+
+    /// Emits the part of a long line that later output cannot turn into a secret.
+    fn advance(&mut self, emit: &mut dyn FnMut(&[u8])) {
+        let Some(mask) = &self.mask else { return };
+        let context = mask.context();
+        // Waiting for this much keeps the cost of small writes linear.
+        if self.window.len() < self.emitted + 2 * context {
+            return;
+        }
+        let stopped = mask.write(&self.window, self.emitted..self.window.len() - context, emit);
+        self.window.drain(..stopped - context);
+        self.emitted = context;
+    }
+}
+
+#[cfg(test)]
+mod tests;

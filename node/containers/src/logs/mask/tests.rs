@@ -1,0 +1,78 @@
+use std::time::UNIX_EPOCH;
+
+use proptest::prelude::*;
+use protocol::ByteSize;
+
+use super::*;
+use crate::logs::{LogBuffer, LogRequest, MAX_MESSAGE, Stream};
+
+fn mask(values: &[&str]) -> Arc<LogMask> {
+    let secrets = SecretPatterns::new(values.iter().map(|&value| value.to_owned()).collect());
+    Arc::new(LogMask::new(Some(Arc::new(secrets)), &["0123.4567", ""]))
+}
+
+#[test]
+fn no_part_of_a_value_is_left() {
+    let account = r#"{"type": "account", "keys": ["first line\nsecond line"]}"#;
+    let mask = mask(&["pass", "password1", "d1äö", "abc", "", "line one\r\n  a\"b\\c\n", "<a/é>", account]);
+    for (line, expected) in [
+        ("u:password1äö@host, pass", "u:***@host, ***"),
+        ("abc line one 0123.4567", "abc *** ***"),
+        (r#"{"key":"line one\r\n  a\"b\\c\n"}"#, r#"{"key":"***\r\n  ***\n"}"#),
+        (r"Go: \u003ca/é\u003e, PHP: <a\/\u00e9>", "Go: ***, PHP: ***"),
+        ("account: second line", "account: ***"),
+    ] {
+        assert_eq!(mask.apply(line), expected);
+    }
+}
+
+#[test]
+fn secrets_that_are_too_short_mask_nothing() {
+    assert_eq!(mask(&["", "abc"]).apply("abc abc"), "abc abc");
+}
+
+#[test]
+fn a_secret_is_masked_where_whisp_or_a_log_driver_splits_its_line() {
+    let request = LogRequest { limit: ByteSize::mib(1), wait_for_sentinels: true, developer_error: false };
+    let long: String = (0..4000).map(|number| format!("{number:04}")).collect();
+    let mask = mask(&["hunter22", &long, "WHISK", "stdout"]);
+    for secret in ["hunter22", "0123.4567", &long] {
+        let padding = "x".repeat(MAX_MESSAGE - 5);
+        let output = format!("{padding}{secret} end{SENTINEL}\n");
+        let [mut piped, mut driven] = [(); 2].map(|()| LogBuffer::new(request.limit));
+        piped.set_mask(&mask);
+        driven.set_mask(&mask);
+        for piece in output.as_bytes().chunks(MAX_MESSAGE) {
+            piped.push(Stream::Stdout, piece, UNIX_EPOCH);
+            driven.push_entry(Stream::Stdout, "time", piece);
+        }
+        for mut buffer in [piped, driven] {
+            assert!(buffer.has_sentinel(Stream::Stdout));
+            buffer.push(Stream::Stdout, b"unterminated hunter22", UNIX_EPOCH);
+            let lines = buffer.collect(request, false, UNIX_EPOCH).lines;
+            let texts: Vec<_> = lines.iter().map(|line| line.split_once("stdout: ").unwrap().1).collect();
+            assert_eq!(texts, [&format!("{padding}*** e"), "nd", "unterminated ***"]);
+        }
+    }
+}
+
+proptest! {
+    #[test]
+    fn the_result_is_the_same_however_the_output_is_split_into_reads(
+        lines in prop::collection::vec(
+            prop::collection::vec(prop::sample::select(vec!["a", "ab", "bab", " ", "0123.4567", SENTINEL]), 0..80),
+            1..3,
+        ),
+        size in 1..200_usize,
+    ) {
+        let output = lines.iter().map(|words| words.concat()).collect::<Vec<_>>().join("\n");
+        let mask = mask(&["abab", "bbaba", "WHISK", "4567a"]);
+        let (mut filter, mut masked) = (MaskFilter { mask: Some(mask.clone()), ..MaskFilter::default() }, Vec::new());
+        for read in output.as_bytes().chunks(size) {
+            filter.write(read, &mut |bytes| masked.extend_from_slice(bytes));
+            prop_assert!(filter.window.len() < 3 * mask.context());
+        }
+        filter.flush(&mut |bytes| masked.extend_from_slice(bytes));
+        prop_assert_eq!(String::from_utf8(masked).unwrap(), mask.apply(&output));
+    }
+}
