@@ -1,5 +1,6 @@
 //! The built-in packages: their actions here, their network actions in `network`, their installation in `install`.
 
+mod credentials;
 mod install;
 mod network;
 pub(crate) mod stand_in;

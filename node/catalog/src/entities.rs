@@ -86,6 +86,7 @@ fn documentation(description: &str, parameters: &[Parameter]) -> Parameters {
 mod tests {
     use std::collections::BTreeSet;
 
+    use whisp_entities::credentials::ConnectionParameters;
     use whisp_feeds::{source::Source, sources};
 
     use super::*;
@@ -104,6 +105,30 @@ mod tests {
                 }
                 assert!(!member.description.is_empty(), "{name}");
                 assert!(names.insert(name), "{} is declared twice", member.name);
+            }
+        }
+    }
+
+    #[test]
+    fn every_credential_and_destination_is_guarded() {
+        let free = ["user", "username", "clientCertificate", "dbname", "repository", "channel"];
+        // A webhook sends nothing.
+        for package in packages::ALL.into_iter().filter(|package| package.name != "webhook") {
+            let of_actions = package.actions.iter().flat_map(|action| action.parameters);
+            let declared: Vec<_> = package.parameters.iter().chain(of_actions).collect();
+            let Some(connection) = ConnectionParameters::of(package.name) else {
+                assert!(declared.iter().all(|parameter| !parameter.secret), "{}", package.name);
+                continue;
+            };
+            for Parameter { name, secret, bind_time, .. } in declared {
+                let is_credential = connection.credentials.contains(name);
+                let is_destination = connection.destinations().any(|destination| destination == *name);
+                assert!(is_credential || !secret, "{name} of {}", package.name);
+                assert!(
+                    is_credential || is_destination || free.contains(name) || !bind_time,
+                    "{name} of {}",
+                    package.name
+                );
             }
         }
     }

@@ -39,6 +39,9 @@ impl ResolvedAction {
     /// value and goes there too. Those that it does not replace are left out, as are encrypted ones: see
     /// [`ResolvedAction::run_env`] and [`ResolvedAction::run_arguments`].
     ///
+    /// A built-in action's bound credentials are left out too if they name a secret, or if the payload may send them to
+    /// another destination.
+    ///
     /// A sequence or conductor gets the bare payload, because each of its steps merges its own parameters.
     ///
     /// # Errors
@@ -104,9 +107,11 @@ impl ResolvedAction {
 
         let mut run = ObjectWriter::new(String::with_capacity(payload.len() + 256));
         let mut init_env = Vec::new();
+        let deferred = self.deferred_credentials(members);
         for (parameter, given) in parameters.iter().zip(&given) {
             match given {
                 None if parameter.init || parameter.encryption.is_some() => {}
+                None if deferred.contains(&&*parameter.key) => {}
                 Some(value) if parameter.init => {
                     init_env.push((parameter.key.to_string(), environment_text(value)));
                 }

@@ -8,6 +8,7 @@
 //! - `sequences`, `references`: validation of the names by which entities refer to each other.
 //! - `resolve`, `resolved`, `reach`: name resolution and package access control.
 //! - `arguments`, `encryption`: parameter merging and encryption at rest.
+//! - `credentials`: where the built-in actions may send the credentials that are bound to them.
 //! - `secrets`: write-only values, and the actions that get them.
 //! - `cache`, `limits`: the read cache and effective namespace limits.
 //! - `quotas`: how much a namespace may store.
@@ -23,6 +24,8 @@ pub mod auth;
 mod cache;
 pub mod collect;
 mod compat;
+#[doc(hidden)]
+pub mod credentials;
 pub mod encryption;
 mod limits;
 mod lists;

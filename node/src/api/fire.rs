@@ -53,7 +53,11 @@ pub async fn fire(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Res
             RuleStatus::Inactive => Ok(None),
         };
         let outcome = match &permit {
-            Ok(_) => invoker.resolve_rule(&call.caller.namespace, link).await.routed().for_input(&input),
+            Ok(_) => invoker.resolve_rule(&call.caller.namespace, link).await.routed().for_input(
+                &input,
+                &parameters,
+                &payload,
+            ),
             Err(throttled) => RuleOutcome::Rejected(throttled.to_string()),
         };
         permits.extend(permit.ok().flatten().filter(|_| matches!(outcome, RuleOutcome::Invoke(_))));

@@ -7,7 +7,11 @@ use protocol::{
     Activation, ActivationId, ActivationStatus, FullyQualifiedName, RawJson, activation::ActivationDocument, messages,
 };
 use serde::Serialize;
-use whisp_entities::resolved::ResolvedAction;
+use whisp_entities::{
+    arguments::{Arguments, ArgumentsError},
+    auth::Role,
+    resolved::ResolvedAction,
+};
 use whisp_invoke::{Invocation, Invoked};
 
 use super::{body::Body, error::ApiError, extract::Call, idempotency::KeyedRequest, respond};
@@ -63,8 +67,8 @@ pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> R
     };
     super::roles::check_action(call, &action.action)?;
     let arguments = match super::roles::with_key_for_actions(call, payload)? {
-        Some(payload) => action.arguments(payload.as_str())?,
-        None => action.arguments(payload)?,
+        Some(payload) => merge(call, &action, payload.as_str())?,
+        None => merge(call, &action, payload)?,
     };
     // Free the body now: the call may wait for a minute.
     drop(body);
@@ -86,6 +90,13 @@ pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> R
     // From now on the work counts as part of its shard's backlog.
     drop(permit);
     Ok(bound.mark(Box::pin(wanted.await_result(call, bound.id)).await))
+}
+
+fn merge(call: &Call, action: &ResolvedAction, payload: &str) -> Result<Arguments, ArgumentsError> {
+    if call.access.role < Role::Deployer {
+        return action.arguments(payload);
+    }
+    action.deployer_arguments(&call.caller.namespace, call.state.entities.keyring(), payload)
 }
 
 /// Rejects an action of a deprecated kind, and a sequence whose components the caller may not invoke.

@@ -150,7 +150,7 @@ impl Invoker {
         for (link, outcome) in &firing.rules {
             let activation_id = ActivationId::new(clock::unix_ms());
             logs.push(log_line(link, outcome, activation_id));
-            let RuleOutcome::Invoke(Invoke { action, may_retry_steps }) = outcome else { continue };
+            let RuleOutcome::Invoke(Invoke { action, may_retry_steps, .. }) = outcome else { continue };
             let transaction_id = child_transaction(&fire.transaction_id, id);
             let work = AcceptedWork { activation_id, transaction_id, ..by_same_caller(&fire, action) };
             let if_lost = record_if_lost(&work, Some(action), clock::unix_ms());

@@ -2,15 +2,15 @@
 //!
 //! Source: apache/openwhisk `Triggers.scala`.
 
-use std::sync::Arc;
+use std::{collections::HashSet, sync::Arc};
 
 use protocol::{
     EntityName, RawJson,
-    entity::{RuleLink, RuleStatus, Trigger},
+    entity::{Exec, RuleLink, RuleStatus, Trigger},
     json::ObjectWriter,
     messages,
 };
-use whisp_entities::{EntityError, resolved::ResolvedAction};
+use whisp_entities::{Entities, EntityError, resolved::ResolvedAction};
 
 use super::Invoker;
 use crate::flow;
@@ -68,17 +68,23 @@ pub struct Invoke {
     pub(super) action: Arc<ResolvedAction>,
     /// The action is a flow with a step that may be retried.
     pub(super) may_retry_steps: bool,
+    /// The built-in actions that take credentials and may get the fire's input unchanged.
+    connecting: Vec<Arc<ResolvedAction>>,
 }
 
 impl RuleOutcome {
     /// Whether [`Self::for_input`] can change the outcome, and so must be called for each fire.
     pub fn depends_on_input(&self) -> bool {
-        matches!(self, Self::Invoke(Invoke { action, .. }) if action.is_final)
+        matches!(self, Self::Invoke(Invoke { action, connecting, .. }) if action.is_final || !connecting.is_empty())
     }
 
-    /// Rejects the rule if `input`, a JSON object, overrides a final parameter.
-    pub fn for_input(self, input: &RawJson) -> Self {
-        let Self::Invoke(Invoke { action, .. }) = &self else { return self };
+    /// Rejects the rule if `input` overrides a final parameter, or if the fire's `payload` redirects a credential among
+    /// the trigger's `parameters`. All are JSON objects, and `input` is made of the other two.
+    pub fn for_input(self, input: &RawJson, parameters: &RawJson, payload: &RawJson) -> Self {
+        let Self::Invoke(Invoke { action, connecting, .. }) = &self else { return self };
+        if let Err(redirect) = connecting.iter().try_for_each(|action| action.check_fire(parameters, payload)) {
+            return Self::Rejected(redirect.to_string());
+        }
         if action.is_final && action.arguments(input.as_str()).is_err() {
             return Self::Rejected(messages::FINAL_PARAMETERS.to_owned());
         }
@@ -125,10 +131,34 @@ impl Invoker {
             Ok(()) => RuleOutcome::Invoke(Invoke {
                 action: Arc::clone(action),
                 may_retry_steps: flow::retries::may_retry_steps(entities, caller, action).await,
+                connecting: connecting_first_steps(entities, caller, action).await,
             }),
             Err(error) => RuleOutcome::of_error(link, error),
         }
     }
+}
+
+/// The built-in actions with credentials that `action` is or begins with. A canary among nested sequences can make that
+/// more than one.
+async fn connecting_first_steps(
+    entities: &Entities,
+    caller: &EntityName,
+    action: &Arc<ResolvedAction>,
+) -> Vec<Arc<ResolvedAction>> {
+    let (mut pending, mut seen, mut found) = (vec![Arc::clone(action)], HashSet::new(), Vec::new());
+    while let Some(action) = pending.pop() {
+        if action.connection().is_some() {
+            found.push(action);
+        } else if let Exec::Sequence { components } = &action.action.exec
+            && let Some(first) = components.first()
+            && seen.insert(first.clone())
+            && let Ok(first) = entities.resolve(caller, first).await
+        {
+            pending.extend(first.stable_version().cloned());
+            pending.push(first);
+        }
+    }
+    found
 }
 
 #[doc(hidden)]
