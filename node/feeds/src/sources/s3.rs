@@ -5,7 +5,7 @@
 //!
 //! | module | job |
 //! | --- | --- |
-//! | `bucket`, `client`, `listing` | address, credentials, requests and responses |
+//! | `bucket`, `client`, `retry`, `listing` | address, credentials, requests and responses |
 //! | `actions` | the package's other actions |
 //! | `storage` | multipart uploads, for the node's backups |
 //! | `config` | the feed's parameters |
@@ -23,6 +23,7 @@ mod index;
 mod indexes;
 mod listing;
 mod poll;
+mod retry;
 mod sketch;
 #[doc(hidden)]
 pub mod storage;
@@ -30,7 +31,7 @@ mod summary;
 #[cfg(test)]
 mod tests;
 
-use std::{convert::Infallible, time::Duration};
+use std::convert::Infallible;
 
 use async_trait::async_trait;
 use serde_json::Value;
@@ -40,13 +41,11 @@ use self::{
     config::Config,
     listing::Page,
     poll::{Pages, Poller},
+    retry::RetrySchedule,
 };
 use crate::source::{
     Connector, Delivery, Dialect, Feed, Invalid, Parameters, Position, Request, Sink, Source, SourceError,
 };
-
-/// The delays before a page is requested again. One failure must not restart a listing of a thousand pages.
-const PAGE_RETRIES: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(1)];
 
 pub struct S3;
 
@@ -126,7 +125,9 @@ struct Watched {
 impl Watched {
     async fn open(feed: &Feed) -> Result<Self, SourceError> {
         let config = Config::stored(&feed.config)?;
-        let client = Client::new(config.bucket.clone()).await.map_err(|error| SourceError(error.to_string()))?;
+        let client = Client::new(config.bucket.clone(), RetrySchedule::FEED)
+            .await
+            .map_err(|error| SourceError(error.to_string()))?;
         Ok(Self { client, config })
     }
 
@@ -139,16 +140,7 @@ impl Watched {
 impl Pages for Watched {
     async fn page(&self, cursor: Option<&str>) -> Result<Page, SourceError> {
         let request = ListRequest { prefix: &self.config.prefix, delimiter: None, cursor, limit: MAX_KEYS };
-        let mut delays = PAGE_RETRIES.into_iter();
-        loop {
-            let error = match self.client.list(&request).await {
-                Ok(page) => return Ok(page),
-                Err(error) => error,
-            };
-            match delays.next().filter(|_| error.is_transient()) {
-                Some(delay) => tokio::time::sleep(delay).await,
-                None => return Err(SourceError(format!("cannot list bucket {}: {error}", self.config.bucket.name))),
-            }
-        }
+        let page = self.client.list(&request).await;
+        page.map_err(|error| SourceError(format!("cannot list bucket {}: {error}", self.config.bucket.name)))
     }
 }

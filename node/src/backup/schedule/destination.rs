@@ -87,8 +87,9 @@ impl Destination {
         Ok(())
     }
 
-    /// Deletes what this cluster's interrupted backups have left.
-    pub async fn discard_unfinished(&self, names: &Names) -> anyhow::Result<()> {
+    /// Deletes what this cluster's interrupted backups have left. The `latest` of them is also looked up by its name,
+    /// because MinIO finds an upload reliably only by its whole key.
+    pub async fn discard_unfinished(&self, names: &Names, latest: Option<&str>) -> anyhow::Result<()> {
         match self {
             Self::Directory { .. } => {
                 for name in self.list(names).await? {
@@ -98,8 +99,10 @@ impl Destination {
                 }
             }
             Self::Bucket { storage, prefix } => {
-                for upload in storage.unfinished_uploads(&format!("{prefix}{}", names.prefix())).await? {
-                    upload.abort().await?;
+                for start in latest.into_iter().chain([names.prefix()]) {
+                    for upload in storage.unfinished_uploads(&format!("{prefix}{start}")).await? {
+                        upload.abort().await?;
+                    }
                 }
             }
         }
@@ -170,7 +173,7 @@ mod tests {
 
         drop(destination.begin(&name).await.unwrap());
         assert_eq!(destination.list(&names).await.unwrap(), [format!("{name}.part")]);
-        destination.discard_unfinished(&names).await.unwrap();
+        destination.discard_unfinished(&names, None).await.unwrap();
         assert!(foreign.exists());
 
         let mut refused = with(ByteSize(1 << 62)).begin(&name).await.unwrap();

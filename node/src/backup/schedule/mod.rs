@@ -61,6 +61,8 @@ struct Claim {
     revision: Revision,
     state: State,
     began_ms: u64,
+    /// The name of the previous backup, if that was interrupted.
+    interrupted: Option<String>,
 }
 
 impl Scheduler {
@@ -104,17 +106,18 @@ impl Scheduler {
             *is_new = false;
             return Ok(None);
         }
+        let interrupted = state.unfinished_ms().map(|began_ms| self.names.at(began_ms));
         let state = state.begun(session, began_ms);
         let revision = groups.write_if(vec![State::unchanged(KEY, revision)], vec![state.put(KEY)]).await?;
         *is_new &= revision.is_none();
-        Ok(revision.map(|revision| Claim { revision, state, began_ms }))
+        Ok(revision.map(|revision| Claim { revision, state, began_ms, interrupted }))
     }
 
-    async fn attempt(&self, Claim { revision, state, began_ms }: Claim) {
+    async fn attempt(&self, Claim { revision, state, began_ms, interrupted }: Claim) {
         let (name, node) = (self.names.at(began_ms), &self.node.node_name);
         let location = format!("{}{name}", self.config.destination);
         tracing::info!(location, "backup started");
-        let state = match self.back_up(&name, began_ms).await {
+        let state = match self.back_up(&name, began_ms, interrupted.as_deref()).await {
             Ok((bytes, cleanup)) => {
                 tracing::info!(location, bytes, "backup completed");
                 self.outcomes.succeeded.inc();
@@ -139,12 +142,17 @@ impl Scheduler {
     }
 
     /// Writes the backup `name`, and only then deletes older ones. Returns its size and the outcome of the deletions.
-    async fn back_up(&self, name: &str, began_ms: u64) -> anyhow::Result<(u64, anyhow::Result<()>)> {
+    async fn back_up(
+        &self,
+        name: &str,
+        began_ms: u64,
+        interrupted: Option<&str>,
+    ) -> anyhow::Result<(u64, anyhow::Result<()>)> {
         let place = &self.config.destination;
         let destination = Destination::open(place, self.node.min_free_disk).await?;
         let keep = self.config.keep;
         // First, because the remains of an interrupted backup may take the space that this one needs.
-        let discarded = if keep > 0 { destination.discard_unfinished(&self.names).await } else { Ok(()) };
+        let discarded = if keep > 0 { destination.discard_unfinished(&self.names, interrupted).await } else { Ok(()) };
         let mut upload = destination.begin(name).await.with_context(|| format!("cannot write to {place}"))?;
         let written = self.write(&mut upload, began_ms).await;
         if written.is_err()

@@ -119,6 +119,11 @@ impl State {
         }
     }
 
+    /// When the latest attempt began, if it has neither succeeded nor failed.
+    pub fn unfinished_ms(&self) -> Option<u64> {
+        self.attempt.as_ref().filter(|attempt| !attempt.has_failed).map(|attempt| attempt.at_ms)
+    }
+
     pub fn begun(mut self, session: SessionId, now_ms: u64) -> Self {
         let earlier = self.attempt.take();
         if earlier.as_ref().is_some_and(|attempt| !attempt.has_failed && attempt.number > 1) {

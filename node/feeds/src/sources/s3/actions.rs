@@ -11,6 +11,7 @@ use super::{
     bucket::{Bucket, MAX_KEY},
     client::{Client, ClientError, ListRequest, MAX_KEYS, Reply},
     listing::Object,
+    retry::RetrySchedule,
 };
 use crate::{
     source::{Invalid, Parameters},
@@ -47,13 +48,17 @@ pub enum Operation {
 pub async fn run(operation: Operation, parameters: &Parameters) -> Result<Value, Value> {
     let outcome = async {
         let client = client(Bucket::parse(parameters)?).await?;
-        match operation {
+        let mut result = match operation {
             Operation::Read => read(&client, parameters).await,
             Operation::Write => write(&client, parameters).await,
             Operation::List => list(&client, parameters).await,
             Operation::Delete => delete(&client, parameters).await,
             Operation::Presign => presign(&client, parameters).await,
+        }?;
+        if let Some(mistake) = client.bucket.endpoint_mistake() {
+            result["warnings"] = json!([mistake]);
         }
+        Ok::<_, ClientError>(result)
     };
     outcome.await.map_err(|error| match error {
         ClientError::Status { status, code, message } => {
@@ -70,7 +75,7 @@ async fn client(bucket: Bucket) -> Result<Client, ClientError> {
     if let Some(client) = last.filter(|client| client.bucket == bucket) {
         return Ok(client);
     }
-    let client = Client::new(bucket).await?;
+    let client = Client::new(bucket, RetrySchedule::ACTION).await?;
     *LAST.lock() = Some(client.clone());
     Ok(client)
 }

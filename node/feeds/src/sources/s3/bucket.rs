@@ -19,6 +19,17 @@ pub(super) const MAX_KEY: usize = 1024;
 pub(super) const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 const ENCODED_IN_PATH: &AsciiSet = &ENCODED.remove(b'/');
 const DEFAULT_REGION: &str = "us-east-1";
+/// Amazon's partitions outside `amazonaws.com`: the prefix of their regions, and their domain.
+///
+/// Source: botocore `data/partitions.json`.
+const PARTITIONS: [(&str, &str); 6] = [
+    ("cn-", "amazonaws.com.cn"),
+    ("eusc-", "amazonaws.eu"),
+    ("eu-isoe-", "cloud.adc-e.uk"),
+    ("us-iso-", "c2s.ic.gov"),
+    ("us-isob-", "sc2s.sgov.gov"),
+    ("us-isof-", "csp.hci.ic.gov"),
+];
 
 /// It has no `Debug`, because it contains credentials.
 #[derive(Clone, PartialEq, Eq)]
@@ -28,6 +39,7 @@ pub(super) struct Bucket {
     pub url: String,
     pub region: String,
     pub ca_certificate: Option<String>,
+    is_named_twice: bool,
     /// `None` for anonymous access.
     credentials: Option<(String, String, Option<String>)>,
 }
@@ -39,10 +51,20 @@ impl Bucket {
         let endpoint = text(parameters, "endpoint")?;
         // Amazon's certificates do not cover a bucket name with dots.
         let is_path_style = flag(parameters, "pathStyle")?.unwrap_or(endpoint.is_some() || name.contains('.'));
-        let endpoint = endpoint_url(&endpoint.unwrap_or_else(|| format!("https://s3.{region}.amazonaws.com")))?;
+        let endpoint = endpoint_url(&endpoint.unwrap_or_else(|| amazon_endpoint(&region)))?;
+        let is_named_twice = names_bucket(&endpoint, &name);
         let url = if is_path_style { path_style(&endpoint, &name) } else { virtual_hosted(endpoint, &name)? };
         let (ca_certificate, credentials) = (ca_certificate(parameters)?, credentials(parameters)?);
-        Ok(Self { name, url, region, ca_certificate, credentials })
+        Ok(Self { name, url, region, ca_certificate, is_named_twice, credentials })
+    }
+
+    /// Set if the endpoint seems to be the bucket's own URL. That is not refused, because a proxy's path or host may
+    /// happen to have the bucket's name.
+    pub fn endpoint_mistake(&self) -> Option<&'static str> {
+        self.is_named_twice.then_some(
+            "The endpoint already has the bucket's name, so the server may take the name for a part of each key. \
+             Remove the bucket from the endpoint.",
+        )
     }
 
     pub fn credential(&self) -> Option<AwsCredential> {
@@ -76,6 +98,19 @@ fn label(parameters: &Parameters, name: &str) -> Result<Option<String>, Invalid>
     }
 }
 
+fn amazon_endpoint(region: &str) -> String {
+    let partition = PARTITIONS.into_iter().find(|(prefix, _)| region.starts_with(prefix));
+    format!("https://s3.{region}.{}", partition.map_or("amazonaws.com", |(_, domain)| domain))
+}
+
+/// Whether `endpoint` has one of the forms in which providers' consoles show a bucket: `HOST/BUCKET` or
+/// `BUCKET.REGION.PROVIDER.TLD`.
+fn names_bucket(endpoint: &Url, bucket: &str) -> bool {
+    let last_segment = endpoint.path().trim_end_matches('/').rsplit('/').next();
+    let parent_domain = endpoint.domain().and_then(|domain| domain.strip_prefix(bucket)?.strip_prefix('.'));
+    last_segment == Some(bucket) || parent_domain.is_some_and(|parent| parent.split('.').count() >= 3)
+}
+
 fn endpoint_url(text: &str) -> Result<Url, Invalid> {
     let is_plain = |url: &Url| {
         matches!(url.scheme(), "http" | "https")
@@ -101,9 +136,9 @@ fn virtual_hosted(mut endpoint: Url, bucket: &str) -> Result<String, Invalid> {
 
 fn credentials(parameters: &Parameters) -> Result<Option<(String, String, Option<String>)>, Invalid> {
     let [key_id, secret_key, token] = CREDENTIALS.map(|name| match parameters.get(name) {
-        // A feed's references are resolved before this.
+        // The references of feeds and bindings are resolved before this.
         Some(value) if value.is_object() => {
-            Err(Invalid(format!("The {name} parameter must be a string. Only a feed can name a secret.")))
+            Err(Invalid(format!("The {name} parameter must be a string. Only a feed or a binding can name a secret.")))
         }
         _ => text(parameters, name),
     });
@@ -128,12 +163,30 @@ mod tests {
     fn the_bucket_is_in_the_host_or_the_path() {
         for (parameters, url) in [
             (json!({"bucket": "b"}), "https://b.s3.us-east-1.amazonaws.com"),
+            (json!({"bucket": "b", "region": "cn-north-1"}), "https://b.s3.cn-north-1.amazonaws.com.cn"),
+            (json!({"bucket": "b", "region": "eusc-de-east-1"}), "https://b.s3.eusc-de-east-1.amazonaws.eu"),
+            (json!({"bucket": "b", "region": "us-isob-east-1"}), "https://b.s3.us-isob-east-1.sc2s.sgov.gov"),
+            (json!({"bucket": "b", "region": "us-gov-west-1"}), "https://b.s3.us-gov-west-1.amazonaws.com"),
             (json!({"bucket": "a.b", "region": "eu-west-1"}), "https://s3.eu-west-1.amazonaws.com/a.b"),
             (json!({"bucket": "b", "endpoint": "http://[::1]:9000/s3/"}), "http://[::1]:9000/s3/b"),
             (json!({"bucket": "b", "endpoint": "https://s3.example", "pathStyle": false}), "https://b.s3.example"),
         ] {
             let bucket = parse(&parameters).unwrap();
             assert_eq!((bucket.url.as_str(), bucket.credential()), (url, None));
+        }
+    }
+
+    #[test]
+    fn an_endpoint_that_names_the_bucket_is_noticed() {
+        for (endpoint, is_mistake) in [
+            ("https://s3.example/files", true),
+            ("https://s3.example/s3/files/", true),
+            ("https://files.region.provider.example", true),
+            ("https://files.company.example", false),
+            ("https://s3.example/profiles", false),
+        ] {
+            let bucket = parse(&json!({"bucket": "files", "endpoint": endpoint})).unwrap();
+            assert_eq!(bucket.endpoint_mistake().is_some(), is_mistake, "{endpoint}");
         }
     }
 

@@ -5,7 +5,9 @@
 
 use std::{sync::Arc, time::Duration};
 
+use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
+use md5::{Digest, Md5};
 use object_store::{
     ClientOptions, StaticCredentialProvider,
     aws::{AmazonS3Builder, AwsAuthorizer},
@@ -25,6 +27,7 @@ use url::Url;
 use super::{
     bucket::{Bucket, ENCODED},
     listing::Page,
+    retry::RetrySchedule,
 };
 use crate::source::Invalid;
 
@@ -35,7 +38,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum size of a page in bytes: twice that of [`MAX_KEYS`] encoded keys of the greatest length.
 pub(super) const MAX_PAGE: usize = 8 << 20;
 /// Maximum size in bytes of an error, and of any other response that has neither a page nor an object.
-pub(super) const MAX_STATUS_BODY: usize = 64 << 10;
+const MAX_STATUS_BODY: usize = 64 << 10;
 /// Characters of a server's error text that are passed on.
 const MAX_MESSAGE: usize = 500;
 
@@ -50,12 +53,6 @@ pub(super) enum ClientError {
     Connection(String),
     #[error("{0}")]
     Other(String),
-}
-
-impl ClientError {
-    pub fn is_transient(&self) -> bool {
-        matches!(self, Self::Connection(_) | Self::Status { status: 429 | 500.., .. })
-    }
 }
 
 impl From<reqwest::Error> for ClientError {
@@ -83,6 +80,42 @@ pub(super) struct ListRequest<'a> {
     pub limit: i64,
 }
 
+/// A request that can be sent more than once.
+pub(super) struct BucketRequest {
+    pub method: Method,
+    pub url: String,
+    pub headers: HeaderMap,
+    pub body: Bytes,
+    /// Maximum size of a successful response.
+    pub max_bytes: usize,
+    /// Of each attempt.
+    pub timeout: Duration,
+}
+
+impl BucketRequest {
+    pub fn new(method: Method, url: String) -> Self {
+        Self {
+            method,
+            url,
+            headers: HeaderMap::new(),
+            body: Bytes::new(),
+            max_bytes: MAX_STATUS_BODY,
+            timeout: TIMEOUT,
+        }
+    }
+
+    /// Uploads an object or a part, with the checksum that a bucket with Object Lock requires. More servers accept
+    /// `Content-MD5` than the newer `x-amz-checksum-*` headers.
+    pub async fn upload(url: String, body: Bytes) -> Result<Self, ClientError> {
+        let hashed = body.clone();
+        let digest = whisp_base::task::blocking(move || STANDARD.encode(Md5::digest(&hashed))).await;
+        let digest = digest.map_err(|error| ClientError::Other(error.to_string()))?;
+        let mut request = Self { body, ..Self::new(Method::PUT, url) };
+        request.headers.insert("content-md5", HeaderValue::from_str(&digest).expect("base64 is valid in a header"));
+        Ok(request)
+    }
+}
+
 /// A successful response.
 pub(super) struct Reply {
     headers: HeaderMap,
@@ -99,12 +132,13 @@ impl Reply {
 pub(super) struct Client {
     http: reqwest::Client,
     pub bucket: Bucket,
+    pub retries: RetrySchedule,
 }
 
 impl Client {
-    pub async fn new(bucket: Bucket) -> Result<Self, ClientError> {
+    pub async fn new(bucket: Bucket, retries: RetrySchedule) -> Result<Self, ClientError> {
         // A signature is valid for one host, and a redirect could pass a session token to another.
-        let mut builder = whisp_egress::http_client().redirect(Policy::none()).timeout(TIMEOUT).http1_only();
+        let mut builder = whisp_egress::http_client().redirect(Policy::none()).http1_only();
         if bucket.ca_certificate.is_some() || bucket.url.starts_with("http:") {
             let pem = bucket.ca_certificate.as_deref().unwrap_or_default().trim_start_matches('\u{feff}');
             let certificates = Certificate::from_pem_bundle(pem.as_bytes())
@@ -113,7 +147,7 @@ impl Client {
         }
         // Building reads the system's certificates.
         let built = tokio::task::spawn_blocking(|| builder.build()).await;
-        Ok(Self { http: built.map_err(|error| ClientError::Other(error.to_string()))??, bucket })
+        Ok(Self { http: built.map_err(|error| ClientError::Other(error.to_string()))??, bucket, retries })
     }
 
     pub async fn list(&self, request: &ListRequest<'_>) -> Result<Page, ClientError> {
@@ -125,22 +159,23 @@ impl Client {
                 url = format!("{url}&{name}={}", utf8_percent_encode(value, ENCODED));
             }
         }
-        let reply = self.send(Method::GET, &url, HeaderMap::new(), Bytes::new(), MAX_PAGE).await?;
-        Page::parse(&reply.body, reply.header(DATE.as_str()), cursor).map_err(ClientError::Other)
+        let reply = self.send(&BucketRequest { max_bytes: MAX_PAGE, ..BucketRequest::new(Method::GET, url) }).await?;
+        let page = Page::parse(&reply.body, reply.header(DATE.as_str()), cursor);
+        page.map_err(|cause| self.with_endpoint_mistake(ClientError::Other(cause)))
     }
 
     pub async fn get(&self, key: &str, max_bytes: usize) -> Result<Reply, ClientError> {
-        self.send(Method::GET, &self.bucket.object_url(key)?, HeaderMap::new(), Bytes::new(), max_bytes).await
+        self.send(&BucketRequest { max_bytes, ..BucketRequest::new(Method::GET, self.bucket.object_url(key)?) }).await
     }
 
     pub async fn put(&self, key: &str, content_type: HeaderValue, body: Vec<u8>) -> Result<Reply, ClientError> {
-        // S3 needs a length even for an empty body.
-        let headers = HeaderMap::from_iter([(CONTENT_TYPE, content_type), (CONTENT_LENGTH, body.len().into())]);
-        self.send(Method::PUT, &self.bucket.object_url(key)?, headers, body.into(), MAX_STATUS_BODY).await
+        let mut request = BucketRequest::upload(self.bucket.object_url(key)?, body.into()).await?;
+        request.headers.insert(CONTENT_TYPE, content_type);
+        self.send(&request).await
     }
 
     pub async fn delete(&self, key: &str) -> Result<Reply, ClientError> {
-        self.send(Method::DELETE, &self.bucket.object_url(key)?, HeaderMap::new(), Bytes::new(), MAX_STATUS_BODY).await
+        self.send(&BucketRequest::new(Method::DELETE, self.bucket.object_url(key)?)).await
     }
 
     /// Sends no request.
@@ -165,24 +200,39 @@ impl Client {
         Ok(signer.signed_url(method, &name, lifetime).await?)
     }
 
-    pub async fn send(
-        &self,
-        method: Method,
-        url: &str,
-        headers: HeaderMap,
-        body: Bytes,
-        max_bytes: usize,
-    ) -> Result<Reply, ClientError> {
+    /// Repeats `request` after a transient failure.
+    pub async fn send(&self, request: &BucketRequest) -> Result<Reply, ClientError> {
+        let outcome = self.retries.run(|| self.send_once(request)).await;
+        outcome.map_err(|error| self.with_endpoint_mistake(error))
+    }
+
+    /// Adds the likely cause to `error`, because the server's own text for it is misleading.
+    fn with_endpoint_mistake(&self, mut error: ClientError) -> ClientError {
+        if let Some(mistake) = self.bucket.endpoint_mistake()
+            && let ClientError::Status { message, .. } | ClientError::Connection(message) | ClientError::Other(message) =
+                &mut error
+        {
+            *message = format!("{}. {mistake}", message.trim_end_matches('.'));
+        }
+        error
+    }
+
+    pub async fn send_once(&self, request: &BucketRequest) -> Result<Reply, ClientError> {
+        let BucketRequest { ref method, ref url, ref headers, ref body, max_bytes, timeout } = *request;
         let invalid = || ClientError::Other("the request's URL is invalid or too long".to_owned());
         let url = Url::parse(url).map_err(|_| invalid())?;
         let mut signed = HttpRequest::new(body.clone().into());
         *signed.uri_mut() = url.as_str().parse().map_err(|_| invalid())?;
-        (*signed.method_mut(), *signed.headers_mut()) = (method.clone(), headers);
+        (*signed.method_mut(), *signed.headers_mut()) = (method.clone(), headers.clone());
+        if matches!(*method, Method::POST | Method::PUT) {
+            // S3 needs a length even for an empty body.
+            signed.headers_mut().insert(CONTENT_LENGTH, body.len().into());
+        }
         if let Some(credential) = self.bucket.credential() {
             AwsAuthorizer::new(&credential, "s3", &self.bucket.region).try_authorize(&mut signed, None)?;
         }
-        let request = self.http.request(method, url).headers(signed.into_parts().0.headers).body(body);
-        let mut response = request.send().await?;
+        let request = self.http.request(method.clone(), url).headers(signed.into_parts().0.headers).body(body.clone());
+        let mut response = request.timeout(timeout).send().await?;
         let (status, headers) = (response.status(), std::mem::take(response.headers_mut()));
         let (mut body, max_bytes) = (Vec::new(), if status.is_success() { max_bytes } else { MAX_STATUS_BODY });
         while let Some(chunk) = response.chunk().await? {
@@ -217,7 +267,8 @@ pub(super) fn status_error(status: StatusCode, reply: &Reply) -> ClientError {
         code: Option<String>,
         message: Option<String>,
     }
-    let document: Document = quick_xml::de::from_str(&String::from_utf8_lossy(&reply.body)).unwrap_or_default();
+    let document: Document =
+        quick_xml::de::from_str(String::from_utf8_lossy(&reply.body).trim_start()).unwrap_or_default();
     let cut = |text: &str| text.chars().take(MAX_MESSAGE).collect::<String>();
     let mut message = cut(document.message.as_deref().unwrap_or("the server gave no reason"));
     if let Some(region) = reply.header("x-amz-bucket-region").filter(|_| status.is_redirection()) {
@@ -237,7 +288,8 @@ mod tests {
     async fn a_presigned_url_has_the_exact_key() {
         let parameters =
             json!({"endpoint": "http://127.0.0.1:1", "bucket": "b", "accessKeyId": "a", "secretAccessKey": "s"});
-        let client = Client::new(Bucket::parse(parameters.as_object().unwrap()).unwrap()).await.unwrap();
+        let client =
+            Client::new(Bucket::parse(parameters.as_object().unwrap()).unwrap(), RetrySchedule::ACTION).await.unwrap();
         let sign = async |key: &str| client.presign(Method::GET, key, Duration::from_secs(1)).await;
         for key in ["a", "/a", "a//b", "a/", "a//", "/", "a b/+%41é?"] {
             let url = sign(key).await.unwrap();

@@ -1,6 +1,6 @@
 //! The feed's guarantees, against a bucket in memory.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use jiff::Timestamp;
 use parking_lot::Mutex;
