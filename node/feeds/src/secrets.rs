@@ -143,6 +143,33 @@ pub(crate) fn configure(
     Ok(Configured { with_values, with_references })
 }
 
+/// A warning if the `parameters` of a READ, which come from a binding, have another credential than the feed. `config`
+/// and `references` are the results of [`resolve`].
+pub(crate) fn outdated_credential(
+    source: &str,
+    config: &Value,
+    references: &[Reference],
+    parameters: &Parameters,
+) -> Option<String> {
+    let differs = |credential: &&Credential| {
+        let reference = references.iter().find(|used| used.credential.parameter == credential.parameter);
+        let Some(bound) = parameters.get(credential.parameter).filter(|value| !value.is_null() && *value != "") else {
+            return false;
+        };
+        if reference.is_some() || bound.is_object() {
+            return reference.map(Reference::to_json).as_ref() != Some(bound);
+        }
+        let text = bound.as_str().map_or_else(|| bound.to_string(), str::to_owned);
+        let used = config.pointer(credential.pointer).and_then(Value::as_str);
+        used.is_some() && credential.parse(text, config).ok().as_deref() != used
+    };
+    let Credential { parameter, .. } = credentials::of(source).iter().find(differs)?;
+    Some(format!(
+        "The feed uses another '{parameter}' than its package binding. To apply the binding's parameters, run \
+         `whisp trigger update` with the trigger's name."
+    ))
+}
+
 /// Describes the feeds of `namespace` that need the secret `name`, to run or to be released. Blocking.
 ///
 /// # Errors

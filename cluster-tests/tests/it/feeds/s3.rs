@@ -1,6 +1,6 @@
 //! The `s3` package against a real S3 server.
 
-use std::process::Command;
+use std::{process::Command, time::Duration};
 
 use cluster_tests::{
     client::Reply,
@@ -11,6 +11,7 @@ use cluster_tests::{
         self,
         seaweedfs::{SECRET_ACCESS_KEY, SeaweedFs},
     },
+    wait,
 };
 use serde_json::{Value, json};
 
@@ -112,6 +113,36 @@ fn objects_are_written_and_fire_across_a_deployment_and_a_crash() {
     assert_contains(&feed.wait_for_failures(1)[0], "their keys are unknown: 1.");
     assert!(!json!([node.api().all_records(), node.log()]).to_string().contains(SECRET_ACCESS_KEY));
     feed.delete();
+    check_binding(&node, &s3);
+}
+
+/// The manual's example, whose credential then moves to the secret `S3`.
+fn check_binding(node: &TestNode, s3: &SeaweedFs) {
+    let user = ClientCommand::new(node);
+    user.write("s3.json", s3.parameters().to_string());
+    user.ok(&["package", "bind", "/whisk.system/s3", "photos", "-P", "s3.json"]);
+    user.ok(&["trigger", "create", "uploaded", "--feed", "photos/changes", "-p", "pollSeconds", "1"]);
+    user.ok(&["rule", "create", "on-upload", "uploaded", "photos/read"]);
+
+    user.write("s3.json", with(s3.parameters(), json!({"secretAccessKey": {"secret": "S3"}})).to_string());
+    assert_contains(
+        &user.run(&["package", "update", "photos", "-P", "s3.json"]).stderr,
+        "whisp trigger update uploaded",
+    );
+    assert_contains(&user.run(&["trigger", "get", "uploaded"]).stderr, "another 'secretAccessKey'");
+    user.ok(&["trigger", "update", "uploaded"]);
+    assert_eq!(user.run(&["trigger", "get", "uploaded"]).stderr, "");
+
+    user.ok(&["action", "invoke", "photos/write", "-r", "-p", "key", "bound", "-p", "body", "by the rule"]);
+    wait::until(Duration::from_secs(60), "the rule to read the object", || {
+        node.api().get("/activations?name=photos/read&docs=true").text.contains("by the rule")
+    });
+
+    let doubled = json!({"endpoint": format!("{}/photos", s3.endpoint()), "key": "k", "body": ""});
+    for (action, status) in [("list", 502), ("write", 200), ("list", 502)] {
+        let result = invoke(node, action, &with(s3.parameters(), doubled.clone())).expect(status);
+        assert_contains(&result.to_string(), "Remove the bucket from the endpoint.");
+    }
 }
 
 /// Writes only outside `in/`.

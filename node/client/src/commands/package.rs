@@ -1,6 +1,7 @@
 //! `whisp package`.
 
-use serde_json::json;
+use protocol::annotations::FEED;
+use serde_json::{Value, json};
 
 use super::{
     entity::{Definition, Entity, Target, Write},
@@ -9,7 +10,8 @@ use super::{
     values::{Annotations, Assignments, Parameters, pairs},
 };
 use crate::{
-    Collection, Connection, Error, Method, Name, Scope,
+    Collection, Connection, Error, Method, Name, Reply, Scope,
+    name::DEFAULT_NAMESPACE,
     output::{self, bold, clean},
 };
 
@@ -102,8 +104,12 @@ pub fn run(command: Command) -> Result<(), Error> {
             let (package, target) = (Name::parse(&package)?, target(&connection, &name)?);
             let binding = Some(json!({ "namespace": package.namespace, "name": package.relative() }));
             let route = target.name.route(Collection::Packages).query("overwrite", overwrite);
-            let reply = target.client.put(&route, &Definition { binding, ..contents.definition()? });
+            let definition = Definition { binding, ..contents.definition()? };
+            let reply = target.client.put(&route, &definition);
             let reply = reply.map_err(|error| error.context("Binding creation failed"))?;
+            if overwrite {
+                warn_of_feeds(&target, &definition, &reply);
+            }
             if target.json {
                 target.done("create", &reply)
             } else {
@@ -125,7 +131,34 @@ impl Put {
     fn run(self, write: Write) -> Result<(), Error> {
         let target = Target::new(&self.connection, Collection::Packages, &self.name)?;
         let publish = self.shared.map(|shared| shared == Shared::Yes);
-        target.done(write.verb(), &target.put(write, &Definition { publish, ..self.contents.definition()? })?)
+        let definition = Definition { publish, ..self.contents.definition()? };
+        let reply = target.put(write, &definition)?;
+        warn_of_feeds(&target, &definition, &reply);
+        target.done(write.verb(), &reply)
+    }
+}
+
+/// A feed copies the parameters of its binding when it is created or updated, so those `written` now do not reach it.
+fn warn_of_feeds(target: &Target, written: &Definition, stored: &Reply) {
+    let is_binding = stored.json::<Value>().is_ok_and(|package| package["binding"]["name"].is_string());
+    if !is_binding || written.parameters.is_empty() {
+        return;
+    }
+    let triggers = match target.client.list::<Entity>(&Collection::Triggers.route(&target.name.namespace), 0, 0) {
+        Ok(triggers) => triggers,
+        Err(error) => {
+            return output::warning(format_args!("unable to look for feeds that use the binding: {error}"));
+        }
+    };
+    for trigger in triggers {
+        let Some(feed) = trigger.annotation::<String>(FEED).and_then(|feed| Name::parse(&feed).ok()) else { continue };
+        let is_own = feed.namespace == DEFAULT_NAMESPACE || feed.namespace == trigger.namespace;
+        if is_own && feed.package.as_ref() == Some(&target.name.entity) {
+            output::warning(format_args!(
+                "the feed of trigger '{0}' keeps its earlier parameters; `whisp trigger update {0}` applies the binding's",
+                trigger.name
+            ));
+        }
     }
 }
 
@@ -148,7 +181,7 @@ fn print_summary(package: &Entity) -> Result<(), Error> {
 
 fn refresh(connection: &Connection, namespace: Option<&str>) -> Result<(), Error> {
     let scope = Scope::parse_namespace(namespace)?;
-    let changes: serde_json::Value = connection
+    let changes: Value = connection
         .client()?
         .send(Method::POST, &scope.route(Collection::Packages).join("refresh"), None)
         .and_then(|reply| reply.success()?.json())

@@ -97,3 +97,22 @@ fn a_misplaced_or_malformed_reference_is_refused() {
     let elsewhere = json!({ "host": "other", "password": "p", "filter": "a/b" });
     assert!(write("couchdb", &elsewhere, Some(&stored)).unwrap_err().contains("another host"));
 }
+
+#[test]
+fn a_binding_with_other_credentials_than_its_feed_is_noticed() {
+    let values = [json!("old"), json!(1234), json!({"secret": "S"}), json!({"secret": "KEY"})];
+    for (source, name) in
+        [("s3", "secretAccessKey"), ("kafka", "password"), ("mqtt", "password"), ("postgres", "password")]
+    {
+        for used in &values {
+            let mut config = write(source, &with(name, used.clone()), None).unwrap();
+            let references = resolve(source, &mut config, lookup).unwrap();
+            let warns =
+                |bound: Value| outdated_credential(source, &config, &references, bound.as_object().unwrap()).is_some();
+            assert!(!warns(json!({})));
+            for bound in &values {
+                assert_eq!(warns(with(name, bound.clone())), bound != used, "{source}: {used}, {bound}");
+            }
+        }
+    }
+}
