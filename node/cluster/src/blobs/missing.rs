@@ -20,9 +20,8 @@ const LOG_TARGET: &str = "node::cluster::blobs::missing";
 
 /// How long [`SharedBlobs::refresh_missing`] waits for its check, which then continues in the background.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
-/// A check scans all entities, so the pause before the next one is this multiple of its duration, up to the maximum.
-const PAUSE_FACTOR: u32 = 4;
-const MAX_PAUSE: Duration = Duration::from_secs(60);
+/// The pause after a check that took longer, so that frequent requests do not keep a node scanning all entities.
+const PAUSE_AFTER_SLOW_CHECK: Duration = Duration::from_secs(10);
 
 pub(super) type Hashes = HashSet<[u8; 32]>;
 
@@ -106,7 +105,7 @@ impl Cluster {
         if let Err(error) = self.complete(Check::Length).await {
             tracing::warn!(target: LOG_TARGET, %error, "code blob repair is incomplete");
         }
-        *next = Some(Instant::now() + MAX_PAUSE.min(began.elapsed() * PAUSE_FACTOR));
+        *next = (began.elapsed() > REFRESH_TIMEOUT).then(|| Instant::now() + PAUSE_AFTER_SLOW_CHECK);
     }
 }
 
