@@ -52,6 +52,8 @@ pub struct Step {
     enters_flow: bool,
     /// Why the attempt could not have started at some time while it was queued. The node may have noticed that.
     pub obstacles: BTreeSet<Obstacle>,
+    /// With an open choice, the revisions that the node may have drawn for this attempt while it was queued.
+    possible_draws: BTreeSet<Index>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -175,6 +177,9 @@ impl Execution {
         if entities.resolve(step.target, step.choice).is_err() {
             step.obstacles.insert(Obstacle::Unresolved);
         }
+        if step.choice == Choice::Open {
+            step.possible_draws.extend(version.map(|version| version.revision));
+        }
         self.state = State::Queued(step.clone());
 
         let mut executions = match version {
@@ -183,7 +188,14 @@ impl Execution {
                 self.after(|next| next.enter(entities, &step, version)).advance(conditions)
             }
             _ if conditions.memory_is_full => vec![self.clone()],
-            Some(version) => self.after(|next| next.start(entities, &step, version)).advance(conditions),
+            Some(latest) => {
+                let drawn =
+                    step.possible_draws.iter().flat_map(|draw| entities.resolve(step.target, Choice::Drawn(*draw)));
+                let versions = [latest].into_iter().chain(drawn.filter(|other| other.revision != latest.revision));
+                versions
+                    .flat_map(|version| self.after(|next| next.start(entities, &step, version)).advance(conditions))
+                    .collect()
+            }
             None => Vec::new(),
         };
         for outcome in step.obstacles.iter().flat_map(|obstacle| step.rejections(*obstacle)) {
@@ -239,6 +251,7 @@ impl Execution {
             follows_record: false,
             enters_flow: false,
             obstacles: BTreeSet::new(),
+            possible_draws: BTreeSet::new(),
         }
     }
 
@@ -300,6 +313,7 @@ impl Execution {
     fn end_attempt(&mut self, entities: &Entities, mut step: Step, code: Option<Index>, outcome: Outcome) {
         self.record(step.target, code, outcome.clone());
         step.obstacles.clear();
+        step.possible_draws.clear();
         match step.retry {
             _ if matches!(outcome, Outcome::Success(_)) => {}
             Some(retry) if step.attempt <= retry.max => {
