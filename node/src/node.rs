@@ -122,11 +122,10 @@ impl Node {
                 signal = system::stop_signal() => signal.map_err(NodeError::io("cannot listen for signals")),
                 cause = node.groups.failed() => Err(NodeError::Failed(cause)),
                 () = node.groups.follow_table() => Err(NodeError::Removed(node.groups.node())),
-                rejection = node.identity_check.rejected(&node.groups) => Err(NodeError::rejected(rejection)),
+                rejection = node.identity_check.monitor(&node.groups) => Err(NodeError::rejected(rejection)),
             };
             if outcome.as_ref().is_err_and(NodeError::is_rejection) {
-                // A drain would go on voting, and close a session that may be another process's.
-                node.groups.peers().stop().await;
+                // A drain needs the peers, which this process no longer calls.
                 node.members.stop().await;
                 node.stop(false).await;
                 return Ok((outcome, store));

@@ -21,7 +21,10 @@ use whisp_cluster::{
 use whisp_invoke::Invoker;
 use whisp_transport::liveness::Members;
 
-use super::problems::{enumerate, node_name};
+use super::{
+    error::AdminError,
+    problems::{enumerate, node_name},
+};
 
 /// Timeout of the drain request to a peer.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -126,6 +129,31 @@ impl NodesError {
     }
 }
 
+/// Why a node was not removed.
+pub(super) enum RemovalError {
+    /// The removal needs the node `down`, among others.
+    Refused {
+        down: NodeId,
+        text: String,
+    },
+    Failed(NodesError),
+}
+
+impl From<TableError> for RemovalError {
+    fn from(error: TableError) -> Self {
+        Self::Failed(error.into())
+    }
+}
+
+impl From<RemovalError> for AdminError {
+    fn from(error: RemovalError) -> Self {
+        match error {
+            RemovalError::Refused { text, .. } => Self::refused(text),
+            RemovalError::Failed(error) => error.into(),
+        }
+    }
+}
+
 /// This node's view of the cluster's nodes.
 #[derive(Clone)]
 pub struct Nodes {
@@ -206,11 +234,14 @@ impl Nodes {
     /// # Errors
     /// [`NodesError::Unreachable`] if the removal needs a node that is down, or another [`NodesError`].
     pub async fn remove(&self, which: &WhichNode) -> Result<(), NodesError> {
-        self.request_removal(which).await.map(drop)
+        self.request_removal(which).await.map(drop).map_err(|error| match error {
+            RemovalError::Refused { down, text } => NodesError::Unreachable(down, text),
+            RemovalError::Failed(error) => error,
+        })
     }
 
-    pub(super) async fn request_removal(&self, which: &WhichNode) -> Result<RemovalAccepted, NodesError> {
-        let node = self.find(&which.node)?;
+    pub(super) async fn request_removal(&self, which: &WhichNode) -> Result<RemovalAccepted, RemovalError> {
+        let node = self.find(&which.node).map_err(RemovalError::Failed)?;
         let removal = self.groups.request_removal(node).await?;
         let table = self.groups.node_table()?.value;
         let name = |node: &NodeId| node_name(&table, *node);
@@ -230,7 +261,7 @@ impl Nodes {
         let missing = enumerate(down.iter().map(name));
         let text =
             format!("refusing to remove {}, because {reason}; start {missing} first, {alternative}", name(&node));
-        Err(NodesError::Unreachable(down.first().copied().unwrap_or(node), text))
+        Err(RemovalError::Refused { down: down.first().copied().unwrap_or(node), text })
     }
 
     /// Compares the replicas of every group.

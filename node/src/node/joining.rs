@@ -113,7 +113,10 @@ pub(super) async fn join(
         observer: Arc::new(Caches { entities: Arc::clone(&entity_caches), directory: Arc::clone(&directory) }),
         founding: entered.founding(config.raft.shards),
     };
-    let groups = on(raft, Groups::start_with(setup, timers)).await?;
+    let groups = tokio::select! {
+        groups = on(raft, Groups::start_with(setup, timers)) => groups?,
+        rejection = identity_check.rejection() => return Err(NodeError::rejected(rejection)),
+    };
     // Before gossip starts: a live member that does not serve these calls is taken for a binary of level 1.
     groups.serve_upgrades(raft.handle());
     let (shards, configured) = (groups.settings().shards, config.raft.shards);
@@ -292,7 +295,7 @@ async fn open_session(
         opened = open => opened,
         // A removed node would otherwise wait for a leader forever.
         () = groups.forgotten() => Err(NodeError::Removed(groups.node())),
-        rejection = identity_check.rejected(groups) => Err(NodeError::rejected(rejection)),
+        rejection = identity_check.monitor(groups) => Err(NodeError::rejected(rejection)),
         cause = groups.failed() => Err(NodeError::Failed(cause)),
         never = groups.report_refused_token() => match never {},
         never = groups.announce(&config.cluster.join, members) => match never {},

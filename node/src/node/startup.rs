@@ -236,7 +236,7 @@ impl Node {
         tokio::select! {
             updated = guest::update(&users, &config) => updated?,
             () = groups.forgotten() => return Err(NodeError::Removed(groups.node())),
-            rejection = identity_check.rejected(&groups) => return Err(NodeError::rejected(rejection)),
+            rejection = identity_check.monitor(&groups) => return Err(NodeError::rejected(rejection)),
         }
         metrics::register_work(&mut registry, pools.clone(), invoker.clone());
         let diagnosis = Diagnosis {

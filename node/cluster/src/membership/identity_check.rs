@@ -23,7 +23,7 @@ use protocol::{
 use raft_store::{GroupId, Store, StoreError};
 use serde::{Deserialize, Serialize};
 use tokio::{runtime::Handle, sync::SetOnce};
-use whisp_base::task::boxed;
+use whisp_base::task::{self, boxed};
 use whisp_transport::peers::{PeerError, Peers};
 
 use crate::raft::{
@@ -176,12 +176,19 @@ impl IdentityCheck {
         }
     }
 
-    /// Waits until this process is rejected. One that a copy has replaced gets no entries, and so loses its read lease.
+    /// Waits until this process is rejected.
     #[boxed]
-    pub async fn rejected(&self, groups: &Groups) -> Rejection {
+    pub async fn rejection(&self) -> Rejection {
+        self.0.rejection.wait().await.clone()
+    }
+
+    /// Like [`Self::rejection`], and repeats the check without a read lease: a process that a copy has replaced gets no
+    /// entries, and so loses its lease.
+    #[boxed]
+    pub async fn monitor(&self, groups: &Groups) -> Rejection {
         loop {
-            if let Ok(rejection) = tokio::time::timeout(RECHECK_INTERVAL, self.0.rejection.wait()).await {
-                return rejection.clone();
+            if let Ok(rejection) = tokio::time::timeout(RECHECK_INTERVAL, self.rejection()).await {
+                return rejection;
             }
             if !groups.reads().valid() {
                 self.ask(Vec::new()).await;
@@ -226,8 +233,11 @@ impl IdentityCheck {
     }
 
     fn reject(&self, rejection: Rejection) {
-        // The first reason stands.
-        let _ = self.0.rejection.set(rejection);
+        // The first reason stands. The process stops voting now, however long its exit takes.
+        if self.0.rejection.set(rejection).is_ok() {
+            let peers = self.0.peers.clone();
+            task::spawn(async move { peers.stop().await });
+        }
     }
 
     /// Empty on a disk error, which stops the groups too.
