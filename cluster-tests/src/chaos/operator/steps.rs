@@ -319,8 +319,10 @@ impl<'r> Operator<'r> {
         let blobs = self.fleet.servers[voter].node.data_dir().join("blobs");
         let saved = copy_of(&blobs)?;
         for member in self.fleet.members() {
-            for folder in ["blobs", "blob-copies"] {
-                fs::remove_dir_all(member.node.data_dir().join(folder))?;
+            let folders = ["blobs", "blob-copies"].map(|name| member.node.data_dir().join(name));
+            // A node recreates a folder that an earlier round deleted only when it needs it.
+            for folder in folders.iter().filter(|folder| folder.exists()) {
+                fs::remove_dir_all(folder).with_context(|| format!("cannot delete {}", folder.display()))?;
             }
         }
         self.fleet
