@@ -11,7 +11,7 @@ build_binary() { # PROFILE
   say "building the $1 binary"
   ( # The subshell releases the lock before any node starts.
     lock_shared_target
-    cargo build --profile "$1" --locked -p whisp --bin whisp 9>&-
+    run_cargo build --profile "$1" --locked -p whisp --bin whisp 9>&-
     copy_binary "$1"
   )
 }
@@ -28,7 +28,7 @@ build_development_binary() {
   say "building the development binary"
   (
     use_shared_target
-    cargo build "${like_tests[@]}" --bin whisp --config .ci/dev/run-profile.toml 9>&-
+    run_cargo build "${like_tests[@]}" --bin whisp --config .ci/dev/run-profile.toml 9>&-
     copy_binary debug
   )
 }

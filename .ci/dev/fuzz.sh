@@ -15,7 +15,7 @@ build_fuzz_targets() {
   local wrapper
   wrapper=$cache/tools/fuzz-rustc-$(digest <.ci/dev/fuzz-rustc.sh)
   install -DC .ci/dev/fuzz-rustc.sh "$wrapper"
-  RUSTC_WORKSPACE_WRAPPER=$wrapper CARGO_INCREMENTAL=0 cargo build --workspace --locked "${fuzz_targets[@]/#/--bin=}"
+  RUSTC_WORKSPACE_WRAPPER=$wrapper CARGO_INCREMENTAL=0 run_cargo build --workspace --locked "${fuzz_targets[@]/#/--bin=}"
 }
 
 # Each target starts from fuzz/seeds/TARGET and the corpus that earlier runs left in $cache/fuzz/TARGET.

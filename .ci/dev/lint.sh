@@ -25,7 +25,7 @@ check_formatting() {
 
 lint_rust() {
   require_rust_component clippy clippy
-  cargo clippy --workspace --all-targets --locked -- -D warnings
+  run_cargo clippy --workspace --all-targets --locked -- -D warnings
 }
 
 check_dependencies() {

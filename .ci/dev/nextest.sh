@@ -10,7 +10,9 @@ run_nextest() ( # PROFILE [NEXTEST_ARGUMENT...]
   trap 'rm -f "$WHISP_SKIP_LOG"' EXIT
   # These variables take precedence over .config/nextest.toml, including its per-test overrides.
   export WHISP_SKIP_LOG NEXTEST_RETRIES=0 NEXTEST_NO_TESTS=fail
-  cargo nextest run --locked --profile "$@" || status=$?
+  run_cargo nextest run --locked --profile "$@" || status=$?
+  if [[ -v UPDATE_GOLDEN ]]; then copy_back node/tests/it/golden; fi
+  if [[ -v UPDATE_FIXTURES ]]; then copy_back cluster-tests/fixtures; fi
   report_slowest "$junit"
   report_skips "$WHISP_SKIP_LOG"
   exit "$status"

@@ -67,7 +67,7 @@ require_packages() { # NAME...
 
 # Provides what building and running a node need, and the named packages.
 require_toolchain() { # [PACKAGE...]
-  local packages=(g++ make pkg-config libclang-dev libssl-dev zlib1g-dev curl ca-certificates iptables iproute2 passt python3 nodejs npm "$@")
+  local packages=(g++ make pkg-config libclang-dev libssl-dev zlib1g-dev curl ca-certificates iptables iproute2 passt python3 nodejs npm rsync "$@")
   # The optional packages are added so that a fresh machine needs only one apt-get command.
   [[ -z $(missing_packages "${packages[@]}") ]] || require_packages "${packages[@]}" "${prebuilt_rocksdb_packages[@]}"
   # A shell opened before rustup was installed lacks its directory.

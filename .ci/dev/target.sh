@@ -1,7 +1,14 @@
-# The Cargo target directory that clones share, so that a fresh clone reuses compiled dependencies.
+# The Cargo target directory that clones share, so that a new clone compiles only what it has changed.
+#
+# Cargo compares modification times, and compiles paths into its output. Builds in the shared directory therefore use one
+# copy of the sources, in which a file is rewritten only when its content differs.
 
 shared_target=$cache/target
+shared_sources=$cache/sources
 max_target_mib=16384
+# What builds and tests read.
+source_paths=(.cargo .ci .config Cargo.lock Cargo.toml LICENSE README.md clippy.toml dev
+  benches cluster-tests deploy docs examples fuzz node protocol raft-store)
 
 # Selects the shared directory, unless the caller chose another.
 use_shared_target() {
@@ -9,26 +16,39 @@ use_shared_target() {
   lock_shared_target
 }
 
-# Also true after `eval "$(./dev env)"`.
 target_is_shared() { [[ $(realpath -m "${CARGO_TARGET_DIR:-target}") == "$(realpath -m "$shared_target")" ]]; }
 
-target_belongs_to_clone() { [[ $(cat "$shared_target/clone" 2>/dev/null) == "$root" ]]; }
-
-# The lock is held until exit: another clone's build would replace the binaries that tests start.
+# The lock is held until exit: another clone would replace the binaries and the files that tests use.
 lock_shared_target() {
   target_is_shared || return 0
   acquire_lock "$shared_target.lock"
   mkdir -p "$shared_target"
   prune_target
-  target_belongs_to_clone || invalidate_workspace_crates
+  copy_sources
 }
 
-# Cargo compares modification times, so it would consider another clone's newer artifacts up to date.
-invalidate_workspace_crates() {
-  local crates
-  crates=$(cargo tree --locked --quiet --workspace --depth 0 --prefix none -f '{p}' | awk 'NF { print $1 }' | paste -sd '|')
-  find -H "$shared_target" -regextype posix-extended -regex ".*/\.fingerprint/($crates)-[0-9a-f]{16}" -prune -exec rm -r {} +
-  echo "$root" >"$shared_target/clone"
+# Runs a Cargo command that compiles, in the sources that belong to the target directory.
+run_cargo() { # ARGUMENT...
+  if target_is_shared; then
+    env -C "$shared_sources" CARGO_TARGET_DIR="$shared_target" cargo "$@"
+  else
+    cargo "$@"
+  fi
+}
+
+copy_sources() {
+  mkdir -p "$shared_sources" "$root/target"
+  # Without --times, a changed file is newer than every artifact, even if it is older in the clone.
+  rsync --recursive --links --perms --checksum --delete --delete-excluded --exclude-from .gitignore \
+    "${source_paths[@]}" "$shared_sources"
+  # Test reports and packages stay in the clone.
+  ln -sfnT "$root/target" "$shared_sources/target"
+}
+
+# Brings files that tests have rewritten into the clone.
+copy_back() { # DIRECTORY
+  target_is_shared || return 0
+  rsync --recursive --checksum "$shared_sources/$1/" "$root/$1"
 }
 
 # Removes executables and incremental state first, and everything if that is not enough.

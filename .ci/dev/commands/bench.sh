@@ -18,8 +18,8 @@ main() {
     prepare_peers "$@"
   fi
   lock_shared_target
-  if [[ " $* " == *" --all "* ]]; then cargo bench --locked -p benches --bench peers 9>&-; fi
-  cargo build --release --locked -p benches --bin load 9>&-
+  if [[ " $* " == *" --all "* ]]; then run_cargo bench --locked -p benches --bench peers 9>&-; fi
+  run_cargo build --release --locked -p benches --bin load 9>&-
   local program
   program=$(realpath "${CARGO_TARGET_DIR:-target}/release/load")
   cd "$caller_directory" || exit # Paths in ARGS are relative to it.
@@ -46,6 +46,6 @@ simulate_placement() (
   use_rocksdb
   use_shared_target
   say "simulating placement on 10 and 100 nodes"
-  cargo build --workspace --locked --example placement 9>&-
+  run_cargo build --workspace --locked --example placement 9>&-
   "$CARGO_TARGET_DIR/debug/examples/placement" >"$cache/placement.json"
 )

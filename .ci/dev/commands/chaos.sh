@@ -4,7 +4,7 @@ source .ci/dev/binary.sh
 source .ci/dev/nextest.sh
 source .ci/dev/phases.sh
 
-scenarios='package(=cluster-tests) & test(/^(chaos|leases|disk|power)::/)'
+scenarios='package(=cluster-tests) & test(/^(chaos|cluster::leases|disk)::/)'
 
 main() {
   [[ $EUID == 0 || " $* " =~ \ (-h|--help)\  ]] || fail "chaos needs root to create network namespaces"
@@ -20,7 +20,7 @@ main() {
   use_tool cargo-nextest
   use_shared_target
   say "building the chaos driver"
-  cargo build "${like_tests[@]}" --bin chaos 9>&-
+  run_cargo build "${like_tests[@]}" --bin chaos 9>&-
   phase "random faults" env -C "$caller_directory" "$(realpath "$CARGO_TARGET_DIR/debug/chaos")" "${binary[@]}" "$@"
   if (($# == 0)); then phase scenarios run_nextest full --workspace --test it --no-fail-fast -E "$scenarios"; fi
   report_and_exit

@@ -1,4 +1,4 @@
-# ./dev env: the settings of ./dev test, so that running cargo directly rebuilds nothing.
+# ./dev env: the settings for an editor or for Cargo itself, which then builds in the clone's own target directory.
 
 source .ci/dev/interpreters.sh
 source .ci/dev/servers.sh
@@ -8,9 +8,7 @@ main() {
   require_toolchain
   use_rocksdb
   use_tool cargo-nextest
-  # Wait for a running ./dev only if another clone's artifacts have to be invalidated.
-  target_belongs_to_clone || use_shared_target
   printf 'export %s=%q\n' ROCKSDB_LIB_DIR "$ROCKSDB_LIB_DIR" ROCKSDB_STATIC 1 \
-    CARGO_TARGET_DIR "${CARGO_TARGET_DIR:-$shared_target}" PATH "$PATH" WHISP_PREVIOUS_BIN "$previous_binary" \
+    PATH "$PATH" WHISP_PREVIOUS_BIN "$previous_binary" \
     WHISP_TEST_INTERPRETERS "$pinned_interpreters" WHISP_TEST_SERVERS "$test_servers"
 }

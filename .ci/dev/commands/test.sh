@@ -32,7 +32,7 @@ main() {
     fi
     # cluster-tests starts the binary but does not depend on its package.
     if ((${#scope[@]} == 0)) && [[ ${arguments[*]} == *cluster-tests* ]]; then
-      phase "whisp build" cargo build "${like_tests[@]}" --bin whisp
+      phase "whisp build" run_cargo build "${like_tests[@]}" --bin whisp
       stop_if_failed
     fi
     phase tests run_nextest full "${scope[@]}" "${arguments[@]}"
@@ -100,7 +100,7 @@ prepare_tests() {
 }
 
 build_tests() {
-  cargo test --workspace --locked --no-run
+  run_cargo test --workspace --locked --no-run
   # Flush the linker's output now. Writeback during the tests would stall the nodes' fsync calls for seconds.
   sync
 }
