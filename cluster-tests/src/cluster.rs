@@ -218,6 +218,7 @@ impl Cluster {
 
     /// Waits until the nodes that run share all there is: an odd number of them votes in `meta`, five at most, three (or all, if
     /// they are fewer) in every shard, and all groups have a leader. Who does not run votes nowhere then.
+    /// Each shard is led by its preferred node, so no leader changes afterwards unless the test causes it.
     ///
     /// # Panics
     /// If that takes more than a minute.
@@ -225,7 +226,7 @@ impl Cluster {
         let nodes: Vec<&TestNode> = self.nodes.iter().filter(|node| node.runs()).collect();
         let (voters, replicas) = (nodes.len().min(5), nodes.len().min(3));
         let voters = voters - usize::from(voters.is_multiple_of(2));
-        wait::eventually(Duration::from_secs(60), "all groups to have their voters", || {
+        wait::eventually(Duration::from_secs(60), "all groups to have their voters and preferred leaders", || {
             let statuses: Vec<Value> = nodes.iter().map(|node| node.status()).collect();
             let groups: Vec<&Value> =
                 statuses.iter().filter_map(|status| status["groups"].as_array()).flatten().collect();
@@ -236,7 +237,10 @@ impl Cluster {
                 group["voters"].as_array().is_some_and(is_whole) && !group["leader"].is_null()
             };
             let all = groups.len() == nodes.len() + SHARDS * replicas;
-            if all && groups.iter().all(ready) { Ok(()) } else { Err(format!("{groups:?}")) }
+            if all && groups.iter().all(ready) && has_preferred_leaders(&statuses) {
+                return Ok(());
+            }
+            Err(format!("{groups:?}, preferred: {}", statuses[0]["preferred_leaders"]))
         });
     }
 }
@@ -248,6 +252,20 @@ impl Drop for Cluster {
             node::stop_immediately(&mut self.nodes);
         }
     }
+}
+
+/// `meta` has no preferred leader, earlier releases report none, and a drained or full node takes no leadership.
+fn has_preferred_leaders(statuses: &[Value]) -> bool {
+    let may_lead = |status: &&Value| status["containers"]["draining"] != true && status["disk"]["is_short"] != true;
+    let candidates: Vec<&Value> = statuses.iter().filter(may_lead).map(|status| &status["node"]).collect();
+    statuses.iter().all(|status| {
+        let mut groups = status["groups"].as_array().into_iter().flatten();
+        groups.all(|group| {
+            let name = group["group"].as_str().expect("a group has a name");
+            let preferred = &status["preferred_leaders"][name];
+            *preferred == group["leader"] || !candidates.contains(&preferred)
+        })
+    })
 }
 
 /// Nodes without containers, with a configuration such as [`RELAXED`] or [`USUAL`].
