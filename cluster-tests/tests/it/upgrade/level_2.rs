@@ -1,6 +1,4 @@
-//! Upgrades from `fixtures/level-2.zip`, which commit be67cc8 wrote with [`write`].
-//!
-//! Regenerate it only to add content: `UPDATE_FIXTURES=1 ./dev test upgrade::slow::fresh_data`. Nothing in it may expire.
+//! Upgrades from `fixtures/level-2.zip`, which commit be67cc8 wrote with [`fill`].
 
 use cluster_tests::{
     apps,
@@ -35,14 +33,9 @@ const HOOK_TOKEN: &str = "0123456789abcdef0123456789abcdef";
 
 /// When a test lets the fixture's work run.
 #[derive(Clone, Copy, PartialEq)]
-pub enum Run {
+enum Run {
     BeforeFinalize,
     AfterFinalize,
-}
-
-pub fn write(node: TestNode) -> Fixture {
-    let expected = fill(&node);
-    Fixture::capture(node, expected)
 }
 
 /// Fills a node with entities, records, dead letters and unfinished work. Returns [`Fixture::expected`].
@@ -107,7 +100,7 @@ pub fn assert_work_runs(fixture: &Fixture, node: &TestNode) {
 }
 
 /// Takes a node with the fixture's content from level 2 to the newest.
-pub fn upgrade(fixture: &Fixture, mut node: TestNode, run: Run) {
+fn upgrade(fixture: &Fixture, mut node: TestNode, run: Run) {
     fixture.assert_reads(&node.api());
     if run == Run::BeforeFinalize {
         assert_work_runs(fixture, &node);

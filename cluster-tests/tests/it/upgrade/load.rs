@@ -43,7 +43,6 @@ struct Shared {
     nodes: Vec<(Api, AtomicBool)>,
     sent: AtomicUsize,
     stopped: AtomicBool,
-    has_app: AtomicBool,
     outcomes: Mutex<Outcomes>,
 }
 
@@ -73,6 +72,7 @@ impl Load {
         api.put_sequence("flow", &["work", "work"]);
         api.put("/triggers/tick", &json!({})).expect(200);
         api.put_rule("on-tick", "tick", "fired");
+        deploy_app(&api);
         let nodes = nodes.iter().map(|node| (node.api(), AtomicBool::new(true))).collect();
         let shared = Arc::new(Shared { nodes, ..Shared::default() });
         let repeat = |step: fn(&Shared)| {
@@ -86,15 +86,6 @@ impl Load {
         let mut threads: Vec<_> = (0..CLIENTS).map(|_| repeat(Shared::send_next)).collect();
         threads.push(repeat(Shared::check_readiness));
         Self { shared, threads }
-    }
-
-    /// Deploys an app, which needs feature level 3, and adds requests for it. It is sticky, so two nodes forward.
-    pub fn add_app(&self) {
-        let app = json!({ "form": "server", "command": "simulated", "sticky": true });
-        let mut definition = apps::definition("nodejs:20", Zip::default().file("a", 0o644, ""), app);
-        definition["parameters"] = json!([{ "key": "ANSWER", "value": "open" }]);
-        apps::deploy(&self.shared.nodes[0].0, "shop", &definition);
-        self.shared.has_app.store(true, SeqCst);
     }
 
     /// Waits until every node has served `count` more requests, so that each mix of versions is exercised on all nodes.
@@ -117,7 +108,7 @@ impl Load {
         self.threads.drain(..).for_each(|thread| thread.join().expect("no panic"));
         let (outcomes, api) = (self.shared.outcomes(), &self.shared.nodes[0].0);
         assert_eq!(outcomes.failures, [""; 0]);
-        assert_eq!(outcomes.visits > 0, self.shared.has_app.load(SeqCst));
+        assert!(outcomes.visits > 0);
         for number in &outcomes.writes {
             let action = api.get(&format!("/actions/written-{number}?code=true")).expect(200);
             assert_eq!(action["exec"]["code"], code(*number));
@@ -187,9 +178,8 @@ impl Shared {
         }
     }
 
-    /// Of 20 requests, 1 creates an action, 6 read entities, 1 lists records, 1 fires a trigger, 4 are accepted and 7 are
-    /// blocking. One accepted and one blocking call are of a sequence, and one accepted call is retried. Once there is
-    /// an app, it gets 3 requests in place of reads.
+    /// Of 20 requests, 1 creates an action, 3 go to the app, 3 read entities, 1 lists records, 1 fires a trigger, 4 are
+    /// accepted and 7 are blocking. One accepted and one blocking call are of a sequence, and one accepted call is retried.
     fn send(&self, api: &Api, number: usize) -> Result<(), String> {
         let call = |method, path: &str, body: Option<&Value>, status| -> Result<Reply, String> {
             let reply = api.request(method, path, body).map_err(|error| format!("{method} {path}: {error}"))?;
@@ -203,14 +193,14 @@ impl Shared {
                 call("PUT", &format!("/actions/written-{number}"), Some(&action), 200)?;
                 self.outcomes().writes.push(number);
             }
-            1..4 if self.has_app.load(SeqCst) => {
+            1..4 => {
                 let reply = api.with_header("host", "shop.localhost").request("GET", "//", None);
                 if !reply.as_ref().is_ok_and(|reply| reply.status == 200 && reply.text == "open") {
                     return Err(format!("the app answered {reply:?}"));
                 }
                 self.outcomes().visits += 1;
             }
-            1..7 => {
+            4..7 => {
                 // The latest acknowledged write must be visible on whichever node is asked.
                 let latest = self.outcomes().writes.last().map(|write| format!("written-{write}"));
                 call("GET", &format!("/actions/{}", latest.as_deref().unwrap_or("work")), None, 200)?;
@@ -238,6 +228,14 @@ impl Shared {
         }
         Ok(())
     }
+}
+
+/// The app is sticky, so two nodes forward its requests.
+fn deploy_app(api: &Api) {
+    let app = json!({ "form": "server", "command": "simulated", "sticky": true });
+    let mut definition = apps::definition("nodejs:20", Zip::default().file("a", 0o644, ""), app);
+    definition["parameters"] = json!([{ "key": "ANSWER", "value": "open" }]);
+    apps::deploy(api, "shop", &definition);
 }
 
 /// Every 25th write is large enough to be stored as a blob.

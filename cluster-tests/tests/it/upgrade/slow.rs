@@ -3,11 +3,11 @@
 use cluster_tests::{client::annotation, cluster::RELAXED, node::Options};
 use protocol::{codec, command::MetaKey};
 
-use super::{level_2::Run, load::Load, *};
+use super::{load::Load, *};
 
 /// The level and the version of the previous release.
-const PREVIOUS: u32 = 2;
-const PREVIOUS_VERSION: &str = "0.2.0";
+const PREVIOUS: u32 = 3;
+const PREVIOUS_VERSION: &str = "0.3.0";
 /// Requests that each of three nodes serves in each of the eleven phases of the rolling upgrade.
 const REQUESTS_PER_PHASE: usize = 305;
 
@@ -49,11 +49,16 @@ fn assert_locked_out(node: &mut TestNode, previous: &Path) {
 #[test]
 fn fresh_data_of_the_previous_release_is_upgraded() {
     let Some(previous) = previous() else { return };
-    let fixture = level_2::write(TestNode::start(previous, fixture::options()));
+    let fixture = level_3::write(TestNode::start(previous, fixture::options()));
     if std::env::var_os("UPDATE_FIXTURES").is_some() {
         fixture.commit_as_level(PREVIOUS);
     }
-    level_2::upgrade(&fixture, fixture.start_on_data_dir(), Run::AfterFinalize);
+    let node = fixture.start_on_data_dir();
+    let upgrade = wait_for_stage(&node, PREVIOUS, "finalize");
+    assert_eq!(upgrade["members"][0]["data_version"], PREVIOUS, "rollback must still work");
+    finalize(&node);
+    wait_for_stage(&node, NEWEST, "none");
+    level_3::assert_is_whole(&fixture, &node);
 }
 
 /// A node of this build at the level of the previous release.
@@ -66,15 +71,12 @@ fn upgraded_node(previous: &Path) -> TestNode {
 #[test]
 fn the_previous_release_runs_the_work_in_a_data_directory_and_a_backup_of_this_build() {
     let Some(previous) = previous() else { return };
-    let fixture = level_2::write(upgraded_node(&previous)).opened_by(previous);
+    let fixture = level_3::write(upgraded_node(&previous)).opened_by(previous);
     for start in [Fixture::start_on_data_dir, Fixture::start_on_backup] {
-        let node = start(&fixture);
-        fixture.assert_reads(&node.api());
-        level_2::assert_work_runs(&fixture, &node);
+        level_3::assert_is_whole(&fixture, &start(&fixture));
     }
 }
 
-/// The previous release never stores a step whose action is missing.
 #[test]
 fn the_previous_release_redrives_a_step_that_this_build_could_not_resolve() {
     let Some(previous) = previous() else { return };
@@ -158,7 +160,6 @@ fn a_mixed_cluster_stores_equal_bytes_and_rolls_back_with_queued_work() {
         work::assert_succeeds(&api, &queued);
         running.iter().for_each(|id| cancel(&api, id));
     }
-    // Level 3 would store a tombstone.
     cluster.nodes[NEW].create_user("leaver");
     cluster.nodes[NEW].command(&["user", "delete", "leaver"]);
     assert_equal_replicas(&cluster.nodes[NEW]);
@@ -193,6 +194,7 @@ fn three_nodes_go_old_new_old_new_and_are_finalized_under_load() {
     let Some(previous) = previous() else { return };
     let mut cluster = Cluster::start_like(previous.clone(), 3, with_config(&format!("{}{RELAXED}", load::CONFIG)));
     put_annotated(&cluster.nodes[0].api(), "page", "web-export", json!(true));
+    let team = team::Team::create(&cluster.nodes[0]);
     let load = Load::start(&cluster.nodes);
     load.wait_for_each_node(REQUESTS_PER_PHASE);
 
@@ -209,7 +211,7 @@ fn three_nodes_go_old_new_old_new_and_are_finalized_under_load() {
                         &try_finalize(first),
                         &format!("node n3 runs whisp {PREVIOUS_VERSION} (upgrade it)"),
                     );
-                    team::assert_is_refused(first);
+                    cluster.nodes.iter().for_each(|node| team.assert_works(node));
                     assert_equal_replicas(first);
                 }
                 ("upgrade" | "rollback", 0) => assert_equal_replicas(first),
@@ -220,16 +222,11 @@ fn three_nodes_go_old_new_old_new_and_are_finalized_under_load() {
         }
     }
 
-    team::assert_is_refused(&cluster.nodes[2]);
-    team::assert_feed_is_refused(&cluster.nodes[2]);
-
     println!("finalize");
     assert_eq!(finalize(&cluster.nodes[1])["public_actions"], json!([]));
     create_new_entities(&cluster.nodes[2]);
     cluster.nodes.iter().for_each(assert_new_features_work);
-    let team = team::Team::create(&cluster.nodes[0]);
     cluster.nodes.iter().for_each(|node| team.assert_works(node));
-    load.add_app();
     load.wait_for_each_node(REQUESTS_PER_PHASE);
     for node in &mut cluster.nodes {
         println!("a node changes to the default timers");

@@ -29,7 +29,7 @@ fn signed_webhook() -> Value {
 }
 
 /// `node` runs this build below level 3.
-pub fn assert_is_refused(node: &TestNode) {
+fn assert_is_refused(node: &TestNode) {
     let api = node.api();
     for refusal in [
         api.post("/keys", &json!({ "name": "ci", "role": "deployer" })),
@@ -45,7 +45,7 @@ pub fn assert_is_refused(node: &TestNode) {
 }
 
 /// Every node runs this build below level 3. Any of them may run the feed action.
-pub fn assert_feed_is_refused(node: &TestNode) {
+fn assert_feed_is_refused(node: &TestNode) {
     let refusal = TestFeed::new(node, "refused", "webhook/receive").fails("CREATE", &signed_webhook());
     assert!(refusal.contains("a secret needs feature level 3"), "{refusal}");
     let refusal = TestFeed::new(node, "unwatched", "state/changes").fails("CREATE", &json!({ "prefix": "n" }));
