@@ -4,7 +4,7 @@
 use std::{
     collections::HashMap,
     fs::{self, File},
-    io::Write,
+    io::{self, Read},
     path::Path,
     time::Duration,
 };
@@ -313,12 +313,13 @@ fn put(api: &Api, index: usize, text: &str, acknowledged: &mut HashMap<usize, St
     status
 }
 
-/// Writes until nothing more fits.
+/// Takes the space that is free now. It leaves the reserve, which the node may release meanwhile.
 fn fill(path: &Path) {
     let mut file = File::create(path).expect("there is room yet");
-    for size in [1 << 20, 4 << 10, 1] {
-        let block = vec![0; size];
-        while file.write_all(&block).is_ok() {}
+    let stat = rustix::fs::fstatvfs(&file).expect("a disk");
+    let mut zeros = io::repeat(0).take(stat.f_bavail * stat.f_frsize);
+    if let Err(error) = io::copy(&mut zeros, &mut file) {
+        assert_eq!(error.kind(), io::ErrorKind::StorageFull);
     }
 }
 

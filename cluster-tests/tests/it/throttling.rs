@@ -58,13 +58,6 @@ fn calls_on_invocation_lane(node: &TestNode) -> u64 {
     count.expect("the metric").parse().expect("a count")
 }
 
-#[test]
-fn limits_hold_across_nodes_within_the_stated_overshoot() {
-    let cluster = start();
-    assert_rates_are_summed(&cluster);
-    assert_concurrency_sums_blocking_calls_and_the_backlog(&cluster);
-}
-
 fn assert_rates_are_summed(cluster: &Cluster) {
     // A client that pauses before it changes nodes meets the exact limit.
     for (flag, path, admitted) in
@@ -184,5 +177,12 @@ mod cluster {
         wait::until(TIMEOUT, "the call to count", || here.post("/actions/none", &json!({})).status == 429);
         fs::write(&gate, "").expect("the gate opens");
         assert_eq!(call.join().expect("the call ends"), 200);
+    }
+
+    #[test]
+    fn limits_hold_across_nodes_within_the_stated_overshoot() {
+        let cluster = start();
+        assert_rates_are_summed(&cluster);
+        assert_concurrency_sums_blocking_calls_and_the_backlog(&cluster);
     }
 }

@@ -67,17 +67,21 @@ fn what_the_operator_stored_changed_or_deleted_stays_so() {
     operator(&node).get("/actions/slack/post").expect(404);
 }
 
-#[test]
-fn an_upgraded_cluster_gets_the_catalog_when_it_is_finalized() {
-    let mut cluster = Fixture::committed().start_cluster();
-    cluster.join();
-    assert_eq!(packages(&cluster.nodes[1].api()), "");
-    cluster.nodes[0].command(&["cluster", "finalize", "--yes"]);
-    let arguments = json!({ "n": 1 });
-    for node in &cluster.nodes {
-        wait::until(TIMEOUT, "the catalog", || packages(&node.api()) == PACKAGES);
-        assert_eq!(invoke(&node.api(), "utils/echo", &arguments).expect(200), arguments);
+mod cluster {
+    use super::*;
+
+    #[test]
+    fn an_upgraded_cluster_gets_the_catalog_when_it_is_finalized() {
+        let mut cluster = Fixture::committed().start_cluster();
+        cluster.join();
+        assert_eq!(packages(&cluster.nodes[1].api()), "");
+        cluster.nodes[0].command(&["cluster", "finalize", "--yes"]);
+        let arguments = json!({ "n": 1 });
+        for node in &cluster.nodes {
+            wait::until(TIMEOUT, "the catalog", || packages(&node.api()) == PACKAGES);
+            assert_eq!(invoke(&node.api(), "utils/echo", &arguments).expect(200), arguments);
+        }
+        wait::until(TIMEOUT, "one node to log it", || cluster.nodes.iter().map(installations).sum::<usize>() == 1);
+        cluster.nodes.iter_mut().for_each(TestNode::kill);
     }
-    wait::until(TIMEOUT, "one node to log it", || cluster.nodes.iter().map(installations).sum::<usize>() == 1);
-    cluster.nodes.iter_mut().for_each(TestNode::kill);
 }

@@ -124,7 +124,6 @@ fn a_node_that_waits_for_its_cluster_is_recognized() {
         std::thread::sleep(Duration::from_millis(20));
     }
     Findings::of(doctor(node.data_dir().path(), &flags))
-        .has_no_error()
-        .has("warning", "node", &["may be waiting for its cluster"])
+        .has("error", "node", &["serves no requests until it has joined its cluster", &absent.to_string()])
         .has("ok", "cluster address", &["(TCP) is in use, presumably by the node"]);
 }
