@@ -27,10 +27,12 @@ const MIN_SERVER_VERSION: i32 = 130_000;
 /// The output formats that `values` expects, whatever the role's defaults are.
 ///
 /// A `SQL_ASCII` database can hold invalid UTF-8. Converting it would fail the whole read instead of one event.
+///
+/// The planner overestimates the catalog queries, and the server would spend seconds compiling each with JIT.
 const SETTINGS: &str = "
     SET DateStyle = ISO; SET TimeZone = UTC; SET IntervalStyle = iso_8601; SET extra_float_digits = 3;
     SET bytea_output = hex; SET statement_timeout = '15s'; SET tcp_keepalives_idle = 60;
-    SET client_min_messages = warning;
+    SET client_min_messages = warning; SET jit = off;
     SELECT set_config('client_encoding', 'SQL_ASCII', false) WHERE current_setting('server_encoding') = 'SQL_ASCII'";
 
 #[derive(Debug, thiserror::Error)]
