@@ -234,6 +234,10 @@ mod cluster {
         put(&api, "work", 2);
         assert_eq!(new.nodes[0].api().invoke("work", &json!({})).expect(200)["response"]["result"]["version"], 2);
     }
+}
+
+mod slow {
+    use super::*;
 
     #[test]
     fn all_but_a_shard_that_is_lost_can_be_saved() {

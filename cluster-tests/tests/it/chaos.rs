@@ -80,45 +80,6 @@ fn a_short_run_of_faults_loses_doubles_and_reorders_nothing() {
     random_faults(20);
 }
 
-#[test]
-fn a_removed_node_stays_until_another_has_its_only_copy_of_a_shard() {
-    on_hosts(|| {
-        let network = Network::new(2);
-        let program = program();
-        let mut cluster = Cluster::start_on(&network, program, 1, with_config(UNHURRIED));
-        let api = cluster.nodes[0].api();
-        api.put("/actions/echo", &json!({ "exec": { "kind": "nodejs:20", "code": "x" } })).expect(200);
-        let increment = |api: &Api, key: &str| {
-            api.with_header("Idempotency-Key", key).post(&crate::state::at("n?increment=1"), &json!({})).expect(200)
-        };
-        let first = increment(&api, "first");
-        // More than is kept of the shard's log: the new node hears of the shard's members only with the end of a snapshot.
-        let large = json!({ "text": "x".repeat(900 << 10) });
-        let ids: Vec<String> = (0..90).map(|_| api.invoke("echo", &large).activation_id()).collect();
-        // That takes much longer than the move of all other groups.
-        network.set(2, 1, Link { delay: Duration::from_millis(80), ..Link::default() });
-        cluster.launch_on(network.host(2)).wait_ready();
-        cluster.nodes[1].command(&["node", "remove", "n1"]);
-        assert_eq!(cluster.nodes[0].ended(Duration::from_secs(120)).code(), Some(4));
-
-        let snapshot = format!("receiving a snapshot group={}", cluster.shard_of("tester"));
-        assert!(cluster.nodes[1].log().contains(&snapshot), "the log was enough");
-        cluster.settle();
-        assert_eq!(cluster.nodes[1].api().all_activations().len(), ids.len());
-        let api = cluster.nodes[1].api();
-        assert_eq!((increment(&api, "first"), &increment(&api, "second")["value"]), (first, &json!(2)));
-    });
-}
-
-mod alone {
-    use super::*;
-
-    #[test]
-    fn a_rolling_restart_and_a_few_kills_fail_no_request_on_other_nodes() {
-        restart_and_kill(25, 300, 2, 1);
-    }
-}
-
 mod slow {
     use cluster_tests::chaos::operator::{self, Step};
 
@@ -234,5 +195,40 @@ mod slow {
             cluster.nodes[3].wait_ready();
             assert_eq!(cluster.nodes[3].different_copies(), Vec::<serde_json::Value>::new());
         });
+    }
+
+    #[test]
+    fn a_removed_node_stays_until_another_has_its_only_copy_of_a_shard() {
+        on_hosts(|| {
+            let network = Network::new(2);
+            let program = program();
+            let mut cluster = Cluster::start_on(&network, program, 1, with_config(UNHURRIED));
+            let api = cluster.nodes[0].api();
+            api.put("/actions/echo", &json!({ "exec": { "kind": "nodejs:20", "code": "x" } })).expect(200);
+            let increment = |api: &Api, key: &str| {
+                api.with_header("Idempotency-Key", key).post(&crate::state::at("n?increment=1"), &json!({})).expect(200)
+            };
+            let first = increment(&api, "first");
+            // More than is kept of the shard's log: the new node hears of the shard's members only with the end of a snapshot.
+            let large = json!({ "text": "x".repeat(900 << 10) });
+            let ids: Vec<String> = (0..90).map(|_| api.invoke("echo", &large).activation_id()).collect();
+            // That takes much longer than the move of all other groups.
+            network.set(2, 1, Link { delay: Duration::from_millis(80), ..Link::default() });
+            cluster.launch_on(network.host(2)).wait_ready();
+            cluster.nodes[1].command(&["node", "remove", "n1"]);
+            assert_eq!(cluster.nodes[0].ended(Duration::from_secs(120)).code(), Some(4));
+
+            let snapshot = format!("receiving a snapshot group={}", cluster.shard_of("tester"));
+            assert!(cluster.nodes[1].log().contains(&snapshot), "the log was enough");
+            cluster.settle();
+            assert_eq!(cluster.nodes[1].api().all_activations().len(), ids.len());
+            let api = cluster.nodes[1].api();
+            assert_eq!((increment(&api, "first"), &increment(&api, "second")["value"]), (first, &json!(2)));
+        });
+    }
+
+    #[test]
+    fn a_rolling_restart_and_a_few_kills_fail_no_request_on_other_nodes() {
+        restart_and_kill(25, 300, 2, 1);
     }
 }

@@ -66,14 +66,6 @@ fn a_healthy_cluster_shares_work_and_entities_and_drains_a_node() {
     a_drained_node_passes_on_what_it_is_asked_and_what_it_leads(&mut cluster);
 }
 
-/// These cases share a cluster. The first counts all activations.
-#[test]
-fn restarts_of_all_nodes_keep_records_and_referenced_code() {
-    let mut cluster = start(3);
-    a_whole_cluster_stops_and_comes_back_with_what_ended_last(&mut cluster);
-    old_code_goes_when_no_action_names_it_and_not_before(&mut cluster);
-}
-
 fn what_one_node_stores_all_use_at_once(cluster: &Cluster) {
     for version in 0..15 {
         let writer = &cluster.nodes[version % 3];
@@ -359,55 +351,6 @@ fn restart_a_day_later(cluster: &mut Cluster, left: usize) {
 }
 
 #[test]
-fn what_waits_on_a_node_that_is_drained_or_stops_is_run_by_others_while_it_still_runs_something() {
-    let like = Options { memory: "512MB", ..with_config(&format!("{RELAXED}[containers]\nprewarm = []\n")) };
-    let mut cluster = Cluster::start_like(program(), 3, like);
-    let (first, other, shard) = (&cluster.nodes[0], &cluster.nodes[1], cluster.shard_of("tester"));
-    let api = other.api();
-    put(&api, "work", 1);
-    let be_alone = || {
-        first.command(&["node", "undrain"]);
-        ["n2", "n3"].iter().for_each(|other| drop(first.command(&["node", "drain", other])));
-        wait::until(RECOVERY, "the first to know, and to lead", || {
-            let draining = list(first).iter().filter(|node| node["state"] == "draining").count();
-            draining == 2 && cluster.leader_of(&shard) == Some(0)
-        });
-    };
-    // Alone with all work, it fills its two containers for long.
-    be_alone();
-    let folder = tempfile::tempdir().expect("a folder");
-    let gate = folder.path().join("gate");
-    let long = json!({ "simulate": { "until": gate } });
-    let long: Vec<String> = (0..2).map(|_| first.api().fire("work", &long)).collect();
-    wait::until(RECOVERY, "it to be busy", || first.busy("work") == 2);
-
-    let ways: [fn(&TestNode); 2] = [|node| drop(node.command(&["node", "drain"])), |node| node.signal(Signal::TERM)];
-    for leave in ways {
-        be_alone();
-        let short: Vec<String> = (0..20).map(|_| first.api().fire("work", &json!({}))).collect();
-        for node in [first, other] {
-            let told = wait::eventually(RECOVERY, "it to be told how much waits there", || {
-                let told = list(node).into_iter().find(|node| node["name"] == "n1").expect("it is a member");
-                if told["queued"] == short.len() { Ok(told) } else { Err(told) }
-            });
-            assert_eq!(told["version"], first.status()["version"]);
-        }
-        ["n2", "n3"].iter().for_each(|other| drop(first.command(&["node", "undrain", other])));
-        leave(first);
-        wait::until(RECOVERY, "others to lead", || others_lead(first));
-        for id in &short {
-            assert_eq!(api.record(id, RECOVERY)["response"]["success"], true);
-        }
-    }
-    assert_eq!(api.all_activations().len(), 2 * 20, "one record each, and what runs is waited for");
-    std::fs::write(&gate, "").expect("a file can be written");
-    cluster.nodes[0].ended(RECOVERY);
-    for id in &long {
-        assert_eq!(api.record(id, RECOVERY)["response"]["success"], true, "what ran has ended in order");
-    }
-}
-
-#[test]
 fn what_waits_for_memory_goes_to_the_node_that_has_some_first() {
     let like = Options { memory: "256MB", ..with_config(&format!("{RELAXED}[containers]\nprewarm = []\n")) };
     let mut cluster = Cluster::start_like(program(), 2, like);
@@ -434,49 +377,6 @@ fn what_waits_for_memory_goes_to_the_node_that_has_some_first() {
     wait::until(RECOVERY, "each to have run once", || {
         cluster.nodes[2].metric("openwhisk_action_activations_total") == 12.0
     });
-}
-
-/// Actions call the API of the node that runs them, whatever becomes of it.
-#[test]
-fn a_node_that_stops_serves_on_while_it_runs_something_and_no_longer() {
-    let mut cluster = start(3);
-    put(&cluster.nodes[0].api(), "work", 1);
-    let folder = tempfile::tempdir().expect("a folder");
-    let gate = folder.path().join("gate");
-    let long = cluster.nodes[0].api().fire("work", &json!({ "simulate": { "until": gate } }));
-    let place = wait::eventually(RECOVERY, "it to run", || {
-        cluster.nodes.iter().position(|node| node.busy("work") == 1).ok_or("nobody runs it")
-    });
-    let mut stopping = cluster.nodes.remove(place);
-    wait::until(RECOVERY, "it to hear of the others", || list(&stopping).iter().all(|node| node["api_addr"] != ""));
-    let api = stopping.api();
-    stopping.signal(Signal::TERM);
-    wait::until(RECOVERY, "it to say so", || api.get("//ready").status == 503);
-    // Without anything to run it would be gone after two seconds.
-    let since = Instant::now();
-    let goes_on = || since.elapsed() < Duration::from_secs(6);
-    thread::scope(|scope| {
-        // Some calls are for a revision that no other node has any more.
-        let writer = cluster.nodes[0].api();
-        scope.spawn(move || (2..).take_while(|_| goes_on()).for_each(|version| put(&writer, "work", version)));
-        scope.spawn(|| (0..).take_while(|_| goes_on()).for_each(|_| drop(api.invoke("work", &json!({})).expect(200))));
-        while goes_on() {
-            let id = api.fire("work", &json!({}));
-            assert_eq!(api.record(&id, RECOVERY)["response"]["success"], true);
-        }
-    });
-
-    // Who goes on asking does not keep it.
-    let asks = |api: Api| {
-        let path = "/actions/work?blocking=true";
-        while api.request("POST", path, Some(&json!({}))).is_ok_and(|reply| reply.status == 200) {}
-    };
-    let callers: Vec<_> = (0..4).map(|_| api.clone()).map(|api| thread::spawn(move || asks(api))).collect();
-    std::fs::write(&gate, "").expect("a file can be written");
-    let status = stopping.ended(RECOVERY);
-    assert!(status.success(), "{status}");
-    callers.into_iter().for_each(|caller| caller.join().expect("no panic"));
-    assert_eq!(cluster.nodes[0].api().record(&long, RECOVERY)["response"]["success"], true);
 }
 
 fn a_drained_node_passes_on_what_it_is_asked_and_what_it_leads(cluster: &mut Cluster) {
@@ -513,4 +413,111 @@ fn a_drained_node_passes_on_what_it_is_asked_and_what_it_leads(cluster: &mut Clu
     drained.api().invoke("work", &json!({})).expect(200);
     drained.command(&["node", "undrain"]);
     drained.wait_ready();
+}
+
+mod slow {
+    use super::*;
+
+    /// Actions call the API of the node that runs them, whatever becomes of it.
+    #[test]
+    fn a_node_that_stops_serves_on_while_it_runs_something_and_no_longer() {
+        let mut cluster = start(3);
+        put(&cluster.nodes[0].api(), "work", 1);
+        let folder = tempfile::tempdir().expect("a folder");
+        let gate = folder.path().join("gate");
+        let long = cluster.nodes[0].api().fire("work", &json!({ "simulate": { "until": gate } }));
+        let place = wait::eventually(RECOVERY, "it to run", || {
+            cluster.nodes.iter().position(|node| node.busy("work") == 1).ok_or("nobody runs it")
+        });
+        let mut stopping = cluster.nodes.remove(place);
+        wait::until(RECOVERY, "it to hear of the others", || list(&stopping).iter().all(|node| node["api_addr"] != ""));
+        let api = stopping.api();
+        stopping.signal(Signal::TERM);
+        wait::until(RECOVERY, "it to say so", || api.get("//ready").status == 503);
+        // Without anything to run it would be gone after two seconds.
+        let since = Instant::now();
+        let goes_on = || since.elapsed() < Duration::from_secs(6);
+        thread::scope(|scope| {
+            // Some calls are for a revision that no other node has any more.
+            let writer = cluster.nodes[0].api();
+            scope.spawn(move || (2..).take_while(|_| goes_on()).for_each(|version| put(&writer, "work", version)));
+            scope.spawn(|| {
+                (0..).take_while(|_| goes_on()).for_each(|_| drop(api.invoke("work", &json!({})).expect(200)))
+            });
+            while goes_on() {
+                let id = api.fire("work", &json!({}));
+                assert_eq!(api.record(&id, RECOVERY)["response"]["success"], true);
+            }
+        });
+
+        // Who goes on asking does not keep it.
+        let asks = |api: Api| {
+            let path = "/actions/work?blocking=true";
+            while api.request("POST", path, Some(&json!({}))).is_ok_and(|reply| reply.status == 200) {}
+        };
+        let callers: Vec<_> = (0..4).map(|_| api.clone()).map(|api| thread::spawn(move || asks(api))).collect();
+        std::fs::write(&gate, "").expect("a file can be written");
+        let status = stopping.ended(RECOVERY);
+        assert!(status.success(), "{status}");
+        callers.into_iter().for_each(|caller| caller.join().expect("no panic"));
+        assert_eq!(cluster.nodes[0].api().record(&long, RECOVERY)["response"]["success"], true);
+    }
+
+    /// These cases share a cluster. The first counts all activations.
+    #[test]
+    fn restarts_of_all_nodes_keep_records_and_referenced_code() {
+        let mut cluster = start(3);
+        a_whole_cluster_stops_and_comes_back_with_what_ended_last(&mut cluster);
+        old_code_goes_when_no_action_names_it_and_not_before(&mut cluster);
+    }
+
+    #[test]
+    fn what_waits_on_a_node_that_is_drained_or_stops_is_run_by_others_while_it_still_runs_something() {
+        let like = Options { memory: "512MB", ..with_config(&format!("{RELAXED}[containers]\nprewarm = []\n")) };
+        let mut cluster = Cluster::start_like(program(), 3, like);
+        let (first, other, shard) = (&cluster.nodes[0], &cluster.nodes[1], cluster.shard_of("tester"));
+        let api = other.api();
+        put(&api, "work", 1);
+        let be_alone = || {
+            first.command(&["node", "undrain"]);
+            ["n2", "n3"].iter().for_each(|other| drop(first.command(&["node", "drain", other])));
+            wait::until(RECOVERY, "the first to know, and to lead", || {
+                let draining = list(first).iter().filter(|node| node["state"] == "draining").count();
+                draining == 2 && cluster.leader_of(&shard) == Some(0)
+            });
+        };
+        // Alone with all work, it fills its two containers for long.
+        be_alone();
+        let folder = tempfile::tempdir().expect("a folder");
+        let gate = folder.path().join("gate");
+        let long = json!({ "simulate": { "until": gate } });
+        let long: Vec<String> = (0..2).map(|_| first.api().fire("work", &long)).collect();
+        wait::until(RECOVERY, "it to be busy", || first.busy("work") == 2);
+
+        let ways: [fn(&TestNode); 2] =
+            [|node| drop(node.command(&["node", "drain"])), |node| node.signal(Signal::TERM)];
+        for leave in ways {
+            be_alone();
+            let short: Vec<String> = (0..20).map(|_| first.api().fire("work", &json!({}))).collect();
+            for node in [first, other] {
+                let told = wait::eventually(RECOVERY, "it to be told how much waits there", || {
+                    let told = list(node).into_iter().find(|node| node["name"] == "n1").expect("it is a member");
+                    if told["queued"] == short.len() { Ok(told) } else { Err(told) }
+                });
+                assert_eq!(told["version"], first.status()["version"]);
+            }
+            ["n2", "n3"].iter().for_each(|other| drop(first.command(&["node", "undrain", other])));
+            leave(first);
+            wait::until(RECOVERY, "others to lead", || others_lead(first));
+            for id in &short {
+                assert_eq!(api.record(id, RECOVERY)["response"]["success"], true);
+            }
+        }
+        assert_eq!(api.all_activations().len(), 2 * 20, "one record each, and what runs is waited for");
+        std::fs::write(&gate, "").expect("a file can be written");
+        cluster.nodes[0].ended(RECOVERY);
+        for id in &long {
+            assert_eq!(api.record(id, RECOVERY)["response"]["success"], true, "what ran has ended in order");
+        }
+    }
 }

@@ -94,34 +94,6 @@ fn an_archive_is_unpacked_once_and_each_container_has_private_changes() {
 }
 
 #[test]
-fn a_node_without_root_has_the_same_cache() {
-    if !rustix::process::geteuid().is_root() {
-        return skip("changing the node's user needs root");
-    }
-    runs_an_archive_larger_than_its_memory(Options { user: Some(NOBODY), ..Options::default() });
-}
-
-#[test]
-fn the_cache_is_bounded_and_a_full_cache_fails_no_action() {
-    let mut node = start(configured("code_cache = \"1MB\""));
-    let archive = |seed| {
-        let source = "exports.main = () => ({directory: __dirname});";
-        Zip::default().file("index.js", 0o644, source).file("data", 0o644, noise(seed, 400 << 10)).code()
-    };
-    let directory = |node: &TestNode, seed: u64| {
-        let record = cold_start(&node.api(), &format!("action{seed}"), "nodejs:default", &archive(seed));
-        result(&record)["directory"].as_str().unwrap().to_owned()
-    };
-    // Two warm containers hold their layers, so the third archive is unpacked into its container.
-    assert_eq!([1, 2, 3].map(|seed| directory(&node, seed)), ["/action/1", "/action/1", "/action"]);
-    assert!(node.command(&["status"]).contains("raise containers.code_cache"));
-    node.stop();
-    node.start_again();
-    assert_eq!(directory(&node, 4), "/action/1");
-    assert_eq!(layers(&node), 2);
-}
-
-#[test]
 fn a_container_with_concurrent_activations_uses_the_cache() {
     let node = start(Options { config: "limits.concurrency = { max = 2 }\n".to_owned(), ..Options::default() });
     let code = Zip::default().file("index.js", 0o644, "exports.main = () => ({directory: __dirname});").code();
@@ -184,19 +156,6 @@ fn requirements_are_installed_once_per_archive_and_namespace() {
 }
 
 #[test]
-fn a_failed_installation_is_explained_and_bundled_packages_need_none() {
-    let node = start(configured("pip_index_url = \"file:///nowhere\""));
-    let record = cold_start(&node.api(), "missing", "python:default", &project("", "tiny").code());
-    assert_eq!(record["response"]["status"], "action developer error");
-    let text = logs(&record).join("\n");
-    assert!(text.contains("requirements.txt was not installed") && text.contains("No matching distribution"), "{text}");
-
-    let bundled = project("", "tiny").file("tiny.py", 0o644, TINY).file("tiny-1.dist-info/METADATA", 0o644, METADATA);
-    let record = cold_start(&node.api(), "bundled", "python:default", &bundled.code());
-    assert_eq!((&result(&record)["module"], logs(&record)), (&json!("/action/1/tiny.py"), vec![]));
-}
-
-#[test]
 fn build_scripts_run_in_a_sandbox() {
     let node = start(Options::default());
     let marker = node.data_dir().join("written-by-build-script");
@@ -252,5 +211,50 @@ mod slow {
         let executable = [cluster_tests::archive::compile("cc", &[], &source).unwrap(), noise(2, 34 << 20)].concat();
         assert_eq!(result(&cold_start(&api, "executable", "go:default", &STANDARD.encode(executable))), &json!({}));
         assert_eq!(layers(&node), 3);
+    }
+
+    #[test]
+    fn a_node_without_root_has_the_same_cache() {
+        if !rustix::process::geteuid().is_root() {
+            return skip("changing the node's user needs root");
+        }
+        runs_an_archive_larger_than_its_memory(Options { user: Some(NOBODY), ..Options::default() });
+    }
+
+    #[test]
+    fn a_failed_installation_is_explained_and_bundled_packages_need_none() {
+        let node = start(configured("pip_index_url = \"file:///nowhere\""));
+        let record = cold_start(&node.api(), "missing", "python:default", &project("", "tiny").code());
+        assert_eq!(record["response"]["status"], "action developer error");
+        let text = logs(&record).join("\n");
+        assert!(
+            text.contains("requirements.txt was not installed") && text.contains("No matching distribution"),
+            "{text}"
+        );
+
+        let bundled =
+            project("", "tiny").file("tiny.py", 0o644, TINY).file("tiny-1.dist-info/METADATA", 0o644, METADATA);
+        let record = cold_start(&node.api(), "bundled", "python:default", &bundled.code());
+        assert_eq!((&result(&record)["module"], logs(&record)), (&json!("/action/1/tiny.py"), vec![]));
+    }
+
+    #[test]
+    fn the_cache_is_bounded_and_a_full_cache_fails_no_action() {
+        let mut node = start(configured("code_cache = \"1MB\""));
+        let archive = |seed| {
+            let source = "exports.main = () => ({directory: __dirname});";
+            Zip::default().file("index.js", 0o644, source).file("data", 0o644, noise(seed, 400 << 10)).code()
+        };
+        let directory = |node: &TestNode, seed: u64| {
+            let record = cold_start(&node.api(), &format!("action{seed}"), "nodejs:default", &archive(seed));
+            result(&record)["directory"].as_str().unwrap().to_owned()
+        };
+        // Two warm containers hold their layers, so the third archive is unpacked into its container.
+        assert_eq!([1, 2, 3].map(|seed| directory(&node, seed)), ["/action/1", "/action/1", "/action"]);
+        assert!(node.command(&["status"]).contains("raise containers.code_cache"));
+        node.stop();
+        node.start_again();
+        assert_eq!(directory(&node, 4), "/action/1");
+        assert_eq!(layers(&node), 2);
     }
 }

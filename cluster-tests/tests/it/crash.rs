@@ -46,11 +46,6 @@ fn a_short_backlog_runs_once_after_a_kill_in_the_sandbox() {
     in_the_sandbox(&[Moment::Accepting], 20);
 }
 
-#[test]
-fn a_short_backlog_runs_once_after_a_kill_without_a_sandbox() {
-    without_a_sandbox(&[Moment::AllHeld], 20);
-}
-
 mod slow {
     use super::*;
 
@@ -64,6 +59,11 @@ mod slow {
     #[test]
     fn accepted_work_runs_once_after_a_kill_without_a_sandbox() {
         without_a_sandbox(MOMENTS, 500);
+    }
+
+    #[test]
+    fn a_short_backlog_runs_once_after_a_kill_without_a_sandbox() {
+        without_a_sandbox(&[Moment::AllHeld], 20);
     }
 }
 

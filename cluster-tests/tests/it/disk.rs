@@ -33,16 +33,6 @@ fn a_full_disk_refuses_what_is_new_and_nothing_else_until_there_is_room() {
     on_a_small_disk("min_free_disk = \"32MB\"\ncontainers.prewarm = []\n", "512MB", full_and_whole_again);
 }
 
-#[test]
-fn a_full_disk_that_nobody_watches_ends_the_node_and_loses_nothing_that_was_acknowledged() {
-    on_a_small_disk("min_free_disk = \"0MB\"\ncontainers.prewarm = []\n", "2GB", fill_up);
-}
-
-#[test]
-fn a_short_disk_accepts_deletions_and_recovers_by_collecting_replaced_code() {
-    on_a_small_disk("min_free_disk = \"32MB\"\ncontainers.prewarm = []\n", "512MB", delete_and_collect);
-}
-
 /// Runs `test` with a stopped node whose data lies on a disk of 320 MB.
 fn on_a_small_disk(config: &'static str, memory: &'static str, test: fn(&mut TestNode)) {
     if !is_root() {
@@ -405,5 +395,15 @@ mod slow {
             assert_eq!(cluster.nodes[full].pid(), pid, "it ended");
             assert_eq!(write(&api), 200);
         });
+    }
+
+    #[test]
+    fn a_full_disk_that_nobody_watches_ends_the_node_and_loses_nothing_that_was_acknowledged() {
+        on_a_small_disk("min_free_disk = \"0MB\"\ncontainers.prewarm = []\n", "2GB", fill_up);
+    }
+
+    #[test]
+    fn a_short_disk_accepts_deletions_and_recovers_by_collecting_replaced_code() {
+        on_a_small_disk("min_free_disk = \"32MB\"\ncontainers.prewarm = []\n", "512MB", delete_and_collect);
     }
 }

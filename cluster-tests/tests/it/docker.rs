@@ -91,36 +91,6 @@ fn lines(record: &Value) -> Vec<&str> {
 }
 
 #[test]
-fn idle_containers_are_charged_what_they_use_and_get_their_limit_back() {
-    let Some(engine) = Engine::find() else { return };
-    let image = Image::nodejs(engine);
-    let manifest =
-        json!({"runtimes": {"nodejs": [{"kind": "nodejs:20", "default": true, "image": manifest_image(&image)}]}});
-    let (config, _folder) = config_of(&manifest, "prewarm = []");
-    let node = TestNode::start(program(), Options { backend: "docker", memory: "512MB", config, ..Options::default() });
-    let (api, names) = (node.api(), ["a", "b", "c"]);
-    let code =
-        "let calls = 0; function main({ mb }) { return { calls: ++calls, length: Buffer.alloc(mb << 20, 1).length } }";
-    names.iter().for_each(|name| api.put_action(name, "nodejs:default", code, ActionOptions::default()));
-    for round in 1..=2 {
-        for name in names {
-            // The record follows the container's return. Two busy containers would leave no memory for the third.
-            let record = api.invoke_to_record(name, &json!({ "mb": 0 }));
-            assert_eq!(record["response"]["result"]["calls"], round);
-        }
-    }
-    let limit = |container: &Value| {
-        let path = format!("/containers/{}/json", container["Id"].as_str().expect("an id"));
-        let (_, body) = engine.ask("GET", &path, "", &[]).expect("the engine answers");
-        serde_json::from_slice::<Value>(&body).expect("JSON")["HostConfig"]["Memory"].as_u64().expect("a limit")
-    };
-    let limits: Vec<u64> = containers(engine, &node.data_dir()).iter().map(limit).collect();
-    assert!(limits.len() == 3 && limits.iter().sum::<u64>() <= 512 << 20, "{limits:?}");
-    let record = api.invoke("a", &json!({ "mb": 150 })).expect(200);
-    assert_eq!(record["response"]["result"], json!({ "calls": 3, "length": 150 << 20 }));
-}
-
-#[test]
 fn runtime_actions_stay_warm_log_and_call_back() {
     let Some(engine) = Engine::find() else { return };
     let image = Image::nodejs(engine);
@@ -200,81 +170,6 @@ fn activations_meet_in_one_container() {
     assert_eq!(containers(engine, &node.data_dir()).len(), 1);
 }
 
-#[test]
-fn containers_that_end_while_they_are_idle_fail_nobody() {
-    let Some(engine) = Engine::find() else { return };
-    let image = Image::nodejs(engine);
-    let (node, _folder) = node(&image, "docker", "");
-    let api = node.api();
-    let code = "main = async ({ hold }) => {
-        if (hold) await new Promise((release) => { process.once('SIGUSR2', release); console.log('begun') })
-        return { fine: true } }";
-    api.put_action("wait", "nodejs:20", code, ActionOptions::default());
-    // More than new ones are tried for one activation.
-    std::thread::scope(|scope| {
-        for _ in 0..6 {
-            scope.spawn(|| api.invoke_to_record("wait", &json!({"hold": true})));
-        }
-        until_begun(engine, &node, 6);
-        for container in containers(engine, &node.data_dir()) {
-            let id = container["Id"].as_str().expect("an id");
-            engine.must("POST", &format!("/containers/{id}/kill?signal=SIGUSR2"), &Value::Null);
-        }
-    });
-    let all = containers(engine, &node.data_dir());
-    assert!(all.len() >= 6, "{all:?}");
-    for container in &all {
-        let id = container["Id"].as_str().expect("an id");
-        engine.must("POST", &format!("/containers/{id}/kill"), &Value::Null);
-    }
-    let record = api.invoke_to_record("wait", &json!({}));
-    assert_eq!(record["response"]["result"], json!({"fine": true}), "{record}");
-}
-
-/// What a node sees of a restart, without one for all others: the engine is away, and no container outlives that.
-#[test]
-fn a_restart_of_the_engine_is_survived() {
-    let Some(engine) = Engine::find() else { return };
-    let image = Image::nodejs(engine);
-    let sockets = tempfile::tempdir().expect("a folder");
-    let socket = sockets.path().join("docker.sock");
-    std::os::unix::fs::symlink(SOCKET, &socket).expect("a link");
-    let (mut node, _folder) = node(&image, "docker", &format!("socket = \"{}\"", socket.display()));
-    let api = node.api();
-    let code = "let n = 0
-        main = ({ hang }) => { if (!hang) return { n: ++n }; console.log('begun'); return new Promise(() => {}) }";
-    for name in ["idle", "busy"] {
-        api.put_action(name, "nodejs:20", code, ActionOptions::default());
-        assert_eq!(api.invoke_to_record(name, &json!({}))["response"]["result"], json!({"n": 1}));
-    }
-    let id = api.fire("busy", &json!({"hang": true}));
-    until_begun(engine, &node, 1);
-
-    std::fs::remove_file(&socket).expect("the link");
-    for container in containers(engine, &node.data_dir()) {
-        let id = container["Id"].as_str().expect("an id");
-        engine.must("POST", &format!("/containers/{id}/kill"), &Value::Null);
-    }
-    // What had begun is not tried again; what had not is told whose fault it is.
-    let record = api.record(&id, SOON);
-    let error = "The action did not produce a valid response and exited unexpectedly.";
-    assert_eq!(record["response"]["result"], json!({ "error": error }), "{record}");
-    let reply = api.invoke("idle", &json!({}));
-    let error = "Failed to provision resources to run the action.";
-    assert_eq!((reply.status, &reply.json()["response"]["result"]["error"]), (500, &json!(error)), "{}", reply.text);
-
-    std::os::unix::fs::symlink(SOCKET, &socket).expect("a link");
-    for name in ["idle", "busy"] {
-        assert_eq!(api.invoke_to_record(name, &json!({}))["response"]["result"], json!({"n": 1}), "in a new container");
-    }
-    wait::eventually(SOON, "those that ended to be removed", || {
-        let states: Vec<Value> =
-            containers(engine, &node.data_dir()).iter().map(|container| container["State"].clone()).collect();
-        if states.len() == 2 { Ok(()) } else { Err(format!("{states:?}")) }
-    });
-    node.stop();
-}
-
 /// An image of a user's, and the record of an activation on it.
 struct Case {
     behave: &'static str,
@@ -283,102 +178,6 @@ struct Case {
     result: Value,
     logs: &'static [&'static str],
     reused: bool,
-}
-
-#[test]
-fn images_of_users_end_in_the_records_of_the_reference() {
-    let Some(engine) = Engine::find() else { return };
-    let good = Image::nodejs(engine);
-    // Containers live as long as the node, and images must live longer.
-    let mut images = Vec::new();
-    let (node, _folder) = node(&good, "docker", &format!("local_images_prefix = \"{FOLDER}\""));
-    let api = node.api();
-    let said = ["stderr: stderr of the image", "stdout: stdout of the image"].as_slice();
-    let case =
-        |behave, result: Value| Case { behave, limits: json!({}), status: "success", result, logs: &[], reused: true };
-    let broken = |behave, error: &str| Case {
-        status: "action developer error",
-        logs: &[WARNING],
-        reused: false,
-        ..case(behave, json!({ "error": error }))
-    };
-    let no_init = "The action did not initialize and exited unexpectedly.";
-    let no_answer = "The action did not produce a valid response and exited unexpectedly.";
-    let cases = [
-        Case { logs: said, ..case("echoes", json!({"a": 1})) },
-        Case { logs: said, ..case("answers_in_chunks", json!({"a": 1})) },
-        Case {
-            limits: json!({"timeout": 2000}),
-            ..broken("never_listens", "The action exceeded its time limits of 2000 milliseconds during initialization.")
-        },
-        broken("exits_at_once", no_init),
-        broken("exits_in_init", no_init),
-        broken("answers_garbage", no_init),
-        broken("exits_in_run", no_answer),
-        Case {
-            logs: &[WARNING, "stderr: stderr of the image", "stdout: stdout of the image"],
-            ..broken("answers_204", no_answer)
-        },
-        Case {
-            limits: json!({"memory": 128}),
-            ..broken("eats_memory", "The action exhausted its memory and was aborted.")
-        },
-        Case {
-            logs: &[
-                "stderr: There was an issue while collecting your logs. Data might be missing.",
-                "stderr: stderr of the image",
-                "stdout: stdout of the image",
-            ],
-            reused: false,
-            ..case("writes_no_sentinel", json!({"a": 1}))
-        },
-    ];
-    for case in &cases {
-        images.push(good.behaving(engine, case.behave));
-        put_image(&api, case.behave, &images[images.len() - 1].name, case.limits.clone());
-        let reply = api.invoke(case.behave, &json!({"a": 1}));
-        assert_eq!(reply.status, if case.status == "success" { 200 } else { 502 }, "{}: {}", case.behave, reply.text);
-        let record = api.record(&reply.activation_id(), SOON);
-        assert_eq!(record["response"]["status"], case.status, "{}: {record}", case.behave);
-        assert_eq!(record["response"]["result"], case.result, "{}", case.behave);
-        let mut lines = lines(&record);
-        lines.sort_unstable();
-        assert_eq!(lines, case.logs, "{}", case.behave);
-        let timed_out = case.behave == "never_listens";
-        for (key, value) in [("kind", json!("blackbox")), ("timeout", json!(timed_out))] {
-            assert_eq!(annotation(&record, key), Some(&value), "{}: {record}", case.behave);
-        }
-        assert!(annotation(&record, "initTime").is_some() && annotation(&record, "waitTime").is_some(), "{record}");
-        let again = api.invoke_to_record(case.behave, &json!({"a": 1}));
-        assert_eq!(annotation(&again, "initTime").is_none(), case.reused, "{}: {again}", case.behave);
-        api.delete(&format!("/actions/{}", case.behave)).expect(200);
-    }
-    // One byte too much, and the flood that crosses its limit.
-    let large = good.behaving(engine, "answers_too_much");
-    put_image(&api, "large", &large.name, json!({}));
-    let record = api.invoke_to_record("large", &json!({}));
-    assert_eq!(record["response"]["status"], "application error");
-    let text = record["response"]["result"]["error"].as_str().expect("a text");
-    assert!(
-        text.starts_with("The action produced a response that exceeded the allowed length: 1048577 > 1048576 bytes.")
-    );
-    let flood = good.behaving(engine, "floods_logs");
-    put_image(&api, "flood", &flood.name, json!({"logs": 1}));
-    let record = api.invoke_to_record("flood", &json!({}));
-    let lines = lines(&record);
-    let cut = "stderr: Logs were truncated because the total bytes size exceeds the limit of 1048576 bytes.";
-    assert_eq!((lines.len(), lines.last()), ((1 << 20) / 171 + 1, Some(&cut)), "100 bytes and a line end are 171");
-
-    images.extend([large, flood]);
-
-    // One that cannot be had.
-    put_image(&api, "nowhere", "127.0.0.1:1/nobody/nothing", json!({}));
-    let record = api.invoke_to_record("nowhere", &json!({}));
-    assert_eq!(record["response"]["status"], "action developer error", "{record}");
-    let error = "Failed to pull container image '127.0.0.1:1/nobody/nothing'.";
-    assert_eq!(record["response"]["result"], json!({ "error": error }));
-    assert_eq!((&record["duration"], &record["logs"]), (&json!(0), &json!([])), "nothing ran");
-    assert!(annotation(&record, "initTime").is_none() && annotation(&record, "limits").is_some(), "{record}");
 }
 
 #[test]
@@ -454,13 +253,6 @@ fn stem_cells_follow_cold_starts(backend: &'static str, kind: &str, image: Value
 }
 
 #[test]
-fn stem_cells_in_docker_follow_cold_starts() {
-    let Some(engine) = Engine::find() else { return };
-    let image = Image::nodejs(engine);
-    stem_cells_follow_cold_starts("docker", "nodejs:20", manifest_image(&image));
-}
-
-#[test]
 fn stem_cells_as_processes_follow_cold_starts() {
     let asked = std::process::Command::new("python3").arg("--version").output().expect("./dev installs Python");
     let version = String::from_utf8(asked.stdout).expect("a version");
@@ -468,50 +260,289 @@ fn stem_cells_as_processes_follow_cold_starts() {
     stem_cells_follow_cold_starts("process", &format!("python:3.{minor}"), json!({"name": "none"}));
 }
 
-#[test]
-fn a_killed_nodes_containers_are_gone_after_its_next_start() {
-    let Some(engine) = Engine::find() else { return };
-    let image = Image::nodejs(engine);
-    let (mut node, _folder) = node(&image, "docker", "");
-    let api = node.api();
-    api.put_action("count", "nodejs:20", "let n = 0; main = () => ({ n: ++n })", ActionOptions::default());
-    assert_eq!(api.invoke_to_record("count", &json!({}))["response"]["result"], json!({"n": 1}));
-    let hang = ActionOptions { timeout_ms: Some(300_000), ..ActionOptions::default() };
-    let code = "main = () => { console.log('begun'); return new Promise(() => {}) }";
-    api.put_action("hang", "nodejs:20", code, hang);
-    let id = api.fire("hang", &json!({}));
-    until_begun(engine, &node, 1);
-    node.kill();
-    assert_eq!(containers(engine, &node.data_dir()).len(), 2, "nobody is there to remove them");
-    node.start_again();
-    assert_eq!(containers(engine, &node.data_dir()), Vec::<Value>::new());
-    let api = node.api();
-    // What ran is recorded as lost, and what is called now begins anew.
-    let lost = api.record(&id, SOON);
-    assert_eq!(lost["response"]["status"], "whisk internal error", "{lost}");
-    assert_eq!(api.invoke_to_record("count", &json!({}))["response"]["result"], json!({"n": 1}));
-    node.stop();
-}
+mod slow {
+    use super::*;
 
-#[test]
-fn auto_takes_docker_where_it_answers_and_both_back_ends_work_side_by_side() {
-    let Some(engine) = Engine::find() else { return };
-    let image = Image::nodejs(engine);
-    let (docker, _folder) = node(&image, "auto", "");
-    let config = "[containers]\nprewarm = []\n[containers.docker]\nsocket = \"/nowhere/docker.sock\"".to_owned();
-    let options = Options { backend: "auto", config, ..Options::default() };
-    let process = TestNode::start(program(), options);
-    assert_eq!(docker.status()["backend"]["name"], "docker");
-    assert_eq!(process.status()["backend"]["name"], "process");
-    assert!(docker.log().contains("connected to the Docker engine"), "{}", docker.log());
-    assert!(process.log().contains("Docker is unavailable"), "{}", process.log());
-    // Both reach their API through the machine's firewall, which both have changed.
-    let code = "const main = async () => ({ api: await (await fetch(process.env.__OW_API_HOST + '/ping')).text() })";
-    for node in [&docker, &process, &docker] {
-        let kind = if node.status()["backend"]["name"] == "docker" { "nodejs:20" } else { "nodejs:default" };
+    #[test]
+    fn a_killed_nodes_containers_are_gone_after_its_next_start() {
+        let Some(engine) = Engine::find() else { return };
+        let image = Image::nodejs(engine);
+        let (mut node, _folder) = node(&image, "docker", "");
         let api = node.api();
-        api.put_action("call", kind, code, ActionOptions::default());
-        let record = api.invoke_to_record("call", &json!({}));
-        assert_eq!(record["response"]["result"], json!({"api": "pong"}), "{record}");
+        api.put_action("count", "nodejs:20", "let n = 0; main = () => ({ n: ++n })", ActionOptions::default());
+        assert_eq!(api.invoke_to_record("count", &json!({}))["response"]["result"], json!({"n": 1}));
+        let hang = ActionOptions { timeout_ms: Some(300_000), ..ActionOptions::default() };
+        let code = "main = () => { console.log('begun'); return new Promise(() => {}) }";
+        api.put_action("hang", "nodejs:20", code, hang);
+        let id = api.fire("hang", &json!({}));
+        until_begun(engine, &node, 1);
+        node.kill();
+        assert_eq!(containers(engine, &node.data_dir()).len(), 2, "nobody is there to remove them");
+        node.start_again();
+        assert_eq!(containers(engine, &node.data_dir()), Vec::<Value>::new());
+        let api = node.api();
+        // What ran is recorded as lost, and what is called now begins anew.
+        let lost = api.record(&id, SOON);
+        assert_eq!(lost["response"]["status"], "whisk internal error", "{lost}");
+        assert_eq!(api.invoke_to_record("count", &json!({}))["response"]["result"], json!({"n": 1}));
+        node.stop();
+    }
+
+    /// What a node sees of a restart, without one for all others: the engine is away, and no container outlives that.
+    #[test]
+    fn a_restart_of_the_engine_is_survived() {
+        let Some(engine) = Engine::find() else { return };
+        let image = Image::nodejs(engine);
+        let sockets = tempfile::tempdir().expect("a folder");
+        let socket = sockets.path().join("docker.sock");
+        std::os::unix::fs::symlink(SOCKET, &socket).expect("a link");
+        let (mut node, _folder) = node(&image, "docker", &format!("socket = \"{}\"", socket.display()));
+        let api = node.api();
+        let code = "let n = 0
+        main = ({ hang }) => { if (!hang) return { n: ++n }; console.log('begun'); return new Promise(() => {}) }";
+        for name in ["idle", "busy"] {
+            api.put_action(name, "nodejs:20", code, ActionOptions::default());
+            assert_eq!(api.invoke_to_record(name, &json!({}))["response"]["result"], json!({"n": 1}));
+        }
+        let id = api.fire("busy", &json!({"hang": true}));
+        until_begun(engine, &node, 1);
+
+        std::fs::remove_file(&socket).expect("the link");
+        for container in containers(engine, &node.data_dir()) {
+            let id = container["Id"].as_str().expect("an id");
+            engine.must("POST", &format!("/containers/{id}/kill"), &Value::Null);
+        }
+        // What had begun is not tried again; what had not is told whose fault it is.
+        let record = api.record(&id, SOON);
+        let error = "The action did not produce a valid response and exited unexpectedly.";
+        assert_eq!(record["response"]["result"], json!({ "error": error }), "{record}");
+        let reply = api.invoke("idle", &json!({}));
+        let error = "Failed to provision resources to run the action.";
+        assert_eq!(
+            (reply.status, &reply.json()["response"]["result"]["error"]),
+            (500, &json!(error)),
+            "{}",
+            reply.text
+        );
+
+        std::os::unix::fs::symlink(SOCKET, &socket).expect("a link");
+        for name in ["idle", "busy"] {
+            assert_eq!(
+                api.invoke_to_record(name, &json!({}))["response"]["result"],
+                json!({"n": 1}),
+                "in a new container"
+            );
+        }
+        wait::eventually(SOON, "those that ended to be removed", || {
+            let states: Vec<Value> =
+                containers(engine, &node.data_dir()).iter().map(|container| container["State"].clone()).collect();
+            if states.len() == 2 { Ok(()) } else { Err(format!("{states:?}")) }
+        });
+        node.stop();
+    }
+
+    #[test]
+    fn auto_takes_docker_where_it_answers_and_both_back_ends_work_side_by_side() {
+        let Some(engine) = Engine::find() else { return };
+        let image = Image::nodejs(engine);
+        let (docker, _folder) = node(&image, "auto", "");
+        let config = "[containers]\nprewarm = []\n[containers.docker]\nsocket = \"/nowhere/docker.sock\"".to_owned();
+        let options = Options { backend: "auto", config, ..Options::default() };
+        let process = TestNode::start(program(), options);
+        assert_eq!(docker.status()["backend"]["name"], "docker");
+        assert_eq!(process.status()["backend"]["name"], "process");
+        assert!(docker.log().contains("connected to the Docker engine"), "{}", docker.log());
+        assert!(process.log().contains("Docker is unavailable"), "{}", process.log());
+        // Both reach their API through the machine's firewall, which both have changed.
+        let code =
+            "const main = async () => ({ api: await (await fetch(process.env.__OW_API_HOST + '/ping')).text() })";
+        for node in [&docker, &process, &docker] {
+            let kind = if node.status()["backend"]["name"] == "docker" { "nodejs:20" } else { "nodejs:default" };
+            let api = node.api();
+            api.put_action("call", kind, code, ActionOptions::default());
+            let record = api.invoke_to_record("call", &json!({}));
+            assert_eq!(record["response"]["result"], json!({"api": "pong"}), "{record}");
+        }
+    }
+
+    #[test]
+    fn containers_that_end_while_they_are_idle_fail_nobody() {
+        let Some(engine) = Engine::find() else { return };
+        let image = Image::nodejs(engine);
+        let (node, _folder) = node(&image, "docker", "");
+        let api = node.api();
+        let code = "main = async ({ hold }) => {
+        if (hold) await new Promise((release) => { process.once('SIGUSR2', release); console.log('begun') })
+        return { fine: true } }";
+        api.put_action("wait", "nodejs:20", code, ActionOptions::default());
+        // More than new ones are tried for one activation.
+        std::thread::scope(|scope| {
+            for _ in 0..6 {
+                scope.spawn(|| api.invoke_to_record("wait", &json!({"hold": true})));
+            }
+            until_begun(engine, &node, 6);
+            for container in containers(engine, &node.data_dir()) {
+                let id = container["Id"].as_str().expect("an id");
+                engine.must("POST", &format!("/containers/{id}/kill?signal=SIGUSR2"), &Value::Null);
+            }
+        });
+        let all = containers(engine, &node.data_dir());
+        assert!(all.len() >= 6, "{all:?}");
+        for container in &all {
+            let id = container["Id"].as_str().expect("an id");
+            engine.must("POST", &format!("/containers/{id}/kill"), &Value::Null);
+        }
+        let record = api.invoke_to_record("wait", &json!({}));
+        assert_eq!(record["response"]["result"], json!({"fine": true}), "{record}");
+    }
+
+    #[test]
+    fn idle_containers_are_charged_what_they_use_and_get_their_limit_back() {
+        let Some(engine) = Engine::find() else { return };
+        let image = Image::nodejs(engine);
+        let manifest =
+            json!({"runtimes": {"nodejs": [{"kind": "nodejs:20", "default": true, "image": manifest_image(&image)}]}});
+        let (config, _folder) = config_of(&manifest, "prewarm = []");
+        let node =
+            TestNode::start(program(), Options { backend: "docker", memory: "512MB", config, ..Options::default() });
+        let (api, names) = (node.api(), ["a", "b", "c"]);
+        let code = "let calls = 0; function main({ mb }) { return { calls: ++calls, length: Buffer.alloc(mb << 20, 1).length } }";
+        names.iter().for_each(|name| api.put_action(name, "nodejs:default", code, ActionOptions::default()));
+        for round in 1..=2 {
+            for name in names {
+                // The record follows the container's return. Two busy containers would leave no memory for the third.
+                let record = api.invoke_to_record(name, &json!({ "mb": 0 }));
+                assert_eq!(record["response"]["result"]["calls"], round);
+            }
+        }
+        let limit = |container: &Value| {
+            let path = format!("/containers/{}/json", container["Id"].as_str().expect("an id"));
+            let (_, body) = engine.ask("GET", &path, "", &[]).expect("the engine answers");
+            serde_json::from_slice::<Value>(&body).expect("JSON")["HostConfig"]["Memory"].as_u64().expect("a limit")
+        };
+        let limits: Vec<u64> = containers(engine, &node.data_dir()).iter().map(limit).collect();
+        assert!(limits.len() == 3 && limits.iter().sum::<u64>() <= 512 << 20, "{limits:?}");
+        let record = api.invoke("a", &json!({ "mb": 150 })).expect(200);
+        assert_eq!(record["response"]["result"], json!({ "calls": 3, "length": 150 << 20 }));
+    }
+
+    #[test]
+    fn images_of_users_end_in_the_records_of_the_reference() {
+        let Some(engine) = Engine::find() else { return };
+        let good = Image::nodejs(engine);
+        // Containers live as long as the node, and images must live longer.
+        let mut images = Vec::new();
+        let (node, _folder) = node(&good, "docker", &format!("local_images_prefix = \"{FOLDER}\""));
+        let api = node.api();
+        let said = ["stderr: stderr of the image", "stdout: stdout of the image"].as_slice();
+        let case = |behave, result: Value| Case {
+            behave,
+            limits: json!({}),
+            status: "success",
+            result,
+            logs: &[],
+            reused: true,
+        };
+        let broken = |behave, error: &str| Case {
+            status: "action developer error",
+            logs: &[WARNING],
+            reused: false,
+            ..case(behave, json!({ "error": error }))
+        };
+        let no_init = "The action did not initialize and exited unexpectedly.";
+        let no_answer = "The action did not produce a valid response and exited unexpectedly.";
+        let cases = [
+            Case { logs: said, ..case("echoes", json!({"a": 1})) },
+            Case { logs: said, ..case("answers_in_chunks", json!({"a": 1})) },
+            Case {
+                limits: json!({"timeout": 2000}),
+                ..broken(
+                    "never_listens",
+                    "The action exceeded its time limits of 2000 milliseconds during initialization.",
+                )
+            },
+            broken("exits_at_once", no_init),
+            broken("exits_in_init", no_init),
+            broken("answers_garbage", no_init),
+            broken("exits_in_run", no_answer),
+            Case {
+                logs: &[WARNING, "stderr: stderr of the image", "stdout: stdout of the image"],
+                ..broken("answers_204", no_answer)
+            },
+            Case {
+                limits: json!({"memory": 128}),
+                ..broken("eats_memory", "The action exhausted its memory and was aborted.")
+            },
+            Case {
+                logs: &[
+                    "stderr: There was an issue while collecting your logs. Data might be missing.",
+                    "stderr: stderr of the image",
+                    "stdout: stdout of the image",
+                ],
+                reused: false,
+                ..case("writes_no_sentinel", json!({"a": 1}))
+            },
+        ];
+        for case in &cases {
+            images.push(good.behaving(engine, case.behave));
+            put_image(&api, case.behave, &images[images.len() - 1].name, case.limits.clone());
+            let reply = api.invoke(case.behave, &json!({"a": 1}));
+            assert_eq!(
+                reply.status,
+                if case.status == "success" { 200 } else { 502 },
+                "{}: {}",
+                case.behave,
+                reply.text
+            );
+            let record = api.record(&reply.activation_id(), SOON);
+            assert_eq!(record["response"]["status"], case.status, "{}: {record}", case.behave);
+            assert_eq!(record["response"]["result"], case.result, "{}", case.behave);
+            let mut lines = lines(&record);
+            lines.sort_unstable();
+            assert_eq!(lines, case.logs, "{}", case.behave);
+            let timed_out = case.behave == "never_listens";
+            for (key, value) in [("kind", json!("blackbox")), ("timeout", json!(timed_out))] {
+                assert_eq!(annotation(&record, key), Some(&value), "{}: {record}", case.behave);
+            }
+            assert!(annotation(&record, "initTime").is_some() && annotation(&record, "waitTime").is_some(), "{record}");
+            let again = api.invoke_to_record(case.behave, &json!({"a": 1}));
+            assert_eq!(annotation(&again, "initTime").is_none(), case.reused, "{}: {again}", case.behave);
+            api.delete(&format!("/actions/{}", case.behave)).expect(200);
+        }
+        // One byte too much, and the flood that crosses its limit.
+        let large = good.behaving(engine, "answers_too_much");
+        put_image(&api, "large", &large.name, json!({}));
+        let record = api.invoke_to_record("large", &json!({}));
+        assert_eq!(record["response"]["status"], "application error");
+        let text = record["response"]["result"]["error"].as_str().expect("a text");
+        assert!(
+            text.starts_with(
+                "The action produced a response that exceeded the allowed length: 1048577 > 1048576 bytes."
+            )
+        );
+        let flood = good.behaving(engine, "floods_logs");
+        put_image(&api, "flood", &flood.name, json!({"logs": 1}));
+        let record = api.invoke_to_record("flood", &json!({}));
+        let lines = lines(&record);
+        let cut = "stderr: Logs were truncated because the total bytes size exceeds the limit of 1048576 bytes.";
+        assert_eq!((lines.len(), lines.last()), ((1 << 20) / 171 + 1, Some(&cut)), "100 bytes and a line end are 171");
+
+        images.extend([large, flood]);
+
+        // One that cannot be had.
+        put_image(&api, "nowhere", "127.0.0.1:1/nobody/nothing", json!({}));
+        let record = api.invoke_to_record("nowhere", &json!({}));
+        assert_eq!(record["response"]["status"], "action developer error", "{record}");
+        let error = "Failed to pull container image '127.0.0.1:1/nobody/nothing'.";
+        assert_eq!(record["response"]["result"], json!({ "error": error }));
+        assert_eq!((&record["duration"], &record["logs"]), (&json!(0), &json!([])), "nothing ran");
+        assert!(annotation(&record, "initTime").is_none() && annotation(&record, "limits").is_some(), "{record}");
+    }
+
+    #[test]
+    fn stem_cells_in_docker_follow_cold_starts() {
+        let Some(engine) = Engine::find() else { return };
+        let image = Image::nodejs(engine);
+        stem_cells_follow_cold_starts("docker", "nodejs:20", manifest_image(&image));
     }
 }

@@ -45,12 +45,6 @@ fn functions_cannot_leave_the_sandbox_of_a_node_that_root_runs() {
     isolation::run(|| machine::own(|| try_all(&Host::prepare(None))));
 }
 
-#[test]
-fn functions_cannot_leave_the_sandbox_of_a_node_that_another_user_runs() {
-    const USER: u32 = 64_123;
-    isolation::run(|| machine::own(|| try_all(&Host::prepare(Some(USER)))));
-}
-
 /// One attempt.
 struct Attempt {
     name: &'static str,
@@ -353,4 +347,14 @@ fn exhaust(node: &TestNode) {
 fn settled_processes(node: &TestNode) -> usize {
     thread::sleep(Duration::from_millis(200));
     proc::descendants(node.pid()).len()
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn functions_cannot_leave_the_sandbox_of_a_node_that_another_user_runs() {
+        const USER: u32 = 64_123;
+        isolation::run(|| machine::own(|| try_all(&Host::prepare(Some(USER)))));
+    }
 }

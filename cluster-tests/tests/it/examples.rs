@@ -73,18 +73,6 @@ fn the_shortener_example_prints_what_its_readme_shows() {
     check("shortener");
 }
 
-#[test]
-fn the_thumbnails_example_prints_what_its_readme_shows() {
-    let Some(s3) = SeaweedFs::start() else { return };
-    let variables = [
-        ("S3_ENDPOINT", &*s3.endpoint()),
-        ("S3_BUCKET", BUCKET),
-        ("AWS_ACCESS_KEY_ID", ACCESS_KEY_ID),
-        ("AWS_SECRET_ACCESS_KEY", SECRET_ACCESS_KEY),
-    ];
-    check_with("thumbnails", Options { config: "dev = true\n".to_owned(), ..Options::default() }, &variables);
-}
-
 fn check(example: &str) {
     check_with(example, Options::default(), &[]);
 }
@@ -105,4 +93,20 @@ fn check_with(example: &str, options: Options, variables: &[(&str, &str)]) {
 
     reader.follow("```console\n$ whisp undeploy\n...\n```");
     user.assert_namespace_is_empty();
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn the_thumbnails_example_prints_what_its_readme_shows() {
+        let Some(s3) = SeaweedFs::start() else { return };
+        let variables = [
+            ("S3_ENDPOINT", &*s3.endpoint()),
+            ("S3_BUCKET", BUCKET),
+            ("AWS_ACCESS_KEY_ID", ACCESS_KEY_ID),
+            ("AWS_SECRET_ACCESS_KEY", SECRET_ACCESS_KEY),
+        ];
+        check_with("thumbnails", Options { config: "dev = true\n".to_owned(), ..Options::default() }, &variables);
+    }
 }

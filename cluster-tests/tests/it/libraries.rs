@@ -109,27 +109,6 @@ fn node_libraries_are_installed_while_the_node_runs() {
 }
 
 #[test]
-fn a_shared_directory_is_compiled_and_read_only() {
-    let config = match packages::stock_libraries(&program(), &["python:default"], "") {
-        Ok(config) => config,
-        Err(why) => return skip(&why),
-    };
-    let node = TestNode::start(program(), Options { config, ..Options::default() });
-    assert_eq!(run(&node, "python:default", USES_PYTHON_LIBRARIES, 200), python_result());
-    let inspect = "
-import errno, os, requests
-def main(args):
-    mount = os.statvfs(requests.__file__)
-    try:
-        open(os.path.dirname(requests.__file__) + '/new.py', 'w')
-    except OSError as error:
-        refused = error.errno in (errno.EROFS, errno.EACCES)
-        return {'compiled': os.path.exists(requests.__cached__), 'read_only': refused and bool(mount.f_flag & os.ST_RDONLY)}
-";
-    assert_eq!(run(&node, "python:default", inspect, 200), json!({ "compiled": true, "read_only": true }));
-}
-
-#[test]
 fn missing_tools_name_the_remedy_and_the_data_directory_can_still_be_restored_into() {
     let scratch = tempfile::tempdir().expect("a directory");
     let (root, data_dir) = (scratch.path(), scratch.path().join("data"));
@@ -258,5 +237,26 @@ def main(args):
         assert!(!data_dir.join("runtimes/.nodejs.staging").exists());
         assert_eq!(default_runtime(&data_dir, "nodejs")["libraries"]["packages"]["openwhisk"], "3.21.8");
         assert_eq!(run(&node, "nodejs:default", USES_NODE_LIBRARIES, 200), node_result());
+    }
+
+    #[test]
+    fn a_shared_directory_is_compiled_and_read_only() {
+        let config = match packages::stock_libraries(&program(), &["python:default"], "") {
+            Ok(config) => config,
+            Err(why) => return skip(&why),
+        };
+        let node = TestNode::start(program(), Options { config, ..Options::default() });
+        assert_eq!(run(&node, "python:default", USES_PYTHON_LIBRARIES, 200), python_result());
+        let inspect = "
+import errno, os, requests
+def main(args):
+    mount = os.statvfs(requests.__file__)
+    try:
+        open(os.path.dirname(requests.__file__) + '/new.py', 'w')
+    except OSError as error:
+        refused = error.errno in (errno.EROFS, errno.EACCES)
+        return {'compiled': os.path.exists(requests.__cached__), 'read_only': refused and bool(mount.f_flag & os.ST_RDONLY)}
+";
+        assert_eq!(run(&node, "python:default", inspect, 200), json!({ "compiled": true, "read_only": true }));
     }
 }

@@ -14,11 +14,6 @@ use serde_json::json;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
-fn a_node_with_processes_holds_under_ten_times_its_load() {
-    overload::run(program(), "process").assert_correct();
-}
-
-#[test]
 fn a_node_with_simulated_containers_holds_under_ten_times_its_load() {
     overload::run(program(), "simulated").assert_correct();
 }
@@ -74,4 +69,13 @@ fn calls_wait_for_one_queued_job_of_a_namespace_that_fills_the_queue() {
         [running.as_str(), accepted.as_str(), answered["activationId"].as_str().expect("an id")].map(position);
     assert_eq!(positions, [Some(0), Some(2), Some(3)], "{order}");
     assert_eq!(order.lines().count(), backlog.len() + 3, "each ran once");
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_node_with_processes_holds_under_ten_times_its_load() {
+        overload::run(program(), "process").assert_correct();
+    }
 }

@@ -328,11 +328,38 @@ fn nodejs_functions_end_in_the_records_of_the_reference() {
 }
 
 #[test]
-fn python_functions_end_in_the_records_of_the_reference() {
+fn an_array_or_a_result_alone_is_answered_as_such() {
     let node = start();
     let api = node.api();
-    use Expected::Error;
-    let cases = [
+    api.put_action(
+        "either",
+        "nodejs:default",
+        "const main = ({ fail }) => fail ? { error: { why: fail } } : { fine: 1 }",
+        ActionOptions::default(),
+    );
+    let url = "/actions/either?blocking=true&result=true";
+    assert_eq!(api.post(url, &json!({})).expect(200), json!({ "fine": 1 }));
+    assert_eq!(api.post(url, &json!({ "fail": "x" })).expect(502), json!({ "error": { "why": "x" } }));
+    let late = format!("{}const main = () => gate().then(() => ({{ late: true }}))", gate::NODEJS);
+    api.put_action("late", "nodejs:default", &late, ActionOptions::default());
+    let reply = api.post("/actions/late?blocking=true&timeout=500", &json!({}));
+    assert_eq!(reply.status, 202, "{}", reply.text);
+    assert_eq!(reply.headers["x-openwhisk-activation-id"], reply.activation_id());
+    gate::wait_for(&node, 1);
+    gate::open(&node);
+    let record = api.record(&reply.activation_id(), Duration::from_secs(30));
+    assert_eq!(record["response"]["result"], json!({ "late": true }), "the work went on: {record}");
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn python_functions_end_in_the_records_of_the_reference() {
+        let node = start();
+        let api = node.api();
+        use Expected::Error;
+        let cases = [
         Case::new(
             "prints",
             "import sys\ndef main(args):\n  print('to stdout: ä')\n  print('to stderr', file=sys.stderr)\n  return {'done': True}",
@@ -380,31 +407,8 @@ fn python_functions_end_in_the_records_of_the_reference() {
             .limits(None, None, Some(1))
             .logs(Logs::Truncated),
     ];
-    for case in &cases {
-        case.check(&api, "python");
+        for case in &cases {
+            case.check(&api, "python");
+        }
     }
-}
-
-#[test]
-fn an_array_or_a_result_alone_is_answered_as_such() {
-    let node = start();
-    let api = node.api();
-    api.put_action(
-        "either",
-        "nodejs:default",
-        "const main = ({ fail }) => fail ? { error: { why: fail } } : { fine: 1 }",
-        ActionOptions::default(),
-    );
-    let url = "/actions/either?blocking=true&result=true";
-    assert_eq!(api.post(url, &json!({})).expect(200), json!({ "fine": 1 }));
-    assert_eq!(api.post(url, &json!({ "fail": "x" })).expect(502), json!({ "error": { "why": "x" } }));
-    let late = format!("{}const main = () => gate().then(() => ({{ late: true }}))", gate::NODEJS);
-    api.put_action("late", "nodejs:default", &late, ActionOptions::default());
-    let reply = api.post("/actions/late?blocking=true&timeout=500", &json!({}));
-    assert_eq!(reply.status, 202, "{}", reply.text);
-    assert_eq!(reply.headers["x-openwhisk-activation-id"], reply.activation_id());
-    gate::wait_for(&node, 1);
-    gate::open(&node);
-    let record = api.record(&reply.activation_id(), Duration::from_secs(30));
-    assert_eq!(record["response"]["result"], json!({ "late": true }), "the work went on: {record}");
 }

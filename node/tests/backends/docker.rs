@@ -172,19 +172,6 @@ async fn the_contract_holds_for_a_nodejs_image() {
     fixture.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_contract_holds_for_a_compiled_image() {
-    let Some(engine) = Engine::find() else { return };
-    let image = Image::compiled(engine, &contract_server());
-    // The others read the engine's files; here its answers have to do.
-    let folder = tempfile::tempdir().expect("a folder");
-    let socket = Proxy::start(folder.path()).path.display().to_string();
-    let fixture = Fixture::with(engine, &[("rust:1.34", &image)], |config| config.socket = socket).await;
-    let code = |program: Program| Some((format!("{program:?}"), false));
-    run_all(&subject(&fixture, "rust:1.34", &code)).await;
-    fixture.stop().await;
-}
-
 /// The program of `tests/images/server.rs`, which Cargo builds with all tests.
 fn contract_server() -> PathBuf {
     let tests = std::env::current_exe().expect("this program");
@@ -212,6 +199,19 @@ mod slow {
         let image = Image::python(engine);
         let fixture = Fixture::start(engine, &[("python:3.11", &image)]).await;
         run_all(&subject(&fixture, "python:3.11", &python::code)).await;
+        fixture.stop().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_contract_holds_for_a_compiled_image() {
+        let Some(engine) = Engine::find() else { return };
+        let image = Image::compiled(engine, &contract_server());
+        // The others read the engine's files; here its answers have to do.
+        let folder = tempfile::tempdir().expect("a folder");
+        let socket = Proxy::start(folder.path()).path.display().to_string();
+        let fixture = Fixture::with(engine, &[("rust:1.34", &image)], |config| config.socket = socket).await;
+        let code = |program: Program| Some((format!("{program:?}"), false));
+        run_all(&subject(&fixture, "rust:1.34", &code)).await;
         fixture.stop().await;
     }
 }

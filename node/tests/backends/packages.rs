@@ -73,61 +73,6 @@ async fn run(kind: impl Fn(&Fixture) -> &str, code: &(String, bool), arguments: 
     result
 }
 
-#[tokio::test]
-async fn npm_packages_render_a_document_and_calculate() {
-    const MANIFEST: &str = r#"{"name": "report", "version": "1.0.0", "main": "report.js",
-        "dependencies": {"marked": "12", "mathjs": "12"}}"#;
-    let installed = cache::directory("npm-report", MANIFEST.as_bytes(), |folder| {
-        std::fs::write(folder.join("package.json"), MANIFEST).expect("a file");
-        install(
-            Command::new("npm").args(["install", "--ignore-scripts", "--no-audit", "--no-fund"]).current_dir(folder),
-        )
-    });
-    let packages = match installed {
-        Ok(folder) => folder,
-        Err(reason) => return skip(reason),
-    };
-    let code = "const { marked } = require('marked'); const { evaluate } = require('mathjs');
-         exports.main = ({ text, formula }) => ({ html: marked.parse(text), value: evaluate(formula) })";
-    let code = archive(&packages, &[("report.js", code.as_bytes())]);
-    let document = include_str!("../../../LICENSE");
-    let text = format!("# The licence\n\n{document}\n\n- one\n- **two**\n");
-    let result = run(Fixture::nodejs, &code, json!({"text": text, "formula": "sqrt(3^2 + 4^2)"})).await;
-    assert_eq!(result["value"], json!(5));
-    let html = result["html"].as_str().expect("HTML");
-    assert!(html.starts_with("<h1>The licence</h1>"), "{html}");
-    assert!(html.contains("<strong>two</strong>") && html.contains("TERMS AND CONDITIONS"), "{html}");
-}
-
-#[tokio::test]
-async fn vendored_python_packages_render_a_template() {
-    const REQUIREMENT: &str = "jinja2==3.1.4";
-    let code = "from jinja2 import Environment\n\
-        def main(args):\n    \
-            page = Environment(autoescape=True).from_string(args['template'])\n    \
-            return {'page': page.render(items=args['items'])}\n";
-    let installed = cache::directory("python-vendored", REQUIREMENT.as_bytes(), |folder| {
-        // Debian's Python has no pip of its own.
-        let tools = tempfile::tempdir().expect("a folder");
-        install(Command::new("/usr/bin/python3").args(["-m", "venv"]).arg(tools.path()))?;
-        install(
-            Command::new(tools.path().join("bin/pip"))
-                .args(["install", "--quiet", "--disable-pip-version-check", "--no-compile", "--target"])
-                .arg(folder)
-                .arg(REQUIREMENT),
-        )
-    });
-    let packages = match installed {
-        Ok(folder) => folder,
-        Err(reason) => return skip(reason),
-    };
-    let code = archive(&packages, &[("__main__.py", code.as_bytes())]);
-    let template = "{% for item in items %}<li>{{ loop.index }} {{ item }}</li>{% endfor %}";
-    let arguments = json!({"template": template, "items": ["é", "<b>"]});
-    let result = run(|_| "python:3.11", &code, arguments).await;
-    assert_eq!(result, json!({"page": "<li>1 é</li><li>2 &lt;b&gt;</li>"}));
-}
-
 mod slow {
     use super::*;
 
@@ -167,5 +112,62 @@ mod slow {
             let result = run(|_| "python:3.11", &code, json!({})).await;
             assert_eq!(result, json!({"six": "1.16.0", "own": [true, true]}), "{tool}");
         }
+    }
+
+    #[tokio::test]
+    async fn npm_packages_render_a_document_and_calculate() {
+        const MANIFEST: &str = r#"{"name": "report", "version": "1.0.0", "main": "report.js",
+        "dependencies": {"marked": "12", "mathjs": "12"}}"#;
+        let installed = cache::directory("npm-report", MANIFEST.as_bytes(), |folder| {
+            std::fs::write(folder.join("package.json"), MANIFEST).expect("a file");
+            install(
+                Command::new("npm")
+                    .args(["install", "--ignore-scripts", "--no-audit", "--no-fund"])
+                    .current_dir(folder),
+            )
+        });
+        let packages = match installed {
+            Ok(folder) => folder,
+            Err(reason) => return skip(reason),
+        };
+        let code = "const { marked } = require('marked'); const { evaluate } = require('mathjs');
+         exports.main = ({ text, formula }) => ({ html: marked.parse(text), value: evaluate(formula) })";
+        let code = archive(&packages, &[("report.js", code.as_bytes())]);
+        let document = include_str!("../../../LICENSE");
+        let text = format!("# The licence\n\n{document}\n\n- one\n- **two**\n");
+        let result = run(Fixture::nodejs, &code, json!({"text": text, "formula": "sqrt(3^2 + 4^2)"})).await;
+        assert_eq!(result["value"], json!(5));
+        let html = result["html"].as_str().expect("HTML");
+        assert!(html.starts_with("<h1>The licence</h1>"), "{html}");
+        assert!(html.contains("<strong>two</strong>") && html.contains("TERMS AND CONDITIONS"), "{html}");
+    }
+
+    #[tokio::test]
+    async fn vendored_python_packages_render_a_template() {
+        const REQUIREMENT: &str = "jinja2==3.1.4";
+        let code = "from jinja2 import Environment\n\
+        def main(args):\n    \
+            page = Environment(autoescape=True).from_string(args['template'])\n    \
+            return {'page': page.render(items=args['items'])}\n";
+        let installed = cache::directory("python-vendored", REQUIREMENT.as_bytes(), |folder| {
+            // Debian's Python has no pip of its own.
+            let tools = tempfile::tempdir().expect("a folder");
+            install(Command::new("/usr/bin/python3").args(["-m", "venv"]).arg(tools.path()))?;
+            install(
+                Command::new(tools.path().join("bin/pip"))
+                    .args(["install", "--quiet", "--disable-pip-version-check", "--no-compile", "--target"])
+                    .arg(folder)
+                    .arg(REQUIREMENT),
+            )
+        });
+        let packages = match installed {
+            Ok(folder) => folder,
+            Err(reason) => return skip(reason),
+        };
+        let code = archive(&packages, &[("__main__.py", code.as_bytes())]);
+        let template = "{% for item in items %}<li>{{ loop.index }} {{ item }}</li>{% endfor %}";
+        let arguments = json!({"template": template, "items": ["é", "<b>"]});
+        let result = run(|_| "python:3.11", &code, arguments).await;
+        assert_eq!(result, json!({"page": "<li>1 é</li><li>2 &lt;b&gt;</li>"}));
     }
 }

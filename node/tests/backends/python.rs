@@ -131,29 +131,6 @@ async fn results_of_every_form() {
 }
 
 #[tokio::test]
-async fn its_end_is_told_alike_without_a_zygote() {
-    let fixture = Fixture::with(|config| config.warm_zygote = false).await;
-    let zygote = fixture.folder().join("process/launchers/zygote.py");
-    std::fs::write(zygote, "raise SystemExit").expect("the zygote is broken");
-    let subject = subject(&fixture);
-    for (code, result, log) in [
-        ("import os\ndef main(args): os._exit(0)", json!({"error": "command exited"}), ""),
-        ("import os\ndef main(args): os.kill(os.getpid(), 9)", json!({"error": "command exited"}), ""),
-        (
-            "import os; print('before'); os._exit(1)",
-            json!({ "error": CANNOT_START }),
-            "stderr: Command exited abruptly during initialization.",
-        ),
-    ] {
-        let (_, got, logs) = once(&subject, text(code), "main", json!({})).await;
-        assert_eq!(got, result, "{code}: {logs}");
-        assert!(logs.contains(log), "{code}: {logs}");
-    }
-    assert!(zygotes_of(fixture.folder()).is_empty());
-    fixture.stop().await;
-}
-
-#[tokio::test]
 async fn failures_of_init_are_in_the_logs() {
     let fixture = Fixture::start().await;
     let subject = subject(&fixture);
@@ -318,4 +295,31 @@ async fn every_version_of_python_runs() {
         assert_eq!(result, json!({ "version": kind }), "{logs}");
     }
     fixture.stop().await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn its_end_is_told_alike_without_a_zygote() {
+        let fixture = Fixture::with(|config| config.warm_zygote = false).await;
+        let zygote = fixture.folder().join("process/launchers/zygote.py");
+        std::fs::write(zygote, "raise SystemExit").expect("the zygote is broken");
+        let subject = subject(&fixture);
+        for (code, result, log) in [
+            ("import os\ndef main(args): os._exit(0)", json!({"error": "command exited"}), ""),
+            ("import os\ndef main(args): os.kill(os.getpid(), 9)", json!({"error": "command exited"}), ""),
+            (
+                "import os; print('before'); os._exit(1)",
+                json!({ "error": CANNOT_START }),
+                "stderr: Command exited abruptly during initialization.",
+            ),
+        ] {
+            let (_, got, logs) = once(&subject, text(code), "main", json!({})).await;
+            assert_eq!(got, result, "{code}: {logs}");
+            assert!(logs.contains(log), "{code}: {logs}");
+        }
+        assert!(zygotes_of(fixture.folder()).is_empty());
+        fixture.stop().await;
+    }
 }

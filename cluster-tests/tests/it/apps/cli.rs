@@ -143,18 +143,6 @@ fn a_variable_that_a_secret_replaces_gets_a_warning() {
 }
 
 #[test]
-fn a_server_error_warns_without_a_probe_and_fails_the_deployment_with_one() {
-    let (_node, user) = start();
-    user.write(
-        "shop/server.js",
-        "require('http').createServer((_, r) => r.writeHead(500).end()).listen(process.env.PORT);",
-    );
-    let finished = user.run(&["app", "deploy", "shop", "shop"]);
-    assert!(finished.code == 0 && finished.stderr.contains("answered 500 to GET /"), "{finished:#?}");
-    assert!(refusal(&user, &["app", "deploy", "shop", "shop", "--probe", "/"]).contains("The probe / answered 500"));
-}
-
-#[test]
 fn nothing_is_taken_from_an_action_another_app_or_another_namespace() {
     let (node, user) = start();
     let stranger = ClientCommand::with_key(&node, &node.create_user("stranger"));
@@ -190,55 +178,6 @@ fn nothing_is_taken_from_an_action_another_app_or_another_namespace() {
     assert!(refusal(&user, &["app", "host", "add", "copy", "site"]).contains("--force"));
     user.ok(&["app", "host", "add", "copy", "site", "--force"]);
     assert_eq!(user.json(&["app", "get", "copy"])["url"], url_of(&node, "site"));
-}
-
-#[test]
-fn a_manifest_deploys_apps_and_their_export_deploys_again() {
-    let (node, user) = start();
-    let manifest = "project:\n  name: shop\n  apps:\n    site: {source: site, spa: true}\n  packages:\n    \
-                    back:\n      inputs: {SHARED: 1}\n      apps:\n        api:\n          source: api\n          command: B=${PORT:+set} node server.js\n          \
-                    env: {A: 1.10}\n          hosts: api\n          limits: {memorySize: 300}\n";
-    user.write("shop/manifest.yaml", manifest);
-    user.write("shop/site/index.html", "hello");
-    user.write("shop/api/server.js", server("one"));
-    let (api, deploy) = (url_of(&node, "api"), ["deploy", "-p", "shop"]);
-    let changed = |arguments: &[&str]| -> Value {
-        let changes = user.json(arguments)["changes"].as_array().unwrap().clone();
-        changes.iter().map(|change| (change["name"].as_str().unwrap(), change["details"].clone())).collect()
-    };
-
-    let printed = user.ok(&[&deploy[..], &["--dry-run"]].concat());
-    assert!(printed.contains("would create action site (a static site"), "{printed}");
-    assert_eq!(user.json(&["app", "host", "list"]), json!([]));
-    assert!(user.ok(&deploy).contains(&api));
-    let expected = json!({ "mark": "one", "a": "1.10", "b": "set", "files": ["server.js"] });
-    assert_eq!(answer(&api), expected);
-    assert_eq!(changed(&deploy), json!({}));
-
-    user.write("shop/api/server.js", BROKEN);
-    assert!(refusal(&user, &deploy).contains("no database"));
-    assert_eq!(answer(&api), expected);
-    user.write("shop/api/server.js", server("one"));
-    user.write("shop/manifest.yaml", manifest.replace("hosts: api", "hosts: [api, second]"));
-    assert_eq!(changed(&deploy), json!({ "back/api": ["host second"] }));
-    user.write("shop/deployment.yaml", "packages: {back: {apps: {api: {env: {A: no}}}}}");
-    assert_eq!(changed(&deploy), json!({ "back/api": ["input A"] }));
-
-    user.ok(&["export", "exported"]);
-    let exported = fs::read_to_string(user.home().join("exported/manifest.yaml")).unwrap();
-    assert_eq!(exported.matches("SHARED").count(), 1, "{exported}");
-    let undeployed = user.json(&["undeploy", "-p", "shop"]);
-    assert!(undeployed["warnings"].to_string().contains("second stays reserved"), "{undeployed}");
-    assert_eq!(user.json(&["app", "list"]), json!([]));
-    user.ok(&["app", "host", "remove", "second"]);
-    user.ok(&["deploy", "-p", "exported"]);
-    assert_eq!(answer(&url_of(&node, "second"))["a"], "no");
-    assert_eq!(visit(&url_of(&node, "site")), (200, "hello".to_owned()));
-    assert_eq!(user.json(&["app", "get", "back/api"])["limits"]["memory"], 300);
-    assert_eq!(changed(&["deploy", "-p", "exported"]), json!({}));
-
-    user.write("other/manifest.yaml", "packages: {default: {actions: {site: {code: x, runtime: nodejs}}}}");
-    assert!(refusal(&user, &["deploy", "-p", "other"]).contains("`site` is an app on the host"));
 }
 
 /// Starts `whisp dev` in the folder `hello`, and returns the URL that it prints.
@@ -289,5 +228,68 @@ mod slow {
             assert!(status == 200 && body.contains("Hello, world!"), "{template}: {status} {body}");
             assert_eq!(user.json(&["deploy", "-p", template])["changes"], json!([]), "{template}");
         }
+    }
+
+    #[test]
+    fn a_server_error_warns_without_a_probe_and_fails_the_deployment_with_one() {
+        let (_node, user) = start();
+        user.write(
+            "shop/server.js",
+            "require('http').createServer((_, r) => r.writeHead(500).end()).listen(process.env.PORT);",
+        );
+        let finished = user.run(&["app", "deploy", "shop", "shop"]);
+        assert!(finished.code == 0 && finished.stderr.contains("answered 500 to GET /"), "{finished:#?}");
+        assert!(
+            refusal(&user, &["app", "deploy", "shop", "shop", "--probe", "/"]).contains("The probe / answered 500")
+        );
+    }
+
+    #[test]
+    fn a_manifest_deploys_apps_and_their_export_deploys_again() {
+        let (node, user) = start();
+        let manifest = "project:\n  name: shop\n  apps:\n    site: {source: site, spa: true}\n  packages:\n    \
+                    back:\n      inputs: {SHARED: 1}\n      apps:\n        api:\n          source: api\n          command: B=${PORT:+set} node server.js\n          \
+                    env: {A: 1.10}\n          hosts: api\n          limits: {memorySize: 300}\n";
+        user.write("shop/manifest.yaml", manifest);
+        user.write("shop/site/index.html", "hello");
+        user.write("shop/api/server.js", server("one"));
+        let (api, deploy) = (url_of(&node, "api"), ["deploy", "-p", "shop"]);
+        let changed = |arguments: &[&str]| -> Value {
+            let changes = user.json(arguments)["changes"].as_array().unwrap().clone();
+            changes.iter().map(|change| (change["name"].as_str().unwrap(), change["details"].clone())).collect()
+        };
+
+        let printed = user.ok(&[&deploy[..], &["--dry-run"]].concat());
+        assert!(printed.contains("would create action site (a static site"), "{printed}");
+        assert_eq!(user.json(&["app", "host", "list"]), json!([]));
+        assert!(user.ok(&deploy).contains(&api));
+        let expected = json!({ "mark": "one", "a": "1.10", "b": "set", "files": ["server.js"] });
+        assert_eq!(answer(&api), expected);
+        assert_eq!(changed(&deploy), json!({}));
+
+        user.write("shop/api/server.js", BROKEN);
+        assert!(refusal(&user, &deploy).contains("no database"));
+        assert_eq!(answer(&api), expected);
+        user.write("shop/api/server.js", server("one"));
+        user.write("shop/manifest.yaml", manifest.replace("hosts: api", "hosts: [api, second]"));
+        assert_eq!(changed(&deploy), json!({ "back/api": ["host second"] }));
+        user.write("shop/deployment.yaml", "packages: {back: {apps: {api: {env: {A: no}}}}}");
+        assert_eq!(changed(&deploy), json!({ "back/api": ["input A"] }));
+
+        user.ok(&["export", "exported"]);
+        let exported = fs::read_to_string(user.home().join("exported/manifest.yaml")).unwrap();
+        assert_eq!(exported.matches("SHARED").count(), 1, "{exported}");
+        let undeployed = user.json(&["undeploy", "-p", "shop"]);
+        assert!(undeployed["warnings"].to_string().contains("second stays reserved"), "{undeployed}");
+        assert_eq!(user.json(&["app", "list"]), json!([]));
+        user.ok(&["app", "host", "remove", "second"]);
+        user.ok(&["deploy", "-p", "exported"]);
+        assert_eq!(answer(&url_of(&node, "second"))["a"], "no");
+        assert_eq!(visit(&url_of(&node, "site")), (200, "hello".to_owned()));
+        assert_eq!(user.json(&["app", "get", "back/api"])["limits"]["memory"], 300);
+        assert_eq!(changed(&["deploy", "-p", "exported"]), json!({}));
+
+        user.write("other/manifest.yaml", "packages: {default: {actions: {site: {code: x, runtime: nodejs}}}}");
+        assert!(refusal(&user, &["deploy", "-p", "other"]).contains("`site` is an app on the host"));
     }
 }

@@ -74,7 +74,7 @@ fn files_answer_before_a_server_and_the_fallback_after_it() {
     }
 }
 
-mod cluster {
+mod slow {
     use super::*;
 
     #[test]

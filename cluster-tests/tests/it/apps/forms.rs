@@ -98,20 +98,6 @@ fn a_fetch_handler_streams_and_survives_its_errors() {
 }
 
 #[test]
-fn wait_until_keeps_a_container_busy() {
-    let (node, api) = start("idle_timeout = \"3s\"\npause_grace = \"1s\"\n");
-    let containers = |name: &str| api.get(&format!("/appstats/{name}")).expect(200)["containers"].take();
-    let busy = serve(&node, "busy", &app(NODEJS, "fetch", "fetch"));
-    assert_eq!(busy.get("/later").text().unwrap(), "accepted");
-    // An app that was used later is removed first.
-    serve(&node, "idle", &app(NODEJS, "fetch", "fetch")).json("/events");
-    wait::until(TIMEOUT, "the idle app to stop", || containers("idle") == 0);
-    assert_eq!(busy.get("/release").status(), 200);
-    assert_eq!(busy.json("/events"), json!(["finished"]));
-    wait::until(TIMEOUT, "the busy app to stop", || containers("busy") == 0);
-}
-
-#[test]
 fn lambda_handlers_get_function_url_events() {
     let (node, api) = start("");
     for (name, kind, entry, concurrency) in
@@ -217,7 +203,7 @@ fn a_wrong_entry_fails_the_rollout_with_its_cause() {
     }
 }
 
-/// Most of these install packages from the public registries.
+/// Some of these install packages from the public registries.
 mod slow {
     use std::time::Duration;
 
@@ -310,5 +296,19 @@ mod slow {
         let files = [("src/index.ts", code), ("package.json", r#"{"dependencies": {"hono": "^4"}}"#)];
         let stack = build_and_serve(&node, "hono", &project(NODEJS, "fetch", "src/index.ts", files)).json("/");
         assert!(stack.as_str().unwrap().contains("/src/index.ts:4:"), "{stack}");
+    }
+
+    #[test]
+    fn wait_until_keeps_a_container_busy() {
+        let (node, api) = start("idle_timeout = \"3s\"\npause_grace = \"1s\"\n");
+        let containers = |name: &str| api.get(&format!("/appstats/{name}")).expect(200)["containers"].take();
+        let busy = serve(&node, "busy", &app(NODEJS, "fetch", "fetch"));
+        assert_eq!(busy.get("/later").text().unwrap(), "accepted");
+        // An app that was used later is removed first.
+        serve(&node, "idle", &app(NODEJS, "fetch", "fetch")).json("/events");
+        wait::until(TIMEOUT, "the idle app to stop", || containers("idle") == 0);
+        assert_eq!(busy.get("/release").status(), 200);
+        assert_eq!(busy.json("/events"), json!(["finished"]));
+        wait::until(TIMEOUT, "the busy app to stop", || containers("busy") == 0);
     }
 }

@@ -199,38 +199,28 @@ fn assert_serves_over_tls(node: &TestNode, host: &str, roots: &str) {
     assert_eq!(read_until(&mut socket, "TLS"), "over TLS");
 }
 
-#[test]
-fn apps_have_certificates_from_the_clusters_ca_or_from_files() {
-    let mut node = start(LISTENER);
-    roll_out(&node.api(), "shop", &server(&[])).expect(200);
-    bind(&node.api(), "shop", "shop").expect(200);
-    node.command(&["domain", "grant", "shop.test", "tester"]);
-    bind(&node.api(), "shop.test", "shop").expect(200);
-    let cluster_ca = https::cluster_ca(&node);
-    assert_serves_over_tls(&node, "shop.localhost", &cluster_ca);
-
-    let (folder, ca) = (tempfile::tempdir().unwrap(), TestCa::generate());
-    let file = folder.path().join("both.pem");
-    let mut restart_with = |name: &str| {
-        let Identity { certificate, key } = ca.issue(&[name]);
-        fs::write(&file, key + &certificate).unwrap();
-        node.stop();
-        node.configure(&format!("{DOMAIN}containers.prewarm = []\n{LISTENER}certificates = [{{ cert = {file:?} }}]\n"));
-        node.start_again();
-        let is_covered = name == "*.apps.test";
-        let roots = if is_covered { ca.pem() } else { cluster_ca.clone() };
-        assert_serves_over_tls(&node, "shop.apps.test", &roots);
-        assert_serves_over_tls(&node, "shop.test", &cluster_ca);
-        assert_eq!(node.command(&["status"]).contains("no certificate file covers *.apps.test"), !is_covered);
-        let url = format!("https://shop.apps.test:{}", https::address(&node).port());
-        assert_eq!(node.api().get("/hosts").expect(200)[0]["url"], url);
-    };
-    restart_with("other.test");
-    restart_with("*.apps.test");
-}
-
-mod cluster {
+mod slow {
     use super::*;
+
+    #[test]
+    fn the_limit_of_labels_is_exact_for_claims_on_several_nodes() {
+        let cluster = Cluster::start_like(program(), 3, with_config(RELAXED));
+        let nodes = &cluster.nodes;
+        let claim_many = |index: usize| {
+            let owner = nodes[index].api();
+            (0..70).filter(|number| bind(&owner, &format!("many-{index}-{number}"), "a").status == 200).count()
+        };
+        let claimed =
+            thread::scope(|scope| [0, 1, 2].map(|index| scope.spawn(move || claim_many(index))).map(|it| it.join()));
+        assert_eq!(claimed.map(Result::unwrap).iter().sum::<usize>(), 200);
+        let owner = nodes[0].api();
+        assert_refused(bind(&owner, "more", "a"), 400, "at most 200");
+        let first = owner.get("/hosts").expect(200)[0]["host"].take();
+        bind(&owner, first.as_str().unwrap(), "b").expect(200);
+        nodes[1].command(&["domain", "release", first.as_str().unwrap()]);
+        bind(&owner, "more", "a").expect(200);
+        assert_eq!(nodes[0].different_copies(), [Value::Null; 0]);
+    }
 
     #[test]
     fn one_of_the_racing_namespaces_wins_and_every_node_routes_at_once() {
@@ -271,28 +261,36 @@ mod cluster {
         lagging.signal(Signal::CONT);
         assert_current(lagging, stale, "missed.localhost", "nobody");
     }
-}
-
-mod slow {
-    use super::*;
 
     #[test]
-    fn the_limit_of_labels_is_exact_for_claims_on_several_nodes() {
-        let cluster = Cluster::start_like(program(), 3, with_config(RELAXED));
-        let nodes = &cluster.nodes;
-        let claim_many = |index: usize| {
-            let owner = nodes[index].api();
-            (0..70).filter(|number| bind(&owner, &format!("many-{index}-{number}"), "a").status == 200).count()
+    fn apps_have_certificates_from_the_clusters_ca_or_from_files() {
+        let mut node = start(LISTENER);
+        roll_out(&node.api(), "shop", &server(&[])).expect(200);
+        bind(&node.api(), "shop", "shop").expect(200);
+        node.command(&["domain", "grant", "shop.test", "tester"]);
+        bind(&node.api(), "shop.test", "shop").expect(200);
+        let cluster_ca = https::cluster_ca(&node);
+        assert_serves_over_tls(&node, "shop.localhost", &cluster_ca);
+
+        let (folder, ca) = (tempfile::tempdir().unwrap(), TestCa::generate());
+        let file = folder.path().join("both.pem");
+        let mut restart_with = |name: &str| {
+            let Identity { certificate, key } = ca.issue(&[name]);
+            fs::write(&file, key + &certificate).unwrap();
+            node.stop();
+            node.configure(&format!(
+                "{DOMAIN}containers.prewarm = []\n{LISTENER}certificates = [{{ cert = {file:?} }}]\n"
+            ));
+            node.start_again();
+            let is_covered = name == "*.apps.test";
+            let roots = if is_covered { ca.pem() } else { cluster_ca.clone() };
+            assert_serves_over_tls(&node, "shop.apps.test", &roots);
+            assert_serves_over_tls(&node, "shop.test", &cluster_ca);
+            assert_eq!(node.command(&["status"]).contains("no certificate file covers *.apps.test"), !is_covered);
+            let url = format!("https://shop.apps.test:{}", https::address(&node).port());
+            assert_eq!(node.api().get("/hosts").expect(200)[0]["url"], url);
         };
-        let claimed =
-            thread::scope(|scope| [0, 1, 2].map(|index| scope.spawn(move || claim_many(index))).map(|it| it.join()));
-        assert_eq!(claimed.map(Result::unwrap).iter().sum::<usize>(), 200);
-        let owner = nodes[0].api();
-        assert_refused(bind(&owner, "more", "a"), 400, "at most 200");
-        let first = owner.get("/hosts").expect(200)[0]["host"].take();
-        bind(&owner, first.as_str().unwrap(), "b").expect(200);
-        nodes[1].command(&["domain", "release", first.as_str().unwrap()]);
-        bind(&owner, "more", "a").expect(200);
-        assert_eq!(nodes[0].different_copies(), [Value::Null; 0]);
+        restart_with("other.test");
+        restart_with("*.apps.test");
     }
 }

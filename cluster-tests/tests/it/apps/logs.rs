@@ -126,7 +126,7 @@ fn a_flood_is_limited_and_accounted_for_and_a_limit_of_zero_keeps_nothing() {
     wait_for_lines(&api, "/logsearch?q=exited+with+code+7&source=apps", 1);
 }
 
-mod cluster {
+mod slow {
     use super::*;
 
     #[test]

@@ -129,3 +129,43 @@ fn apps_get_their_build_script_their_start_tool_and_their_server() {
     deploy_app(&node, "wsgi", "python", &[("a.py", source)], json!({ "form": "wsgi", "entry": "a:app" }));
     assert_eq!(page("wsgi"), "wsgi");
 }
+
+#[test]
+fn the_client_builds_and_only_a_failed_compilation_stops_it() {
+    let node = registry::start("");
+    let (api, user) = (node.api(), ClientCommand::new(&node));
+    user.write("py/__main__.py", PYTHON_MAIN);
+    user.write("py/pyproject.toml", "[project]\nname = 'a'\ndependencies = ['tiny']\n");
+    user.write("manifest.yaml", "packages:\n  p:\n    actions:\n      py:\n        function: py\n");
+    user.ok(&["deploy"]);
+    assert_eq!(result(&api, "p/py")["module"], "/action/1/.whisp-packages/tiny.py");
+    assert_eq!(user.json(&["deploy"])["changes"], json!([]));
+
+    user.write("bundled/index.js", "exports.main = () => ({ ran: true });");
+    user.write("bundled/package.json", r#"{"dependencies": {"absent": "1"}}"#);
+    let warned = user.run(&["action", "create", "bundled", "bundled"]);
+    assert_eq!(warned.code, 0, "{warned:#?}");
+    assert!(warned.stderr.contains("E404") && warned.stderr.contains("stored without its dependencies"), "{warned:#?}");
+    let record = api.invoke_to_record("bundled", &json!({}));
+    assert_eq!(record["response"]["result"]["ran"], true, "{record}");
+    assert!(logs(&record)[0].contains("the dependencies in package.json were not installed"), "{record}");
+
+    // This registry has no esbuild.
+    user.write("typed.ts", "export const main = (): object => ({});");
+    let failed = user.run(&["action", "create", "typed", "typed.ts"]);
+    assert!(failed.code != 0 && failed.stderr.contains("The build failed: `npm install esbuild"), "{failed:#?}");
+    api.get("/actions/typed").expect(404);
+}
+
+#[test]
+fn without_a_build_the_first_start_installs_from_registries_without_tls() {
+    let node = registry::start("");
+    let api = node.api();
+    let code = zip(&[("shop/package.json", PACKAGE), ("shop/index.js", NODE_MAIN)]);
+    api.put("/actions/node", &action("nodejs", &code)).expect(200);
+    assert_eq!(result(&api, "node"), json!({ "tiny": "1.1.0", "hasTool": false, "made": null }));
+    api.put("/actions/python", &action("python", &zip(&[("__main__.py", PYTHON_MAIN), ("requirements.txt", "tiny")])))
+        .expect(200);
+    assert_eq!(result(&api, "python")["module"], "/action/1/.whisp-packages/tiny.py");
+    assert_eq!(node.log().matches(BUILT).count(), 0);
+}

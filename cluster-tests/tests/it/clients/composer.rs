@@ -51,17 +51,6 @@ impl Composer {
     }
 }
 
-#[test]
-fn compositions_branch_loop_nest_and_handle_errors() {
-    let composer = match Composer::start() {
-        Ok(composer) => composer,
-        Err(why) => return skip(&why),
-    };
-    branches_and_loops(&composer);
-    errors(&composer);
-    nesting_and_async(&composer);
-}
-
 fn branches_and_loops(composer: &Composer) {
     composer.deploy(
         "collatz",
@@ -120,4 +109,19 @@ fn nesting_and_async(composer: &Composer) {
     let started = composer.result("background", &json!({ "n": 7 }));
     let id = started["activationId"].as_str().unwrap_or_else(|| panic!("no activation ID: {started}"));
     assert_eq!(composer.user.node.api().record(id, RECORD_TIMEOUT)["response"]["result"], json!({ "n": 22 }));
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn compositions_branch_loop_nest_and_handle_errors() {
+        let composer = match Composer::start() {
+            Ok(composer) => composer,
+            Err(why) => return skip(&why),
+        };
+        branches_and_loops(&composer);
+        errors(&composer);
+        nesting_and_async(&composer);
+    }
 }

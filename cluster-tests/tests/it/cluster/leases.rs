@@ -92,13 +92,6 @@ fn hand_over(network: &Network, cluster: &mut Cluster) -> bool {
     runs_another(&api, &written)
 }
 
-#[test]
-fn leadership_is_handed_over_after_all_leases() {
-    with_nodes(long_leases(None), |network, cluster| {
-        assert!(!hand_over(network, cluster), "an old version ran under a lease");
-    });
-}
-
 /// One of the two that the leader hears starts again, and hears only the other, which wants to lead.
 fn restart_voter(network: &Network, cluster: &mut Cluster) -> bool {
     let leader = cluster.leader_of("meta").expect("somebody leads");
@@ -211,6 +204,13 @@ mod slow {
         let like = long_leases(Some(Mistake::VotesAfterStart));
         with_nodes(like, |network, cluster| {
             assert!(restart_voter(network, cluster), "no old version ran");
+        });
+    }
+
+    #[test]
+    fn leadership_is_handed_over_after_all_leases() {
+        with_nodes(long_leases(None), |network, cluster| {
+            assert!(!hand_over(network, cluster), "an old version ran under a lease");
         });
     }
 }

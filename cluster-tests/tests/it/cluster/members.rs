@@ -121,28 +121,6 @@ fn two_clusters_that_meet_stay_two_and_say_so() {
     assert_eq!(other.nodes[0].api().get("/actions/work").status, 401, "it knows a user of the other cluster");
 }
 
-#[test]
-fn members_that_come_back_at_other_addresses_are_found() {
-    let mut cluster = start(3);
-    assert!(write(&cluster.nodes[0].api(), "work", 1));
-    cluster.nodes[1].stop();
-    cluster.nodes[1].set_argument("--cluster-addr", &free_address().to_string());
-    cluster.nodes[1].start_again();
-    cluster.settle();
-
-    // All at once: only `--join` says where.
-    let addresses: Vec<String> = (0..3).map(|_| free_address().to_string()).collect();
-    cluster.nodes.iter_mut().for_each(TestNode::kill);
-    for (node, address) in cluster.nodes.iter_mut().zip(&addresses) {
-        node.set_argument("--cluster-addr", address);
-        node.set_argument("--join", &addresses.join(","));
-        node.launch();
-    }
-    cluster.nodes.iter_mut().for_each(TestNode::wait_ready);
-    assert!(write(&cluster.nodes[2].api(), "work", 2));
-    assert_eq!(cluster.nodes[1].api().invoke("work", &json!({})).expect(200)["response"]["result"]["version"], 2);
-}
-
 /// With two nodes the founder alone votes in `meta`, and each shard needs both.
 #[test]
 fn of_two_nodes_the_founder_can_be_removed() {
@@ -204,58 +182,6 @@ fn remove_under_load(mut leaving: TestNode, stays: &TestNode, name: &str) {
         stays.command(&["node", "remove", &number(&leaving)]);
         ends_as_removed(&mut leaving);
     });
-}
-
-#[test]
-fn who_is_gone_for_good_is_replaced_and_its_machine_joins_as_a_new_node() {
-    let like = with_config(&format!("{RELAXED}[cluster]\nevict_after = \"4s\"\n"));
-    let mut cluster = Cluster::start_like(program(), 4, like);
-    assert!(write(&cluster.nodes[0].api(), "work", 7));
-    let accepted: Vec<String> = (0..40).map(|at| cluster.nodes[at % 4].api().fire("work", &json!({}))).collect();
-    let lost = cluster.leader_of("meta").expect("it has settled");
-    accepted.iter().for_each(|id| drop(cluster.nodes[lost].api().record(id, TIMEOUT)));
-    let former = number(&cluster.nodes[lost]);
-
-    cluster.nodes[lost].kill();
-    std::fs::remove_dir_all(cluster.nodes[lost].data_dir()).expect("its disk can be wiped");
-    // Another votes instead, and each shard has three replicas again.
-    cluster.settle();
-
-    cluster.nodes[lost].start_again();
-    cluster.settle();
-    assert_ne!(number(&cluster.nodes[lost]), former, "what the former node had promised is forgotten");
-    // Both have one name.
-    let (name, new) = (format!("n{}", lost + 1), number(&cluster.nodes[lost]));
-    let refused = cluster.nodes[lost].try_command(&["node", "remove", &name]);
-    let text = String::from_utf8_lossy(&refused.stderr);
-    assert!(text.contains(&format!("specify the ID: {former} or {new}")), "{text}");
-    cluster.nodes[lost].command(&["node", "remove", &former]);
-    for node in &cluster.nodes {
-        assert_eq!(node.api().invoke("work", &json!({})).expect(200)["response"]["result"]["version"], 7);
-        accepted.iter().for_each(|id| drop(node.api().record(id, TIMEOUT)));
-    }
-    assert_eq!(cluster.nodes[lost].different_copies(), [Value::Null; 0]);
-}
-
-#[test]
-fn a_node_starts_while_a_shard_has_no_majority_and_serves_what_it_can() {
-    let mut cluster = start(5);
-    assert!(write(&cluster.nodes[0].api(), "work", 1));
-    let shard = cluster.shard_of("tester");
-    let holders: Vec<usize> = (0..5).filter(|place| cluster.nodes[*place].holds(&shard)).collect();
-    holders.iter().for_each(|place| cluster.nodes[*place].kill());
-    cluster.nodes[holders[0]].start_again();
-    assert!(cluster.nodes[holders[0]].log().contains("shard has no leader"));
-
-    let api = cluster.nodes[holders[0]].api();
-    assert!(write(&api, "work", 2));
-    let answer = api.invoke("work", &json!({}));
-    assert_eq!(answer.status, 200);
-    assert_eq!(api.post("/actions/work", &json!({})).status, 503);
-    cluster.nodes[holders[1]].start_again();
-    for id in [answer.activation_id(), api.fire("work", &json!({}))] {
-        assert_eq!(api.record(&id, TIMEOUT)["response"]["success"], true);
-    }
 }
 
 mod chaos {
@@ -423,5 +349,79 @@ mod slow {
         cluster.settle();
         cluster.nodes[2].launch();
         ends_as_removed(&mut cluster.nodes[2]);
+    }
+
+    #[test]
+    fn a_node_starts_while_a_shard_has_no_majority_and_serves_what_it_can() {
+        let mut cluster = start(5);
+        assert!(write(&cluster.nodes[0].api(), "work", 1));
+        let shard = cluster.shard_of("tester");
+        let holders: Vec<usize> = (0..5).filter(|place| cluster.nodes[*place].holds(&shard)).collect();
+        holders.iter().for_each(|place| cluster.nodes[*place].kill());
+        cluster.nodes[holders[0]].start_again();
+        assert!(cluster.nodes[holders[0]].log().contains("shard has no leader"));
+
+        let api = cluster.nodes[holders[0]].api();
+        assert!(write(&api, "work", 2));
+        let answer = api.invoke("work", &json!({}));
+        assert_eq!(answer.status, 200);
+        assert_eq!(api.post("/actions/work", &json!({})).status, 503);
+        cluster.nodes[holders[1]].start_again();
+        for id in [answer.activation_id(), api.fire("work", &json!({}))] {
+            assert_eq!(api.record(&id, TIMEOUT)["response"]["success"], true);
+        }
+    }
+
+    #[test]
+    fn members_that_come_back_at_other_addresses_are_found() {
+        let mut cluster = start(3);
+        assert!(write(&cluster.nodes[0].api(), "work", 1));
+        cluster.nodes[1].stop();
+        cluster.nodes[1].set_argument("--cluster-addr", &free_address().to_string());
+        cluster.nodes[1].start_again();
+        cluster.settle();
+
+        // All at once: only `--join` says where.
+        let addresses: Vec<String> = (0..3).map(|_| free_address().to_string()).collect();
+        cluster.nodes.iter_mut().for_each(TestNode::kill);
+        for (node, address) in cluster.nodes.iter_mut().zip(&addresses) {
+            node.set_argument("--cluster-addr", address);
+            node.set_argument("--join", &addresses.join(","));
+            node.launch();
+        }
+        cluster.nodes.iter_mut().for_each(TestNode::wait_ready);
+        assert!(write(&cluster.nodes[2].api(), "work", 2));
+        assert_eq!(cluster.nodes[1].api().invoke("work", &json!({})).expect(200)["response"]["result"]["version"], 2);
+    }
+
+    #[test]
+    fn who_is_gone_for_good_is_replaced_and_its_machine_joins_as_a_new_node() {
+        let like = with_config(&format!("{RELAXED}[cluster]\nevict_after = \"4s\"\n"));
+        let mut cluster = Cluster::start_like(program(), 4, like);
+        assert!(write(&cluster.nodes[0].api(), "work", 7));
+        let accepted: Vec<String> = (0..40).map(|at| cluster.nodes[at % 4].api().fire("work", &json!({}))).collect();
+        let lost = cluster.leader_of("meta").expect("it has settled");
+        accepted.iter().for_each(|id| drop(cluster.nodes[lost].api().record(id, TIMEOUT)));
+        let former = number(&cluster.nodes[lost]);
+
+        cluster.nodes[lost].kill();
+        std::fs::remove_dir_all(cluster.nodes[lost].data_dir()).expect("its disk can be wiped");
+        // Another votes instead, and each shard has three replicas again.
+        cluster.settle();
+
+        cluster.nodes[lost].start_again();
+        cluster.settle();
+        assert_ne!(number(&cluster.nodes[lost]), former, "what the former node had promised is forgotten");
+        // Both have one name.
+        let (name, new) = (format!("n{}", lost + 1), number(&cluster.nodes[lost]));
+        let refused = cluster.nodes[lost].try_command(&["node", "remove", &name]);
+        let text = String::from_utf8_lossy(&refused.stderr);
+        assert!(text.contains(&format!("specify the ID: {former} or {new}")), "{text}");
+        cluster.nodes[lost].command(&["node", "remove", &former]);
+        for node in &cluster.nodes {
+            assert_eq!(node.api().invoke("work", &json!({})).expect(200)["response"]["result"]["version"], 7);
+            accepted.iter().for_each(|id| drop(node.api().record(id, TIMEOUT)));
+        }
+        assert_eq!(cluster.nodes[lost].different_copies(), [Value::Null; 0]);
     }
 }

@@ -30,35 +30,6 @@ fn wait_for_quiescence(nodes: &[TestNode], shards: usize) {
     }
 }
 
-#[test]
-fn idle_shards_keep_their_leaders_with_one_message_per_peer() {
-    const SHARDS: usize = 12;
-    // Twenty heartbeat intervals, which is longer than any election timeout.
-    const WINDOW: f64 = (20 * 2 * SHARDS) as f64;
-    let like = with_config(&RELAXED.replace("shards = 4", &format!("shards = {SHARDS}")));
-    let mut cluster = Cluster::begin_like(program(), like, "", |_| {});
-    cluster.join();
-    cluster.join();
-    let nodes = &cluster.nodes;
-    let counts = || {
-        ["whisp_raft_batched_heartbeats_total", "whisp_raft_heartbeat_batches_total", "whisp_raft_term"]
-            .map(|metric| total(nodes, metric))
-    };
-    // Leadership moves for a while after nodes have joined.
-    wait::eventually(TIMEOUT, "a window without elections", || {
-        wait_for_quiescence(nodes, SHARDS);
-        let before = counts();
-        let after = wait::eventually(TIMEOUT, "batched heartbeats", || {
-            Some(counts()).filter(|now| now[0] - before[0] >= WINDOW).ok_or("too few")
-        });
-        let [heartbeats, batches, elections] = [0, 1, 2].map(|index| after[index] - before[index]);
-        let summary = format!("{heartbeats} heartbeats in {batches} messages, {elections} new terms");
-        println!("{summary}");
-        // Each node leads four shards, so full batches have four heartbeats.
-        if elections == 0.0 && heartbeats >= 3.0 * batches { Ok(()) } else { Err(summary) }
-    });
-}
-
 /// Waits until `observer` sees another leader of `group` than `former`.
 #[track_caller]
 fn wait_for_successor(observer: &TestNode, group: &str, former: &Value) {
@@ -110,4 +81,37 @@ fn a_quiescent_leader_that_is_partitioned_or_killed_is_replaced_without_a_reques
             network.heal();
         }
     });
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn idle_shards_keep_their_leaders_with_one_message_per_peer() {
+        const SHARDS: usize = 12;
+        // Twenty heartbeat intervals, which is longer than any election timeout.
+        const WINDOW: f64 = (20 * 2 * SHARDS) as f64;
+        let like = with_config(&RELAXED.replace("shards = 4", &format!("shards = {SHARDS}")));
+        let mut cluster = Cluster::begin_like(program(), like, "", |_| {});
+        cluster.join();
+        cluster.join();
+        let nodes = &cluster.nodes;
+        let counts = || {
+            ["whisp_raft_batched_heartbeats_total", "whisp_raft_heartbeat_batches_total", "whisp_raft_term"]
+                .map(|metric| total(nodes, metric))
+        };
+        // Leadership moves for a while after nodes have joined.
+        wait::eventually(TIMEOUT, "a window without elections", || {
+            wait_for_quiescence(nodes, SHARDS);
+            let before = counts();
+            let after = wait::eventually(TIMEOUT, "batched heartbeats", || {
+                Some(counts()).filter(|now| now[0] - before[0] >= WINDOW).ok_or("too few")
+            });
+            let [heartbeats, batches, elections] = [0, 1, 2].map(|index| after[index] - before[index]);
+            let summary = format!("{heartbeats} heartbeats in {batches} messages, {elections} new terms");
+            println!("{summary}");
+            // Each node leads four shards, so full batches have four heartbeats.
+            if elections == 0.0 && heartbeats >= 3.0 * batches { Ok(()) } else { Err(summary) }
+        });
+    }
 }

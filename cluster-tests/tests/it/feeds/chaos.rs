@@ -77,21 +77,6 @@ fn wait_for_activations(node: &TestNode, fires: u64) {
 }
 
 #[test]
-fn an_alarm_neither_skips_nor_repeats_a_tick_when_its_node_is_killed() {
-    let mut cluster = start(dev_options());
-    let alarm = Alarm::create(&cluster.nodes[0]);
-    alarm.feed.wait_for_fires(1);
-    let victim = owner(&cluster.nodes[0], ALARM);
-    cluster.nodes[victim].kill();
-    let survivor = &cluster.nodes[(victim + 1) % 3];
-    wait_for_more(survivor, ALARM, events(survivor, ALARM));
-    assert_ne!(owner(survivor, ALARM), victim);
-    let (fires, ticks) = alarm.finish(survivor);
-    assert_eq!(fires, ticks);
-    wait_for_activations(survivor, fires);
-}
-
-#[test]
 fn each_change_of_state_fires_once_when_the_feeds_node_is_killed() {
     const WRITES: u64 = 300;
     let mut cluster = start(dev_options());
@@ -333,5 +318,20 @@ mod slow {
         let environment = vec![(VARIABLE, format!("{:?}", Mistake::StoresFeedPositionsLate))];
         let verdict = run(kafka, &FAULTS[..2], Options { environment, ..dev_options() });
         assert!(verdict.repeated > 0 && verdict.alarm_surplus > 0, "{verdict:?}");
+    }
+
+    #[test]
+    fn an_alarm_neither_skips_nor_repeats_a_tick_when_its_node_is_killed() {
+        let mut cluster = start(dev_options());
+        let alarm = Alarm::create(&cluster.nodes[0]);
+        alarm.feed.wait_for_fires(1);
+        let victim = owner(&cluster.nodes[0], ALARM);
+        cluster.nodes[victim].kill();
+        let survivor = &cluster.nodes[(victim + 1) % 3];
+        wait_for_more(survivor, ALARM, events(survivor, ALARM));
+        assert_ne!(owner(survivor, ALARM), victim);
+        let (fires, ticks) = alarm.finish(survivor);
+        assert_eq!(fires, ticks);
+        wait_for_activations(survivor, fires);
     }
 }

@@ -49,49 +49,6 @@ fn assert_hidden(node: &TestNode, values: &[&str]) {
 }
 
 #[test]
-fn a_stream_follows_its_secret_and_keeps_its_position() {
-    const ROTATED: &str = "rotated-7c1f";
-    let Some(postgres) = Postgres::start() else { return };
-    let node = start();
-    let (api, user, feed) = (node.api(), ClientCommand::new(&node), TestFeed::new(&node, "t", POSTGRES));
-    let bucket = json!({ "bucket": "b", "accessKeyId": "a", "secretAccessKey": { "secret": "LOGIN" } });
-    for (action, inputs) in [("s3/changes", bucket), (POSTGRES, inputs(&postgres))] {
-        declare(&user, action, &inputs);
-        assert_contains(&user.fails(1, &["deploy", "--dry-run"]), "the namespace has no secret LOGIN");
-    }
-    set(&api, PASSWORD);
-    user.ok(&["deploy"]);
-    postgres.write_numbers(0..5);
-    feed.wait_for_fires(5);
-
-    // The open connection would keep working, so only a reconnection fails.
-    set(&api, ROTATED);
-    wait_for_error(&feed, "password authentication failed");
-    postgres.write_numbers(5..10);
-    assert_contains(&api.delete("/secrets/LOGIN").expect(409).to_string(), "used by the feed of t.");
-    user.ok(&["secret", "delete", "LOGIN", "--force"]);
-    wait_for_error(&feed, "no secret LOGIN");
-    postgres.admin_sql(&format!("ALTER ROLE app PASSWORD '{ROTATED}'"));
-    set(&api, ROTATED);
-    let mut numbers: Vec<_> = feed.wait_for_fires(10).iter().filter_map(|fire| fire["new"]["n"].as_u64()).collect();
-    numbers.sort_unstable();
-    assert_eq!((numbers, &feed.read()["status"]["gaps"]), (Vec::from_iter(0..10), &json!(0)));
-
-    user.ok(&["trigger", "update", "t", "-p", "pollInterval", "60"]);
-    user.ok(&["export", "exported"]);
-    let manifest = std::fs::read_to_string(user.home().join("exported/manifest.yaml")).unwrap();
-    assert!(manifest.contains("LOGIN") && !manifest.contains(ROTATED), "{manifest}");
-    let deployed = user.command(&["deploy"]).current_dir(user.home().join("exported")).output().unwrap();
-    assert!(deployed.status.success(), "{deployed:?}");
-    assert_eq!(feed.read()["config"]["password"], json!({ "secret": "LOGIN" }));
-    assert_hidden(&node, &[PASSWORD, ROTATED]);
-
-    feed.delete();
-    wait::until(TIMEOUT, "the release", || api.delete("/secrets/LOGIN").status == 200);
-    assert_eq!(postgres.admin_sql(SLOTS), "0");
-}
-
-#[test]
 fn a_webhook_verifies_with_the_current_secret_of_its_own_namespace() {
     let node = start();
     let (api, other) = (node.api(), Api::new(node.address(), &node.create_user("stranger")));
@@ -166,5 +123,48 @@ mod slow {
         );
         set(&api, "later");
         wait_for_log(2);
+    }
+
+    #[test]
+    fn a_stream_follows_its_secret_and_keeps_its_position() {
+        const ROTATED: &str = "rotated-7c1f";
+        let Some(postgres) = Postgres::start() else { return };
+        let node = start();
+        let (api, user, feed) = (node.api(), ClientCommand::new(&node), TestFeed::new(&node, "t", POSTGRES));
+        let bucket = json!({ "bucket": "b", "accessKeyId": "a", "secretAccessKey": { "secret": "LOGIN" } });
+        for (action, inputs) in [("s3/changes", bucket), (POSTGRES, inputs(&postgres))] {
+            declare(&user, action, &inputs);
+            assert_contains(&user.fails(1, &["deploy", "--dry-run"]), "the namespace has no secret LOGIN");
+        }
+        set(&api, PASSWORD);
+        user.ok(&["deploy"]);
+        postgres.write_numbers(0..5);
+        feed.wait_for_fires(5);
+
+        // The open connection would keep working, so only a reconnection fails.
+        set(&api, ROTATED);
+        wait_for_error(&feed, "password authentication failed");
+        postgres.write_numbers(5..10);
+        assert_contains(&api.delete("/secrets/LOGIN").expect(409).to_string(), "used by the feed of t.");
+        user.ok(&["secret", "delete", "LOGIN", "--force"]);
+        wait_for_error(&feed, "no secret LOGIN");
+        postgres.admin_sql(&format!("ALTER ROLE app PASSWORD '{ROTATED}'"));
+        set(&api, ROTATED);
+        let mut numbers: Vec<_> = feed.wait_for_fires(10).iter().filter_map(|fire| fire["new"]["n"].as_u64()).collect();
+        numbers.sort_unstable();
+        assert_eq!((numbers, &feed.read()["status"]["gaps"]), (Vec::from_iter(0..10), &json!(0)));
+
+        user.ok(&["trigger", "update", "t", "-p", "pollInterval", "60"]);
+        user.ok(&["export", "exported"]);
+        let manifest = std::fs::read_to_string(user.home().join("exported/manifest.yaml")).unwrap();
+        assert!(manifest.contains("LOGIN") && !manifest.contains(ROTATED), "{manifest}");
+        let deployed = user.command(&["deploy"]).current_dir(user.home().join("exported")).output().unwrap();
+        assert!(deployed.status.success(), "{deployed:?}");
+        assert_eq!(feed.read()["config"]["password"], json!({ "secret": "LOGIN" }));
+        assert_hidden(&node, &[PASSWORD, ROTATED]);
+
+        feed.delete();
+        wait::until(TIMEOUT, "the release", || api.delete("/secrets/LOGIN").status == 200);
+        assert_eq!(postgres.admin_sql(SLOTS), "0");
     }
 }

@@ -102,25 +102,30 @@ fn replay_the_ios_sdk(client: &Client, nodes: [&TestNode; 3]) {
     }
 }
 
-#[test]
-fn the_npm_client_and_the_go_library_manage_apis() {
-    let (npm, go) = match (packages::npm(), packages::go_client(&input_text("apis.go"))) {
-        (Ok(npm), Ok(go)) => (npm, go),
-        (Err(why), _) | (_, Err(why)) => return skip(&why),
-    };
-    let (user, others) = User::on_cluster("simulated");
-    let ca_file = https::ca_file(&user.node);
-    let run = |command: &mut std::process::Command| {
-        stdout(
-            command
-                // Without a scheme, as clients assume HTTPS.
-                .env("API_HOST", https::address(&user.node).to_string())
-                .env("OTHER_HOST", https::address(&others.nodes[0]).to_string())
-                .envs([("NODE_EXTRA_CA_CERTS", &ca_file), ("SSL_CERT_FILE", &ca_file)]),
-        )
-    };
-    let printed = run(user.program("node").arg(input("client-routes.js")).env("NODE_PATH", npm.join("node_modules")));
-    assert_eq!(printed, "create\nlist\nswagger\nremoval\n");
-    assert_eq!(run(&mut user.program(go)), "create\nlist\nreimport\nremove\n");
-    assert!(export(&others.nodes[1].api(), "").is_empty());
+mod slow {
+    use super::*;
+
+    #[test]
+    fn the_npm_client_and_the_go_library_manage_apis() {
+        let (npm, go) = match (packages::npm(), packages::go_client(&input_text("apis.go"))) {
+            (Ok(npm), Ok(go)) => (npm, go),
+            (Err(why), _) | (_, Err(why)) => return skip(&why),
+        };
+        let (user, others) = User::on_cluster("simulated");
+        let ca_file = https::ca_file(&user.node);
+        let run = |command: &mut std::process::Command| {
+            stdout(
+                command
+                    // Without a scheme, as clients assume HTTPS.
+                    .env("API_HOST", https::address(&user.node).to_string())
+                    .env("OTHER_HOST", https::address(&others.nodes[0]).to_string())
+                    .envs([("NODE_EXTRA_CA_CERTS", &ca_file), ("SSL_CERT_FILE", &ca_file)]),
+            )
+        };
+        let printed =
+            run(user.program("node").arg(input("client-routes.js")).env("NODE_PATH", npm.join("node_modules")));
+        assert_eq!(printed, "create\nlist\nswagger\nremoval\n");
+        assert_eq!(run(&mut user.program(go)), "create\nlist\nreimport\nremove\n");
+        assert!(export(&others.nodes[1].api(), "").is_empty());
+    }
 }

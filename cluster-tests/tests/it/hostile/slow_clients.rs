@@ -171,47 +171,51 @@ fn two_thousand_slow_connections_do_not_stop_others() {
     calm(&node);
 }
 
-#[test]
-fn two_thousand_slow_connections_time_out_with_a_reason() {
-    let (node, slow_key) = prepare("http.body_timeout = \"8s\"\n");
-    let descriptors = proc::descriptors(node.pid()).len();
-    let mut slow = connect(&node, &slow_key);
-    wait::until(TIMEOUT, "slow senders to be disconnected", || {
-        slow.iter_mut().for_each(Slow::step);
-        slow.iter().all(|slow| slow.is_closed || !slow.habit.reads())
-    });
-    wait::eventually(TIMEOUT, "slow readers to be disconnected", || {
-        let open = proc::descriptors(node.pid()).len().saturating_sub(descriptors);
-        // The database may have opened a few files.
-        if open < 20 { Ok(()) } else { Err(format!("{open} are open")) }
-    });
+mod slow {
+    use super::*;
 
-    let timed_out = "The server timed out waiting for the request.";
-    let body_too_slow = "The body of the request took too long to arrive.";
-    for habit in HABITS.into_iter().filter(|habit| habit.reads()) {
-        let of_habit: Vec<&Slow> = slow.iter().filter(|slow| slow.habit == habit).collect();
-        let told = of_habit.iter().filter(|slow| {
-            let answers = answers::parse(&slow.answered).expect("whole answers");
-            answers.iter().for_each(|answer| answer.check().expect("the form of answers"));
-            answers.last().is_some_and(|last| {
-                let is_refusal = match habit {
-                    Habit::SlowBody => last.status == 503 && last.body.contains(body_too_slow),
-                    // Or it waited for memory behind the others of its namespace.
-                    Habit::SlowLargeBody => last.status == 503,
-                    _ => last.status == 408 && last.body.contains(timed_out),
-                };
-                is_refusal && last.is_last()
-            })
+    #[test]
+    fn two_thousand_slow_connections_time_out_with_a_reason() {
+        let (node, slow_key) = prepare("http.body_timeout = \"8s\"\n");
+        let descriptors = proc::descriptors(node.pid()).len();
+        let mut slow = connect(&node, &slow_key);
+        wait::until(TIMEOUT, "slow senders to be disconnected", || {
+            slow.iter_mut().for_each(Slow::step);
+            slow.iter().all(|slow| slow.is_closed || !slow.habit.reads())
         });
-        let told = told.count();
-        eprintln!("{habit:?}: {told} of {} were told", of_habit.len());
-        assert_eq!(
-            told,
-            of_habit.len(),
-            "{habit:?}: {:?}",
-            of_habit.first().map(|slow| slow.answered.escape_ascii().to_string())
-        );
+        wait::eventually(TIMEOUT, "slow readers to be disconnected", || {
+            let open = proc::descriptors(node.pid()).len().saturating_sub(descriptors);
+            // The database may have opened a few files.
+            if open < 20 { Ok(()) } else { Err(format!("{open} are open")) }
+        });
+
+        let timed_out = "The server timed out waiting for the request.";
+        let body_too_slow = "The body of the request took too long to arrive.";
+        for habit in HABITS.into_iter().filter(|habit| habit.reads()) {
+            let of_habit: Vec<&Slow> = slow.iter().filter(|slow| slow.habit == habit).collect();
+            let told = of_habit.iter().filter(|slow| {
+                let answers = answers::parse(&slow.answered).expect("whole answers");
+                answers.iter().for_each(|answer| answer.check().expect("the form of answers"));
+                answers.last().is_some_and(|last| {
+                    let is_refusal = match habit {
+                        Habit::SlowBody => last.status == 503 && last.body.contains(body_too_slow),
+                        // Or it waited for memory behind the others of its namespace.
+                        Habit::SlowLargeBody => last.status == 503,
+                        _ => last.status == 408 && last.body.contains(timed_out),
+                    };
+                    is_refusal && last.is_last()
+                })
+            });
+            let told = told.count();
+            eprintln!("{habit:?}: {told} of {} were told", of_habit.len());
+            assert_eq!(
+                told,
+                of_habit.len(),
+                "{habit:?}: {:?}",
+                of_habit.first().map(|slow| slow.answered.escape_ascii().to_string())
+            );
+        }
+        use_normally(&node, 1);
+        calm(&node);
     }
-    use_normally(&node, 1);
-    calm(&node);
 }

@@ -133,6 +133,10 @@ mod cluster {
         assert_eq!(survivor.metric("whisp_raft_leader"), 0.0);
         assert_eq!(api.get("//ready").status, 200);
     }
+}
+
+mod slow {
+    use super::*;
 
     #[test]
     fn a_leader_that_loses_packets_steps_down_and_expires_no_healthy_session() {

@@ -64,8 +64,23 @@ fn the_client_prints_a_stream_and_reports_a_broken_one() {
     assert_eq!(stream(&["action", "-p", "mode", "words", "--send-key"]).stdout, "one two");
 }
 
-mod cluster {
+mod slow {
     use super::*;
+
+    #[test]
+    fn a_stalled_stream_lives_as_long_as_the_node_with_its_client() {
+        let mut cluster = forwarding_cluster();
+        let (entry, others) = cluster.nodes.split_first_mut().unwrap();
+        let viewer = through_everything(entry, &others[1]);
+        let (mut response, id) = viewer.get("mode=blocks&count=1000000");
+        // Longer than a node keeps a stream that nobody pulls.
+        std::thread::sleep(Duration::from_secs(15));
+        response.read_exact(&mut vec![0; max_buffered() * BLOCK]).unwrap();
+
+        entry.kill();
+        let record = others[0].api().record(&id, TIMEOUT);
+        assert!(stream(&record)["ended"] == "disconnected" && produced(&record) >= max_buffered(), "{record}");
+    }
 
     #[test]
     fn a_stream_passes_through_tls_the_gateway_and_a_forwarding_node() {
@@ -83,24 +98,5 @@ mod cluster {
         cluster.nodes[2].kill();
         read_to_string(response).expect_err("the response is broken");
         assert_eq!(cluster.nodes[0].api().record(&id, TIMEOUT)["response"]["status"], "whisk internal error");
-    }
-}
-
-mod slow {
-    use super::*;
-
-    #[test]
-    fn a_stalled_stream_lives_as_long_as_the_node_with_its_client() {
-        let mut cluster = forwarding_cluster();
-        let (entry, others) = cluster.nodes.split_first_mut().unwrap();
-        let viewer = through_everything(entry, &others[1]);
-        let (mut response, id) = viewer.get("mode=blocks&count=1000000");
-        // Longer than a node keeps a stream that nobody pulls.
-        std::thread::sleep(Duration::from_secs(15));
-        response.read_exact(&mut vec![0; max_buffered() * BLOCK]).unwrap();
-
-        entry.kill();
-        let record = others[0].api().record(&id, TIMEOUT);
-        assert!(stream(&record)["ended"] == "disconnected" && produced(&record) >= max_buffered(), "{record}");
     }
 }

@@ -112,50 +112,6 @@ async fn where_there_is_no_engine_the_back_end_does_not_start_and_says_why() {
 }
 
 #[tokio::test]
-async fn an_engine_that_vanishes_or_hangs_is_survived() {
-    let Some(engine) = Engine::find() else { return };
-    let image = Image::nodejs(engine);
-    let folder = tempfile::tempdir().expect("a folder");
-    let proxy = Proxy::start(folder.path());
-    let socket = proxy.path.display().to_string();
-    let fixture = Fixture::with(engine, &[("nodejs:20", &image)], |config| config.socket = socket).await;
-    let mut warm = Running::connect(fixture.create("nodejs:20", None).await.expect("a container")).await;
-    let code = ("let n = 0; main = () => ({ n: ++n })".to_owned(), false);
-    assert_eq!(warm.init(&code, LONG).await, InitVerdict::Initialized);
-    // Its logs are being followed when the engine goes.
-    assert_eq!(warm.run(json!({})).await.result(), json!({"n": 1}));
-    let idle = fixture.create("nodejs:20", None).await.expect("a container");
-
-    for mode in [REFUSE, HANG] {
-        // Work goes on over an open connection. Replacing one that was idle too long would need the engine.
-        reconnect(&mut warm).await;
-        let before = warm.run(json!({})).await.result()["n"].as_u64().expect("a count");
-        proxy.set(mode);
-        assert_eq!(warm.run(json!({})).await.result(), json!({"n": before + 1}));
-        let create = async { tokio::time::timeout(2 * LONG, fixture.create("nodejs:20", None)).await };
-        let created = if mode == HANG { on_paused_time(create).await } else { create.await };
-        match created.expect("the back end gives up").err() {
-            Some(CreateError::Platform(text)) => assert!(text.contains("does not answer: "), "{text}"),
-            other => panic!("{other:?}"),
-        }
-        proxy.set(FORWARD);
-        let again = fixture.create("nodejs:20", None).await.expect("it is back");
-        again.destroy().await;
-    }
-
-    // What could not be removed is removed as soon as the engine is back.
-    proxy.set(REFUSE);
-    let left = [idle.name().to_owned(), warm.container.name().to_owned()];
-    idle.destroy().await;
-    drop(warm);
-    let names = format!("{:?}", fixture.containers());
-    assert!(left.iter().all(|name| names.contains(name)), "{names}");
-    proxy.set(FORWARD);
-    eventually("the end of both", || fixture.containers().is_empty()).await;
-    fixture.stop().await;
-}
-
-#[tokio::test]
 async fn a_creation_that_the_engine_carries_out_too_late_leaves_no_container() {
     let Some(engine) = Engine::find() else {
         return;
@@ -244,4 +200,52 @@ async fn the_version_is_agreed_on_anew_after_the_engine_was_gone() {
     std::os::unix::fs::symlink(SOCKET, &proxy.path).expect("a link");
     assert_eq!(engine.containers(&label(fixture.folder.path())), Vec::<Value>::new());
     fixture.stop().await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_engine_that_vanishes_or_hangs_is_survived() {
+        let Some(engine) = Engine::find() else { return };
+        let image = Image::nodejs(engine);
+        let folder = tempfile::tempdir().expect("a folder");
+        let proxy = Proxy::start(folder.path());
+        let socket = proxy.path.display().to_string();
+        let fixture = Fixture::with(engine, &[("nodejs:20", &image)], |config| config.socket = socket).await;
+        let mut warm = Running::connect(fixture.create("nodejs:20", None).await.expect("a container")).await;
+        let code = ("let n = 0; main = () => ({ n: ++n })".to_owned(), false);
+        assert_eq!(warm.init(&code, LONG).await, InitVerdict::Initialized);
+        // Its logs are being followed when the engine goes.
+        assert_eq!(warm.run(json!({})).await.result(), json!({"n": 1}));
+        let idle = fixture.create("nodejs:20", None).await.expect("a container");
+
+        for mode in [REFUSE, HANG] {
+            // Work goes on over an open connection. Replacing one that was idle too long would need the engine.
+            reconnect(&mut warm).await;
+            let before = warm.run(json!({})).await.result()["n"].as_u64().expect("a count");
+            proxy.set(mode);
+            assert_eq!(warm.run(json!({})).await.result(), json!({"n": before + 1}));
+            let create = async { tokio::time::timeout(2 * LONG, fixture.create("nodejs:20", None)).await };
+            let created = if mode == HANG { on_paused_time(create).await } else { create.await };
+            match created.expect("the back end gives up").err() {
+                Some(CreateError::Platform(text)) => assert!(text.contains("does not answer: "), "{text}"),
+                other => panic!("{other:?}"),
+            }
+            proxy.set(FORWARD);
+            let again = fixture.create("nodejs:20", None).await.expect("it is back");
+            again.destroy().await;
+        }
+
+        // What could not be removed is removed as soon as the engine is back.
+        proxy.set(REFUSE);
+        let left = [idle.name().to_owned(), warm.container.name().to_owned()];
+        idle.destroy().await;
+        drop(warm);
+        let names = format!("{:?}", fixture.containers());
+        assert!(left.iter().all(|name| names.contains(name)), "{names}");
+        proxy.set(FORWARD);
+        eventually("the end of both", || fixture.containers().is_empty()).await;
+        fixture.stop().await;
+    }
 }

@@ -117,43 +117,6 @@ async fn one_that_ends_at_once_is_not_waited_for() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn broken_ends_of_init_and_run() {
-    let Some(engine) = Engine::find() else { return };
-    let good = Image::nodejs(engine);
-    let fixture = Fixture::start(engine, &[]).await;
-    for behave in ["answers_garbage", "exits_in_init"] {
-        let image = good.behaving(engine, behave);
-        let mut running = start(&fixture, &image).await;
-        match init(&mut running).await {
-            InitVerdict::Failed { response, timed_out: false } => {
-                assert_eq!(response.status, ActivationStatus::DeveloperError, "{behave}");
-                assert_eq!(response.result.expect("a result").read::<Value>().expect("JSON"), error(ABNORMAL_INIT));
-            }
-            other => panic!("{behave}: {other:?}"),
-        }
-        assert_eq!(running.failed_logs().await, [WARNING], "{behave}");
-        running.destroy().await;
-    }
-    // What it wrote before its end is all there.
-    let image = good.behaving(engine, "exits_after_last_words");
-    let (running, finished) = run(&fixture, &image).await;
-    assert_eq!(finished.result(), error(ABNORMAL_RUN));
-    assert_eq!((finished.lines().len(), finished.lines().last()), (501, Some(&WARNING)));
-    running.destroy().await;
-    let memory = "The action exhausted its memory and was aborted.";
-    for (behave, text) in [("exits_in_run", ABNORMAL_RUN), ("answers_204", ABNORMAL_RUN), ("eats_memory", memory)] {
-        let image = good.behaving(engine, behave);
-        let (running, finished) = run(&fixture, &image).await;
-        assert_eq!(finished.response.status, ActivationStatus::DeveloperError, "{behave}: {finished:?}");
-        assert_eq!(finished.result(), error(text), "{behave}");
-        assert!(!finished.keep_container, "{behave}");
-        assert_eq!(finished.lines().last(), Some(&WARNING), "{behave}");
-        running.destroy().await;
-    }
-    fixture.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn unusual_ends_of_a_run() {
     let Some(engine) = Engine::find() else { return };
     let good = Image::nodejs(engine);
@@ -187,4 +150,45 @@ async fn unusual_ends_of_a_run() {
     assert!(finished.lines().iter().all(|line| line.starts_with("stdout: flood ")));
     running.destroy().await;
     fixture.stop().await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn broken_ends_of_init_and_run() {
+        let Some(engine) = Engine::find() else { return };
+        let good = Image::nodejs(engine);
+        let fixture = Fixture::start(engine, &[]).await;
+        for behave in ["answers_garbage", "exits_in_init"] {
+            let image = good.behaving(engine, behave);
+            let mut running = start(&fixture, &image).await;
+            match init(&mut running).await {
+                InitVerdict::Failed { response, timed_out: false } => {
+                    assert_eq!(response.status, ActivationStatus::DeveloperError, "{behave}");
+                    assert_eq!(response.result.expect("a result").read::<Value>().expect("JSON"), error(ABNORMAL_INIT));
+                }
+                other => panic!("{behave}: {other:?}"),
+            }
+            assert_eq!(running.failed_logs().await, [WARNING], "{behave}");
+            running.destroy().await;
+        }
+        // What it wrote before its end is all there.
+        let image = good.behaving(engine, "exits_after_last_words");
+        let (running, finished) = run(&fixture, &image).await;
+        assert_eq!(finished.result(), error(ABNORMAL_RUN));
+        assert_eq!((finished.lines().len(), finished.lines().last()), (501, Some(&WARNING)));
+        running.destroy().await;
+        let memory = "The action exhausted its memory and was aborted.";
+        for (behave, text) in [("exits_in_run", ABNORMAL_RUN), ("answers_204", ABNORMAL_RUN), ("eats_memory", memory)] {
+            let image = good.behaving(engine, behave);
+            let (running, finished) = run(&fixture, &image).await;
+            assert_eq!(finished.response.status, ActivationStatus::DeveloperError, "{behave}: {finished:?}");
+            assert_eq!(finished.result(), error(text), "{behave}");
+            assert!(!finished.keep_container, "{behave}");
+            assert_eq!(finished.lines().last(), Some(&WARNING), "{behave}");
+            running.destroy().await;
+        }
+        fixture.stop().await;
+    }
 }

@@ -160,55 +160,6 @@ fn serve(mut connection: TcpStream, shared: &Mutex<Shared>) -> std::io::Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn images_of_users_are_pulled_before_each_container() {
-    let Some(engine) = Engine::find() else { return };
-    let registry = Registry::start(&program_files(&contract_server()));
-    let fixture = Fixture::start(engine, &[]).await;
-    let (latest, tagged) = (registry.image(""), registry.image(":1"));
-    let create = |image: &Image| {
-        let name = image.name.clone();
-        let fixture = &fixture;
-        async move {
-            let container = fixture.create("blackbox", Some(&name)).await?;
-            container.destroy().await;
-            Ok::<_, CreateError>(())
-        }
-    };
-    let refused = |outcome: Result<(), CreateError>, image: &Image| match outcome {
-        Err(CreateError::Developer(text)) => {
-            assert_eq!(text, format!("Failed to pull container image '{}'.", image.name));
-        }
-        other => panic!("{other:?}"),
-    };
-    for image in [&latest, &tagged] {
-        refused(create(image).await, image);
-    }
-
-    registry.offer(&["latest", "1"]);
-    registry.asked("");
-    for (image, tag) in [(&latest, "latest"), (&tagged, "1")] {
-        for _ in 0..2 {
-            create(image).await.expect("it is there");
-            assert!(registry.asked(tag) > 0, "{tag}");
-        }
-    }
-    // Two that start at once share a pull: it takes no more requests than that of one did.
-    create(&latest).await.expect("it is there");
-    let one = registry.asked("latest");
-    registry.delay(Duration::from_millis(500));
-    let (first, second) = tokio::join!(create(&latest), create(&latest));
-    first.and(second).expect("both start");
-    assert_eq!(registry.asked("latest"), one);
-    registry.delay(Duration::ZERO);
-
-    // What was pulled is still here. That does for a tag of its own, and not for the latest.
-    registry.offer(&[]);
-    refused(create(&latest).await, &latest);
-    create(&tagged).await.expect("a copy is here");
-    fixture.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn runtime_images_are_pulled_once() {
     let Some(engine) = Engine::find() else { return };
     let registry = Registry::start(&program_files(&contract_server()));
@@ -268,4 +219,57 @@ async fn registries_are_told_the_credentials_that_are_in_the_file_now() {
     config.credentials = Some(file);
     let error = DockerBackend::start(config).await.err().expect("no node starts so").to_string();
     assert!(error.contains("config.json is not a valid Docker config.json"), "{error}");
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn images_of_users_are_pulled_before_each_container() {
+        let Some(engine) = Engine::find() else { return };
+        let registry = Registry::start(&program_files(&contract_server()));
+        let fixture = Fixture::start(engine, &[]).await;
+        let (latest, tagged) = (registry.image(""), registry.image(":1"));
+        let create = |image: &Image| {
+            let name = image.name.clone();
+            let fixture = &fixture;
+            async move {
+                let container = fixture.create("blackbox", Some(&name)).await?;
+                container.destroy().await;
+                Ok::<_, CreateError>(())
+            }
+        };
+        let refused = |outcome: Result<(), CreateError>, image: &Image| match outcome {
+            Err(CreateError::Developer(text)) => {
+                assert_eq!(text, format!("Failed to pull container image '{}'.", image.name));
+            }
+            other => panic!("{other:?}"),
+        };
+        for image in [&latest, &tagged] {
+            refused(create(image).await, image);
+        }
+
+        registry.offer(&["latest", "1"]);
+        registry.asked("");
+        for (image, tag) in [(&latest, "latest"), (&tagged, "1")] {
+            for _ in 0..2 {
+                create(image).await.expect("it is there");
+                assert!(registry.asked(tag) > 0, "{tag}");
+            }
+        }
+        // Two that start at once share a pull: it takes no more requests than that of one did.
+        create(&latest).await.expect("it is there");
+        let one = registry.asked("latest");
+        registry.delay(Duration::from_millis(500));
+        let (first, second) = tokio::join!(create(&latest), create(&latest));
+        first.and(second).expect("both start");
+        assert_eq!(registry.asked("latest"), one);
+        registry.delay(Duration::ZERO);
+
+        // What was pulled is still here. That does for a tag of its own, and not for the latest.
+        registry.offer(&[]);
+        refused(create(&latest).await, &latest);
+        create(&tagged).await.expect("a copy is here");
+        fixture.stop().await;
+    }
 }

@@ -96,42 +96,6 @@ fn offset(head: &str) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cut_download_resumes_and_is_still_verified() {
-    let Some(registry) = Registry::start() else { return };
-    let proxy = Proxy::start(&registry).await;
-    let layers = ["resumed", "restarted", "shifted", "stuck"].map(|name| {
-        let image = filler(name, 7 * CUT + CUT / 2);
-        registry.push(&format!("{name}:1"), &image);
-        image.layers[0].digest.clone()
-    });
-
-    // More interruptions than there are retries.
-    proxy.pull("resumed:1", |head| Step::Cut(head.to_owned(), CUT)).await.unwrap();
-    let offsets: Vec<_> = proxy.requests(&layers[0]).iter().map(|(_, head)| offset(head)).collect();
-    assert_eq!(offsets, (0..8).map(|part| part * CUT).collect::<Vec<_>>());
-    assert_eq!(proxy.requests("/manifests/").len(), 1);
-
-    let ignore_range = |head: &str| Step::Cut(head.replace("range:", "x:"), offset(head) + 3 * CUT);
-    proxy.pull("restarted:1", ignore_range).await.unwrap();
-    assert_eq!(proxy.requests(&layers[1]).len(), 3);
-
-    let skip_bytes = |head: &str| Step::Cut(head.replace("bytes=4", "bytes=5"), CUT);
-    let error = proxy.pull("shifted:1", skip_bytes).await.unwrap_err();
-    assert!(error.contains("another range than requested"), "{error}");
-    let (layer, other) = (layers[2].clone(), layers[0].clone());
-    let splice = move |head: &str| match offset(head) {
-        0 => Step::Cut(head.to_owned(), CUT),
-        _ => Step::Cut(head.replace(&layer, &other).replace("shifted", "resumed"), usize::MAX),
-    };
-    let error = proxy.pull("shifted:1", splice).await.unwrap_err();
-    assert!(error.contains("does not match its digest"), "{error}");
-
-    let error = proxy.pull("stuck:1", |head| Step::Cut(head.replace("range:", "x:"), CUT)).await.unwrap_err();
-    assert!(error.contains("(5 attempts)") && proxy.requests(&layers[3]).len() == 5, "{error}");
-    proxy.fixture.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn refusals_are_retried_and_expired_tokens_renewed() {
     let Some(registry) = Registry::start() else { return };
     let proxy = Proxy::start(&registry).await;
@@ -174,4 +138,44 @@ async fn refusals_are_retried_and_expired_tokens_renewed() {
     let error = proxy.pull("app:1", |_| answer("502 Bad Gateway")).await.unwrap_err();
     assert!(error.contains("status 502 (2 attempts)"), "{error}");
     proxy.fixture.stop().await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_cut_download_resumes_and_is_still_verified() {
+        let Some(registry) = Registry::start() else { return };
+        let proxy = Proxy::start(&registry).await;
+        let layers = ["resumed", "restarted", "shifted", "stuck"].map(|name| {
+            let image = filler(name, 7 * CUT + CUT / 2);
+            registry.push(&format!("{name}:1"), &image);
+            image.layers[0].digest.clone()
+        });
+
+        // More interruptions than there are retries.
+        proxy.pull("resumed:1", |head| Step::Cut(head.to_owned(), CUT)).await.unwrap();
+        let offsets: Vec<_> = proxy.requests(&layers[0]).iter().map(|(_, head)| offset(head)).collect();
+        assert_eq!(offsets, (0..8).map(|part| part * CUT).collect::<Vec<_>>());
+        assert_eq!(proxy.requests("/manifests/").len(), 1);
+
+        let ignore_range = |head: &str| Step::Cut(head.replace("range:", "x:"), offset(head) + 3 * CUT);
+        proxy.pull("restarted:1", ignore_range).await.unwrap();
+        assert_eq!(proxy.requests(&layers[1]).len(), 3);
+
+        let skip_bytes = |head: &str| Step::Cut(head.replace("bytes=4", "bytes=5"), CUT);
+        let error = proxy.pull("shifted:1", skip_bytes).await.unwrap_err();
+        assert!(error.contains("another range than requested"), "{error}");
+        let (layer, other) = (layers[2].clone(), layers[0].clone());
+        let splice = move |head: &str| match offset(head) {
+            0 => Step::Cut(head.to_owned(), CUT),
+            _ => Step::Cut(head.replace(&layer, &other).replace("shifted", "resumed"), usize::MAX),
+        };
+        let error = proxy.pull("shifted:1", splice).await.unwrap_err();
+        assert!(error.contains("does not match its digest"), "{error}");
+
+        let error = proxy.pull("stuck:1", |head| Step::Cut(head.replace("range:", "x:"), CUT)).await.unwrap_err();
+        assert!(error.contains("(5 attempts)") && proxy.requests(&layers[3]).len() == 5, "{error}");
+        proxy.fixture.stop().await;
+    }
 }

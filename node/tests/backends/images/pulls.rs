@@ -32,52 +32,6 @@ fn tags(fixture: &Fixture) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn concurrent_starts_share_a_download_and_tags_follow_the_docker_policy() {
-    let Some(mut registry) = Registry::start() else { return };
-    let base = Image::python(&[]);
-    let [one, two] = ["one", "two"].map(|version| base.clone().with_layer(Layer::default().file("version", version)));
-    for name in ["app:latest", "app:1", "listed:latest"] {
-        registry.push(name, &one);
-    }
-    let fixture = Fixture::with(&registry, |options| options.names.blackboxes.push("listed".to_owned())).await;
-    let mut metrics = Metrics::default();
-    fixture.images().register_metrics(&mut metrics);
-
-    let starts = ["app", "app", "app:1", "app:1"].map(|image| version(&fixture, image));
-    assert_eq!(futures_util::future::join_all(starts).await, ["one"; 4]);
-    let bytes: usize = one.layers.iter().map(|layer| layer.bytes.len()).sum();
-    let text = whisp_base::metrics::render(&metrics).unwrap();
-    assert!(text.contains(&format!("\nnode_image_downloaded_bytes_total {bytes}\n")), "{text}");
-
-    let pinned = format!("app@{}", one.manifest().digest);
-    for image in [pinned.as_str(), "listed"] {
-        assert_eq!(version(&fixture, image).await, "one");
-    }
-    for name in ["app:latest", "app:1", "listed:latest"] {
-        registry.push(name, &two);
-    }
-    for (image, expected) in [("app", "two"), ("app:1", "two"), ("listed", "one"), (&pinned, "one")] {
-        assert_eq!(version(&fixture, image).await, expected, "{image}");
-    }
-
-    registry.stop();
-    for (image, expected) in [("app:1", "two"), ("listed", "one"), (&pinned, "one")] {
-        assert_eq!(version(&fixture, image).await, expected, "{image}");
-    }
-    let refusal = fixture.refusal("app").await;
-    assert!(refusal.starts_with("Failed to pull container image '") && refusal.contains("refused"), "{refusal}");
-
-    // Another back end finds the images on disk, also by a relative path such as the default data directory.
-    let to_root = "../".repeat(std::env::current_dir().unwrap().components().count());
-    let directory = format!("tests/{to_root}{}", fixture.options.directory.display()).into();
-    fixture.process.backend.shutdown().await;
-    let restarted = Fixture::with(&registry, |options| options.directory = directory).await;
-    assert_eq!(version(&restarted, &pinned).await, "one");
-    restarted.stop().await;
-    fixture.egress.shutdown().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn damaged_and_unsuitable_images_are_refused_and_leave_nothing() {
     let Some(registry) = Registry::start() else { return };
     let fixture = Fixture::with(&registry, |options| options.settings.max_size = ByteSize::mib(1)).await;
@@ -132,38 +86,6 @@ async fn credentials_are_read_for_each_pull_and_a_failing_kind_warns_the_operato
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_cache_evicts_unused_images_and_keeps_those_in_use() {
-    let Some(registry) = Registry::start() else { return };
-    let python = Image::python(&[]);
-    // Space for the running image and one filler, but not for two.
-    let size = python.layers[0].bytes.len();
-    let capacity = ByteSize((size + (6 << 20)) as u64);
-    let fixture = Fixture::with(&registry, |options| options.settings.cache = capacity).await;
-    registry.push("running:1", &python);
-    for (name, bytes) in [("a:1", 3 << 20), ("b:1", 3 << 20), ("large:1", 7 << 20)] {
-        registry.push(name, &filler(name, bytes));
-    }
-    let pull = async |name| fixture.images().pull(ImageName::Reference(name)).await;
-
-    let mut running = fixture.run("running:1").await;
-    pull("a:1").await.unwrap();
-    pull("b:1").await.unwrap();
-    assert!(pull("large:1").await.unwrap_err().to_string().contains("no space"));
-    assert_eq!(tags(&fixture), ["b:1", "running:1"]);
-
-    let remove = async |name| fixture.images().remove(ImageName::Reference(name)).await;
-    assert_eq!(remove("running:1").await.unwrap().containers, 1);
-    assert_eq!(remove("b:1").await.unwrap().containers, 0);
-    assert!(matches!(remove("b:1").await, Err(ImageError::NotCached(_))));
-    assert_eq!(tags(&fixture).len(), 0);
-    assert_eq!(evaluate(&mut running, "open('/server.py').read(1)").await, "#");
-    running.destroy().await;
-    pull("large:1").await.unwrap();
-    assert_eq!(fixture.images().report().used_bytes >> 20, 7);
-    fixture.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_moved_tag_replaces_its_unused_image_in_a_full_cache() {
     let Some(registry) = Registry::start() else { return };
     let fixture = Fixture::with(&registry, |options| options.settings.cache = ByteSize::mib(5)).await;
@@ -175,4 +97,87 @@ async fn a_moved_tag_replaces_its_unused_image_in_a_full_cache() {
         assert_eq!(fixture.images().report().images[0].digest, image.manifest().digest);
     }
     fixture.stop().await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_cache_evicts_unused_images_and_keeps_those_in_use() {
+        let Some(registry) = Registry::start() else { return };
+        let python = Image::python(&[]);
+        // Space for the running image and one filler, but not for two.
+        let size = python.layers[0].bytes.len();
+        let capacity = ByteSize((size + (6 << 20)) as u64);
+        let fixture = Fixture::with(&registry, |options| options.settings.cache = capacity).await;
+        registry.push("running:1", &python);
+        for (name, bytes) in [("a:1", 3 << 20), ("b:1", 3 << 20), ("large:1", 7 << 20)] {
+            registry.push(name, &filler(name, bytes));
+        }
+        let pull = async |name| fixture.images().pull(ImageName::Reference(name)).await;
+
+        let mut running = fixture.run("running:1").await;
+        pull("a:1").await.unwrap();
+        pull("b:1").await.unwrap();
+        assert!(pull("large:1").await.unwrap_err().to_string().contains("no space"));
+        assert_eq!(tags(&fixture), ["b:1", "running:1"]);
+
+        let remove = async |name| fixture.images().remove(ImageName::Reference(name)).await;
+        assert_eq!(remove("running:1").await.unwrap().containers, 1);
+        assert_eq!(remove("b:1").await.unwrap().containers, 0);
+        assert!(matches!(remove("b:1").await, Err(ImageError::NotCached(_))));
+        assert_eq!(tags(&fixture).len(), 0);
+        assert_eq!(evaluate(&mut running, "open('/server.py').read(1)").await, "#");
+        running.destroy().await;
+        pull("large:1").await.unwrap();
+        assert_eq!(fixture.images().report().used_bytes >> 20, 7);
+        fixture.stop().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn concurrent_starts_share_a_download_and_tags_follow_the_docker_policy() {
+        let Some(mut registry) = Registry::start() else { return };
+        let base = Image::python(&[]);
+        let [one, two] =
+            ["one", "two"].map(|version| base.clone().with_layer(Layer::default().file("version", version)));
+        for name in ["app:latest", "app:1", "listed:latest"] {
+            registry.push(name, &one);
+        }
+        let fixture = Fixture::with(&registry, |options| options.names.blackboxes.push("listed".to_owned())).await;
+        let mut metrics = Metrics::default();
+        fixture.images().register_metrics(&mut metrics);
+
+        let starts = ["app", "app", "app:1", "app:1"].map(|image| version(&fixture, image));
+        assert_eq!(futures_util::future::join_all(starts).await, ["one"; 4]);
+        let bytes: usize = one.layers.iter().map(|layer| layer.bytes.len()).sum();
+        let text = whisp_base::metrics::render(&metrics).unwrap();
+        assert!(text.contains(&format!("\nnode_image_downloaded_bytes_total {bytes}\n")), "{text}");
+
+        let pinned = format!("app@{}", one.manifest().digest);
+        for image in [pinned.as_str(), "listed"] {
+            assert_eq!(version(&fixture, image).await, "one");
+        }
+        for name in ["app:latest", "app:1", "listed:latest"] {
+            registry.push(name, &two);
+        }
+        for (image, expected) in [("app", "two"), ("app:1", "two"), ("listed", "one"), (&pinned, "one")] {
+            assert_eq!(version(&fixture, image).await, expected, "{image}");
+        }
+
+        registry.stop();
+        for (image, expected) in [("app:1", "two"), ("listed", "one"), (&pinned, "one")] {
+            assert_eq!(version(&fixture, image).await, expected, "{image}");
+        }
+        let refusal = fixture.refusal("app").await;
+        assert!(refusal.starts_with("Failed to pull container image '") && refusal.contains("refused"), "{refusal}");
+
+        // Another back end finds the images on disk, also by a relative path such as the default data directory.
+        let to_root = "../".repeat(std::env::current_dir().unwrap().components().count());
+        let directory = format!("tests/{to_root}{}", fixture.options.directory.display()).into();
+        fixture.process.backend.shutdown().await;
+        let restarted = Fixture::with(&registry, |options| options.directory = directory).await;
+        assert_eq!(version(&restarted, &pinned).await, "one");
+        restarted.stop().await;
+        fixture.egress.shutdown().await;
+    }
 }

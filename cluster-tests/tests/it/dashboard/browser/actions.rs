@@ -16,15 +16,6 @@ fn an_action_is_created_edited_invoked_traced_and_deleted() {
     });
 }
 
-#[test]
-fn an_executable_is_uploaded_and_its_logs_are_colored() {
-    browser::test(|browser| {
-        let mut node = start(Options::default());
-        browser.run(&node, "executables.js", json!({}));
-        node.stop();
-    });
-}
-
 mod slow {
     use super::*;
 
@@ -84,6 +75,15 @@ mod slow {
         browser::test(|browser| {
             let mut node = start(Options::default());
             browser.run(&node, "large.js", json!({}));
+            node.stop();
+        });
+    }
+
+    #[test]
+    fn an_executable_is_uploaded_and_its_logs_are_colored() {
+        browser::test(|browser| {
+            let mut node = start(Options::default());
+            browser.run(&node, "executables.js", json!({}));
             node.stop();
         });
     }

@@ -9,24 +9,6 @@ use serde_json::json;
 
 use crate::dashboard::{browser, start};
 
-#[test]
-fn triggers_and_rules_are_created_fired_and_deleted() {
-    browser::test(|browser| {
-        let mut node = start(with_config(""));
-        browser.run(&node, "triggers.js", json!({ "apiUrl": format!("http://{}", node.address()) }));
-        node.stop();
-    });
-}
-
-#[test]
-fn feeds_show_their_next_fire_gaps_and_warnings() {
-    browser::test(|browser| {
-        let mut node = start(with_config(""));
-        browser.run(&node, "feed-status.js", json!({}));
-        node.stop();
-    });
-}
-
 mod slow {
     use super::*;
 
@@ -53,6 +35,24 @@ mod slow {
 
             browser.run(&node, "feeds.js", postgres.feed_parameters());
             assert_eq!(postgres.admin_sql("SELECT count(*) FROM pg_replication_slots"), "0");
+            node.stop();
+        });
+    }
+
+    #[test]
+    fn feeds_show_their_next_fire_gaps_and_warnings() {
+        browser::test(|browser| {
+            let mut node = start(with_config(""));
+            browser.run(&node, "feed-status.js", json!({}));
+            node.stop();
+        });
+    }
+
+    #[test]
+    fn triggers_and_rules_are_created_fired_and_deleted() {
+        browser::test(|browser| {
+            let mut node = start(with_config(""));
+            browser.run(&node, "triggers.js", json!({ "apiUrl": format!("http://{}", node.address()) }));
             node.stop();
         });
     }

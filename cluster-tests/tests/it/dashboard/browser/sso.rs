@@ -16,17 +16,21 @@ use crate::dashboard::{self, browser};
 
 const CLIENT_SECRET: &str = "needs+encoding: 100%";
 
-#[test]
-fn people_sign_in_by_code_and_by_device() {
-    let packages = match packages::oidc_provider() {
-        Ok(packages) => packages,
-        Err(why) => return skip(&why),
-    };
-    browser::test(move |browser| {
-        let (mut provider, address, ca) = (ServerProcess::new("provider"), free_address(), TestCa::generate());
-        let (issuer, offline, ca_file) = (format!("https://{address}"), free_address(), provider.write("ca", ca.pem()));
-        let config = format!(
-            "containers.prewarm = []
+mod slow {
+    use super::*;
+
+    #[test]
+    fn people_sign_in_by_code_and_by_device() {
+        let packages = match packages::oidc_provider() {
+            Ok(packages) => packages,
+            Err(why) => return skip(&why),
+        };
+        browser::test(move |browser| {
+            let (mut provider, address, ca) = (ServerProcess::new("provider"), free_address(), TestCa::generate());
+            let (issuer, offline, ca_file) =
+                (format!("https://{address}"), free_address(), provider.write("ca", ca.pem()));
+            let config = format!(
+                "containers.prewarm = []
             [[sso.providers]]
             name = 'company'
             issuer = '{issuer}'
@@ -43,37 +47,43 @@ fn people_sign_in_by_code_and_by_device() {
             issuer = 'http://{offline}'
             dashboard.client_id = 'dashboard'
             rules = [{{ claims.sub = '*', namespace = 'tester', role = 'owner' }}]\n"
-        );
-        let (node, identity) = (dashboard::start(Options { config, ..Options::default() }), ca.issue(&["127.0.0.1"]));
-        let settings = json!({
-            "issuer": issuer, "cert": identity.certificate, "key": identity.key,
-            "redirectUri": dashboard::url(&node), "clientSecret": CLIENT_SECRET,
-            "accounts": {
-                "developer": { "email": "developer@example.com", "email_verified": true, "groups": ["dev"] },
-                "unverified": { "email": "developer@example.com", "email_verified": false },
-            },
-        });
-        let arguments = [inputs().join("provider.js"), provider.write("settings.json", settings.to_string())];
-        provider.spawn(Command::new("node").args(arguments).env("NODE_PATH", packages.join("node_modules")));
-        provider.wait_for_port(address);
+            );
+            let (node, identity) =
+                (dashboard::start(Options { config, ..Options::default() }), ca.issue(&["127.0.0.1"]));
+            let settings = json!({
+                "issuer": issuer, "cert": identity.certificate, "key": identity.key,
+                "redirectUri": dashboard::url(&node), "clientSecret": CLIENT_SECRET,
+                "accounts": {
+                    "developer": { "email": "developer@example.com", "email_verified": true, "groups": ["dev"] },
+                    "unverified": { "email": "developer@example.com", "email_verified": false },
+                },
+            });
+            let arguments = [inputs().join("provider.js"), provider.write("settings.json", settings.to_string())];
+            provider.spawn(Command::new("node").args(arguments).env("NODE_PATH", packages.join("node_modules")));
+            provider.wait_for_port(address);
 
-        let (user, host) = (ClientCommand::unconfigured(program()), format!("http://{}", node.address()));
-        let [(mut denied, denied_url), (mut confirmed, confirmed_url)] = [(); 2].map(|()| {
-            let mut login =
-                Background::start(&mut user.command(&["login", "--apihost", &host, "--namespace", "tester"]));
-            let url = login.wait_for(" in a browser").split(' ').nth(1).unwrap().to_owned();
-            (login, url)
-        });
-        browser.run(&node, "sso.js", json!({ "provider": issuer, "denied": denied_url, "confirmed": confirmed_url }));
-        denied.wait_for("'company' refused: access_denied");
-        confirmed.wait_for("signed in to tester as developer@example.com (deployer)");
-        assert_eq!((denied.wait().success(), confirmed.wait().success()), (false, true));
+            let (user, host) = (ClientCommand::unconfigured(program()), format!("http://{}", node.address()));
+            let [(mut denied, denied_url), (mut confirmed, confirmed_url)] = [(); 2].map(|()| {
+                let mut login =
+                    Background::start(&mut user.command(&["login", "--apihost", &host, "--namespace", "tester"]));
+                let url = login.wait_for(" in a browser").split(' ').nth(1).unwrap().to_owned();
+                (login, url)
+            });
+            browser.run(
+                &node,
+                "sso.js",
+                json!({ "provider": issuer, "denied": denied_url, "confirmed": confirmed_url }),
+            );
+            denied.wait_for("'company' refused: access_denied");
+            confirmed.wait_for("signed in to tester as developer@example.com (deployer)");
+            assert_eq!((denied.wait().success(), confirmed.wait().success()), (false, true));
 
-        drop(provider);
-        user.ok(&["package", "create", "tools"]);
-        assert_eq!(node.api().get("/audit").expect(200)[0]["who"], "sso:company:developer@example.com");
-        assert!(user.fails(247, &["login"]).contains("'company' is unavailable"));
-        user.ok(&["package", "get", "tools"]);
-        assert!(!node.log().contains(CLIENT_SECRET));
-    });
+            drop(provider);
+            user.ok(&["package", "create", "tools"]);
+            assert_eq!(node.api().get("/audit").expect(200)[0]["who"], "sso:company:developer@example.com");
+            assert!(user.fails(247, &["login"]).contains("'company' is unavailable"));
+            user.ok(&["package", "get", "tools"]);
+            assert!(!node.log().contains(CLIENT_SECRET));
+        });
+    }
 }

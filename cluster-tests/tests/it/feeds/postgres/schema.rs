@@ -3,40 +3,6 @@
 use super::*;
 
 #[test]
-fn generated_columns_fire_and_never_break_writes() {
-    let Some(postgres) = Postgres::start_version(NEWEST) else { return };
-    let mut node = start_node();
-    postgres.sql(
-        "CREATE TABLE stored (id int PRIMARY KEY, q int, total int GENERATED ALWAYS AS (q * 2) STORED);
-         CREATE TABLE computed (id int PRIMARY KEY, q int, total int GENERATED ALWAYS AS (q * 2) VIRTUAL);
-         ALTER TABLE stored REPLICA IDENTITY FULL; ALTER TABLE computed REPLICA IDENTITY FULL;
-         INSERT INTO stored VALUES (1, 1); INSERT INTO computed VALUES (1, 1)",
-    );
-    let feed = TestFeed::new(&node, "rows", FEED);
-    let both = parameters(&postgres, json!({"tables": "stored, computed"}));
-    assert_contains(
-        &feed.fails("CREATE", &both),
-        "computed has REPLICA IDENTITY FULL and the virtual generated column total",
-    );
-    assert_eq!(postgres.admin_sql(OBJECTS), "0|0");
-
-    postgres.sql("ALTER TABLE computed REPLICA IDENTITY DEFAULT");
-    let created = feed.succeeds("CREATE", &both);
-    postgres.sql("UPDATE stored SET q = 3; UPDATE computed SET q = 3");
-    let changes = in_order(feed.wait_for_fires(2));
-    assert_eq!(changes[0]["old"], json!({"id": 1, "q": 1, "total": 2}));
-    assert_eq!(changes[0]["new"], json!({"id": 1, "q": 3, "total": 6}));
-    assert_eq!(changes[1]["new"], json!({"id": 1, "q": 3}));
-    assert_eq!(postgres.sql("SELECT failover FROM pg_replication_slots"), "t");
-
-    // As an earlier release or an upgrade of the server leaves it.
-    node.stop();
-    postgres.sql(&format!("ALTER PUBLICATION {} SET (publish_generated_columns = none)", created["publication"]));
-    node.start_again();
-    wait_for_sql(&postgres, "SELECT pubgencols FROM pg_publication", "s");
-}
-
-#[test]
 fn partitions_that_would_fire_false_rows_are_refused() {
     let Some(postgres) = Postgres::start() else { return };
     check_partitions(&postgres);
@@ -81,23 +47,61 @@ pub(super) fn check_partitions(postgres: &Postgres) {
     }
 }
 
-#[test]
-fn a_replaced_table_gives_a_gap_and_fires_again() {
-    let Some(postgres) = Postgres::start() else { return };
-    let node = start_node();
-    postgres.sql("CREATE TABLE other (n int PRIMARY KEY)");
-    let feed = TestFeed::create(&node, "rows", FEED, &parameters(&postgres, json!({"tables": "numbers, other"})));
-    // Neither the gap nor the repair is for a table that UPDATE has removed.
-    feed.succeeds("UPDATE", &json!({"tables": "numbers"}));
-    postgres.write_numbers(1..2);
-    feed.wait_for_fires(1);
-    postgres.sql(
-        "BEGIN; CREATE TABLE fresh (LIKE numbers INCLUDING ALL); DROP TABLE numbers;
+mod slow {
+    use super::*;
+
+    #[test]
+    fn generated_columns_fire_and_never_break_writes() {
+        let Some(postgres) = Postgres::start_version(NEWEST) else { return };
+        let mut node = start_node();
+        postgres.sql(
+            "CREATE TABLE stored (id int PRIMARY KEY, q int, total int GENERATED ALWAYS AS (q * 2) STORED);
+         CREATE TABLE computed (id int PRIMARY KEY, q int, total int GENERATED ALWAYS AS (q * 2) VIRTUAL);
+         ALTER TABLE stored REPLICA IDENTITY FULL; ALTER TABLE computed REPLICA IDENTITY FULL;
+         INSERT INTO stored VALUES (1, 1); INSERT INTO computed VALUES (1, 1)",
+        );
+        let feed = TestFeed::new(&node, "rows", FEED);
+        let both = parameters(&postgres, json!({"tables": "stored, computed"}));
+        assert_contains(
+            &feed.fails("CREATE", &both),
+            "computed has REPLICA IDENTITY FULL and the virtual generated column total",
+        );
+        assert_eq!(postgres.admin_sql(OBJECTS), "0|0");
+
+        postgres.sql("ALTER TABLE computed REPLICA IDENTITY DEFAULT");
+        let created = feed.succeeds("CREATE", &both);
+        postgres.sql("UPDATE stored SET q = 3; UPDATE computed SET q = 3");
+        let changes = in_order(feed.wait_for_fires(2));
+        assert_eq!(changes[0]["old"], json!({"id": 1, "q": 1, "total": 2}));
+        assert_eq!(changes[0]["new"], json!({"id": 1, "q": 3, "total": 6}));
+        assert_eq!(changes[1]["new"], json!({"id": 1, "q": 3}));
+        assert_eq!(postgres.sql("SELECT failover FROM pg_replication_slots"), "t");
+
+        // As an earlier release or an upgrade of the server leaves it.
+        node.stop();
+        postgres.sql(&format!("ALTER PUBLICATION {} SET (publish_generated_columns = none)", created["publication"]));
+        node.start_again();
+        wait_for_sql(&postgres, "SELECT pubgencols FROM pg_publication", "s");
+    }
+
+    #[test]
+    fn a_replaced_table_gives_a_gap_and_fires_again() {
+        let Some(postgres) = Postgres::start() else { return };
+        let node = start_node();
+        postgres.sql("CREATE TABLE other (n int PRIMARY KEY)");
+        let feed = TestFeed::create(&node, "rows", FEED, &parameters(&postgres, json!({"tables": "numbers, other"})));
+        // Neither the gap nor the repair is for a table that UPDATE has removed.
+        feed.succeeds("UPDATE", &json!({"tables": "numbers"}));
+        postgres.write_numbers(1..2);
+        feed.wait_for_fires(1);
+        postgres.sql(
+            "BEGIN; CREATE TABLE fresh (LIKE numbers INCLUDING ALL); DROP TABLE numbers;
          ALTER TABLE fresh RENAME TO numbers; INSERT INTO numbers VALUES (2); COMMIT",
-    );
-    assert_contains(&feed.wait_for_failures(1)[0], "changes to table numbers may be missing");
-    wait_for_sql(&postgres, "SELECT tablename FROM pg_publication_tables", "numbers");
-    postgres.write_numbers(3..4);
-    assert_eq!(numbers(&feed.wait_for_fires(2)), [1, 3]);
-    feed.wait_for_status("one gap", |status| status["gaps"] == 1 && status["events"].as_u64() >= Some(2));
+        );
+        assert_contains(&feed.wait_for_failures(1)[0], "changes to table numbers may be missing");
+        wait_for_sql(&postgres, "SELECT tablename FROM pg_publication_tables", "numbers");
+        postgres.write_numbers(3..4);
+        assert_eq!(numbers(&feed.wait_for_fires(2)), [1, 3]);
+        feed.wait_for_status("one gap", |status| status["gaps"] == 1 && status["events"].as_u64() >= Some(2));
+    }
 }
