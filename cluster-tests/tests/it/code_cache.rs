@@ -140,22 +140,6 @@ fn project(directory: &str, requirements: &str) -> Zip {
 }
 
 #[test]
-fn requirements_are_installed_once_per_archive_and_namespace() {
-    // The index is part of the archive, so the test needs no network.
-    let node = start(configured("pip_index_url = \"file:///action/1/project/index\""));
-    let code = project("project/", "\u{feff}tiny==1\r\n")
-        .file("project/index/tiny/index.html", 0o644, r#"<!DOCTYPE html><a href="tiny-1-py3-none-any.whl">tiny</a>"#)
-        .file("project/index/tiny/tiny-1-py3-none-any.whl", 0o644, wheel())
-        .code();
-    let other = Api::new(node.address(), &node.create_user("another"));
-    for (api, name, cached) in [(&node.api(), "first", 2), (&node.api(), "second", 2), (&other, "first", 3)] {
-        let record = cold_start(api, name, "python:default", &code);
-        assert_eq!(result(&record)["module"], "/action/1/.whisp-packages/tiny.py");
-        assert_eq!(node.log().matches(CACHED).count(), cached);
-    }
-}
-
-#[test]
 fn build_scripts_run_in_a_sandbox() {
     let node = start(Options::default());
     let marker = node.data_dir().join("written-by-build-script");
@@ -256,5 +240,25 @@ mod slow {
         node.start_again();
         assert_eq!(directory(&node, 4), "/action/1");
         assert_eq!(layers(&node), 2);
+    }
+
+    #[test]
+    fn requirements_are_installed_once_per_archive_and_namespace() {
+        // The index is part of the archive, so the test needs no network.
+        let node = start(configured("pip_index_url = \"file:///action/1/project/index\""));
+        let code = project("project/", "\u{feff}tiny==1\r\n")
+            .file(
+                "project/index/tiny/index.html",
+                0o644,
+                r#"<!DOCTYPE html><a href="tiny-1-py3-none-any.whl">tiny</a>"#,
+            )
+            .file("project/index/tiny/tiny-1-py3-none-any.whl", 0o644, wheel())
+            .code();
+        let other = Api::new(node.address(), &node.create_user("another"));
+        for (api, name, cached) in [(&node.api(), "first", 2), (&node.api(), "second", 2), (&other, "first", 3)] {
+            let record = cold_start(api, name, "python:default", &code);
+            assert_eq!(result(&record)["module"], "/action/1/.whisp-packages/tiny.py");
+            assert_eq!(node.log().matches(CACHED).count(), cached);
+        }
     }
 }

@@ -144,32 +144,6 @@ fn runtime_actions_stay_warm_log_and_call_back() {
     assert_eq!(containers(engine, &data_dir), Vec::<Value>::new());
 }
 
-#[test]
-fn activations_meet_in_one_container() {
-    let Some(engine) = Engine::find() else { return };
-    let image = Image::nodejs(engine);
-    let (node, _folder) = node(&image, "docker", "");
-    let api = node.api();
-    let code = "let there = []
-        const main = () => new Promise((done) => {
-            there.push(done)
-            if (there.length === 3) there.splice(0).forEach((done) => done({ met: 3 })) })";
-    let limits = json!({"concurrency": 3, "timeout": 20_000});
-    let body = json!({"exec": {"kind": "nodejs:20", "code": code}, "limits": limits});
-    api.put("/actions/meet", &body).expect(200);
-    for _ in 0..2 {
-        std::thread::scope(|scope| {
-            let calls: Vec<_> = (0..3).map(|_| scope.spawn(|| api.invoke_to_record("meet", &json!({})))).collect();
-            for call in calls {
-                let record = call.join().expect("a record");
-                assert_eq!(record["response"]["result"], json!({"met": 3}), "{record}");
-                assert_eq!(record["logs"], json!([]), "whose a line is, nobody can tell");
-            }
-        });
-    }
-    assert_eq!(containers(engine, &node.data_dir()).len(), 1);
-}
-
 /// An image of a user's, and the record of an activation on it.
 struct Case {
     behave: &'static str,
@@ -178,37 +152,6 @@ struct Case {
     result: Value,
     logs: &'static [&'static str],
     reused: bool,
-}
-
-#[test]
-fn a_stem_cell_waits_frozen_and_is_replaced() {
-    let Some(engine) = Engine::find() else { return };
-    let image = Image::nodejs(engine);
-    let (mut node, _folder) = node_with_cells(&image, "docker", "", 1);
-    let states = || {
-        let mut states: Vec<_> = containers(engine, &node.data_dir())
-            .iter()
-            .map(|found| (found["State"].clone(), found["Names"].to_string().contains("_prewarm_nodejs20")))
-            .collect();
-        states.sort_by_key(|(state, _)| state.to_string());
-        states
-    };
-    let wait_for = |wanted: &[(Value, bool)]| {
-        wait::eventually(SOON, "the stem cell", || {
-            let states = states();
-            if states == wanted { Ok(()) } else { Err(format!("{states:?}")) }
-        });
-    };
-    let cell = (json!("paused"), true);
-    wait_for(std::slice::from_ref(&cell));
-    let api = node.api();
-    api.put_action("count", "nodejs:20", "let n = 0; main = () => ({ n: ++n })", ActionOptions::default());
-    for n in 1..3 {
-        let record = api.invoke_to_record("count", &json!({}));
-        assert_eq!(record["response"]["result"], json!({ "n": n }), "{record}");
-    }
-    wait_for(&[cell, (json!("running"), true)]);
-    node.stop();
 }
 
 /// The number of stem cells grows when many actions start cold at once, and shrinks when it is quiet.
@@ -544,5 +487,62 @@ mod slow {
         let Some(engine) = Engine::find() else { return };
         let image = Image::nodejs(engine);
         stem_cells_follow_cold_starts("docker", "nodejs:20", manifest_image(&image));
+    }
+
+    #[test]
+    fn a_stem_cell_waits_frozen_and_is_replaced() {
+        let Some(engine) = Engine::find() else { return };
+        let image = Image::nodejs(engine);
+        let (mut node, _folder) = node_with_cells(&image, "docker", "", 1);
+        let states = || {
+            let mut states: Vec<_> = containers(engine, &node.data_dir())
+                .iter()
+                .map(|found| (found["State"].clone(), found["Names"].to_string().contains("_prewarm_nodejs20")))
+                .collect();
+            states.sort_by_key(|(state, _)| state.to_string());
+            states
+        };
+        let wait_for = |wanted: &[(Value, bool)]| {
+            wait::eventually(SOON, "the stem cell", || {
+                let states = states();
+                if states == wanted { Ok(()) } else { Err(format!("{states:?}")) }
+            });
+        };
+        let cell = (json!("paused"), true);
+        wait_for(std::slice::from_ref(&cell));
+        let api = node.api();
+        api.put_action("count", "nodejs:20", "let n = 0; main = () => ({ n: ++n })", ActionOptions::default());
+        for n in 1..3 {
+            let record = api.invoke_to_record("count", &json!({}));
+            assert_eq!(record["response"]["result"], json!({ "n": n }), "{record}");
+        }
+        wait_for(&[cell, (json!("running"), true)]);
+        node.stop();
+    }
+
+    #[test]
+    fn activations_meet_in_one_container() {
+        let Some(engine) = Engine::find() else { return };
+        let image = Image::nodejs(engine);
+        let (node, _folder) = node(&image, "docker", "");
+        let api = node.api();
+        let code = "let there = []
+        const main = () => new Promise((done) => {
+            there.push(done)
+            if (there.length === 3) there.splice(0).forEach((done) => done({ met: 3 })) })";
+        let limits = json!({"concurrency": 3, "timeout": 20_000});
+        let body = json!({"exec": {"kind": "nodejs:20", "code": code}, "limits": limits});
+        api.put("/actions/meet", &body).expect(200);
+        for _ in 0..2 {
+            std::thread::scope(|scope| {
+                let calls: Vec<_> = (0..3).map(|_| scope.spawn(|| api.invoke_to_record("meet", &json!({})))).collect();
+                for call in calls {
+                    let record = call.join().expect("a record");
+                    assert_eq!(record["response"]["result"], json!({"met": 3}), "{record}");
+                    assert_eq!(record["logs"], json!([]), "whose a line is, nobody can tell");
+                }
+            });
+        }
+        assert_eq!(containers(engine, &node.data_dir()).len(), 1);
     }
 }

@@ -49,29 +49,6 @@ fn assert_unvisited(listener: &TcpListener) {
 }
 
 #[test]
-fn the_example_prints_what_its_readme_shows() {
-    let (Some(mut reader), Some(registry)) = (reader(), Registry::start()) else { return };
-    let directory = examples().join("oci-image");
-    let read = |name| fs::read_to_string(directory.join(name)).expect("a file of the example");
-    // The Dockerfile's image, with this machine's Python as its base.
-    let image = Image::python(&["http.server"])
-        .with_layer(Layer::default().file("app/server.py", read("server.py")))
-        .with("Env", json!(["GREETING=Hello"]))
-        .with("Cmd", json!(["/python3", "-I", "-S", "/app/server.py"]));
-    registry.push("greeter:1", &image);
-    let node =
-        start(format!("dev = true\n{}", read("whisp.toml").replace("127.0.0.1:5000", &registry.address.to_string())));
-    reader.set_variable("PWD", directory.display());
-    reader.set_variable("WHISK_APIHOST", format!("http://{}", node.address()));
-    reader.set_variable("WHISK_AUTH", node.key());
-    reader.set_variable("WHISP_DATA_DIR", node.data_dir().display());
-    reader.replace("127.0.0.1:3233", node.address());
-    reader.replace("127.0.0.1:5000", registry.address);
-    reader.replace("guest", "tester");
-    assert_eq!(reader.follow(&read("README.md")), 6);
-}
-
-#[test]
 fn a_node_contacts_no_registry_unless_images_are_enabled() {
     let registry = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = registry.local_addr().unwrap();
@@ -214,4 +191,33 @@ fn pulls_follow_tokens_and_redirects_only_to_allowed_addresses() {
             assert_unvisited(&service);
         });
     });
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn the_example_prints_what_its_readme_shows() {
+        let (Some(mut reader), Some(registry)) = (reader(), Registry::start()) else { return };
+        let directory = examples().join("oci-image");
+        let read = |name| fs::read_to_string(directory.join(name)).expect("a file of the example");
+        // The Dockerfile's image, with this machine's Python as its base.
+        let image = Image::python(&["http.server"])
+            .with_layer(Layer::default().file("app/server.py", read("server.py")))
+            .with("Env", json!(["GREETING=Hello"]))
+            .with("Cmd", json!(["/python3", "-I", "-S", "/app/server.py"]));
+        registry.push("greeter:1", &image);
+        let node = start(format!(
+            "dev = true\n{}",
+            read("whisp.toml").replace("127.0.0.1:5000", &registry.address.to_string())
+        ));
+        reader.set_variable("PWD", directory.display());
+        reader.set_variable("WHISK_APIHOST", format!("http://{}", node.address()));
+        reader.set_variable("WHISK_AUTH", node.key());
+        reader.set_variable("WHISP_DATA_DIR", node.data_dir().display());
+        reader.replace("127.0.0.1:3233", node.address());
+        reader.replace("127.0.0.1:5000", registry.address);
+        reader.replace("guest", "tester");
+        assert_eq!(reader.follow(&read("README.md")), 6);
+    }
 }

@@ -47,17 +47,17 @@ fn a_node_at_rest_takes_little_memory() {
     node.stop();
 }
 
-#[test]
-fn hundreds_of_invocations_in_little_memory_fail_never_and_leave_nothing() {
-    run(Load { functions: 30, invocations: 300, clients: 8, memory: "512MB", min_evictions: 10 });
-}
-
 mod slow {
     use super::*;
 
     #[test]
     fn thousands_of_invocations_in_little_memory_fail_never_and_leave_nothing() {
         run(Load { functions: 200, invocations: 10_000, clients: 64, memory: "4GB", min_evictions: 500 });
+    }
+
+    #[test]
+    fn hundreds_of_invocations_in_little_memory_fail_never_and_leave_nothing() {
+        run(Load { functions: 30, invocations: 300, clients: 8, memory: "512MB", min_evictions: 10 });
     }
 }
 

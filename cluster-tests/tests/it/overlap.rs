@@ -217,51 +217,55 @@ fn whoever_takes_the_container_down_takes_all_with_it() {
     assert!(tokens(&after).is_disjoint(&before));
 }
 
-#[test]
-fn one_that_is_too_slow_disturbs_nobody_and_is_the_last_of_its_container() {
-    let node = start();
-    let api = node.api();
-    put(&api, "slow", "nodejs:default", CODE, 3, 12_000);
-    let token = |record: &Value| result(record)["token"].clone();
-    let first = api.invoke_to_record("slow", &json!({ "name": "first", "meet": 1 }));
+mod slow {
+    use super::*;
 
-    let (hung, beside, after) = thread::scope(|scope| {
-        let hung = scope.spawn(|| api.invoke_to_record("slow", &json!({ "name": "hung", "hang": true })));
-        // In there before the other's time is over, and for a while after it.
-        thread::sleep(Duration::from_secs(8));
-        let beside = scope.spawn(|| api.invoke_to_record("slow", &json!({ "name": "beside", "hold": true })));
-        gate::wait_for(&node, 1);
-        let hung = hung.join().expect("a record");
-        let after = api.invoke_to_record("slow", &json!({ "name": "after", "meet": 1 }));
-        assert!(!beside.is_finished(), "it ended before there was anything to see");
-        gate::open(&node);
-        (hung, beside.join().expect("a record"), after)
-    });
+    #[test]
+    fn one_that_is_too_slow_disturbs_nobody_and_is_the_last_of_its_container() {
+        let node = start();
+        let api = node.api();
+        put(&api, "slow", "nodejs:default", CODE, 3, 12_000);
+        let token = |record: &Value| result(record)["token"].clone();
+        let first = api.invoke_to_record("slow", &json!({ "name": "first", "meet": 1 }));
 
-    let response = json!({
-        "status": DEVELOPER,
-        "success": false,
-        "result": { "error": "The action exceeded its time limits of 12000 milliseconds." },
-    });
-    assert_eq!(hung["response"], response, "{hung}");
-    assert_eq!(annotation(&hung, "timeout"), Some(&json!(true)));
-    assert_eq!(messages(&hung, "stdout"), ["here is hung"]);
-    assert_eq!(beside["response"]["status"], "success", "{beside}");
-    assert_eq!(annotation(&beside, "timeout"), Some(&json!(false)));
-    assert_eq!(token(&beside), token(&first), "it was in the same container");
-    assert_eq!(after["response"]["status"], "success", "{after}");
-    assert_ne!(token(&after), token(&first), "which takes nobody any more");
+        let (hung, beside, after) = thread::scope(|scope| {
+            let hung = scope.spawn(|| api.invoke_to_record("slow", &json!({ "name": "hung", "hang": true })));
+            // In there before the other's time is over, and for a while after it.
+            thread::sleep(Duration::from_secs(8));
+            let beside = scope.spawn(|| api.invoke_to_record("slow", &json!({ "name": "beside", "hold": true })));
+            gate::wait_for(&node, 1);
+            let hung = hung.join().expect("a record");
+            let after = api.invoke_to_record("slow", &json!({ "name": "after", "meet": 1 }));
+            assert!(!beside.is_finished(), "it ended before there was anything to see");
+            gate::open(&node);
+            (hung, beside.join().expect("a record"), after)
+        });
 
-    // Once the last has left, it is destroyed: of this action one container is left.
-    wait::eventually(Duration::from_secs(20), "the container's end", || {
-        let status = node.status();
-        let actions = status["containers"]["actions"].as_array().cloned().unwrap_or_default();
-        let of_this =
-            actions.iter().find(|action| action["action"].as_str().is_some_and(|name| name.ends_with("/slow")));
-        match of_this {
-            Some(action) if action["idle"] == 1 && action["busy"] == 0 => Ok(()),
-            other => Err(format!("{other:?}")),
-        }
-    });
-    assert_eq!(token(&api.invoke_to_record("slow", &json!({ "name": "last", "meet": 1 }))), token(&after));
+        let response = json!({
+            "status": DEVELOPER,
+            "success": false,
+            "result": { "error": "The action exceeded its time limits of 12000 milliseconds." },
+        });
+        assert_eq!(hung["response"], response, "{hung}");
+        assert_eq!(annotation(&hung, "timeout"), Some(&json!(true)));
+        assert_eq!(messages(&hung, "stdout"), ["here is hung"]);
+        assert_eq!(beside["response"]["status"], "success", "{beside}");
+        assert_eq!(annotation(&beside, "timeout"), Some(&json!(false)));
+        assert_eq!(token(&beside), token(&first), "it was in the same container");
+        assert_eq!(after["response"]["status"], "success", "{after}");
+        assert_ne!(token(&after), token(&first), "which takes nobody any more");
+
+        // Once the last has left, it is destroyed: of this action one container is left.
+        wait::eventually(Duration::from_secs(20), "the container's end", || {
+            let status = node.status();
+            let actions = status["containers"]["actions"].as_array().cloned().unwrap_or_default();
+            let of_this =
+                actions.iter().find(|action| action["action"].as_str().is_some_and(|name| name.ends_with("/slow")));
+            match of_this {
+                Some(action) if action["idle"] == 1 && action["busy"] == 0 => Ok(()),
+                other => Err(format!("{other:?}")),
+            }
+        });
+        assert_eq!(token(&api.invoke_to_record("slow", &json!({ "name": "last", "meet": 1 }))), token(&after));
+    }
 }

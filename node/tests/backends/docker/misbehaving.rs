@@ -116,42 +116,6 @@ async fn one_that_ends_at_once_is_not_waited_for() {
     fixture.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn unusual_ends_of_a_run() {
-    let Some(engine) = Engine::find() else { return };
-    let good = Image::nodejs(engine);
-    let fixture = Fixture::start(engine, &[]).await;
-    let image = good.behaving(engine, "answers_in_chunks");
-    let (mut running, finished) = run(&fixture, &image).await;
-    assert_eq!(finished.result(), json!({"a": 1}));
-    assert_eq!(running.run(json!({"b": 2})).await.result(), json!({"b": 2}));
-    running.destroy().await;
-
-    let image = good.behaving(engine, "answers_at_the_limit");
-    let (running, finished) = run(&fixture, &image).await;
-    assert_eq!((finished.response.status, finished.response.size), (ActivationStatus::Success, Some(1 << 20)));
-    running.destroy().await;
-
-    let image = good.behaving(engine, "answers_too_much");
-    let (mut running, finished) = run(&fixture, &image).await;
-    assert_eq!(finished.response.status, ActivationStatus::ApplicationError);
-    let text = finished.result()["error"].as_str().expect("a text").to_owned();
-    let begin = "The action produced a response that exceeded the allowed length: 1048577 > 1048576 bytes. \
-                 The truncated response was: {\"text\":\"xxx";
-    assert!(text.starts_with(begin) && finished.keep_container, "{text:.200}");
-    assert_eq!(running.run(json!({})).await.response.status, ActivationStatus::ApplicationError, "it is used again");
-    running.destroy().await;
-
-    let image = good.behaving(engine, "floods_logs");
-    let (running, finished) = run(&fixture, &image).await;
-    assert_eq!(finished.response.status, ActivationStatus::Success);
-    // Without a line that ends them, those are its logs which the engine has read by then.
-    assert!((1..=30_000).contains(&finished.lines().len()) && !finished.logs.unreliable);
-    assert!(finished.lines().iter().all(|line| line.starts_with("stdout: flood ")));
-    running.destroy().await;
-    fixture.stop().await;
-}
-
 mod slow {
     use super::*;
 
@@ -189,6 +153,46 @@ mod slow {
             assert_eq!(finished.lines().last(), Some(&WARNING), "{behave}");
             running.destroy().await;
         }
+        fixture.stop().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn unusual_ends_of_a_run() {
+        let Some(engine) = Engine::find() else { return };
+        let good = Image::nodejs(engine);
+        let fixture = Fixture::start(engine, &[]).await;
+        let image = good.behaving(engine, "answers_in_chunks");
+        let (mut running, finished) = run(&fixture, &image).await;
+        assert_eq!(finished.result(), json!({"a": 1}));
+        assert_eq!(running.run(json!({"b": 2})).await.result(), json!({"b": 2}));
+        running.destroy().await;
+
+        let image = good.behaving(engine, "answers_at_the_limit");
+        let (running, finished) = run(&fixture, &image).await;
+        assert_eq!((finished.response.status, finished.response.size), (ActivationStatus::Success, Some(1 << 20)));
+        running.destroy().await;
+
+        let image = good.behaving(engine, "answers_too_much");
+        let (mut running, finished) = run(&fixture, &image).await;
+        assert_eq!(finished.response.status, ActivationStatus::ApplicationError);
+        let text = finished.result()["error"].as_str().expect("a text").to_owned();
+        let begin = "The action produced a response that exceeded the allowed length: 1048577 > 1048576 bytes. \
+                 The truncated response was: {\"text\":\"xxx";
+        assert!(text.starts_with(begin) && finished.keep_container, "{text:.200}");
+        assert_eq!(
+            running.run(json!({})).await.response.status,
+            ActivationStatus::ApplicationError,
+            "it is used again"
+        );
+        running.destroy().await;
+
+        let image = good.behaving(engine, "floods_logs");
+        let (running, finished) = run(&fixture, &image).await;
+        assert_eq!(finished.response.status, ActivationStatus::Success);
+        // Without a line that ends them, those are its logs which the engine has read by then.
+        assert!((1..=30_000).contains(&finished.lines().len()) && !finished.logs.unreliable);
+        assert!(finished.lines().iter().all(|line| line.starts_with("stdout: flood ")));
+        running.destroy().await;
         fixture.stop().await;
     }
 }
