@@ -540,10 +540,10 @@ async fn the_simulated_back_end_is_left_empty() {
     let simulated = SimulatedBackend::default();
     let pools = start_with(simulated.clone(), limits(512), Vec::new());
     for round in 0..20 {
-        let lease = acquire(&pools, &need(&format!("a{}", round % 4), 256)).await;
+        let lease = acquire(&pools, &need(&format!("a{round}"), 256)).await;
         give_back(lease);
     }
-    assert_eq!(simulated.created(), 20, "two of four fit, used in turns");
+    assert_eq!(simulated.created(), 20, "one for each action");
     assert_eq!(pools.shutdown(FOREVER).await, 0);
     assert_eq!(simulated.alive(), 0);
 }
