@@ -33,6 +33,22 @@ fn what_was_acknowledged_survives_a_power_cut_of_all_nodes() {
     machine::own(|| cut_power_of_all(Vec::new()));
 }
 
+#[test]
+fn nodes_that_do_not_sync_are_found() {
+    if !is_root() {
+        return skip("only root may have a disk of its own");
+    }
+    machine::own(|| {
+        let mistake = vec![(VARIABLE, format!("{:?}", Mistake::NoSync))];
+        let outcome = catch_unwind(AssertUnwindSafe(|| cut_power_of_all(mistake)));
+        let failure = outcome.expect_err("nothing was lost without a sync: the power cut is none");
+        let text = failure.downcast_ref::<String>().cloned().unwrap_or_default();
+        // Not that it took too long, which may be the machine's fault.
+        let losses = ["are lost", "has lost its data", "the record of"];
+        assert!(losses.iter().any(|loss| text.contains(loss)), "it failed, but lost nothing: {text}");
+    });
+}
+
 /// # Panics
 /// If anything is missing, or nodes do not start.
 fn cut_power_of_all(environment: Vec<(&'static str, String)>) {
@@ -101,24 +117,4 @@ fn start_all(nodes: &mut [TestNode]) {
         let ready = |node: &TestNode| node.api().request("GET", "//ready", None);
         nodes.iter().all(|node| ready(node).is_ok_and(|reply| reply.status == 200))
     });
-}
-
-mod slow {
-    use super::*;
-
-    #[test]
-    fn nodes_that_do_not_sync_are_found() {
-        if !is_root() {
-            return skip("only root may have a disk of its own");
-        }
-        machine::own(|| {
-            let mistake = vec![(VARIABLE, format!("{:?}", Mistake::NoSync))];
-            let outcome = catch_unwind(AssertUnwindSafe(|| cut_power_of_all(mistake)));
-            let failure = outcome.expect_err("nothing was lost without a sync: the power cut is none");
-            let text = failure.downcast_ref::<String>().cloned().unwrap_or_default();
-            // Not that it took too long, which may be the machine's fault.
-            let losses = ["are lost", "has lost its data", "the record of"];
-            assert!(losses.iter().any(|loss| text.contains(loss)), "it failed, but lost nothing: {text}");
-        });
-    }
 }
