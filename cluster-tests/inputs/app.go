@@ -12,6 +12,9 @@ func main() {
 	if os.Getenv("START") == "fail" {
 		log.Fatal("cannot reach the database")
 	}
+	if port := os.Getenv("FIXED_PORT"); port != "" {
+		os.Setenv("PORT", port)
+	}
 	http.HandleFunc("/crash", func(http.ResponseWriter, *http.Request) { os.Exit(4) })
 	http.HandleFunc("/", func(response http.ResponseWriter, _ *http.Request) {
 		fmt.Fprintf(response, "%s on %s", os.Getenv("GREETING"), os.Getenv("PORT"))

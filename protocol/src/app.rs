@@ -171,8 +171,8 @@ impl App {
         if self.probe.as_ref().is_some_and(|path| !is_target(path)) {
             return Err("`probe` must be a percent-encoded path such as /healthz".to_owned());
         }
-        if self.port.is_some_and(|port| port < 1024) {
-            return Err("`port` must be at least 1024, because apps run without privileges".to_owned());
+        if self.port == Some(0) {
+            return Err("`port` must be from 1 to 65535".to_owned());
         }
         Ok(())
     }
@@ -278,7 +278,7 @@ mod tests {
             (node(), json!({"form": "server", "comand": "a"}), "unknown field `comand`"),
             (node(), json!({"form": "server"}), "needs a `command`"),
             (node(), json!({"form": "server", "command": " "}), "1 to 4096 bytes"),
-            (node(), json!({"form": "server", "command": "a", "port": 80}), "at least 1024"),
+            (node(), json!({"form": "server", "command": "a", "port": 0}), "from 1 to 65535"),
             (node(), json!({"form": "server", "command": "a", "probe": "/a\r\nb: c"}), "percent-encoded"),
             (node(), json!({"form": "fetch", "entry": "a.js", "command": "a"}), "takes no `command`"),
             (node(), json!({"form": "fetch", "entry": "../a.js"}), "relative path"),

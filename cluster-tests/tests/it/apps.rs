@@ -11,3 +11,4 @@ mod http;
 pub mod images;
 mod lifecycle;
 pub mod logs;
+mod ports;

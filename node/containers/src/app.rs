@@ -3,15 +3,21 @@
 //! A backend creates the container without a process, because the command and the environment belong to the action.
 //! [`AppServer::start`] then takes the place of `/init`, and [`AppServer::connect`] that of `/run`.
 
+mod discovery;
 mod idle;
 mod output;
 mod pacing;
+mod ports;
 
 use std::{
     convert::Infallible,
     io,
-    sync::{Arc, OnceLock},
-    time::{Duration, Instant},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
 };
 
 use async_trait::async_trait;
@@ -33,10 +39,6 @@ pub const KIND_PREFIX: &str = "app/";
 
 /// The time between SIGTERM and SIGKILL.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
-/// A starting server is polled at this fraction of its start time so far, within the bounds below.
-const POLL_DIVISOR: u32 = 32;
-const MIN_POLL: Duration = Duration::from_millis(1);
-const MAX_POLL: Duration = Duration::from_millis(50);
 
 /// Receives a container's output, in pieces that need not be lines. It must not block.
 pub type OutputSink = Box<dyn FnMut(Stream, &[u8]) + Send>;
@@ -65,7 +67,17 @@ pub(crate) trait AppProcess: Send + Sync + 'static {
     /// Passes on the output until the process has exited. Returns how, as a predicate: "exited with code 1".
     async fn run(&self, output: &mut OutputSink) -> String;
 
-    async fn connect(&self, port: u16) -> io::Result<TcpStream>;
+    /// The addresses at which to look for the server.
+    fn addresses(&self) -> &'static [IpAddr] {
+        &[IpAddr::V4(Ipv4Addr::LOCALHOST)]
+    }
+
+    /// Where the process listens, as far as the backend can see.
+    async fn listeners(&self) -> Vec<SocketAddr> {
+        Vec::new()
+    }
+
+    async fn connect(&self, address: SocketAddr) -> io::Result<TcpStream>;
 
     async fn set_paused(&self, is_paused: bool) -> io::Result<()>;
 
@@ -79,7 +91,9 @@ pub(crate) trait AppProcess: Send + Sync + 'static {
 pub struct AppServer {
     process: Box<dyn AppProcess>,
     /// Set once the process is spawned.
-    port: OnceLock<u16>,
+    address: Mutex<Option<SocketAddr>>,
+    /// Whether the address has changed since the first request.
+    has_moved: AtomicBool,
     idle: IdleConnections,
     output: Mutex<AppOutput>,
     exit: OnceLock<String>,
@@ -113,25 +127,10 @@ impl AppServer {
         timeout: Duration,
     ) -> Result<(), CreateError> {
         let port = self.process.spawn(launch).await?;
-        self.port.get_or_init(|| port);
+        *self.address.lock() = Some((Ipv4Addr::LOCALHOST, port).into());
         self.output.lock().open(output);
         task::spawn_on(&self.runtime, Arc::clone(self).watch());
-        let began = Instant::now();
-        let listening = async {
-            while self.process.connect(port).await.is_err() {
-                tokio::time::sleep((began.elapsed() / POLL_DIVISOR).clamp(MIN_POLL, MAX_POLL)).await;
-            }
-        };
-        let cause = tokio::select! {
-            () = listening => return Ok(()),
-            exit = self.exited() => format!("The app {exit} before it listened on port {port}."),
-            () = tokio::time::sleep(timeout) => format!(
-                "The app did not listen on port {port} of 127.0.0.1 or 0.0.0.0 within {} s. Make it use $PORT, or name \
-                 its port.",
-                timeout.as_secs()
-            ),
-        };
-        Err(CreateError::Developer(cause))
+        self.discover(port, launch.app.port.is_some(), timeout).await
     }
 
     async fn watch(self: Arc<Self>) {
@@ -170,14 +169,23 @@ impl AppServer {
     /// # Errors
     /// If the server is not listening.
     pub async fn connect(&self) -> io::Result<TcpStream> {
-        let stream = self.process.connect(*self.port.get().ok_or(io::ErrorKind::NotConnected)?).await?;
+        let address = self.address().ok_or(io::ErrorKind::NotConnected)?;
+        let stream = self.process.connect(address).await?;
         stream.set_nodelay(true)?;
         Ok(stream)
     }
 
     /// A connection of the current runtime that has been idle for less than `max_idle`.
     pub fn take_idle(&self, max_idle: Duration) -> Option<TcpStream> {
-        self.idle.take(max_idle)
+        let connection = self.idle.take(max_idle)?;
+        if self.has_moved.load(Ordering::SeqCst) && connection.peer_addr().ok()?.port() != self.address()?.port() {
+            return None;
+        }
+        Some(connection)
+    }
+
+    fn address(&self) -> Option<SocketAddr> {
+        *self.address.lock()
     }
 
     /// Keeps a connection of the current runtime for another request.
@@ -196,7 +204,8 @@ impl AppContainer {
     pub fn boxed(name: String, process: impl AppProcess) -> Box<dyn Container> {
         let server = AppServer {
             process: Box::new(process),
-            port: OnceLock::new(),
+            address: Mutex::default(),
+            has_moved: AtomicBool::new(false),
             idle: IdleConnections::default(),
             output: Mutex::default(),
             exit: OnceLock::new(),
@@ -259,7 +268,7 @@ impl Container for AppContainer {
         let server = &self.server;
         // Servers wait for their open connections before they exit.
         server.idle.close();
-        if server.port.get().is_some() && server.exit().is_none() {
+        if server.address().is_some() && server.exit().is_none() {
             server.process.terminate().await;
             // After a timeout, the removal kills it.
             let _ = tokio::time::timeout(STOP_TIMEOUT, server.exited()).await;

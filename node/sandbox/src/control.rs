@@ -71,6 +71,8 @@ pub(crate) enum Order {
     Stop(bool),
     /// Answer with a new TCP socket of the sandbox's network namespace. Valid after `Exec` or `AwaitJoin`.
     Socket,
+    /// As `Socket`, for IPv6.
+    SocketV6,
 }
 
 /// Addresses for the container's end of a veth pair.

@@ -2,6 +2,7 @@
 
 use std::{
     io,
+    net::{Ipv4Addr, SocketAddr},
     os::fd::{AsFd, OwnedFd},
     path::{Path, PathBuf},
     sync::{
@@ -19,8 +20,10 @@ use tokio::{
 use crate::{
     connectivity::InnerPolicy,
     control::Order,
+    dns,
     host::Shared,
     image::{ImageProcess, ImageSetup, ImageStartError},
+    listeners::listeners_of,
     mounts::{self, CodeMount, Mounted},
     plain::Plain,
     prepared::{JoinFds, PreparedSandbox},
@@ -181,10 +184,36 @@ impl Sandbox {
     /// # Errors
     /// [`SandboxError::Gone`] if the payload has exited.
     pub async fn tcp_socket(&self) -> Result<OwnedFd, SandboxError> {
+        self.socket(Order::Socket).await
+    }
+
+    /// As [`Self::tcp_socket`], for IPv6.
+    #[doc(hidden)]
+    pub async fn tcp_socket_v6(&self) -> Result<OwnedFd, SandboxError> {
+        self.socket(Order::SocketV6).await
+    }
+
+    /// Where the payload listens. Empty if the sandbox shares the host's network.
+    #[doc(hidden)]
+    pub async fn listeners(&self) -> Vec<SocketAddr> {
+        let pid = match &self.kind {
+            Some(Kind::Prepared(sandbox)) if self.has_own_network() && self.is_alive() => sandbox.pid,
+            _ => return Vec::new(),
+        };
+        let mut relays = vec![SocketAddr::V4(dns::RELAY)];
+        for port in self.shared.network.loopback_ports() {
+            relays.push((Ipv4Addr::LOCALHOST, port).into());
+        }
+        let mut listeners = spawn_blocking(move || listeners_of(pid)).await.unwrap_or_default();
+        listeners.retain(|listener| !relays.contains(listener));
+        listeners
+    }
+
+    async fn socket(&self, order: Order) -> Result<OwnedFd, SandboxError> {
         let failed = || SandboxError::step("create a socket in the sandbox");
         let Some(Kind::Prepared(sandbox)) = &self.kind else { return Err(failed()(io::ErrorKind::Unsupported.into())) };
         let channel = sandbox.channel();
-        let reply = spawn_blocking(move || channel.request(&Order::Socket, &[])).await;
+        let reply = spawn_blocking(move || channel.request(&order, &[])).await;
         let mut sockets = reply.map_err(|error| failed()(io::Error::other(error)))??;
         sockets.pop().ok_or_else(|| failed()(io::ErrorKind::InvalidData.into()))
     }

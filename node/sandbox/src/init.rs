@@ -142,7 +142,7 @@ fn run_init(control: BorrowedFd<'_>, setup: &Setup) -> Result<u8, Failure> {
         };
         let mut reply = None;
         let done = match order {
-            Order::Network(_) | Order::Stop(_) | Order::Socket => {
+            Order::Network(_) | Order::Stop(_) | Order::Socket | Order::SocketV6 => {
                 Err(failed(Layer::Network, "handle an out-of-order control command")(io::Error::from(
                     io::ErrorKind::InvalidInput,
                 )))
@@ -390,7 +390,8 @@ fn reap(control: BorrowedFd<'_>, signals: BorrowedFd<'_>, payload: Option<i32>) 
 fn handle_command(control: BorrowedFd<'_>) -> bool {
     let done = match control::receive::<Order>(control) {
         Ok(Some((Order::Stop(stop), _))) => stop_all(stop).map(|()| None),
-        Ok(Some((Order::Socket, _))) => tcp_socket().map(Some),
+        Ok(Some((Order::Socket, _))) => tcp_socket(AddressFamily::INET).map(Some),
+        Ok(Some((Order::SocketV6, _))) => tcp_socket(AddressFamily::INET6).map(Some),
         _ => return false,
     };
     let sent = match done {
@@ -411,8 +412,8 @@ fn stop_all(stop: bool) -> Result<(), Failure> {
     Err(failed(Layer::Identity, "stop or resume processes")(error))
 }
 
-fn tcp_socket() -> Result<OwnedFd, Failure> {
+fn tcp_socket(family: AddressFamily) -> Result<OwnedFd, Failure> {
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-    let socket = rustix::net::socket_with(AddressFamily::INET, SocketType::STREAM, flags, None);
+    let socket = rustix::net::socket_with(family, SocketType::STREAM, flags, None);
     socket.map_err(failed(Layer::Exec, "create a TCP socket"))
 }

@@ -16,11 +16,16 @@ use crate::{
 };
 
 /// Disables IPv6, which the firewall does not cover, on the interface that the namespace is about to get. `::1` stays.
+/// Lets servers bind any port, as Docker does.
 pub(crate) fn prepare(policy: &InnerPolicy) -> io::Result<()> {
     // Absent if the kernel has no IPv6.
     let file = "/proc/sys/net/ipv6/conf/default/disable_ipv6";
     if matches!(policy, InnerPolicy::Veth | InnerPolicy::Pasta) && fs::exists(file)? {
         fs::write(file, "1")?;
+    }
+    if *policy != InnerPolicy::Host {
+        // Where `/proc/sys` is read-only, only a server on a low port fails, and it reports that itself.
+        let _ = fs::write("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0");
     }
     Ok(())
 }

@@ -57,6 +57,7 @@ mod image;
 mod init;
 mod init_network;
 mod landlock;
+mod listeners;
 mod loopback;
 mod mounts;
 mod netlink;
@@ -88,6 +89,8 @@ pub use host::{SandboxHost, remove_cgroups};
 pub use identity::stored_token;
 pub use image::{ImageProcess, ImageStartError};
 pub use init::init_main;
+#[doc(hidden)]
+pub use listeners::listeners_of;
 pub use mounts::{CODE_DIR, CodeMount, Mounted, mount_main};
 #[doc(hidden)]
 pub use network::mtu::{ETHERNET_MTU, uplink_mtu};

@@ -38,6 +38,11 @@ pub fn check_image(node: &TestNode, image: &str) {
     assert!(failed["output"][0].as_str().unwrap().ends_with("cannot reach the database"), "{failed}");
     assert_eq!(visitor.get("/crash").status(), 502);
     assert_eq!(visitor.get("/").text().unwrap(), "hello on 3000");
+
+    let mut on_port_80 = definition(image, "FIXED_PORT", "80");
+    on_port_80["annotations"][0]["value"] = json!({ "form": "server" });
+    deploy(&api, "shop", &on_port_80);
+    assert_eq!(visitor.get("/").text().unwrap(), " on 80");
 }
 
 #[test]

@@ -39,10 +39,15 @@ impl AppOutput {
             self.filters[stream as usize].flush(&mut |bytes| self.masked.write(stream, bytes));
         }
         if let Some(line) = last_line {
-            let is_mid_line = self.masked.tail.back().is_some_and(|last| *last != b'\n');
-            self.masked.write(Stream::Stderr, format!("{}{line}\n", if is_mid_line { "\n" } else { "" }).as_bytes());
+            self.note(&line);
         }
         self.masked.sink = None;
+    }
+
+    /// Adds a line from the node.
+    pub fn note(&mut self, line: &str) {
+        let is_mid_line = self.masked.tail.back().is_some_and(|last| *last != b'\n');
+        self.masked.write(Stream::Stderr, format!("{}{line}\n", if is_mid_line { "\n" } else { "" }).as_bytes());
     }
 
     pub fn last_lines(&self) -> Vec<String> {

@@ -24,6 +24,9 @@ impl Entities {
     ) -> Result<(), EntityError> {
         let Some(app) = App::of(action).map_err(EntityError::bad_request)? else { return Ok(()) };
         self.0.groups.require_level(FeatureLevel::APPLICATIONS, "Apps need")?;
+        if app.port.is_some_and(|port| port < 1024) {
+            self.0.groups.require_level(FeatureLevel::OPERATIONS, "Ports below 1024 need")?;
+        }
         check(&app, action).map_err(EntityError::bad_request)?;
         if !has_concurrency && stored.is_none_or(|stored| stored.annotations.get(app::ANNOTATION).is_none()) {
             // Such a handler takes one request at a time, so more containers must start instead.

@@ -3,6 +3,7 @@
 
 use std::{
     io,
+    net::{Ipv4Addr, SocketAddr},
     sync::{Arc, OnceLock},
 };
 
@@ -10,6 +11,7 @@ use async_trait::async_trait;
 use bollard::query_parameters::KillContainerOptionsBuilder;
 use protocol::app::{DEFAULT_PORT, NATIVE_IMAGE};
 use tokio::{net::TcpStream, sync::Mutex};
+use whisp_base::task;
 
 use super::{Shared, container::DockerContainer, engine::Call, logs};
 use crate::{
@@ -19,6 +21,9 @@ use crate::{
 };
 
 const LOG_TARGET: &str = "node::containers::backend::docker::app";
+
+/// The engine's DNS server listens here in each container.
+const EMBEDDED_DNS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 
 pub(super) fn create(shared: Arc<Shared>, spec: ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
     if spec.image.as_deref().is_none_or(|image| image == NATIVE_IMAGE) {
@@ -54,8 +59,7 @@ impl AppProcess for DockerApp {
         let port = launch.app.port.unwrap_or(DEFAULT_PORT);
         let env = distinct([&self.spec.env[..], &launch.env, &[("PORT".to_owned(), port.to_string())]].concat());
         let spec = ContainerSpec { env, ..self.spec.clone() };
-        let mut container = Arc::clone(&self.shared).create_detached(spec, launch.app.command.clone()).await?;
-        container.port = port;
+        let container = Arc::clone(&self.shared).create_detached(spec, launch.app.command.clone()).await?;
         self.name.get_or_init(|| container.name().to_owned());
         *self.container.lock().await = Some(container);
         Ok(port)
@@ -75,8 +79,25 @@ impl AppProcess for DockerApp {
         }
     }
 
-    async fn connect(&self, _: u16) -> io::Result<TcpStream> {
-        match self.container.lock().await.as_mut().ok_or_else(absent)?.connect().await? {
+    async fn listeners(&self) -> Vec<SocketAddr> {
+        let process = self.container.lock().await.as_ref().and_then(|container| container.process.clone());
+        let Some((id, pid)) = process else { return Vec::new() };
+        let list = move || {
+            // The number is another process's if the node has a PID namespace of its own.
+            let cgroups = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
+            if cgroups.contains(&id) { whisp_sandbox::listeners_of(pid) } else { Vec::new() }
+        };
+        let mut listeners = task::blocking(list).await.unwrap_or_default();
+        listeners.retain(|listener| listener.ip() != EMBEDDED_DNS);
+        listeners
+    }
+
+    /// Takes only the port of `address`, because the container is reached through its network.
+    async fn connect(&self, address: SocketAddr) -> io::Result<TcpStream> {
+        let mut container = self.container.lock().await;
+        let container = container.as_mut().ok_or_else(absent)?;
+        container.port = address.port();
+        match container.connect().await? {
             Connection::Tcp(stream) => TcpStream::from_std(stream),
             Connection::Unix(_) => Err(io::ErrorKind::Unsupported.into()),
         }

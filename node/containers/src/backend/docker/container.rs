@@ -60,6 +60,8 @@ pub(super) struct DockerContainer {
     network: String,
     /// Where its server listens.
     pub port: u16,
+    /// The container's ID, and that of its first process on the engine's host.
+    pub process: Option<(String, i32)>,
     /// `None` if the container had exited before its first inspection.
     incarnation: Option<Incarnation>,
     logs: LogQueue,
@@ -84,6 +86,7 @@ pub(super) struct Incarnation {
 /// What the engine tells of a container.
 struct State {
     running: bool,
+    process: Option<(String, i32)>,
     incarnation: Option<Incarnation>,
     killed_for_memory: bool,
     exit_code: Option<i64>,
@@ -112,6 +115,7 @@ impl DockerContainer {
             claim,
             network,
             port: PORT,
+            process: None,
             incarnation: None,
             logs: LogQueue::new(logs),
             sentinelled,
@@ -130,6 +134,7 @@ impl DockerContainer {
         }
         container.has_exited = !state.running;
         container.incarnation = state.incarnation;
+        container.process = state.process;
         if let Some(log) = state.log
             && let Some(logs) = container.logs.reader().await
         {
@@ -213,6 +218,7 @@ impl State {
         let incarnation = |address| Incarnation { address, started_at: state.started_at.unwrap_or_default() };
         Self {
             running,
+            process: found.id.zip(state.pid.and_then(|pid| pid.try_into().ok())),
             incarnation: address.map(incarnation).filter(|_| running),
             killed_for_memory: state.oom_killed.unwrap_or(false),
             exit_code: state.exit_code,

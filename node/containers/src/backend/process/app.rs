@@ -6,7 +6,7 @@ mod command;
 use std::{
     fs::File,
     io,
-    net::{Ipv4Addr, SocketAddr, TcpListener},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener},
     os::fd::OwnedFd,
     path::PathBuf,
     sync::{
@@ -137,8 +137,15 @@ async fn unpack(code: BinaryCode<'_>, directory: PathBuf) -> Result<PreparedCode
 
 /// Chooses the port of a sandbox that shares the host's network, where other processes listen too.
 fn free_port(wanted: Option<u16>) -> Result<u16, CreateError> {
-    let bound = TcpListener::bind((Ipv4Addr::LOCALHOST, wanted.unwrap_or(0))).and_then(|socket| socket.local_addr());
-    bound.map(|address| address.port()).map_err(|error| match wanted {
+    let bind = || {
+        let port = TcpListener::bind((Ipv4Addr::LOCALHOST, wanted.unwrap_or(0)))?.local_addr()?.port();
+        // Other errors mean that the host has no IPv6.
+        match TcpListener::bind((Ipv6Addr::LOCALHOST, port)) {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => Err(error),
+            _ => Ok(port),
+        }
+    };
+    bind().map_err(|error| match wanted {
         Some(port) => CreateError::Developer(format!(
             "Port {port} is not free ({error}), and this node's containers share the host's network. Make the app \
              listen on $PORT."
@@ -236,16 +243,33 @@ impl AppProcess for SandboxedApp {
         }
     }
 
-    async fn connect(&self, port: u16) -> io::Result<TcpStream> {
+    fn addresses(&self) -> &'static [IpAddr] {
+        &[IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)]
+    }
+
+    async fn listeners(&self) -> Vec<SocketAddr> {
+        match self.sandbox.read().await.as_ref() {
+            Some(sandbox) => sandbox.listeners().await,
+            None => Vec::new(),
+        }
+    }
+
+    async fn connect(&self, address: SocketAddr) -> io::Result<TcpStream> {
+        // A frozen init would not answer.
+        if self.is_paused.load(Ordering::SeqCst) {
+            return Err(io::Error::new(io::ErrorKind::NotConnected, "the container is paused"));
+        }
         let socket = match self.sandbox.read().await.as_ref().ok_or_else(removed)? {
             sandbox if sandbox.has_own_network() => {
-                TcpSocket::from_std_stream(sandbox.tcp_socket().await.map_err(io::Error::other)?.into())
+                let socket = if address.is_ipv6() { sandbox.tcp_socket_v6().await } else { sandbox.tcp_socket().await };
+                TcpSocket::from_std_stream(socket.map_err(io::Error::other)?.into())
             }
             // Another process may have taken the port since.
             sandbox if !sandbox.is_alive() => return Err(removed()),
+            _ if address.is_ipv6() => TcpSocket::new_v6()?,
             _ => TcpSocket::new_v4()?,
         };
-        socket.connect(SocketAddr::from((Ipv4Addr::LOCALHOST, port))).await
+        socket.connect(address).await
     }
 
     async fn set_paused(&self, is_paused: bool) -> io::Result<()> {

@@ -1,6 +1,9 @@
 //! A simulated app: a loopback server that answers each request without a body with its variable `ANSWER`.
 
-use std::{io, net::Ipv4Addr};
+use std::{
+    io,
+    net::{Ipv4Addr, SocketAddr},
+};
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
@@ -60,8 +63,8 @@ impl AppProcess for SimulatedApp {
         "exited".to_owned()
     }
 
-    async fn connect(&self, port: u16) -> io::Result<TcpStream> {
-        TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await
+    async fn connect(&self, address: SocketAddr) -> io::Result<TcpStream> {
+        TcpStream::connect(address).await
     }
 
     async fn set_paused(&self, _: bool) -> io::Result<()> {

@@ -1,0 +1,103 @@
+//! Finds the address of a server that has just been spawned.
+
+use std::{
+    net::SocketAddr,
+    sync::{Arc, atomic::Ordering},
+    time::{Duration, Instant},
+};
+
+use tokio::time;
+use whisp_base::task;
+
+use super::{AppServer, ports::OpenPorts};
+use crate::backend::CreateError;
+
+/// A starting server is polled at this fraction of its start time so far, within the bounds below.
+const POLL_DIVISOR: u32 = 32;
+const MIN_POLL: Duration = Duration::from_millis(1);
+const MAX_POLL: Duration = Duration::from_millis(50);
+/// Listing sockets costs more than a connection attempt, and most servers are reached before the first list.
+const LIST_INTERVAL: Duration = Duration::from_millis(200);
+
+impl AppServer {
+    /// Waits until the server listens on `port` or, unless the user has named that, on a suitable other one.
+    pub(super) async fn discover(
+        self: &Arc<Self>,
+        port: u16,
+        is_named: bool,
+        timeout: Duration,
+    ) -> Result<(), CreateError> {
+        let began = Instant::now();
+        let mut open = OpenPorts::default();
+        let elsewhere = async {
+            loop {
+                time::sleep(LIST_INTERVAL).await;
+                let listeners = self.process.listeners().await;
+                if let Some(other) = open.observe(listeners, began.elapsed()).filter(|_| !is_named)
+                    && let Some(address) = self.reach(other).await
+                {
+                    return address;
+                }
+            }
+        };
+        let address = tokio::select! {
+            address = self.wait_for(port) => address,
+            address = elsewhere => address,
+            exit = self.exited() => {
+                return Err(CreateError::Developer(format!("The app {exit} before it listened on port {port}.")));
+            }
+            () = time::sleep(timeout) => return Err(CreateError::Developer(open.timeout_message(port, timeout))),
+        };
+        *self.address.lock() = Some(address);
+        let other = address.port();
+        if other != port {
+            let note = format!(
+                "whisp: the app ignores $PORT, so requests go to port {other}; it starts sooner with --port {other}"
+            );
+            self.output.lock().note(&note);
+            let remaining = timeout.saturating_sub(began.elapsed());
+            task::spawn_on(&self.runtime, Arc::clone(self).prefer(port, remaining));
+        }
+        Ok(())
+    }
+
+    /// Moves the requests to `port` if the server opens it within `timeout`.
+    async fn prefer(self: Arc<Self>, port: u16, timeout: Duration) {
+        let opened = async {
+            loop {
+                time::sleep(LIST_INTERVAL).await;
+                // A paused container can be listed, but not reached.
+                if self.process.listeners().await.iter().any(|listener| listener.port() == port)
+                    && let Some(address) = self.reach(port).await
+                {
+                    return address;
+                }
+            }
+        };
+        let Some(Ok(address)) = self.removed.run_until_cancelled(time::timeout(timeout, opened)).await else { return };
+        *self.address.lock() = Some(address);
+        self.has_moved.store(true, Ordering::SeqCst);
+        self.output.lock().note(&format!("whisp: requests now go to port {port}; to wait for it, give --port {port}"));
+    }
+
+    async fn wait_for(&self, port: u16) -> SocketAddr {
+        let began = Instant::now();
+        loop {
+            if let Some(address) = self.reach(port).await {
+                return address;
+            }
+            time::sleep((began.elapsed() / POLL_DIVISOR).clamp(MIN_POLL, MAX_POLL)).await;
+        }
+    }
+
+    /// The first address at which `port` accepts a connection.
+    async fn reach(&self, port: u16) -> Option<SocketAddr> {
+        for ip in self.process.addresses() {
+            let address = SocketAddr::new(*ip, port);
+            if self.process.connect(address).await.is_ok() {
+                return Some(address);
+            }
+        }
+        None
+    }
+}
