@@ -1,0 +1,69 @@
+//! Decides how a project is installed, built and started. It reads files, runs nothing and uses no network, so the
+//! client and the node get the same [`BuildPlan`] from the same [`FileTree`] and [`PlanSettings`].
+//!
+//! `app` and `action` have the entry points. `selection` chooses among the `providers`, one for each language, which
+//! implement the traits in `provider`. All of this crate is internal to Whisp.
+#![doc(hidden)]
+
+/// A regular expression that is compiled once.
+macro_rules! pattern {
+    ($text:expr) => {{
+        static PATTERN: std::sync::LazyLock<regex::Regex> =
+            std::sync::LazyLock::new(|| regex::Regex::new($text).expect("the pattern is valid"));
+        &*PATTERN
+    }};
+}
+
+/// Returns a [`PlanRefusal`] with a formatted message.
+macro_rules! refuse {
+    ($($message:tt)*) => {
+        return Err($crate::PlanRefusal(format!($($message)*)))
+    };
+}
+
+mod action;
+mod app;
+mod frameworks;
+pub mod model;
+mod other_languages;
+pub mod paths;
+mod ports;
+mod procfile;
+mod provider;
+mod providers;
+mod selection;
+mod server_signs;
+pub mod settings;
+pub mod shell;
+mod site;
+#[cfg(test)]
+mod tests;
+pub mod text;
+mod tree;
+pub mod version;
+mod version_files;
+
+pub use self::{
+    action::{BuildNeed, action_need, can_build, missing_at_start, plan_action, source_file_name},
+    app::{plan_app, plan_archive, plan_image, plan_single_file},
+    model::{
+        BuildPlan, BuildStep, DeclaredProcess, IfUnmet, InstallPhase, LocalBuild, PlanRefusal, StepOperation,
+        ToolchainNeed,
+    },
+    providers::actions::{LAUNCHER_DIR, builds_executable, first_error},
+    server_signs::check_detected_site,
+    settings::PlanSettings,
+    tree::FileTree,
+    version::VersionRange,
+};
+
+/// The plan of an app or an action on a node, whose `settings` come from [`PlanSettings::of`].
+///
+/// # Errors
+/// The cause, and what works instead.
+pub fn plan(tree: &FileTree, settings: &PlanSettings) -> Result<BuildPlan, PlanRefusal> {
+    match &settings.app {
+        Some(stored) => app::plan_stored(tree, settings, stored),
+        None => plan_action(tree, settings),
+    }
+}

@@ -1,0 +1,220 @@
+//! Chooses an app's language and form.
+//!
+//! Settings come first, then the Procfile, the providers' servers and handlers, a static site, an executable, and last
+//! the providers that are fallbacks.
+
+use protocol::app::Form;
+
+use crate::{
+    BuildPlan, FileTree, PlanRefusal, PlanSettings, other_languages,
+    paths::{file_name, normalized},
+    procfile,
+    provider::{Detection, Provider},
+    providers::{self, APPS},
+    server_signs,
+    settings::NATIVE,
+    shell, site,
+};
+
+pub(crate) fn choose(tree: &FileTree, settings: &PlanSettings) -> Result<BuildPlan, PlanRefusal> {
+    let language = given_language(settings)?;
+    if let Some(plan) = from_entry(tree, settings, language)? {
+        return Ok(plan);
+    }
+    let mut plan = match from_command(tree, settings, language)? {
+        Some(plan) => plan,
+        None => detect(tree, settings, language)?,
+    };
+    if language.is_none() {
+        name_uncompiled(tree, settings, &mut plan);
+    }
+    Ok(plan)
+}
+
+/// The language that `--kind` names.
+pub(crate) fn given_language(settings: &PlanSettings) -> Result<Option<&'static str>, PlanRefusal> {
+    let Some(kind) = settings.kind.as_deref() else { return Ok(None) };
+    match settings.family().and_then(providers::named) {
+        Some(provider) => Ok(Some(provider.name())),
+        None if kind == NATIVE => Ok(Some(NATIVE)),
+        None => {
+            let names: Vec<&str> = APPS.iter().rev().map(|provider| provider.name()).collect();
+            refuse!("an app cannot have the kind `{kind}`; use {}, {NATIVE} or --image", names.join(", "))
+        }
+    }
+}
+
+/// The language of a form that only one has.
+pub(crate) fn language_of_form(form: Form) -> Option<&'static str> {
+    match form {
+        Form::Fetch => Some("nodejs"),
+        Form::Asgi | Form::Wsgi => Some("python"),
+        Form::Static => Some(NATIVE),
+        Form::Server | Form::Lambda => None,
+    }
+}
+
+/// The providers that `--kind` leaves.
+fn candidates(language: Option<&str>) -> impl Iterator<Item = &'static dyn Provider> {
+    APPS.iter().copied().filter(move |provider| language.is_none_or(|language| language == provider.name()))
+}
+
+fn from_entry(tree: &FileTree, settings: &PlanSettings, language: Option<&str>) -> Detection {
+    let form = settings.implied_form();
+    let Some(entry) = settings.entry.as_deref().map(normalized).filter(|_| form != Some(Form::Static)) else {
+        return Ok(None);
+    };
+    let compilers = candidates(language).filter(|provider| provider.is_compiled() && settings.allows(Form::Server));
+    let loaders = candidates(None).filter(|provider| !provider.is_compiled() && form != Some(Form::Server));
+    for provider in compilers.chain(loaders) {
+        let Some(plan) = provider.find_entry(tree, settings, &entry)? else { continue };
+        if language.is_some_and(|language| language != provider.name()) {
+            refuse!("the entry `{entry}` needs --kind {}", provider.name());
+        }
+        return Ok(Some(plan));
+    }
+    if form == Some(Form::Server) {
+        return Ok(None);
+    }
+    refuse!(
+        "the entry `{entry}` is not in the folder; write --entry like src/index.ts (fetch), main:app (ASGI, WSGI), \
+         index.handler (Lambda) or ./cmd/api (Go)"
+    )
+}
+
+fn from_command(tree: &FileTree, settings: &PlanSettings, language: Option<&str>) -> Detection {
+    let found = match &settings.command {
+        _ if !settings.allows(Form::Server) => None,
+        Some(command) => Some((command.clone(), "a command is given")),
+        None => procfile::web_command(tree)?.map(|command| (command, "the Procfile has a `web` process")),
+    };
+    let Some((command, reason)) = found else { return Ok(None) };
+    if let Some(language) = language {
+        return Ok(Some(BuildPlan::server(language, &command, reason)));
+    }
+    let mut plan = BuildPlan::server(language_of(tree, &command)?, &command, reason);
+    other_languages::check_command(tree, settings, &mut plan)?;
+    Ok(Some(plan))
+}
+
+/// The language whose container can run `command`.
+pub(crate) fn language_of(tree: &FileTree, command: &str) -> Result<&'static str, PlanRefusal> {
+    let program = shell::program(command);
+    let runner = |program: &str| candidates(None).find(|provider| provider.runs(file_name(program)));
+    if tree.is_elf(program) && program.contains('/') {
+        return Ok(NATIVE);
+    }
+    if let Some(provider) = runner(program).or_else(|| candidates(None).find(|it| it.builds(tree, command))) {
+        return Ok(provider.name());
+    }
+    let present = candidates(None).filter(|it| tree.has_any(it.project_files()) && !it.is_fallback(tree));
+    let mut present: Vec<&str> = present.map(|provider| provider.name()).collect();
+    present.sort_unstable();
+    match (present.as_slice(), shell::programs(command).into_iter().rev().find_map(runner)) {
+        ([only], _) => Ok(only),
+        (_, Some(provider)) => Ok(provider.name()),
+        ([], None) => Ok(NATIVE),
+        ([one, other, ..], None) => {
+            refuse!("the language of `{program}` is unclear; choose with --kind {one} or --kind {other}")
+        }
+    }
+}
+
+fn detect(tree: &FileTree, settings: &PlanSettings, language: Option<&str>) -> Result<BuildPlan, PlanRefusal> {
+    let (fallbacks, preferred): (Vec<_>, Vec<_>) =
+        candidates(language).partition(|provider| language.is_none() && provider.is_fallback(tree));
+    if let Some(plan) = only_app(tree, settings, &preferred)? {
+        return Ok(plan);
+    }
+    let finished = site_or_executable(tree, settings, language);
+    let lacks_server = |plan: &BuildPlan| {
+        let site = plan.static_files().filter(|_| plan.is_detected_site(settings));
+        site.is_some_and(|site| server_signs::has_server(tree, &site.dir))
+    };
+    let is_settled = matches!(&finished, Ok(Some(plan)) if !lacks_server(plan));
+    if !is_settled && let Some(plan) = only_app(tree, settings, &fallbacks)? {
+        return Ok(plan);
+    }
+    if tree.has(procfile::FILE) && settings.allows(Form::Server) {
+        refuse!("the Procfile has no line `web: COMMAND`; add one, or give --command or --form");
+    }
+    match (finished, other_languages::advice(tree)) {
+        (Ok(Some(plan)), _) => Ok(plan),
+        (Ok(None), Some(advice)) if language.is_none() => refuse!("{advice}"),
+        (Ok(None), _) => Err(not_found(tree, settings, language)),
+        (Err(refusal), Some(advice)) => refuse!("{advice}. Apart from that, {refusal}"),
+        (Err(refusal), None) => Err(refusal),
+    }
+}
+
+fn only_app(tree: &FileTree, settings: &PlanSettings, providers: &[&dyn Provider]) -> Detection {
+    let mut found = Vec::new();
+    for provider in providers.iter().filter(|provider| !provider.is_compiled() || settings.allows(Form::Server)) {
+        found.extend(provider.find(tree, settings)?);
+    }
+    found.sort_by(|one, other| one.language.cmp(&other.language));
+    if let [first, second, ..] = found.as_slice() {
+        let (one, other) = (&first.language, &second.language);
+        let evidence = format!("{}, and {}", first.reasons[0], second.reasons[0]);
+        refuse!("the folder holds two apps: {evidence}; choose with --kind {one} or --kind {other}");
+    }
+    Ok(found.pop())
+}
+
+fn site_or_executable(tree: &FileTree, settings: &PlanSettings, language: Option<&str>) -> Detection {
+    if settings.allows(Form::Static) {
+        for provider in candidates(language) {
+            if let Some(plan) = provider.find_site(tree, settings)? {
+                return Ok(Some(plan));
+            }
+        }
+        if let Some(plan) = site::find(tree, settings, language)? {
+            return Ok(Some(plan));
+        }
+    }
+    if !settings.allows(Form::Server) || language.is_some_and(|language| language != NATIVE) {
+        return Ok(None);
+    }
+    let mut names = tree.children(".");
+    names.retain(|name| !name.ends_with(".so") && !name.contains(".so.") && tree.is_elf(name));
+    match names.as_slice() {
+        [] => Ok(None),
+        [name] => Ok(Some(BuildPlan::server(NATIVE, &shell::run_file(name), format!("{name} is the only executable")))),
+        [one, other, ..] => refuse!("both `{one}` and `{other}` are executables; choose with --command ./NAME"),
+    }
+}
+
+/// Warns of a program in the folder that the chosen app leaves as source.
+fn name_uncompiled(tree: &FileTree, settings: &PlanSettings, plan: &mut BuildPlan) {
+    for provider in candidates(None).filter(|provider| provider.is_compiled() && provider.name() != plan.language) {
+        if let Some(file) = provider.project_files().iter().find(|file| tree.has(file))
+            && settings.allows(Form::Server)
+            && matches!(provider.find(tree, settings), Ok(Some(_)))
+        {
+            let language = provider.name();
+            plan.warnings.push(format!("the program of {file} is not compiled; to deploy that, add --kind {language}"));
+        }
+    }
+}
+
+fn not_found(tree: &FileTree, settings: &PlanSettings, language: Option<&str>) -> PlanRefusal {
+    let mut signs = vec![(Form::Server, "a Procfile")];
+    signs.extend(candidates(language).flat_map(|provider| provider.sought()));
+    if language.is_none_or(|language| language == NATIVE) {
+        signs.extend([(Form::Static, "an index.html"), (Form::Server, "a Linux executable")]);
+    }
+    let mut sought = Vec::new();
+    for (form, sign) in signs {
+        if settings.allows(form) && !sought.contains(&sign) {
+            sought.push(sign);
+        }
+    }
+    if sought.is_empty() {
+        return PlanRefusal("no app has both that --form and that --kind; leave one out".to_owned());
+    }
+    let next_step = match tree.has("Dockerfile") {
+        true => "push the Dockerfile's image to a registry and name it with --image, or give --command",
+        false => "name a server with --command, a handler with --entry, or a site with --static",
+    };
+    PlanRefusal(format!("found no app, after looking for {}; {next_step}", sought.join(", ")))
+}
