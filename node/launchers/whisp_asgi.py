@@ -7,6 +7,7 @@ Must run on Python 3.8.
 
 from __future__ import annotations
 
+import inspect
 import sys
 from collections.abc import Awaitable, Callable
 from typing import Any
@@ -43,19 +44,22 @@ def guard(application: Any) -> Callable[..., Awaitable[None]]:
 def main(entry: str) -> None:
     app.enter()
     uvicorn = app.require("uvicorn", "asgi")
-    uvicorn.run(
-        guard(app.load_application(entry, ("scope", "receive", "send"))),
-        host=app.HOST,
-        port=app.PORT,
+    settings = {
+        "host": app.HOST,
+        "port": app.PORT,
         # Not `$WEB_CONCURRENCY`: the node scales by containers.
-        workers=1,
-        forwarded_allow_ips=app.HOST,
-        timeout_keep_alive=app.IDLE_TIMEOUT_SECONDS,
-        h11_max_incomplete_event_size=app.MAX_HEAD_BYTES,
-        server_header=False,
-        access_log=False,
-        log_level="warning",
-    )
+        "workers": 1,
+        "forwarded_allow_ips": app.HOST,
+        "timeout_keep_alive": app.IDLE_TIMEOUT_SECONDS,
+        "h11_max_incomplete_event_size": app.MAX_HEAD_BYTES,
+        "server_header": False,
+        "access_log": False,
+        "log_level": "warning",
+    }
+    # A project may pin a version that lacks some of them.
+    known = settings.keys() & inspect.signature(uvicorn.Config).parameters.keys()
+    application = guard(app.load_application(entry, ("scope", "receive", "send")))
+    uvicorn.run(application, **{name: settings[name] for name in known})
 
 
 if __name__ == "__main__":

@@ -17,7 +17,9 @@ from importlib.machinery import FrozenImporter, PathFinder
 SOURCE = "main__.py"
 ENTRY_POINTS = ("exec", "__main__.py", SOURCE)
 
-# Where the node installs the packages in `requirements.txt`.
+# The virtual environment that a build creates.
+BUILT_ENVIRONMENT = ".whisp-venv"
+# Packages that were installed without one. Beside one, this is a link to its packages.
 REQUIREMENTS = ".whisp-packages"
 
 
@@ -72,25 +74,46 @@ def precompiled_main() -> str | None:
 def set_search_path(root: str, directory: str, pinned: frozenset[str], launchers: str) -> None:
     """Sets `sys.path` for the action in `directory`, which is `root` or its subdirectory.
 
-    The order is: the action, PYTHONPATH, its virtualenv, its requirements, the standard library, the stock libraries,
-    the host's packages, and the state client, which is among the `launchers`. Modules that are already loaded give way
-    to the action's, except those in `pinned`.
+    The order is: the action, PYTHONPATH, its virtualenv, its requirements, the standard library, its build's
+    environment, the stock libraries, the host's packages, and the state client, which is among the `launchers`. Modules
+    that are already loaded give way to the action's, except those in `pinned`.
     """
+    given, standard, host = split_search_path(sys.path)
+    built = activate_built_environment(root)
     initial = list(sys.path)
-    given, standard, host = split_search_path(initial)
     activate_virtualenv(os.path.join(directory, "virtualenv"))
     for parent in dict.fromkeys((directory, root)):
-        if os.path.isdir(os.path.join(parent, REQUIREMENTS)):
+        is_link_to_built = bool(built) and parent == root
+        if not is_link_to_built and os.path.isdir(os.path.join(parent, REQUIREMENTS)):
             site.addsitedir(os.path.join(parent, REQUIREMENTS))
     packages = [path for path in sys.path if path not in initial]
     stock = [os.environ["__WHISP_LIBRARIES"]] if os.environ.get("__WHISP_LIBRARIES") else []
     client = os.path.join(launchers, "python")
-    sys.path[:] = [directory, *given, *packages, *standard, *stock, *host, client]
+    sys.path[:] = dict.fromkeys([directory, *given, *packages, *standard, *built, *stock, *host, client])
     unload_shadowed([directory, *packages], pinned)
 
-    # An interpreter that the action starts needs the same libraries.
-    exported = packages + [path for path in stock if os.path.isdir(path)]
-    os.environ["PYTHONPATH"] = os.pathsep.join([*given, *exported, client])
+    # An interpreter that the action starts needs the same libraries. That of the build's environment finds them itself.
+    is_own_interpreter = sys.prefix == os.path.join(root, BUILT_ENVIRONMENT)
+    inherited = [] if is_own_interpreter else [path for path in (*built, *stock) if os.path.isdir(path)]
+    os.environ["PYTHONPATH"] = os.pathsep.join([*given, *packages, *inherited, client])
+
+
+def activate_built_environment(root: str) -> list[str]:
+    """Enters the virtual environment of the action's build, if there is one. Returns its part of `sys.path`."""
+    prefix = os.path.join(root, BUILT_ENVIRONMENT)
+    if sys.prefix == prefix:
+        return split_search_path(sys.path)[2]
+    if not os.path.isdir(prefix):
+        return []
+    # The action was forked from the base interpreter. Outside a sandbox, the environment's link to that is broken.
+    program = os.path.join(prefix, "bin", "python")
+    if os.path.exists(program):
+        sys.prefix = sys.exec_prefix = prefix
+        sys.executable = program
+    initial = list(sys.path)
+    for path in site_packages(prefix):
+        site.addsitedir(path)
+    return [path for path in sys.path if path not in initial]
 
 
 def split_search_path(paths: list[str]) -> tuple[list[str], list[str], list[str]]:
