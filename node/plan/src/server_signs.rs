@@ -2,7 +2,10 @@
 
 use protocol::app::server_files::is_server_file;
 
-use crate::{FileTree, PlanRefusal, other_languages, paths::has_extension};
+use crate::{
+    FileTree, PlanRefusal, other_languages,
+    paths::{file_name, has_extension},
+};
 
 /// A `Gemfile` or `Cargo.toml` is not among them, because Jekyll and Trunk build sites with those.
 const PROJECT_FILES: [&str; 6] =
@@ -37,6 +40,10 @@ pub fn check_detected_site(tree: &FileTree, dir: &str, uploaded: &[String]) -> R
 pub(crate) fn has_server(tree: &FileTree, dir: &str) -> bool {
     let mut files = tree.children(".");
     files.extend(tree.sources(&SOURCE_EXTENSIONS).into_iter().map(|(name, _)| name));
+    // The programs of a workspace are deeper than other sources.
+    files.extend(
+        tree.find(5, &["examples", "target", "vendor"], |path| matches!(file_name(path), "main.rs" | "main.go")),
+    );
     check_detected_site(tree, dir, &files).is_err()
 }
 
