@@ -1,0 +1,32 @@
+//! The commands of Python plans. `launchers/python_install.py` has the operations.
+
+use crate::{BuildStep, StepOperation, shell};
+
+pub(super) const ENVIRONMENT: &str = ".whisp-venv";
+/// Where release 0.3.0 looks for packages. In a new build, it links to those of the environment.
+pub(super) const LEGACY_PACKAGES: &str = ".whisp-packages";
+
+/// `arguments` start with the operation, and are quoted.
+pub(super) fn installer(arguments: &str) -> String {
+    format!("python $WHISP_LAUNCHERS/python_install.py {}", arguments.trim_end())
+}
+
+/// `command`, whose failure only prints `warning`. The build's output shows a command's first line.
+pub(super) fn or_warn(command: &str, warning: &str) -> String {
+    format!("{command}\n[ $? = 0 ] || echo {}", shell::quote(&format!("warning: {warning}")))
+}
+
+/// `command`, and `fallback` if that fails.
+pub(super) fn or_else(command: &str, fallback: &str) -> String {
+    format!("{command}\n[ $? = 0 ] || {fallback}")
+}
+
+/// Writes a requirements file that commands find as `$VIRTUAL_ENV/NAME`.
+pub(super) fn write_list(name: &str, lines: &[String], reason: impl Into<String>) -> BuildStep {
+    let text = lines.iter().flat_map(|line| [line.as_str(), "\n"]).collect();
+    BuildStep::new(StepOperation::Write { path: format!("{ENVIRONMENT}/{name}"), text, executable: false }, reason)
+}
+
+pub(super) fn quote_all(words: &[String]) -> String {
+    words.iter().map(|word| shell::quote(word)).collect::<Vec<_>>().join(" ")
+}
