@@ -3,14 +3,11 @@
 //! [`proxy_client`] sends a request and reports how far it got, [`outcome`] maps that to an activation response, and
 //! [`whisp_base::http1`] parses HTTP framing. [`zygote`] controls the Python fork server.
 //!
-//! [`archive`], `build_job` and [`launch_exec`] are programs of the `whisp` binary that run *inside* sandboxes: see
+//! [`whisp_jobs`] and [`launch_exec`] have the programs of the `whisp` binary that run *inside* sandboxes: see
 //! [`run_helper`].
 
 use std::process::ExitCode;
 
-pub mod archive;
-#[doc(hidden)]
-pub mod build_job;
 mod busy_poll;
 pub(crate) mod connection;
 pub mod launch_exec;
@@ -21,6 +18,7 @@ pub mod zygote;
 
 pub use outcome::{InitVerdict, RunVerdict, classify_init, classify_run};
 pub use proxy_client::{Answer, AnswerBody, AnswerLimits, CallOutcome, Endpoint, Observed, ProxyConnection};
+pub use whisp_jobs::archive;
 
 /// Runs the program that `arguments` (without the binary's own name) ask for, if it is one of those that run inside
 /// containers. `main` calls it before anything else: such a process must not set up a node's threads.
@@ -29,7 +27,8 @@ pub fn run_helper(arguments: &[String]) -> Option<ExitCode> {
         Some((program, _)) if program == whisp_sandbox::INIT_COMMAND => Some(whisp_sandbox::init_main()),
         Some((program, _)) if program == whisp_sandbox::MOUNT_COMMAND => Some(whisp_sandbox::mount_main()),
         Some((program, rest)) if program == "unpack" => Some(archive::main(rest)),
-        Some((program, rest)) if program == "run-build" => Some(build_job::main(rest)),
+        Some((program, rest)) if program == "run-build" => Some(whisp_jobs::legacy::main(rest)),
+        Some((program, _)) if program == whisp_jobs::COMMAND => Some(whisp_jobs::main()),
         Some((program, rest)) if program == "launch-exec" => Some(launch_exec::main(rest)),
         _ => None,
     }

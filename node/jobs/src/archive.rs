@@ -37,7 +37,8 @@ use self::{
 /// Exit code of `whisp unpack` for an archive that is corrupt, unsupported or too large.
 pub(crate) const EXIT_BAD_ARCHIVE: u8 = 1;
 /// Exit code of `whisp unpack` for a failure of the machine, such as a full disk. A retry may succeed.
-pub(crate) const EXIT_IO_ERROR: u8 = 3;
+#[doc(hidden)]
+pub const EXIT_IO_ERROR: u8 = 3;
 
 /// What one archive may unpack to.
 #[derive(Debug, Clone, Copy)]
@@ -139,7 +140,8 @@ pub fn unpack(format: Format, archive: impl Read + Seek, folder: &Path, limits: 
 }
 
 /// Like [`unpack`], with more detailed errors. Only a zip needs `archive` to seek.
-pub(super) fn extract(format: Format, archive: impl Read + Seek, folder: &Path, limits: Limits) -> Result<(), Failure> {
+#[doc(hidden)]
+pub fn extract(format: Format, archive: impl Read + Seek, folder: &Path, limits: Limits) -> Result<(), Failure> {
     let mut destination = Destination::open(folder, limits)?;
     let mut input = Input::new(archive);
     let extracted = match format {

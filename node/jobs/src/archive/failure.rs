@@ -9,7 +9,7 @@ const MAX_QUOTED: usize = 200;
 
 /// The detailed form of [`UnpackError`], whose variants are public and therefore fixed.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::runtime) enum Failure {
+pub enum Failure {
     #[error("archive entry `{0}` is outside of the action's folder")]
     Outside(String),
     #[error("archive entry `{0}` is a hard link to a file that is not in the archive")]
@@ -30,7 +30,7 @@ pub(in crate::runtime) enum Failure {
 
 /// A limit and its value.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::runtime) enum Limit {
+pub enum Limit {
     Bytes(u64),
     Entries(u64),
     Depth(usize),
@@ -64,7 +64,7 @@ impl Failure {
     }
 
     /// Whether the machine failed rather than the archive.
-    pub(super) fn is_io_error(&self) -> bool {
+    pub(crate) fn is_io_error(&self) -> bool {
         matches!(self, Self::Read(_) | Self::Write { .. })
     }
 }

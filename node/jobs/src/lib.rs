@@ -1,0 +1,41 @@
+//! The programs that unpack and build users' code inside a sandbox. They execute plans and decide nothing.
+//!
+//! | File | Job |
+//! | --- | --- |
+//! | `archive.rs` | `whisp unpack` |
+//! | `request.rs`, `run.rs` | `whisp build-job`: its messages, and the jobs that make up a build |
+//! | `steps.rs` | executes the steps of a plan |
+//! | `environment.rs`, `registries.rs` | the variables and configuration files that steps get |
+//! | `inputs.rs` | the files that an installation sees, and their digest |
+//! | `split.rs` | divides a built project into its dependency layer and its code |
+//! | `files.rs`, `output.rs` | walks and prunes the project, and packs it |
+//! | `legacy.rs` | `whisp run-build`, for a running node of release 0.3.0 |
+
+pub mod archive;
+mod environment;
+mod files;
+mod inputs;
+#[doc(hidden)]
+pub mod legacy;
+mod output;
+mod registries;
+mod request;
+mod run;
+mod split;
+mod steps;
+
+#[doc(hidden)]
+pub use self::{
+    environment::{StepEnvironment, system_ca_bundle},
+    output::{SOURCE_ENTRY, exceeds_max_output, source_in},
+    registries::Registries,
+    request::{COMMAND, EXIT_FAILED, EXIT_READER_GONE, JobRequest, PlannedSource, SourceForm, Work},
+    run::{Workspace, main},
+    split::LayerSelection,
+};
+
+/// The directory of the project that steps know as `$WHISP_CACHE`. No version stores it.
+const CACHE_DIR: &str = ".whisp-cache";
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,109 @@
+//! Tells package managers the node's registries, in the places that a project's own settings override.
+
+use std::io;
+
+use percent_encoding::percent_decode_str;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::{Workspace, environment::Variables, files};
+
+/// One retry, so that a node without access to the registry fails quickly.
+const NPM_SETTINGS: &str = "audit=false\nfund=false\nupdate-notifier=false\nfetch-retries=1\nfetch-retry-mintimeout=1000\nfetch-timeout=60000\n";
+
+const PYTHON_INDEX_VARIABLES: [&str; 4] = ["PIP_INDEX_URL", "UV_DEFAULT_INDEX", "PIPENV_PYPI_MIRROR", "PDM_PYPI_URL"];
+
+/// URLs. `None` leaves a tool its public registry.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Registries {
+    pub npm: Option<String>,
+    pub pip: Option<String>,
+    pub go: Option<String>,
+    pub maven: Option<String>,
+    /// A sparse index.
+    pub cargo: Option<String>,
+}
+
+impl Registries {
+    /// The `user`'s own `PIP_INDEX_URL` applies to all Python installers.
+    pub(crate) fn variables<'a>(&'a self, user: &'a Variables) -> Vec<(&'static str, &'a str)> {
+        let mut variables = Vec::new();
+        if let Some(index) = user.get("PIP_INDEX_URL").or(self.pip.as_ref()) {
+            variables.extend(PYTHON_INDEX_VARIABLES.map(|name| (name, index.as_str())));
+            // pip ignores an index without TLS unless its host is trusted.
+            variables.extend(index.starts_with("http://").then(|| ("PIP_TRUSTED_HOST", authority(index).1)));
+        }
+        variables.extend(self.npm.as_deref().map(|url| ("WHISP_NPM_REGISTRY", url)));
+        variables.extend(self.go.as_deref().map(|url| ("GOPROXY", url)));
+        variables
+    }
+
+    pub(crate) fn write_files(&self, workspace: &Workspace) -> io::Result<()> {
+        let home = &workspace.home;
+        let registry = self.npm.as_ref().map(|url| format!("registry={url}\n")).unwrap_or_default();
+        let settings = [
+            (home.join(".npmrc"), Some(format!("{NPM_SETTINGS}{registry}"))),
+            (home.join(".yarnrc.yml"), self.npm.as_deref().map(yarn_settings)),
+            (home.join(".m2/settings.xml"), self.maven.as_deref().map(maven_settings)),
+            // Cargo searches the project's parents, whatever `CARGO_HOME` is.
+            (workspace.above_project().join(".cargo/config.toml"), self.cargo.as_deref().map(cargo_settings)),
+        ];
+        for (path, text) in settings {
+            text.map_or(Ok(()), |text| files::write(&path, text.as_bytes(), 0o644))?;
+        }
+        Ok(())
+    }
+}
+
+fn yarn_settings(url: &str) -> String {
+    let (_, address) = authority(url);
+    let host = address.rsplit_once(':').filter(|_| !address.ends_with(']')).map_or(address, |(host, _)| host);
+    json!({ "npmRegistryServer": url, "unsafeHttpWhitelist": [host] }).to_string()
+}
+
+/// Maven takes no credentials from a URL.
+fn maven_settings(url: &str) -> String {
+    let escape = |text: &str| text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+    let (mut url, mut servers) = (url.to_owned(), String::new());
+    if let (Some(credentials), _) = authority(&url) {
+        let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
+        let [user, password] = [user, password].map(|text| escape(&percent_decode_str(text).decode_utf8_lossy()));
+        servers = format!("<server><id>node</id><username>{user}</username><password>{password}</password></server>");
+        url = url.replacen(&format!("{credentials}@"), "", 1);
+    }
+    let mirror = format!("<mirror><id>node</id><mirrorOf>central</mirrorOf><url>{}</url></mirror>", escape(&url));
+    format!("<settings><servers>{servers}</servers><mirrors>{mirror}</mirrors></settings>\n")
+}
+
+fn cargo_settings(url: &str) -> String {
+    // A JSON string is a valid TOML string.
+    let registry = json!(format!("sparse+{}/", url.trim_end_matches('/')));
+    format!("[source.crates-io]\nreplace-with = \"node\"\n[source.node]\nregistry = {registry}\n")
+}
+
+/// The credentials of `url`, and its host with the port.
+fn authority(url: &str) -> (Option<&str>, &str) {
+    let authority = url.split('/').nth(2).unwrap_or_default();
+    authority.rsplit_once('@').map_or((None, authority), |(credentials, address)| (Some(credentials), address))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_tool_gets_the_url_in_its_own_form() {
+        let url = "http://ci:a%40b&c@registry.internal:8081/all";
+        assert!(yarn_settings(url).contains(r#"["registry.internal"]"#));
+        assert!(cargo_settings(url).contains(&format!("registry = \"sparse+{url}/\"")));
+        let maven = maven_settings(url);
+        assert!(maven.contains("<username>ci</username><password>a@b&amp;c</password>"), "{maven}");
+        assert!(maven.contains("<url>http://registry.internal:8081/all</url>"), "{maven}");
+
+        let registries = Registries { pip: Some(url.to_owned()), ..Registries::default() };
+        assert!(registries.variables(&Variables::new()).contains(&("PIP_TRUSTED_HOST", "registry.internal:8081")));
+        let own = Variables::from([("PIP_INDEX_URL".to_owned(), "https://own/simple".to_owned())]);
+        assert!(registries.variables(&own).iter().all(|(_, value)| *value == "https://own/simple"));
+    }
+}

@@ -1,0 +1,83 @@
+//! Executes the steps of a plan.
+
+use std::{
+    io::{self, Write},
+    os::unix::process::ExitStatusExt,
+    process::{Command, Stdio},
+};
+
+use whisp_plan::{BuildPlan, BuildStep, StepOperation};
+
+use crate::{
+    CACHE_DIR, StepEnvironment, Workspace,
+    environment::{Variables, expand},
+    files,
+};
+
+/// Characters of a command that the output and an error show.
+const MAX_SHOWN: usize = 300;
+
+pub(crate) struct Executor<'a> {
+    workspace: &'a Workspace,
+    variables: Variables,
+}
+
+impl<'a> Executor<'a> {
+    pub fn new(workspace: &'a Workspace, plan: &BuildPlan, environment: &StepEnvironment) -> io::Result<Self> {
+        Ok(Self { workspace, variables: environment.prepare(workspace, plan)? })
+    }
+
+    /// Stops at the first step that fails.
+    pub fn run(&self, steps: &[BuildStep]) -> io::Result<()> {
+        steps.iter().try_for_each(|step| self.execute(&step.operation))
+    }
+
+    fn execute(&self, operation: &StepOperation) -> io::Result<()> {
+        let root = &self.workspace.project;
+        match operation {
+            StepOperation::Run { command, dir, env } => self.shell(command, dir, env),
+            StepOperation::Write { path, text, executable } => {
+                files::write(&files::inside(root, path)?, text.as_bytes(), if *executable { 0o755 } else { 0o644 })
+            }
+            StepOperation::Remove { paths } => {
+                paths.iter().try_for_each(|path| files::remove(&files::inside(root, path)?))
+            }
+            StepOperation::KeepOnly { paths } => {
+                let kept = paths.iter().map(String::as_str).chain([CACHE_DIR]).map(files::relative);
+                files::keep_only(root, &kept.collect::<io::Result<Vec<_>>>()?)
+            }
+            StepOperation::Expect { path, .. } if files::inside(root, path)?.exists() => Ok(()),
+            StepOperation::Expect { message, .. } => Err(io::Error::other(message.clone())),
+        }
+    }
+
+    fn shell(&self, command: &str, dir: &str, env: &Variables) -> io::Result<()> {
+        let shown = abbreviate(command);
+        writeln!(io::stdout(), "$ {shown}")?;
+        let directory = files::inside(&self.workspace.project, dir)?;
+        let status = Command::new("/bin/sh")
+            .args(["-c", command])
+            .current_dir(&directory)
+            .env_clear()
+            .envs(&self.variables)
+            .envs(expand(env, self.workspace))
+            .env("PWD", &directory)
+            .stdin(Stdio::null())
+            // This program's stderr is for the cause of a failure.
+            .stderr(io::stdout())
+            .status()
+            .map_err(|error| io::Error::other(format!("`{shown}` did not start in `{dir}`: {error}")))?;
+        match status.code() {
+            Some(0) => Ok(()),
+            Some(code) => Err(io::Error::other(format!("`{shown}` failed with exit code {code}"))),
+            None => Err(io::Error::other(format!("`{shown}` failed with signal {}", status.signal().unwrap_or(0)))),
+        }
+    }
+}
+
+/// The start of the first line.
+fn abbreviate(command: &str) -> String {
+    let command = command.trim();
+    let start: String = command.chars().take_while(|character| *character != '\n').take(MAX_SHOWN).collect();
+    if start.len() < command.len() { format!("{start} ...") } else { start }
+}
