@@ -94,6 +94,12 @@ pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, 
     }
     if call.query.boolean("digests", false)? {
         call.must_own(&found.action.path.namespace, &name)?;
+        // `whisp deploy` compares with this response, and must repair lost dependencies as it does lost code.
+        if let Some(layer) = resolved.build.as_ref().and_then(|record| record.layer.as_ref()).filter(|_| with_code)
+            && !entities.has_layer(layer).await
+        {
+            return Err(ApiError::unavailable("The action's installed dependencies cannot be read. Deploy it again."));
+        }
         found.merged.iter_mut().for_each(|parameters| visible::digest_encrypted(entities.keyring(), parameters));
     }
     found.merged.iter_mut().for_each(|parameters| visible::hide_values(call.access.role, parameters));
@@ -101,8 +107,9 @@ pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, 
     shown(found, !with_code, permit).await
 }
 
-/// `PUT …/actions/[{package}/]{name}?overwrite=&canary=&build=&ifMatch=`: 200 the stored action · 400 · 403 · 404 no such package ·
-/// 409 already exists, wrong entity type, no code during a canary, or concurrent update · 413 · 429 too many builds.
+/// `PUT …/actions/[{package}/]{name}?overwrite=&canary=&build=&stream=&noCache=&ifMatch=`: 200 the stored action ·
+/// 400 · 403 · 404 no such package · 409 already exists, wrong entity type, no code during a canary, or
+/// concurrent update · 413 · 429 too many builds.
 pub async fn put(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
     let entities = &call.state.entities;
     entities.check_home(&call.caller.namespace, &name).await?;
@@ -117,8 +124,8 @@ pub async fn put(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Resu
     let decoding = entities.clone();
     let (mut put, mut permit) = body.decode(move |body| decode(body, &decoding, sizes, overwrite)).await?;
     let (canary, if_match) = (versions::canary_weight(call)?, collections::if_match(call)?);
-    if entities.needs_build(&name, &mut put, call.query.boolean("build", false)?).await? {
-        return Box::pin(builds::put(call, name, put, canary, if_match, permit)).await;
+    if let Some(scope) = entities.needs_build(&name, &mut put, call.query.boolean("build", false)?).await? {
+        return Box::pin(builds::put(call, name, put, scope, canary, if_match, permit)).await;
     }
     let mut _reading = None;
     if put.content.exec.is_none() {

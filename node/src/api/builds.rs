@@ -1,21 +1,30 @@
 //! Builds: `PUT …/actions/{name}?build=true` and `GET …/builds`. Not in OpenWhisk.
 
-use std::{sync::Arc, time::Instant};
+mod stream;
 
-use actix_web::HttpResponse;
-use protocol::{EntityName, FullyQualifiedName, app::server_files::is_server_file};
+use std::{future::pending, sync::Arc};
+
+use actix_web::{HttpResponse, web::Data};
+use protocol::{EntityName, FullyQualifiedName, TransactionId, app::server_files::is_server_file, level::FeatureLevel};
 use serde_json::json;
-use tokio::sync::{Semaphore, SemaphorePermit};
-use whisp_cluster::data_key::DataKey;
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
+use whisp_cluster::{audit::acting, data_key::DataKey};
 use whisp_containers::{
-    backend::process::builds::{BuildError, Builder},
+    backend::process::builds::{BuildError, BuildEvent, Builder, QueuedBuild},
     runtime::archive::listing,
 };
-use whisp_entities::{actions::PutAction, precondition::IfMatch, versions::Weight};
+use whisp_entities::{
+    actions::{
+        PutAction,
+        build::{BuildScope, CacheUse, FinishedBuild, PendingBuild},
+    },
+    precondition::IfMatch,
+    versions::Weight,
+};
 
 use super::{
-    actions,
-    body::{BodyPermit, MAX_BODY, blocking},
+    ApiState, actions, audit,
+    body::{BodyBudget, BodyPermit, MAX_BODY, blocking},
     error::{self, ApiError},
     extract::Call,
     respond,
@@ -33,53 +42,118 @@ pub(crate) struct Builds {
 /// `GET …/builds`: 200 whether this node builds · 403. Clients ask first, because other hosts ignore `build=true`.
 pub fn get(call: &Call, namespace: &EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(namespace, namespace)?;
-    Ok(respond::ok(&match builder(call).map(Builder::options) {
+    let mut document = match builder(call).map(|builder| builder.options()) {
         Ok(options) => json!({
             "available": true,
             "timeoutMs": options.timeout.as_millis() as u64,
             "maxOutputBytes": options.max_output.bytes(),
         }),
         Err(error) => json!({ "available": false, "reason": error.into_text() }),
-    }))
+    };
+    document["architecture"] = std::env::consts::ARCH.into();
+    document["streams"] = true.into();
+    document["plans"] = true.into();
+    document["toolchains"] = call.state.groups.has_level(FeatureLevel::OPERATIONS).into();
+    Ok(respond::ok(&document))
 }
 
-/// Builds the code of `put` and stores the output. Beyond [`actions::put`]: 400 with `output` if the build fails · 429.
+/// Builds the code of `put` and stores the output. Beyond [`actions::put`]: 400 with `output` if the build fails · 429 ·
+/// with `stream=true`, 200 and a [`stream`] that ends with the response.
 pub async fn put(
     call: &Call,
     name: FullyQualifiedName,
     put: PutAction,
+    scope: BuildScope,
     canary: Option<Weight>,
     if_match: Option<IfMatch>,
     body: Option<BodyPermit>,
 ) -> Result<HttpResponse, ApiError> {
-    let (entities, builder, namespace) = (&call.state.entities, builder(call)?, &call.caller.namespace);
-    let is_static_only = call.query.boolean("staticOnly", false)?;
-    let pending = entities.plan_build(name.clone(), put, canary, call.state.services()?.builds.key.clone()).await?;
+    let is_streamed = call.query.boolean("stream", false)?;
+    let deployment = Deployment {
+        state: call.state.clone(),
+        bodies: call.bodies.clone(),
+        transaction: call.transaction.clone(),
+        builder: Arc::clone(builder(call)?),
+        name: name.clone(),
+        canary,
+        if_match,
+        cache_use: if call.query.boolean("noCache", false)? { CacheUse::Replace } else { CacheUse::Reuse },
+        is_static_only: call.query.boolean("staticOnly", false)?,
+    };
+    let key = call.state.services()?.builds.key.clone();
+    let build = call.state.entities.check_build(name.clone(), put, scope, canary, key).await?;
+    let queued = deployment.builder.enqueue(call.caller.namespace.as_str()).map_err(|error| refusal(&error))?;
     // From here on the queue bounds the memory, and other requests need not wait for a build.
     drop(body);
-    let permit = builder.admit(namespace.as_str()).await.map_err(|error| refusal(&error))?;
-    let started = Instant::now();
-    let mut output: Vec<u8> = match entities.earlier_output(&pending).await {
-        Some(output) => output.into(),
-        None => match builder.build(&permit, &pending.plan, pending.source.clone()).await {
-            Ok(output) => {
-                let elapsed_ms = started.elapsed().as_millis() as u64;
-                tracing::info!(action = %name, bytes = output.len(), elapsed_ms, "built action");
-                output
-            }
-            Err(error) => {
-                let BuildError::Failed(output) = &error else { return Err(refusal(&error)) };
-                let body = json!({ "error": error.to_string(), "code": call.transaction, "output": output });
-                return Ok(respond::json(error::status(error.code()), &body));
-            }
-        },
-    };
-    if let Some(files) = pending.plan.app.as_ref().and_then(|app| app.files.clone()).filter(|_| is_static_only) {
-        output = blocking(move || refuse_server_files(&output, &files.dir).map(|()| output)).await??;
+    if !is_streamed {
+        return Ok(deployment.run(build, queued, None).await);
     }
-    let body = call.bodies.reserve(namespace, pending.source.len() as u64).await?;
-    let written = entities.put_version(name, pending.finish(output), canary, if_match).await?;
-    actions::shown(written, false, body).await
+    let package = name.path.package.as_ref().map(EntityName::as_str);
+    let path: Vec<&str> = ["actions"].into_iter().chain(package).chain([name.name.as_str()]).collect();
+    let actor = audit::actor(call, &path);
+    Ok(stream::respond(|listener| acting(actor, deployment.run(build, queued, Some(listener)))))
+}
+
+/// The parts of a request that its build needs. A streamed build outlives the handler.
+struct Deployment {
+    state: Data<ApiState>,
+    bodies: Data<BodyBudget>,
+    transaction: TransactionId,
+    builder: Arc<Builder>,
+    name: FullyQualifiedName,
+    canary: Option<Weight>,
+    if_match: Option<IfMatch>,
+    cache_use: CacheUse,
+    is_static_only: bool,
+}
+
+impl Deployment {
+    /// If `listener` goes away, that ends the build, but not the storing of its output.
+    async fn run(
+        self,
+        build: PendingBuild,
+        queued: QueuedBuild,
+        listener: Option<mpsc::Sender<BuildEvent>>,
+    ) -> HttpResponse {
+        let disconnected = async {
+            match &listener {
+                Some(listener) => listener.closed().await,
+                None => pending().await,
+            }
+        };
+        let building = self.state.entities.build(build, &self.builder, queued, self.cache_use, listener.clone());
+        let built = tokio::select! {
+            biased;
+            () = disconnected => {
+                tracing::info!(action = %self.name, "ended a build whose client disconnected");
+                return ApiError::unavailable("The client disconnected.").respond(&self.transaction);
+            }
+            built = building => built,
+        };
+        match built {
+            Ok(built) => {
+                self.store(built, listener.is_none()).await.unwrap_or_else(|error| error.respond(&self.transaction))
+            }
+            Err(error) => self.failure(&error),
+        }
+    }
+
+    async fn store(&self, mut built: FinishedBuild, shows_code: bool) -> Result<HttpResponse, ApiError> {
+        if let Some(dir) = built.served_directory().filter(|_| self.is_static_only).map(str::to_owned) {
+            built = blocking(move || refuse_server_files(built.code(), &dir).map(|()| built)).await??;
+        }
+        let shown_size = if shows_code { built.source_size() as u64 } else { 0 };
+        let body = self.bodies.reserve(&self.name.path.namespace, shown_size).await?;
+        let mut written = self.state.entities.store_build(built, self.canary, self.if_match).await?;
+        written.code = written.code.filter(|_| shows_code);
+        actions::shown(written, false, body).await
+    }
+
+    fn failure(&self, error: &BuildError) -> HttpResponse {
+        let BuildError::Failed { output, .. } = error else { return refusal(error).respond(&self.transaction) };
+        let body = json!({ "error": error.to_string(), "code": self.transaction, "output": output });
+        respond::json(error::status(error.code()), &body)
+    }
 }
 
 /// Runs before the output is stored, because a new app serves its files from then on.
@@ -100,9 +174,9 @@ pub async fn admit_read(size: u64) -> Option<SemaphorePermit<'static>> {
     if size > MAX_BODY.bytes() { LARGE_READS.acquire().await.ok() } else { None }
 }
 
-fn builder(call: &Call) -> Result<&Builder, ApiError> {
+fn builder(call: &Call) -> Result<&Arc<Builder>, ApiError> {
     call.state.entities.check_build_level()?;
-    let builder = call.state.services()?.builds.builder.as_deref();
+    let builder = call.state.services()?.builds.builder.as_ref();
     builder.map_err(|reason| {
         ApiError::bad_request(format!("This node cannot build because {reason}. Upload code that is already built."))
     })

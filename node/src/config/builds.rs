@@ -15,6 +15,7 @@ pub(super) struct Raw {
     memory: Option<HumanSize>,
     timeout: Option<HumanDuration>,
     max_output: Option<HumanSize>,
+    cache: Option<HumanSize>,
 }
 
 impl Raw {
@@ -24,7 +25,9 @@ impl Raw {
         options.memory = self.memory.map_or(options.memory, ByteSize::from);
         options.timeout = self.timeout.map_or(options.timeout, Duration::from);
         options.max_output = self.max_output.map_or(options.max_output, ByteSize::from);
+        options.cache = self.cache.map_or(options.cache, ByteSize::from);
         let ranges = [
+            ("builds.cache", options.cache >= ByteSize::mib(1), "must be at least 1 MB"),
             ("builds.concurrency", (1..=64).contains(&options.concurrency), "must be from 1 to 64"),
             ("builds.memory", options.memory >= ByteSize::mib(256), "must be at least 256 MB"),
             // Clients wait for two such periods.
@@ -50,6 +53,10 @@ mod tests {
             "builds.memory = '100MB'",
             "builds.timeout = '2h'",
             "builds.max_output = '1GB'",
+            "builds.cache = '0MB'",
+            "containers.go_proxy_url = 'direct'",
+            "containers.maven_repository_url = 'http://a b'",
+            "containers.cargo_index_url = 'https://'",
             "containers.npm_registry_url = 'registry.example'",
         ] {
             let error = parse(wrong).err().unwrap().to_string();

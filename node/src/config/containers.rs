@@ -61,6 +61,9 @@ pub(crate) struct Raw {
     code_cache: Option<HumanSize>,
     pip_index_url: Option<String>,
     npm_registry_url: Option<String>,
+    go_proxy_url: Option<String>,
+    maven_repository_url: Option<String>,
+    cargo_index_url: Option<String>,
     docker: docker::Raw,
 }
 
@@ -70,6 +73,17 @@ struct RawPrewarm {
     kind: String,
     memory: Option<HumanSize>,
     count: Option<usize>,
+}
+
+fn registry_url(key: &'static str, url: Option<&str>, example: &str) -> Result<Option<String>, ConfigError> {
+    let is_url = |url: &str| {
+        ["http://", "https://"].iter().any(|scheme| url.strip_prefix(scheme).is_some_and(|rest| !rest.is_empty()))
+            && url.bytes().all(|byte| byte.is_ascii_graphic())
+    };
+    match url {
+        Some(url) if !is_url(url) => Err(ConfigError::invalid(key, format!("must be a URL such as {example}"))),
+        url => Ok(url.map(str::to_owned)),
+    }
 }
 
 impl Raw {
@@ -122,17 +136,23 @@ impl Raw {
     }
 
     pub fn npm_registry_url(&self) -> Result<Option<String>, ConfigError> {
-        let is_url = |url: &str| {
-            ["http://", "https://"].iter().any(|scheme| url.strip_prefix(scheme).is_some_and(|rest| !rest.is_empty()))
-                && url.bytes().all(|byte| byte.is_ascii_graphic())
-        };
-        match &self.npm_registry_url {
-            Some(url) if !is_url(url) => Err(ConfigError::invalid(
-                "containers.npm_registry_url",
-                "must be a URL such as https://registry.npmjs.org",
-            )),
-            url => Ok(url.clone()),
-        }
+        registry_url("containers.npm_registry_url", self.npm_registry_url.as_deref(), "https://registry.npmjs.org")
+    }
+
+    pub fn go_proxy_url(&self) -> Result<Option<String>, ConfigError> {
+        registry_url("containers.go_proxy_url", self.go_proxy_url.as_deref(), "https://proxy.golang.org")
+    }
+
+    pub fn maven_repository_url(&self) -> Result<Option<String>, ConfigError> {
+        registry_url(
+            "containers.maven_repository_url",
+            self.maven_repository_url.as_deref(),
+            "https://repo.maven.apache.org/maven2",
+        )
+    }
+
+    pub fn cargo_index_url(&self) -> Result<Option<String>, ConfigError> {
+        registry_url("containers.cargo_index_url", self.cargo_index_url.as_deref(), "https://index.crates.io")
     }
 
     pub fn code_cache(&self) -> Result<Option<ByteSize>, ConfigError> {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use protocol::{
     EntityName, ErrorCode, FullyQualifiedName, RawJson, Revision,
     annotations::{EXEC, PROVIDE_API_KEY},
-    codec,
+    app, built, codec,
     command::{ListEntry, MAX_ENTRY, MetaKey, MetaOp, MetaTxn},
     entity::{
         Action, CodeRef, Collection, Entity, Exec, ExecBody, Parameter, Parameters, SemVer,
@@ -262,8 +262,14 @@ fn merge(
         Some(stored) => {
             let mut kept = stored.annotations.clone();
             let gone: HashSet<&str> = settings.del_annotations.iter().map(String::as_str).collect();
-            // The record of a build stays exactly as long as the code that it describes.
-            let is_kept = |key: &str| if key == super::build::BUILT { exec.is_none() } else { !gone.contains(key) };
+            let is_app = [&stored.annotations, &given].iter().any(|set| set.get(app::ANNOTATION).is_some());
+            let is_kept = |key: &str| match key {
+                // The record of a build stays exactly as long as the code that it describes.
+                built::ANNOTATION => exec.is_none(),
+                // A client that does not know an app's flags must not have its new code planned with the old ones.
+                whisp_plan::settings::ANNOTATION if is_app && exec.is_some() => false,
+                _ => !gone.contains(key),
+            };
             kept.0.retain(|annotation| is_kept(&annotation.key));
             kept.overlaid_by(&given)
         }

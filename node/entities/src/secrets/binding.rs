@@ -9,7 +9,7 @@ use std::{
 };
 
 use protocol::{
-    FullyQualifiedName, Revision,
+    EntityName, FullyQualifiedName, Revision,
     annotations::SECRETS,
     app::{App, Form},
     entity::{Action, Entity, Exec},
@@ -163,9 +163,23 @@ impl Entities {
     }
 
     fn read_values(&self, action: &Action) -> Result<Values, EntityError> {
+        self.read_named(&action.path.namespace, named_by(action).map_err(EntityError::bad_request)?)
+    }
+
+    /// The secrets that a build may read, by name. Blocks on the store.
+    pub(crate) fn build_secrets(
+        &self,
+        namespace: &EntityName,
+        names: &[String],
+    ) -> Result<Vec<(String, String)>, EntityError> {
+        let names = names.iter().map(|name| SecretName::new(name)).collect::<Result<_, _>>();
+        Ok(self.read_named(namespace, names.map_err(EntityError::bad_request)?)?.variables)
+    }
+
+    fn read_named(&self, namespace: &EntityName, names: BTreeSet<SecretName>) -> Result<Values, EntityError> {
         let (mut values, mut missing) = (Values::default(), Vec::new());
-        for name in named_by(action).map_err(EntityError::bad_request)? {
-            let Some((revision, value)) = self.secret_value(&action.path.namespace, &name)? else {
+        for name in names {
+            let Some((revision, value)) = self.secret_value(namespace, &name)? else {
                 missing.push(name.0);
                 continue;
             };

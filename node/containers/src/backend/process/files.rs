@@ -11,13 +11,15 @@ use whisp_sandbox::ReadOnlyPath;
 
 use super::{StartError, launch, modules};
 
-/// The scripts that install and build.
-const JOB_SCRIPTS: [(&str, &str); 5] = [
-    ("build.js", include_str!("../../../../launchers/build.js")),
-    ("build-packages.js", include_str!("../../../../launchers/build-packages.js")),
+/// The scripts that the steps of plans run.
+const JOB_SCRIPTS: &[(&str, &str)] = &[
+    ("build-hide-hooks.js", include_str!("../../../../launchers/build-hide-hooks.js")),
+    ("build-prune.js", include_str!("../../../../launchers/build-prune.js")),
     ("build-typescript.js", include_str!("../../../../launchers/build-typescript.js")),
-    ("build.py", include_str!("../../../../launchers/build.py")),
-    ("install_requirements.py", include_str!("../../../../launchers/install_requirements.py")),
+    ("django_build.py", include_str!("../../../../launchers/django_build.py")),
+    ("python_install.py", include_str!("../../../../launchers/python_install.py")),
+    ("python_installers.py", include_str!("../../../../launchers/python_installers.py")),
+    ("python_venv.py", include_str!("../../../../launchers/python_venv.py")),
 ];
 
 /// Host paths of the launchers and of the `whisp` binary.
@@ -73,7 +75,7 @@ impl Files {
 }
 
 fn scripts() -> impl Iterator<Item = (&'static str, &'static str)> {
-    launch::FILES.iter().copied().chain(JOB_SCRIPTS).chain(modules::FILES)
+    launch::FILES.iter().chain(JOB_SCRIPTS).copied().chain(modules::FILES)
 }
 
 /// Creates a directory whose mode does not depend on the umask.

@@ -1,4 +1,4 @@
-//! Runs a program to its end in a sandbox, to fill a cache or build an action.
+//! Runs a program to its end in a sandbox, to fill a cache.
 
 use std::{fs::File, os::fd::OwnedFd, time::Duration};
 

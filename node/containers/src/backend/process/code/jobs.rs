@@ -1,7 +1,7 @@
-//! Fills cache layers and runs builds, in short-lived sandboxes.
+//! Starts the programs of `whisp_jobs` in short-lived sandboxes.
 //!
-//! Only `whisp unpack` writes to the cache, in a sandbox that runs no user code. pip and npm can run the archive's
-//! scripts, so they install into scratch space in another sandbox and pass an archive to the unpacker.
+//! Only an unpacker writes to a cache, in a sandbox that runs no user code. Package managers can run scripts, so they
+//! install into scratch space in another sandbox and pass an archive to the unpacker.
 
 use std::{
     fs::{self, File},
@@ -18,51 +18,56 @@ use std::{
 use bytes::Bytes;
 use protocol::ByteSize;
 use rustix::{fs::MemfdFlags, pipe::PipeFlags};
-use tokio::{sync::Semaphore, task::spawn_blocking};
-use whisp_sandbox::{CODE_DIR, CodeMount, Sandbox, SandboxHost, SandboxSpec};
+use tokio::{io::AsyncReadExt, net::unix::pipe, sync::Semaphore, task::spawn_blocking};
+use whisp_base::task::{self, boxed};
+use whisp_jobs::{
+    EXIT_FAILED, EXIT_READER_GONE, JobRequest, Registries, StepEnvironment,
+    archive::{EXIT_IO_ERROR, Format},
+};
+use whisp_sandbox::{CODE_DIR, CodeMount, Payload, Sandbox, SandboxHost, SandboxSpec};
 
-use super::{Launcher, mount_layers};
-use crate::{
-    backend::process::{
+use super::mount_layers;
+use crate::backend::{
+    process::{
+        builds::BuildLog,
         cache::{FillError, Layer},
         job::{Exit, Job, null},
     },
-    runtime::{
-        archive::{EXIT_IO_ERROR, Format},
-        build_job::Source,
-    },
+    toolchains::{ToolchainSet, Toolchains},
 };
 
-/// Limits of one unpacker and one installation. Half of a sandbox's memory is its scratch quota.
+/// Limits of one unpacker.
 const UNPACK_MEMORY: ByteSize = ByteSize::mib(512);
-const INSTALL_MEMORY: ByteSize = ByteSize::mib(2048);
-const JOB_TIMEOUT: Duration = Duration::from_secs(300);
+const UNPACK_TIMEOUT: Duration = Duration::from_secs(300);
 
 const CONCURRENT_UNPACKS: usize = 2;
 const CONCURRENT_INSTALLS: usize = 1;
 
-/// The interpreter that dependencies are installed for.
-#[derive(Debug, Clone)]
-pub(in super::super) struct Toolchain {
-    pub program: String,
-    pub env: Vec<(String, String)>,
+/// Of the message with which a job fails.
+const MAX_CAUSE_BYTES: u64 = 16 << 10;
+const READ_BUFFER_BYTES: usize = 16 << 10;
+
+/// Why a run of `whisp build-job` has no result.
+#[derive(Debug, thiserror::Error)]
+pub(in super::super) enum JobError {
+    /// The project's fault.
+    #[error("{0}")]
+    Failed(String),
+    #[error("stopped at the memory limit")]
+    OutOfMemory,
+    #[error("stopped after the time limit of {} s", .0.as_secs())]
+    TimedOut(Duration),
+    /// The unpacker gave up first, and knows the cause.
+    #[error("the job's result was not read")]
+    ReaderGone,
+    #[error("{0}")]
+    Platform(String),
 }
 
-/// Where packages come from, unless a project names another place.
-pub(in super::super) struct Registries {
-    pub npm: Option<String>,
-    pub pip: Option<String>,
-}
-
-/// A run of `whisp run-build`.
-pub(in super::super) struct BuildJob<'a> {
-    pub launcher: &'a Launcher,
-    /// An object for the build script.
-    pub plan: serde_json::Value,
-    pub source: Source,
-    pub code: Bytes,
-    pub max_output: ByteSize,
-    pub timeout: Duration,
+impl JobError {
+    pub fn platform(error: impl std::fmt::Display) -> Self {
+        Self::Platform(error.to_string())
+    }
 }
 
 pub(in super::super) struct Jobs {
@@ -70,114 +75,123 @@ pub(in super::super) struct Jobs {
     /// The path of `whisp` inside sandboxes.
     whisp: String,
     registries: Registries,
+    pub toolchains: Arc<Toolchains>,
     unpack_permits: Semaphore,
-    install_permits: Semaphore,
+    /// For installations at the first start.
+    pub(super) install_permits: Semaphore,
     next_id: AtomicU64,
 }
 
 impl Jobs {
-    pub fn new(host: Arc<SandboxHost>, whisp: &Path, registries: Registries) -> Self {
+    pub fn new(host: Arc<SandboxHost>, whisp: &Path, registries: Registries, toolchains: Arc<Toolchains>) -> Self {
         Self {
             host,
             whisp: whisp.to_string_lossy().into_owned(),
             registries,
+            toolchains,
             unpack_permits: Semaphore::new(CONCURRENT_UNPACKS),
             install_permits: Semaphore::new(CONCURRENT_INSTALLS),
             next_id: AtomicU64::new(0),
         }
     }
 
-    pub(super) async fn unpack(&self, format: Format, archive: Bytes, into: PathBuf) -> Result<(), FillError> {
+    pub async fn unpack(&self, format: Format, archive: Bytes, into: PathBuf) -> Result<(), FillError> {
         let _permit = self.unpack_permits.acquire().await.map_err(FillError::failed)?;
         let file = spawn_blocking(move || in_memory(&[&archive])).await.map_err(FillError::failed)?;
         self.unpack_from(format, file.map_err(FillError::failed)?, into).await
     }
 
-    /// Installs the dependencies of `project`, a directory in `code`.
-    pub(super) async fn install(
+    /// Unpacks the result of [`JobRequest::Install`] while it is written to `archive`.
+    pub async fn unpack_installation(
         &self,
-        launcher: &Launcher,
-        code: &Arc<Layer>,
-        project: &Path,
+        archive: OwnedFd,
+        max_size: ByteSize,
         into: PathBuf,
     ) -> Result<(), FillError> {
-        let _permit = self.install_permits.acquire().await.map_err(FillError::failed)?;
-        let mut sandbox = self.sandbox("install", INSTALL_MEMORY).await?;
-        if let Some(reason) = mount_layers(&mut sandbox, std::slice::from_ref(code)).await.map_err(FillError::failed)? {
-            return Err(FillError::Failed(format!("overlay mounts are unavailable: {reason}")));
-        }
-        if let Launcher::Python(python) = launcher {
-            return self.install_requirements(sandbox, python, project, into).await;
-        }
-        let job = BuildJob {
-            launcher,
-            plan: serde_json::json!({ "installOnly": project.to_string_lossy() }),
-            source: Source::Mounted,
-            code: Bytes::new(),
-            max_output: INSTALL_MEMORY,
-            timeout: JOB_TIMEOUT,
-        };
-        match self.build(sandbox, job).await? {
-            (Exit { code: Some(0), .. }, zip) => self.unpack_from(Format::Zip, zip.into(), into).await,
-            (Exit { output, .. }, _) => Err(FillError::Refused(output)),
+        let sandbox = self.unpacker(into).await?;
+        let request = JobRequest::UnpackInstallation { max_size };
+        let unpacked = self.run(sandbox, &request, Bytes::new(), archive, &mut BuildLog::default()).await;
+        unpacked.map_err(|error| FillError::Unavailable(error.to_string()))
+    }
+
+    /// The environment of steps that run with `toolchains`, without the user's variables.
+    pub fn environment(&self, toolchains: &ToolchainSet) -> StepEnvironment {
+        StepEnvironment {
+            toolchain_path: toolchains.path(),
+            toolchain_variables: toolchains.env().into_iter().collect(),
+            registries: self.registries.clone(),
+            ..StepEnvironment::default()
         }
     }
 
-    /// Returns how the job ended, and the file that has its zip if it succeeded.
-    pub async fn build(&self, sandbox: Sandbox, job: BuildJob<'_>) -> Result<(Exit, File), FillError> {
-        let BuildJob { launcher, mut plan, source, code, max_output, timeout } = job;
-        let (toolchain, arguments) = match launcher {
-            Launcher::Node(node) => (node, &["/whisp/build.js"][..]),
-            Launcher::Python(python) => (python, &["-E", "-s", "-B", "/whisp/build.py"][..]),
-            Launcher::Executable => return Err(FillError::failed("executables are not built")),
-        };
-        if let Some(registry) = &self.registries.npm {
-            plan["npmRegistry"] = registry.as_str().into();
-        }
-        let input = spawn_blocking(move || in_memory(&[format!("{plan}\n").as_bytes(), &code]));
-        let stdin = input.await.map_err(FillError::failed)?.map_err(FillError::failed)?;
-        let zip = in_memory(&[]).map_err(FillError::failed)?;
-        let max_bytes = max_output.bytes().to_string();
-        let command = [self.whisp.as_str(), "run-build", source.as_str(), &max_bytes, &toolchain.program];
-        let argv = command.iter().chain(arguments).map(|word| (*word).to_owned()).collect();
-        let result = zip.try_clone().map_err(FillError::failed)?;
-        let exit = Job { argv, env: self.environment(toolchain), stdin, result, timeout }.run(sandbox).await?;
-        Ok((exit, zip.into()))
-    }
-
-    fn environment(&self, toolchain: &Toolchain) -> Vec<(String, String)> {
-        let index = self.registries.pip.clone().map(|url| ("PIP_INDEX_URL".to_owned(), url));
-        toolchain.env.iter().cloned().chain(index).collect()
-    }
-
-    async fn install_requirements(
+    /// Runs `whisp build-job` until all its processes have exited. It has no timeout; dropping the future ends it.
+    #[boxed]
+    pub async fn run(
         &self,
-        sandbox: Sandbox,
-        python: &Toolchain,
-        project: &Path,
-        into: PathBuf,
-    ) -> Result<(), FillError> {
-        let (reader, writer) = rustix::pipe::pipe_with(PipeFlags::CLOEXEC).map_err(FillError::failed)?;
-        let (installer, project) = ("/whisp/install_requirements.py", Path::new(CODE_DIR).join(project));
-        let argv =
-            [python.program.as_str(), "-I", "-B", installer, &project.to_string_lossy(), CODE_DIR].map(str::to_owned);
-        let env = self.environment(python);
-        let job = Job { argv: argv.into(), env, stdin: null()?, result: writer, timeout: JOB_TIMEOUT };
-        let (installed, unpacked) = tokio::join!(job.run(sandbox), self.unpack_from(Format::TarGz, reader, into));
-        match installed? {
-            Exit { code: Some(0), .. } => unpacked,
-            // If the unpacker gave up first, the installer only reports a broken pipe.
-            Exit { code: Some(code), .. } if code == 128 + libc::SIGPIPE && unpacked.is_err() => unpacked,
-            Exit { output, .. } => Err(FillError::Refused(output)),
-        }
+        mut sandbox: Sandbox,
+        request: &JobRequest,
+        source: Bytes,
+        result: OwnedFd,
+        log: &mut BuildLog,
+    ) -> Result<(), JobError> {
+        let request = serde_json::to_vec(request).map_err(JobError::platform)?;
+        let stdin = task::blocking(move || in_memory(&[&request, b"\n", &source])).await;
+        let stdin = stdin.map_err(JobError::platform)?.map_err(JobError::platform)?;
+        let (mut output, stdout) = output_pipe().map_err(JobError::platform)?;
+        let (errors, stderr) = output_pipe().map_err(JobError::platform)?;
+        let argv = vec![self.whisp.clone(), whisp_jobs::COMMAND.to_owned()];
+        let payload = Payload { argv, env: Vec::new(), stdin, stdout, stderr, connection: result };
+        sandbox.spawn(payload).await.map_err(JobError::platform)?;
+
+        let forward_output = async {
+            let mut buffer = vec![0; READ_BUFFER_BYTES];
+            while let Ok(read @ 1..) = output.read(&mut buffer).await {
+                log.write(&buffer[..read]).await;
+            }
+            log.end_line().await;
+        };
+        let read_cause = async move {
+            let mut cause = Vec::new();
+            errors.take(MAX_CAUSE_BYTES).read_to_end(&mut cause).await?;
+            io::Result::Ok(String::from_utf8_lossy(&cause).trim().to_owned())
+        };
+        let ((), cause) = tokio::join!(forward_output, read_cause);
+        let cause = cause.map_err(JobError::platform)?;
+        sandbox.exited().await;
+
+        let outcome = match sandbox.exit_code().and_then(|code| u8::try_from(code).ok()) {
+            Some(0) => Ok(()),
+            _ if sandbox.killed_for_memory() => Err(JobError::OutOfMemory),
+            Some(EXIT_FAILED) => Err(JobError::Failed(cause)),
+            Some(EXIT_READER_GONE) => Err(JobError::ReaderGone),
+            Some(code @ 129..) => Err(JobError::Failed(format!("stopped by signal {}", code - 128))),
+            code => Err(JobError::Platform(format!("the job exited with {code:?}: {}", log.mask(&cause)))),
+        };
+        sandbox.destroy().await;
+        outcome
     }
 
-    async fn unpack_from(&self, format: Format, archive: OwnedFd, into: PathBuf) -> Result<(), FillError> {
+    /// A sandbox whose code directory is `into`.
+    async fn unpacker(&self, into: PathBuf) -> Result<Sandbox, FillError> {
         let mut sandbox = self.sandbox("unpack", UNPACK_MEMORY).await?;
         sandbox.mount_code(CodeMount::Writable(into)).await.map_err(FillError::failed)?;
+        Ok(sandbox)
+    }
+
+    /// A sandbox that sees `layer`, and cannot change it. [`FillError::Unavailable`] if the host has no overlay mounts.
+    pub async fn sandbox_above(&self, layer: &Arc<Layer>, job: &str, memory: ByteSize) -> Result<Sandbox, FillError> {
+        let mut sandbox = self.sandbox(job, memory).await?;
+        match mount_layers(&mut sandbox, std::slice::from_ref(layer)).await.map_err(FillError::failed)? {
+            Some(reason) => Err(FillError::Unavailable(format!("overlay mounts are unavailable: {reason}"))),
+            None => Ok(sandbox),
+        }
+    }
+
+    pub(super) async fn unpack_from(&self, format: Format, archive: OwnedFd, into: PathBuf) -> Result<(), FillError> {
+        let sandbox = self.unpacker(into).await?;
         let format = if format == Format::Zip { "zip" } else { "tar.gz" };
         let argv = [self.whisp.as_str(), "unpack", format, CODE_DIR].map(str::to_owned);
-        let job = Job { argv: argv.into(), env: Vec::new(), stdin: archive, result: null()?, timeout: JOB_TIMEOUT };
+        let job = Job { argv: argv.into(), env: Vec::new(), stdin: archive, result: null()?, timeout: UNPACK_TIMEOUT };
         match job.run(sandbox).await? {
             Exit { code: Some(0), .. } => Ok(()),
             Exit { code: Some(code), output } if code == i32::from(EXIT_IO_ERROR) => Err(FillError::Failed(output)),
@@ -199,8 +213,13 @@ pub(super) async fn write_executable(bytes: Bytes, into: PathBuf) -> Result<(), 
     spawn_blocking(write).await.map_err(FillError::failed)?.map_err(FillError::failed)
 }
 
+fn output_pipe() -> io::Result<(pipe::Receiver, OwnedFd)> {
+    let (reader, writer) = rustix::pipe::pipe_with(PipeFlags::CLOEXEC)?;
+    Ok((pipe::Receiver::from_owned_fd(reader)?, writer))
+}
+
 /// A seekable file with `parts`, one after another.
-fn in_memory(parts: &[&[u8]]) -> io::Result<OwnedFd> {
+pub(in super::super) fn in_memory(parts: &[&[u8]]) -> io::Result<OwnedFd> {
     let mut file = File::from(rustix::fs::memfd_create("archive", MemfdFlags::CLOEXEC)?);
     parts.iter().try_for_each(|part| file.write_all(part))?;
     file.rewind()?;

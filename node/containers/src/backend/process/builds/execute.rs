@@ -1,0 +1,154 @@
+//! Runs the steps of a plan, and packs the code and the dependency layer.
+
+use bytes::Bytes;
+use protocol::built::DependencyLayer;
+use sha2::{Digest, Sha256};
+use whisp_base::task::{self, boxed};
+use whisp_jobs::{JobRequest, LayerSelection, Work, exceeds_max_output, source_in};
+use whisp_sandbox::Sandbox;
+
+use super::{
+    BuildError, BuildLog, BuildPermit, Builder, JobError, PreparedBuild, StoredLayer,
+    installations::{InstallError, Installation},
+};
+
+/// Lets a build cache its installation, and store it as a layer.
+pub struct Layering {
+    /// A keyed digest of the namespace and [`PreparedBuild::install_inputs`], in hexadecimal.
+    pub key: String,
+    /// The layer of the version that is replaced, if it has this key.
+    pub stored: Option<StoredLayer>,
+    /// Whether to replace a cached installation.
+    pub reinstall: bool,
+}
+
+#[derive(Default)]
+pub struct BuildOutput {
+    /// A zip in which [`source_in`] finds the source, or the source itself if it runs as it is.
+    pub code: Vec<u8>,
+    pub layer: Option<DependencyLayer>,
+    /// The zip of `layer`, unless that is stored already.
+    pub layer_zip: Option<Bytes>,
+}
+
+impl Builder {
+    /// Without `layering`, everything is installed again and becomes code. Dropping the future ends the build.
+    ///
+    /// # Errors
+    /// If a step fails, or the build exceeds a limit.
+    #[boxed]
+    pub async fn execute(
+        &self,
+        permit: &BuildPermit,
+        build: &PreparedBuild,
+        layering: Option<Layering>,
+        log: &mut BuildLog,
+    ) -> Result<BuildOutput, BuildError> {
+        let Some(form) = build.form.clone() else {
+            return Ok(BuildOutput { code: build.source.to_vec(), ..BuildOutput::default() });
+        };
+        let work = Work { source: form, plan: build.plan.clone(), environment: build.environment.clone() };
+        let built = self.in_time(permit, self.build(Box::new(work), &build.source, layering, log)).await.flatten();
+        log.finish().await;
+        built.and_then(|output| self.checked(output, &build.source)).map_err(|error| BuildError::of_job(&error, log))
+    }
+
+    async fn build(
+        &self,
+        work: Box<Work>,
+        source: &Bytes,
+        layering: Option<Layering>,
+        log: &mut BuildLog,
+    ) -> Result<BuildOutput, JobError> {
+        let Some(layering) = layering.filter(|_| !work.plan.install.steps.is_empty()) else {
+            return self.build_without_layer(work, source, log).await;
+        };
+        match self.build_with_layer(work.clone(), source, layering, log).await {
+            Ok(output) => Ok(output),
+            Err(InstallError::Job(error)) => Err(error),
+            Err(InstallError::NotCached(cause)) => {
+                let warning =
+                    format!("the node cannot keep the installed dependencies, so it installs them again: {cause}");
+                log.warn(vec![warning]).await;
+                self.build_without_layer(work, source, log).await
+            }
+        }
+    }
+
+    async fn build_without_layer(
+        &self,
+        work: Box<Work>,
+        source: &Bytes,
+        log: &mut BuildLog,
+    ) -> Result<BuildOutput, JobError> {
+        let sandbox = self.jobs.sandbox("build", self.options.memory).await.map_err(JobError::platform)?;
+        let request = JobRequest::InstallAndBuild { work, max_output: self.options.max_output };
+        let code = self.zip_of(sandbox, request, source.clone(), log).await?;
+        Ok(BuildOutput { code, ..BuildOutput::default() })
+    }
+
+    async fn build_with_layer(
+        &self,
+        work: Box<Work>,
+        source: &Bytes,
+        layering: Layering,
+        log: &mut BuildLog,
+    ) -> Result<BuildOutput, InstallError> {
+        let key = layering.key.clone();
+        let stored = layering.stored.as_ref().map(|stored| stored.layer.clone());
+        let installation = self.installations.provide(layering, &work, source, log).await?;
+
+        let sandbox = self.installations.sandbox_above(&installation, "build").await?;
+        let request = JobRequest::Build { work, max_output: self.options.max_output };
+        let mut code = self.zip_of(sandbox, request, source.clone(), log).await?;
+        let Some(selection) = LayerSelection::take_from(&mut code).map_err(|_| overwritten())? else {
+            return Ok(BuildOutput { code, ..BuildOutput::default() });
+        };
+
+        let (installed_ms, omitted) = (installation.installed_ms, selection.digest());
+        if let Some(layer) = stored.filter(|layer| layer.installed_ms == installed_ms && layer.omitted == omitted) {
+            return Ok(BuildOutput { code, layer: Some(layer), layer_zip: None });
+        }
+        let (zip, sha256) = self.pack_layer(&installation, selection, log).await?;
+        let layer = DependencyLayer { key, installed_ms, omitted, sha256, size: zip.len() as u64 };
+        Ok(BuildOutput { code, layer: Some(layer), layer_zip: Some(zip) })
+    }
+
+    /// Returns the zip and its hash.
+    async fn pack_layer(
+        &self,
+        installation: &Installation,
+        selection: LayerSelection,
+        log: &mut BuildLog,
+    ) -> Result<(Bytes, String), InstallError> {
+        log.progress("Packing the dependencies");
+        let sandbox = self.installations.sandbox_above(installation, "pack").await?;
+        let request = JobRequest::PackLayer { selection, max_output: self.options.max_output };
+        let zip = Bytes::from(self.zip_of(sandbox, request, Bytes::new(), log).await?);
+        let hashed = task::blocking(move || (zip.clone(), hex::encode(Sha256::digest(&zip)))).await;
+        Ok(hashed.map_err(JobError::platform)?)
+    }
+
+    async fn zip_of(
+        &self,
+        sandbox: Sandbox,
+        request: JobRequest,
+        source: Bytes,
+        log: &mut BuildLog,
+    ) -> Result<Vec<u8>, JobError> {
+        let limit = self.options.max_output.bytes() + LayerSelection::MAX_BYTES as u64;
+        self.result_of(sandbox, request, source, limit, log).await
+    }
+
+    fn checked(&self, output: BuildOutput, source: &[u8]) -> Result<BuildOutput, JobError> {
+        let size = output.code.len() as u64 + output.layer.as_ref().map_or(0, |layer| layer.size);
+        if size > self.options.max_output.bytes() {
+            return Err(JobError::Failed(exceeds_max_output(self.options.max_output)));
+        }
+        if source_in(&output.code, source.len()) == Some(source) { Ok(output) } else { Err(overwritten()) }
+    }
+}
+
+fn overwritten() -> JobError {
+    JobError::Failed("a script of the project overwrote the output".to_owned())
+}

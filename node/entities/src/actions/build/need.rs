@@ -1,0 +1,160 @@
+//! Whether a `PUT` is built. This looks at the request; what a build does with the files is for the plan to decide.
+
+use protocol::{
+    FullyQualifiedName,
+    app::{self, NATIVE_IMAGE},
+    built::{self, BuildRecord},
+    entity::{ExecBody, Parameters, exec::CodeBody},
+    level::FeatureLevel,
+};
+use whisp_plan::{
+    PlanSettings, builds_executable, can_build,
+    settings::{self, BUILD_ANNOTATION, NATIVE, build_command},
+};
+
+use crate::{Entities, EntityError, actions::PutAction};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BuildScope {
+    Project,
+    /// The code is a script that runs as it is, and its kind needs a downloaded interpreter.
+    InterpreterOnly,
+}
+
+/// The settings that only a build can honour.
+#[derive(Default)]
+struct BuildSettings {
+    command: Option<String>,
+    secrets: Vec<String>,
+}
+
+impl BuildSettings {
+    fn of(annotations: &Parameters) -> Result<Self, EntityError> {
+        let command = build_command(annotations).map_err(|refusal| EntityError::bad_request(refusal.0))?;
+        let sent = PlanSettings::sent(annotations).map_err(|refusal| EntityError::bad_request(refusal.0))?;
+        Ok(Self { command, secrets: sent.unwrap_or_default().build_secrets })
+    }
+
+    fn is_empty(&self) -> bool {
+        self.command.is_none() && self.secrets.is_empty()
+    }
+
+    fn would_change(&self, stored: &Self) -> bool {
+        self.command.is_some() && self.command != stored.command
+            || !self.secrets.is_empty() && self.secrets != stored.secrets
+    }
+}
+
+impl Entities {
+    /// Whether `put` must be built: because `asked`, because of the action's kind or its build settings, or because
+    /// `put` is a built action that was read back. Every `PUT` from a client must pass here, where it loses its
+    /// [`BuildRecord`].
+    ///
+    /// # Errors
+    /// If the request has a build setting that cannot take effect.
+    #[doc(hidden)]
+    pub async fn needs_build(
+        &self,
+        name: &FullyQualifiedName,
+        put: &mut PutAction,
+        asked: bool,
+    ) -> Result<Option<BuildScope>, EntityError> {
+        let is_copy = put.content.annotations.as_mut().is_some_and(remove_record);
+        let given = put.content.annotations.as_ref().map(BuildSettings::of).transpose()?.unwrap_or_default();
+        let is_wanted = asked || is_copy || !given.is_empty();
+        let scope = match &put.content.exec {
+            None if asked || !given.is_empty() && given.would_change(&self.stored_settings(name).await?) => {
+                return Err(EntityError::bad_request(
+                    "A build needs the action's code. Send the code with this update.",
+                ));
+            }
+            None => return Ok(None),
+            Some(ExecBody::Managed { kind, code, .. }) if builds_executable(kind) => {
+                self.kind_needs_build(kind, code).await?.then_some(BuildScope::Project)
+            }
+            Some(ExecBody::Managed { kind, code, .. }) => {
+                let is_built = can_build(kind, code.binary)
+                    && (is_wanted || code.binary && self.keeps_settings(name, put).await?);
+                self.interpreted_scope(kind, code, is_built).await?
+            }
+            Some(ExecBody::Blackbox { image, code: Some(code), .. }) if is_wanted && image == NATIVE_IMAGE => {
+                (can_build(NATIVE, code.binary) && self.is_app(name, put).await?).then_some(BuildScope::Project)
+            }
+            Some(_) => None,
+        };
+        if scope != Some(BuildScope::Project) && !given.is_empty() {
+            let setting = match given.command {
+                Some(_) => format!("The annotation '{BUILD_ANNOTATION}'"),
+                None => "A build secret".to_owned(),
+            };
+            return Err(EntityError::bad_request(format!(
+                "{setting} needs a Node.js kind, an archive of a Python kind, or source that the node compiles."
+            )));
+        }
+        Ok(scope)
+    }
+
+    /// # Errors
+    /// If the cluster may have a node that does not know built actions.
+    #[doc(hidden)]
+    pub fn check_build_level(&self) -> Result<(), EntityError> {
+        Ok(self.0.groups.require_level(FeatureLevel::APPLICATIONS, "Builds need")?)
+    }
+
+    async fn interpreted_scope(
+        &self,
+        kind: &str,
+        code: &CodeBody,
+        is_built: bool,
+    ) -> Result<Option<BuildScope>, EntityError> {
+        let needs_download = self.kind_needs_build(kind, code).await?;
+        if is_built || needs_download && code.binary {
+            return Ok(Some(BuildScope::Project));
+        }
+        Ok(needs_download.then_some(BuildScope::InterpreterOnly))
+    }
+
+    async fn stored_annotations(&self, name: &FullyQualifiedName) -> Result<Parameters, EntityError> {
+        Ok(self.replaced(name).await?.known.map(|(_, action)| action.annotations).unwrap_or_default())
+    }
+
+    /// An invalid setting, which only an old release can have stored, counts as none.
+    async fn stored_settings(&self, name: &FullyQualifiedName) -> Result<BuildSettings, EntityError> {
+        Ok(BuildSettings::of(&self.stored_annotations(name).await?).unwrap_or_default())
+    }
+
+    /// Whether the stored action has build settings that `put` leaves in place.
+    async fn keeps_settings(&self, name: &FullyQualifiedName, put: &PutAction) -> Result<bool, EntityError> {
+        if !put.overwrite {
+            return Ok(false);
+        }
+        let stored = self.stored_settings(name).await?;
+        let keeps_secrets =
+            !stored.secrets.is_empty() && keeps(put, settings::ANNOTATION) && !self.is_app(name, put).await?;
+        Ok(keeps_secrets || stored.command.is_some() && keeps(put, BUILD_ANNOTATION))
+    }
+
+    async fn is_app(&self, name: &FullyQualifiedName, put: &PutAction) -> Result<bool, EntityError> {
+        if !keeps(put, app::ANNOTATION) {
+            return Ok(sets(put, app::ANNOTATION));
+        }
+        Ok(self.stored_annotations(name).await?.get(app::ANNOTATION).is_some())
+    }
+}
+
+/// Returns whether the annotations were those of an action whose code a build had changed.
+fn remove_record(annotations: &mut Parameters) -> bool {
+    let is_unchanged = |record: BuildRecord| !record.binary && record.size == record.source_size;
+    let was_built = annotations.get(built::ANNOTATION).is_some_and(|record| !record.read().is_ok_and(is_unchanged));
+    annotations.remove(built::ANNOTATION);
+    was_built
+}
+
+fn sets(put: &PutAction, key: &str) -> bool {
+    put.content.annotations.as_ref().is_some_and(|annotations| annotations.get(key).is_some())
+}
+
+/// Whether `put` neither sets nor deletes the annotation `key`.
+fn keeps(put: &PutAction, key: &str) -> bool {
+    !sets(put, key) && !put.settings.del_annotations.iter().any(|deleted| deleted == key)
+}

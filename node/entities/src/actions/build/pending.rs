@@ -1,0 +1,134 @@
+//! Validates a `PUT` before its build, and collects what the build gets.
+
+use bytes::Bytes;
+use protocol::{
+    EntityName, FullyQualifiedName, Revision,
+    built::BuildRecord,
+    document::Document,
+    entity::{Action, Entity, ExecBody, exec::CodeBody},
+    identity::UserDeletion,
+    level::FeatureLevel,
+    messages,
+};
+use whisp_cluster::data_key::DataKey;
+use whisp_containers::backend::process::builds::BuildRequest;
+use whisp_jobs::SourceForm;
+use whisp_plan::PlanSettings;
+
+use super::BuildScope;
+use crate::{
+    Entities, EntityError,
+    actions::{PutAction, put},
+    resolved::ResolvedAction,
+    versions::Weight,
+};
+
+/// A valid `PUT` that waits for its output.
+pub struct PendingBuild {
+    pub(super) name: FullyQualifiedName,
+    /// Without its code.
+    pub(super) put: PutAction,
+    pub(super) request: BuildRequest,
+    pub(super) source_sha256: [u8; 32],
+    /// The values that the output must not show.
+    pub(super) secrets: Vec<String>,
+    /// The version that is replaced, if it was built.
+    pub(super) replaced: Option<(ResolvedAction, BuildRecord)>,
+    pub(super) digests: BuildDigests,
+}
+
+/// Makes digests that reveal nothing about secrets, and match those of no other namespace.
+pub(super) struct BuildDigests {
+    key: DataKey,
+    namespace: EntityName,
+    /// Changes when the namespace loses its last user, so that a later user of the name reuses nothing.
+    generation: u64,
+}
+
+impl BuildDigests {
+    pub fn of(&self, inputs: &serde_json::Value) -> String {
+        hex::encode(&self.key.mac(&format!("build {}/{} {inputs}", self.namespace, self.generation))[..16])
+    }
+}
+
+impl Entities {
+    /// Validates `put`, which [`Self::needs_build`], so that no build is wasted on it.
+    ///
+    /// # Errors
+    /// Most of those of [`Self::put_version`], or a build secret that does not exist.
+    #[doc(hidden)]
+    pub async fn check_build(
+        &self,
+        name: FullyQualifiedName,
+        mut put: PutAction,
+        scope: BuildScope,
+        canary: Option<Weight>,
+        key: DataKey,
+    ) -> Result<PendingBuild, EntityError> {
+        self.check_disk_space()?;
+        let limits = self.limits(&name.path.namespace).await?;
+        put::check_content(&put, &limits, &self.0.limits)?;
+        self.up_to_date().await?;
+        let replaced = self.replaced(&name).await?;
+        if replaced.known.is_some() && !put.overwrite {
+            return Err(EntityError::conflict(messages::ALREADY_EXISTS));
+        }
+        let check = move |entities: &Self| {
+            let built = replaced.known.clone().and_then(|(revision, action)| {
+                let record = BuildRecord::of(&action)?;
+                Some((ResolvedAction::new(action, revision, replaced.inline_code.clone(), None, None), record))
+            });
+            let trial = PutAction { content: put.content.clone(), settings: put.settings.clone(), ..put };
+            let action = entities.plan_put(name.clone(), trial, replaced, canary, &limits)?.action;
+            entities.check_named_secrets(&action)?;
+            let (Some(named), Some(code)) = (action.exec.code(), code_of(&mut put)) else {
+                return Err(EntityError::Internal("a build was planned without code".to_owned()));
+            };
+            let (source_sha256, source) = (named.sha256, Bytes::from(std::mem::take(&mut code.bytes)));
+            let mut request = entities.build_request(action, source, scope)?;
+            let secrets = entities.build_secrets(&name.path.namespace, &request.settings.build_secrets)?;
+            request.variables.extend(secrets.clone());
+            let secrets = secrets.into_iter().map(|(_, value)| value).collect();
+            let digests = entities.build_digests(key, name.path.namespace.clone())?;
+            Ok(PendingBuild { name, put, request, source_sha256, secrets, replaced: built, digests })
+        };
+        self.reading(check).await
+    }
+
+    fn build_request(&self, action: Action, source: Bytes, scope: BuildScope) -> Result<BuildRequest, EntityError> {
+        let mut settings = PlanSettings::of(&action).map_err(|refusal| EntityError::bad_request(refusal.0))?;
+        settings.for_old_nodes = !self.0.groups.has_level(FeatureLevel::OPERATIONS);
+        let kind = action.exec.kind().to_owned();
+        let form = match (scope, whisp_plan::source_file_name(&kind)) {
+            (BuildScope::InterpreterOnly, _) => None,
+            (BuildScope::Project, Some(name)) if settings.is_single_file => Some(SourceForm::File(name.to_owned())),
+            (BuildScope::Project, _) => Some(SourceForm::Archive),
+        };
+        let variables = self.build_variables(action)?.into_iter().collect();
+        Ok(BuildRequest { kind, source, form, settings, variables, previous_toolchains: Vec::new() })
+    }
+
+    /// Those that the running code gets, without its secrets. Reads the action's package.
+    fn build_variables(&self, action: Action) -> Result<Vec<(String, String)>, EntityError> {
+        let package = action.fqn().package().map(|name| crate::Source::entity(&self.0.meta, &name)).transpose()?;
+        let inherited = match package.flatten() {
+            Some((_, Entity::Package(package))) => Some(package.parameters),
+            _ => None,
+        };
+        let resolved = ResolvedAction::new(action, Revision(0), None, inherited.as_ref(), None);
+        resolved.run_env(&self.0.keyring, &[]).map_err(|error| EntityError::bad_request(error.to_string()))
+    }
+
+    fn build_digests(&self, key: DataKey, namespace: EntityName) -> Result<BuildDigests, EntityError> {
+        let deletion = self.0.meta.get(&UserDeletion::meta_key(&UserDeletion::last_user_key(&namespace)))?;
+        Ok(BuildDigests { key, namespace, generation: deletion.map_or(0, |stored| stored.revision.0) })
+    }
+}
+
+pub(super) fn code_of(put: &mut PutAction) -> Option<&mut CodeBody> {
+    match put.content.exec.as_mut()? {
+        ExecBody::Managed { code, .. } => Some(code),
+        ExecBody::Blackbox { code, .. } => code.as_mut(),
+        ExecBody::Sequence { .. } => None,
+    }
+}

@@ -1,0 +1,191 @@
+//! Builds a validated `PUT` and stores the result. The replaced version lends its toolchains, its dependency layer, or
+//! its whole output.
+
+use std::time::Instant;
+
+use protocol::{
+    FullyQualifiedName,
+    built::{self, BuildRecord, DependencyLayer},
+    entity::{ExecBody, exec::CodeBody},
+    toolchain::Tool,
+};
+use serde_json::json;
+use tokio::sync::mpsc;
+use whisp_base::task::boxed;
+use whisp_containers::backend::process::builds::{
+    BuildError, BuildEvent, BuildLog, BuildOutput, BuildPermit, BuildRequest, Builder, Layering, PreparedBuild,
+    QueuedBuild, StoredLayer,
+};
+
+use super::pending::{PendingBuild, code_of};
+use crate::{
+    Entities, EntityError,
+    actions::{ActionWithCode, LOG_TARGET, PutAction},
+    precondition::IfMatch,
+    resolved::ResolvedAction,
+    versions::Weight,
+};
+
+/// What a build does with the results of earlier builds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CacheUse {
+    Reuse,
+    Replace,
+}
+
+/// An output that is not stored yet.
+pub struct FinishedBuild {
+    name: FullyQualifiedName,
+    put: PutAction,
+    output: BuildOutput,
+    /// Whether the output is an archive.
+    binary: bool,
+    record: BuildRecord,
+    /// Holds the toolchains until the stored version does.
+    prepared: PreparedBuild,
+    permit: BuildPermit,
+}
+
+impl FinishedBuild {
+    pub fn code(&self) -> &[u8] {
+        &self.output.code
+    }
+
+    pub fn source_size(&self) -> usize {
+        self.record.source_size
+    }
+
+    pub fn served_directory(&self) -> Option<&str> {
+        Some(&self.prepared.plan.app.as_ref()?.files.as_ref()?.dir)
+    }
+}
+
+impl Entities {
+    /// Waits in the queue, then builds. Dropping the future ends the build.
+    ///
+    /// # Errors
+    /// [`BuildError`]
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn build(
+        &self,
+        pending: PendingBuild,
+        builder: &Builder,
+        queued: QueuedBuild,
+        cache_use: CacheUse,
+        listener: Option<mpsc::Sender<BuildEvent>>,
+    ) -> Result<FinishedBuild, BuildError> {
+        let PendingBuild { name, put, mut request, source_sha256, secrets, replaced, digests } = pending;
+        let mut log = BuildLog::new(secrets, listener);
+        if queued.must_wait() {
+            log.progress("Waiting for other builds on this node");
+        }
+        let permit = queued.wait().await?;
+        let started = Instant::now();
+
+        let reusable = replaced.as_ref().filter(|_| cache_use == CacheUse::Reuse);
+        request.previous_toolchains = reusable.map(|(_, record)| record.toolchains.clone()).unwrap_or_default();
+        let prepared = builder.prepare(&permit, &request, &mut log).await?;
+        let for_old_nodes = request.settings.for_old_nodes;
+        let digest = digests.of(&json!([hex::encode(source_sha256), for_old_nodes, prepared.build_inputs()]));
+
+        let output = if let Some(output) = self.earlier_output(reusable, &digest).await {
+            log.progress("Reusing the last build, because nothing has changed");
+            output
+        } else {
+            let key = digests.of(&prepared.install_inputs());
+            let stored = self.stored_layer(replaced.and_then(|(_, record)| record.layer), &key).await;
+            let layering =
+                (!for_old_nodes).then_some(Layering { key, stored, reinstall: cache_use == CacheUse::Replace });
+            let built = builder.execute(&permit, &prepared, layering, &mut log).await;
+            let output = built.map_err(|error| with_diagnostic(error, &request.kind))?;
+            let bytes = output.code.len() + output.layer_zip.as_ref().map_or(0, |zip| zip.len());
+            let elapsed_ms = started.elapsed().as_millis() as u64;
+            tracing::info!(target: LOG_TARGET, action = %name, bytes, elapsed_ms, "built action");
+            output
+        };
+        let record = record_of(digest, &request, &prepared, &output);
+        Ok(FinishedBuild { name, put, output, binary: request.form.is_some(), record, prepared, permit })
+    }
+
+    /// # Errors
+    /// Those of [`Self::put_built`].
+    #[doc(hidden)]
+    pub async fn store_build(
+        &self,
+        build: FinishedBuild,
+        canary: Option<Weight>,
+        if_match: Option<IfMatch>,
+    ) -> Result<ActionWithCode, EntityError> {
+        let FinishedBuild { name, mut put, output, binary, record, prepared, permit: _permit } = build;
+        put.content.annotations.get_or_insert_default().set(built::ANNOTATION, record.to_annotation());
+        if let Some(code) = code_of(&mut put) {
+            *code = CodeBody { sent: output.code.len() as u64, bytes: output.code, binary };
+        }
+        if let Some(ExecBody::Managed { kind, .. }) = &mut put.content.exec
+            && let Some(chosen) = host_kind(&prepared, kind)
+        {
+            *kind = chosen;
+        }
+        self.put_built(name, put, canary, if_match, output.layer_zip).await
+    }
+
+    /// The output of the `replaced` version, if building would only repeat it and it can be read.
+    async fn earlier_output(
+        &self,
+        replaced: Option<&(ResolvedAction, BuildRecord)>,
+        digest: &str,
+    ) -> Option<BuildOutput> {
+        let (action, record) = replaced.filter(|(_, record)| record.digest == digest)?;
+        if let Some(layer) = &record.layer
+            && !self.has_layer(layer).await
+        {
+            return None;
+        }
+        let code = self.code(action).await.ok()??;
+        Some(BuildOutput { code: code.into(), layer: record.layer.clone(), layer_zip: None })
+    }
+
+    /// `None` also if the cluster has lost the layer, so that a deployment repairs it.
+    async fn stored_layer(&self, layer: Option<DependencyLayer>, key: &str) -> Option<StoredLayer> {
+        let layer = layer.filter(|layer| layer.key == key)?;
+        if !self.has_layer(&layer).await {
+            return None;
+        }
+        let (entities, wanted) = (self.clone(), layer.clone());
+        let read = async move { entities.layer(&wanted).await.map_err(|error| error.to_string()) };
+        Some(StoredLayer { layer, read: Box::pin(read) })
+    }
+}
+
+fn record_of(digest: String, request: &BuildRequest, prepared: &PreparedBuild, output: &BuildOutput) -> BuildRecord {
+    let (source_size, binary) = (request.source.len(), !request.settings.is_single_file);
+    let record = BuildRecord { digest, source_size, binary, size: output.code.len(), ..BuildRecord::default() };
+    // Nodes of release 0.3.0 would ignore the rest, and a version must run alike on all nodes.
+    if request.settings.for_old_nodes {
+        return record;
+    }
+    BuildRecord {
+        layer: output.layer.clone(),
+        toolchains: prepared.toolchains.pins(),
+        env: prepared.plan.run_env.clone(),
+        path: prepared.plan.path.clone(),
+        ..record
+    }
+}
+
+/// The kind of the host's interpreter that the build chose for an action of `kind`. Placement goes by the stored kind.
+fn host_kind(prepared: &PreparedBuild, kind: &str) -> Option<String> {
+    let tool = [Tool::NodeJs, Tool::Python].into_iter().find(|tool| kind.split(':').next() == Some(tool.as_str()))?;
+    prepared.toolchains.get(tool)?.host_kind.clone()
+}
+
+/// Names the compiler's first error as the cause, because `wsk` shows no output.
+fn with_diagnostic(error: BuildError, kind: &str) -> BuildError {
+    match error {
+        BuildError::Failed { cause, output } if whisp_plan::builds_executable(kind) => {
+            BuildError::Failed { cause: whisp_plan::first_error(&output).map_or(cause, str::to_owned), output }
+        }
+        error => error,
+    }
+}
