@@ -7,10 +7,11 @@ ARG BASE=debian:12-slim
 
 FROM ${BASE} AS runtime
 # passt connects the sandboxes of an unprivileged container, and iptables those of a privileged one, which also
-# formats their scratch disks with e2fsprogs.
+# formats their scratch disks with e2fsprogs. The second line of packages installs and compiles projects' dependencies.
 RUN apt-get update \
     && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends \
         ca-certificates e2fsprogs iptables libssl3 nodejs passt python3 tini \
+        g++ git make npm python3-dev python3-venv \
     && rm -rf /var/lib/apt/lists/* \
     && useradd --uid 10001 --user-group --no-create-home --home-dir /var/lib/whisp --shell /usr/sbin/nologin whisp \
     && install -d -m 700 -o whisp -g whisp /var/lib/whisp
@@ -20,13 +21,9 @@ ADD whisp-*.tar.gz /dist/
 # Fails if the context holds several versions.
 RUN mv -T /dist/whisp-* /whisp && /whisp/bin/whisp --version
 RUN mkdir -p /opt/whisp/runtimes && printf '[runtimes]\ndir = "/opt/whisp/runtimes"\n' >/etc/whisp.toml
-# The libraries of OpenWhisk's images come from npm and PyPI. The package managers stay in this stage.
+# The libraries of OpenWhisk's images come from npm and PyPI.
 ARG STOCK_LIBRARIES=true
-RUN if [ "$STOCK_LIBRARIES" != false ]; then \
-        apt-get update \
-        && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends gcc libc6-dev npm python3-dev python3-venv \
-        && /whisp/bin/whisp runtimes install --config /etc/whisp.toml; \
-    fi
+RUN if [ "$STOCK_LIBRARIES" != false ]; then /whisp/bin/whisp runtimes install --config /etc/whisp.toml; fi
 
 FROM runtime
 COPY --from=build /opt/whisp /opt/whisp

@@ -22,8 +22,8 @@ x-node: &node
     interval: 5s
     timeout: 10s
     start_period: 2m
-  # Actions' memory is only polled, so the container needs a limit above containers.memory in whisp.toml.
-  mem_limit: 2g
+  # Actions' memory is only polled, so the container needs a limit above containers.memory plus builds.memory.
+  mem_limit: 4g
   pids_limit: 8192
   # The node runs as the image's user, without any capability.
   cap_drop: [ALL]

@@ -11,6 +11,14 @@ use std::{
 use cluster_tests::{node::program, servers};
 use tempfile::TempDir;
 
+/// Checks that a node installs apps' dependencies. `run` runs a shell command beside it, and returns the output.
+#[track_caller]
+pub fn assert_builds_apps(key: &str, run: impl FnOnce(&str) -> String) {
+    let script = include_str!("packages/build-apps.sh");
+    let command = format!("sh -s -- --apihost http://127.0.0.1:3233 --auth {key} <<'SCRIPT'\n{script}SCRIPT\n");
+    assert_eq!(run(&command), "from npm\nfrom pip");
+}
+
 /// A path in the repository.
 pub fn repository(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)

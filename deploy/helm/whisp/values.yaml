@@ -21,10 +21,12 @@ token:
 config:
   log_format: json
   containers:
-    # Keep this well below resources.limits.memory.
+    # Keep the sum of this and builds.memory well below resources.limits.memory.
     memory: 2GB
     # A pod cannot see the cluster's networks, so the node could not choose free ranges itself.
     network: 198.18.0.0/18
+  builds:
+    memory: 2GB
   egress:
     network: 198.18.64.0/18
   runtimes:
@@ -40,7 +42,7 @@ resources:
     cpu: 500m
     memory: 3Gi
   limits:
-    memory: 3Gi
+    memory: 5Gi
 
 # Kubernetes does not allow changes to these after the installation.
 persistence:

@@ -71,7 +71,7 @@ impl Engine {
         command.args(["--host", HOST, "--data-root=/run/engine", "--dns", &machine::OUTSIDE.to_string()]);
         // A relative parent keeps the containers inside the test's control groups.
         command.args(["--exec-opt=native.cgroupdriver=cgroupfs", "--cgroup-parent=docker"]);
-        machine::run("mount", &["-o", "remount,size=3g", "/run"]);
+        machine::run("mount", &["-o", "remount,size=5g", "/run"]);
         // Containers get the mode of the host's device, which is 600 on a machine without udev.
         machine::run("sh", &["-ec", "mount -t tmpfs none /dev/net; mknod -m 666 /dev/net/tun c 10 200"]);
         daemon.spawn(&mut command);

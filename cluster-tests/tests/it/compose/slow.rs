@@ -6,7 +6,7 @@ use cluster_tests::{client::Api, servers};
 use serde_json::Value;
 
 use super::engine::{Engine, with_image};
-use crate::packages::{documented, failure, output, repository};
+use crate::packages::{assert_builds_apps, documented, failure, output, repository};
 
 #[test]
 fn the_compose_cluster_runs_actions_in_sandboxes_and_keeps_its_data() {
@@ -36,6 +36,7 @@ fn the_compose_cluster_runs_actions_in_sandboxes_and_keeps_its_data() {
             engine.assert_actions_run(api, "node2");
         }
         assert_eq!(Api::new(loopback(3280), "").get("//dashboard/").status, 200);
+        assert_builds_apps(key, |command| output(&mut compose(&format!("exec -T node1 {command}"))));
 
         for node in ["node1", "node2", "node3"] {
             let status = output(&mut compose(&format!("exec {node} whisp status --json")));

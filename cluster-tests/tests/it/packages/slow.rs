@@ -5,7 +5,7 @@ use std::process::Command;
 use cluster_tests::servers;
 use serde_json::{Value, json};
 
-use super::{debian::Debian, debian_root, dist, documented, output};
+use super::{assert_builds_apps, debian::Debian, debian_root, dist, documented, output};
 
 const GUEST_KEY: &str =
     "23bc46b1-71f6-4ed5-8c54-816aa4f8c502:123zO3xZCLrMN6v2BKK1dXYFpXlPkccOFqm12CdAsMgRU4VrNZ9lyGVCGuMDGIwP";
@@ -29,6 +29,7 @@ fn the_package_runs_an_example_and_keeps_its_data() {
     assert!(printed.contains("Hello, you!"), "{printed}");
     deploy_app(&debian);
     assert_app_counts(&debian, 1);
+    assert_builds_apps(&debian.run("whisp user create builder"), |command| debian.run_as_user(command));
 
     // Reinstalling runs the same maintainer scripts as an upgrade.
     let pid = debian.run(&format!("sed -i '1i node_name = \"edited\"' /etc/whisp.toml; {MAIN_PID}"));

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use super::TIMEOUT;
 use crate::{
     helm::worker::{IPV4, IPV6, Worker, with_worker},
-    packages::documented,
+    packages::{assert_builds_apps, documented},
 };
 
 const PODS: [&str; 3] = ["whisp-0", "whisp-1", "whisp-2"];
@@ -57,6 +57,7 @@ fn no_call_fails_during_a_rolling_upgrade_or_the_deletion_of_a_pod() {
         let images = worker.run("kubectl get pods -o jsonpath={.items[*].spec.containers[0].image}");
         assert_eq!(images.matches("whisp:next").count(), 3, "{images}");
         assert_each_pod_runs_actions(worker, &key);
+        assert_builds_apps(&key, |command| worker.run(&format!("kubectl exec -i whisp-0 -- {command}")));
     });
 }
 
