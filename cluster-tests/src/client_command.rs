@@ -10,7 +10,7 @@ use std::{
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::node::TestNode;
+use crate::node::{NO_DOWNLOADS, TestNode};
 
 /// A user of the command line. The home directory is also the working directory, and is removed on drop.
 pub struct ClientCommand {
@@ -78,6 +78,7 @@ impl ClientCommand {
             .args(arguments)
             .env_clear()
             .envs(["PATH", "TMPDIR"].into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))))
+            .envs([NO_DOWNLOADS])
             .env("HOME", self.home())
             .envs(self.environment.iter().map(|(name, value)| (name, value)))
             .current_dir(self.home())

@@ -30,6 +30,9 @@ const STOP: Duration = Duration::from_secs(60);
 /// How long a node may take to stop without a drain, before it is killed.
 const IMMEDIATE_STOP: Duration = Duration::from_secs(10);
 
+/// The variable that keeps a node, `whisp dev` and `whisp doctor` away from conda-forge.
+pub const NO_DOWNLOADS: (&str, &str) = ("WHISP_TOOLCHAINS_DOWNLOAD", "false");
+
 /// The program under test: `WHISP_BIN`, else the `whisp` in the build directory of this executable.
 ///
 /// # Panics
@@ -242,6 +245,7 @@ impl TestNode {
             .env_clear()
             .env("PATH", path_variable(self.options.user.is_some()))
             .env("RUST_BACKTRACE", "1")
+            .envs(self.download_default())
             .envs(std::env::var_os("WHISP_LOG").map(|filter| ("WHISP_LOG", filter)))
             .envs(self.options.environment.iter().map(|(name, value)| (name, value)))
             .current_dir(self.folder.path())
@@ -256,6 +260,13 @@ impl TestNode {
         }
         // The node stays in the process group of the test, which nextest signals on a timeout or Ctrl-C.
         self.child = Some(command.spawn().unwrap_or_else(|error| panic!("{}: {error}", self.program.display())));
+    }
+
+    /// Turns downloads off, unless the test names a channel or asks for conda-forge.
+    fn download_default(&self) -> Option<(&'static str, &'static str)> {
+        let config = fs::read_to_string(self.config_file()).unwrap_or_default();
+        let (_, section) = config.split_once("toolchains").unwrap_or_default();
+        (!section.contains("channel =") && !section.contains("download =")).then_some(NO_DOWNLOADS)
     }
 
     /// Waits until it serves.
@@ -298,6 +309,7 @@ impl TestNode {
     pub fn try_command(&self, arguments: &[&str]) -> Output {
         Command::new(&self.program)
             .args(arguments)
+            .envs([NO_DOWNLOADS])
             .arg("--data-dir")
             .arg(self.data_dir())
             .current_dir(self.folder.path())

@@ -162,7 +162,12 @@ impl Reader {
 
     fn bash(&self, script: &str) -> Command {
         let mut command = Command::new("bash");
-        command.args(["--norc", "-c", script]).env_clear().envs(&self.terminal).current_dir(self.working_directory());
+        command
+            .args(["--norc", "-c", script])
+            .env_clear()
+            .envs([crate::node::NO_DOWNLOADS])
+            .envs(&self.terminal)
+            .current_dir(self.working_directory());
         command
     }
 

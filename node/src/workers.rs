@@ -1,4 +1,4 @@
-//! The hidden subcommands that run in sandboxes instead of the command line.
+//! The hidden subcommands that a node runs as child processes, mostly in sandboxes.
 
 use std::process::ExitCode;
 
@@ -10,6 +10,7 @@ pub fn run(arguments: &[String]) -> Option<ExitCode> {
         (command, _) if command == whisp_egress::FETCH_COMMAND => Some(whisp_egress::fetch_main()),
         (command, _) if command == whisp_images::PULL_COMMAND => Some(whisp_images::pull_main()),
         (command, rest) if command == whisp_images::unpack::COMMAND => Some(whisp_images::unpack::main(rest)),
+        (command, _) if command == protocol::toolchain::worker::COMMAND => Some(whisp_toolchains::worker_main()),
         _ => whisp_containers::runtime::run_helper(arguments),
     }
 }

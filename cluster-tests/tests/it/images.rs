@@ -58,7 +58,7 @@ fn a_node_contacts_no_registry_unless_images_are_enabled() {
     put_blackbox(&node, "own", &format!("{address}/app:1"));
     let record = node.api().invoke("own", &json!({})).expect(502);
     assert!(record["response"]["result"]["error"].as_str().unwrap().contains("[images]"), "{record}");
-    node.api().put("/actions/php", &json!({ "exec": { "kind": "php:8.1", "code": "<?php" } })).expect(400);
+    node.api().put("/actions/net", &json!({ "exec": { "kind": "dotnet:6.0", "code": "", "main": "m" } })).expect(400);
     assert!(failure(&node, &["pull", &format!("{address}/app:1")]).contains("this node does not pull images"));
     assert!(!node.data_dir().join("images").exists());
     assert_unvisited(&registry);
@@ -94,6 +94,7 @@ fn kinds_run_in_images_from_a_private_registry_and_survive_its_loss() {
     let config_file = directory.path().join("whisp.toml");
     fs::write(&config_file, &config).unwrap();
     let mut doctor = Command::new(node.program());
+    doctor.envs([cluster_tests::node::NO_DOWNLOADS]);
     doctor.args(["doctor", "--api-addr", &node.address().to_string(), "--data-dir"]).arg(node.data_dir());
     let report = String::from_utf8(doctor.arg("--config").arg(config_file).output().unwrap().stdout).unwrap();
     assert!(report.contains("the registry has 127.0.0.1:"), "{report}");

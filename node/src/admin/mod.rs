@@ -16,7 +16,7 @@
 //! | `GET /nodes` | list of [`NodeInfo`] |
 //! | `/token` | see `cluster_token.rs` |
 //! | `POST /nodes/drain` [`DrainNode`], `POST /nodes/remove` [`WhichNode`] | `{}`, plus `waits_for` if a removal waits |
-//! | `POST /backup` [`TakeBackup`] | a self-delimiting backup stream ([`crate::backup`]) |
+//! | `POST /backup` [`TakeBackup`], optionally with `toolchains` | a self-delimiting backup stream ([`crate::backup`]) |
 //! | `POST /cluster/verify` [`CompareReplicas`] | list of [`Compared`] |
 //! | `GET /cluster/finalize`, `POST /cluster/finalize` | what finalizing would change; `{}` after doing it |
 //! | `POST /limits/get` [`OfNamespace`] | [`LimitsUpdate`] |
@@ -24,7 +24,7 @@
 //! | `GET /audit` | see `trail.rs` |
 //! | `/quotas` | see `quotas.rs` |
 //! | `GET /throttling`, `POST /throttling` | whether throttling is on; see `throttling.rs` |
-//! | `/admin-tokens`, `/images`, `/tls`, `/usage` | see `tokens.rs`, `images.rs`, `tls.rs` and `usage.rs` |
+//! | `/admin-tokens`, `/images`, `/tls`, `/toolchains`, `/usage` | see `tokens.rs`, `images.rs`, `tls.rs`, `toolchains.rs` and `usage.rs` |
 //!
 //! Errors are `{"error": text}`, with status 400 for client errors and 503 otherwise.
 
@@ -46,6 +46,7 @@ mod status;
 pub(crate) mod throttling;
 pub(crate) mod tls;
 pub(crate) mod tokens;
+pub(crate) mod toolchains;
 mod trail;
 pub(crate) mod upgrade;
 mod usage;
@@ -60,7 +61,6 @@ use actix_web::{
 };
 use futures_util::stream;
 use prometheus_client::registry::Registry;
-use protocol::ShardId;
 use serde::{Deserialize, Serialize};
 use whisp_base::task;
 use whisp_cluster::raft::consistency::Compared;
@@ -243,6 +243,7 @@ fn app(
         .configure(tls::routes)
         .configure(domains::routes)
         .configure(images::routes)
+        .configure(toolchains::routes)
         .wrap(from_fn(audit::audit))
 }
 
@@ -270,13 +271,13 @@ async fn verify(admin: Data<AdminState>, how: Json<CompareReplicas>) -> Answer<V
     Ok(Json(groups))
 }
 
-async fn take_backup(admin: Data<AdminState>, what: Json<TakeBackup>) -> HttpResponse {
+async fn take_backup(admin: Data<AdminState>, what: Json<backup::Selection>) -> HttpResponse {
     let shards = admin.backup.groups.settings().shards;
     if let Some(unknown) = what.without_shards.iter().find(|shard| **shard >= shards) {
         let error = format!("there is no shard {unknown}: this cluster has 0 to {}", shards - 1);
         return HttpResponse::BadRequest().json(Refusal { error });
     }
-    let taken = match admin.backup.backup(what.without_shards.iter().copied().map(ShardId).collect()).await {
+    let taken = match admin.backup.backup_of(what.into_inner()).await {
         Ok(taken) => taken,
         Err(error) => {
             let error = format!("a backup needs a majority of the nodes: {error}");

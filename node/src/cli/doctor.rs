@@ -9,10 +9,12 @@
 //! | `doctor/addresses.rs`, `doctor/seeds.rs` | listen addresses; `--join` addresses |
 //! | `doctor/backend.rs`, `doctor/actions.rs` | a temporary back end; the trial actions that it runs |
 //! | `doctor/runtimes.rs` | interpreters and stock libraries |
+//! | `doctor/builds.rs` | toolchains and their channel |
 
 mod actions;
 mod addresses;
 mod backend;
+mod builds;
 mod machine;
 mod report;
 mod running;

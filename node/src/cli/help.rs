@@ -44,7 +44,7 @@ const CLIENT_GROUPS: [(&str, &[&str]); 2] = [
     ),
 ];
 const SERVER_GROUPS: [(&str, &[&str]); 2] = [
-    ("Run a node", &["start", "setup", "status", "doctor", "runtimes", "image"]),
+    ("Run a node", &["start", "setup", "status", "doctor", "runtimes", "toolchain", "image"]),
     ("Administer a cluster", &["user", "limits", "usage", "domain", "node", "token", "cluster", "admin-token", "tls"]),
 ];
 const SHELL_GROUP: (&str, &[&str]) = ("Set up your shell", &["completions", "man"]);

@@ -78,6 +78,6 @@ fn render(report: &ImageReport) -> String {
     format!("{}\n{} of {} used", table::render(rows, &[3, 4]), size(report.used_bytes), size(report.capacity_bytes))
 }
 
-fn size(bytes: u64) -> String {
+pub(super) fn size(bytes: u64) -> String {
     format!("{} MB", bytes.div_ceil(1 << 20))
 }

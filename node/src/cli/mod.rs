@@ -28,6 +28,7 @@ mod table;
 mod target;
 mod tls;
 mod token;
+mod toolchains;
 mod usage;
 mod user;
 mod wsk;
@@ -128,6 +129,9 @@ enum Command {
     /// Install and list the interpreters and stock libraries that actions use
     #[command(subcommand)]
     Runtimes(runtimes::Command),
+    /// List, install and remove the compilers and interpreters with which a node builds
+    #[command(subcommand)]
+    Toolchain(toolchains::Command),
     /// List, pull and remove the OCI images that a node has cached
     #[command(subcommand)]
     Image(images::Command),
@@ -238,6 +242,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         Command::AdminToken(command) => admin_token::run(command),
         Command::Tls(command) => tls::run(command),
         Command::Runtimes(command) => runtimes::run(command),
+        Command::Toolchain(command) => toolchains::run(command),
         Command::Image(command) => images::run(command),
         Command::Doctor(arguments) => doctor::run(*arguments),
         Command::Completions(command) => command.run(grammar(name)),

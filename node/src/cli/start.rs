@@ -56,6 +56,12 @@ pub struct Arguments {
     /// Send traces to this OTLP/HTTP collector, such as http://localhost:4318 [default: none]
     #[arg(long, value_name = "URL", env = "WHISP_OTLP_ENDPOINT")]
     otlp_endpoint: Option<String>,
+    /// Download the compilers and interpreters that a project needs and the host lacks [default: true]
+    #[arg(long, env = "WHISP_TOOLCHAINS_DOWNLOAD", num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
+    toolchains_download: Option<bool>,
+    /// Download them from this mirror of conda-forge [default: conda-forge itself]
+    #[arg(long, value_name = "URL", env = "WHISP_TOOLCHAINS_CHANNEL", hide_env_values = true)]
+    toolchains_channel: Option<String>,
 
     /// Listen address for cluster traffic, TCP and UDP; the host `auto` is the one that routes to --join
     /// [default: none (single node); 127.0.0.1:7233 with --join]
@@ -94,6 +100,8 @@ impl Arguments {
         put(&mut raw.containers.memory, self.memory);
         put(&mut raw.metrics.addr, self.metrics_addr);
         put(&mut raw.tracing.otlp_endpoint, self.otlp_endpoint);
+        put(&mut raw.toolchains.download, self.toolchains_download);
+        put(&mut raw.toolchains.channel, self.toolchains_channel);
         put(&mut raw.cluster.addr, cluster_addr);
         put(&mut raw.cluster.advertise_addr, self.advertise_addr);
         put(&mut raw.cluster.join, self.join);

@@ -36,6 +36,7 @@ pub(crate) mod sso;
 mod state;
 pub(crate) mod telemetry;
 pub(crate) mod tls;
+mod toolchains;
 pub(crate) mod usage;
 mod versions;
 
@@ -164,6 +165,7 @@ pub(crate) struct Raw {
     sso: sso::Raw,
     development: development::Raw,
     builds: builds::Raw,
+    pub toolchains: toolchains::Raw,
     egress: egress::Raw,
     images: images::Raw,
     feeds: feeds::Raw,
@@ -205,7 +207,11 @@ impl Raw {
         process.network = self.containers.network_options()?;
         process.pip_index_url = self.containers.pip_index_url()?;
         process.npm_registry_url = self.containers.npm_registry_url()?;
+        process.go_proxy_url = self.containers.go_proxy_url()?;
+        process.maven_repository_url = self.containers.maven_repository_url()?;
+        process.cargo_index_url = self.containers.cargo_index_url()?;
         process.builds = self.builds.checked()?;
+        process.toolchains = self.toolchains.checked()?;
         process.code_cache = self.containers.code_cache()?;
         process.scratch = self.containers.scratch()?;
         process.runtimes = self.runtimes.checked(&data_dir)?;

@@ -1,6 +1,6 @@
 //! Starts the configured container backend.
 
-use std::{io, net::SocketAddr, sync::Arc};
+use std::{io, net::SocketAddr, path::PathBuf, sync::Arc};
 
 use prometheus_client::registry::Registry;
 use protocol::ByteSize;
@@ -60,7 +60,14 @@ pub(crate) async fn start(
     if let Some(images) = backend.images() {
         images.register_metrics(registry);
     }
+    if let Some(toolchains) = backend.toolchains() {
+        toolchains.register_metrics(registry);
+    }
     Ok((backend, egress))
+}
+
+pub(crate) fn toolchains_dir(config: &NodeConfig) -> PathBuf {
+    config.data_dir.join("toolchains")
 }
 
 async fn process_backend(
@@ -79,6 +86,7 @@ async fn process_backend(
     let mut options = config.process.clone();
     options.min_free_disk = Some(config.min_free_disk);
     options.memory = Some(config.containers.memory);
+    options.toolchains.dir = Some(toolchains_dir(config));
     let no_images = NodeError::io("cannot enable [images]");
     if images.is_some() && config.containers.unsafe_no_sandbox {
         return Err(no_images(io::Error::other("images need the sandbox, which --unsafe-no-sandbox disables")));

@@ -10,10 +10,13 @@
 //! | [`free_address`] | a loopback port that no other test gets |
 //! | [`isolation`] | private namespaces for tests that attempt sandbox escapes |
 //! | [`cache`] | fixtures built once per machine |
+//! | [`channel`] | a local conda channel with a tiny toolchain |
 //! | [`images`] | Docker images built from local files, and a minimal engine client |
 //! | [`oci`], [`registry`] | the same images in OCI format, and a local registry |
 
 pub mod cache;
+#[doc(hidden)]
+pub mod channel;
 pub mod images;
 pub mod isolation;
 mod modules;

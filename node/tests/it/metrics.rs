@@ -108,7 +108,8 @@ fn type_of(metric: &Metric) -> &'static str {
 
 /// Every metric of the list is there with what the list says of it, and nothing else is. Docker and TLS are off here.
 fn check_list(exposition: &Exposition) {
-    let optional = ["node_docker_", "whisp_backup", "node_image_", "whisp_tls_", "whisp_gateway_calls_"];
+    let optional =
+        ["node_docker_", "whisp_backup", "node_image_", "node_toolchain_", "whisp_tls_", "whisp_gateway_calls_"];
     let is_optional = |name: &str| optional.iter().any(|prefix| name.starts_with(prefix));
     for metric in list::ALL.iter().filter(|metric| !is_optional(metric.name)) {
         let family = exposition.families.get(metric.family()).unwrap_or_else(|| panic!("{} is not there", metric.name));

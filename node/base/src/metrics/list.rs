@@ -136,6 +136,12 @@ metrics! {
     IMAGE_DOWNLOADED: Counter "node_image_downloaded_bytes_total" [] "Bytes of image layers received from registries";
     IMAGE_CACHE: Gauge "node_image_cache_bytes" [] "Disk space used by cached images";
     IMAGE_CAPACITY: Gauge "node_image_cache_capacity_bytes" [] "Disk space that cached images may use";
+    TOOLCHAIN_INSTALLS: Counter "node_toolchain_installs_total" ["outcome"]
+        "Installations of downloaded toolchains: installed or failed";
+    TOOLCHAIN_RECEIVED: Counter "node_toolchain_received_bytes_total" ["source"]
+        "Bytes of toolchain packages received from the channel or the cluster";
+    TOOLCHAIN_DISK: Gauge "node_toolchain_disk_bytes" [] "Disk space used by downloaded toolchains and their packages";
+    TOOLCHAIN_CAPACITY: Gauge "node_toolchain_capacity_bytes" [] "Disk space that downloaded toolchains may use";
     RUNNING: Gauge "node_invocations_running" []
         "In-flight invocations, including those waiting for their logs or record";
     ACCEPTED_WAITING: Gauge "node_accepted_waiting" []

@@ -65,12 +65,9 @@ pub(super) fn search_environment() -> (OsString, Option<PathBuf>) {
 /// Like [`find`], but searches `first` first. Each of those may hold programs, an installation, or several
 /// installations as a version manager keeps them.
 pub(super) fn search(first: &[PathBuf], search_path: &OsStr, pyenv_root: Option<&Path>) -> BTreeMap<String, Found> {
-    let configured =
-        first.iter().flat_map(|root| [root.clone(), root.join("bin")].into_iter().chain(installations(root)));
-    let on_path = std::env::split_paths(search_path).filter(|directory| directory.is_absolute());
     let mut all = Vec::new();
     let mut probed = BTreeSet::new();
-    for directory in configured.chain(on_path) {
+    for directory in directories(first, search_path) {
         for name in ["node", "nodejs"] {
             let program = real_program(&directory.join(name)).ok();
             all.extend(program.filter(|program| probed.insert(program.clone())).and_then(node));
@@ -84,6 +81,14 @@ pub(super) fn search(first: &[PathBuf], search_path: &OsStr, pyenv_root: Option<
     all.extend(of_pyenv.iter().filter_map(|directory| python(&directory.join("python3"))));
     // `collect` keeps the last entry of a key.
     all.into_iter().rev().map(|found| (found.interpreter.kind.clone(), found)).collect()
+}
+
+/// The directories in which [`search`] looks for programs, in order.
+pub(super) fn directories(first: &[PathBuf], search_path: &OsStr) -> Vec<PathBuf> {
+    let configured =
+        first.iter().flat_map(|root| [root.clone(), root.join("bin")].into_iter().chain(installations(root)));
+    let on_path = std::env::split_paths(search_path).filter(|directory| directory.is_absolute());
+    configured.chain(on_path).collect()
 }
 
 /// The interpreter at `path`, to run actions of `kind`. Starts it once: blocking.
@@ -152,7 +157,7 @@ fn python(path: &Path) -> Option<Found> {
 }
 
 /// The start of what `program` prints, or `None` if it cannot start or exceeds [`PROBE_TIMEOUT`].
-fn probe(program: &Path, arguments: &[&str]) -> Option<String> {
+pub(super) fn probe(program: &Path, arguments: &[&str]) -> Option<String> {
     let mut command = Command::new(program);
     let mut child =
         command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().ok()?;
@@ -172,7 +177,7 @@ fn probe(program: &Path, arguments: &[&str]) -> Option<String> {
 }
 
 /// Resolves `path` if it points to an ELF binary. The error continues a sentence that begins with the path.
-fn real_program(path: &Path) -> Result<PathBuf, String> {
+pub(super) fn real_program(path: &Path) -> Result<PathBuf, String> {
     let unreadable = |error| format!("cannot be read: {error}");
     let program = path.canonicalize().map_err(unreadable)?;
     if !program.is_file() {

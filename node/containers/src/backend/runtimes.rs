@@ -33,15 +33,15 @@ use super::{
 use crate::{kinds::Kinds, manifest::Manifest};
 
 /// `PATH` inside containers. The interpreter's directory is prepended if missing.
-const SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+pub(super) const SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// Where sandboxes see the runtimes directory.
 const LIBRARIES: &str = "/whisp/libraries";
 /// Directories that each sandbox has for itself, so that no interpreter can be mounted below them.
 const PRIVATE: [&str; 6] = ["/action", "/dev", "/proc", "/tmp", "/var/tmp", "/whisp"];
 /// What an interpreter needs of its prefix. The whole prefix is not mounted, because it may be a home directory. conda
 /// brings its own time zones and OpenSSL configuration.
-const PREFIX_PARTS: [&str; 7] =
-    ["bin", "lib", "lib64", "share/zoneinfo", "ssl/cert.pem", "ssl/cacert.pem", "ssl/openssl.cnf"];
+const PREFIX_PARTS: [&str; 8] =
+    ["bin", "include", "lib", "lib64", "share/zoneinfo", "ssl/cert.pem", "ssl/cacert.pem", "ssl/openssl.cnf"];
 
 /// Settings of the `[runtimes]` section.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -111,6 +111,10 @@ pub fn list(options: &RuntimeOptions, manifest: &Manifest) -> Vec<RuntimeInfo> {
 #[derive(Debug)]
 pub(crate) struct Runtimes {
     interpreters: BTreeMap<String, Interpreter>,
+    /// The same interpreters, with their versions.
+    found: Vec<Found>,
+    /// `runtimes.search_path`.
+    search_first: Vec<PathBuf>,
     /// By kind.
     sets: BTreeMap<String, Set>,
     /// The runtimes directory on the host and in containers.
@@ -130,8 +134,8 @@ impl Runtimes {
     ) -> io::Result<Self> {
         let mut problems = Vec::new();
         let mut found = options.find(search_path, pyenv_root);
-        found.retain(|_, found| {
-            let problem = if sandboxed { sandbox_problem(&found.interpreter) } else { None };
+        found.retain(|kind, found| {
+            let problem = if sandboxed { sandbox_problem(kind, &found.interpreter.program) } else { None };
             problems.extend(problem.clone());
             problem.is_none()
         });
@@ -152,8 +156,18 @@ impl Runtimes {
             libraries = Some(ReadOnlyPath { host, inside });
         }
         let sets = found.iter().map(|(kind, found)| (kind.clone(), Set::of(found))).collect();
-        let interpreters = found.into_iter().map(|(kind, found)| (kind, found.interpreter)).collect();
-        Ok(Self { interpreters, sets, libraries, problems })
+        let interpreters = found.iter().map(|(kind, found)| (kind.clone(), found.interpreter.clone())).collect();
+        let (found, search_first) = (found.into_values().collect(), options.search_path.clone());
+        Ok(Self { interpreters, found, search_first, sets, libraries, problems })
+    }
+
+    pub(super) fn found(&self) -> &[Found] {
+        &self.found
+    }
+
+    /// The configured directories of programs, followed by those of `search_path`.
+    pub(super) fn directories(&self, search_path: &OsStr) -> Vec<PathBuf> {
+        interpreters::directories(&self.search_first, search_path)
     }
 
     /// Interpreters by kind, as found at start.
@@ -230,9 +244,8 @@ fn exists(interpreter: &Interpreter) -> bool {
     interpreter.program.is_file()
 }
 
-/// Why no sandbox can run `interpreter`, with the remedy.
-fn sandbox_problem(interpreter: &Interpreter) -> Option<String> {
-    let Interpreter { kind, program, .. } = interpreter;
+/// Why no sandbox can run the `program` of `kind`, with the remedy.
+pub(super) fn sandbox_problem(kind: &str, program: &Path) -> Option<String> {
     let shown = program.display();
     if let Some(private) = PRIVATE.iter().find(|directory| program.starts_with(directory)) {
         return Some(format!("{kind} is unavailable because sandboxes cannot see {shown}: move it out of {private}"));
@@ -244,10 +257,15 @@ fn sandbox_problem(interpreter: &Interpreter) -> Option<String> {
     })
 }
 
+/// Whether every sandbox sees `program` without a further mount.
+pub(super) fn is_in_system(program: &Path) -> bool {
+    ["/usr", "/bin", "/nix/store"].iter().any(|system| program.starts_with(system))
+}
+
 /// The paths that a sandbox needs for `interpreter`, beyond the system directories that it always has.
 fn host_paths(interpreter: &Interpreter) -> Vec<PathBuf> {
     let Interpreter { program, prefix, .. } = interpreter;
-    if ["/usr", "/bin", "/nix/store"].iter().any(|system| program.starts_with(system)) {
+    if is_in_system(program) {
         return Vec::new();
     }
     if program.parent() != Some(&prefix.join("bin")) {
@@ -276,10 +294,18 @@ mod tests {
     fn only_the_needed_parts_of_a_prefix_are_mounted() {
         let root = tempfile::tempdir().unwrap();
         let root = root.path().canonicalize().unwrap();
-        let files =
-            ["lib/libssl.so", "share/zoneinfo/UTC", "share/secret", "ssl/cert.pem", "ssl/private/key", ".ssh/id"];
+        let files = [
+            "include/Python.h",
+            "lib/libssl.so",
+            "share/zoneinfo/UTC",
+            "share/secret",
+            "ssl/cert.pem",
+            "ssl/private/key",
+            ".ssh/id",
+        ];
         let runtimes = Runtimes::discover("".as_ref(), None, &install_python(&root, &files), false).unwrap();
-        let expected = ["bin", "lib", "share/zoneinfo", "ssl/cert.pem"].map(|part| ReadOnlyPath::same(root.join(part)));
+        let expected =
+            ["bin", "include", "lib", "share/zoneinfo", "ssl/cert.pem"].map(|part| ReadOnlyPath::same(root.join(part)));
         assert_eq!(runtimes.read_only(), expected);
 
         let lone = Interpreter { program: root.join("home/node"), ..runtimes.interpreters()["python:3.12"].clone() };

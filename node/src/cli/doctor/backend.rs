@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use whisp_base::task;
 use whisp_containers::{backend::Backend, kinds::Kinds, manifest::Manifest};
 
-use super::{actions::Action, report::Report, running::NodeState, runtimes};
+use super::{actions::Action, builds, report::Report, running::NodeState, runtimes};
 use crate::{
     config::{BackendChoice, NodeConfig},
     node::{NodeError, backends},
@@ -65,9 +65,11 @@ impl Trial<'_> {
             report.ok("scratch space", scratch_space);
         }
         let kinds = Kinds::new(self.manifest, &backend.kinds());
-        runtimes::check(self.config, self.manifest, &kinds, backend.name(), report);
+        let with_builds = Kinds::new(self.manifest, &backend.kinds()).with_builds(&*backend);
+        runtimes::check(self.config, self.manifest, &with_builds.including([]), backend.name(), report);
         interrupted.run_until_cancelled(self.run_actions(&*backend, &kinds, api_addr, report)).await;
         interrupted.run_until_cancelled(runtimes::check_images(self.config, &*backend, report)).await;
+        interrupted.run_until_cancelled(builds::check(self.config, &*backend, report)).await;
         // Read last, because some problems are discovered only by the first container.
         for warning in backend.warnings() {
             report.relay(CHECK, warning);

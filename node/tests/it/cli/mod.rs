@@ -28,12 +28,13 @@ fn whisp(arguments: &[&str]) -> Output {
     command(WHISP).args(arguments).output().expect("the program runs")
 }
 
-/// A command that inherits no `WHISP_` variable.
+/// A command that inherits no `WHISP_` variable, and never contacts conda-forge.
 pub fn command(program: &str) -> Command {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("WHISP_")) {
         command.env_remove(name);
     }
+    command.env("WHISP_TOOLCHAINS_DOWNLOAD", "false");
     command
 }
 

@@ -53,6 +53,24 @@ fn host_state() -> String {
 }
 
 #[test]
+fn a_node_that_cannot_build_is_told_what_it_lacks() {
+    isolation::run(|| {
+        start_name_server();
+        let channel = whisp_testkit::channel::Channel::start();
+        let findings = |download: bool| {
+            let flags = format!("--toolchains-download={download} --toolchains-channel {}", channel.url());
+            let mut doctor = doctor("/tmp/data", &flags);
+            doctor.env("PATH", "/usr/sbin:/sbin");
+            Findings::of(doctor)
+        };
+        findings(true).has("ok", "builds", &["the channel answers"]);
+        findings(false).has("warning", "builds", &["downloads are off", "cannot build with: nodejs"]);
+        channel.set_online(false);
+        findings(true).has("warning", "builds", &["answered 503", "cannot build with: nodejs", "toolchains.channel"]);
+    });
+}
+
+#[test]
 fn a_healthy_host_runs_every_trial_action_and_is_left_as_found() {
     isolation::run(|| {
         shell("mkdir /tmp/parent");
@@ -172,6 +190,7 @@ mod slow {
                 .has_no_error()
                 .has("warning", "runtimes", &["Python was not found", "[runtimes.interpreters]"])
                 .has("warning", "back end", &["no sandbox"])
+                .has("warning", "builds", &["cannot install dependencies", "need the sandbox"])
                 .has("ok", "API from actions", &[]);
 
             // A program that has a Python's name, and rejects a Python's options on stderr.

@@ -102,7 +102,12 @@ impl Developer {
         let mut command = Command::new(words[0]);
         let template = self.client.command(&[]);
         let variables = template.get_envs().filter_map(|(name, value)| Some((name, value?)));
-        command.args(&words[1..]).env_clear().envs(variables).current_dir(self.path(""));
+        command
+            .args(&words[1..])
+            .env_clear()
+            .envs([cluster_tests::node::NO_DOWNLOADS])
+            .envs(variables)
+            .current_dir(self.path(""));
         if let Some(user) = self.user {
             command.uid(user).gid(user);
         }

@@ -1,0 +1,109 @@
+//! The channel, as the worker reaches it, and the cached extract of its index.
+
+use std::{
+    fs::{self, File},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use parking_lot::Mutex;
+use protocol::toolchain::{
+    CondaPackage, PinnedToolchain, Tool,
+    worker::{Solution, SolveRequest, WorkerRequest},
+};
+use sha2::{Digest, Sha256};
+
+use super::{
+    LOG_TARGET, Progress, on_disk,
+    store::{Store, age},
+    tools::{TOOLS, extra_packages, facts, omitted_packages},
+    versions,
+    worker::Worker,
+};
+
+/// For this long after a failure, builds do not wait for a tool that they can do without.
+const BACKOFF: Duration = Duration::from_secs(600);
+/// Versions that one solve tries.
+const MAX_ATTEMPTS: usize = 16;
+
+pub(super) struct Channel {
+    url: String,
+    worker: Worker,
+    store: Arc<Store>,
+    index: PathBuf,
+    refreshing: tokio::sync::Mutex<()>,
+    last_failure: Mutex<Option<Instant>>,
+}
+
+impl Channel {
+    pub fn new(url: String, worker: Worker, store: Arc<Store>) -> Self {
+        // Another release may need other packages.
+        let key = Sha256::digest(format!("{} {url}", env!("CARGO_PKG_VERSION")));
+        let index = store.index_file(&hex::encode(&key[..8]));
+        Self { url, worker, store, index, refreshing: tokio::sync::Mutex::new(()), last_failure: Mutex::default() }
+    }
+
+    pub fn failed_recently(&self) -> bool {
+        self.last_failure.lock().is_some_and(|time| time.elapsed() < BACKOFF)
+    }
+
+    pub async fn check(&self) -> Result<(), String> {
+        self.request(WorkerRequest::Check { channel: self.url.clone() }).await
+    }
+
+    /// The versions of `tool`, the preferred one first, from an index that is younger than `max_age`.
+    pub async fn versions(&self, tool: Tool, max_age: Duration, progress: Progress<'_>) -> Result<Vec<String>, String> {
+        self.refresh(max_age, progress).await?;
+        let request = WorkerRequest::ListVersions { index: self.index.clone(), package: package_of(tool) };
+        let mut all: Vec<String> = self.worker.run(request).await?;
+        all.retain(|version| versions::is_offered(tool, version));
+        all.sort_by_cached_key(|version| versions::rank(tool, version));
+        Ok(all)
+    }
+
+    /// Pins the first of `versions` that fits this host. The inner error says why none does.
+    pub async fn solve(
+        &self,
+        tool: Tool,
+        mut versions: Vec<String>,
+    ) -> Result<Result<PinnedToolchain, String>, String> {
+        // A whole series may need a newer glibc, so later attempts take one version of each.
+        let mut later = versions.split_off(versions.len().min(MAX_ATTEMPTS / 2));
+        later.dedup_by_key(|version| versions::series(tool, version));
+        versions.extend(later.into_iter().take(MAX_ATTEMPTS / 2));
+        let (with, without) = (extra_packages(tool), omitted_packages(tool));
+        let request = SolveRequest { index: self.index.clone(), package: package_of(tool), versions, with, without };
+        let solved: Result<Solution, String> = self.worker.run(WorkerRequest::Solve(request)).await?;
+        Ok(solved.map(|Solution { version, packages }| PinnedToolchain { tool, version, at_runtime: false, packages }))
+    }
+
+    pub async fn download(&self, packages: Vec<CondaPackage>, into: &Path) -> Result<(), String> {
+        self.request(WorkerRequest::Download { channel: self.url.clone(), packages, into: into.to_owned() }).await
+    }
+
+    async fn refresh(&self, max_age: Duration, progress: Progress<'_>) -> Result<(), String> {
+        let _refreshing = self.refreshing.lock().await;
+        if age(&self.index).is_some_and(|age| age < max_age) {
+            return Ok(());
+        }
+        progress("Reading the index of the toolchain channel");
+        let staging = self.store.staging()?;
+        let (new, index) = (staging.path.join("index"), self.index.clone());
+        let own = TOOLS.into_iter().filter_map(|tool| facts(tool).package).map(str::to_owned);
+        let packages = own.chain(TOOLS.into_iter().flat_map(extra_packages)).collect();
+        let (channel, reserve) = (self.url.clone(), self.store.reserve);
+        self.request(WorkerRequest::FetchIndex { channel, packages, into: new.clone(), reserve }).await?;
+        on_disk(move || File::open(&new)?.sync_all().and_then(|()| fs::rename(new, index))).await
+    }
+
+    async fn request(&self, request: WorkerRequest) -> Result<(), String> {
+        let outcome = self.worker.run(request).await;
+        *self.last_failure.lock() = outcome.is_err().then(Instant::now);
+        outcome.inspect_err(|error| tracing::warn!(target: LOG_TARGET, error, "a request to the channel failed"))
+    }
+}
+
+fn package_of(tool: Tool) -> String {
+    facts(tool).package.unwrap_or_default().to_owned()
+}

@@ -1,0 +1,232 @@
+//! Gets the packages of a pinned toolchain and unpacks them. Errors are clauses for the user.
+
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+
+use futures_util::future::{FutureExt, Shared};
+use parking_lot::Mutex;
+use protocol::toolchain::{
+    CondaPackage, PinnedToolchain, TOOLCHAINS_DIR, Tool,
+    worker::{InstallRequest, WorkerRequest},
+};
+use tokio::sync::oneshot;
+use whisp_base::task;
+
+use super::{
+    LOG_TARGET, PackageSource,
+    channel::Channel,
+    metrics::InstallMetrics,
+    on_disk,
+    store::{Installation, Staging, Store, id_of},
+    tools::facts,
+    trust,
+    worker::Worker,
+};
+
+/// Of one unpacked toolchain.
+const MAX_INSTALLED_BYTES: u64 = 4 << 30;
+/// Packages and their unpacked files take at most about this many times the download.
+const EXPANSION: u64 = 7;
+
+type Installed = Result<Arc<Installation>, String>;
+
+pub(super) struct Installer {
+    store: Arc<Store>,
+    channel: Option<Arc<Channel>>,
+    peers: Mutex<Option<Arc<dyn PackageSource>>>,
+    worker: Worker,
+    /// Installations that run or wait, by ID.
+    pending: Mutex<BTreeMap<String, Shared<oneshot::Receiver<Installed>>>>,
+    /// Held while the store grows or shrinks, so that its size limit holds and no file vanishes in use.
+    changing: Arc<tokio::sync::Mutex<()>>,
+    pub metrics: InstallMetrics,
+}
+
+impl Installer {
+    pub fn new(store: Arc<Store>, channel: Option<Arc<Channel>>, worker: Worker) -> Self {
+        let (peers, pending, changing) = Default::default();
+        Self { store, channel, peers, worker, pending, changing, metrics: InstallMetrics::new() }
+    }
+
+    pub fn set_peers(&self, peers: Arc<dyn PackageSource>) {
+        *self.peers.lock() = Some(peers);
+    }
+
+    pub fn stop(&self) {
+        self.worker.stopped.cancel();
+        self.peers.lock().take();
+    }
+
+    /// All callers wait for one installation, which outlives them.
+    pub async fn ensure(self: &Arc<Self>, pin: &PinnedToolchain) -> Installed {
+        let id = id_of(pin);
+        let outcome = {
+            let mut pending = self.pending.lock();
+            if let Some(installation) = self.store.get(&id) {
+                return Ok(installation);
+            }
+            pending.entry(id.clone()).or_insert_with(|| self.spawn(id, pin.clone()).shared()).clone()
+        };
+        outcome.await.unwrap_or_else(|_| Err("the node is stopping".to_owned()))
+    }
+
+    fn spawn(self: &Arc<Self>, id: String, pin: PinnedToolchain) -> oneshot::Receiver<Installed> {
+        let (sender, receiver) = oneshot::channel();
+        let this = Arc::clone(self);
+        task::spawn_on(&self.store.runtime, async move {
+            let Some(outcome) = this.worker.stopped.run_until_cancelled(this.install(&id, pin)).await else { return };
+            match &outcome {
+                Ok(_) => tracing::info!(target: LOG_TARGET, id, "toolchain installed"),
+                Err(error) => tracing::warn!(target: LOG_TARGET, id, error, "failed to install a toolchain"),
+            }
+            let counter = if outcome.is_ok() { &this.metrics.installed } else { &this.metrics.failed };
+            counter.inc();
+            this.pending.lock().remove(&id);
+            // Every caller may have left.
+            let _ = sender.send(outcome);
+        });
+        receiver
+    }
+
+    async fn install(&self, id: &str, pin: PinnedToolchain) -> Installed {
+        let _changing = self.changing.lock().await;
+        self.fetch_missing(&pin.packages).await?;
+        let staging = self.store.staging()?;
+        let request = InstallRequest {
+            packages: pin.packages.clone(),
+            from: self.store.packages.directory.clone(),
+            into: staging.path.clone(),
+            prefix: format!("{TOOLCHAINS_DIR}/{id}"),
+            links: trust::links(),
+            max_bytes: self.store.room().min(MAX_INSTALLED_BYTES),
+            reserve: self.store.reserve,
+        };
+        let unpacked = self.worker.run(WorkerRequest::Install(request)).await;
+        let bytes = unpacked
+            .map_err(|reason| format!("{reason} ({} MB of toolchains.max_size are free)", self.store.room() >> 20))?;
+        let program = facts(pin.tool).programs[0];
+        if !staging.path.join("bin").join(program).is_file() {
+            return Err(format!("its packages do not contain bin/{program}"));
+        }
+        let store = Arc::clone(&self.store);
+        on_disk(move || {
+            if pin.tool == Tool::Java {
+                trust::write_java_store(&store.mounted())?;
+            }
+            store.commit(&staging, pin, bytes)
+        })
+        .await
+    }
+
+    pub async fn fetch(&self, packages: &[CondaPackage]) -> Result<(), String> {
+        let _changing = self.changing.lock().await;
+        self.fetch_missing(packages).await
+    }
+
+    async fn fetch_missing(&self, packages: &[CondaPackage]) -> Result<(), String> {
+        let (store, wanted) = (Arc::clone(&self.store), packages.to_vec());
+        let missing = on_disk(move || make_room(&store, &wanted)).await?;
+        let missing = self.fetch_from_cluster(missing).await?;
+        if missing.is_empty() {
+            return Ok(());
+        }
+        let Some(channel) = &self.channel else {
+            return Err(format!("no node has {}, and downloads are off (toolchains.download)", names(&missing)));
+        };
+        let staging = self.store.staging()?;
+        let downloaded = channel.download(missing.clone(), &staging.path).await;
+        let mut failed = Vec::new();
+        for package in missing {
+            if self.adopt(&package, &staging).await? {
+                self.metrics.from_channel.inc_by(package.size);
+            } else {
+                failed.push(package);
+            }
+        }
+        match downloaded {
+            _ if failed.is_empty() => Ok(()),
+            Ok(()) => Err(format!("the channel's copy of {} does not have the recorded SHA-256", names(&failed))),
+            Err(reason) => Err(format!("cannot download {}: {reason}", names(&failed))),
+        }
+    }
+
+    /// Returns the packages that are still missing.
+    async fn fetch_from_cluster(&self, packages: Vec<CondaPackage>) -> Result<Vec<CondaPackage>, String> {
+        let Some(peers) = self.peers.lock().clone() else { return Ok(packages) };
+        let staging = self.store.staging()?;
+        let mut missing = Vec::new();
+        for package in packages {
+            let fetched = peers.fetch(&package, &staging.path.join(&package.sha256)).await;
+            if fetched.is_ok() && self.adopt(&package, &staging).await? {
+                self.metrics.from_cluster.inc_by(package.size);
+            } else {
+                tracing::debug!(target: LOG_TARGET, package = package.path, ?fetched, "no valid copy in the cluster");
+                missing.push(package);
+            }
+        }
+        Ok(missing)
+    }
+
+    async fn adopt(&self, package: &CondaPackage, staging: &Staging) -> Result<bool, String> {
+        let (files, file, package) = (self.store.packages.clone(), staging.path.join(&package.sha256), package.clone());
+        on_disk(move || files.adopt(&package, &file)).await
+    }
+
+    /// Does nothing while an installation runs.
+    pub async fn collect(&self) {
+        let Ok(changing) = Arc::clone(&self.changing).try_lock_owned() else { return };
+        let store = Arc::clone(&self.store);
+        let collected = on_disk(move || {
+            let _changing = changing;
+            store.collect(store.keep_unused, &[])
+        });
+        if let Err(error) = collected.await {
+            tracing::warn!(target: LOG_TARGET, error, "failed to remove unused toolchains");
+        }
+    }
+
+    /// Stops keeping the installation `id`. Returns whether it was unused, and is therefore gone.
+    pub async fn remove(&self, id: String) -> Result<bool, String> {
+        let changing = Arc::clone(&self.changing).lock_owned().await;
+        let store = Arc::clone(&self.store);
+        on_disk(move || {
+            let _changing = changing;
+            store.release(&id);
+            let is_gone = store.remove_if_unused(&id, Duration::ZERO)?;
+            store.collect_packages(Duration::ZERO, &[]);
+            Ok(is_gone)
+        })
+        .await
+    }
+}
+
+/// Evicts unused toolchains if `packages` may not fit. Returns those that must be fetched.
+fn make_room(store: &Store, packages: &[CondaPackage]) -> io::Result<Vec<CondaPackage>> {
+    let mut missing = Vec::new();
+    for package in packages {
+        if !missing.contains(package) && !store.packages.verify(package)? {
+            missing.push(package.clone());
+        }
+    }
+    if total_size(packages) * EXPANSION > store.room().min(store.room_on_disk()?) {
+        store.collect(Duration::ZERO, packages)?;
+    }
+    if total_size(&missing) > store.room() {
+        return Err(io::Error::other(format!("it does not fit in {} MB (toolchains.max_size)", store.capacity >> 20)));
+    }
+    if total_size(&missing) > store.room_on_disk()? {
+        return Err(io::Error::other("the node's disk is nearly full"));
+    }
+    Ok(missing)
+}
+
+pub(super) fn total_size(packages: &[CondaPackage]) -> u64 {
+    packages.iter().map(|package| package.size).fold(0, u64::saturating_add)
+}
+
+fn names(packages: &[CondaPackage]) -> String {
+    let first: Vec<_> = packages.iter().take(3).map(|package| package.path.as_str()).collect();
+    match packages.len() - first.len() {
+        0 => first.join(", "),
+        more => format!("{} and {more} more", first.join(", ")),
+    }
+}
