@@ -1,74 +1,182 @@
-//! Asks the host to install and compile an action's code. `build/need.rs` decides whether there is anything to do.
+//! Asks the host to install and compile an action's code, and shows the build's output.
 
-mod need;
+mod flags;
+mod stream;
 
-use std::io::IsTerminal;
+use std::path::Path;
 
+use base64::{Engine, engine::general_purpose::STANDARD};
+pub use protocol::built::ANNOTATION as BUILT_ANNOTATION;
 use serde::{Deserialize, Serialize};
+pub use whisp_plan::settings::{ANNOTATION as PLAN_ANNOTATION, BUILD_ANNOTATION};
+use whisp_plan::{BuildNeed, FileTree, PlanSettings};
 
-pub use self::need::Need;
+pub use self::flags::{BuildFlags, NOTHING_TO_BUILD, secrets_in};
 use crate::{Client, Error, Method, Reply, Route, output};
 
-/// The annotation that names a build command.
-pub const BUILD_ANNOTATION: &str = "whisp-build";
-/// The annotation that a host gives a built action.
-pub const BUILT_ANNOTATION: &str = "whisp-built";
-
-/// Sends `body` to `route`, that of an action, with a build if the code needs one. The output of a failed build goes
-/// to stderr.
-///
-/// # Errors
-/// As [`Client::put`]. A failed build of [`Need::Dependencies`] only adds to `warnings`.
-pub fn put(
-    client: &Client,
-    route: &Route,
-    body: &impl Serialize,
-    need: Need,
-    warnings: &mut Vec<String>,
-) -> Result<Reply, Error> {
-    if need == Need::Nothing {
-        return client.put(route, body);
-    }
-    match (obstacle(client)?, need) {
-        (Some(reason), Need::Compilation) => return Err(Error::Failed(reason)),
-        (Some(_), _) => return client.put(route, body),
-        (None, _) => {}
-    }
-    let name = percent_encoding::percent_decode_str(route.path().rsplit('/').next().unwrap_or_default());
-    let name = output::clean(&name.decode_utf8_lossy()).into_owned();
-    if std::io::stderr().is_terminal() {
-        output::stderr_line(&format!("building {name}"));
-    }
-    let reply = client.put_unchecked(&route.clone().query("build", true), body)?;
-    let lines = reply.json::<Failure>().ok().filter(|_| !reply.is_success()).map(|failure| failure.output);
-    lines.iter().flatten().for_each(|line| output::stderr_line(&format!("  {}", output::clean(line))));
-    if need == Need::Compilation || !matches!(reply.status, 400 | 429 | 503) {
-        return reply.success();
-    }
-    // If the request itself is at fault, this one fails too.
-    let stored = client.put(route, body)?;
-    let cause = reply.error();
-    warnings.push(format!("{name} was stored without its dependencies, which each node will try to install. {cause}"));
-    Ok(stored)
+/// How a host builds. OpenWhisk does not, and release 0.3 reports only `obstacle`.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+pub struct BuildSupport {
+    /// Why it cannot build, as a sentence.
+    #[serde(rename = "reason")]
+    pub obstacle: Option<String>,
+    /// Whether it reads [`PLAN_ANNOTATION`] and `noCache`.
+    pub plans: bool,
+    /// Whether the cluster's feature level has layers and downloaded toolchains.
+    pub toolchains: bool,
+    /// The node's processor, such as `x86_64`.
+    pub architecture: Option<String>,
 }
 
-#[derive(Deserialize)]
-struct Failure {
-    output: Vec<String>,
+impl BuildSupport {
+    /// # Errors
+    /// If the host does not answer.
+    pub fn of(client: &Client) -> Result<Self, Error> {
+        let reply = client.send(Method::GET, &Route::new(["namespaces", crate::DEFAULT_NAMESPACE, "builds"]), None)?;
+        if matches!(reply.status, 400 | 404 | 405) {
+            let reason = "The host cannot build code. Upgrade it, or upload code that is already built.";
+            return Ok(Self { obstacle: Some(reason.to_owned()), ..Self::default() });
+        }
+        reply.success()?.json()
+    }
+
+    /// Why the host would ignore a part of `request`, as a sentence.
+    pub fn refusal(&self, request: &BuildRequest) -> Option<String> {
+        match &self.obstacle {
+            Some(reason) if request.is_required() => Some(output::clean(reason).into_owned()),
+            None if !self.plans && (request.has_secrets || request.no_cache) => {
+                Some("Build secrets and --no-cache need Whisp 0.4 or later on the host.".to_owned())
+            }
+            _ => None,
+        }
+    }
 }
 
-/// Why the host cannot build, if so. OpenWhisk and older nodes would ignore `build=true` and store the source.
-///
-/// # Errors
-/// If the host does not answer.
-pub fn obstacle(client: &Client) -> Result<Option<String>, Error> {
-    #[derive(Deserialize)]
-    struct Builds {
-        reason: Option<String>,
+/// What a `PUT` of an action asks for.
+#[derive(Debug, Clone)]
+pub struct BuildRequest {
+    pub need: BuildNeed,
+    /// Whether the host may run the source in an image instead, as OpenWhisk does.
+    pub host_decides: bool,
+    pub no_cache: bool,
+    pub has_secrets: bool,
+    /// The warnings that the user has seen, which the host's plan repeats.
+    pub shown_warnings: Vec<String>,
+}
+
+impl BuildRequest {
+    pub fn new(need: BuildNeed) -> Self {
+        Self { need, host_decides: false, no_cache: false, has_secrets: false, shown_warnings: Vec::new() }
     }
-    let reply = client.send(Method::GET, &Route::new(["namespaces", crate::DEFAULT_NAMESPACE, "builds"]), None)?;
-    if matches!(reply.status, 400 | 404 | 405) {
-        return Ok(Some("The host cannot build code. Upgrade it, or upload code that is already built.".to_owned()));
+
+    /// `code` is the value of `exec.code`, and `path` is where it was read from.
+    pub fn for_action(kind: &str, main: Option<&str>, code: &str, path: Option<&Path>) -> Self {
+        let archive = zip_tree(code);
+        let settings = PlanSettings {
+            kind: Some(kind.to_owned()),
+            main: main.map(str::to_owned),
+            is_single_file: archive.is_none(),
+            ..PlanSettings::default()
+        };
+        let name = path.and_then(Path::file_name).map_or("code".to_owned(), |it| it.to_string_lossy().to_lowercase());
+        let tree = archive.unwrap_or_else(|| FileTree::memory([(name, code)]));
+        let need = whisp_plan::action_need(&tree, &settings);
+        Self { host_decides: whisp_plan::builds_executable(kind), ..Self::new(need) }
     }
-    Ok(reply.success()?.json::<Builds>()?.reason.map(|reason| output::clean(&reason).into_owned()))
+
+    pub fn builds(&self) -> bool {
+        self.need != BuildNeed::Nothing
+    }
+
+    /// Whether the code must not be stored without a build. An installation at the first start gets no secrets.
+    pub fn is_required(&self) -> bool {
+        self.has_secrets || self.need == BuildNeed::Compilation && !self.host_decides
+    }
+
+    /// Sends `body` to `route`, that of an action. The build's output goes to stderr. After a build, the reply may lack
+    /// `exec.code`.
+    ///
+    /// # Errors
+    /// As [`Client::put`]. The failure of a build that is not required only adds to `warnings`.
+    pub fn put(
+        &self,
+        client: &Client,
+        route: &Route,
+        body: &impl Serialize,
+        warnings: &mut Vec<String>,
+    ) -> Result<Reply, Error> {
+        // A node also builds unasked, as for a kind whose interpreter it must download.
+        let mut building = route.clone().query("stream", true);
+        let mut is_asked = self.builds() && !self.host_decides;
+        if is_asked || self.has_secrets || self.no_cache {
+            let support = BuildSupport::of(client)?;
+            if let Some(reason) = support.refusal(self) {
+                return Err(Error::Failed(reason));
+            }
+            is_asked &= support.obstacle.is_none();
+        }
+        for (option, is_set) in [("build", is_asked), ("noCache", self.no_cache)] {
+            if is_set {
+                building = building.query(option, true);
+            }
+        }
+
+        let (reply, mut new_warnings) = stream::receive(client, client.start_put(&building, body)?)?;
+        new_warnings.retain(|warning| !self.shown_warnings.contains(warning));
+        if reply.is_success() {
+            warnings.extend(new_warnings);
+            return Ok(reply);
+        }
+        // They may explain the failure.
+        new_warnings.iter().for_each(output::warning);
+        if !is_asked || self.is_required() || !matches!(reply.status, 400 | 429 | 503) {
+            return reply.success();
+        }
+        // If the request itself is at fault, this one fails too.
+        let stored = client.put(route, body)?;
+        let name = percent_encoding::percent_decode_str(route.path().rsplit('/').next().unwrap_or_default());
+        let (name, cause) = (name.decode_utf8_lossy(), reply.error());
+        warnings
+            .push(format!("{name} was stored without its dependencies, which each node will try to install. {cause}"));
+        Ok(stored)
+    }
+}
+
+/// Whether the build with this value of [`BUILT_ANNOTATION`] did more than download the interpreter of a script.
+pub fn has_output(record: &serde_json::Value) -> bool {
+    record["binary"] != false || record["size"] != record["sourceSize"]
+}
+
+/// The files of `code`, if it is a zip in base64.
+pub fn zip_tree(code: &str) -> Option<FileTree> {
+    FileTree::zip(STANDARD.decode(code).ok()?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use whisp_plan::BuildNeed::{Compilation, Dependencies, Nothing};
+
+    use super::*;
+    use crate::source;
+
+    #[test]
+    fn the_need_comes_from_the_archive_or_the_files_name() {
+        let need =
+            |code: &str, path: &str| BuildRequest::for_action("nodejs:20", None, code, Some(Path::new(path))).need;
+        assert_eq!([need("let a: 1", "A.TS"), need("let a", "a.js")], [Compilation, Nothing]);
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("package.json"), r#"{"dependencies": {"ms": "2"}}"#).unwrap();
+        assert_eq!(need(&source::load(folder.path()).unwrap().text, "a.ts"), Dependencies);
+    }
+
+    #[test]
+    fn a_host_is_not_sent_what_it_would_ignore() {
+        let without_builds = BuildSupport { obstacle: Some("No.".to_owned()), ..BuildSupport::default() };
+        let with_secrets = BuildRequest { has_secrets: true, ..BuildRequest::new(Dependencies) };
+        assert!(BuildSupport::default().refusal(&with_secrets).unwrap().contains("Whisp 0.4"));
+        assert_eq!(without_builds.refusal(&with_secrets).as_deref(), Some("No."));
+        assert_eq!(without_builds.refusal(&BuildRequest::new(Dependencies)), None);
+        assert_eq!(without_builds.refusal(&BuildRequest::for_action("go:default", None, "package main", None)), None);
+    }
 }

@@ -69,6 +69,14 @@ pub(crate) struct RawReply {
     pub body: Vec<u8>,
 }
 
+/// A response whose body has not been read.
+pub(crate) struct OpenResponse {
+    pub response: blocking::Response,
+    /// The method and the URL. Queries, headers and bodies may hold secrets.
+    pub request: String,
+    pub started: Instant,
+}
+
 impl Client {
     /// A client for `host`, such as `http://127.0.0.1:3233`, with the key `uuid:secret`. It reads no properties;
     /// [`crate::Connection::client`] does.
@@ -138,14 +146,15 @@ impl Client {
     /// Creates an entity, or with `.query("overwrite", true)` also replaces it. A large body gets a progress bar on a
     /// terminal.
     pub fn put(&self, route: &Route, body: &impl Serialize) -> Result<Reply, Error> {
-        self.put_unchecked(route, body)?.success()
+        let raw = self.read_body(self.start_put(route, body)?)?;
+        self.reply(raw).success()
     }
 
-    /// Like [`Self::put`], but returns the response whatever its status.
-    pub(crate) fn put_unchecked(&self, route: &Route, body: &impl Serialize) -> Result<Reply, Error> {
+    /// Like [`Self::put`], but returns when the response begins, whatever its status.
+    pub(crate) fn start_put(&self, route: &Route, body: &impl Serialize) -> Result<OpenResponse, Error> {
         let json = to_json(body)?;
         if json.len() < LARGE_UPLOAD {
-            return self.send(Method::PUT, route, Some(json));
+            return self.start(Method::PUT, &self.url(route), Some((json.len() as u64, json.into())));
         }
         // A host that rejects the key closes the connection in mid-upload, which would hide the reason.
         self.namespace()?;
@@ -153,7 +162,7 @@ impl Client {
         let (label, length) = (format!("uploading {}", name.decode_utf8_lossy()), json.len() as u64);
         let progress = Progress::bytes(&label, Some(length), self.options.progress);
         let body = Body::sized(progress.wrap_read(Cursor::new(json)), length);
-        self.execute(Method::PUT, &self.url(route), Some((length, body)))
+        self.start(Method::PUT, &self.url(route), Some((length, body)))
     }
 
     pub fn post(&self, route: &Route, body: &impl Serialize) -> Result<Reply, Error> {
@@ -217,6 +226,10 @@ impl Client {
     }
 
     pub(crate) fn exchange(&self, method: Method, url: &str, body: Option<(u64, Body)>) -> Result<RawReply, Error> {
+        self.read_body(self.start(method, url, body)?)
+    }
+
+    fn start(&self, method: Method, url: &str, body: Option<(u64, Body)>) -> Result<OpenResponse, Error> {
         let (user, password) = self.key().split_once(':').unwrap_or((self.key(), ""));
         let mut request = self.http.request(method.clone(), url).header(ACCEPT, "application/json").timeout(TIMEOUT);
         if !self.key().is_empty() {
@@ -225,27 +238,47 @@ impl Client {
         if let Some(key) = self.idempotency_key.as_ref().filter(|_| method == Method::POST) {
             request = request.header("Idempotency-Key", key);
         }
+        let has_option = |option: &str| method == Method::PUT && url.split(['?', '&']).any(|pair| pair == option);
+        let (builds, streams) = (has_option("build=true"), has_option("stream=true"));
+        let mut timeout = TIMEOUT;
         if let Some((length, body)) = body {
-            let builds = url.split(['?', '&']).any(|pair| pair == "build=true");
-            let timeout = TIMEOUT + Duration::from_secs(length / MIN_UPLOAD_RATE) + BUILD_TIMEOUT * u32::from(builds);
-            request = request.header(CONTENT_TYPE, "application/json").timeout(timeout).body(body);
+            timeout += Duration::from_secs(length / MIN_UPLOAD_RATE);
+            let total = timeout + BUILD_TIMEOUT * u32::from(builds || streams);
+            request = request.header(CONTENT_TYPE, "application/json").timeout(total).body(body);
         }
         let started = Instant::now();
-        let response = request.send().map_err(|error| transport::unreachable(&self.url, &error.without_url()))?;
+        // A node that builds unasked begins its response at once.
+        let sent =
+            if streams && !builds { transport::send_within(&self.url, request, timeout)? } else { request.send() };
+        let response = sent.map_err(|error| transport::unreachable(&self.url, &error.without_url()))?;
+        Ok(OpenResponse { response, request: format!("{method} {}", url.split('?').next().unwrap_or(url)), started })
+    }
+
+    pub(crate) fn read_body(
+        &self,
+        OpenResponse { response, request, started }: OpenResponse,
+    ) -> Result<RawReply, Error> {
         let (status, headers) = (response.status().as_u16(), response.headers().clone());
         let mut bytes = Vec::new();
         let read = response.take(MAX_RESPONSE_BYTES + 1).read_to_end(&mut bytes);
-        if read.map_err(|error| transport::interrupted(&self.url, &transport::root_cause(&error)))? as u64
-            > MAX_RESPONSE_BYTES
-        {
+        if read.map_err(|error| self.interrupted(&transport::root_cause(&error)))? as u64 > MAX_RESPONSE_BYTES {
             return Err(Error::Failed(format!("The response exceeds {} MB; ask for less", MAX_RESPONSE_BYTES >> 20)));
         }
+        let raw = RawReply { status, headers, body: bytes };
+        self.trace(&request, started, &raw);
+        Ok(raw)
+    }
+
+    /// Prints the line of `--verbose`.
+    pub(crate) fn trace(&self, request: &str, started: Instant, RawReply { status, body, .. }: &RawReply) {
         if self.options.verbose {
-            // Queries, headers and bodies may hold secrets.
-            let (url, elapsed) = (url.split('?').next().unwrap_or(url), started.elapsed().as_millis());
-            output::stderr_line(&format!("{method} {url}: {status}, {} bytes, {elapsed} ms", bytes.len()));
+            let elapsed = started.elapsed().as_millis();
+            output::stderr_line(&format!("{request}: {status}, {} bytes, {elapsed} ms", body.len()));
         }
-        Ok(RawReply { status, headers, body: bytes })
+    }
+
+    pub(crate) fn interrupted(&self, cause: &str) -> Error {
+        transport::interrupted(&self.url, cause)
     }
 
     pub(crate) fn reply(&self, RawReply { status, headers, body }: RawReply) -> Reply {

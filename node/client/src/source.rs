@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 
-pub use self::archive::{Archive, IGNORE_FILE};
+pub use self::archive::{Archive, IGNORE_FILE, IgnoreRule};
 use crate::{Error, text};
 
 /// The limit of `exec.code`. Base64 makes an archive a third larger, so archives can have 36 MB.
@@ -16,10 +16,11 @@ const MAX_ARCHIVE_BYTES: u64 = MAX_CODE_BYTES / 4 * 3;
 pub const NATIVE_IMAGE: &str = "openwhisk/dockerskeleton";
 
 /// The file extension and the default kind of each language.
-const LANGUAGES: [(&str, &str); 9] = [
+const LANGUAGES: [(&str, &str); 10] = [
     ("js", "nodejs:default"),
     ("py", "python:default"),
     ("jar", "java:default"),
+    ("java", "java:default"),
     ("swift", "swift:default"),
     ("php", "php:default"),
     ("rb", "ruby:default"),
@@ -28,7 +29,7 @@ const LANGUAGES: [(&str, &str); 9] = [
     ("balx", "ballerina:default"),
 ];
 /// The files that reveal the kind of a folder, strongest evidence first.
-const ENTRY_POINTS: [(&str, &str); 7] = [
+const ENTRY_POINTS: [(&str, &str); 13] = [
     ("__main__.py", "python:default"),
     ("package.json", "nodejs:default"),
     ("index.js", "nodejs:default"),
@@ -36,6 +37,12 @@ const ENTRY_POINTS: [(&str, &str); 7] = [
     ("main.rb", "ruby:default"),
     ("index.ts", "nodejs:default"),
     ("src/index.ts", "nodejs:default"),
+    ("go.mod", "go:default"),
+    ("main.go", "go:default"),
+    ("Package.swift", "swift:default"),
+    ("main.swift", "swift:default"),
+    ("pom.xml", "java:default"),
+    ("Main.java", "java:default"),
 ];
 
 /// The code of an action.
@@ -89,6 +96,11 @@ pub fn load(path: &Path) -> Result<Code, Error> {
     Ok(Code { text, binary: false, kind, outside: Vec::new() })
 }
 
+/// Whether `path` is a folder or a zip file.
+pub(crate) fn is_project(path: &Path) -> bool {
+    path.is_dir() || extension(path) == "zip"
+}
+
 /// The default kind for a file's extension.
 pub fn kind_of(path: &Path) -> Option<&'static str> {
     let extension = match extension(path).as_str() {
@@ -104,16 +116,17 @@ pub fn kind_of(path: &Path) -> Option<&'static str> {
 /// If binary code is not base64.
 pub fn unpack(kind: &str, code: &str, binary: bool) -> Result<(Vec<u8>, String), Error> {
     let family = kind.split(':').next();
-    let known = LANGUAGES.iter().find(|(_, kind)| kind.split(':').next() == family).map(|(extension, _)| *extension);
+    let of_family = LANGUAGES.iter().filter(|(_, kind)| kind.split(':').next() == family);
+    let mut known = of_family.map(|(extension, _)| *extension);
     let is_compiled = |extension: &&str| matches!(*extension, "jar" | "balx");
     if !binary {
-        let extension = known.filter(|it| !is_compiled(it)).map(|extension| format!(".{extension}"));
+        let extension = known.find(|it| !is_compiled(it)).map(|extension| format!(".{extension}"));
         return Ok((code.into(), extension.unwrap_or_default()));
     }
     let bytes = STANDARD.decode(code.replace(|c: char| c.is_ascii_whitespace(), ""));
     let bytes = bytes.map_err(|_| Error::Failed("The action's binary code is not valid base64".to_owned()))?;
     let fallback = if bytes.starts_with(&[0x1f, 0x8b]) { "tar.gz" } else { "zip" };
-    Ok((bytes, format!(".{}", known.filter(is_compiled).unwrap_or(fallback))))
+    Ok((bytes, format!(".{}", known.find(is_compiled).unwrap_or(fallback))))
 }
 
 fn extension(path: &Path) -> String {
@@ -136,6 +149,7 @@ mod tests {
             ("a.JS", &b"\xef\xbb\xbfx;\r\n"[..], "x;\r\n", Some("nodejs:default")),
             ("a.sh", b"#!/bin/sh\r\nx\r\n", "#!/bin/sh\nx\n", None),
             ("a.jar", b"abc", "YWJj", Some("java:default")),
+            ("a.java", b"class A {}", "class A {}", Some("java:default")),
             ("a.tgz", b"\x1f\x8b\x08", "H4sI", None),
         ] {
             let code = load_bytes(name, bytes).unwrap();
@@ -151,6 +165,7 @@ mod tests {
             ("nodejs:20", false, ".js"),
             ("nodejs:20", true, ".zip"),
             ("java:8", true, ".jar"),
+            ("java:8", false, ".java"),
             ("blackbox", false, ""),
         ] {
             assert_eq!(unpack(kind, "YWJj", binary).unwrap().1, extension);

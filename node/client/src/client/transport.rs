@@ -2,6 +2,8 @@
 
 use std::{
     path::{Path, PathBuf},
+    sync::mpsc,
+    thread,
     time::Duration,
 };
 
@@ -90,6 +92,18 @@ fn identity(tls: &Tls) -> Result<Option<Identity>, Error> {
         let (cert, key) = (cert.display(), key.display());
         Error::Usage(format!("'{cert}' and '{key}' must hold a PEM certificate and its unencrypted private key"))
     })
+}
+
+/// Waits `timeout` for the response to begin. The request's own timeout also covers the body.
+pub(super) fn send_within(
+    url: &Url,
+    request: blocking::RequestBuilder,
+    timeout: Duration,
+) -> Result<reqwest::Result<blocking::Response>, Error> {
+    let (sender, response) = mpsc::sync_channel(1);
+    let spawned = thread::Builder::new().spawn(move || drop(sender.send(request.send())));
+    spawned.map_err(|error| Error::Failed(format!("Unable to start a thread: {error}")))?;
+    response.recv_timeout(timeout).map_err(|_| interrupted(url, "operation timed out"))
 }
 
 /// Explains why a request to `url` got no response.

@@ -1,5 +1,6 @@
 //! `whisp action`.
 
+mod build;
 mod canary;
 mod get;
 mod history;

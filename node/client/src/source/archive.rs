@@ -11,7 +11,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ignore::gitignore::{Gitignore, GitignoreBuilder};
+use ignore::{
+    Match,
+    gitignore::{Gitignore, GitignoreBuilder},
+};
 use zip::{ZipWriter, write::SimpleFileOptions};
 
 use super::{Code, ENTRY_POINTS, MAX_ARCHIVE_BYTES};
@@ -29,23 +32,35 @@ const MAX_DEPTH: usize = 100;
 const MAX_UNPACKED_BYTES: u64 = 1 << 30;
 
 /// The files of a zip. Their contents are read by [`Self::finish`].
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Archive {
     entries: BTreeMap<String, Entry>,
     outside: Vec<PathBuf>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 enum Entry {
     File(PathBuf),
+    Text(String),
     Directory,
     /// A symbolic link with a relative target.
     Link(String),
 }
 
-/// Decides whether a folder's entry is added. It gets the entry's name below the folder, its path, and whether
-/// [`IGNORE_FILE`] or the defaults include or exclude it, if they mention it.
-type Selector<'a> = &'a mut dyn FnMut(&str, &Path, Option<bool>) -> Result<bool, Error>;
+/// What [`IGNORE_FILE`] says about an entry.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum IgnoreRule {
+    None,
+    ExcludedByDefault,
+    Excluded,
+    /// A line such as `!config/*` includes it along with everything beside it.
+    IncludedWithAll,
+    IncludedByName,
+}
+
+/// Decides whether a folder's entry is added. It gets the entry's name below the folder and its path.
+type Selector<'a> = &'a mut dyn FnMut(&str, &Path, IgnoreRule) -> Result<bool, Error>;
 
 /// The state of adding one folder.
 struct Walk<'a> {
@@ -67,7 +82,20 @@ impl Archive {
     /// # Errors
     /// If something is unreadable or a limit is exceeded.
     pub fn add(&mut self, path: &Path, name: &str) -> Result<(), Error> {
-        self.add_selected(path, name, &mut |_, _, is_listed| Ok(is_listed != Some(false)))
+        let is_swift_package = path.join("Package.swift").is_file() && !path.join("exec").exists();
+        self.add_selected(path, name, &mut |name, _, rule| {
+            Ok(match rule {
+                IgnoreRule::None => !(is_swift_package && name == ".build"),
+                IgnoreRule::ExcludedByDefault | IgnoreRule::Excluded => false,
+                IgnoreRule::IncludedWithAll | IgnoreRule::IncludedByName => true,
+            })
+        })
+    }
+
+    /// Adds or replaces the file `name`.
+    #[doc(hidden)]
+    pub fn add_text(&mut self, name: &str, text: String) -> Result<(), Error> {
+        self.insert(name.to_owned(), Entry::Text(text))
     }
 
     /// Like [`Self::add`], but `select` has the last word on each entry of a folder.
@@ -91,7 +119,7 @@ impl Archive {
     pub fn retain(&mut self, mut keep: impl FnMut(&str, Option<&Path>) -> bool) {
         self.entries.retain(|name, entry| match entry {
             Entry::File(path) => keep(name, Some(path)),
-            Entry::Directory | Entry::Link(_) => keep(name, None),
+            Entry::Directory | Entry::Link(_) | Entry::Text(_) => keep(name, None),
         });
     }
 
@@ -110,6 +138,10 @@ impl Archive {
                 Entry::Directory => zip.add_directory(name.as_str(), options(0o755)).map_err(zip_failed)?,
                 Entry::Link(target) => zip.add_symlink(name, target, options(0o777)).map_err(zip_failed)?,
                 Entry::File(path) => add_file(&mut zip, name, path, &mut unpacked)?,
+                Entry::Text(text) => {
+                    zip.start_file(name, options(0o644)).map_err(zip_failed)?;
+                    zip.write_all(text.as_bytes()).map_err(zip_failed)?;
+                }
             }
         }
         let kind = ENTRY_POINTS.iter().find(|(file, _)| self.entries.contains_key(*file)).map(|(_, kind)| *kind);
@@ -126,8 +158,14 @@ impl Archive {
         for child in fs::read_dir(directory).map_err(unreadable)? {
             let child = child.map_err(unreadable)?;
             let name = format!("{relative}{}", child.file_name().to_string_lossy());
-            let rule = walk.ignored.matched(&name, child.path().is_dir());
-            if !(walk.select)(&name, &child.path(), (!rule.is_none()).then(|| rule.is_whitelist()))? {
+            let rule = match walk.ignored.matched(&name, child.path().is_dir()) {
+                Match::None => IgnoreRule::None,
+                Match::Ignore(line) if line.from().is_none() => IgnoreRule::ExcludedByDefault,
+                Match::Ignore(_) => IgnoreRule::Excluded,
+                Match::Whitelist(line) if matches_any_name(line.original()) => IgnoreRule::IncludedWithAll,
+                Match::Whitelist(_) => IgnoreRule::IncludedByName,
+            };
+            if !(walk.select)(&name, &child.path(), rule)? {
                 continue;
             }
             // Unpackers read a backslash as a separator.
@@ -227,9 +265,16 @@ fn ignore_rules(folder: &Path) -> Result<Gitignore, Error> {
     let own = text.lines().flat_map(|line| line.split('\r')).zip(1..);
     let mut builder = GitignoreBuilder::new(".");
     for (line, number) in IGNORED.into_iter().map(|line| (line, 0)).chain(own) {
-        builder.add_line(None, line).map_err(|error| Error::Usage(format!("{}:{number}: {error}", path.display())))?;
+        builder
+            .add_line((number > 0).then(|| path.clone()), line)
+            .map_err(|error| Error::Usage(format!("{}:{number}: {error}", path.display())))?;
     }
     builder.build().map_err(|error| Error::Usage(format!("{}: {error}", path.display())))
+}
+
+fn matches_any_name(pattern: &str) -> bool {
+    let last_segment = pattern.trim_end_matches('/').rsplit('/').next().unwrap_or(pattern);
+    last_segment.trim_matches(['!', '.', '*']).is_empty()
 }
 
 fn excluding(relative: &str, problem: &str) -> Error {

@@ -4,10 +4,10 @@ use std::path::Path;
 
 use protocol::annotations::{FINAL, RAW_HTTP, REQUIRE_WHISK_AUTH, SECRETS, WEB_EXPORT};
 
-use super::parameters;
+use super::{build, parameters};
 use crate::{
     Collection, Connection, Error, Name,
-    build::{self, BUILD_ANNOTATION, BUILT_ANNOTATION, Need},
+    build::{BuildFlags, BuildRequest},
     commands::{
         entity::{Definition, Entity, Exec, Target, Write},
         values::{Annotations, Assignments, Pair, Parameters, Values, pairs, raw},
@@ -52,6 +52,8 @@ pub struct Put {
     env: Vec<String>,
     #[command(flatten)]
     secrets: secrets::Flags,
+    #[command(flatten)]
+    build: BuildFlags,
     #[command(flatten)]
     annotations: Assignments<Annotations>,
     /// Serve the action over HTTP without a key; raw passes the request body unparsed
@@ -120,7 +122,16 @@ impl Put {
             let flags = [(WEB_EXPORT, web != Web::False), (RAW_HTTP, web == Web::Raw), (FINAL, web != Web::False)];
             annotations.extend(flags.map(|(key, value)| (key.to_owned(), raw(value))));
         }
+        let path = self.source.as_deref().filter(|_| !self.copy).map(Path::new);
+        let mut request = build::request(&definition, &annotations, path);
+        if request.is_none() && !self.build.is_empty() {
+            return Err(Error::Usage(
+                "Build secrets and --no-cache apply to a build; add the action's source".to_owned(),
+            ));
+        }
+        let may_build = request.as_ref().is_some_and(BuildRequest::builds) || path.is_some_and(source::is_project);
         let stored = match write {
+            Write::Update if may_build || !self.build.is_empty() => target.find()?,
             Write::Update if self.web_secure.is_some() || !self.secrets.is_empty() => target.find()?,
             // Only a warning depends on it, and the update itself reports what is wrong with the host.
             Write::Update if !definition.parameters.is_empty() => target.find().unwrap_or_default(),
@@ -140,6 +151,9 @@ impl Put {
         if !self.secrets.is_empty() {
             annotations.insert(SECRETS.to_owned(), raw(names));
         }
+        if let Some(request) = &mut request {
+            build::apply_flags(&self.build, &stored, request, &mut annotations)?;
+        }
         let removal = parameters::removal_warning(&target, &stored, &definition.parameters);
         definition.annotations = pairs(annotations);
         let mut route = target.name.route(Collection::Actions).query("overwrite", write == Write::Update);
@@ -149,18 +163,17 @@ impl Put {
             route = route.query("canary", weight);
         }
         let mut warnings = Vec::new();
-        let stored = build::put(&target.client, &route, &definition, self.need(&definition), &mut warnings);
+        let stored = match request {
+            Some(request) => request.put(&target.client, &route, &definition, &mut warnings),
+            None => target.client.put(&route, &definition),
+        };
         warnings.extend(removal.filter(|_| stored.is_ok()));
         warnings.iter().for_each(output::warning);
-        target.done(write.verb(), &stored.map_err(target.unable(write.verb()))?)
-    }
-
-    fn need(&self, definition: &Definition) -> Need {
-        let Some(Exec { kind, code: Some(code), main, .. }) = &definition.exec else { return Need::Nothing };
-        if definition.annotations.iter().any(|pair| [BUILD_ANNOTATION, BUILT_ANNOTATION].contains(&pair.key.as_str())) {
-            return Need::Compilation;
+        let mut reply = stored.map_err(target.unable(write.verb()))?;
+        if target.json {
+            build::restore_code(&mut reply, &definition);
         }
-        Need::of(kind, main.as_deref(), code, self.source.as_deref().filter(|_| !self.copy).map(Path::new))
+        target.done(write.verb(), &reply)
     }
 
     fn limits(&self) -> Values {
