@@ -3,23 +3,26 @@
 //! | Module | Job |
 //! | --- | --- |
 //! | `settings`, `environment` | What the user says about the app, and its variables |
-//! | `detect`, `folder` | Choose the form from the app's files |
-//! | `upload`, `git_rules` | Which files go into the archive |
-//! | `bundle` | Detects, compiles and zips, without a host |
+//! | `upload` | Which files go into the archive |
+//! | `bundle` | Plans with `whisp-plan` and zips, without a host |
+//! | `fit`, `local_go` | Adapt a bundle to a host that cannot execute its plan |
+//! | `describe` | Prints a plan |
 //! | `hosts` | The namespace's host names, and `whisp app host` |
 //! | `release` | Stores a version and puts it into service |
 //! | `deploy`, `manage` | `whisp app deploy`; `list`, `get` and `delete` |
 
 pub(crate) mod bundle;
 mod deploy;
-mod detect;
+mod describe;
 mod environment;
-mod folder;
-mod git_rules;
+mod fit;
 pub(crate) mod hosts;
+mod local_go;
 mod manage;
 pub(crate) mod release;
 pub(crate) mod settings;
+#[cfg(test)]
+mod tests;
 mod upload;
 
 use protocol::app::ANNOTATION;

@@ -5,7 +5,7 @@
 //! | `command` | `whisp deploy` and `whisp undeploy` |
 //! | `check`, `runtimes` | Validate limits, references and runtimes against the host |
 //! | `plan`, `compare`, `triggers`, `apis`, `apps` | Compare each entity with the stored one and produce steps |
-//! | `builds` | Decides which actions the host must install or compile |
+//! | `builds` | Plans plain actions with their builds |
 //! | `removal` | Plans deletions |
 //! | `step`, `report` | The requests of a change, and how changes are shown |
 
@@ -62,8 +62,11 @@ impl Deployer {
         let dropped: BTreeSet<Id> = self.deployed.keys().filter(|id| !current.contains_key(*id)).cloned().collect();
         let removal = (!dropped.is_empty()).then_some(Selection::Listed(&dropped));
 
-        let plan =
-            Plan::deployment(&host, project, &Options { removal, force: false, strict: false, unchanged: &unchanged })?;
+        let plan = Plan::deployment(
+            &host,
+            project,
+            &Options { removal, force: false, no_cache: false, strict: false, unchanged: &unchanged },
+        )?;
         self.deployed.extend(current.keys().filter(|id| !unchanged.contains(*id)).map(|id| (id.clone(), None)));
         let mut report = plan.apply(&host, on_change)?;
         self.deployed = current;
@@ -77,6 +80,8 @@ struct Options<'a> {
     removal: Option<Selection<'a>>,
     /// Write entities even if they look unchanged.
     force: bool,
+    /// Install and build again.
+    no_cache: bool,
     /// Refuse an old runtime instead of replacing it.
     strict: bool,
     /// Entities that are known to be as the project declares them.
@@ -97,6 +102,7 @@ impl Plan {
         let removal = options.removal.map(|selection| removal::plan(host, project, selection)).transpose()?;
         let mut removal = removal.unwrap_or_default();
         let mut planner = Planner::new(host, project, options.force);
+        planner.no_cache = options.no_cache;
         planner.check(&removal.steps.iter().map(Step::id).collect(), options.strict)?;
         let mut plan = Self::default();
         for entity in &project.entities {

@@ -70,6 +70,11 @@ impl Stored {
         self.annotations.iter().map(|annotation| (annotation.key.clone(), annotation.json())).collect()
     }
 
+    /// Whether a build chose its version of the language, which may then differ from the host's default.
+    pub fn has_chosen_toolchain(&self) -> bool {
+        self.annotation_map().get(protocol::built::ANNOTATION).is_some_and(|built| built["toolchains"].is_array())
+    }
+
     /// Whether it is one of Whisp's own feed actions. Their CREATE replaces a running feed, and keeps it if the new inputs
     /// are wrong.
     pub fn is_builtin_feed(&self) -> bool {

@@ -165,10 +165,14 @@ mod tests {
         }
     }
 
-    /// The Go template needs a compiler, and is run by the tests of apps.
     #[test]
     fn each_app_template_has_its_form() {
-        for (template, form) in [(Template::Hono, "fetch"), (Template::Fastapi, "asgi"), (Template::Static, "static")] {
+        for (template, form) in [
+            (Template::Hono, "fetch"),
+            (Template::Fastapi, "asgi"),
+            (Template::Go, "server"),
+            (Template::Static, "static"),
+        ] {
             let parent = tempfile::tempdir().unwrap();
             let directory = parent.path().join("2027");
             run(Arguments { directory: directory.clone(), template, json: true }).unwrap();

@@ -4,13 +4,17 @@ use std::{
     collections::BTreeMap,
     fmt,
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
 use protocol::{EntityName, annotations::WEB_EXPORT};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use crate::problem::{Location, Problem};
+use crate::{
+    app::bundle::Bundle,
+    problem::{Location, Problem},
+};
 
 /// In a manifest and in web action URLs, this package name stands for no package.
 pub(crate) const DEFAULT_PACKAGE: &str = "default";
@@ -116,7 +120,7 @@ impl fmt::Display for EntityKind {
 pub(crate) type Id = (&'static str, String);
 
 /// Serializes to everything that a deployment sends for it, which is how a redeployment recognizes it as unchanged.
-#[derive(Serialize)]
+#[derive(Clone, Serialize)]
 pub(crate) struct Entity {
     /// Relative to the namespace. A route has `METHOD /base/path`, and an API its base path.
     pub name: String,
@@ -128,7 +132,7 @@ pub(crate) struct Entity {
     pub spec: Spec,
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Serialize)]
 pub(crate) enum Spec {
     Package { public: bool },
     Binding(Reference),
@@ -169,6 +173,21 @@ impl Entity {
         }
     }
 
+    /// Gives an app the code and the annotations of `bundle`.
+    pub fn set_bundle(&mut self, bundle: Arc<Bundle>) {
+        let Spec::Action(Action { kind, code, image, app: Some(app), .. }) = &mut self.spec else { return };
+        let mut annotations = bundle.annotations();
+        // `whisp dev` has edited this one.
+        if app.bundle.as_ref().is_some_and(|earlier| earlier.app == bundle.app) {
+            annotations.remove(protocol::app::ANNOTATION);
+        }
+        let absent = bundle.absent_annotations();
+        self.annotations.retain(|key, _| !absent.contains(&key.as_str()));
+        self.annotations.extend(annotations);
+        (*kind, *code, *image) = (bundle.kind.clone(), bundle.code.clone(), bundle.image.clone());
+        app.bundle = Some(bundle);
+    }
+
     pub fn is_web(&self) -> bool {
         self.annotations.get(WEB_EXPORT) == Some(&Value::Bool(true))
     }
@@ -188,7 +207,7 @@ pub(crate) fn arguments(inputs: &Inputs) -> Map<String, Value> {
     inputs.iter().map(|(key, input)| (key.clone(), input.value.clone())).collect()
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Serialize)]
 pub(crate) struct Action {
     /// May be `family:default`. Empty if the manifest is invalid.
     pub kind: String,
@@ -205,17 +224,16 @@ pub(crate) struct Action {
 }
 
 /// What an app has beyond its action.
-#[derive(Serialize)]
+#[derive(Clone, Serialize)]
 pub(crate) struct App {
     /// Labels and domains. `None` keeps those that it has, and gives a new app its name.
     pub hosts: Option<Vec<String>>,
-    pub needs_build: bool,
-    pub is_detected_site: bool,
-    /// Its form, and why.
-    pub detected: String,
+    /// `None` if the manifest is invalid, or was read for a removal.
+    #[serde(skip)]
+    pub bundle: Option<Arc<Bundle>>,
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Serialize)]
 pub(crate) struct Limit {
     pub kind: &'static LimitKind,
     pub value: u64,
@@ -242,7 +260,7 @@ pub(crate) static LIMITS: [LimitKind; 5] = [
     LimitKind { key: "instances", member: "instances", bound: "ActionInstances", unit: "" },
 ];
 
-#[derive(Serialize)]
+#[derive(Clone, Serialize)]
 pub(crate) struct Feed {
     pub action: Reference,
     pub inputs: Map<String, Value>,

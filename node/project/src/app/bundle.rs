@@ -1,40 +1,55 @@
-//! Turns a folder, a file or an image into what a host stores. It makes no request.
+//! Turns a folder, a file or an image into a plan and an archive. It makes no request and compiles nothing.
 
-use std::{fs, os::unix::fs::PermissionsExt, path::Path, process::Command};
+use std::{
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+};
 
 use protocol::app::{ANNOTATION, App, Form, NATIVE_IMAGE};
 use serde_json::{Map, Value, json};
-use tempfile::TempDir;
 use whisp_client::{
-    build::BUILD_ANNOTATION,
-    output,
-    source::{self, Archive},
+    build::{self, BUILD_ANNOTATION, BuildRequest, PLAN_ANNOTATION},
+    source,
+};
+use whisp_plan::{
+    BuildNeed, BuildPlan, FileTree, LocalBuild, PlanSettings,
+    paths::{INDEX, has_extension, join, normalized},
+    settings::NO_BUILD,
+    shell,
 };
 
 use super::{
-    detect::{self, Choice, GoTarget},
-    folder::{Folder, has_extension, normalized},
-    settings::{Language, Settings},
-    upload::{self, Upload},
+    describe,
+    settings::Settings,
+    upload::{self, Upload, UploadScope},
 };
 
-/// The shell's empty command. Without any, a host runs the `build` script of `package.json`.
-pub(crate) const NO_BUILD: &str = ":";
+/// What the user has given.
+#[derive(Clone)]
+pub(crate) struct AppSource {
+    /// An image needs it only for static files.
+    pub path: PathBuf,
+    pub image: Option<String>,
+    pub settings: PlanSettings,
+    /// Of the app's variables.
+    pub values: Vec<String>,
+}
 
 pub(crate) struct Bundle {
+    pub source: AppSource,
+    pub plan: BuildPlan,
+    /// The plan's.
     pub app: App,
     /// May be `family:default`.
     pub kind: String,
     pub image: Option<String>,
     /// A zip in base64.
     pub code: Option<String>,
-    /// Whether the host has something to install or build.
     pub needs_build: bool,
+    /// The build command, for the clients and nodes of release 0.3 too.
     pub build: Option<String>,
-    /// Whether it is a static site although the user has not said so. It must then have no sign of a server.
-    pub is_detected_site: bool,
-    /// Why the app has this form. It continues "because ...".
-    pub reason: String,
+    /// What the node plans with. `None` if it does not plan.
+    pub sent_settings: Option<PlanSettings>,
     /// The files in the zip, unless the user made it.
     pub files: Vec<String>,
     /// The names that `.gitignore` left out, as text.
@@ -42,120 +57,150 @@ pub(crate) struct Bundle {
     pub warnings: Vec<String>,
 }
 
-/// Prepares the app in `source`, which an image needs only for static files.
-///
-/// # Errors
-/// The cause and the next step.
-pub(crate) fn prepare(source: &Path, settings: &Settings) -> Result<Bundle, String> {
-    if let Some(image) = settings.image.as_deref().filter(|_| settings.files.is_none()) {
-        return Ok(Bundle::new(&detect::image(image, settings)?, settings));
-    }
-    let bundle =
-        if source.is_dir() { from_folder(&Folder(source.to_owned()), settings)? } else { from_file(source, settings)? };
-    if bundle.build.is_some() && bundle.image.is_some() {
-        return Err(
-            "--build runs beside Node.js or Python; add --kind nodejs or --kind python, or build here first".to_owned()
-        );
-    }
-    Ok(bundle)
-}
-
 /// Whether `directory` holds an app that needs no settings, or else why not.
 pub(crate) fn recognize(directory: &Path) -> Result<(), String> {
-    detect::detect(&Folder(directory.to_owned()), &Settings::default()).map(drop)
+    AppSource::new(directory, &Settings::default(), Vec::new(), Vec::new()).draft().map(drop)
 }
 
-fn from_folder(folder: &Folder, settings: &Settings) -> Result<Bundle, String> {
-    let choice = match &settings.image {
-        Some(image) => detect::image(image, settings)?,
-        None => detect::detect(folder, settings)?,
-    };
-    let mut bundle = Bundle::new(&choice, settings);
-    let has_only_files = settings.image.is_some() || choice.app.form == Form::Static && choice.build.is_none();
-    let only = choice.app.files.as_ref().map(|files| files.dir.as_str()).filter(|dir| has_only_files && *dir != ".");
-    let Upload { mut archive, mut files, warnings, ignored } = upload::select(folder, &choice.needed, only)?;
-    if let Some(command) = choice.app.command.as_deref().filter(|_| !has_only_files) {
-        check_program(folder, detect::program(command))?;
-    }
-
-    let scratch = TempDir::new().map_err(|error| format!("cannot create a temporary directory: {error}"))?;
-    let made = scratch.path().join("made");
-    let name = match (&choice.go, &choice.requirements) {
-        (Some(target), _) => compile(folder, target, &made).map(|()| Some(target.executable.as_str()))?,
-        (_, Some(text)) => {
-            fs::write(&made, text).map_err(|error| format!("cannot write a temporary file: {error}"))?;
-            Some("requirements.txt")
+impl AppSource {
+    pub fn new(path: &Path, settings: &Settings, build_secrets: Vec<String>, values: Vec<String>) -> Self {
+        Self {
+            path: path.to_owned(),
+            image: settings.image.clone(),
+            settings: settings.for_plan(build_secrets),
+            values,
         }
-        _ => None,
-    };
-    if let Some(name) = name {
-        archive.add(&made, name).map_err(|error| error.to_string())?;
-        files.retain(|(file, _)| file != name);
-        files.push((name.to_owned(), made.metadata().map_or(0, |metadata| metadata.len())));
     }
-    bundle.code = Some(archive.finish().map_err(|error| with_largest(error.to_string(), &files))?.text);
-    bundle.files = files.into_iter().map(|(name, _)| name).collect();
-    if let Some(site) = choice.app.files.as_ref().filter(|_| bundle.is_detected_site) {
-        detect::server_signs::check(folder, &site.dir, &bundle.files)?;
-    }
-    bundle.ignored = upload::some(ignored);
-    bundle.warnings.extend(warnings);
 
-    let has = |file: &str| bundle.files.iter().any(|name| name == file);
-    let has_typescript = choice.needed.iter().any(|file| has_extension(file, &["ts", "mts", "cts", "tsx"]));
-    bundle.needs_build = choice.build.is_some()
-        || !has_only_files
-            && match choice.language {
-                Language::NodeJs => has("package.json") || has_typescript,
-                // The host adds a server to these two forms.
-                Language::Python => {
-                    matches!(choice.app.form, Form::Asgi | Form::Wsgi) || detect::PYTHON_FILES.into_iter().any(has)
-                }
-                Language::Go | Language::Native => false,
-            };
-    if bundle.needs_build && choice.skips_script {
-        bundle.build.get_or_insert_with(|| NO_BUILD.to_owned());
+    /// # Errors
+    /// The cause and the next step.
+    pub fn bundle(&self) -> Result<Bundle, String> {
+        self.bundle_with(&|_, _| Ok(()))
     }
-    Ok(bundle)
+
+    /// `add_files` may add to the upload of a folder.
+    pub(super) fn bundle_with(
+        &self,
+        add_files: &dyn Fn(&BuildPlan, &mut Upload) -> Result<(), String>,
+    ) -> Result<Bundle, String> {
+        let folder = FileTree::folder(&self.path);
+        if self.image.is_some() && self.settings.files.is_none() {
+            return Ok(Bundle::new(self, self.draft()?, &folder));
+        }
+        if !self.path.is_dir() {
+            return self.bundle_file();
+        }
+        let draft = self.draft()?;
+        let mut upload = self.select(&draft)?;
+        add_files(&draft, &mut upload)?;
+        let code = upload.zip()?;
+        upload.check_needed(&draft.needed)?;
+        let mut bundle = match draft.needs_build() {
+            true => self.plan_as_node(draft, &upload.tree())?,
+            false => Bundle::new(self, draft, &folder),
+        };
+        bundle.code = Some(code);
+        bundle.files = upload.files.into_keys().collect();
+        bundle.ignored = upload::some(upload.ignored);
+        bundle.warnings.extend(upload.warnings);
+        if let Some(command) = bundle.plan.command().filter(|_| self.image.is_none()) {
+            check_program(&self.path, shell::program(command))?;
+        }
+        if let Some(site) = bundle.plan.static_files().filter(|_| bundle.is_detected_site()) {
+            whisp_plan::check_detected_site(&folder, &site.dir, &bundle.files)?;
+        }
+        Ok(bundle)
+    }
+
+    /// The plan of the whole folder. It names the ignored files that the app needs, such as a site that was built here.
+    fn draft(&self) -> Result<BuildPlan, String> {
+        if let Some(image) = &self.image {
+            return Ok(whisp_plan::plan_image(image, &self.settings)?);
+        }
+        let folder = FileTree::folder(&self.path);
+        whisp_plan::plan_app(&folder, &self.settings).or_else(|refusal| {
+            // The cause may be a file that is not uploaded.
+            let Ok(upload) = upload::select(&self.path, &UploadScope::default()) else { return Err(refusal.0) };
+            let has_ignored_site = upload.ignored.iter().any(|name| folder.has(&join(name, INDEX)));
+            let plan = whisp_plan::plan_app(&upload.tree(), &self.settings).ok();
+            plan.filter(|plan| !(has_ignored_site && is_finished_site(plan))).ok_or(refusal.0)
+        })
+    }
+
+    fn select(&self, plan: &BuildPlan) -> Result<Upload, String> {
+        let is_only_served = self.image.is_some() || is_finished_site(plan);
+        // A site's build may copy any file into its output.
+        let is_built_site = plan.form() == Some(Form::Static) && !is_only_served;
+        let served = if is_built_site { Some(".") } else { plan.static_files().map(|files| files.dir.as_str()) };
+        let commands = plan.command().into_iter().chain(plan.build_command.as_deref()).map(str::to_owned);
+        let values: Vec<String> = self.values.iter().cloned().chain(commands).collect();
+        let (needed, excluded) = (&plan.needed, &plan.excluded);
+        upload::select(&self.path, &UploadScope { needed, excluded, served, is_only_served, values: &values })
+    }
+
+    /// Plans on the `uploaded` files, as the node will.
+    fn plan_as_node(&self, mut draft: BuildPlan, uploaded: &FileTree) -> Result<Bundle, String> {
+        let is_same = |plan: &BuildPlan| {
+            plan.app == draft.app && plan.language == draft.language && plan.local_build == draft.local_build
+        };
+        if let Some(plan) = whisp_plan::plan_app(uploaded, &self.settings).ok().filter(is_same) {
+            return Ok(Bundle::new(self, plan, uploaded));
+        }
+        // An ignored file, such as wrangler.toml, has said how the app starts. The node learns that from the annotations.
+        let mut source = self.clone();
+        source.settings.kind.get_or_insert(draft.language.clone());
+        let settings = PlanSettings { app: draft.app.clone(), ..source.settings.clone() };
+        match (whisp_plan::plan(uploaded, &settings), draft.local_build.take()) {
+            (Ok(plan), _) => Ok(Bundle::new(&source, BuildPlan { reasons: draft.reasons, ..plan }, uploaded)),
+            (Err(_), Some(target)) => {
+                let required_because = Some("a part of its source is not uploaded".to_owned());
+                let local_build = Some(LocalBuild { required_because, ..target });
+                let BuildPlan { language, app, reasons, processes, warnings, .. } = draft;
+                let plan =
+                    BuildPlan { language, app, reasons, processes, warnings, local_build, ..BuildPlan::default() };
+                Ok(Bundle::new(self, plan, uploaded))
+            }
+            (Err(refusal), None) => Err(format!("without the ignored files, {refusal}")),
+        }
+    }
+
+    fn bundle_file(&self) -> Result<Bundle, String> {
+        let path = &self.path;
+        if !path.exists() {
+            return Err(format!("there is no folder or file `{}`; check the path", path.display()));
+        }
+        let directory = Path::new(".").join(path.parent().unwrap_or(path));
+        let (beside, name) = (FileTree::folder(&directory), path.file_name().unwrap_or_default().to_string_lossy());
+        // With another kind, a jar is unpacked like any zip file.
+        let is_jar = has_extension(&name, &["jar"]) && self.settings.family().is_none_or(|family| family == "java");
+        if self.image.is_none() && (is_jar || beside.is_elf(&name)) {
+            let bundle = Bundle::new(self, whisp_plan::plan_single_file(&beside, &name, &self.settings)?, &beside);
+            if !is_jar {
+                check_program(&directory, &format!("./{name}"))?;
+            }
+            let mut upload = Upload::default();
+            upload.add_file(path, &name)?;
+            return Ok(Bundle { code: Some(upload.zip()?), files: vec![name.into_owned()], ..bundle });
+        }
+        let code = source::load(path).map_err(|error| error.to_string())?;
+        let Some(tree) = build::zip_tree(&code.text) else {
+            return Err(format!(
+                "`{name}` is neither a folder, a Linux executable, a jar nor a zip file; name its folder instead"
+            ));
+        };
+        let plan = if self.image.is_some() { self.draft()? } else { whisp_plan::plan_archive(&tree, &self.settings)? };
+        Ok(Bundle { code: Some(code.text), ..Bundle::new(self, plan, &tree) })
+    }
 }
 
-fn from_file(path: &Path, settings: &Settings) -> Result<Bundle, String> {
-    let folder = Folder(path.parent().unwrap_or(path).to_owned());
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    if folder.is_elf(&name) && settings.image.is_none() {
-        let (mut bundle, mut archive) =
-            (Bundle::new(&detect::executable(&name, settings)?, settings), Archive::default());
-        check_program(&folder, &format!("./{name}"))?;
-        let code = archive.add(path, &name).and_then(|()| archive.finish());
-        bundle.code = Some(code.map_err(|error| error.to_string())?.text);
-        bundle.files.push(name.into_owned());
-        return Ok(bundle);
-    }
-    if !path.exists() {
-        return Err(format!("there is no folder or file `{}`; check the path", path.display()));
-    }
-    let code = source::load(path).map_err(|error| error.to_string())?;
-    // Base64 of the signature `PK\x03\x04`.
-    if !code.binary || !code.text.starts_with("UEsDB") {
-        return Err(format!(
-            "`{name}` is neither a folder, a Linux executable nor a zip file; name its folder instead"
-        ));
-    }
-    let choice =
-        settings.image.as_ref().map_or_else(|| detect::archive(settings), |image| detect::image(image, settings))?;
-    let mut bundle = Bundle::new(&choice, settings);
-    bundle.code = Some(code.text);
-    bundle.needs_build = choice.language != Language::Native;
-    if bundle.needs_build && settings.no_build {
-        bundle.build = Some(NO_BUILD.to_owned());
-    }
-    Ok(bundle)
+fn is_finished_site(plan: &BuildPlan) -> bool {
+    plan.form() == Some(Form::Static) && !plan.needs_build()
 }
 
 /// Fails if `program` is a file of the folder that the container could not run.
-fn check_program(folder: &Folder, program: &str) -> Result<(), String> {
+fn check_program(folder: &Path, program: &str) -> Result<(), String> {
     let is_own = program.contains('/') && !program.starts_with('/');
-    match folder.path(program).metadata() {
+    match folder.join(program).metadata() {
         Ok(metadata) if is_own && metadata.is_file() && metadata.permissions().mode() & 0o111 == 0 => {
             Err(format!("`{}` is not executable; run `chmod +x` on it", normalized(program)))
         }
@@ -163,80 +208,47 @@ fn check_program(folder: &Folder, program: &str) -> Result<(), String> {
     }
 }
 
-/// Builds a static executable, which is the same for the same source.
-fn compile(folder: &Folder, target: &GoTarget, executable: &Path) -> Result<(), String> {
-    let mut go = Command::new("go");
-    go.args(["build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o"]).arg(executable).arg(&target.package);
-    let finished = go.current_dir(&folder.0).env("GOOS", "linux").env("CGO_ENABLED", "0").output();
-    let finished =
-        finished.map_err(|error| format!("cannot run `go`: {error}; install Go, or deploy a built executable"))?;
-    if !finished.status.success() {
-        output::stderr_line(&output::clean_lines(String::from_utf8_lossy(&finished.stderr).trim_end()));
-        return Err(format!("`go build {}` failed with the output above; cgo is off", target.package));
-    }
-    match folder.is_elf(&executable.to_string_lossy()) {
-        true => Ok(()),
-        false => Err(format!("`{}` is not a main package; name one with --entry", target.package)),
-    }
-}
-
-/// Adds to a `message` about the size of the archive where that size comes from.
-fn with_largest(message: String, files: &[(String, u64)]) -> String {
-    let mut sizes = std::collections::BTreeMap::<&str, u64>::new();
-    for (name, size) in files {
-        *sizes.entry(name.split('/').next().unwrap_or(name)).or_default() += size;
-    }
-    let mut sizes: Vec<(&str, u64)> = sizes.into_iter().filter(|(_, size)| *size >= 1 << 20).collect();
-    sizes.sort_by_key(|(_, size)| std::cmp::Reverse(*size));
-    let largest: Vec<String> = sizes.iter().take(3).map(|(name, size)| format!("{name} {} MB", size >> 20)).collect();
-    if largest.is_empty() { message } else { format!("{message} (largest: {})", largest.join(", ")) }
-}
-
 impl Bundle {
-    fn new(choice: &Choice, settings: &Settings) -> Self {
-        let (kind, image) = match (choice.language, &settings.kind) {
-            (Language::Go | Language::Native, _) => {
-                ("blackbox".to_owned(), Some(settings.image.as_deref().unwrap_or(NATIVE_IMAGE).to_owned()))
-            }
-            (_, Some(kind)) if kind.contains(':') => (kind.clone(), None),
-            (language, _) => (format!("{}:default", language.as_str()), None),
+    fn new(source: &AppSource, plan: BuildPlan, tree: &FileTree) -> Self {
+        let (kind, image) = match (plan.language.as_str(), &source.settings.kind) {
+            ("nodejs" | "python", Some(kind)) if kind.contains(':') => (kind.clone(), None),
+            (language @ ("nodejs" | "python"), _) => (format!("{language}:default"), None),
+            _ => ("blackbox".to_owned(), Some(source.image.as_deref().unwrap_or(NATIVE_IMAGE).to_owned())),
         };
+        let needs_build = plan.needs_build();
+        // Without a command, release 0.3 runs the `build` script.
+        let package = || serde_json::from_str::<Value>(&tree.read("package.json")?).ok();
+        let has_script =
+            needs_build && plan.language == "nodejs" && package().is_some_and(|it| it["scripts"]["build"].is_string());
         Self {
-            app: choice.app.clone(),
+            source: source.clone(),
+            app: plan.app.clone().expect("the plan of an app has one"),
             kind,
             image,
             code: None,
-            needs_build: false,
-            build: choice.build.clone(),
-            is_detected_site: choice.app.form == Form::Static && settings.form.is_none() && settings.files.is_none(),
-            reason: choice.reasons.join(", and "),
+            needs_build,
+            build: plan.build_command.clone().or_else(|| has_script.then(|| NO_BUILD.to_owned())),
+            sent_settings: needs_build.then(|| PlanSettings { for_old_nodes: false, ..source.settings.clone() }),
             files: Vec::new(),
             ignored: String::new(),
-            warnings: choice.warnings.clone(),
+            warnings: plan.warnings.clone(),
+            plan,
         }
     }
 
-    /// Such as "a server (`node app.js`, sticky)".
-    pub fn description(&self) -> String {
-        let app = &self.app;
-        let noun = match app.form {
-            Form::Server => "a server",
-            Form::Fetch => "a fetch handler",
-            Form::Asgi => "an ASGI app",
-            Form::Wsgi => "a WSGI app",
-            Form::Lambda => "a Lambda handler",
-            Form::Static => "a static site",
-        };
-        let details = [
-            self.image.clone().filter(|image| image != NATIVE_IMAGE),
-            app.command.as_ref().or(app.entry.as_ref()).map(|text| format!("`{text}`")),
-            app.files.as_ref().map(|files| format!("files in `{}`", files.dir)),
-            app.files.as_ref().and_then(|files| files.fallback.as_ref()).map(|_| "single-page".to_owned()),
-            app.port.map(|port| format!("port {port}")),
-            app.sticky.then(|| "sticky".to_owned()),
-            self.build.as_ref().filter(|command| *command != NO_BUILD).map(|command| format!("built by `{command}`")),
-        ];
-        format!("{noun} ({})", details.into_iter().flatten().collect::<Vec<_>>().join(", "))
+    /// Whether it is a static site although the user has not said so. It must then have no sign of a server.
+    pub fn is_detected_site(&self) -> bool {
+        self.plan.is_detected_site(&self.source.settings)
+    }
+
+    /// Why the app has this form. It continues "because ...".
+    pub fn reason(&self) -> String {
+        self.plan.reasons.join(", and ")
+    }
+
+    /// Its form, and why.
+    pub fn detected(&self) -> String {
+        format!("{}, because {}", describe::app(self), self.reason())
     }
 
     /// Fails if a static site is given what only a container uses. A build reads variables.
@@ -249,9 +261,29 @@ impl Bundle {
         Err(format!("a static site runs no container, so it takes no {unused}"))
     }
 
+    pub fn build_request(&self, no_cache: bool) -> BuildRequest {
+        if !self.needs_build {
+            return BuildRequest::new(BuildNeed::Nothing);
+        }
+        BuildRequest {
+            no_cache,
+            has_secrets: !self.source.settings.build_secrets.is_empty(),
+            shown_warnings: self.warnings.clone(),
+            ..BuildRequest::new(BuildNeed::Compilation)
+        }
+    }
+
     pub fn annotations(&self) -> Map<String, Value> {
-        let build = self.build.as_ref().map(|command| (BUILD_ANNOTATION.to_owned(), json!({ "command": command })));
-        [(ANNOTATION.to_owned(), json!(self.app))].into_iter().chain(build).collect()
+        let build = self.build.as_ref().filter(|_| self.image.is_none()).map(|command| json!({ "command": command }));
+        let settings = self.sent_settings.as_ref().map(|settings| json!(settings));
+        let all = [(ANNOTATION, Some(json!(self.app))), (BUILD_ANNOTATION, build), (PLAN_ANNOTATION, settings)];
+        all.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect()
+    }
+
+    /// The annotations that this version must not inherit from an earlier one.
+    pub fn absent_annotations(&self) -> Vec<&'static str> {
+        let present = self.annotations();
+        [BUILD_ANNOTATION, PLAN_ANNOTATION].into_iter().filter(|key| !present.contains_key(*key)).collect()
     }
 
     pub fn exec(&self) -> Value {

@@ -1,6 +1,9 @@
 //! `whisp app deploy`.
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use protocol::{
     annotations::{MIN_WARM, SECRETS},
@@ -9,14 +12,15 @@ use protocol::{
 use serde_json::{Map, Value, json};
 use whisp_client::{
     Connection,
-    build::BUILD_ANNOTATION,
+    build::{BuildFlags, BuildSupport, PLAN_ANNOTATION},
     commands::table::cell,
     output::{self, bold},
     secrets,
 };
 
 use super::{
-    bundle::{self, Bundle},
+    bundle::{AppSource, Bundle},
+    describe,
     environment::{self, Changes},
     hosts::{self, Hosts},
     is_app, own_name,
@@ -37,13 +41,13 @@ const LIMITS: &str = "Limits (kept by later deployments)";
 pub struct Arguments {
     /// The app, as [PACKAGE/]NAME
     name: String,
-    /// Folder of the project, an executable or a zip file [default: the current folder]
+    /// Folder of the project, an executable, a jar or a zip file [default: the current folder]
     #[arg(value_name = "DIR")]
     source: Option<PathBuf>,
     /// Send only this percentage of requests to the new version, until `whisp action canary promote`
     #[arg(long, value_name = "PERCENT", value_parser = weight)]
     canary: Option<u8>,
-    /// Show what was detected and which files would be uploaded, without contacting the host
+    /// Show the plan and the files to upload, without contacting the host
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -52,6 +56,8 @@ pub struct Arguments {
     environment: environment::Flags,
     #[command(flatten)]
     secrets: secrets::Flags,
+    #[command(flatten)]
+    build: BuildFlags,
     /// Serve the app at this label under the host's apps domain [default for a new app: its name]
     #[arg(long, value_name = "LABEL", value_parser = hosts::label, help_heading = HOSTS)]
     host: Vec<String>,
@@ -86,7 +92,9 @@ impl Arguments {
     pub(super) fn run(self) -> Result<(), Error> {
         let variables = self.environment.read().map_err(failed)?;
         if self.dry_run {
-            return self.describe(&self.bundle(&variables)?);
+            let bundle = self.bundle(self.build.build_secret.clone(), variables.values().collect())?;
+            self.announce(&bundle, &variables)?;
+            return self.describe(&bundle);
         }
         let host = Host::open(&self.connection)?;
         let name = own_name(&host, &self.name)?;
@@ -100,9 +108,18 @@ impl Arguments {
         let secrets = self.secrets.apply(&host.client, named.unwrap_or_default())?;
         secrets.iter().filter(|name| variables.sets(name)).for_each(|name| secrets::warn_of_replaced_variable(name));
         let secrets = (!self.secrets.is_empty()).then_some(secrets);
-        let bundle = self.bundle(&variables)?;
 
-        let mut body = self.body(&bundle, stored.as_ref(), secrets);
+        let annotations = stored.as_ref().map(Stored::annotation_map).unwrap_or_default();
+        let kept_values = stored.iter().flat_map(|stored| &stored.parameters).map(|it| it.value.as_str().to_owned());
+        let build_secrets = self.build.secrets(annotations.get(PLAN_ANNOTATION));
+        let bundle = self.bundle(build_secrets, variables.values().chain(kept_values).collect())?;
+        let bundle = Arc::new(bundle).fit(&BuildSupport::of(&host.client)?).map_err(failed)?;
+        self.announce(&bundle, &variables)?;
+
+        let mut body = self.body(&bundle, secrets);
+        if let Some(kind) = stored.as_ref().and_then(|stored| self.kept_kind(&host, stored, &bundle)) {
+            body["exec"]["kind"] = kind.into();
+        }
         let own = stored.iter().flat_map(|stored| &stored.parameters).filter(|it| !inherited.contains(it));
         if let Some(parameters) = variables.apply(&own.cloned().collect::<Vec<_>>()) {
             body["parameters"] = parameters;
@@ -112,17 +129,21 @@ impl Arguments {
         let release = Release {
             name: name.clone(),
             body,
-            build: bundle.needs_build,
-            is_detected_site: bundle.is_detected_site,
+            bundle: Arc::clone(&bundle),
+            no_cache: self.build.no_cache,
             is_update,
             weight: self.canary,
         };
-        let started = hosts::claim_for(&host, &name, &claims, || release.run(&host))?;
+        let mut warnings = Vec::new();
+        let started = hosts::claim_for(&host, &name, &claims, || release.run(&host, &mut warnings));
+        warnings.iter().for_each(output::warning);
+        let started = started?;
 
         let hosts = Hosts::read(&host).map_err(|error| error.context(format_args!("app {name} is deployed")))?;
         let urls: Vec<&str> = hosts.of(&name).map(|claim| claim.url.as_str()).collect();
         if self.connection.json {
             let mut document = summary(&name, &bundle);
+            document["warnings"] = bundle.warnings.iter().cloned().chain(warnings).collect();
             (document["namespace"], document["canary"]) = (json!(host.namespace), json!(self.canary));
             (document["version"], document["startMs"]) = (json!(started.version), json!(started.start_ms));
             (document["url"], document["urls"]) = (json!(urls.first()), json!(urls));
@@ -141,33 +162,43 @@ impl Arguments {
         Ok(())
     }
 
-    /// Prepares the upload, and says what was chosen.
-    fn bundle(&self, variables: &Changes) -> Result<Bundle, Error> {
-        let source = self.source.as_deref().unwrap_or(Path::new("."));
+    fn path(&self) -> &Path {
+        self.source.as_deref().unwrap_or(Path::new("."))
+    }
+
+    fn bundle(&self, build_secrets: Vec<String>, values: Vec<String>) -> Result<Bundle, Error> {
         if self.settings.image.is_some() && self.source.is_some() && self.settings.files.is_none() {
             return Err(failed("an image brings its own files; leave out DIR, or add --static".to_owned()));
         }
-        let bundle = bundle::prepare(source, &self.settings).map_err(failed)?;
-        note(&format!("Detected {}, because {}.", bundle.description(), bundle.reason));
+        AppSource::new(self.path(), &self.settings, build_secrets, values).bundle().map_err(failed)
+    }
+
+    /// Says what was chosen, and refuses the flags that would have no effect on it.
+    fn announce(&self, bundle: &Bundle, variables: &Changes) -> Result<(), Error> {
+        note(&format!("Detected {}.", bundle.detected()));
         if !bundle.ignored.is_empty() {
             note(&format!("Left out by .gitignore: {}.", bundle.ignored));
         }
         bundle.warnings.iter().for_each(output::warning);
-        if ["manifest.yaml", "manifest.yml"].iter().any(|file| source.join(file).is_file()) {
+        if ["manifest.yaml", "manifest.yml"].iter().any(|file| self.path().join(file).is_file()) {
             output::warning("this command does not read the folder's manifest; `whisp deploy` does");
         }
         let has_limits =
             self.limits().iter().any(|(_, limit)| limit.is_some()) || self.min_warm.is_some_and(|it| it > 0);
-        bundle.check_use(has_limits, variables.sets_any()).map_err(failed)?;
-        Ok(bundle)
+        if !bundle.needs_build {
+            self.build.check_without_build().map_err(failed)?;
+        }
+        bundle.check_use(has_limits, variables.sets_any()).map_err(failed)
     }
 
     fn describe(&self, bundle: &Bundle) -> Result<(), Error> {
         if self.connection.json {
             let mut document = summary(&self.name, bundle);
             document["files"] = json!(bundle.files);
+            document["plan"] = json!(bundle.plan);
             return Ok(output::json(&document)?);
         }
+        describe::plan(bundle).iter().try_for_each(|line| output::line(&one_line(line)))?;
         Ok(bundle.files.iter().try_for_each(|file| output::line(&format!("would upload {}", one_line(file))))?)
     }
 
@@ -202,20 +233,24 @@ impl Arguments {
         [("memory", self.memory), ("timeout", self.timeout), ("concurrency", self.concurrency)]
     }
 
+    /// The app stays on its version of the language, unless the project declares another.
+    fn kept_kind<'a>(&self, host: &Host, stored: &'a Stored, bundle: &Bundle) -> Option<&'a str> {
+        let family = bundle.kind.strip_suffix(":default").filter(|_| self.settings.kind.is_none())?;
+        let kind = stored.exec["kind"].as_str().filter(|kind| kind.starts_with(family))?;
+        // A declaration can lead to a version that the host does not offer as a kind.
+        let is_unlisted = |info: Value| {
+            info["runtimes"][family].as_array().is_some_and(|all| all.iter().all(|runtime| runtime["kind"] != kind))
+        };
+        let is_dropped = stored.has_chosen_toolchain() && host.client.host_info().is_ok_and(is_unlisted);
+        (!is_dropped).then_some(kind)
+    }
+
     /// The action without its parameters. The host keeps the limits and annotations that are left out.
-    fn body(&self, bundle: &Bundle, stored: Option<&Stored>, secrets: Option<Vec<String>>) -> Value {
+    fn body(&self, bundle: &Bundle, secrets: Option<Vec<String>>) -> Value {
         let mut annotations = bundle.annotations();
         annotations.extend(self.min_warm.map(|count| (MIN_WARM.to_owned(), json!(count))));
         annotations.extend(secrets.map(|names| (SECRETS.to_owned(), json!(names))));
-        let mut exec = bundle.exec();
-        // The app stays on its version of the language.
-        if let Some(kind) = stored.and_then(|stored| stored.exec["kind"].as_str())
-            && self.settings.kind.is_none()
-            && bundle.kind.strip_suffix("default").is_some_and(|family| kind.starts_with(family))
-        {
-            exec["kind"] = kind.into();
-        }
-        let mut removed = Vec::from_iter((!annotations.contains_key(BUILD_ANNOTATION)).then_some(BUILD_ANNOTATION));
+        let (exec, mut removed) = (bundle.exec(), bundle.absent_annotations());
         removed.extend((bundle.app.form == Form::Static).then_some(MIN_WARM));
         let annotations: Value =
             annotations.into_iter().map(|(key, value)| json!({ "key": key, "value": value })).collect();
@@ -245,7 +280,7 @@ fn changed_settings(stored: &Stored, app: &App) -> Vec<String> {
 fn summary(name: &str, bundle: &Bundle) -> Value {
     json!({
         "name": name, "form": bundle.app.form, "kind": bundle.kind, "settings": bundle.app, "build": bundle.build,
-        "reason": bundle.reason, "warnings": bundle.warnings,
+        "reason": bundle.reason(), "warnings": bundle.warnings,
     })
 }
 

@@ -51,6 +51,10 @@ impl Changes {
         self.0.values().any(Option::is_some)
     }
 
+    pub fn values(&self) -> impl Iterator<Item = String> {
+        self.0.values().flatten().cloned()
+    }
+
     pub fn sets(&self, name: &str) -> bool {
         self.0.get(name).is_some_and(Option::is_some)
     }
@@ -70,7 +74,10 @@ impl Changes {
             kept
         });
         let set = self.0.iter().filter_map(|(name, value)| Some(json!({ "key": name, "value": value.as_ref()? })));
-        (!self.0.is_empty()).then(|| kept.chain(set).collect())
+        // Release 0.3 builds again if the order changes.
+        let mut parameters: Vec<Value> = kept.chain(set).collect();
+        parameters.sort_by_cached_key(|new| stored.iter().position(|old| new["key"] == old.key).unwrap_or(usize::MAX));
+        (!self.0.is_empty()).then(|| parameters.into())
     }
 }
 
@@ -86,5 +93,7 @@ mod tests {
         let changes = Changes([("B".to_owned(), None), ("C".to_owned(), Some("1".to_owned()))].into());
         let kept = json!({ "key": "A", "value": "c", "init": false, "encryption": "aes-128" });
         assert_eq!(changes.apply(&stored), Some(json!([kept, { "key": "C", "value": "1" }])));
+        let repeated = Changes([("A".to_owned(), Some("1".to_owned()))].into());
+        assert_eq!(repeated.apply(&stored).unwrap()[0], json!({ "key": "A", "value": "1" }));
     }
 }

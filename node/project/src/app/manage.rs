@@ -7,6 +7,7 @@ use protocol::{
 use serde_json::{Value, json};
 use whisp_client::{
     Connection,
+    build::{self, BUILT_ANNOTATION, PLAN_ANNOTATION},
     commands::table::{cell, print_table, time_cell},
     output::{self, bold},
 };
@@ -74,6 +75,10 @@ pub(super) fn get(target: &Target) -> Result<(), Error> {
     app["limits"] = stored.limits.clone();
     app["minWarm"] = annotations.get(MIN_WARM).cloned().unwrap_or(json!(0));
     app["secrets"] = annotations.get(SECRETS).cloned().unwrap_or(json!([]));
+    app["buildSecrets"] = build::secrets_in(annotations.get(PLAN_ANNOTATION)).collect();
+    let toolchains = annotations.get(BUILT_ANNOTATION).and_then(|built| built["toolchains"].as_array());
+    let brief = |pinned: &Value| json!({ "tool": pinned["tool"], "version": pinned["version"] });
+    app["toolchains"] = toolchains.into_iter().flatten().map(brief).collect();
     // Values may be secrets.
     app["environment"] = stored.parameters.iter().map(|parameter| parameter.key.as_str()).collect();
     app["stats"] = read("appstats").unwrap_or_else(|error| {
@@ -105,6 +110,9 @@ fn print(name: &str, app: &Value, image: Option<&str>) -> Result<(), Error> {
     let files = [("static", &settings["static"]["dir"]), ("spa", &settings["static"]["fallback"])];
     let given = [("kind", kind)].into_iter().chain(given).chain(files).filter(|(_, value)| !value.is_null());
     rows.extend(given.map(|(key, value)| (key, cell(value))));
+    let toolchains = items("toolchains").map(|it| format!("{} {}", cell(&it["tool"]), cell(&it["version"])));
+    let build: Vec<String> = toolchains.chain(items("buildSecrets").map(|it| format!("secret {}", cell(it)))).collect();
+    rows.extend((!build.is_empty()).then(|| ("built with", joined(build))));
     if app["form"] != "static" {
         let [memory, timeout, concurrency] = ["memory", "timeout", "concurrency"].map(|limit| cell(&limits[limit]));
         let (running, warm, streams) = (cell(&stats["containers"]), cell(&app["minWarm"]), cell(&stats["openStreams"]));

@@ -2,9 +2,9 @@
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use protocol::app::Form;
+use whisp_plan::{PlanSettings, paths::INDEX};
 
 const FORMS: [Form; 6] = [Form::Server, Form::Fetch, Form::Asgi, Form::Wsgi, Form::Lambda, Form::Static];
-pub(crate) const INDEX: &str = "index.html";
 const HEADING: &str = "How it runs (detected unless given)";
 
 /// The flags of `whisp app deploy`. A manifest has keys of the same names.
@@ -23,7 +23,7 @@ pub(crate) struct Settings {
     /// What to load: src/index.ts (fetch), main:app (ASGI, WSGI), index.handler (Lambda) or ./cmd/api (Go)
     #[arg(long, help_heading = HEADING)]
     pub entry: Option<String>,
-    /// Language or runtime: nodejs, python, go, native, or a version such as nodejs:20
+    /// Language or runtime: nodejs, python, go, java, rust, native, or a version such as nodejs:20
     #[arg(long, help_heading = HEADING)]
     pub kind: Option<String>,
     /// Where the server listens if it ignores $PORT
@@ -51,46 +51,46 @@ pub(crate) struct Settings {
     /// Shell command that builds the app on the host, after its dependencies are installed
     #[arg(long, value_name = "CMD", overrides_with = "no_build", help_heading = HEADING)]
     pub build: Option<String>,
-    /// Do not run the `build` script of package.json
+    /// Do not run the project's own build, such as the `build` script of package.json
     #[arg(long, help_heading = HEADING)]
     pub no_build: bool,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Language {
-    NodeJs,
-    Python,
-    /// Compiled here, and then [`Self::Native`].
-    Go,
-    /// Executables, static sites and images.
-    Native,
-}
-
-impl Language {
-    /// The value of `--kind` that selects it.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::NodeJs => "nodejs",
-            Self::Python => "python",
-            Self::Go => "go",
-            Self::Native => "native",
-        }
-    }
-}
-
 impl Settings {
-    /// The language that `kind` names.
-    pub fn language(&self) -> Result<Option<Language>, String> {
-        let Some(kind) = &self.kind else { return Ok(None) };
-        Ok(Some(match kind.split_once(':').map_or((kind.as_str(), false), |(family, _)| (family, true)) {
-            ("nodejs", _) => Language::NodeJs,
-            ("python", _) => Language::Python,
-            ("go", false) => Language::Go,
-            ("native", false) => Language::Native,
-            _ => {
-                return Err(format!("an app cannot have the kind `{kind}`; use nodejs, python, go, native or --image"));
-            }
-        }))
+    pub fn for_plan(&self, build_secrets: Vec<String>) -> PlanSettings {
+        let Self {
+            command,
+            image: _,
+            form,
+            entry,
+            kind,
+            port,
+            probe,
+            sticky,
+            no_sticky,
+            files,
+            spa,
+            no_spa,
+            build,
+            no_build,
+        } = self.clone();
+        PlanSettings {
+            kind,
+            form,
+            command,
+            entry,
+            port,
+            probe,
+            sticky,
+            no_sticky,
+            files,
+            spa,
+            no_spa,
+            build,
+            no_build,
+            build_secrets,
+            ..PlanSettings::default()
+        }
     }
 }
 

@@ -1,109 +1,242 @@
-//! Decides which of a folder's files are uploaded. An app is public, so in doubt a file stays here.
+//! Decides which of a folder's files are uploaded: what Git would take, without secrets and caches.
+//!
+//! `walk` judges each entry with `git_rules` and `private`, and `tokens` edits the configuration of registries.
+
+mod git_rules;
+mod private;
+#[cfg(test)]
+mod tests;
+mod tokens;
+mod walk;
 
 use std::{
-    collections::{BTreeSet, HashMap},
-    path::Path,
+    collections::{BTreeMap, BTreeSet},
+    path::{Path, PathBuf},
 };
 
 use whisp_client::{
     Error,
     source::{Archive, IGNORE_FILE},
+    text,
+};
+use whisp_plan::{
+    FileTree,
+    paths::{file_name, has_extension, join},
 };
 
-use super::{
-    folder::{Folder, file_name, is_installed},
-    git_rules::GitRules,
-};
+use self::{tokens::RegistryFile, walk::Walk};
 
-/// The one dotfile that is uploaded.
-const WELL_KNOWN: &str = ".well-known";
-/// Dotfiles that an app or its build may miss: those that start with one of these, or end in `rc`.
-const SETTINGS: [&str; 6] = [".env", ".dev.vars", ".htaccess", ".babelrc", ".postcssrc", ".yarnrc"];
-/// They describe the deployment, often with its secrets.
-const PROJECT_FILES: [&str; 4] = ["manifest.yaml", "manifest.yml", "deployment.yaml", "deployment.yml"];
 /// A message names this many files, and counts the rest.
 const MAX_NAMED: usize = 5;
+/// As many as an archive can have.
+const MAX_LINKED_FILES: usize = 100_000;
+const MAX_REGISTRY_FILE_BYTES: u64 = 32 << 20;
+/// Of a file that is searched for the names of keys.
+const MAX_SOURCE_BYTES: u64 = 4 << 20;
 
+/// What the plan says about the files.
+#[derive(Default)]
+pub(super) struct UploadScope<'a> {
+    /// `.gitignore` does not apply to these paths, because it usually lists what was built here.
+    pub needed: &'a [String],
+    pub excluded: &'a [String],
+    /// The directory whose files may become public.
+    pub served: Option<&'a str>,
+    /// Whether nothing runs or builds, so that only `served` matters.
+    pub is_only_served: bool,
+    /// Commands and variables, which may name a key file.
+    pub values: &'a [String],
+}
+
+#[derive(Default)]
 pub(super) struct Upload {
-    pub archive: Archive,
+    root: PathBuf,
+    archive: Archive,
+    /// The files, directories and links in the archive.
+    entries: BTreeSet<String>,
     /// The files in the archive, with their sizes.
-    pub files: Vec<(String, u64)>,
+    pub files: BTreeMap<String, u64>,
     pub warnings: Vec<String>,
     /// What Git's ignore files leave out.
     pub ignored: Vec<String>,
 }
 
-/// Selects the files of `folder`, or only those of its directory `only`. `.gitignore` does not apply to a `needed` path,
-/// because it usually lists what was built here.
-pub(super) fn select(folder: &Folder, needed: &[String], only: Option<&str>) -> Result<Upload, String> {
-    let root = folder.0.canonicalize().map_err(|error| Error::unreadable(&folder.0, &error).to_string())?;
-    let top_rules = exempt_directory(GitRules::above(&root)?, &root)?.enter(&root)?;
-    // By the name of the directory whose entries they apply to.
-    let mut rules = HashMap::from([(String::new(), top_rules)]);
-    let (mut files, mut settings, mut ignored) = (Vec::new(), Vec::new(), Vec::new());
-    let mut names = BTreeSet::from([".".to_owned()]);
-    let mut archive = Archive::default();
-    let added = archive.add_selected(&root, "", &mut |name, path, listed| {
-        let base = file_name(name);
-        if only.is_some_and(|only| !is_within(name, only) && !is_within(only, name)) {
-            return Ok(false);
-        }
-        if is_hidden(base) {
-            let is_setting = SETTINGS.iter().any(|start| base.starts_with(start)) || base.ends_with("rc");
-            settings.extend((is_setting && !base.ends_with(".example") && path.is_file()).then(|| name.to_owned()));
-            return Ok(false);
-        }
-        if is_installed(path) || listed == Some(false) || listed.is_none() && PROJECT_FILES.contains(&name) {
-            return Ok(false);
-        }
-        let parent_rules = &rules[name.rsplit_once('/').map_or("", |(parent, _)| parent)];
-        let is_ignored = parent_rules.ignores(path);
-        let is_needed = listed == Some(true) || needed.iter().any(|needed| is_within(needed, name));
-        if is_ignored && !is_needed {
-            ignored.push(name.to_owned());
-            return Ok(false);
-        }
-        if path.is_symlink() && path.canonicalize().is_ok_and(|target| !target.starts_with(&root)) {
-            let next_step = format!("copy its target into the folder, or list it in {IGNORE_FILE}");
-            return Err(Error::Usage(format!("`{name}` is a link that leads out of the folder; {next_step}")));
-        }
-        if path.is_dir() {
-            // The rules that ignore a build's directory often ignore its kinds of files too.
-            let inherited = if is_ignored { GitRules::default() } else { parent_rules.clone() };
-            let own =
-                inherited.enter(path).and_then(|own| if is_needed { exempt_directory(own, path) } else { Ok(own) });
-            rules.insert(name.to_owned(), own.map_err(Error::Usage)?);
-        }
-        files.extend(path.metadata().ok().filter(|it| it.is_file()).map(|it| (name.to_owned(), it.len())));
-        names.insert(name.to_owned());
-        Ok(true)
-    });
+pub(super) fn select(folder: &Path, scope: &UploadScope<'_>) -> Result<Upload, String> {
+    let root = folder.canonicalize().map_err(|error| Error::unreadable(folder, &error).to_string())?;
+    let (mut walk, mut archive) = (Walk::new(&root, scope)?, Archive::default());
+    let added =
+        archive.add_selected(&root, "", &mut |name, path, rule| walk.visit(name, path, rule).map_err(Error::Usage));
     added.map_err(|error| error.to_string())?;
 
-    let has_files = |name: &str| {
-        folder.path(name).is_symlink() || files.iter().any(|(file, _)| name == "." || is_within(file, name))
-    };
-    let is_behind_link = |name: &str| Path::new(name).ancestors().skip(1).any(|it| root.join(it).is_symlink());
-    let is_uploaded = |name: &str| is_behind_link(name) || names.contains(name) && has_files(name);
-    if let Some(name) = needed.iter().find(|name| !is_uploaded(name)) {
-        return Err(match folder.path(name).exists() {
-            true if name.split('/').any(is_hidden) && name != "." => {
-                format!("`{name}` is never uploaded, as a dotfile")
+    let Walk { entries, files, ignored, mut secrets, untracked, unusable, .. } = walk;
+    let mut upload = Upload { root, archive, entries, files, warnings: Vec::new(), ignored };
+    let used = upload.take_used(&mut secrets, scope);
+    for name in &used {
+        upload.add_file(&upload.root.join(name), name)?;
+    }
+    let (variables, keys) = secrets.into_iter().partition(|name| private::has_variables(name));
+    let include = format!("write `!NAME` in {IGNORE_FILE}");
+    upload.warn(
+        variables,
+        "files with variables stay on this machine, so the app lacks",
+        "set variables with --env or --env-file",
+    );
+    upload.warn(
+        keys,
+        "keys and credentials stay on this machine, so the app lacks",
+        &format!("use a secret, or {include}"),
+    );
+    upload.warn(
+        used,
+        "these files look private, but are uploaded because the app names them:",
+        &format!("use a secret, or {include} to confirm it"),
+    );
+    upload.warn(
+        untracked,
+        "dotfiles that Git does not track stay on this machine, so the app lacks",
+        &format!("run `git add`, or {include}"),
+    );
+    upload.warn(
+        unusable,
+        "the host cannot use, and does not get,",
+        &format!("list them in {IGNORE_FILE} to confirm it"),
+    );
+    upload.remove_tokens()?;
+    upload.check_needed(scope.needed)?;
+    Ok(upload)
+}
+
+impl Upload {
+    /// The folder as the node will see it.
+    pub fn tree(&self) -> FileTree {
+        let links = self.entries.iter().filter(|name| self.root.join(name).is_symlink());
+        let linked = links.filter_map(|link| self.files_behind(link)).flatten().take(MAX_LINKED_FILES);
+        let files = self.files.keys().filter(|name| !self.root.join(name).is_symlink()).cloned();
+        FileTree::folder(&self.root).only_files(files.chain(linked))
+    }
+
+    /// The uploaded files that `link` leads to, by their paths through it.
+    fn files_behind(&self, link: &str) -> Option<Vec<String>> {
+        let target = self.root.join(link).canonicalize().ok()?;
+        let target = target.strip_prefix(&self.root).ok()?;
+        let below = self.files.keys().filter_map(|name| Path::new(name).strip_prefix(target).ok()?.to_str());
+        Some(below.map(|rest| join(link, rest)).collect())
+    }
+
+    pub fn add_file(&mut self, path: &Path, name: &str) -> Result<(), String> {
+        self.entries.insert(name.to_owned());
+        self.files.insert(name.to_owned(), path.metadata().map_or(0, |metadata| metadata.len()));
+        self.archive.add(path, name).map_err(|error| error.to_string())
+    }
+
+    pub fn add_text(&mut self, name: &str, text: String) -> Result<(), String> {
+        self.files.insert(name.to_owned(), text.len() as u64);
+        self.archive.add_text(name, text).map_err(|error| error.to_string())
+    }
+
+    /// The zip in base64. If it is too large, it lacks the large dot directories, which few builds read.
+    pub fn zip(&mut self) -> Result<String, String> {
+        let error = match self.archive.clone().finish() {
+            Ok(code) => return Ok(code.text),
+            Err(error) => error.to_string(),
+        };
+        let large = self.large_entries();
+        let sizes: Vec<String> = large.iter().take(3).map(|(name, size)| format!("{name} {} MB", size >> 20)).collect();
+        let error = if sizes.is_empty() { error } else { format!("{error} (largest: {})", sizes.join(", ")) };
+        let Some((hidden, _)) = large.into_iter().find(|(name, _)| is_hidden(name)) else { return Err(error) };
+        self.archive.retain(|name, _| !is_within(name, &hidden));
+        self.files.retain(|name, _| !is_within(name, &hidden));
+        self.entries.retain(|name| !is_within(name, &hidden));
+        self.warnings.push(format!("the app lacks {hidden}, because the upload failed with it: {error}"));
+        self.zip().map_err(|_| error)
+    }
+
+    /// What has a megabyte or more at the top of the folder, the largest first.
+    fn large_entries(&self) -> Vec<(String, u64)> {
+        let mut sizes = BTreeMap::<String, u64>::new();
+        for (name, size) in &self.files {
+            *sizes.entry(name.split('/').next().unwrap_or(name).to_owned()).or_default() += size;
+        }
+        let mut sizes: Vec<(String, u64)> = sizes.into_iter().filter(|(_, size)| *size >= 1 << 20).collect();
+        sizes.sort_by_key(|(_, size)| std::cmp::Reverse(*size));
+        sizes
+    }
+
+    /// Removes those of the `secrets` that the app evidently reads, such as its signing key, and returns them.
+    fn take_used(&self, secrets: &mut Vec<String>, scope: &UploadScope<'_>) -> Vec<String> {
+        let may_be_used = |name: &str| {
+            let path = self.root.join(name);
+            !is_hidden(name) && !scope.serves(name) && path.is_file() && !walk::leads_out(&path, &self.root)
+        };
+        let mut used = Vec::new();
+        if !secrets.iter().any(|name| may_be_used(name)) {
+            return used;
+        }
+        let is_source = |name: &&String| !is_hidden(name) && !has_extension(name, &["md", "rst", "txt", "html"]);
+        let read = |name: &String| text::read(&self.root.join(name), MAX_SOURCE_BYTES).ok();
+        for text in scope.values.iter().cloned().chain(self.files.keys().filter(is_source).filter_map(read)) {
+            used.extend(secrets.extract_if(.., |name| mentions(&text, file_name(name)) && may_be_used(name)));
+        }
+        used
+    }
+
+    fn remove_tokens(&mut self) -> Result<(), String> {
+        let files: Vec<_> =
+            self.files.keys().filter_map(|name| Some((name.clone(), RegistryFile::of(name)?))).collect();
+        let (mut edited, mut with_passwords) = (Vec::new(), Vec::new());
+        for (name, format) in files {
+            let bytes =
+                text::read_bytes(&self.root.join(&name), MAX_REGISTRY_FILE_BYTES).map_err(|error| error.to_string())?;
+            let lossy = || String::from_utf8_lossy(&bytes).into_owned();
+            // UTF-16 without a byte order mark would hide a token between NULs.
+            let text = text::decode(bytes.clone()).unwrap_or_else(lossy).replace('\0', "");
+            let cleaned = format.without_tokens(&text);
+            with_passwords.extend(tokens::has_url_password(&cleaned).then(|| name.clone()));
+            if cleaned != text {
+                self.add_text(&name, cleaned)?;
+                edited.push(name);
             }
-            true => format!("the app needs `{name}`, which is empty or left out; check .gitignore and {IGNORE_FILE}"),
+        }
+        let next_step = "refer to a variable there, such as ${TOKEN}, and pass it with --build-secret";
+        self.warn(edited, "registry tokens stay on this machine, and are left out of", next_step);
+        self.warn(with_passwords, "a URL with a password is uploaded in", next_step);
+        Ok(())
+    }
+
+    pub fn check_needed(&self, needed: &[String]) -> Result<(), String> {
+        let is_link = |name: &Path| self.root.join(name).is_symlink();
+        let has_files = |name: &str| is_link(name.as_ref()) || self.files.keys().any(|file| is_within(file, name));
+        let is_behind_link = |name: &str| Path::new(name).ancestors().skip(1).any(is_link);
+        let is_uploaded = |name: &str| is_behind_link(name) || self.entries.contains(name) && has_files(name);
+        let Some(name) = needed.iter().find(|name| !is_uploaded(name)) else { return Ok(()) };
+        Err(match self.root.join(name).exists() {
+            true => {
+                format!("the app needs `{name}`, which is empty or left out; `!{name}` in {IGNORE_FILE} includes it")
+            }
             false => {
                 format!("the folder has no `{name}`; correct the path, or name the command that writes it with --build")
             }
-        });
+        })
     }
-    files.sort();
-    let mut warnings = Vec::new();
-    if !settings.is_empty() {
-        let has_variables = settings.iter().any(|name| file_name(name).starts_with(".env"));
-        let next_step = if has_variables { "; set variables with --env or --env-file" } else { "" };
-        warnings.push(format!("dotfiles are never uploaded, so the app lacks {}{next_step}", some(settings)));
+
+    fn warn(&mut self, names: Vec<String>, cause: &str, next_step: &str) {
+        if !names.is_empty() {
+            self.warnings.push(format!("{cause} {}; {next_step}", some(names)));
+        }
     }
-    Ok(Upload { archive, files, warnings, ignored })
+}
+
+impl UploadScope<'_> {
+    fn serves(&self, name: &str) -> bool {
+        self.served.is_some_and(|directory| is_within(name, directory))
+    }
+}
+
+/// Whether `text` has `file` as the end of a path or as a whole word.
+fn mentions(text: &str, file: &str) -> bool {
+    let is_part = |c: char| c.is_alphanumeric() || "._-(".contains(c);
+    text.match_indices(file)
+        .any(|(at, _)| !text[..at].ends_with(is_part) && !text[at + file.len()..].starts_with(is_part))
 }
 
 /// The first of `names` in order, for a message.
@@ -114,118 +247,11 @@ pub(super) fn some(mut names: Vec<String>) -> String {
     names.join(", ") + &if more == 0 { String::new() } else { format!(" and {more} more") }
 }
 
-fn is_hidden(file_name: &str) -> bool {
-    file_name.starts_with('.') && file_name != WELL_KNOWN
+/// Whether `name` is a dotfile or below a dot directory.
+fn is_hidden(name: &str) -> bool {
+    name.split('/').any(|segment| segment.starts_with('.') && segment != ".well-known")
 }
 
 fn is_within(name: &str, directory: &str) -> bool {
-    Path::new(name).starts_with(directory)
-}
-
-/// The rules inside a directory that the app needs. `dist/*` counts as `dist`, unless `!` lines select some of its files.
-fn exempt_directory(rules: GitRules, directory: &Path) -> Result<GitRules, String> {
-    let entries = Folder(directory.to_owned()).children("");
-    let ignores_all = entries.iter().all(|name| rules.ignores(&directory.join(name)));
-    if ignores_all { rules.without_catch_all(directory) } else { Ok(rules) }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::{fs, os::unix::fs::symlink};
-
-    use super::*;
-    use crate::app::detect::tests::folder;
-
-    fn names(upload: &Upload) -> Vec<&str> {
-        upload.files.iter().map(|(name, _)| name.as_str()).collect()
-    }
-
-    #[test]
-    fn secrets_and_installed_packages_stay_here() {
-        let left_out = [
-            ".env",
-            ".npmrc",
-            ".git/config",
-            "a/.env.local",
-            "a/.well-known/.x",
-            "node_modules/a.js",
-            "a/__pycache__/a.pyc",
-            "env/pyvenv.cfg",
-            "key.pem",
-            "dist/a.js",
-            "notes.md",
-            "deployment.yaml",
-        ];
-        let mut files: Vec<_> =
-            left_out.into_iter().chain([".well-known/a", "a/b.js", "cert.pem"]).map(|it| (it, "")).collect();
-        files.extend([
-            (".gitignore", "*.pem\r\n/dist\r\n[\r\n"),
-            (IGNORE_FILE, "*.md\n!.env\n!cert.pem\n!node_modules"),
-        ]);
-        let (_guard, folder) = folder(&files);
-        let upload = select(&folder, &[], None).unwrap();
-        assert_eq!(names(&upload), [".well-known/a", "a/b.js", "cert.pem"]);
-        assert_eq!(some(upload.ignored), "dist, key.pem");
-        assert!(upload.warnings[0].contains("lacks .env, .npmrc, a/.env.local; set"), "{:?}", upload.warnings);
-
-        let upload = select(&folder, &["dist".to_owned()], Some("dist")).unwrap();
-        assert_eq!((names(&upload), upload.warnings.len()), (vec!["dist/a.js"], 0));
-        for (needed, cause) in [("notes.md", "left out"), (".git", "dotfile"), ("out", "has no `out`")] {
-            assert!(select(&folder, &[needed.to_owned()], None).err().unwrap().contains(cause), "{needed}");
-        }
-    }
-
-    /// What is uploaded of the folder `app`, which has the empty `files`, among the `others`.
-    fn uploaded(others: &[(&str, &str)], files: &[&str], needed: &[&str]) -> String {
-        let paths: Vec<String> = files.iter().map(|name| format!("repo/app/{name}")).collect();
-        let all: Vec<_> = paths.iter().map(|path| (path.as_str(), "")).chain(others.iter().copied()).collect();
-        let (_guard, top) = folder(&all);
-        let needed: Vec<String> = needed.iter().map(|name| (*name).to_owned()).collect();
-        names(&select(&Folder(top.path("repo/app")), &needed, None).unwrap()).join(" ")
-    }
-
-    #[test]
-    fn nested_and_parent_ignore_files_apply_within_the_repository() {
-        let rules = [
-            ("repo/.git/info/exclude", "mine"),
-            (".gitignore", "*.html"),
-            ("repo/.gitignore", "*.pem\n/app/draft\n/a.html"),
-            ("repo/app/t/.gitignore", "\u{feff}/key\r\n!ca.pem"),
-        ];
-        let files = ["a.html", "a.pem", "draft/a", "key", "mine", "t/ca.pem", "t/key"];
-        assert_eq!(uploaded(&rules, &files, &[]), "a.html key t/ca.pem");
-        assert_eq!(uploaded(&rules[1..], &files, &[]), "a.html a.pem draft/a key mine t/ca.pem");
-        let linked = [("repo/.git", "gitdir: ../g/w\n"), ("g/w/commondir", "..\n"), ("g/info/exclude", "mine")];
-        assert_eq!(uploaded(&linked, &["a", "mine"], &[]), "a");
-    }
-
-    #[test]
-    fn the_named_folder_and_what_the_app_needs_are_exempt() {
-        let in_repository = |text| [("repo/.git/HEAD", ""), ("repo/.gitignore", text)];
-        for text in ["*.pem\napp/", "*.pem\napp/*", "*.pem\napp/**", "*.pem\n*", "app/*\n!app/a\n!app/b"] {
-            assert_eq!(uploaded(&in_repository(text), &["a", "b/c", "k.pem"], &["."]), "a b/c", "{text}");
-        }
-        for (outer, inner) in [("out\n*.js", "key"), ("**/out/*", "key"), ("", "key\n*")] {
-            let rules = [&in_repository(outer)[..], &[("repo/app/out/.gitignore", inner)]].concat();
-            let files = ["out/a.js", "out/b.js", "out/key"];
-            for needed in ["out", "out/a.js"] {
-                assert_eq!(uploaded(&rules, &files, &[needed]), "out/a.js out/b.js", "{outer} {needed}");
-            }
-        }
-        let rules = [("repo/app/t/.gitignore", "*"), ("repo/app/.whispignore", "!t/a")];
-        assert_eq!(uploaded(&rules, &["t/a", "t/b"], &[]), "t/a");
-        let rules = [("repo/app/.gitignore", "*"), ("repo/app/.whispignore", "!a")];
-        assert_eq!(uploaded(&rules, &["a", "b"], &["."]), "a");
-    }
-
-    #[test]
-    fn a_link_out_of_the_folder_is_refused() {
-        let (_guard, parent) = folder(&[("secret", ""), ("site/index.html", "")]);
-        let site = Folder(parent.path("site"));
-        symlink("index.html", site.path("home.html")).unwrap();
-        symlink("../secret", site.path("key")).unwrap();
-        assert!(select(&site, &[], None).err().unwrap().contains("`key` is a link that leads out"));
-        fs::write(site.path(IGNORE_FILE), "key").unwrap();
-        assert_eq!(names(&select(&site, &[], None).unwrap()), ["home.html", "index.html"]);
-    }
+    directory == "." || Path::new(name).starts_with(directory)
 }

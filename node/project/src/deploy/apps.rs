@@ -1,8 +1,13 @@
 //! Plans apps: what differs as for any action, but stored through a rollout and with host names.
 
-use protocol::app::ANNOTATION;
-use serde_json::{Map, Value, json};
-use whisp_client::{Error, build::BUILD_ANNOTATION};
+use std::sync::Arc;
+
+use protocol::{RawJson, app::ANNOTATION};
+use serde_json::{Map, Value};
+use whisp_client::{
+    Error,
+    build::{self, BUILT_ANNOTATION, BuildSupport, PLAN_ANNOTATION},
+};
 
 use super::{
     Operation,
@@ -11,8 +16,14 @@ use super::{
 };
 use crate::{
     EntityKind,
-    app::{hosts::Hosts, is_app, release::Release},
+    app::{
+        bundle::Bundle,
+        hosts::Hosts,
+        is_app,
+        release::{Release, remove_annotations},
+    },
     host::{Parameter, Stored},
+    manifest::with_keys,
     project::{App, Entity},
 };
 
@@ -36,12 +47,24 @@ impl Planner<'_> {
             }
         }
 
-        let mut differences = Vec::new();
+        let support = BuildSupport::of(&host.client)?;
+        let Some(bundle) = self.fitted(entity, &support, stored.as_ref().map(|(action, _)| action)) else {
+            return Ok(None);
+        };
+        let mut entity = entity.clone();
+        entity.set_bundle(Arc::clone(&bundle));
+        let entity = &entity;
+        if let Some((action, _)) = &mut stored {
+            adopt_equivalent_settings(action, entity);
+        }
+
         let annotations = stored.iter().flat_map(|(stored, _)| stored.annotation_map()).collect::<Map<_, _>>();
-        // `whisp app deploy` may have named a build command.
-        let drops_build =
-            annotations.contains_key(BUILD_ANNOTATION) && !entity.annotations.contains_key(BUILD_ANNOTATION);
-        differences.extend(drops_build.then(|| format!("annotation {BUILD_ANNOTATION}")));
+        // `whisp app deploy` may have written them.
+        let mut dropped = bundle.absent_annotations();
+        dropped.retain(|key| annotations.contains_key(*key));
+        let mut differences: Vec<String> = dropped.iter().map(|key| format!("annotation {key}")).collect();
+        let build = bundle.build_request(self.no_cache);
+        differences.extend((build.no_cache && stored.is_some()).then(|| "build".to_owned()));
         // An interrupted deployment leaves its version stored, but without requests.
         if stored.is_some() && host.canary(&host.own(name))?.is_some_and(|canary| canary.candidate.weight == 0) {
             differences.push("not in service".to_owned());
@@ -56,15 +79,13 @@ impl Planner<'_> {
         };
         let release = match step.requests.pop() {
             Some(Request::Put(_, mut body)) => {
-                if drops_build {
-                    let removed = body["delAnnotations"].as_array().into_iter().flatten().cloned();
-                    body["delAnnotations"] = removed.chain([json!(BUILD_ANNOTATION)]).collect();
-                }
+                self.check_build(entity, &build, &support);
+                remove_annotations(&mut body, &dropped);
                 Some(Release {
                     name: name.clone(),
                     body,
-                    build: app.needs_build,
-                    is_detected_site: app.is_detected_site,
+                    bundle: Arc::clone(&bundle),
+                    no_cache: self.no_cache,
                     is_update: stored.is_some(),
                     weight: None,
                 })
@@ -76,11 +97,30 @@ impl Planner<'_> {
         details.extend(differences);
         let form = |annotations: &Map<String, Value>| annotations.get(ANNOTATION).map(|app| app["form"].clone());
         if form(&annotations) != form(&entity.annotations) {
-            details.insert(0, app.detected.clone());
+            details.insert(0, bundle.detected());
         }
         details.extend(claims.iter().map(|claim| format!("host {claim}")));
         step.requests.push(Request::App { release, claims });
         Ok(Some(step))
+    }
+
+    /// The app's bundle for this host. `None` if a problem has been reported.
+    fn fitted(&mut self, entity: &Entity, support: &BuildSupport, stored: Option<&Stored>) -> Option<Arc<Bundle>> {
+        let declared = entity.app()?.bundle.as_ref()?;
+        let fitted = Arc::clone(declared).fit(support);
+        let mut bundle = fitted.map_err(|cause| self.problems.push(entity.at.problem(with_keys(&cause)))).ok()?;
+        // An earlier deployment may have compiled the same source here.
+        if let Some(stored) = stored.filter(|stored| !stored.annotation_map().contains_key(BUILT_ANNOTATION))
+            && !(self.force || self.no_cache)
+            && bundle.can_compile_here()
+            && let Ok(local) = bundle.compiled_here(support)
+            && local.code.as_deref() == stored.exec["code"].as_str()
+        {
+            bundle = Arc::new(local);
+        }
+        let warnings = bundle.warnings_beyond(declared);
+        self.warnings.extend(warnings.iter().map(|warning| entity.at.problem(with_keys(warning)).to_string()));
+        Some(bundle)
     }
 
     /// Reports an app that would replace a plain action, or the reverse.
@@ -95,5 +135,25 @@ impl Planner<'_> {
         let message =
             format!("`{name}` is {noun} on the host; rename this one, or run `whisp {command} delete {name}`");
         self.problems.push(entity.at.problem(message));
+    }
+}
+
+/// Keeps the comparison from reporting settings that change nothing. Release 0.3 stored none, and an export adds the
+/// kind that the app already has.
+fn adopt_equivalent_settings(stored: &mut Stored, entity: &Entity) {
+    let Some(declared) = entity.annotations.get(PLAN_ANNOTATION) else { return };
+    let mut annotations = stored.annotation_map();
+    let is_equivalent = match annotations.remove(PLAN_ANNOTATION) {
+        Some(Value::Object(mut settings)) => {
+            settings.insert("kind".to_owned(), stored.exec["kind"].clone());
+            Some(&settings) == declared.as_object()
+        }
+        Some(_) => false,
+        None => annotations.contains_key(BUILT_ANNOTATION) && build::secrets_in(Some(declared)).next().is_none(),
+    };
+    if is_equivalent {
+        let (key, value) = (PLAN_ANNOTATION.to_owned(), RawJson::checked(&declared.to_string()));
+        stored.annotations.retain(|annotation| annotation.key != key);
+        stored.annotations.push(Parameter { key, value, init: false, encryption: None });
     }
 }

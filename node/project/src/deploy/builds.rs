@@ -2,47 +2,66 @@
 
 use whisp_client::{
     Error,
-    build::{self, BUILD_ANNOTATION, BUILT_ANNOTATION, Need},
+    build::{self, BUILD_ANNOTATION, BUILT_ANNOTATION, BuildRequest, BuildSupport, NOTHING_TO_BUILD, PLAN_ANNOTATION},
 };
+use whisp_plan::BuildNeed;
 
 use super::{
     plan::Planner,
     step::{Request, Step},
 };
-use crate::project::{Action, Entity, Spec};
+use crate::{
+    manifest::with_keys,
+    project::{Action, Entity, Spec},
+};
 
 impl Planner<'_> {
     pub(super) fn action(&mut self, entity: &Entity) -> Result<Option<Step>, Error> {
-        let (stored, need) = (self.stored_action(entity)?, need(entity));
+        let stored = self.stored_action(entity)?;
+        let Some(build) = self.build_request(entity) else { return Ok(self.action_step(entity, stored.as_ref())) };
         // Another client may have stored the same source without building it.
-        let lacks_build = need == Need::Compilation
-            && stored.as_ref().is_some_and(|(stored, _)| !stored.annotation_map().contains_key(BUILT_ANNOTATION));
+        let is_rebuilt = stored.as_ref().is_some_and(|(stored, _)| {
+            build.no_cache || build.is_required() && !stored.annotation_map().contains_key(BUILT_ANNOTATION)
+        });
         let force = self.force;
-        self.force |= lacks_build;
+        self.force |= is_rebuilt;
         let step = self.action_step(entity, stored.as_ref());
         self.force = force;
         let Some(mut step) = step else { return Ok(None) };
-        step.change.details.extend(lacks_build.then(|| "build".to_owned()));
-        if need == Need::Compilation
-            && let Some(reason) = build::obstacle(&self.host.client)?
-        {
-            self.problems.push(entity.at.problem(format!("`{}` needs a build. {reason}", entity.name)));
+        step.change.details.extend(is_rebuilt.then(|| "build".to_owned()));
+        if build.is_required() || build.no_cache {
+            self.check_build(entity, &build, &BuildSupport::of(&self.host.client)?);
         }
         let with_build = |request| match request {
-            Request::Put(route, body) if need != Need::Nothing => Request::Build(route, body, need),
+            Request::Put(route, body) => Request::Build(route, body, build.clone()),
             other => other,
         };
         step.requests = step.requests.into_iter().map(with_build).collect();
         Ok(Some(step))
     }
+
+    pub(super) fn check_build(&mut self, entity: &Entity, build: &BuildRequest, support: &BuildSupport) {
+        if let Some(reason) = support.refusal(build) {
+            self.problems.push(entity.at.problem(format!("`{}` needs a build. {reason}", entity.name)));
+        }
+    }
+
+    fn build_request(&mut self, entity: &Entity) -> Option<BuildRequest> {
+        let Spec::Action(action) = &entity.spec else { return None };
+        let request = match entity.annotations.contains_key(BUILD_ANNOTATION) {
+            true => Some(BuildRequest::new(BuildNeed::Compilation)),
+            false => request_for(action),
+        };
+        let builds = request.as_ref().is_some_and(BuildRequest::builds);
+        let has_secrets = build::secrets_in(entity.annotations.get(PLAN_ANNOTATION)).next().is_some();
+        if has_secrets && !builds {
+            self.problems.push(entity.at.problem(with_keys(NOTHING_TO_BUILD)));
+        }
+        Some(BuildRequest { has_secrets, no_cache: self.no_cache && builds, ..request? })
+    }
 }
 
-fn need(entity: &Entity) -> Need {
-    match &entity.spec {
-        Spec::Action(_) if entity.annotations.contains_key(BUILD_ANNOTATION) => Need::Compilation,
-        Spec::Action(Action { kind, main, code: Some(code), source, .. }) => {
-            Need::of(kind, main.as_deref(), code, source.as_deref())
-        }
-        _ => Need::Nothing,
-    }
+/// `None` without code.
+pub(super) fn request_for(Action { kind, main, code, source, .. }: &Action) -> Option<BuildRequest> {
+    Some(BuildRequest::for_action(kind, main.as_deref(), code.as_ref()?, source.as_deref()))
 }

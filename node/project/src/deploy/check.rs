@@ -8,7 +8,11 @@ use protocol::{
 };
 use serde::Deserialize;
 use serde_json::Value;
-use whisp_client::{Error, Route, secrets};
+use whisp_client::{
+    Error, Route,
+    build::{self, PLAN_ANNOTATION},
+    secrets,
+};
 
 use super::{plan::Planner, runtimes::Runtimes};
 use crate::{
@@ -83,6 +87,7 @@ impl<'a> Planner<'a> {
     fn check_secrets(&mut self, removed: &BTreeSet<Id>) -> Result<(), Error> {
         let mut named = Vec::new();
         for entity in &self.project.entities {
+            named.extend(build::secrets_in(entity.annotations.get(PLAN_ANNOTATION)).map(|name| (entity, name)));
             let names = entity.annotations.get(SECRETS).and_then(Value::as_array).into_iter().flatten();
             for name in names.filter_map(Value::as_str) {
                 named.push((entity, name));

@@ -40,6 +40,9 @@ pub struct DeployArguments {
     /// Write every entity and restart every feed, even if it looks unchanged
     #[arg(long)]
     force: bool,
+    /// Install and build every app and action again, even if nothing has changed
+    #[arg(long)]
+    no_cache: bool,
     /// Refuse an old runtime that the host lacks, instead of using its language's default
     #[arg(long)]
     strict: bool,
@@ -47,7 +50,7 @@ pub struct DeployArguments {
     common: UndeployArguments,
 }
 
-pub(crate) fn deploy(DeployArguments { prune, force, strict, common }: DeployArguments) -> Result<(), Error> {
+pub(crate) fn deploy(DeployArguments { prune, force, no_cache, strict, common }: DeployArguments) -> Result<(), Error> {
     let Reading { project, mut problems, .. } = common.files.read(Purpose::Deploy, &mut Vec::new())?;
     let name = project.declared_name.as_deref();
     if prune && name.is_none() {
@@ -56,7 +59,7 @@ pub(crate) fn deploy(DeployArguments { prune, force, strict, common }: DeployArg
     }
     // An invalid manifest has gaps, which would look like entities to prune.
     let removal = name.filter(|_| prune && problems.is_empty()).map(Selection::Abandoned);
-    let options = Options { removal, force, strict, unchanged: &BTreeSet::new() };
+    let options = Options { removal, force, no_cache, strict, unchanged: &BTreeSet::new() };
     let (host, plan) = common.prepare(&project, problems, |host| Plan::deployment(host, &project, &options))?;
     let mut report = common.execute(&host, plan)?;
     if !common.dry_run {

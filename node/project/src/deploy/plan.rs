@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use protocol::annotations::PROVIDE_API_KEY;
 use serde_json::{Map, Value, json};
-use whisp_client::{Error, Name};
+use whisp_client::{Error, Name, build::PLAN_ANNOTATION};
 
 use super::{
     Operation, compare,
@@ -24,6 +24,7 @@ pub(super) struct Planner<'a> {
     pub project: &'a Project,
     pub declared: HashMap<Id, &'a Entity>,
     pub force: bool,
+    pub no_cache: bool,
     pub runtimes: Runtimes,
     pub apis: Option<BTreeMap<String, Api>>,
     /// The built-in feeds, by trigger.
@@ -44,6 +45,7 @@ impl<'a> Planner<'a> {
             project,
             declared,
             force,
+            no_cache: false,
             runtimes,
             apis: None,
             feeds: None,
@@ -113,7 +115,9 @@ impl<'a> Planner<'a> {
 
     /// `stored` is the outcome of [`Self::stored_action`].
     pub fn action_step(&mut self, entity: &Entity, stored: Option<&(Stored, Stored)>) -> Option<Step> {
-        let marker = Marker { annotations: entity.annotations.keys().cloned().collect(), ..self.marker(entity) };
+        // `Self::app` removes an app's settings, whoever wrote them.
+        let keys = entity.annotations.keys().filter(|key| entity.app().is_none() || *key != PLAN_ANNOTATION);
+        let marker = Marker { annotations: keys.cloned().collect(), ..self.marker(entity) };
         let Some((stored, package)) = stored else {
             let body = self.action_body(entity, &entity.annotations, &marker);
             return self.step(entity, None, vec![self.put(entity, body)]);
@@ -122,7 +126,9 @@ impl<'a> Planner<'a> {
 
         let mut details = match &entity.spec {
             Spec::Action(action) => {
-                let mut details = compare::executable(action, self.runtimes.resolve(&action.kind), stored);
+                let is_any_version = action.kind.ends_with(":default") && stored.has_chosen_toolchain();
+                let kind = if is_any_version { &action.kind } else { self.runtimes.resolve(&action.kind) };
+                let mut details = compare::executable(action, kind, stored);
                 details.extend(compare::inputs(&entity.parameters, &marker, stored, self.merged_from(package)));
                 details
             }

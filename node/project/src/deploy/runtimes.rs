@@ -6,7 +6,7 @@ use protocol::entity::exec::CodeBody;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::plan::Planner;
+use super::{builds, plan::Planner};
 use crate::project::{Action, Spec};
 
 /// The kinds of a host, by family. Empty if the host does not list them.
@@ -129,7 +129,9 @@ impl Planner<'_> {
             limits[member].as_array().into_iter().flatten().filter_map(Value::as_str).collect()
         };
         let (kind, allowed) = (self.runtimes.resolve(&action.kind), kinds("allowedKinds"));
-        let message = if self.runtimes.find(kind).is_some_and(|runtime| runtime.require_main) && action.main.is_none() {
+        let lacks_main = self.runtimes.find(kind).is_some_and(|runtime| runtime.require_main) && action.main.is_none();
+        // A build finds the class in the source.
+        let message = if lacks_main && !builds::request_for(action).is_some_and(|request| request.builds()) {
             format!("the runtime `{kind}` needs the key `main`")
         } else if !allowed.is_empty() && !self.runtimes.0.is_empty() && !allowed.contains(&kind) {
             format!("the namespace may not use the runtime `{kind}`, only {}", allowed.join(", "))

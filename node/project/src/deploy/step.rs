@@ -1,18 +1,16 @@
 //! The requests that make one change.
 
 use serde_json::{Map, Value, json};
-use whisp_client::{
-    Error, Invocation, Lifecycle, Name, Route,
-    build::{self, Need},
-};
+use whisp_client::{Error, Invocation, Lifecycle, Name, Route, build::BuildRequest};
 
 use super::{Change, Operation};
 use crate::{
     EntityKind,
     app::{hosts, release::Release},
     host::{self, Host},
+    manifest::with_keys,
     marker::{MARKER, Marker},
-    project::Id,
+    project::{Id, split_package},
 };
 
 pub(super) struct Step {
@@ -25,8 +23,8 @@ pub(super) struct Step {
 pub(super) enum Request {
     /// Creates or replaces an entity.
     Put(Route, Value),
-    /// Like `Put`, for an action that has something to install or compile.
-    Build(Route, Value, Need),
+    /// Like `Put`, for an action with code, which the host may build.
+    Build(Route, Value, BuildRequest),
     Post(Route, Value),
     /// Puts a new version of an app into service, if there is one, and gives the app these host names.
     App {
@@ -62,8 +60,10 @@ impl Step {
         for request in &self.requests {
             match request {
                 Request::Put(route, body) => drop(client.put(&route.clone().query("overwrite", true), body)?),
-                Request::Build(route, body, need) => {
-                    build::put(client, &route.clone().query("overwrite", true), body, *need, warnings)?;
+                Request::Build(route, body, build) => {
+                    let mut of_build = Vec::new();
+                    build.put(client, &route.clone().query("overwrite", true), body, &mut of_build)?;
+                    warnings.extend(of_build.into_iter().map(|text| naming(name, text)));
                 }
                 Request::Post(route, body) => {
                     // Only the gateway's reply is JSON.
@@ -77,9 +77,12 @@ impl Step {
                     }
                 }
                 Request::App { release, claims } => {
-                    hosts::claim_for(host, name, claims, || {
-                        release.as_ref().map(|release| release.run(host)).transpose()
-                    })?;
+                    let mut of_build = Vec::new();
+                    let released = hosts::claim_for(host, name, claims, || {
+                        release.as_ref().map(|release| release.run(host, &mut of_build)).transpose()
+                    });
+                    released.inspect_err(|_| of_build.iter().for_each(whisp_client::output::warning))?;
+                    warnings.extend(of_build.into_iter().map(|text| naming(name, with_keys(&text))));
                 }
                 Request::Delete(route) => match client.delete(route) {
                     Err(error) if !error.is_not_found() => return Err(error),
@@ -108,6 +111,12 @@ impl Step {
         }
         Ok(())
     }
+}
+
+/// A build's `warning`, with the action that it is about.
+fn naming(action: &str, warning: String) -> String {
+    let is_named = warning.starts_with(&format!("{} was ", split_package(action).1));
+    if is_named { warning } else { format!("{action}: {warning}") }
 }
 
 fn record_feed(host: &Host, feed: &Name, trigger: &Name, mut body: Value) -> Result<(), Error> {

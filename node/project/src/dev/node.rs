@@ -71,10 +71,12 @@ struct LogLine {
 }
 
 /// A command that runs this program. It has none of the user's `WHISP_` variables, which could point it to a real
-/// node's data or cluster.
+/// node's data or cluster, except those that say where toolchains come from.
 pub(super) fn whisp() -> io::Result<Command> {
     let mut command = Command::new(std::env::current_exe()?);
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"WHISP_")) {
+    let kept = ["WHISP_TOOLCHAINS_DOWNLOAD", "WHISP_TOOLCHAINS_CHANNEL"];
+    let is_removed = |name: &str| name.starts_with("WHISP_") && !kept.contains(&name);
+    for (name, _) in std::env::vars_os().filter(|(name, _)| is_removed(&name.to_string_lossy())) {
         command.env_remove(name);
     }
     command.stdin(Stdio::null());

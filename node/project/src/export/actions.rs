@@ -6,9 +6,13 @@ use protocol::{
     RawJson,
     annotations::{FINAL, PROVIDE_API_KEY, RAW_HTTP, WEB_EXPORT},
 };
-use whisp_client::{Name, build::BUILT_ANNOTATION, source};
+use whisp_client::{
+    Name,
+    build::{self, BUILT_ANNOTATION},
+    source,
+};
 
-use super::Exporter;
+use super::{Exporter, values::set_build_secrets};
 use crate::{
     EntityKind, Error,
     app::is_app,
@@ -120,6 +124,7 @@ impl Exporter<'_> {
             });
         }
         abbreviate(&mut action, &mut stored);
+        set_build_secrets(&mut action, &stored);
         let mut limits = Mapping::default();
         for limit in &LIMITS {
             // wskdeploy lacks `concurrency`, so it is written only where it matters.
@@ -138,9 +143,9 @@ impl Exporter<'_> {
     /// Stores `code` in a form from which a deployment produces the same code.
     fn code(&mut self, action: &mut Mapping, name: &str, code: &str, stored: &Stored) -> Result<(), Error> {
         let (kind, binary) = (stored.exec["kind"].as_str().unwrap_or_default(), stored.exec["binary"] == true);
-        let is_built = stored.annotations.iter().any(|annotation| annotation.key == BUILT_ANNOTATION);
+        let is_built = stored.annotation_map().get(BUILT_ANNOTATION).is_some_and(build::has_output);
         let (bytes, extension) = match source::unpack(kind, code, binary) {
-            Ok((bytes, _)) if is_built && !binary => (bytes, ".ts".to_owned()),
+            Ok((bytes, _)) if is_built && !binary && kind.starts_with("nodejs:") => (bytes, ".ts".to_owned()),
             Ok((bytes, extension)) if binary == matches!(bytes[..], [b'P', b'K', 3, 4, ..] | [0x1f, 0x8b, ..]) => {
                 (bytes, extension)
             }

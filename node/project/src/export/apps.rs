@@ -1,16 +1,23 @@
-//! Exports apps, each with its archive and every setting, so that nothing has to be detected.
+//! Exports apps, each with its archive and the settings that lead to the same plan.
 
 use protocol::{
     annotations::PROVIDE_API_KEY,
     app::{ANNOTATION, App, Form, NATIVE_IMAGE},
 };
 use serde_json::Value;
-use whisp_client::{build::BUILD_ANNOTATION, source};
+use whisp_client::{
+    build::{self, BUILD_ANNOTATION, PLAN_ANNOTATION},
+    source,
+};
+use whisp_plan::{
+    PlanSettings, VersionRange,
+    settings::{NATIVE, NO_BUILD},
+};
 
-use super::Exporter;
+use super::{Exporter, values::set_build_secrets};
 use crate::{
     EntityKind, Error,
-    app::{bundle::NO_BUILD, hosts::Hosts, settings::check_variable},
+    app::{hosts::Hosts, settings::check_variable},
     host::{Parameter, Stored},
     manifest::{as_text, escape},
     project::{LIMITS, split_package},
@@ -32,16 +39,15 @@ impl Exporter<'_> {
             self.folder.write(&file, &source::unpack(kind, code, true)?.0)?;
             entry.set("source", file);
         }
-        match exec["image"].as_str() {
-            Some(NATIVE_IMAGE) => entry.set("kind", "native"),
-            Some(image) => entry.set("image", escape(image)),
-            None => entry.set("kind", escape(kind)),
+        if let Some(image) = exec["image"].as_str().filter(|image| *image != NATIVE_IMAGE) {
+            entry.set("image", escape(image));
         }
         let is_static = app.form == Form::Static;
-        settings(&mut entry, app);
-        if let Some(command) = annotations.get(BUILD_ANNOTATION).and_then(|build| build["command"].as_str()) {
-            entry.set("build", if command == NO_BUILD { Value::Bool(false) } else { command.into() });
-        }
+        let sent = annotations.remove(PLAN_ANNOTATION).and_then(|it| serde_json::from_value::<PlanSettings>(it).ok());
+        let repeated = sent.clone().and_then(|sent| repeated_settings(exec, &app, sent));
+        let build = annotations.get(BUILD_ANNOTATION).and_then(|build| build["command"].as_str());
+        write_settings(&mut entry, repeated.unwrap_or_else(|| explicit_settings(exec, app, build, sent)));
+        set_build_secrets(&mut entry, &stored);
         let hosts: Vec<String> = Hosts::read(self.host)?.of(name).map(|claim| claim.host.clone()).collect();
         entry.set("hosts", hosts);
 
@@ -72,19 +78,60 @@ impl Exporter<'_> {
     }
 }
 
-/// A manifest expands no variables in `command` and `spa`.
-fn settings(entry: &mut Mapping, App { form, command, entry: module, port, probe, sticky, files }: App) {
-    let (dir, fallback) = files.map(|files| (files.dir, files.fallback)).unzip();
+/// The settings that the app was `sent` with, if they give the same app for its archive.
+fn repeated_settings(exec: &Value, app: &App, mut sent: PlanSettings) -> Option<PlanSettings> {
+    let tree = build::zip_tree(exec["code"].as_str()?)?;
+    let plan = whisp_plan::plan_archive(&tree, &sent).ok().filter(|plan| plan.app.as_ref() == Some(app))?;
+    let is_declared =
+        plan.toolchains.iter().any(|it| it.tool.as_str() == plan.language && it.range != VersionRange::Any);
+    // Another host may have another default version.
+    if !is_declared && exec["image"].is_null() {
+        sent.kind = exec["kind"].as_str().map(str::to_owned);
+    }
+    Some(sent)
+}
+
+/// Settings that leave nothing to detect.
+fn explicit_settings(exec: &Value, app: App, build: Option<&str>, sent: Option<PlanSettings>) -> PlanSettings {
+    let kind = match exec["image"].as_str() {
+        Some(NATIVE_IMAGE) => sent.as_ref().map_or(Some(NATIVE.to_owned()), |sent| sent.kind.clone()),
+        Some(_) => None,
+        None => exec["kind"].as_str().map(str::to_owned),
+    };
+    let sent = sent.unwrap_or_default();
+    let App { form, command, entry, port, probe, sticky, files } = app;
+    let (files, fallback) = files.map(|files| (files.dir, files.fallback)).unzip();
+    PlanSettings {
+        kind,
+        form: Some(form),
+        command,
+        entry: entry.or(sent.entry),
+        port,
+        probe,
+        sticky,
+        files,
+        spa: fallback.flatten(),
+        build: build.filter(|command| *command != NO_BUILD).map(str::to_owned).or(sent.build),
+        no_build: build == Some(NO_BUILD) || sent.no_build,
+        ..sent
+    }
+}
+
+/// A manifest expands no variables in `command`, `build` and `spa`.
+fn write_settings(entry: &mut Mapping, settings: PlanSettings) {
     let escaped = |text: Option<String>| text.map(|text| Value::from(escape(&text)));
+    let off = |is_off: bool| is_off.then_some(Value::Bool(false));
     let members = [
-        ("form", Some(form.as_str().into())),
-        ("command", command.map(Value::from)),
-        ("entry", escaped(module)),
-        ("port", port.map(Value::from)),
-        ("probe", escaped(probe)),
-        ("sticky", sticky.then_some(Value::Bool(true))),
-        ("static", escaped(dir)),
-        ("spa", fallback.flatten().map(Value::from)),
+        ("kind", escaped(settings.kind)),
+        ("form", settings.form.map(|form| form.as_str().into())),
+        ("command", settings.command.map(Value::from)),
+        ("entry", escaped(settings.entry)),
+        ("port", settings.port.map(Value::from)),
+        ("probe", escaped(settings.probe)),
+        ("sticky", settings.sticky.then_some(Value::Bool(true)).or(off(settings.no_sticky))),
+        ("static", escaped(settings.files)),
+        ("spa", settings.spa.map(Value::from).or(off(settings.no_spa))),
+        ("build", settings.build.map(Value::from).or(off(settings.no_build))),
     ];
     for (key, value) in members {
         value.into_iter().for_each(|value| entry.set(key, value));

@@ -2,6 +2,7 @@
 
 use protocol::annotations::{BINDING, EXEC, REQUIRE_WHISK_AUTH};
 use serde_json::{Value, json};
+use whisp_client::build::{self, BUILT_ANNOTATION, PLAN_ANNOTATION};
 
 use super::Exporter;
 use crate::{
@@ -40,7 +41,7 @@ impl Exporter<'_> {
         let is_automatic = |key: &str| match key {
             EXEC => !stored.exec.is_null(),
             BINDING => stored.provider().is_some(),
-            _ => [MARKER, WSKDEPLOY_MARKER, whisp_client::build::BUILT_ANNOTATION].contains(&key),
+            _ => [MARKER, WSKDEPLOY_MARKER, BUILT_ANNOTATION, PLAN_ANNOTATION].contains(&key),
         };
         let mut annotations = Mapping::default();
         for annotation in stored.annotations.iter().filter(|annotation| !is_automatic(&annotation.key)) {
@@ -80,6 +81,13 @@ impl Exporter<'_> {
             self.warnings.push(format!("{owner}: a number in {key} was rounded to 64 bits"));
         }
         Some(escaped(value))
+    }
+}
+
+pub(super) fn set_build_secrets(entity: &mut Mapping, stored: &Stored) {
+    let names: Vec<Value> = build::secrets_in(stored.annotation_map().get(PLAN_ANNOTATION)).map(Value::from).collect();
+    if !names.is_empty() {
+        entity.set("build-secrets", names);
     }
 }
 

@@ -1,7 +1,9 @@
 //! Actions and sequences.
 
 use protocol::annotations::{CONDUCTOR, FINAL, RAW_HTTP, SECRETS, WEB_EXPORT};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
+use whisp_client::build::PLAN_ANNOTATION;
+use whisp_plan::PlanSettings;
 
 use super::{Reader, overrides::Target};
 use crate::{
@@ -20,6 +22,7 @@ pub(super) const ACTION_KEYS: &[&str] = &[
     "exclude",
     "inputs",
     "secrets",
+    "build-secrets",
     "annotations",
     "limits",
     "web",
@@ -66,6 +69,11 @@ impl Reader<'_> {
         let parameters = self.inputs(fields.get("inputs"), &target);
         let mut annotations = self.annotations(fields.get("annotations"), &target);
         self.secrets(fields.get("secrets"), &mut annotations);
+        let build_secrets = self.build_secrets(fields.get("build-secrets"));
+        if !build_secrets.is_empty() {
+            let settings = PlanSettings { build_secrets, ..PlanSettings::default() };
+            annotations.insert(PLAN_ANNOTATION.to_owned(), json!(settings));
+        }
         self.web(fields.get("web").or(fields.get("web-export")), &mut annotations);
         if self.flag(fields.get("conductor")) {
             annotations.insert(CONDUCTOR.to_owned(), true.into());
@@ -114,10 +122,22 @@ impl Reader<'_> {
     }
 
     pub(super) fn secrets(&mut self, node: Option<&Node>, annotations: &mut Map<String, Value>) {
-        let Some(node) = node else { return };
+        if node.is_some() {
+            annotations.insert(SECRETS.to_owned(), self.secret_names(node).into());
+        }
+    }
+
+    /// Sorted, so that their order causes no build.
+    pub(super) fn build_secrets(&mut self, node: Option<&Node>) -> Vec<String> {
+        let mut names = self.secret_names(node);
+        names.sort();
+        names.dedup();
+        names
+    }
+
+    fn secret_names(&mut self, node: Option<&Node>) -> Vec<String> {
         let parse = |text: &str| whisp_client::secrets::parse_name(text).ok();
-        let names = Self::items(Some(node)).iter().filter_map(|item| self.parsed(Some(item), "a secret's name", parse));
-        annotations.insert(SECRETS.to_owned(), names.collect());
+        Self::items(node).iter().filter_map(|item| self.parsed(Some(item), "a secret's name", parse)).collect()
     }
 
     pub(super) fn limits(&mut self, node: Option<&Node>) -> Vec<Limit> {

@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
 use protocol::{
@@ -10,13 +11,15 @@ use protocol::{
     app::{ANNOTATION, Form},
 };
 use serde_json::Value;
-use whisp_client::build::BUILD_ANNOTATION;
+use whisp_client::build::{BUILD_ANNOTATION, NOTHING_TO_BUILD, PLAN_ANNOTATION};
+use whisp_plan::paths::INDEX;
 
 use super::{Purpose, Reader, fields::Fields, overrides::Target, variables::as_text};
 use crate::{
     app::{
-        bundle, hosts,
-        settings::{self, INDEX, Settings},
+        bundle::{AppSource, Bundle},
+        hosts,
+        settings::{self, Settings},
     },
     project::{Action, App, Entity, Input, Inputs, Spec, in_package},
     yaml::{Entry, Node, plain_value},
@@ -37,6 +40,7 @@ pub(super) const APP_KEYS: &[&str] = &[
     "build",
     "env",
     "secrets",
+    "build-secrets",
     "hosts",
     "limits",
     "annotations",
@@ -58,18 +62,16 @@ impl Reader<'_> {
         let problems = self.reading.problems.len();
         let parameters = self.environment(fields.get("env"), &target);
         let mut annotations = self.annotations(fields.get("annotations"), &target);
-        for key in [ANNOTATION, BUILD_ANNOTATION, WEB_EXPORT, REQUIRE_WHISK_AUTH, CONDUCTOR, FEED, RETRY] {
+        for key in
+            [ANNOTATION, BUILD_ANNOTATION, PLAN_ANNOTATION, WEB_EXPORT, REQUIRE_WHISK_AUTH, CONDUCTOR, FEED, RETRY]
+        {
             if annotations.remove(key).is_some() {
                 self.error(&entry.at, format!("an app cannot be given the annotation `{key}`; remove it"));
             }
         }
         self.secrets(fields.get("secrets"), &mut annotations);
-        let mut app = App {
-            hosts: self.hosts(fields.get("hosts")),
-            needs_build: false,
-            is_detected_site: false,
-            detected: String::new(),
-        };
+        let build_secrets = self.build_secrets(fields.get("build-secrets"));
+        let app = App { hosts: self.hosts(fields.get("hosts")), bundle: None };
         let mut action = Action {
             kind: String::new(),
             kind_at: fields.get("kind").map_or(&entry.at, |node| &node.at).clone(),
@@ -85,29 +87,37 @@ impl Reader<'_> {
         let source = self.app_source(&fields, &settings);
         // Detection would report the gaps that a mistake leaves.
         let is_sound = fields.is_understood() && self.reading.problems.len() == before_settings;
+        let mut bundle = None;
         if let Some(source) = source.filter(|_| is_sound && self.context.purpose == Purpose::Deploy) {
             let has_limits = !action.limits.is_empty() || annotations.contains_key(MIN_WARM);
-            let prepared = bundle::prepare(&source, &settings);
-            match prepared.and_then(|it| it.check_use(has_limits, !parameters.is_empty()).map(|()| it)) {
-                Ok(bundle) => {
-                    bundle.warnings.iter().for_each(|warning| self.warn(&entry.at, with_keys(warning)));
-                    annotations.extend(bundle.annotations());
-                    app.detected = format!("{}, because {}", bundle.description(), bundle.reason);
-                    app.needs_build = bundle.needs_build;
-                    app.is_detected_site = bundle.is_detected_site;
-                    // No failed build or start would show that a file is missing.
-                    if bundle.app.form == Form::Static && !bundle.needs_build && !bundle.ignored.is_empty() {
-                        self.warn(&entry.at, format!("the site lacks what Git ignores: {}", bundle.ignored));
-                    }
-                    (action.kind, action.code, action.image) = (bundle.kind, bundle.code, bundle.image);
-                }
-                Err(cause) => self.error(&entry.at, with_keys(&cause)),
-            }
+            let values = parameters.values().map(|input| as_text(input.value.clone())).collect();
+            let prepared = AppSource::new(&source, &settings, build_secrets, values).bundle();
+            let checked = prepared.and_then(|it| it.check_use(has_limits, !parameters.is_empty()).map(|()| it));
+            bundle = checked.map_err(|cause| self.error(&entry.at, with_keys(&cause))).ok();
             action.source = Some(source);
         }
         self.forgive_since(problems);
         let spec = Spec::Action(Action { app: Some(app), ..action });
-        self.add(Entity { parameters, annotations, ..Entity::new(name, &entry.at, spec) });
+        let mut entity = Entity { parameters, annotations, ..Entity::new(name, &entry.at, spec) };
+        if let Some(bundle) = bundle {
+            self.report_bundle(entry, &bundle);
+            entity.set_bundle(Arc::new(bundle));
+        }
+        self.add(entity);
+    }
+
+    fn report_bundle(&mut self, entry: &Entry, bundle: &Bundle) {
+        bundle.warnings.iter().for_each(|warning| self.warn(&entry.at, with_keys(warning)));
+        if bundle.needs_build {
+            return;
+        }
+        if !bundle.source.settings.build_secrets.is_empty() {
+            self.error(&entry.at, with_keys(NOTHING_TO_BUILD));
+        }
+        // No failed build or start would show that a file is missing.
+        if bundle.app.form == Form::Static && !bundle.ignored.is_empty() {
+            self.warn(&entry.at, format!("the site lacks what Git ignores: {}", bundle.ignored));
+        }
     }
 
     fn settings(&mut self, fields: &Fields<'_>) -> Settings {
@@ -124,7 +134,7 @@ impl Reader<'_> {
             form: self.parsed::<Form>(fields.get("form"), forms, settings::form),
             entry: self.string(fields.get("entry")),
             kind: self.string(fields.get("kind")).map(|kind| kind.to_lowercase()),
-            port: self.parsed(fields.get("port"), "a port from 1024 to 65535", |text| text.parse().ok()),
+            port: self.parsed(fields.get("port"), "a port from 1 to 65535", |text| text.parse().ok()),
             probe: self.string(fields.get("probe")),
             sticky: sticky == Some(true),
             no_sticky: sticky == Some(false),
@@ -185,7 +195,12 @@ impl Reader<'_> {
 
 /// `message`, with the manifest's keys in place of the flags that it names.
 pub(crate) fn with_keys(message: &str) -> String {
-    let flags = [("--env or --env-file", "`env`"), ("--no-build", "`build: false`")];
+    let flags = [
+        ("--env or --env-file", "`env`"),
+        ("--no-build", "`build: false`"),
+        ("--build-secret", "`build-secrets`"),
+        ("--secret", "`secrets`"),
+    ];
     let message = flags.into_iter().fold(message.to_owned(), |message, (flag, key)| message.replace(flag, key));
     APP_KEYS.iter().fold(message, |message, key| message.replace(&format!(" --{key}"), &format!(" `{key}`")))
 }

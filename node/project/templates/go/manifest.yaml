@@ -3,7 +3,7 @@ project:
   name: PROJECT_NAME
   apps:
     PROJECT_NAME:
-      # Your `go` compiles the module, and the executable is uploaded.
+      # The host compiles the module.
       kind: go
       env:
         SALUTATION: Hello

@@ -2,8 +2,10 @@
 //! cannot exempt a directory from the rules above it.
 
 use std::{
+    collections::BTreeSet,
     fs,
     path::{Path, PathBuf},
+    process::Command,
     rc::Rc,
 };
 
@@ -101,4 +103,19 @@ fn git_directory(top: &Path) -> PathBuf {
     let link = fs::read_to_string(top.join(".git")).unwrap_or_default();
     let own = top.join(link.strip_prefix("gitdir:").unwrap_or(".git").trim());
     own.join(fs::read_to_string(own.join("commondir")).unwrap_or_default().trim())
+}
+
+/// The files in Git's index below `folder`, with their directories and `.`. Empty outside a repository or without `git`.
+pub(super) fn tracked(folder: &Path) -> BTreeSet<String> {
+    // A repository's `core.fsmonitor` names a program that Git would run.
+    let arguments = ["-c", "core.fsmonitor=", "ls-files", "-z", "--recurse-submodules"];
+    let listed = Command::new("git").args(arguments).current_dir(folder).output();
+    let listed = listed.ok().filter(|it| it.status.success()).map(|it| it.stdout).unwrap_or_default();
+    let mut names = BTreeSet::new();
+    for mut name in String::from_utf8_lossy(&listed).split_terminator('\0') {
+        while names.insert(name.to_owned()) {
+            name = whisp_plan::paths::parent(name);
+        }
+    }
+    names
 }

@@ -1,0 +1,112 @@
+//! Adapts a bundle to a host that cannot execute its plan: one without builds, of release 0.3 or below feature level 4.
+
+use std::sync::Arc;
+
+use tempfile::TempDir;
+use whisp_client::build::BuildSupport;
+use whisp_plan::{BuildPlan, StepOperation, VersionRange};
+
+use super::{
+    bundle::{AppSource, Bundle},
+    local_go,
+    upload::Upload,
+};
+
+impl Bundle {
+    /// The bundle that the host gets, which is usually this one.
+    ///
+    /// # Errors
+    /// The cause and the next step.
+    pub fn fit(self: Arc<Self>, support: &BuildSupport) -> Result<Arc<Self>, String> {
+        let executes_plans = support.plans && support.obstacle.is_none();
+        let is_current = executes_plans && support.toolchains;
+        if let Some(target) = &self.plan.local_build {
+            let reason = match &target.required_because {
+                Some(reason) => Some(reason.clone()),
+                None if !is_current => Some("the host cannot compile Go".to_owned()),
+                None if self.can_compile_here() => local_go::dependence(&self.source.path, target),
+                None => None,
+            };
+            if let Some(reason) = reason {
+                let compiled = self.compiled_here(support);
+                let mut bundle =
+                    compiled.map_err(|cause| format!("the program is compiled here, because {reason}: {cause}"))?;
+                bundle.plan.reasons.push(format!("it is compiled here, as {reason}"));
+                return Ok(Arc::new(bundle));
+            }
+        }
+        if is_current || !self.needs_build {
+            return Ok(self);
+        }
+        let bundle = if executes_plans { self.source_for_old_nodes().bundle()? } else { self.without_plan(support)? };
+        Ok(Arc::new(bundle))
+    }
+
+    /// Whether it is a Go program that the local `go` could compile in the host's place.
+    pub fn can_compile_here(&self) -> bool {
+        self.needs_build && self.plan.local_build.is_some() && self.needs_only_go() && local_go::is_installed()
+    }
+
+    fn needs_only_go(&self) -> bool {
+        let AppSource { path, settings, .. } = &self.source;
+        path.is_dir() && settings.build.is_none() && settings.build_secrets.is_empty()
+    }
+
+    /// The Go program with its executable, and without a build.
+    pub fn compiled_here(&self, support: &BuildSupport) -> Result<Self, String> {
+        if !self.needs_only_go() {
+            return Err("that takes a folder, and neither --build nor --build-secret".to_owned());
+        }
+        let scratch = TempDir::new().map_err(|error| format!("cannot create a temporary directory: {error}"))?;
+        let executable = scratch.path().join("executable");
+        let bundle = self.source_for_old_nodes().bundle_with(&|plan, upload| {
+            let target = plan.local_build.as_ref().ok_or("the folder has no Go program")?;
+            local_go::compile(&self.source.path, target, support.architecture.as_deref(), &executable)?;
+            upload.add_file(&executable, &target.executable)
+        })?;
+        Ok(Self { needs_build: false, build: None, sent_settings: None, ..bundle })
+    }
+
+    /// The warnings that `earlier` lacks.
+    pub fn warnings_beyond(&self, earlier: &Self) -> Vec<String> {
+        self.warnings.iter().filter(|warning| !earlier.warnings.contains(warning)).cloned().collect()
+    }
+
+    fn source_for_old_nodes(&self) -> AppSource {
+        let mut source = self.source.clone();
+        source.settings.for_old_nodes = true;
+        source
+    }
+
+    /// For a host that at most installs the dependencies of Node.js and Python by its own rules, and runs one command.
+    fn without_plan(&self, support: &BuildSupport) -> Result<Self, String> {
+        let mut bundle = self.source_for_old_nodes().bundle_with(&add_generated_requirements)?;
+        let plan = &bundle.plan;
+        let mut steps = plan.install.steps.iter().chain(&plan.build);
+        let runs_commands = steps.any(|step| matches!(step.operation, StepOperation::Run { .. }));
+        if runs_commands && bundle.image.is_some() && support.obstacle.is_none() {
+            return Err(
+                "this host builds only Node.js and Python; upgrade it to Whisp 0.4, or deploy what you have built"
+                    .to_owned(),
+            );
+        }
+        let is_given = |tool: &str| tool == plan.language && self.source.settings.kind_version().is_some();
+        let declared =
+            plan.toolchains.iter().filter(|need| need.range != VersionRange::Any && !is_given(need.tool.as_str()));
+        for need in declared.filter(|need| need.at_runtime || need.tool.as_str() == plan.language) {
+            let (tool, range, reason) = (need.tool.as_str(), &need.range, &need.reason);
+            bundle.warnings.push(format!(
+                "this host does not choose versions, so it may not use {tool} {range}, although {reason}"
+            ));
+        }
+        bundle.needs_build = runs_commands || !self.source.settings.build_secrets.is_empty();
+        bundle.build.take_if(|_| !runs_commands);
+        bundle.sent_settings = None;
+        Ok(bundle)
+    }
+}
+
+/// For a Python app that lists no dependencies.
+fn add_generated_requirements(plan: &BuildPlan, upload: &mut Upload) -> Result<(), String> {
+    plan.old_node_requirements.clone().map_or(Ok(()), |text| upload.add_text("requirements.txt", text))
+}

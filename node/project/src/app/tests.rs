@@ -1,0 +1,157 @@
+//! From a folder to a bundle. `whisp-plan` tests the plans themselves.
+
+use std::{
+    fs,
+    os::unix::fs::{PermissionsExt, symlink},
+    path::Path,
+    sync::Arc,
+};
+
+use clap::{Args, Command, FromArgMatches};
+use protocol::app::Form;
+use tempfile::TempDir;
+use whisp_client::build::{self, BUILD_ANNOTATION, BuildSupport, PLAN_ANNOTATION};
+
+use super::{
+    bundle::{AppSource, Bundle},
+    settings::Settings,
+};
+
+type Files<'a> = &'a [(&'a str, &'a str)];
+
+const ELF: &str = "\x7fELF";
+const PACKAGE: (&str, &str) = ("package.json", r#"{"scripts": {"start": "node a.js"}, "dependencies": {"ms": "2"}}"#);
+
+pub(super) fn folder(files: Files<'_>) -> TempDir {
+    let folder = tempfile::tempdir().unwrap();
+    for (name, text) in files {
+        let path = folder.path().join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
+    }
+    folder
+}
+
+fn bundle_at(path: &Path, flags: &[&str]) -> Result<Bundle, String> {
+    let command = Settings::augment_args(Command::new("deploy").no_binary_name(true));
+    let settings = Settings::from_arg_matches(&command.try_get_matches_from(flags).unwrap()).unwrap();
+    AppSource::new(path, &settings, Vec::new(), Vec::new()).bundle()
+}
+
+fn bundled(files: Files<'_>, flags: &[&str]) -> Result<Bundle, String> {
+    bundle_at(folder(files).path(), flags)
+}
+
+#[track_caller]
+fn refused(files: Files<'_>, flags: &[&str], parts: &[&str]) {
+    let error = bundled(files, flags).err().expect("it is refused");
+    assert!(parts.iter().all(|part| error.contains(part)), "{error}");
+}
+
+#[test]
+fn the_plan_is_that_of_the_uploaded_files() {
+    let files = [
+        PACKAGE,
+        ("a.js", ""),
+        (".nvmrc", "98"),
+        ("yarn.lock", "# yarn lockfile v1"),
+        (".gitignore", ".nvmrc\nyarn.lock"),
+    ];
+    let plan = |files: Files<'_>| bundled(files, &[]).unwrap().plan;
+    assert_eq!(plan(&files), plan(&files[..2]));
+    assert_ne!(plan(&files), plan(&files[..4]));
+
+    let linked = folder(&[("real.json", PACKAGE.1), ("a.js", "")]);
+    symlink("real.json", linked.path().join("package.json")).unwrap();
+    assert_eq!(bundle_at(linked.path(), &[]).unwrap().plan.command(), Some("node a.js"));
+}
+
+#[test]
+fn an_ignored_file_may_say_how_the_app_starts_but_causes_no_refusal() {
+    let worker = [("wrangler.toml", "main = 'lib/w.ts'"), ("lib/w.ts", ""), (".gitignore", "wrangler.toml")];
+    let bundle = bundled(&worker, &[]).unwrap();
+    assert_eq!((bundle.app.entry.as_deref(), bundle.needs_build), (Some("lib/w.ts"), true));
+
+    let two_apps = [PACKAGE, ("a.js", ""), ("app.py", "app = Flask(__name__)"), (".whispignore", "*.py")];
+    assert_eq!(bundled(&two_apps, &[]).unwrap().kind, "nodejs:default");
+    refused(&[("index.html", ""), ("dist/index.html", ""), (".gitignore", "dist")], &[], &["--static"]);
+}
+
+#[test]
+fn an_ignored_site_is_published_without_its_private_files() {
+    let names = ["dist/index.html", "dist/a.js", "dist/key.pem", "dist/secrets.json", "dist/id_rsa", "dist/.a", "b"];
+    let mut files = names.map(|name| (name, "")).to_vec();
+    files.push((".gitignore", "dist\n*.js\n*.pem\nsecrets.json"));
+    assert_eq!(bundled(&files, &["--static", "dist"]).unwrap().files, ["dist/a.js", "dist/index.html"]);
+    refused(&files, &["--static", "missing"], &["has no `missing`"]);
+    refused(&files, &["--static", "dist", "--spa=app.html"], &["has no `dist/app.html`"]);
+}
+
+#[test]
+fn an_executable_is_uploaded_with_its_folder_or_alone() {
+    refused(&[("server", ELF)], &[], &["chmod +x"]);
+    let folder = folder(&[("my server", ELF), ("libx.so.1", ELF), (".gitignore", "my*")]);
+    fs::set_permissions(folder.path().join("my server"), fs::Permissions::from_mode(0o700)).unwrap();
+    let uploaded = |path: &str| bundle_at(&folder.path().join(path), &[]).unwrap().files;
+    assert_eq!(uploaded(""), [".gitignore", "libx.so.1", "my server"]);
+    assert_eq!(uploaded("my server"), ["my server"]);
+}
+
+#[test]
+fn release_0_3_gets_what_its_own_client_sent() {
+    let fitted = |files: Files<'_>| {
+        let folder = folder(files);
+        Arc::new(bundle_at(folder.path(), &[]).unwrap()).fit(&BuildSupport::default()).unwrap()
+    };
+    let flask = fitted(&[("app.py", "app = Flask(__name__)")]);
+    let archive = build::zip_tree(flask.code.as_ref().unwrap()).unwrap();
+    assert_eq!(archive.read("requirements.txt").as_deref(), Some("flask\n"));
+    assert_eq!((flask.needs_build, flask.absent_annotations()), (true, vec![BUILD_ANNOTATION, PLAN_ANNOTATION]));
+
+    let package = ("package.json", r#"{"scripts": {"build": "wrangler deploy --dry-run"}}"#);
+    let worker = fitted(&[package, ("index.ts", "export default { fetch() {} }")]);
+    assert_eq!(worker.annotations()[BUILD_ANNOTATION]["command"], ":");
+
+    let pinned = fitted(&[("server.js", "app.listen(process.env.PORT)"), (".nvmrc", "98")]);
+    assert!(!pinned.needs_build && pinned.warnings.concat().contains("98"), "{:?}", pinned.warnings);
+}
+
+#[test]
+fn a_folder_with_signs_of_a_server_is_a_site_only_on_request() {
+    let astro = r#"{"scripts": {"build": "astro build"}, "dependencies": {"astro": "5"}}"#;
+    let (top, public) = (("index.html", ""), ("public/index.html", ""));
+    for (site, sign) in [
+        (top, ("forms/send.php", "")),
+        (top, ("backend/api.js", "")),
+        (top, ("lib/web.js", "const app = require('express')()")),
+        (top, ("lib/web.ts", "import { createServer } from 'node:http'")),
+        (top, ("api/pay.js", "export default async function handler(req, res) {")),
+        (top, ("shop", ELF)),
+        (public, ("config.ru", "")),
+        (public, ("web.rb", "require 'sinatra'")),
+        (public, ("backend/api.js", "import Fastify from 'fastify'")),
+        (("dist/index.html", ""), ("dist/server/entry.mjs", "")),
+    ] {
+        refused(&[site, sign], &[], &[sign.0, "--static"]);
+        for flags in [["--form", "static"], ["--static", "."]] {
+            let bundle = bundled(&[site, sign], &flags).unwrap();
+            assert_eq!((bundle.app.form, bundle.is_detected_site()), (Form::Static, false));
+        }
+    }
+    let sites: [Files<'_>; 4] = [
+        &[top, ("api/a.js", " * require('express')\nrouter.listen(show)"), ("downloads/plot.py", "import numpy")],
+        &[top, ("send.php", ""), (".whispignore", "*.php")],
+        &[("_site/index.html", ""), ("Gemfile", ""), ("_plugins/tags.rb", ""), ("make.py", "")],
+        &[("package.json", astro), ("astro.config.mjs", "// adapter: node()\noutput: 'static'")],
+    ];
+    for files in sites {
+        assert!(bundled(files, &[]).unwrap().is_detected_site());
+    }
+}
+
+#[test]
+fn the_same_files_give_the_same_archive() {
+    let files = [PACKAGE, ("a.js", ""), (".npmrc", "_auth=a\nb=1\n")];
+    let reversed: Vec<_> = files.into_iter().rev().collect();
+    assert_eq!(bundled(&files, &[]).unwrap().code, bundled(&reversed, &[]).unwrap().code);
+}

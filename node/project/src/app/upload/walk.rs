@@ -1,0 +1,191 @@
+//! Judges the entries of a folder, each after its directory.
+
+use std::{
+    cell::OnceCell,
+    collections::{BTreeMap, BTreeSet, HashMap},
+    path::{Path, PathBuf},
+};
+
+use whisp_client::source::{IGNORE_FILE, IgnoreRule};
+use whisp_plan::{
+    FileTree,
+    paths::{file_name, parent},
+};
+
+use super::{
+    UploadScope,
+    git_rules::{self, GitRules},
+    is_hidden, is_within, private,
+};
+
+/// They describe the deployment, often with its secrets.
+const PROJECT_FILES: [&str; 4] = ["manifest.yaml", "manifest.yml", "deployment.yaml", "deployment.yml"];
+
+pub(super) struct Walk<'a> {
+    root: PathBuf,
+    scope: &'a UploadScope<'a>,
+    directories: HashMap<String, Directory>,
+    tracked: OnceCell<BTreeSet<String>>,
+    pub entries: BTreeSet<String>,
+    pub files: BTreeMap<String, u64>,
+    pub ignored: Vec<String>,
+    pub secrets: Vec<String>,
+    pub untracked: Vec<String>,
+    /// Dotfiles that are special files, lead out of the folder or configure another web server.
+    pub unusable: Vec<String>,
+}
+
+/// The rules for the entries of a directory.
+struct Directory {
+    rules: GitRules,
+    /// With those that an ignored but needed directory is exempt from.
+    all_rules: GitRules,
+    /// Whether Git ignores it but tracks some of its files.
+    is_only_tracked: bool,
+}
+
+enum Verdict {
+    Upload,
+    Skip,
+    Ignored,
+    Secret,
+    Untracked,
+    Unusable,
+}
+
+impl<'a> Walk<'a> {
+    pub fn new(root: &Path, scope: &'a UploadScope<'a>) -> Result<Self, String> {
+        let rules = exempt_directory(GitRules::above(root)?, root)?.enter(root)?;
+        let top = Directory { all_rules: rules.clone(), rules, is_only_tracked: false };
+        Ok(Self {
+            root: root.to_owned(),
+            scope,
+            directories: HashMap::from([(".".to_owned(), top)]),
+            tracked: OnceCell::new(),
+            entries: BTreeSet::from([".".to_owned()]),
+            files: BTreeMap::new(),
+            ignored: Vec::new(),
+            secrets: Vec::new(),
+            untracked: Vec::new(),
+            unusable: Vec::new(),
+        })
+    }
+
+    /// Whether the entry is uploaded.
+    pub fn visit(&mut self, name: &str, path: &Path, rule: IgnoreRule) -> Result<bool, String> {
+        let left_out = match self.judge(name, path, rule) {
+            Verdict::Upload => return self.add(name, path, rule).map(|()| true),
+            Verdict::Skip => return Ok(false),
+            Verdict::Ignored => &mut self.ignored,
+            Verdict::Secret => &mut self.secrets,
+            Verdict::Untracked => &mut self.untracked,
+            Verdict::Unusable => &mut self.unusable,
+        };
+        left_out.push(name.to_owned());
+        Ok(false)
+    }
+
+    fn judge(&self, name: &str, path: &Path, rule: IgnoreRule) -> Verdict {
+        let scope = self.scope;
+        let leads_to_served = scope.served.is_some_and(|served| is_within(served, name));
+        let is_irrelevant = scope.is_only_served && !scope.serves(name) && !leads_to_served;
+        if is_irrelevant || rule == IgnoreRule::Excluded || private::is_never_uploaded(path) {
+            return Verdict::Skip;
+        }
+        if rule == IgnoreRule::IncludedByName {
+            return Verdict::Upload;
+        }
+        let (is_needed, is_dotfile) = (self.is_needed(name, rule), is_hidden(file_name(name)));
+        let is_secret = || private::is_secret(name, path);
+        if is_dotfile && is_secret() {
+            return Verdict::Secret;
+        }
+        if scope.is_only_served && is_dotfile && !leads_to_served {
+            return if file_name(name) == ".htaccess" { Verdict::Unusable } else { Verdict::Skip };
+        }
+        let is_local = PROJECT_FILES.contains(&name)
+            || private::is_tool_state(name)
+            || scope.excluded.iter().any(|excluded| excluded == name)
+            || rule == IgnoreRule::ExcludedByDefault && !private::is_example(name);
+        if is_local && !is_needed {
+            return Verdict::Skip;
+        }
+        let is_committed_dotfile = || is_hidden(name) && self.tracked().contains(name);
+        if !is_needed && self.is_ignored(name, path) && !is_committed_dotfile() {
+            return Verdict::Ignored;
+        }
+        if is_secret() {
+            return Verdict::Secret;
+        }
+        if is_hidden(name) && (leads_out(path, &self.root) || !(path.is_file() || path.is_dir())) {
+            return Verdict::Unusable;
+        }
+        if is_dotfile && !is_needed && self.is_untracked(name) && !is_declaration(name) {
+            return Verdict::Untracked;
+        }
+        Verdict::Upload
+    }
+
+    fn add(&mut self, name: &str, path: &Path, rule: IgnoreRule) -> Result<(), String> {
+        if leads_out(path, &self.root) {
+            let next_step = format!("copy its target into the folder, or list it in {IGNORE_FILE}");
+            return Err(format!("`{name}` is a link that leads out of the folder; {next_step}"));
+        }
+        if path.is_dir() {
+            let directory = self.enter(name, path, rule)?;
+            self.directories.insert(name.to_owned(), directory);
+        }
+        self.files.extend(path.metadata().ok().filter(|it| it.is_file()).map(|it| (name.to_owned(), it.len())));
+        self.entries.insert(name.to_owned());
+        Ok(())
+    }
+
+    fn enter(&self, name: &str, path: &Path, rule: IgnoreRule) -> Result<Directory, String> {
+        let outer = &self.directories[parent(name)];
+        let (is_ignored, is_needed) = (self.is_ignored(name, path), self.is_needed(name, rule));
+        // The rules that ignore a build's directory often ignore its kinds of files too.
+        let inherited = if is_ignored { GitRules::default() } else { outer.rules.clone() };
+        let (mut rules, mut all_rules) = (inherited.enter(path)?, outer.all_rules.clone().enter(path)?);
+        if is_needed {
+            (rules, all_rules) = (exempt_directory(rules, path)?, exempt_directory(all_rules, path)?);
+        }
+        Ok(Directory { rules, all_rules, is_only_tracked: is_ignored && !is_needed })
+    }
+
+    fn is_needed(&self, name: &str, rule: IgnoreRule) -> bool {
+        matches!(rule, IgnoreRule::IncludedByName | IgnoreRule::IncludedWithAll)
+            || self.scope.needed.iter().any(|needed| is_within(needed, name))
+    }
+
+    fn is_ignored(&self, name: &str, path: &Path) -> bool {
+        let directory = &self.directories[parent(name)];
+        let is_at_risk = self.scope.serves(name) && private::is_sensitive(name);
+        directory.is_only_tracked || directory.rules.ignores(path) || is_at_risk && directory.all_rules.ignores(path)
+    }
+
+    /// Whether Git tracks other files of the entry's directory, but not the entry.
+    fn is_untracked(&self, name: &str) -> bool {
+        self.tracked().contains(parent(name)) && !self.tracked().contains(name)
+    }
+
+    fn tracked(&self) -> &BTreeSet<String> {
+        self.tracked.get_or_init(|| git_rules::tracked(&self.root))
+    }
+}
+
+/// Whether the dotfile selects a version or configures the installation. It counts before its first commit.
+fn is_declaration(name: &str) -> bool {
+    let names = [".nvmrc", ".tool-versions", ".mise.toml", ".npmrc", ".yarnrc", ".yarnrc.yml", ".gitignore"];
+    name.ends_with("-version") || names.contains(&file_name(name))
+}
+
+pub(super) fn leads_out(path: &Path, root: &Path) -> bool {
+    path.is_symlink() && path.canonicalize().is_ok_and(|target| !target.starts_with(root))
+}
+
+/// The rules inside a directory that the app needs. `dist/*` counts as `dist`, unless `!` lines select some of its files.
+fn exempt_directory(rules: GitRules, directory: &Path) -> Result<GitRules, String> {
+    let entries = FileTree::folder(directory).children(".");
+    let ignores_all = entries.iter().all(|name| rules.ignores(&directory.join(name)));
+    if ignores_all { rules.without_catch_all(directory) } else { Ok(rules) }
+}
