@@ -5,12 +5,13 @@ pub(crate) mod go;
 pub(crate) mod java;
 pub(crate) mod javascript;
 pub(crate) mod python;
+pub(crate) mod rust;
 
 use crate::provider::{ActionProvider, Provider};
 
 /// JavaScript comes last, because it accepts an `--entry` that its build has yet to write.
 pub(crate) const APPS: &[&dyn Provider] =
-    &[&go::Go, &java::Java, &python::Python, &javascript::JavaScript];
+    &[&go::Go, &java::Java, &rust::Rust, &python::Python, &javascript::JavaScript];
 
 pub(crate) const ACTIONS: &[&dyn ActionProvider] = &[
     &javascript::JavaScript,
