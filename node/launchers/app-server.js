@@ -10,7 +10,7 @@ const IDLE_TIMEOUT_MS = 10 * 60_000;
 const MAX_HEAD_BYTES = 80 << 10;
 // The server writes these itself.
 const FRAMING = ['connection', 'keep-alive', 'transfer-encoding'];
-const TYPESCRIPT = /\.(?:[cm]?ts|tsx)$/;
+const TYPESCRIPT = /\.(?:[cm]?ts|[jt]sx)$/;
 
 const report = console.error;
 

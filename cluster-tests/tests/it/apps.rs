@@ -1,7 +1,9 @@
 //! Apps: actions that speak HTTP.
 
+mod building;
 mod cli;
 mod cluster;
+mod compiled;
 mod files;
 mod forms;
 mod frameworks;
@@ -9,6 +11,8 @@ mod gateway;
 mod hosts;
 mod http;
 pub mod images;
+mod javascript;
 mod lifecycle;
 pub mod logs;
 mod ports;
+mod python;

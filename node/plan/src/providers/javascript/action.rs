@@ -1,0 +1,141 @@
+//! Node.js actions.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use super::{
+    COMPILED_EXTENSIONS, JavaScript, LANGUAGE,
+    install::{self, Installation},
+    manager::InstallScope,
+    node_version,
+    project::{Package, Project, pairs},
+    scripts,
+    steps::{self, TOOLS_DIR},
+    typescript::CompiledEntry,
+};
+use crate::{
+    BuildNeed, BuildPlan, FileTree, PlanRefusal, PlanSettings, paths::has_extension, provider::ActionProvider,
+    version::components,
+};
+
+const STOCK_LIBRARIES: &str = include_str!("../../../../libraries/nodejs/package.json");
+const TOP_FILES: [&str; 7] =
+    ["package.json", "index.js", "index.mjs", "index.cjs", "index.ts", "index.mts", "index.cts"];
+
+impl ActionProvider for JavaScript {
+    fn family(&self) -> &'static str {
+        LANGUAGE
+    }
+
+    fn source_file_name(&self) -> Option<&'static str> {
+        Some("index.ts")
+    }
+
+    fn need(&self, tree: &FileTree, settings: &PlanSettings) -> BuildNeed {
+        if settings.is_single_file {
+            let is_typescript =
+                tree.entries(".").iter().any(|file| has_extension(&file.to_lowercase(), COMPILED_EXTENSIONS));
+            return if is_typescript { BuildNeed::Compilation } else { BuildNeed::Nothing };
+        }
+        let tree = tree.subtree(&project_dir(tree));
+        let manifest = Package::read(&tree, ".").map(|package| package.manifest).unwrap_or_default();
+        match compiled_entry(&tree, &manifest, settings) {
+            Some(_) => BuildNeed::Compilation,
+            None if lacks_packages(&tree, &manifest) => BuildNeed::Dependencies,
+            None => BuildNeed::Nothing,
+        }
+    }
+
+    fn plan(&self, tree: &FileTree, settings: &PlanSettings) -> Result<BuildPlan, PlanRefusal> {
+        let main = main(settings);
+        if settings.is_single_file && !pattern!(r"^[\w$&&\D][\w$]*$").is_match(main) {
+            refuse!("the main function of a single TypeScript file must be a plain name, not '{main}'");
+        }
+        let dir = project_dir(tree);
+        let project = Project::read(&tree.subtree(&dir))?;
+        let mut plan = BuildPlan::action(LANGUAGE);
+        node_version::add_node(&project, settings, &mut plan)?;
+        let scope = if settings.build.is_some() { InstallScope::All } else { InstallScope::Production };
+        let installation = (!has_node_modules(&project.tree)).then(|| Installation::new(&project, scope));
+        if let Some(installation) = &installation {
+            installation
+                .add_to(&mut plan, &scripts::calls(&project, ".", settings.build.as_deref().unwrap_or_default()))?;
+        }
+        if let Some(command) = &settings.build {
+            plan.path.push("node_modules/.bin".to_owned());
+            plan.add_build_command(command, "a build command is given");
+        }
+        if let Some(entry) = compiled_entry(&project.tree, &project.root.manifest, settings) {
+            entry.add_to(&project, &mut plan);
+        }
+        if let Some(installation) = &installation {
+            installation.add_pruning(&BTreeSet::new(), &mut plan);
+        }
+        if !plan.build.is_empty() || !plan.path.is_empty() {
+            let unused = [install::caches(&project), vec![TOOLS_DIR.to_owned()]].concat();
+            plan.build.push(steps::remove(unused, "only the build uses them"));
+        }
+        steps::move_into(&dir, &mut plan);
+        Ok(plan)
+    }
+
+    /// It installs as OpenWhisk's runtime does: with npm, which tolerates an outdated lockfile.
+    fn missing_at_start(&self, tree: &FileTree, _settings: &PlanSettings) -> Option<BuildPlan> {
+        let dir = project_dir(tree);
+        let tree = tree.subtree(&dir);
+        if !lacks_packages(&tree, &Package::read(&tree, ".").ok()?.manifest) {
+            return None;
+        }
+        // An invocation is waiting.
+        let env = [("npm_config_loglevel", "error"), ("npm_config_fetch_timeout", "15000")];
+        let mut plan = BuildPlan::action(LANGUAGE);
+        plan.build.push(steps::run_with("npm install --omit=dev", &env, "package.json lists dependencies"));
+        steps::move_into(&dir, &mut plan);
+        Some(plan)
+    }
+}
+
+/// The top, or its only directory if the archive was made from a folder instead of the folder's files.
+fn project_dir(tree: &FileTree) -> String {
+    // `src/index.ts` is the entry of the directory above.
+    let is_project = |dir: &String| tree.subtree(dir).has_any(if dir == "src" { &TOP_FILES[..2] } else { &TOP_FILES });
+    tree.only_directory().filter(|dir| !tree.has_any(&TOP_FILES) && is_project(dir)).unwrap_or_else(|| ".".to_owned())
+}
+
+fn main(settings: &PlanSettings) -> &str {
+    settings.main.as_deref().filter(|main| !main.is_empty()).unwrap_or("main")
+}
+
+fn compiled_entry(tree: &FileTree, manifest: &Value, settings: &PlanSettings) -> Option<CompiledEntry> {
+    let mut parts = main(settings).split('.');
+    let first = parts.next()?;
+    if let Some(export) = parts.next() {
+        return CompiledEntry::find(tree, &[first], export);
+    }
+    let modules: Vec<&str> = manifest["main"].as_str().into_iter().chain(["index", "src/index"]).collect();
+    let mut entry = CompiledEntry::find(tree, &modules, first)?;
+    entry.options =
+        if settings.is_single_file && first != "default" { &["--set-main", "--unexported"] } else { &["--set-main"] };
+    Some(entry)
+}
+
+/// A symbolic link counts too.
+fn has_node_modules(tree: &FileTree) -> bool {
+    tree.entries(".").iter().any(|name| name == "node_modules")
+}
+
+/// Whether the project brings no packages, and needs more than the stock libraries.
+fn lacks_packages(tree: &FileTree, manifest: &Value) -> bool {
+    let stock: Value = serde_json::from_str(STOCK_LIBRARIES).unwrap_or_default();
+    let is_stock =
+        |(name, range): (&str, &str)| stock["dependencies"][name].as_str().is_some_and(|version| suits(version, range));
+    !has_node_modules(tree) && !pairs(&manifest["dependencies"]).all(is_stock)
+}
+
+/// Whether `range` names the major version of `version`, or none.
+fn suits(version: &str, range: &str) -> bool {
+    let [wanted, offered] =
+        [range, version].map(|text| components(text.trim_start_matches(['^', '~', '>', '='])).first().copied());
+    matches!(range, "" | "*" | "latest") || wanted == offered || range.starts_with('>') && wanted < offered
+}
