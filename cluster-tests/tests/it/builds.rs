@@ -1,7 +1,9 @@
 //! Dependencies are installed and code is compiled when an action is deployed, or else at its first start.
 
+mod layers;
 mod registry;
 mod slow;
+mod streaming;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use cluster_tests::{
@@ -37,6 +39,17 @@ fn commanded(code: &str, command: &str, greeting: &str) -> Value {
     body["annotations"] = json!([{ "key": "whisp-build", "value": { "command": command } }]);
     body["parameters"] = json!([{ "key": "GREETING", "value": greeting, "init": true }]);
     body
+}
+
+/// Lets the build of a [`commanded`] action read the secret `TOKEN`.
+fn with_token(mut body: Value) -> Value {
+    let settings = json!({ "key": "whisp-plan", "value": { "buildSecrets": ["TOKEN"] } });
+    body["annotations"].as_array_mut().unwrap().push(settings);
+    body
+}
+
+fn set_secret(api: &Api, name: &str, value: &str) {
+    api.put(&format!("/secrets/{name}"), &json!({ "value": value })).expect(200);
 }
 
 #[track_caller]
@@ -87,7 +100,10 @@ fn a_build_that_cannot_happen_is_refused_with_its_cause() {
     assert_eq!(api.get("/builds").expect(200)["available"], false);
     let mut native = commanded(&code, "make", "");
     native["exec"] = json!({ "kind": "blackbox", "image": "openwhisk/dockerskeleton", "code": code });
+    let mut script = action("python", "def main(args): pass");
+    script["annotations"] = json!([]);
     for (body, cause) in [
+        (with_token(script), "A build secret needs"),
         (action("nodejs", &code), "builds need the process backend"),
         (commanded(&code, " ", ""), "'whisp-build' must be like"),
         (native, "needs a Node.js kind"),

@@ -131,6 +131,13 @@ pub fn wheel() -> Vec<u8> {
         .bytes()
 }
 
+/// `module` is the path from which an action has imported `tiny`.
+#[track_caller]
+pub fn assert_is_installed(module: &Value) {
+    let path = module.as_str().unwrap();
+    assert!(path.starts_with("/action/1/.whisp-venv/lib/") && path.ends_with("/site-packages/tiny.py"), "{path}");
+}
+
 fn project(directory: &str, requirements: &str) -> Zip {
     Zip::default().file(&format!("{directory}__main__.py"), 0o644, "from tiny import main\n").file(
         &format!("{directory}requirements.txt"),
@@ -162,7 +169,7 @@ fn build_scripts_run_in_a_sandbox() {
         .file("tiny-source/tiny-1-py3-none-any.whl", 0o644, wheel())
         .code();
     let record = cold_start(&node.api(), "built", "python:default", &code);
-    assert_eq!(result(&record)["module"], "/action/1/.whisp-packages/tiny.py");
+    assert_is_installed(&result(&record)["module"]);
     assert!(!Path::new(&marker).exists());
 }
 
@@ -257,7 +264,7 @@ mod slow {
         let other = Api::new(node.address(), &node.create_user("another"));
         for (api, name, cached) in [(&node.api(), "first", 2), (&node.api(), "second", 2), (&other, "first", 3)] {
             let record = cold_start(api, name, "python:default", &code);
-            assert_eq!(result(&record)["module"], "/action/1/.whisp-packages/tiny.py");
+            assert_is_installed(&result(&record)["module"]);
             assert_eq!(node.log().matches(CACHED).count(), cached);
         }
     }

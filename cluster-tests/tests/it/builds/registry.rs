@@ -11,8 +11,8 @@ const SERVER: &str = "function main({ files, __ow_path }) {
 }";
 const BINARY: &str = "application/octet-stream";
 
-/// A node with the further `config`, whose registries have `tiny` and, for npm, `tool`. Deleting the action `registry`
-/// takes them away.
+/// A node with the further `config`, whose registries have `tiny` and, for npm, `tool` and `stamped`. Deleting the
+/// action `registry` takes them away.
 pub fn start(config: &str) -> TestNode {
     let mut node = TestNode::start(program(), Options::default());
     let source = "function main() { return { url: process.env.__OW_API_HOST, namespace: process.env.__OW_NAMESPACE } }";
@@ -26,12 +26,13 @@ pub fn start(config: &str) -> TestNode {
         "/pip/tiny": ["text/html", link],
         "/pip/tiny/tiny-1-py3-none-any.whl": [BINARY, STANDARD.encode(crate::code_cache::wheel())],
     });
-    for (name, versions) in [("tiny", &["1.0.0", "1.1.0"][..]), ("tool", &["1.0.0"])] {
+    for (name, versions) in [("tiny", &["1.0.0", "1.1.0"][..]), ("tool", &["1.0.0"]), ("stamped", &["1.0.0"])] {
         let mut document = json!({ "name": name, "dist-tags": { "latest": versions.last() } });
         for version in versions {
             let path = format!("/npm/{name}/-/{name}-{version}.tgz");
             let dist = json!({ "tarball": format!("{base}{path}") });
-            document["versions"][version] = json!({ "name": name, "version": version, "dist": dist });
+            document["versions"][version] = manifest(name, version);
+            document["versions"][version]["dist"] = dist;
             files[path] = json!([BINARY, STANDARD.encode(tarball(name, version))]);
         }
         files[format!("/npm/{name}")] = json!(["application/json", document]);
@@ -49,12 +50,21 @@ pub fn start(config: &str) -> TestNode {
     node
 }
 
+/// `stamped` writes a random `stamp` and 1 MB of `data` whenever it is installed.
+fn manifest(name: &str, version: &str) -> Value {
+    let mut manifest = json!({ "name": name, "version": version });
+    if name == "stamped" {
+        manifest["scripts"] = json!({ "install": "head -c 1000000 /dev/urandom > data && sha256sum data > stamp" });
+    }
+    manifest
+}
+
 /// A package that exports its version.
 fn tarball(name: &str, version: &str) -> Vec<u8> {
     let folder = tempfile::tempdir().unwrap();
     let package = folder.path().join("package");
     fs::create_dir(&package).unwrap();
-    fs::write(package.join("package.json"), json!({ "name": name, "version": version }).to_string()).unwrap();
+    fs::write(package.join("package.json"), manifest(name, version).to_string()).unwrap();
     fs::write(package.join("index.js"), format!("module.exports = '{version}';")).unwrap();
     let tar = Command::new("tar").args(["-czf", "-", "package"]).current_dir(folder.path()).output().unwrap();
     assert!(tar.status.success(), "{tar:?}");

@@ -8,6 +8,7 @@ use cluster_tests::{
 };
 
 use super::*;
+use crate::code_cache::assert_is_installed;
 
 const LOCAL_MAIN: &str = "exports.main = () => ({ made: require('fs').readFileSync('made', 'utf8') });";
 
@@ -138,7 +139,7 @@ fn the_client_builds_and_only_a_failed_compilation_stops_it() {
     user.write("py/pyproject.toml", "[project]\nname = 'a'\ndependencies = ['tiny']\n");
     user.write("manifest.yaml", "packages:\n  p:\n    actions:\n      py:\n        function: py\n");
     user.ok(&["deploy"]);
-    assert_eq!(result(&api, "p/py")["module"], "/action/1/.whisp-packages/tiny.py");
+    assert_is_installed(&result(&api, "p/py")["module"]);
     assert_eq!(user.json(&["deploy"])["changes"], json!([]));
 
     user.write("bundled/index.js", "exports.main = () => ({ ran: true });");
@@ -166,6 +167,6 @@ fn without_a_build_the_first_start_installs_from_registries_without_tls() {
     assert_eq!(result(&api, "node"), json!({ "tiny": "1.1.0", "hasTool": false, "made": null }));
     api.put("/actions/python", &action("python", &zip(&[("__main__.py", PYTHON_MAIN), ("requirements.txt", "tiny")])))
         .expect(200);
-    assert_eq!(result(&api, "python")["module"], "/action/1/.whisp-packages/tiny.py");
+    assert_is_installed(&result(&api, "python")["module"]);
     assert_eq!(node.log().matches(BUILT).count(), 0);
 }
