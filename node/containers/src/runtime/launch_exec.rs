@@ -32,7 +32,7 @@ use serde::Deserialize;
 use serde_json::{Value, value::RawValue};
 
 use self::{
-    action_loop::ActionLoop,
+    action_loop::{ActionLoop, StartFailure, reported_failure},
     executable::{Code, EXECUTABLE},
     server::Server,
     skeleton::Skeleton,
@@ -147,7 +147,7 @@ impl Launcher {
             Protocol::Loop(action) => {
                 let image = executable::execution_environment().map(|name| ("__OW_EXECUTION_ENV".to_owned(), name));
                 let started = ActionLoop::start(EXECUTABLE, image.into_iter().chain(variables));
-                *action = Some(started.map_err(|reason| failed_init(&reason, CANNOT_START))?);
+                *action = Some(started.map_err(failed_start)?);
             }
             Protocol::Skeleton(skeleton) => {
                 let directory = ("PWD".to_owned(), directory.to_string_lossy().into_owned());
@@ -187,10 +187,23 @@ fn as_variable(value: Value) -> String {
 
 /// Accepts a JSON object, array or `null`. The node rejects `null` later with its own message.
 fn checked_line(line: Vec<u8>) -> Answer {
+    if let Some(body) = reported_failure(&line) {
+        return (502, body.to_vec());
+    }
     let valid = serde_json::from_slice::<&RawValue>(&line);
     match valid.as_ref().map(|raw| raw.get().as_bytes()[0]) {
         Ok(b'{' | b'[' | b'n') => (200, line),
         _ => error(502, NO_DICTIONARY),
+    }
+}
+
+fn failed_start(failure: StartFailure) -> Answer {
+    match failure {
+        StartFailure::Unexplained(reason) => failed_init(&reason, CANNOT_START),
+        StartFailure::Reported(body) => {
+            end_logs();
+            (502, body)
+        }
     }
 }
 

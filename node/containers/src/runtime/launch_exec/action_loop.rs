@@ -1,4 +1,7 @@
 //! A process that serves all activations: a line in, a line out.
+//!
+//! The launchers that builds add (`launchers/actions/`) extend OpenWhisk's protocol. They always acknowledge their start
+//! with `{"ok":true}`. In place of that or of a result they may write `!{"error":"..."}`, which is a developer error.
 
 use std::{
     io::{self, ErrorKind, Read, Write},
@@ -6,6 +9,7 @@ use std::{
         fd::{AsFd, AsRawFd, OwnedFd},
         unix::process::CommandExt,
     },
+    path::Path,
     process::{Child, ChildStdin, Command, Stdio},
     time::Duration,
 };
@@ -35,6 +39,25 @@ pub(super) struct ActionLoop {
     starting: bool,
 }
 
+/// Why a program did not start.
+pub(super) enum StartFailure {
+    /// The reason, for the logs.
+    Unexplained(String),
+    /// The launcher's response.
+    Reported(Vec<u8>),
+}
+
+impl From<String> for StartFailure {
+    fn from(reason: String) -> Self {
+        Self::Unexplained(reason)
+    }
+}
+
+/// The body of the developer error that `line` reports.
+pub(super) fn reported_failure(line: &[u8]) -> Option<&[u8]> {
+    line.strip_prefix(b"!").filter(|body| body.starts_with(b"{\"error\":"))
+}
+
 #[derive(Deserialize)]
 struct Acknowledgement {
     ok: bool,
@@ -42,15 +65,16 @@ struct Acknowledgement {
 
 impl ActionLoop {
     /// Starts `program` with `variables` and those of this process that begin with `__OW_`; nothing else, not even a
-    /// `PATH`, as OpenWhisk's proxy does it.
-    pub fn start(program: &str, variables: impl Iterator<Item = (String, String)>) -> Result<Self, String> {
+    /// `PATH`, as OpenWhisk's proxy does it. A built program gets all variables, because it needs its toolchain.
+    pub fn start(program: &str, variables: impl Iterator<Item = (String, String)>) -> Result<Self, StartFailure> {
         let failed = |error: io::Error| format!("cannot start action: {error}");
         let (output, answers) = pipe_with(PipeFlags::CLOEXEC).map_err(|error| failed(error.into()))?;
-        let wait_for_ack = std::env::var("OW_WAIT_FOR_ACK").is_ok_and(|value| !value.is_empty());
+        let is_built = Path::new(whisp_plan::LAUNCHER_DIR).is_dir();
+        let wait_for_ack = is_built || std::env::var("OW_WAIT_FOR_ACK").is_ok_and(|value| !value.is_empty());
 
         let mut command = Command::new(format!("./{program}"));
         command.env_clear().stdin(Stdio::piped());
-        command.envs(std::env::vars().filter(|(name, _)| name.starts_with("__OW_")));
+        command.envs(std::env::vars().filter(|(name, _)| is_built || name.starts_with("__OW_")));
         if wait_for_ack {
             command.env("__OW_WAIT_FOR_ACK", "1");
         }
@@ -69,18 +93,21 @@ impl ActionLoop {
         let pid = rustix::process::Pid::from_child(&child);
         let exit = rustix::process::pidfd_open(pid, rustix::process::PidfdFlags::empty())
             .map_err(|error| failed(error.into()))?;
-        let input = child.stdin.take().ok_or("the action has no stdin")?;
+        let input = child.stdin.take().ok_or_else(|| "the action has no stdin".to_owned())?;
         set_nonblocking(&input).and_then(|()| set_nonblocking(&output)).map_err(failed)?;
         let mut action =
             Self { child, input, output: output.into(), exit, read_ahead: Vec::new(), starting: !wait_for_ack };
         if wait_for_ack {
             let line = action.read_line().map_err(|_| messages::COMMAND_EXITED_INITIALIZING.to_owned())?;
+            if let Some(body) = reported_failure(&line) {
+                return Err(StartFailure::Reported(body.to_vec()));
+            }
             let acknowledged = serde_json::from_slice::<Acknowledgement>(&line).map_err(|error| error.to_string())?;
             if !acknowledged.ok {
-                return Err("The action did not initialize properly.".to_owned());
+                return Err("The action did not initialize properly.".to_owned().into());
             }
         } else if action.exits_within(START_WATCH) {
-            return Err(messages::COMMAND_EXITED.to_owned());
+            return Err(messages::COMMAND_EXITED.to_owned().into());
         }
         Ok(action)
     }

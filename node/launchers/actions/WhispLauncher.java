@@ -1,0 +1,122 @@
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import com.google.gson.JsonArray;
+import com.google.gson.JsonElement;
+import com.google.gson.JsonObject;
+import com.google.gson.JsonParser;
+import java.io.BufferedReader;
+import java.io.FileOutputStream;
+import java.io.InputStreamReader;
+import java.io.PrintStream;
+import java.lang.reflect.Field;
+import java.lang.reflect.InvocationTargetException;
+import java.lang.reflect.Method;
+import java.lang.reflect.Modifier;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Locale;
+import java.util.Map;
+
+/**
+ * Runs a static method: `WhispLauncher CLASS METHOD [--check]`. With `--check` it only looks for the method, and runs
+ * none of the action's code. `launch_exec/action_loop.rs` describes the protocol.
+ */
+public final class WhispLauncher {
+    public static void main(String[] arguments) throws Exception {
+        List<Method> overloads = find(arguments[0], arguments[1]);
+        if (arguments.length > 2) {
+            return;
+        }
+        PrintStream responses = new PrintStream(new FileOutputStream("/proc/self/fd/3"), true, "UTF-8");
+        Map<String, String> environment = writableEnvironment();
+        try {
+            Class.forName(arguments[0]);
+        } catch (LinkageError error) {
+            responses.println(failure(error.getCause() == null ? error : error.getCause()));
+            System.exit(1);
+        }
+        responses.println("{\"ok\":true}");
+        BufferedReader requests = new BufferedReader(new InputStreamReader(System.in, UTF_8));
+        for (String line = requests.readLine(); line != null; line = requests.readLine()) {
+            String response = activate(overloads, environment, line);
+            System.out.flush();
+            System.err.flush();
+            responses.println(response);
+        }
+        System.exit(0);
+    }
+
+    /** Exits if the class has no suitable method. */
+    private static List<Method> find(String className, String methodName) {
+        List<Method> overloads = new ArrayList<>();
+        String problem = "has no method `public static JsonObject " + methodName + "(JsonObject)`";
+        try {
+            for (Method method : Class.forName(className, false, WhispLauncher.class.getClassLoader()).getMethods()) {
+                if (method.getName().equals(methodName) && isAction(method)) {
+                    method.setAccessible(true);
+                    overloads.add(method);
+                }
+            }
+        } catch (ClassNotFoundException error) {
+            problem = "the action does not have; include its package, as in com.example.Hello";
+        } catch (LinkageError error) {
+            problem = "cannot be loaded: " + error;
+        }
+        if (overloads.isEmpty()) {
+            System.err.println("error: --main names the class " + className + ", which " + problem);
+            System.exit(1);
+        }
+        return overloads;
+    }
+
+    private static boolean isAction(Method method) {
+        return Modifier.isStatic(method.getModifiers())
+                && method.getParameterCount() == 1
+                && JsonElement.class.isAssignableFrom(method.getParameterTypes()[0])
+                && JsonElement.class.isAssignableFrom(method.getReturnType());
+    }
+
+    // An action may bring a Gson that is older than the static methods of JsonParser.
+    @SuppressWarnings("deprecation")
+    private static String activate(List<Method> overloads, Map<String, String> environment, String line) {
+        try {
+            JsonObject request = new JsonParser().parse(line).getAsJsonObject();
+            JsonElement value = request.remove("value");
+            for (Map.Entry<String, JsonElement> entry : request.entrySet()) {
+                if (entry.getValue().isJsonPrimitive()) {
+                    environment.put("__OW_" + entry.getKey().toUpperCase(Locale.ROOT), entry.getValue().getAsString());
+                }
+            }
+            for (Method method : overloads) {
+                if (method.getParameterTypes()[0].isInstance(value)) {
+                    Object result = method.invoke(null, value);
+                    return result == null ? failure("The action returned null") : result.toString();
+                }
+            }
+            return failure("The action does not take a JSON " + (value instanceof JsonArray ? "array." : "object."));
+        } catch (InvocationTargetException error) {
+            return failure(error.getCause());
+        } catch (ReflectiveOperationException | RuntimeException error) {
+            return failure(error);
+        }
+    }
+
+    /** The map behind `System.getenv()`. Java has no `setenv`. */
+    @SuppressWarnings("unchecked")
+    private static Map<String, String> writableEnvironment() throws ReflectiveOperationException {
+        Field wrapped = System.getenv().getClass().getDeclaredField("m");
+        wrapped.setAccessible(true);
+        return (Map<String, String>) wrapped.get(System.getenv());
+    }
+
+    private static String failure(Throwable error) {
+        error.printStackTrace();
+        return failure("An error has occurred while invoking the action (see logs for details): " + error);
+    }
+
+    private static String failure(String message) {
+        JsonObject body = new JsonObject();
+        body.addProperty("error", message);
+        return "!" + body;
+    }
+}

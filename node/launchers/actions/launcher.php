@@ -1,0 +1,74 @@
+<?php
+// Runs the function of index.php that the first argument names. `launch_exec/action_loop.rs` describes the protocol.
+
+namespace Whisp\Launcher;
+
+const JSON_FLAGS = JSON_UNESCAPED_UNICODE | JSON_UNESCAPED_SLASHES | JSON_THROW_ON_ERROR;
+
+function respond(string $line): void
+{
+    static $responses;
+    $responses ??= fopen('php://fd/3', 'wb');
+    fwrite($responses, "$line\n");
+}
+
+function fail(string $message): void
+{
+    respond('!' . json_encode(['error' => $message], JSON_FLAGS | JSON_INVALID_UTF8_SUBSTITUTE));
+}
+
+function report(\Throwable $error): void
+{
+    fwrite(STDERR, "$error\n");
+    fail('An error has occurred: ' . get_class($error) . ': ' . $error->getMessage());
+}
+
+function encode($result): string
+{
+    if (is_object($result) && method_exists($result, 'getArrayCopy')) {
+        $result = $result->getArrayCopy();
+    }
+    // As in OpenWhisk's image, even a list becomes an object.
+    return json_encode(is_array($result) || $result === null ? (object) $result : $result, JSON_FLAGS);
+}
+
+function activate(callable $main, string $line): string
+{
+    $request = json_decode($line, true, 512, JSON_THROW_ON_ERROR);
+    foreach ($request as $key => $value) {
+        if ($key !== 'value' && is_scalar($value)) {
+            $name = '__OW_' . strtoupper($key);
+            $_ENV[$name] = $_SERVER[$name] = (string) $value;
+            putenv("$name=$value");
+        }
+    }
+    return encode($main($request['value'] ?? []));
+}
+
+function serve(string $main): void
+{
+    if (!is_callable($main)) {
+        fail("The action has no function '$main'. Define it, or name another with --main.");
+        return;
+    }
+    respond('{"ok":true}');
+    while (($line = fgets(STDIN)) !== false) {
+        try {
+            respond(activate($main, $line));
+        } catch (\Throwable $error) {
+            report($error);
+        }
+    }
+}
+
+// Outside a function, so that the action's top-level variables are global.
+try {
+    if (is_file('./vendor/autoload.php')) {
+        require './vendor/autoload.php';
+    }
+    require_once './index.php';
+} catch (\Throwable $error) {
+    report($error);
+    exit(1);
+}
+serve($_SERVER['argv'][1]);

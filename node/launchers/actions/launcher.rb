@@ -1,0 +1,54 @@
+# Runs the method of main.rb that the first argument names. `launch_exec/action_loop.rs` describes the protocol.
+
+# Bundler comes first, because the Gemfile may choose the version of json.
+require 'bundler/setup' if File.exist?('Gemfile')
+require 'json'
+
+module WhispLauncher
+  RESPONSES = IO.new(3, 'wb')
+  ERRORS = [StandardError, ScriptError, SystemStackError].freeze
+
+  class << self
+    def serve(name)
+      [$stdout, $stderr, RESPONSES].each { |stream| stream.sync = true }
+      main = load_action(name)
+      return unless main
+
+      RESPONSES.puts('{"ok":true}')
+      STDIN.each_line { |line| activate(main, line) }
+    end
+
+    private
+
+    def load_action(name)
+      require File.expand_path('main.rb')
+      top = TOPLEVEL_BINDING.receiver
+      return top.method(name) if top.respond_to?(name, true)
+
+      fail_with("The action has no method '#{name}'. Define it, or name another with --main.")
+    rescue *ERRORS => e
+      report(e)
+    end
+
+    def activate(main, line)
+      request = JSON.parse(line, max_nesting: false)
+      arguments = request.delete('value') || {}
+      request.each { |key, value| ENV["__OW_#{key.upcase}"] = value.to_s }
+      RESPONSES.puts(main.call(arguments).to_json.delete("\n"))
+    rescue *ERRORS => e
+      report(e)
+    end
+
+    def report(error)
+      STDERR.puts(error.full_message(highlight: false))
+      message = error.message.dup.force_encoding('UTF-8').scrub
+      fail_with("An error has occurred: #{error.class}: #{message}")
+    end
+
+    def fail_with(message)
+      RESPONSES.puts("!#{JSON.generate(error: message)}")
+    end
+  end
+end
+
+WhispLauncher.serve(ARGV.shift)
