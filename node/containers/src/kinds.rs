@@ -1,5 +1,9 @@
 //! The kinds that can be used here: those of the runtimes manifest that the back end can run.
 
+mod buildable;
+#[doc(hidden)]
+pub mod labels;
+
 use std::{
     borrow::Cow,
     cmp::Reverse,
@@ -45,17 +49,23 @@ impl From<&Runtime> for Kind {
 /// The kinds of this node, by family.
 #[derive(Debug, Clone)]
 pub struct Kinds {
-    families: BTreeMap<String, Vec<Kind>>,
+    accepted: BTreeMap<String, Vec<Kind>>,
+    /// Without the downloadable kinds that are older than the default. Deployment tools replace an unlisted old kind
+    /// with the default, which works offline and has the stock libraries.
+    listed: BTreeMap<String, Vec<Kind>>,
     /// Family and index of each kind and each `family:default` alias.
     positions: HashMap<String, (String, usize)>,
     any_deprecated: bool,
-    /// Kinds that accept only precompiled executables.
+    /// Kinds whose containers run only executables.
     executables_only: Vec<String>,
     /// The node pulls images itself, so it checks references by the rules of its own client.
     pulls_images: bool,
     /// What these kinds were selected from.
     manifest: Arc<Manifest>,
     offered: Vec<String>,
+    buildable: Vec<&'static str>,
+    /// The usual result of [`Self::including`], if it differs from these kinds.
+    without_peers: Option<Box<Self>>,
 }
 
 impl Kinds {
@@ -66,17 +76,28 @@ impl Kinds {
         Self::select(Arc::new(manifest.clone()), offered.to_vec(), |_| None)
     }
 
-    /// These kinds and those of `others` that the manifest allows. A family keeps its default, if it has one.
+    /// These kinds, those of `others` and those that this node builds, as far as the manifest allows them. A family
+    /// keeps its default, if it has one.
     pub fn including<'a>(&self, others: impl IntoIterator<Item = &'a str>) -> Cow<'_, Self> {
-        let is_new = |kind: &&str| self.offered.iter().all(|offered| offered != kind);
+        let is_new =
+            |kind: &&str| self.offered.iter().all(|offered| offered != kind) && labels::requirement(kind).is_none();
         let mut offered: Vec<String> = others.into_iter().filter(is_new).map(str::to_owned).collect();
         if offered.is_empty() {
-            return Cow::Borrowed(self);
+            return Cow::Borrowed(self.without_peers.as_deref().unwrap_or(self));
         }
         offered.extend(self.offered.iter().cloned());
         let default = |family: &str| self.resolve(&format!("{family}:default"));
-        let all = Self::select(Arc::clone(&self.manifest), offered, default);
-        Cow::Owned(all.with_executables_only(self.executables_only.clone()).with_image_pulls(self.pulls_images))
+        Cow::Owned(self.reselect(offered, default).plus_buildable())
+    }
+
+    /// As [`Self::select`], with the settings of these kinds.
+    fn reselect(&self, offered: Vec<String>, default: impl Fn(&str) -> Option<String>) -> Self {
+        Self {
+            executables_only: self.executables_only.clone(),
+            pulls_images: self.pulls_images,
+            buildable: self.buildable.clone(),
+            ..Self::select(Arc::clone(&self.manifest), offered, default)
+        }
     }
 
     /// As [`Kinds::new`]. `default` overrides the default kind of a family.
@@ -126,12 +147,15 @@ impl Kinds {
         let any_deprecated = families.values().flatten().any(|kind| kind.deprecated);
         Self {
             any_deprecated,
-            families,
+            listed: families.clone(),
+            accepted: families,
             positions,
             executables_only: Vec::new(),
             pulls_images: false,
             manifest,
             offered,
+            buildable: Vec::new(),
+            without_peers: None,
         }
     }
 
@@ -148,12 +172,12 @@ impl Kinds {
 
     /// Whether actions of `kind` must come as executables.
     pub fn needs_executable(&self, kind: &str) -> bool {
-        self.executables_only.iter().any(|other| other == kind)
+        self.executables_only.iter().any(|other| other == kind) && !self.buildable.contains(&kind)
     }
 
     /// By family, for `GET /`.
     pub fn families(&self) -> &BTreeMap<String, Vec<Kind>> {
-        &self.families
+        &self.listed
     }
 
     /// Filters `offered` to the kinds that actions may use. `blackbox` needs no manifest entry.
@@ -174,7 +198,7 @@ impl Kinds {
 
     fn find(&self, kind: &str) -> Option<&Kind> {
         let (family, index) = self.positions.get(kind)?;
-        self.families.get(family)?.get(*index)
+        self.accepted.get(family)?.get(*index)
     }
 }
 
@@ -191,7 +215,7 @@ impl exec::Kinds for Kinds {
     }
 
     fn names(&self) -> Vec<&str> {
-        self.families.values().flatten().map(|kind| kind.kind.as_str()).collect()
+        self.accepted.values().flatten().map(|kind| kind.kind.as_str()).collect()
     }
 
     fn image(&self, text: &str) -> Option<Result<String, String>> {

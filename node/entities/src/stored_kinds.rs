@@ -7,10 +7,17 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
-use protocol::entity::{Action, Entity, Exec};
+use protocol::{
+    entity::{Action, Entity, Exec, exec::CodeBody},
+    level::FeatureLevel,
+};
 use raft_store::MetaReader;
 use whisp_cluster::entities::decode;
-use whisp_containers::kinds::{BUILTIN, Kinds};
+use whisp_containers::{
+    kinds::{BUILTIN, Kinds, labels},
+    runtime::archive::listing,
+};
+use whisp_plan::{BuildNeed, FileTree, PlanSettings};
 
 use super::{Entities, EntityError, versions::visit_stable_versions};
 
@@ -22,14 +29,43 @@ pub struct KindUsage {
     pub example: String,
 }
 
-/// Usage by kind. Sequences, blackbox and built-in actions have no entry.
+/// Usage by placement label. Sequences, images and built-in actions have no entry.
 pub type StoredKinds = BTreeMap<String, KindUsage>;
 
 impl Entities {
-    /// The kinds that actions can be created with: this node's and those of its live peers.
+    /// The kinds that actions can be created with: this node's, those that it builds and those of its live peers.
     #[doc(hidden)]
     pub fn cluster_kinds(&self) -> Cow<'_, Kinds> {
         self.0.kinds.including(self.0.members.peer_kinds().all())
+    }
+
+    /// Whether `code` runs only after a build, because no interpreter or image of the cluster takes it as it is.
+    ///
+    /// # Errors
+    /// If it does, but the cluster may have a node that cannot run the result.
+    pub(crate) async fn kind_needs_build(&self, kind: &str, code: &CodeBody) -> Result<bool, EntityError> {
+        if !self.0.kinds.is_built(kind) || !self.cluster_kinds().is_built(kind) {
+            return Ok(false);
+        }
+        // Containers of such a kind take executables.
+        if self.0.kinds.resolve(kind).is_some() {
+            let (kind, code) = (kind.to_owned(), code.clone());
+            if !self.reading(move |_| Ok(is_source(kind, code))).await? {
+                return Ok(false);
+            }
+        }
+        self.0.groups.require_level(FeatureLevel::OPERATIONS, "Actions that need a toolchain for their kind need")?;
+        Ok(true)
+    }
+
+    /// Whether a live node runs the stored version `action` as it is.
+    pub(crate) fn has_node_for(&self, action: &Action) -> bool {
+        let (members, kinds, kind) = (&self.0.members, self.cluster_kinds(), action.exec.kind());
+        let is_live = |label: &str| members.runs_here(label) || members.peer_kinds().all().contains(label);
+        match labels::built_label(action) {
+            Some(label) => is_live(&label),
+            None => kinds.resolve(kind).is_some() && (!kinds.is_built(kind) || is_live(kind)),
+        }
     }
 
     /// Scans all entities, unless none has changed since the last scan.
@@ -47,6 +83,19 @@ impl Entities {
         })
         .await
     }
+}
+
+/// Binary code that is not a readable zip file is left to the container, which takes executables and tar files too.
+fn is_source(kind: String, code: CodeBody) -> bool {
+    let settings = PlanSettings { kind: Some(kind), is_single_file: !code.binary, ..PlanSettings::default() };
+    let tree = if code.binary {
+        // Listing checks the limits that bound the memory of the tree.
+        let is_zip = code.bytes.starts_with(b"PK") && listing::list(&code.bytes, "").is_ok();
+        is_zip.then(|| FileTree::zip(code.bytes).ok()).flatten()
+    } else {
+        Some(FileTree::memory([("source", code.bytes)]))
+    };
+    tree.is_some_and(|tree| whisp_plan::action_need(&tree, &settings) == BuildNeed::Compilation)
 }
 
 /// Counts the kinds of current versions and of the stable versions of canaries, each once per action.
@@ -71,6 +120,9 @@ fn scan(meta: &MetaReader) -> Result<StoredKinds, EntityError> {
 }
 
 fn managed_kind(action: Action) -> Option<String> {
+    if let Some(label) = labels::built_label(&action) {
+        return Some(label);
+    }
     match action.exec {
         Exec::Managed { kind, .. } => (kind != BUILTIN).then_some(kind),
         Exec::Blackbox { .. } | Exec::Sequence { .. } => None,

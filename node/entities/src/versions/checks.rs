@@ -27,7 +27,7 @@ impl Entities {
         match &action.exec {
             Exec::Sequence { components } => self.check_components(&action.fqn(), components, missing)?,
             _ if self.kinds().is_deprecated(kind) => return Err(refuse(&messages::runtime_deprecated(kind))),
-            Exec::Managed { .. } if kind != BUILTIN && self.cluster_kinds().resolve(kind).is_none() => {
+            Exec::Managed { .. } if kind != BUILTIN && !self.has_node_for(action) => {
                 return Err(refuse(&format!("no node has the kind {kind}.")));
             }
             Exec::Managed { .. } | Exec::Blackbox { .. } => {}

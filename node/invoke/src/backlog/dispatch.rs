@@ -223,7 +223,7 @@ impl Dispatcher {
             }
             // No caller waits for accepted work, so it can outlast a restart of the only node with its kind.
             if scheduler.support(action, &attempts).await == Support::None
-                && !context.members.peer_kinds().may_return(action.action.exec.kind())
+                && !context.members.peer_kinds().may_return(kinds::label(action))
                 && scheduler.is_current(job, action).await
             {
                 return Event::Failed(never_ran(&job.work, action, kinds::unsupported(action)).into());

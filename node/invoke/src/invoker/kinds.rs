@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use whisp_base::task;
-use whisp_containers::backend::Backend;
+use whisp_containers::{backend::Backend, kinds::labels};
 
 use super::Invoker;
 
@@ -17,14 +17,14 @@ impl Invoker {
     #[doc(hidden)]
     pub fn publish_kinds(&self, backend: Arc<dyn Backend>) -> impl Future<Output = ()> + use<> {
         let members = self.members().clone();
-        members.publish_kinds(&backend.kinds());
+        members.publish_kinds(&labels::of_backend(&*backend));
         async move {
-            let mut before = backend.kinds();
+            let mut before = labels::of_backend(&*backend);
             loop {
                 tokio::time::sleep(REFRESH_INTERVAL).await;
                 let backend = Arc::clone(&backend);
-                let Ok(kinds) = task::blocking(move || backend.kinds()).await else { continue };
-                for kind in before.iter().filter(|kind| !kinds.contains(kind)) {
+                let Ok(kinds) = task::blocking(move || labels::of_backend(&*backend)).await else { continue };
+                for kind in before.iter().filter(|kind| !kinds.contains(kind) && labels::requirement(kind).is_none()) {
                     tracing::warn!(
                         target: LOG_TARGET,
                         kind,
@@ -64,6 +64,13 @@ impl Invoker {
             |kind: &str| !members.runs_here(kind) && !elsewhere.contains(kind) && !entities.kinds().is_deprecated(kind);
         let warnings = stored.iter().filter(|(kind, _)| is_missing(kind)).map(|(kind, usage)| {
             let others = if usage.actions > 1 { format!(" and {} more", usage.actions - 1) } else { String::new() };
+            if let Some(needed) = labels::requirement(kind) {
+                return format!(
+                    "no live node runs the build of the action {}{others}, which needs {needed}: provide that and \
+                     restart a node, or deploy the actions again",
+                    usage.example
+                );
+            }
             format!(
                 "no live node runs {kind}, the kind of the action {}{others}: install its runtime or map the kind in \
                  [runtimes.interpreters] and restart a node, or update the actions to another kind",

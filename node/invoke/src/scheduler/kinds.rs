@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use protocol::{ActivationStatus, NodeId, activation::Response, entity::Exec};
 use whisp_base::task;
-use whisp_containers::kinds::BUILTIN;
+use whisp_containers::kinds::{BUILTIN, labels};
 use whisp_entities::resolved::ResolvedAction;
 use whisp_transport::liveness::Member;
 
@@ -50,18 +50,18 @@ impl Attempts {
 impl Scheduler {
     /// Whether this node can start a container for `action`.
     pub fn runs_here(&self, action: &ResolvedAction) -> bool {
-        managed_kind(action).is_none_or(|kind| self.context.members.runs_here(kind))
+        required_label(action).is_none_or(|kind| self.context.members.runs_here(kind))
     }
 
     /// Whether `node` has said that it cannot run `action`.
     pub fn is_unable(&self, node: NodeId, action: &ResolvedAction) -> bool {
-        managed_kind(action).is_some_and(|kind| self.context.members.peer_kinds().runs(node, kind) == Some(false))
+        required_label(action).is_some_and(|kind| self.context.members.peer_kinds().runs(node, kind) == Some(false))
     }
 
     /// Those of the live `peers` that `action` may be sent to. A peer whose kinds are unknown counts, unless this node
     /// cannot run the action and knows a peer that can.
     pub fn candidates<'a>(&self, peers: impl Iterator<Item = &'a Member>, action: &ResolvedAction) -> Vec<&'a Member> {
-        let Some(kind) = managed_kind(action) else { return peers.collect() };
+        let Some(kind) = required_label(action) else { return peers.collect() };
         let kinds = self.context.members.peer_kinds();
         let mut candidates: Vec<_> = peers.filter(|peer| kinds.runs(peer.node, kind) != Some(false)).collect();
         if candidates.iter().any(|peer| kinds.knows(peer.node)) && !self.runs_here(action) {
@@ -74,7 +74,7 @@ impl Scheduler {
     pub async fn support(&self, action: &ResolvedAction, attempts: &Attempts) -> Support {
         // Check this first: a node may publish its kinds in between.
         let may_learn = attempts.since.elapsed() < DISCOVERY_TIMEOUT && self.has_unknown_peer().await;
-        match self.context.members.peer_kinds().all().contains(action.action.exec.kind()) {
+        match self.context.members.peer_kinds().all().contains(label(action)) {
             true => Support::Live,
             false if may_learn => Support::Unknown,
             false => Support::None,
@@ -102,12 +102,29 @@ impl Scheduler {
 
 /// The response of an activation whose kind no node runs.
 pub(crate) fn unsupported(action: &ResolvedAction) -> Response {
+    if let Some(needed) = labels::requirement(label(action)) {
+        let text = format!(
+            "No live node runs this build of the action, which needs {needed}. Update the action with its code to build \
+             it again, or ask the operator to provide that."
+        );
+        return failure(ActivationStatus::DeveloperError, &text);
+    }
     let text = format!(
         "No live node runs the kind '{}'. Update the action to a kind that GET / lists, or ask the operator to install \
          its runtime or map the kind in [runtimes.interpreters].",
         action.action.exec.kind()
     );
     failure(ActivationStatus::DeveloperError, &text)
+}
+
+/// What a node gossips if it runs `action`.
+pub(crate) fn label(action: &ResolvedAction) -> &str {
+    action.built_label.as_deref().unwrap_or_else(|| action.action.exec.kind())
+}
+
+/// The [`label`], unless every node takes the action.
+fn required_label(action: &ResolvedAction) -> Option<&str> {
+    action.built_label.as_deref().or_else(|| managed_kind(action))
 }
 
 /// `None` for a blackbox action: every backend offers that kind, and decides by the image. Likewise for a built-in one.

@@ -12,7 +12,10 @@ use raft_store::{MetaChange, MetaReader, StoreError};
 use tokio::sync::Notify;
 use whisp_base::task;
 use whisp_cluster::{entities::decode, raft::Groups};
-use whisp_containers::{kinds::BUILTIN, min_warm};
+use whisp_containers::{
+    kinds::{BUILTIN, labels},
+    min_warm,
+};
 
 const LOG_TARGET: &str = "node::invoke::min_warm::index";
 
@@ -125,5 +128,6 @@ fn request(name: &FullyQualifiedName, value: &[u8]) -> Option<Request> {
     let Ok(Entity::Action(action)) = decode(name, value) else { return None };
     let (count, kind) = (min_warm::of(&action).ok()?, action.exec.kind());
     let memory = ByteSize::mib(action.limits.memory_mb.into());
-    (count > 0 && kind != BUILTIN).then(|| Request { count, kind: kind.to_owned(), memory })
+    let label = labels::built_label(&action).unwrap_or_else(|| kind.to_owned());
+    (count > 0 && kind != BUILTIN).then_some(Request { count, kind: label, memory })
 }

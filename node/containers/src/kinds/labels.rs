@@ -1,0 +1,81 @@
+//! Placement labels. Nodes gossip theirs, and an action runs on a node that has its label.
+//!
+//! The label is usually the kind. That would mislead for many built versions: compiled Java runs on a node without the
+//! image of `java:8`, and not in that image. Their labels have no colon, so no release takes them for kinds.
+
+use protocol::{built::BuildRecord, entity::Action, toolchain::Tool};
+
+use crate::{
+    backend::Backend,
+    built::{has_own_runtime, interpreter_of},
+};
+
+/// Alone, the label of a version that needs only the sandbox. What it needs of the host follows after a slash.
+const BUILT: &str = "built";
+const HOST_TOOLS: [Tool; 7] = [Tool::NodeJs, Tool::Python, Tool::Bun, Tool::Java, Tool::Php, Tool::Ruby, Tool::Swift];
+
+/// The label of `action`, if it differs from the kind.
+pub fn built_label(action: &Action) -> Option<String> {
+    label(&BuildRecord::of(action)?, action.exec.kind())
+}
+
+fn label(record: &BuildRecord, kind: &str) -> Option<String> {
+    let mut pins = record.toolchains.iter().filter(|pin| pin.at_runtime);
+    if has_own_runtime(record, kind) {
+        let of_host = pins.find(|pin| pin.packages.is_empty() && HOST_TOOLS.contains(&pin.tool));
+        return Some(of_host.map_or_else(|| BUILT.to_owned(), |pin| with_host(pin.tool.as_str())));
+    }
+    // An image has neither a second toolchain nor the interpreter that a virtual environment links to.
+    let needs_sandbox =
+        record.env.contains_key("VIRTUAL_ENV") || pins.any(|pin| Some(pin.tool) != interpreter_of(kind));
+    needs_sandbox.then(|| with_host(kind))
+}
+
+/// The labels of a node. May block briefly.
+pub fn of_backend(backend: &dyn Backend) -> Vec<String> {
+    let kinds = backend.kinds();
+    let Some(toolchains) = backend.toolchains().filter(|_| backend.builder().is_ok()) else { return kinds };
+    let tools = HOST_TOOLS.into_iter().filter(|tool| toolchains.on_host(*tool)).map(|tool| with_host(tool.as_str()));
+    let interpreters = kinds.iter().filter(|kind| interpreter_of(kind).is_some()).map(|kind| with_host(kind));
+    kinds.iter().cloned().chain([BUILT.to_owned()]).chain(tools).chain(interpreters).collect()
+}
+
+/// What a node must have for `label`, in words. `None` if the label is a kind.
+pub fn requirement(label: &str) -> Option<String> {
+    if label == BUILT {
+        return Some("the process backend with its sandbox".to_owned());
+    }
+    let needed = label.strip_prefix(BUILT)?.strip_prefix('/')?;
+    Some(format!("the process backend and an installation of {}", needed.replace('/', " ")))
+}
+
+fn with_host(tool_or_kind: &str) -> String {
+    format!("{BUILT}/{}", tool_or_kind.replace(':', "/"))
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::toolchain::{CondaPackage, PinnedToolchain};
+
+    use super::*;
+
+    #[test]
+    fn a_label_names_what_a_version_needs_of_the_host() {
+        for (kind, tool, packages, expected) in [
+            ("go:1.20", Tool::Go, 0, Some("built")),
+            ("java:8", Tool::Java, 0, Some("built/java")),
+            ("java:8", Tool::Java, 1, Some("built")),
+            ("blackbox", Tool::Java, 0, Some("built/java")),
+            ("nodejs:24", Tool::NodeJs, 1, Some("built")),
+            ("nodejs:20", Tool::NodeJs, 0, None),
+            ("nodejs:20", Tool::Bun, 1, Some("built/nodejs/20")),
+        ] {
+            let packages = vec![CondaPackage { path: String::new(), sha256: String::new(), size: 0 }; packages];
+            let pin = PinnedToolchain { tool, version: "1".to_owned(), at_runtime: tool != Tool::Go, packages };
+            let record = BuildRecord { toolchains: vec![pin], ..BuildRecord::default() };
+            assert_eq!(label(&record, kind).as_deref(), expected, "{kind} {tool:?}");
+        }
+        assert_eq!(label(&BuildRecord::default(), "java:8"), None);
+        assert_eq!(requirement("builtin:1"), None);
+    }
+}
