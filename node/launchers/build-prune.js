@@ -1,4 +1,4 @@
-// Removes the installed packages that only devDependencies lead to.
+// Removes the installed packages that only devDependencies lead to, and those for another C library.
 //
 // Usage: node build-prune.js DIRECTORY... [--keep NAME]...       DIRECTORY: one of the project's own packages
 //
@@ -9,6 +9,8 @@ const path = require('path');
 
 const TOP = process.cwd();
 const PRODUCTION = ['dependencies', 'optionalDependencies', 'peerDependencies'];
+// Many lockfiles do not record it, so managers install native packages for both.
+const OTHER_LIBC = fs.readFileSync('/proc/self/maps', 'utf8').includes('ld-musl') ? 'glibc' : 'musl';
 // pnpm and Bun give each package a directory with links to all that it may load.
 const ISOLATED = /^.*\/node_modules\/\.(?:pnpm|bun)\/[^/]+\/node_modules(?=\/)/;
 
@@ -19,7 +21,8 @@ function main(words) {
     const needed = reachable([...own, ...own.flatMap((directory) => resolve(directory, kept))]);
     const development = reachable(own.flatMap((directory) => resolve(directory, listed(directory, ['devDependencies']))));
     const isInstalled = (/** @type {string} */ directory) => directory.startsWith(`${TOP}/`) && directory.includes('/node_modules/');
-    const unused = [...development].filter((directory) => !needed.has(directory) && isInstalled(directory));
+    const foreign = [...needed].filter((directory) => String(manifest(directory).libc) === OTHER_LIBC);
+    const unused = [...development].filter((directory) => !needed.has(directory)).concat(foreign).filter(isInstalled);
     for (const directory of unused) {
         const isolated = ISOLATED.exec(directory)?.[0];
         fs.rmSync(isolated === undefined ? directory : path.dirname(isolated), { recursive: true, force: true });
@@ -27,7 +30,7 @@ function main(words) {
     for (const directory of [...needed, 'node_modules/.pnpm', 'node_modules/.bun']) {
         removeBrokenLinks(path.join(directory, 'node_modules'));
     }
-    console.log(`Removed ${unused.length} development packages.`);
+    console.log(`Removed ${unused.length} unused packages.`);
 }
 
 /**
@@ -51,9 +54,17 @@ function reachable(directories) {
  * @returns {string[]} the names in these sections of the package's manifest
  */
 function listed(directory, sections) {
+    const content = manifest(directory);
+    return sections.flatMap((section) => Object.keys(content[section] ?? {}));
+}
+
+/**
+ * @param {string} directory
+ * @returns {Record<string, unknown>}
+ */
+function manifest(directory) {
     const file = path.join(directory, 'package.json');
-    const manifest = fs.existsSync(file) ? JSON.parse(fs.readFileSync(file, 'utf8').replace(/^\uFEFF/, '')) : {};
-    return sections.flatMap((section) => Object.keys(manifest[section] ?? {}));
+    return fs.existsSync(file) ? JSON.parse(fs.readFileSync(file, 'utf8').replace(/^\uFEFF/, '')) : {};
 }
 
 /**

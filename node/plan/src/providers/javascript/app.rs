@@ -10,7 +10,7 @@ use super::{
     install::{self, Installation},
     manager::{InstallScope, ManagerKind},
     node_version, port,
-    project::{Package, Project},
+    project::{Package, Project, jsonc},
     runtime_packages::{self, RuntimePackages},
     scripts::{self, ProgramCall},
     source::find_module,
@@ -243,7 +243,9 @@ impl AppPlanner<'_> {
             .filter_map(|dir| project.package_in(dir))
         {
             let is_installed = calls.iter().any(|call| call.dir == package.dir && call.is_installation());
-            if !is_installed && package.dependencies().any(|(name, _)| !project.root.uses(name)) {
+            let runs_scripts = calls.iter().any(|call| call.dir == package.dir);
+            let is_missing = |name: &str| !project.root.uses(name) && (runs_scripts || package.needs(name));
+            if !is_installed && package.dependencies().any(|(name, _)| is_missing(name)) {
                 let manager = Project::read(&project.tree.subtree(&package.dir))?.manager;
                 let is_available =
                     manager.kind == ManagerKind::Npm || calls.iter().any(|call| call.program == manager.program());
@@ -319,7 +321,7 @@ impl AppPlanner<'_> {
         if runs(project.manager.program()) {
             let credentials = install::credential_variables(project);
             let of_manager = plan.build_env.iter().filter(|(name, _)| {
-                name.starts_with("YARN_") || name.starts_with("pnpm_") || credentials.contains(name)
+                name.starts_with("YARN_") || name.starts_with("pnpm_config_verify") || credentials.contains(name)
             });
             plan.run_env.extend(of_manager.map(|(name, value)| (name.clone(), value.clone())));
         }
@@ -327,7 +329,7 @@ impl AppPlanner<'_> {
             need.at_runtime = runs("bun") || runs("bunx");
         }
         // Checking types takes more memory than a container has. Only the metadata of decorators depends on it.
-        let emits_types = super::project::jsonc(&project.tree, &join(&package.dir, "tsconfig.json"))
+        let emits_types = jsonc(&project.tree, &join(&package.dir, "tsconfig.json"))
             .is_ok_and(|found| found["compilerOptions"]["emitDecoratorMetadata"] == true);
         if (runs("ts-node") || runs("ts-node-dev") || runs("nodemon") && package.uses("ts-node")) && !emits_types {
             plan.run_env.insert("TS_NODE_TRANSPILE_ONLY".to_owned(), "true".to_owned());

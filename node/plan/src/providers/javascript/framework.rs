@@ -17,7 +17,7 @@ use crate::{
         self, Serving,
         javascript::{BuildOutput, Condition, NITRO_SERVER, WebBuild},
     },
-    paths::{join, parent, resolve},
+    paths::{INDEX, join, parent, resolve},
     shell::{self, quote_path},
 };
 
@@ -96,6 +96,13 @@ impl UsedFramework {
     pub fn candidate(&self, project: &Project, package: &Package, settings: &PlanSettings) -> CandidateSearch {
         let reason =
             format!("{} builds a {} with {}", package.file, if self.is_site() { "site" } else { "server" }, self.name);
+        // Without a build script, a finished page may use the tool only as its local server.
+        let mut pages =
+            [INDEX, "dist/index.html"].into_iter().filter_map(|file| project.tree.read(&package.path(file)));
+        let is_finished = pages.any(|page| !pattern!(r#"^---|\.(?:[jt]sx|ts|scss)["']|["']/src/"#).is_match(&page));
+        if self.is_site() && self.script.is_none() && package.script("build").is_none() && is_finished {
+            return Ok(None);
+        }
         let is_nuxt_2 = package.major_of("nuxt").is_some_and(|major| major < 3);
         let mut found = match self.build.output {
             BuildOutput::Site { .. } if is_nuxt_2 => self.site(package, settings, "dist", None, reason)?,

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use protocol::toolchain::Tool;
 
 use super::{
-    lockfile::LockState,
+    lockfile::{LockState, Lockfile},
     manager::{InstallScope, ManagerKind, YARN_SETTINGS},
     node_version,
     project::{PNPM_WORKSPACE, Package, Project, npmrc_enables, pairs, yaml},
@@ -31,6 +31,9 @@ const SETTINGS: [&str; 8] = [
     PNPM_WORKSPACE,
     "bunfig.toml",
 ];
+/// It is on the project's file system, so that a package takes its space only once. Tools that search the project for
+/// sources skip a directory of this name.
+const STORE: &str = "$WHISP_CACHE/node_modules";
 /// Packages, and their caches.
 const CACHES: [(&str, &str); 6] = [
     ("vite", "node_modules/.vite"),
@@ -111,6 +114,9 @@ impl<'a> Installation<'a> {
         if !installs {
             return Ok(());
         }
+        if let Some(Lockfile { file, state: LockState::Invalid(cause), .. }) = &manager.lockfile {
+            refuse!("{file} is not valid JSON: {cause}; run `npm install` to repair it");
+        }
         for local in self.own.iter().flat_map(Package::local_dependencies).filter(|local| local.path.is_none()) {
             plan.warnings.push(format!(
                 "the dependency `{}` is outside the folder; deploy the folder that holds both",
@@ -128,6 +134,7 @@ impl<'a> Installation<'a> {
         for (_, name, value) in QUIET_PACKAGES.into_iter().filter(|(package, ..)| self.project.uses(package)) {
             plan.build_env.insert(name.to_owned(), value.to_owned());
         }
+        plan.build_env.extend(manager.store_variable().map(|name| (name.to_owned(), STORE.to_owned())));
         let mut env = Vec::new();
         if manager.kind == ManagerKind::Npm {
             env.push(("npm_config_loglevel", "error"));
@@ -160,6 +167,9 @@ impl<'a> Installation<'a> {
             ));
         }
         plan.install.steps.push(install);
+        if manager.store_variable().is_some() {
+            plan.install.steps.push(BuildStep::run(format!(r#"rm -rf "{STORE}""#), "the downloads are installed"));
+        }
         let programs: Vec<String> =
             self.linked_programs().filter(|file| tree.has(file)).map(|file| quote_path(&file)).collect();
         if !programs.is_empty() {

@@ -27,6 +27,8 @@ pub(super) enum LockState {
     WithoutPeers,
     /// It has no suitable version of this package.
     Lacks(String),
+    /// It cannot be parsed, for this cause.
+    Invalid(String),
 }
 
 impl Lockfile {
@@ -38,8 +40,10 @@ impl Lockfile {
         }
         let text = tree.lockfile(file)?.unwrap_or_default();
         if file.ends_with(".json") {
-            let locked: Value = serde_json::from_str(&text)
-                .map_err(|error| format!("{file} is not valid JSON: {error}; run `npm install` to repair it"))?;
+            let locked: Value = match serde_json::from_str(&text) {
+                Ok(locked) => locked,
+                Err(error) => return Ok(Self { state: LockState::Invalid(error.to_string()), ..lockfile }),
+            };
             lockfile.state = npm_state(&locked, packages, npmrc_enables(tree, "legacy-peer-deps"));
             for (name, _) in packages.iter().flat_map(|package| package.dependencies()) {
                 let range = locked["packages"][format!("node_modules/{name}")]["engines"]["node"].as_str();

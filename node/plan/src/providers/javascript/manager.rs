@@ -142,7 +142,7 @@ impl PackageManager {
             (Npm, Some(WithoutPeers)) => "npm install --legacy-peer-deps",
             // It accepts the conflicts between peer dependencies that the lockfile already has.
             (Npm, Some(Lacks(_))) => "npm install --force",
-            (Npm, None) => "npm install",
+            (Npm, _) => "npm install",
             (Pnpm, Some(Current)) => "pnpm install --frozen-lockfile",
             (Pnpm, Some(_)) => "pnpm install --no-frozen-lockfile",
             // Without a lockfile, the project may only ever have been installed by npm.
@@ -175,6 +175,16 @@ impl PackageManager {
             // Containers run plain Node.js, which cannot resolve Plug'n'Play.
             ManagerKind::YarnBerry => &[("YARN_NODE_LINKER", "node-modules"), ("YARN_ENABLE_TELEMETRY", "0")],
             ManagerKind::Npm | ManagerKind::Bun => &[],
+        }
+    }
+
+    /// The variable that moves the store from which the manager makes hard links.
+    pub fn store_variable(&self) -> Option<&'static str> {
+        match self.kind {
+            ManagerKind::Pnpm if self.major() >= Some(11) => Some("pnpm_config_store_dir"),
+            ManagerKind::Pnpm => Some("npm_config_store_dir"),
+            ManagerKind::Bun => Some("BUN_INSTALL_CACHE_DIR"),
+            _ => None,
         }
     }
 

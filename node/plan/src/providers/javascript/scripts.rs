@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::{
     EXTENSIONS,
     manager::MANAGERS,
-    project::{Package, Project},
+    project::{Package, Project, pairs},
 };
 use crate::{
     frameworks::javascript::DEVELOPMENT_SERVERS,
@@ -203,7 +203,7 @@ impl CallSearch<'_> {
         let Some(package) = self.project.package_in(dir) else { return };
         let is_selected =
             |other: &&str| name.split_once('*').map_or(name == *other, |(prefix, _)| other.starts_with(prefix));
-        for name in super::project::pairs(&package.manifest["scripts"]).map(|(name, _)| name).filter(is_selected) {
+        for name in pairs(&package.manifest["scripts"]).map(|(name, _)| name).filter(is_selected) {
             for script in ["pre", "", "post"].iter().filter_map(|prefix| package.script(&format!("{prefix}{name}"))) {
                 self.command(dir, script);
             }

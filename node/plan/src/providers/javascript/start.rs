@@ -76,7 +76,7 @@ fn without_watcher(project: &Project, package: &Package, command: &str) -> Strin
     let has_settings = project.tree.has(&package.path("nodemon.json")) || !package.manifest["nodemonConfig"].is_null();
     let is_process_list = file.contains(".config.") || has_extension(file, &["json", "yml", "yaml"]);
     let program = match shell::program(&found[2]) {
-        "nodemon" if has_settings => return command.to_owned(),
+        "nodemon" if has_settings && project.uses("nodemon") => return command.to_owned(),
         "pm2" if is_process_list => "pm2-runtime",
         program @ ("tsx" | "bun" | "node") => program,
         _ if has_extension(file, COMPILED_EXTENSIONS) => "ts-node",

@@ -120,6 +120,13 @@ fn flags_choose_between_a_development_server_and_its_site() {
 }
 
 #[test]
+fn a_finished_page_without_a_build_script_is_served_as_it_is() {
+    let manifest = json!({ "scripts": { "start": "vite" }, "devDependencies": { "vite": "7" } });
+    assert!(!plan(manifest.clone(), &[("index.html", "<script src='a.js'>"), ("package-lock.json", "")]).needs_build());
+    assert_eq!(plan(manifest, &[("index.html", "<script src='a.tsx'>")]).build_command.unwrap(), "vite build");
+}
+
+#[test]
 fn a_fixed_port_and_socket_io_are_noticed() {
     let hono = [
         ("package.json", "\u{feff}{\"scripts\": {\"build\": \"tsc\", \"start\": \"node dist/index.js\"}}"),
@@ -239,7 +246,11 @@ fn a_broken_file_is_named() {
         ("wrangler.toml", "main = ", "not valid TOML"),
         ("wrangler.jsonc", "{", "not valid JSON"),
     ] {
-        refused(&[("package.json", "{}"), (file, text)], Value::Null, &[file, cause]);
+        refused(
+            &[("package.json", r#"{"scripts": {"start": "node a"}, "dependencies": {"a": "1"}}"#), (file, text)],
+            Value::Null,
+            &[file, cause],
+        );
     }
 }
 
