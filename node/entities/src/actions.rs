@@ -4,16 +4,18 @@
 //! conflict.
 
 mod apps;
+mod blobs;
 #[doc(hidden)]
 pub mod build;
 mod put;
 
 use bytes::Bytes;
 use protocol::{
-    EntityName, FullyQualifiedName, Revision,
+    EntityName, FullyQualifiedName,
     annotations::SECRETS,
+    built::BuildRecord,
     command::{Condition, MetaKey, MetaOp, MetaTxn},
-    entity::{Action, CodeRef, Collection, Entity, Parameters},
+    entity::{Action, Collection, Entity, Parameters},
     level::Feature,
     messages,
 };
@@ -98,9 +100,23 @@ impl Entities {
     pub async fn put_version(
         &self,
         name: FullyQualifiedName,
+        put: PutAction,
+        canary: Option<Weight>,
+        if_match: Option<IfMatch>,
+    ) -> Result<ActionWithCode, EntityError> {
+        self.put_built(name, put, canary, if_match, None).await
+    }
+
+    /// [`Self::put_version`]. `layer` is the dependency layer that the build record in `put` names, unless the cluster
+    /// has it.
+    #[doc(hidden)]
+    pub async fn put_built(
+        &self,
+        name: FullyQualifiedName,
         mut put: PutAction,
         canary: Option<Weight>,
         if_match: Option<IfMatch>,
+        layer: Option<Bytes>,
     ) -> Result<ActionWithCode, EntityError> {
         if canary.is_some() {
             self.0.groups.require(Feature::Versions)?;
@@ -155,18 +171,24 @@ impl Entities {
             self.check_sequence(&name, components).await?;
         }
         let package = name.package();
+        let replaced_build =
+            replaced.known.as_ref().and_then(|(_, action)| BuildRecord::of(action)).unwrap_or_default();
         let plan = move |entities: &Self| entities.plan_put(name, put, replaced, canary, &limits);
         let Planned { action, code, mut txn } = if is_brief { plan(self)? } else { self.reading(plan).await? };
         if action.annotations.get(SECRETS).is_some() {
             let action = action.clone();
             self.reading_twice(move |entities| entities.check_named_secrets(&action)).await?;
         }
-        let (code, new_file) = match code {
-            PlannedCode::None => (None, None),
-            PlannedCode::Inline(code) => (Some(code), None),
-            PlannedCode::New(named, code) => (Some(code), Some(named)),
+        let mut blobs = self.blobs_of_build(&action, replaced_build, layer).await?;
+        let code = match code {
+            PlannedCode::None => None,
+            PlannedCode::Inline(code) => Some(code),
+            PlannedCode::New(named, code) => {
+                blobs.contents.push((named.sha256, code.clone()));
+                Some(code)
+            }
             // Read first, so that the action stays unchanged if the response cannot be built.
-            PlannedCode::Stored(named) => (Some(self.0.blobs.read(&named).await?), None),
+            PlannedCode::Stored(named) => Some(self.0.blobs.read(&named).await?),
         };
         let own_conditions = txn.conditions.len();
         for _ in 0..TRIES {
@@ -176,11 +198,7 @@ impl Entities {
                 let home = self.reading_twice(move |entities| entities.home(package.clone()));
                 txn.conditions.push(home.await?);
             }
-            let written = match (&new_file, &code) {
-                (Some(named), Some(code)) => self.write_with_file(named, code, txn.clone()).await?,
-                _ => self.write(txn.clone(), DiskUse::Grows).await?,
-            };
-            match written {
+            match self.write_with_blobs(&blobs, txn.clone()).await? {
                 Ok(_) => return Ok(ActionWithCode { action, code, merged: None, binding: None }),
                 Err(failed) if (failed as usize) < own_conditions => break,
                 Err(_) => {}
@@ -206,35 +224,6 @@ impl Entities {
             }
             Some(_) => Err(EntityError::conflict(messages::WRONG_COLLECTION)),
         }
-    }
-
-    /// Stores `code` on a majority of voters, then commits `txn` on the condition that the voter set is unchanged. A
-    /// different set might not have the blob.
-    async fn write_with_file(
-        &self,
-        named: &CodeRef,
-        code: &Bytes,
-        mut txn: MetaTxn,
-    ) -> Result<Result<Revision, u32>, EntityError> {
-        // Code that the quota refuses must not reach the disk.
-        drop(self.check_quota(&txn).await?);
-        let own_conditions = txn.conditions.len();
-        for _ in 0..TRIES {
-            let Some(voters) = self.0.blobs.store(named.sha256, code.clone()).await? else {
-                return self.write(txn, DiskUse::Grows).await;
-            };
-            txn.conditions.truncate(own_conditions);
-            txn.conditions.push(Condition::Voters(voters.clone()));
-            match self.write(txn.clone(), DiskUse::Grows).await? {
-                Err(failed) if failed as usize == own_conditions => {
-                    if !self.0.blobs.voters_other_than(&voters).await {
-                        break;
-                    }
-                }
-                written => return Ok(written),
-            }
-        }
-        Err(EntityError::Unavailable("voter set changed after the action's code was stored".to_owned()))
     }
 
     /// Deletes `name` with its history. [`Entities::check_home`] must have passed. Returns what it was.

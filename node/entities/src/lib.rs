@@ -62,6 +62,7 @@ use protocol::{
     document::Table,
     entity::Entity,
     limits::SystemLimits,
+    toolchain::PinnedToolchain,
 };
 use raft_store::{MetaChange, MetaReader, Stored};
 use whisp_base::task;
@@ -158,6 +159,8 @@ struct Inner {
     quota_locks: quotas::WriteLocks,
     /// The last scan, with the value of `entity_changes` before it.
     stored_kinds: Mutex<Option<(u64, Arc<StoredKinds>)>>,
+    /// Likewise.
+    kept_toolchains: Mutex<Option<(u64, Arc<Vec<PinnedToolchain>>)>>,
 }
 
 /// What [`Entities`] is built from.
@@ -185,6 +188,7 @@ impl Entities {
         Self(Arc::new(Inner {
             meta: groups.store().meta(),
             stored_kinds: Mutex::default(),
+            kept_toolchains: Mutex::default(),
             quota_locks: Default::default(),
             groups,
             caches,

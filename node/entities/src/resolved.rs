@@ -14,6 +14,7 @@ use bytes::Bytes;
 use protocol::{
     EntityName, FullyQualifiedName, RawJson, Revision, annotations,
     app::App,
+    built::BuildRecord,
     entity::{Action, ActionLimits, Exec, Parameters},
 };
 use serde_json::json;
@@ -57,6 +58,12 @@ pub struct ResolvedAction {
     /// Set if the action is an app, which takes HTTP requests instead of invocations.
     #[doc(hidden)]
     pub app: Option<Arc<App>>,
+    /// Set if a node has built the action.
+    #[doc(hidden)]
+    pub build: Option<Arc<BuildRecord>>,
+    /// The placement label, if it differs from the kind.
+    #[doc(hidden)]
+    pub built_label: Option<String>,
     /// Set if the action names secrets.
     #[doc(hidden)]
     pub secrets: Option<Arc<ActionSecrets>>,
@@ -138,6 +145,8 @@ impl ResolvedAction {
         }
         Self {
             app,
+            build: BuildRecord::of(&action).map(Arc::new),
+            built_label: whisp_containers::kinds::labels::built_label(&action),
             secrets: None,
             state_namespace: None,
             recorded: Recorded::of(&action, binding.as_ref()),

@@ -2,6 +2,9 @@
 
 use std::{
     collections::HashMap,
+    fs::File,
+    io::{self, Write},
+    path::Path,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
@@ -18,14 +21,12 @@ use protocol::{
     peer::blobs::{PART, ReadBlobPart},
 };
 use rand::seq::SliceRandom;
+use sha2::{Digest, Sha256};
 use tokio::sync::oneshot;
 use whisp_base::task;
 
-use super::{Cluster, MemoryBudget, ShareError, blocking};
-use crate::blobs::{
-    files,
-    files::{BlobError, hex},
-};
+use super::{Cluster, ShareError, blocking};
+use crate::blobs::files::{BlobError, hex};
 
 const LOG_TARGET: &str = "node::cluster::blobs::fetch";
 
@@ -98,7 +99,7 @@ impl Cluster {
         let here = blocking(move || cluster.local.read(&sha256).or_else(|_| cluster.cache.peek(&sha256)));
         match here.await? {
             Ok(code) => Ok(code.into()),
-            Err(_) => Ok(self.download(sha256, size, &self.fetches).await?),
+            Err(_) => Ok(self.download(sha256, size).await?),
         }
     }
 
@@ -132,7 +133,7 @@ impl Cluster {
         if let Ok(Ok(code)) = self.read_here(sha256).await {
             return Ok(code);
         }
-        let code = self.download(sha256, size, &self.fetches).await?;
+        let code = self.download(sha256, size).await?;
         let (cluster, bytes) = (Arc::clone(self), code.clone());
         let kept = blocking(move || {
             if cluster.catalog.is_short() {
@@ -150,10 +151,27 @@ impl Cluster {
         Ok(code)
     }
 
-    /// Gets `size` bytes from one of the other nodes and checks them. `budget` bounds the memory for them.
-    pub(super) async fn download(&self, sha256: [u8; 32], size: u64, budget: &MemoryBudget) -> Result<Bytes, NotGiven> {
-        let size = usize::try_from(size).unwrap_or(usize::MAX);
-        let _permit = budget.reserve(size.saturating_add(2 * PART)).await;
+    /// Gets `size` bytes from one of the other nodes and checks them.
+    async fn download(&self, sha256: [u8; 32], size: u64) -> Result<Bytes, NotGiven> {
+        let capacity = usize::try_from(size).unwrap_or(usize::MAX);
+        let _permit = self.fetches.reserve(capacity.saturating_add(2 * PART)).await;
+        let code = self.download_into(sha256, size, move || Ok(Vec::<u8>::with_capacity(capacity))).await?;
+        Ok(code.into())
+    }
+
+    /// Like [`Self::download`], with only one part in memory. A failure may leave an incomplete file.
+    pub(super) async fn download_file(&self, sha256: [u8; 32], size: u64, path: &Path) -> Result<(), NotGiven> {
+        let path = path.to_owned();
+        self.download_into(sha256, size, move || File::create(&path)).await.map(drop)
+    }
+
+    /// `create` returns an empty destination for each peer that is tried.
+    async fn download_into<W: Write + Send + 'static>(
+        &self,
+        sha256: [u8; 32],
+        size: u64,
+        create: impl FnOnce() -> io::Result<W> + Clone + Send + 'static,
+    ) -> Result<W, NotGiven> {
         let first = ReadBlobPart { sha256, offset: 0 };
         let mut sources = self.sources().into_iter();
         let mut asked = FuturesUnordered::new();
@@ -179,7 +197,7 @@ impl Cluster {
             };
             let refused = match answer {
                 Ok(None) => Refused::without("blob not found"),
-                Ok(Some(part)) => match self.rest(source, sha256, size, part.chunk).await {
+                Ok(Some(part)) => match self.rest(source, sha256, size, part.chunk, create.clone()).await {
                     Ok(code) => {
                         self.fetched.fetch_add(1, Ordering::Relaxed);
                         return Ok(code);
@@ -215,22 +233,40 @@ impl Cluster {
     }
 
     /// The whole code from `source`, which has given the `first` bytes.
-    async fn rest(&self, source: NodeId, sha256: [u8; 32], size: usize, first: Vec<u8>) -> Result<Bytes, Refused> {
-        let mut code = first;
-        code.reserve_exact(size.saturating_sub(code.len()));
-        while code.len() < size {
-            let next = ReadBlobPart { sha256, offset: code.len() as u64 };
-            match self.peers.call(source, &next, PART_TIMEOUT).await.map_err(|error| Refused::for_now(&error))? {
-                Some(part) if !part.chunk.is_empty() => code.extend_from_slice(&part.chunk),
-                _ => return Err(Refused::without(&format!("blob is truncated: {} of {size} bytes", code.len()))),
+    async fn rest<W: Write + Send + 'static>(
+        &self,
+        source: NodeId,
+        sha256: [u8; 32],
+        size: u64,
+        first: Vec<u8>,
+        create: impl FnOnce() -> io::Result<W> + Send + 'static,
+    ) -> Result<W, Refused> {
+        let mut output = locally(create).await?;
+        let (mut hasher, mut chunk, mut offset) = (Sha256::new(), first, 0);
+        loop {
+            offset += chunk.len() as u64;
+            let append = move || output.write_all(&chunk).map(|()| (output, hasher.chain_update(&chunk)));
+            (output, hasher) = locally(append).await?;
+            if offset >= size {
+                break;
             }
+            let next = self.peers.call(source, &ReadBlobPart { sha256, offset }, PART_TIMEOUT).await;
+            chunk = match next.map_err(|error| Refused::for_now(&error))? {
+                Some(part) if !part.chunk.is_empty() => part.chunk,
+                _ => return Err(Refused::without(&format!("blob is truncated: {offset} of {size} bytes"))),
+            };
         }
-        match blocking(move || (files::sha256(&code) == sha256).then_some(code)).await {
-            Ok(Some(code)) => Ok(code.into()),
-            Ok(None) => Err(Refused::without("blob is damaged: checksum mismatch")),
-            Err(error) => Err(Refused::for_now(&error)),
+        if <[u8; 32]>::from(hasher.finalize()) != sha256 {
+            return Err(Refused::without("blob is damaged: checksum mismatch"));
         }
+        Ok(output)
     }
+}
+
+/// Runs this node's part of a download on the blocking thread pool.
+async fn locally<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> Result<T, Refused> {
+    let written = blocking(work).await.map_err(|error| Refused::for_now(&error))?;
+    written.map_err(|error| Refused { cause: format!("this node cannot write the copy: {error}"), is_without: false })
 }
 
 /// Why a download from one peer failed.

@@ -9,7 +9,7 @@
 use std::{
     collections::HashMap,
     fs::{self, File, FileTimes, Metadata},
-    io::{self, Read, Write},
+    io::{self, Read, Seek, Write},
     os::unix::fs::{DirBuilderExt, FileExt},
     path::{Path, PathBuf},
     sync::Arc,
@@ -128,6 +128,24 @@ impl Blobs {
             let _ = fs::remove_file(&unfinished);
         }
         written
+    }
+
+    /// Like [`Self::store`], for the content of the file `source`, which is verified.
+    pub(super) fn import(&self, sha256: &[u8; 32], source: &Path) -> Result<(), BlobError> {
+        let mut source = File::open(source).map_err(failed("open", source))?;
+        let (upload, path) = self.begin_upload()?;
+        if let Err(error) = File::create_new(&path).and_then(|mut copy| io::copy(&mut source, &mut copy)) {
+            let _ = fs::remove_file(&path);
+            return Err(failed("write", &path)(error));
+        }
+        self.finish(&upload, sha256)
+    }
+
+    /// The ID of a new upload, and the file to write before [`Self::finish`].
+    pub(super) fn begin_upload(&self) -> Result<([u8; 16], PathBuf), BlobError> {
+        self.recreate_dir()?;
+        let upload = *uuid::Uuid::new_v4().as_bytes();
+        Ok((upload, self.unfinished(&upload)))
     }
 
     /// Writes a part of an upload, at `offset` bytes from its beginning.
@@ -362,6 +380,18 @@ impl Blobs {
     fn unfinished(&self, upload: &[u8; 16]) -> PathBuf {
         self.0.dir.join(format!("{UNFINISHED}{}", hex(upload)))
     }
+}
+
+/// Opens `path` if its content has the hash `sha256`.
+///
+/// # Errors
+/// If it cannot be read.
+#[doc(hidden)]
+pub fn open_verified(path: &Path, sha256: &[u8; 32]) -> io::Result<Option<File>> {
+    let mut file = File::open(path)?;
+    let is_intact = hash_of_file(&mut file)? == *sha256;
+    file.rewind()?;
+    Ok(is_intact.then_some(file))
 }
 
 fn hash_of_file(file: &mut File) -> io::Result<[u8; 32]> {

@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout};
 use whisp_base::task::{self, boxed};
 
 use super::{Cluster, SharedBlobs, repair::Check};
-use crate::entities::{EntityError, blob_of};
+use crate::entities::{EntityError, references::Referenced};
 
 const LOG_TARGET: &str = "node::cluster::blobs::missing";
 
@@ -114,11 +114,12 @@ pub(super) fn versions_using(meta: &MetaReader, blobs: &Hashes) -> Result<BTreeS
     let mut versions = BTreeSet::new();
     meta.visit_entities_and_versions(&mut |_, value| {
         // An unreadable entity has already failed the repair, when it listed the blobs.
-        if let Ok(entity) = codec::decode::<Entity>(&value)
-            && let Entity::Action(action) = &entity
-            && blob_of(&entity).is_some_and(|code| blobs.contains(&code.sha256))
-        {
-            versions.insert(format!("{} {}", action.fqn(), action.version));
+        if let Ok(Entity::Action(action)) = codec::decode(&value) {
+            let mut referenced = Referenced::default();
+            referenced.add(&action);
+            if referenced.into_blobs().keys().any(|sha256| blobs.contains(sha256)) {
+                versions.insert(format!("{} {}", action.fqn(), action.version));
+            }
         }
         ControlFlow::Continue(())
     })?;

@@ -6,6 +6,8 @@
 //! - Voters, and nodes about to become voters, fetch the blobs that they lack (`repair.rs`). Operators hear of
 //!   those that stay missing (`missing.rs`), and can have all checksums verified (`verify.rs`).
 //! - Unreferenced blobs are removed after a day, or within a minute while the disk is short (`early.rs`).
+//! - A build's dependency layer is a blob like its code. So are the packages of downloaded toolchains, which can also
+//!   be fetched from their channel again (`packages.rs`).
 //!
 //! `serve.rs` handles requests from peers. Blobs are sent in 1 MiB parts, so a node holds little more than one copy in
 //! memory.
@@ -16,6 +18,8 @@ pub mod early;
 mod fetch;
 pub mod files;
 mod missing;
+#[doc(hidden)]
+pub mod packages;
 mod repair;
 mod serve;
 #[cfg(test)]
@@ -34,7 +38,11 @@ use std::{
 };
 
 use bytes::Bytes;
-use protocol::{ErrorCode, NodeId, entity::action::CodeRef};
+use protocol::{
+    ErrorCode, NodeId,
+    entity::action::CodeRef,
+    toolchain::{CondaPackage, PinnedToolchain},
+};
 use raft_store::{GroupId, Store};
 use tokio::{
     runtime::Handle,
@@ -53,11 +61,12 @@ pub use self::{
 use self::{
     fetch::Flights,
     missing::{Hashes, Health},
+    packages::PackageState,
     repair::Check,
 };
 use crate::{
     blobs::files::{BlobError, Blobs, NamedCode},
-    entities::{EntityError, named_code},
+    entities::{EntityError, references::Referenced},
     raft::Groups,
 };
 
@@ -91,11 +100,16 @@ impl Voters for Groups {
 pub trait Catalog: Send + Sync {
     /// Index of the last applied entry of `meta`.
     fn applied(&self) -> u64;
-    /// The code files that actions reference. May wait for the disk.
+    /// The code files and dependency layers that actions reference. May wait for the disk.
     ///
     /// # Errors
     /// If the store cannot be read.
     fn named(&self) -> Result<NamedCode, EntityError>;
+    /// The downloaded toolchains that actions reference. May wait for the disk.
+    #[doc(hidden)]
+    fn toolchains(&self) -> Result<Vec<PinnedToolchain>, EntityError> {
+        Ok(Vec::new())
+    }
     /// Whether disk space is too low for new data.
     fn is_short(&self) -> bool;
     /// The versions of actions that reference one of the blobs. May wait for the disk.
@@ -111,7 +125,11 @@ impl Catalog for Store {
     }
 
     fn named(&self) -> Result<NamedCode, EntityError> {
-        named_code(&self.meta())
+        Ok(Referenced::scan(&self.meta())?.own)
+    }
+
+    fn toolchains(&self) -> Result<Vec<PinnedToolchain>, EntityError> {
+        Ok(Referenced::scan(&self.meta())?.toolchains)
     }
 
     fn is_short(&self) -> bool {
@@ -180,11 +198,11 @@ struct Cluster {
     /// Separate memory budgets, so that one kind of transfer does not block another.
     uploads: MemoryBudget,
     fetches: MemoryBudget,
-    repairs: MemoryBudget,
     flights: Flights,
     /// Serializes repairs, which would otherwise fetch the same blobs.
     completing: tokio::sync::Mutex<()>,
     health: Health,
+    packages: PackageState,
     fetched: AtomicU64,
     repaired: AtomicU64,
 }
@@ -222,10 +240,10 @@ impl SharedBlobs {
             on: on.clone(),
             uploads: MemoryBudget::new(),
             fetches: MemoryBudget::new(),
-            repairs: MemoryBudget::new(),
             flights: Flights::default(),
             completing: tokio::sync::Mutex::default(),
             health: Health::default(),
+            packages: PackageState::default(),
             fetched: AtomicU64::new(0),
             repaired: AtomicU64::new(0),
         });
@@ -245,10 +263,42 @@ impl SharedBlobs {
     /// If the only voter has a disk error, or no majority stores the blob within a minute.
     #[boxed]
     pub async fn store(&self, sha256: [u8; 32], code: Bytes) -> Result<Option<Vec<NodeId>>, ShareError> {
-        match &self.cluster {
-            None => store_in(&self.local, sha256, code).await.map(|()| None),
-            Some(cluster) => cluster.store(sha256, code).await.map(Some),
+        self.store_all(&[(sha256, code)], &[]).await
+    }
+
+    /// Like [`Self::store`], for all new `blobs` and toolchain `packages` of one version.
+    ///
+    /// # Errors
+    /// As for [`Self::store`].
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn store_all(
+        &self,
+        blobs: &[([u8; 32], Bytes)],
+        packages: &[CondaPackage],
+    ) -> Result<Option<Vec<NodeId>>, ShareError> {
+        let Some(cluster) = &self.cluster else {
+            for (sha256, bytes) in blobs {
+                store_in(&self.local, *sha256, bytes.clone()).await?;
+            }
+            return Ok(None);
+        };
+        let voters = cluster.voters();
+        // Packages come first, because one that a short disk collects before the proposal can be fetched again.
+        for package in packages {
+            cluster.store_package(package, &voters).await?;
         }
+        cluster.store_together(blobs, &voters).await?;
+        Ok(Some(voters))
+    }
+
+    /// Whether `blob` is here and not known to be damaged, or can be fetched.
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn is_available(&self, blob: &CodeRef) -> bool {
+        let (local, sha256) = (self.local.clone(), blob.sha256);
+        let file = blocking(move || local.look(&sha256)).await.ok().flatten();
+        file.is_some_and(|file| Check::Length.trusts(&file, blob.size)) || self.read(blob).await.is_ok()
     }
 
     /// Waits until the locally known voters differ from `asked`, after a write was rejected for a membership change

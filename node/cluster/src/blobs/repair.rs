@@ -13,11 +13,10 @@ use whisp_base::{clock, task::boxed};
 use super::{
     Cluster, Groups, NotGiven, ShareError, SharedBlobs, blocking,
     missing::{Hashes, MissingCode},
-    store_in,
 };
 use crate::{
     blobs::files::{DAMAGED, Listed, NamedCode},
-    entities::EntityError,
+    entities::{EntityError, references::package_blobs},
 };
 
 const LOG_TARGET: &str = "node::cluster::blobs::repair";
@@ -50,7 +49,7 @@ pub(super) enum Check {
 
 impl Check {
     /// Whether `file`, which should have `size` bytes, counts as intact without being read.
-    fn trusts(self, file: &Listed, size: u64) -> bool {
+    pub fn trusts(self, file: &Listed, size: u64) -> bool {
         let is_trusted = match self {
             Self::Length => file.modified != DAMAGED,
             Self::Whole => clock::now().duration_since(file.modified).is_ok_and(|age| age < RECENT),
@@ -157,6 +156,16 @@ impl Cluster {
             }
         }
         self.report(&failures).await?;
+        // `keep_toolchains` checks the lengths of packages, and reports the missing ones.
+        if look != Check::Length {
+            let packages = package_blobs(&self.toolchains().await?);
+            for (sha256, size) in packages {
+                match self.have(sha256, size, look).await {
+                    Ok(came) => fetched += u64::from(came),
+                    Err(error) => failures.push((sha256, error)),
+                }
+            }
+        }
         failures.retain(|(_, error)| !is_lost(error));
         let missing = failures.len() as u64;
         match failures.pop() {
@@ -165,7 +174,7 @@ impl Cluster {
         }
     }
 
-    /// The referenced blobs.
+    /// The referenced code and dependency layers.
     pub(super) async fn named(&self) -> Result<NamedCode, EntityError> {
         let catalog = Arc::clone(&self.catalog);
         blocking(move || catalog.named()).await?
@@ -192,7 +201,7 @@ impl Cluster {
     }
 
     /// Ensures that this node stores the blob durably. Returns true if it had to be downloaded.
-    async fn have(self: &Arc<Self>, sha256: [u8; 32], size: u64, look: Check) -> Result<bool, ShareError> {
+    pub(super) async fn have(self: &Arc<Self>, sha256: [u8; 32], size: u64, look: Check) -> Result<bool, ShareError> {
         let cluster = Arc::clone(self);
         let here = blocking(move || {
             let is_trusted = cluster.local.look(&sha256).is_some_and(|file| look.trusts(&file, size));
@@ -203,21 +212,28 @@ impl Cluster {
             if cluster.catalog.is_short() {
                 return Err(ShareError::NoSpace);
             }
-            let Some(copy) = cluster.cache.read(&sha256) else { return Ok(false) };
-            cluster.local.store(&sha256, &copy)?;
+            // The cached copy may be absent or torn. A disk error occurs again in the download.
+            if cluster.local.import(&sha256, &cluster.cache.files().path(&sha256)).is_err() {
+                return Ok(false);
+            }
             cluster.cache.forget(&sha256);
             Ok(true)
         });
         if here.await?? {
             return Ok(false);
         }
-        let code = match self.has_others() {
-            true => self.download(sha256, size, &self.repairs).await?,
-            false => {
-                return Err(NotGiven { sha256, causes: "the cluster has no other node".to_owned(), lost: true }.into());
-            }
-        };
-        store_in(&self.local, sha256, code).await?;
+        if !self.has_others() {
+            return Err(NotGiven { sha256, causes: "the cluster has no other node".to_owned(), lost: true }.into());
+        }
+        let local = self.local.clone();
+        let (upload, path) = blocking(move || local.begin_upload()).await??;
+        if let Err(error) = self.download_file(sha256, size, &path).await {
+            // There may be no file yet, and the collector removes what is left.
+            let _ = blocking(move || std::fs::remove_file(path)).await;
+            return Err(error.into());
+        }
+        let local = self.local.clone();
+        blocking(move || local.finish(&upload, &sha256)).await??;
         self.repaired.fetch_add(1, Ordering::Relaxed);
         Ok(true)
     }

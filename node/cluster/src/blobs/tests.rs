@@ -1,5 +1,7 @@
 //! Blob replication over real connections in one process, with a fake `meta`.
 
+mod packages;
+
 use std::{
     fs::{self, File},
     sync::atomic::AtomicUsize,
@@ -33,6 +35,7 @@ struct Meta {
     voters: Mutex<Vec<NodeId>>,
     nodes: Vec<NodeId>,
     named: Mutex<NamedCode>,
+    toolchains: Mutex<Vec<PinnedToolchain>>,
     /// Whose disks are almost full.
     short: Mutex<Vec<NodeId>>,
 }
@@ -60,6 +63,10 @@ impl Catalog for SeenFrom {
 
     fn named(&self) -> Result<NamedCode, EntityError> {
         Ok(self.1.named.lock().clone())
+    }
+
+    fn toolchains(&self) -> Result<Vec<PinnedToolchain>, EntityError> {
+        Ok(self.1.toolchains.lock().clone())
     }
 
     fn is_short(&self) -> bool {
@@ -101,6 +108,7 @@ impl Rig {
             voters: Mutex::new((1..=voters).map(NodeId).collect()),
             nodes: (1..=nodes).map(NodeId).collect(),
             named: Mutex::default(),
+            toolchains: Mutex::default(),
             short: Mutex::default(),
         };
         let meta = Arc::new(meta);
@@ -384,7 +392,7 @@ async fn a_learner_forgets_copies_but_not_what_it_needs_as_a_voter() {
 async fn a_slow_upload_renews_its_copies_or_fails() {
     let rig = Rig::start(3, 3).await;
     let code = rig.store_everywhere(1, 1, SMALL).await;
-    let (cluster, content) = (rig.node(1).blobs.cluster.as_ref().unwrap(), bytes(1, SMALL));
+    let (cluster, content) = (rig.node(1).blobs.cluster.as_ref().unwrap(), upload::Content::Memory(bytes(1, SMALL)));
     let (began, holders) = (Instant::now() - 2 * upload::MAX_COPY_AGE, [NodeId(1), NodeId(2)]);
 
     rig.node(2).blobs.local.remove(&code.sha256).unwrap();

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join_all};
 use protocol::{
     NodeId,
     peer::blobs::{PART, RenewBlob, StoreBlobPart},
@@ -17,7 +17,7 @@ use tokio::{
 };
 use whisp_base::task;
 
-use super::{Cluster, ShareError, store_in};
+use super::{Cluster, ShareError, blocking, store_in};
 
 const LOG_TARGET: &str = "node::cluster::blobs::upload";
 
@@ -27,7 +27,7 @@ const RENEW_TIMEOUT: Duration = Duration::from_millis(1500);
 const PART_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for the whole upload, equal to that for receiving the request body.
 pub(super) const UPLOAD_TIMEOUT: Duration = Duration::from_secs(60);
-/// The output of a build can be larger than any request, so it gets [`UPLOAD_TIMEOUT`] for each part of this size.
+/// The output of a build can be larger than any request, so it gets a timeout once for each part of this size.
 const BYTES_PER_TIMEOUT: usize = 64 << 20;
 /// The most time between storing or renewing a copy and the end of a successful upload. [`super::early`] relies on it.
 pub(super) const MAX_COPY_AGE: Duration = Duration::from_secs(10);
@@ -41,29 +41,79 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// One copy for all voters.
 struct Upload {
     sha256: [u8; 32],
-    code: Bytes,
+    code: Content,
     _permit: OwnedSemaphorePermit,
 }
 
+/// Where the bytes of an upload are.
+pub(super) enum Content {
+    Memory(Bytes),
+    /// In this node's store, where they were just verified. Only one part per receiver is in memory.
+    Stored {
+        size: usize,
+    },
+}
+
+impl Content {
+    fn len(&self) -> usize {
+        match self {
+            Self::Memory(bytes) => bytes.len(),
+            Self::Stored { size } => *size,
+        }
+    }
+}
+
+/// `timeout` for a step that sends or hashes a blob of `size` bytes.
+fn scaled(timeout: Duration, size: usize) -> Duration {
+    timeout.saturating_mul(u32::try_from(size.div_ceil(BYTES_PER_TIMEOUT).max(1)).unwrap_or(u32::MAX))
+}
+
 fn upload_timeout(size: usize) -> Duration {
-    UPLOAD_TIMEOUT.saturating_mul(u32::try_from(size.div_ceil(BYTES_PER_TIMEOUT).max(1)).unwrap_or(u32::MAX))
+    scaled(UPLOAD_TIMEOUT, size)
 }
 
 impl Cluster {
-    /// Returns the voters once a majority has stored the blob.
-    pub(super) async fn store(self: &Arc<Self>, sha256: [u8; 32], code: Bytes) -> Result<Vec<NodeId>, ShareError> {
-        let voters = self.voters();
+    /// Like [`Self::store`] for several blobs, none of whose copies is then older than [`MAX_COPY_AGE`].
+    pub(super) async fn store_together(
+        self: &Arc<Self>,
+        blobs: &[([u8; 32], Bytes)],
+        voters: &[NodeId],
+    ) -> Result<(), ShareError> {
+        let store_all = || {
+            let mut uploads = Vec::new();
+            for (sha256, bytes) in blobs {
+                uploads.push(self.store(*sha256, Content::Memory(bytes.clone()), voters));
+            }
+            try_join_all(uploads)
+        };
+        let began = Instant::now();
+        store_all().await?;
+        if blobs.len() > 1 && began.elapsed() > MAX_COPY_AGE {
+            let causes = format!("renewal timed out after {MAX_COPY_AGE:?}");
+            let renewed = timeout(MAX_COPY_AGE, store_all()).await;
+            renewed.map_err(|_| ShareError::NoMajority { have: 0, of: voters.len(), causes })??;
+        }
+        Ok(())
+    }
+
+    /// Returns once a majority of `voters` has stored the blob.
+    pub(super) async fn store(
+        self: &Arc<Self>,
+        sha256: [u8; 32],
+        code: Content,
+        voters: &[NodeId],
+    ) -> Result<(), ShareError> {
         if voters == [self.voters.here()] {
             let began = Instant::now();
-            store_in(&self.local, sha256, code.clone()).await?;
-            self.renew_if_slow(began, sha256, &code, &voters, 1).await?;
-            return Ok(voters);
+            self.store_here(sha256, &code).await?;
+            return self.renew_if_slow(began, sha256, &code, voters, 1).await;
         }
         // Each voter's current part is in memory twice: as a chunk and as an encoded call.
         let parts = 2 * voters.len() * code.len().min(PART);
+        let whole = if matches!(code, Content::Memory(_)) { code.len() } else { 0 };
         let allowed = upload_timeout(code.len());
         let deadline = Instant::now() + allowed;
-        let Ok(permit) = timeout_at(deadline, self.uploads.reserve(code.len() + parts)).await else {
+        let Ok(permit) = timeout_at(deadline, self.uploads.reserve(whole + parts)).await else {
             let causes = format!("timed out after {allowed:?} waiting for upload memory");
             return Err(ShareError::NoMajority { have: 0, of: voters.len(), causes });
         };
@@ -109,8 +159,7 @@ impl Cluster {
                 }
             }
             if holders.len() == majority {
-                self.renew_if_slow(began, sha256, &upload.code, &holders, voters.len()).await?;
-                return Ok(voters);
+                return self.renew_if_slow(began, sha256, &upload.code, &holders, voters.len()).await;
             }
         }
         Err(ShareError::NoMajority { have: holders.len(), of: voters.len(), causes: causes.join("; ") })
@@ -121,7 +170,7 @@ impl Cluster {
         &self,
         began: Instant,
         sha256: [u8; 32],
-        code: &Bytes,
+        code: &Content,
         holders: &[NodeId],
         of: usize,
     ) -> Result<(), ShareError> {
@@ -152,11 +201,11 @@ impl Cluster {
     }
 
     /// Has `voter` store the code. `Err`: why it has not.
-    async fn send(&self, sha256: [u8; 32], code: &Bytes, voter: NodeId) -> Result<(), String> {
+    pub(super) async fn send(&self, sha256: [u8; 32], code: &Content, voter: NodeId) -> Result<(), String> {
         if voter == self.voters.here() {
-            return store_in(&self.local, sha256, code.clone()).await.map_err(|error| error.to_string());
+            return self.store_here(sha256, code).await.map_err(|error| error.to_string());
         }
-        let has_it = self.peers.call(voter, &RenewBlob { sha256 }, RENEW_TIMEOUT).await;
+        let has_it = self.peers.call(voter, &RenewBlob { sha256 }, scaled(RENEW_TIMEOUT, code.len())).await;
         if has_it.map_err(|error| error.to_string())? {
             return Ok(());
         }
@@ -168,15 +217,34 @@ impl Cluster {
             let part = StoreBlobPart {
                 upload: id,
                 offset: sent as u64,
-                chunk: code[sent..end].to_vec(),
+                chunk: self.chunk(sha256, code, sent).await?,
                 sha256: is_last.then_some(sha256),
             };
-            self.peers.call(voter, &part, PART_TIMEOUT).await.map_err(|error| error.to_string())??;
+            let allowed = if is_last { scaled(PART_TIMEOUT, code.len()) } else { PART_TIMEOUT };
+            self.peers.call(voter, &part, allowed).await.map_err(|error| error.to_string())??;
             if is_last {
                 return Ok(());
             }
             sent = end;
         }
+    }
+
+    async fn store_here(&self, sha256: [u8; 32], code: &Content) -> Result<(), ShareError> {
+        match code {
+            Content::Memory(bytes) => store_in(&self.local, sha256, bytes.clone()).await,
+            Content::Stored { .. } => Ok(()),
+        }
+    }
+
+    /// The part that begins at `offset`.
+    async fn chunk(&self, sha256: [u8; 32], code: &Content, offset: usize) -> Result<Vec<u8>, String> {
+        if let Content::Memory(bytes) = code {
+            return Ok(bytes[offset..bytes.len().min(offset + PART)].to_vec());
+        }
+        let local = self.local.clone();
+        let read = blocking(move || local.read_part(&sha256, offset as u64, PART).map_err(ShareError::from)).await;
+        let chunk = read.flatten().map_err(|error| error.to_string())?;
+        chunk.ok_or_else(|| "the blob was removed during the upload".to_owned())
     }
 }
 

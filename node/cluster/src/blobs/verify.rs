@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 use whisp_base::task::boxed;
 
 use super::{Cluster, SharedBlobs, blocking, missing::Hashes, repair::Check, serve::REPAIR_IN_PROGRESS};
+use crate::entities::references::package_blobs;
 
 /// Interval between requests to a voter that is busy with another repair.
 const BUSY_INTERVAL: Duration = Duration::from_millis(200);
@@ -52,7 +53,9 @@ impl Verification<'_> {
 
     async fn referenced(&self) -> Result<Vec<[u8; 32]>, String> {
         let named = self.cluster.named().await.map_err(|error| error.to_string())?;
-        Ok(named.into_keys().collect())
+        let toolchains = self.cluster.toolchains().await.map_err(|error| error.to_string())?;
+        let packages = package_blobs(toolchains.iter().filter(|pin| pin.at_runtime));
+        Ok(named.into_keys().chain(packages.into_keys()).collect())
     }
 
     async fn defective(&self, blobs: Vec<[u8; 32]>) -> Result<Hashes, String> {
@@ -78,7 +81,7 @@ impl Verification<'_> {
     /// An incomplete repair is no error here: the caller counts what is left, and the node's status has the cause.
     async fn repair(&self) -> Result<(), String> {
         if self.node == self.cluster.voters.here() {
-            let _ = self.cluster.complete(Check::Length).await;
+            let _ = self.cluster.complete(Check::Whole).await;
             return Ok(());
         }
         let request = CompleteBlobs { applied: self.cluster.catalog.applied() };

@@ -1,8 +1,8 @@
 //! Reads stored entities. Blob repair and collection use this to find the code that actions reference.
 
 mod error;
-
-use std::ops::ControlFlow;
+#[doc(hidden)]
+pub mod references;
 
 use protocol::{
     FullyQualifiedName, codec,
@@ -13,21 +13,12 @@ use raft_store::MetaReader;
 pub use self::error::EntityError;
 use crate::blobs::files::NamedCode;
 
-/// The code blobs referenced by any version of any action. Scans all entities and earlier versions.
+/// The blobs referenced by any version of any action. Scans all entities and earlier versions.
 ///
 /// # Errors
 /// If any entity is unreadable: skipping it would make its blob look unreferenced.
 pub fn named_code(meta: &MetaReader) -> Result<NamedCode, EntityError> {
-    let mut named = NamedCode::new();
-    let mut failed = Ok(());
-    meta.visit_entities_and_versions(&mut |key, value| {
-        match codec::decode(&value) {
-            Ok(entity) => named.extend(blob_of(&entity).map(|code| (code.sha256, code.size))),
-            Err(error) => failed = Err(EntityError::Corrupted(format!("{key:?}: {error}"))),
-        }
-        if failed.is_err() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-    })?;
-    failed.map(|()| named)
+    Ok(references::Referenced::scan(meta)?.into_blobs())
 }
 
 /// The code file that the entity with the stored bytes `value` names, if it is an action with one.

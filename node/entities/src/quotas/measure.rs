@@ -1,11 +1,14 @@
 //! What a namespace uses, and what a transaction adds to that. All of it blocks on the store.
 //!
-//! Each version of an entity takes its stored size plus that of its code, even if it shares the code with another.
+//! Each version of an entity takes its stored size plus that of its code and its dependency layer, even if it shares them
+//! with another. Toolchains belong to no namespace.
 
 use std::{collections::HashMap, ops::ControlFlow};
 
 use protocol::{
-    EntityName, codec,
+    EntityName,
+    built::BuildRecord,
+    codec,
     command::{MetaKey, MetaOp},
     document::Table,
     entity::{Collection, Entity},
@@ -84,7 +87,10 @@ fn stored_size(meta: &MetaReader, key: &MetaKey) -> Result<Option<u64>, StoreErr
 /// A corrupt entity counts without code, and is reported when it is used.
 fn size(entity: &[u8]) -> u64 {
     let code = match codec::decode(entity) {
-        Ok(Entity::Action(action)) => action.exec.code().map_or(0, |code| code.size),
+        Ok(Entity::Action(action)) => {
+            let layer = BuildRecord::of(&action).and_then(|record| record.layer);
+            action.exec.code().map_or(0, |code| code.size) + layer.map_or(0, |layer| layer.size)
+        }
         _ => 0,
     };
     entity.len() as u64 + code

@@ -1,0 +1,91 @@
+//! Which blobs stored versions need: their code, their dependency layers and the packages of their toolchains.
+
+use std::ops::ControlFlow;
+
+use protocol::{
+    built::{BuildRecord, DependencyLayer},
+    codec,
+    entity::{Action, CodeRef, Entity},
+    toolchain::{CondaPackage, PinnedToolchain},
+};
+use raft_store::MetaReader;
+
+use super::EntityError;
+use crate::blobs::files::NamedCode;
+
+/// The blobs of `action` that only the cluster has: its code, unless that is inline, and its dependency layer.
+pub fn own_blobs(action: &Action) -> Vec<CodeRef> {
+    let code = action.exec.code().filter(|code| !code.inline).cloned();
+    let layer = BuildRecord::of(action).and_then(|record| layer_blob(&record.layer?));
+    code.into_iter().chain(layer).collect()
+}
+
+/// The toolchains of `action` that came from a channel.
+pub fn downloaded_toolchains(action: &Action) -> Vec<PinnedToolchain> {
+    let mut toolchains = BuildRecord::of(action).unwrap_or_default().toolchains;
+    toolchains.retain(|pin| !pin.packages.is_empty());
+    toolchains
+}
+
+/// `None` if the hash is malformed.
+pub fn layer_blob(layer: &DependencyLayer) -> Option<CodeRef> {
+    blob(&layer.sha256, layer.size)
+}
+
+/// `None` if the hash is malformed.
+pub fn package_blob(package: &CondaPackage) -> Option<CodeRef> {
+    blob(&package.sha256, package.size)
+}
+
+fn blob(sha256: &str, size: u64) -> Option<CodeRef> {
+    Some(CodeRef { sha256: hex::FromHex::from_hex(sha256).ok()?, size, binary: true, inline: false })
+}
+
+pub(crate) fn package_blobs<'a>(toolchains: impl IntoIterator<Item = &'a PinnedToolchain>) -> NamedCode {
+    let packages = toolchains.into_iter().flat_map(|pin| &pin.packages);
+    packages.filter_map(package_blob).map(|blob| (blob.sha256, blob.size)).collect()
+}
+
+/// What a set of versions needs.
+#[derive(Debug, Default)]
+pub struct Referenced {
+    /// See [`own_blobs`].
+    pub own: NamedCode,
+    /// The downloaded ones, without duplicates.
+    pub toolchains: Vec<PinnedToolchain>,
+}
+
+impl Referenced {
+    /// Scans all entities and earlier versions.
+    ///
+    /// # Errors
+    /// If any entity is unreadable: skipping it would make its blobs look unreferenced.
+    pub fn scan(meta: &MetaReader) -> Result<Self, EntityError> {
+        let mut referenced = Self::default();
+        let mut failed = Ok(());
+        meta.visit_entities_and_versions(&mut |key, value| {
+            match codec::decode(&value) {
+                Ok(Entity::Action(action)) => referenced.add(&action),
+                Ok(Entity::Package(_) | Entity::Trigger(_) | Entity::Rule(_)) => {}
+                Err(error) => failed = Err(EntityError::Corrupted(format!("{key:?}: {error}"))),
+            }
+            if failed.is_err() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        })?;
+        failed.map(|()| referenced)
+    }
+
+    pub fn add(&mut self, action: &Action) {
+        self.own.extend(own_blobs(action).iter().map(|blob| (blob.sha256, blob.size)));
+        for pin in downloaded_toolchains(action) {
+            if !self.toolchains.contains(&pin) {
+                self.toolchains.push(pin);
+            }
+        }
+    }
+
+    /// Includes the toolchains' packages.
+    pub fn into_blobs(mut self) -> NamedCode {
+        self.own.extend(package_blobs(&self.toolchains));
+        self.own
+    }
+}

@@ -1,0 +1,201 @@
+//! The blobs of a version: its code, its dependency layer and the packages of its toolchains.
+
+use std::sync::{Arc, atomic::Ordering};
+
+use bytes::Bytes;
+use protocol::{
+    Revision,
+    built::{BuildRecord, DependencyLayer},
+    command::{Condition, MetaTxn},
+    entity::{Action, CodeRef},
+    level::FeatureLevel,
+    toolchain::{CondaPackage, PinnedToolchain},
+};
+use whisp_cluster::entities::references::{Referenced, layer_blob};
+
+use super::TRIES;
+use crate::{DiskUse, Entities, EntityError};
+
+/// What a majority of the voters must have before a version is proposed.
+#[derive(Default)]
+pub(super) struct NewBlobs {
+    /// With their hashes.
+    pub contents: Vec<([u8; 32], Bytes)>,
+    packages: Vec<CondaPackage>,
+}
+
+impl Entities {
+    /// The blobs of `action`'s build that the `replaced` version does not keep already. The bytes of a `new_layer` are
+    /// always offered, so that a deployment repairs a lost one.
+    pub(super) async fn blobs_of_build(
+        &self,
+        action: &Action,
+        replaced: BuildRecord,
+        new_layer: Option<Bytes>,
+    ) -> Result<NewBlobs, EntityError> {
+        let mut new = NewBlobs::default();
+        let Some(record) = BuildRecord::of(action) else { return Ok(new) };
+        for package in record.toolchains.iter().flat_map(|pin| &pin.packages) {
+            let is_kept = replaced.toolchains.iter().any(|pin| pin.packages.contains(package));
+            if !is_kept && !new.packages.contains(package) {
+                new.packages.push(package.clone());
+            }
+        }
+        if record.layer.is_some() || !new.packages.is_empty() {
+            // An earlier release would collect these blobs.
+            self.0
+                .groups
+                .require_level(FeatureLevel::OPERATIONS, "Dependency layers and downloaded toolchains need")?;
+        }
+        let Some(layer) = &record.layer else { return Ok(new) };
+        let bytes = match new_layer {
+            Some(bytes) => bytes,
+            None if replaced.layer.is_some_and(|kept| kept.sha256 == layer.sha256) => return Ok(new),
+            None => self.layer(layer).await?,
+        };
+        new.contents.push((blob_of(layer)?.sha256, bytes));
+        Ok(new)
+    }
+
+    /// Stores `blobs` on a majority of voters, then commits `txn` on the condition that the voter set is unchanged. A
+    /// different set might not have the blobs.
+    pub(super) async fn write_with_blobs(
+        &self,
+        blobs: &NewBlobs,
+        mut txn: MetaTxn,
+    ) -> Result<Result<Revision, u32>, EntityError> {
+        if blobs.contents.is_empty() && blobs.packages.is_empty() {
+            return self.write(txn, DiskUse::Grows).await;
+        }
+        // Code that the quota refuses must not reach the disk.
+        drop(self.check_quota(&txn).await?);
+        let own_conditions = txn.conditions.len();
+        for _ in 0..TRIES {
+            let Some(voters) = self.0.blobs.store_all(&blobs.contents, &blobs.packages).await? else {
+                return self.write(txn, DiskUse::Grows).await;
+            };
+            txn.conditions.truncate(own_conditions);
+            txn.conditions.push(Condition::Voters(voters.clone()));
+            match self.write(txn.clone(), DiskUse::Grows).await? {
+                Err(failed) if failed as usize == own_conditions => {
+                    if !self.0.blobs.voters_other_than(&voters).await {
+                        break;
+                    }
+                }
+                written => return Ok(written),
+            }
+        }
+        Err(EntityError::Unavailable("voter set changed after the action's code was stored".to_owned()))
+    }
+
+    /// The zip of `layer`, from this node or a peer.
+    #[doc(hidden)]
+    pub async fn layer(&self, layer: &DependencyLayer) -> Result<Bytes, EntityError> {
+        Ok(self.0.blobs.read(&blob_of(layer)?).await?)
+    }
+
+    /// Whether a new version can rely on `layer`. Cheap on a voter.
+    #[doc(hidden)]
+    pub async fn has_layer(&self, layer: &DependencyLayer) -> bool {
+        let Some(blob) = layer_blob(layer) else { return false };
+        self.0.blobs.is_available(&blob).await
+    }
+
+    /// The downloaded toolchains of all current and earlier versions. Scans them, unless none has changed.
+    #[doc(hidden)]
+    pub async fn kept_toolchains(&self) -> Result<Arc<Vec<PinnedToolchain>>, EntityError> {
+        self.reading(|entities| {
+            // The lock is held during the scan, so that concurrent callers share it.
+            let mut cached = entities.0.kept_toolchains.lock();
+            let changes = entities.0.caches.entity_changes.load(Ordering::SeqCst);
+            if let Some((_, toolchains)) = cached.as_ref().filter(|(scanned_at, _)| *scanned_at == changes) {
+                return Ok(Arc::clone(toolchains));
+            }
+            let toolchains = Arc::new(Referenced::scan(&entities.0.meta)?.toolchains);
+            *cached = Some((changes, Arc::clone(&toolchains)));
+            Ok(toolchains)
+        })
+        .await
+    }
+}
+
+fn blob_of(layer: &DependencyLayer) -> Result<CodeRef, EntityError> {
+    layer_blob(layer).ok_or_else(|| EntityError::Corrupted(format!("the layer hash {:?}", layer.sha256)))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use protocol::{
+        FullyQualifiedName,
+        built::ANNOTATION,
+        entity::{ExecBody, Parameter, Parameters, action::ActionContent, exec::CodeBody},
+    };
+    use whisp_cluster::{
+        blobs::{early::EarlyCollector, files::sha256},
+        entities::{named_code, references::own_blobs},
+    };
+
+    use super::*;
+    use crate::{actions::PutAction, collect::tests::entities};
+
+    const ZIP: Bytes = Bytes::from_static(b"installed packages");
+
+    fn layer() -> DependencyLayer {
+        DependencyLayer { sha256: hex::encode(sha256(&ZIP)), size: ZIP.len() as u64, ..DependencyLayer::default() }
+    }
+
+    fn record() -> Parameters {
+        let record = BuildRecord { layer: Some(layer()), ..BuildRecord::default() };
+        Parameters(vec![Parameter::new(ANNOTATION, record.to_annotation())])
+    }
+
+    async fn put(entities: &Entities, annotations: Parameters, layer: Option<Bytes>) -> Result<Action, EntityError> {
+        let code = CodeBody { bytes: b"code".to_vec(), binary: true, sent: 4 };
+        let exec = ExecBody::Managed { kind: "nodejs:20".into(), main: None, code };
+        let content = ActionContent { exec: Some(exec), annotations: Some(annotations), parameters: None };
+        let put = PutAction { overwrite: true, content, settings: Default::default() };
+        Ok(entities.put_built(FullyQualifiedName::parse("guest/a").unwrap(), put, None, None, layer).await?.action)
+    }
+
+    fn collect(entities: &Entities) -> u64 {
+        let (mut collector, named) = (EarlyCollector::default(), named_code(&entities.0.meta).unwrap());
+        let mut pass = || {
+            let expired = collector.expired(Duration::ZERO);
+            collector.collect(&entities.0.blobs, &named, &expired).unwrap()
+        };
+        pass() + pass()
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_layer_stays_as_long_as_a_kept_version_names_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let (entities, groups) = entities(dir.path(), None).await;
+        put(&entities, record(), None).await.expect_err("no node has the layer");
+        put(&entities, record(), Some(ZIP)).await.unwrap();
+        put(&entities, record(), None).await.unwrap();
+        put(&entities, Parameters::default(), None).await.unwrap();
+        assert_eq!(collect(&entities), 0);
+        assert_eq!(entities.layer(&layer()).await.unwrap(), ZIP);
+        put(&entities, Parameters::default(), None).await.unwrap();
+        assert_eq!(collect(&entities), 1);
+        assert!(!entities.has_layer(&layer()).await);
+        groups.shutdown().await;
+    }
+
+    /// Releases before 0.3.0 stored the annotation as a client sent it.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_record_that_a_client_has_copied_names_no_layer() {
+        let dir = tempfile::tempdir().unwrap();
+        let (entities, groups) = entities(dir.path(), None).await;
+        let built = put(&entities, record(), Some(ZIP)).await.unwrap();
+        assert_eq!(own_blobs(&built).len(), 1);
+        let shown = serde_json::to_string(&built.annotations).unwrap();
+        let sent = Parameters::from_json(serde_json::from_str(&shown).unwrap()).unwrap();
+        let copy = put(&entities, sent, None).await.unwrap();
+        assert!(copy.annotations.get(ANNOTATION).unwrap().as_str().contains(&layer().sha256));
+        assert_eq!(BuildRecord::of(&copy).unwrap().layer, None);
+        groups.shutdown().await;
+    }
+}
