@@ -86,6 +86,14 @@ impl Backend for Catalog {
         self.inner.images()
     }
 
+    fn builder(&self) -> Result<Arc<whisp_containers::backend::process::builds::Builder>, &'static str> {
+        self.inner.builder()
+    }
+
+    fn toolchains(&self) -> Option<&Arc<whisp_containers::backend::toolchains::Toolchains>> {
+        self.inner.toolchains()
+    }
+
     fn gateway(&self) -> Option<IpAddr> {
         self.inner.gateway()
     }

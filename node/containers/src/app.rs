@@ -30,6 +30,7 @@ use whisp_base::task;
 use self::{idle::IdleConnections, output::AppOutput, pacing::Pacer};
 use crate::{
     backend::{BinaryCode, CollectedLogs, Connection, Container, CreateError, LogRequest, Loss, PreparedCode},
+    built::BuildOffer,
     logs::{LogMask, Stream},
     runtime::Endpoint,
 };
@@ -58,6 +59,11 @@ pub struct Launch {
 /// The backend's part of an app's container. Dropping it kills the container.
 #[async_trait]
 pub(crate) trait AppProcess: Send + Sync + 'static {
+    /// As [`Container::prepare_build`]. An app that is an image runs no built code.
+    async fn prepare_build(&self, _offer: BuildOffer) -> Result<(), CreateError> {
+        Ok(())
+    }
+
     /// As [`Container::prepare_code`], but never [`PreparedCode::Inline`] if the container needs the code.
     async fn prepare_code(&self, code: BinaryCode<'_>) -> Result<PreparedCode, CreateError>;
 
@@ -104,6 +110,14 @@ pub struct AppServer {
 }
 
 impl AppServer {
+    /// Offers what the app's build has left besides the archive. Call it first.
+    ///
+    /// # Errors
+    /// The container must not be used.
+    pub async fn prepare_build(&self, offer: BuildOffer) -> Result<(), CreateError> {
+        self.process.prepare_build(offer).await
+    }
+
     /// Offers the app's archive. Call it once, or a second time after [`PreparedCode::NeedsBytes`].
     ///
     /// # Errors

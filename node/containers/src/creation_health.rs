@@ -17,6 +17,7 @@ use crate::{
     Pools,
     app::KIND_PREFIX,
     backend::{ContainerSpec, CreateError},
+    built::PINNED_PREFIX,
 };
 
 const LOG_TARGET: &str = "node::containers::creation_health";
@@ -45,9 +46,10 @@ pub(crate) struct CreationHealth {
     kinds: Mutex<[Option<String>; 2]>,
 }
 
-/// The kind of `spec`, if it can serve as a trial. An image is a user's, and an app's sandbox is created later.
+/// The kind of `spec`, if it can serve as a trial. An image is a user's, and the prefixed kinds start their process later.
 pub(crate) fn trial_kind(spec: &ContainerSpec) -> Option<String> {
-    (spec.image.is_none() && !spec.kind.starts_with(KIND_PREFIX)).then(|| spec.kind.clone())
+    let starts_later = [KIND_PREFIX, PINNED_PREFIX].iter().any(|prefix| spec.kind.starts_with(prefix));
+    (spec.image.is_none() && !starts_later).then(|| spec.kind.clone())
 }
 
 impl CreationHealth {

@@ -12,6 +12,7 @@
 //! | `unpooled` | containers that need no memory and bypass the queue |
 //! | [`backend`] | process, Docker and simulated containers |
 //! | `app` | containers whose process is an HTTP server |
+//! | `built` | the dependency layer, toolchains and variables of a built version |
 //! | [`runtime`], [`logs`] | the action-proxy protocol and activation logs |
 //! | [`config`], [`manifest`], [`kinds`] | settings and available runtimes |
 //! | [`metrics`], [`report`] | observability |
@@ -20,6 +21,8 @@ pub mod action_actor;
 #[doc(hidden)]
 pub mod app;
 pub mod backend;
+#[doc(hidden)]
+pub mod built;
 pub mod config;
 pub mod container;
 mod creation_health;

@@ -21,6 +21,7 @@ use crate::{
     backend::{
         BinaryCode, CollectedLogs, Connection, Container, CreateError, Footprint, LogRequest, Loss, PreparedCode,
     },
+    built::{BuildOffer, PreparedBuild},
     logs::{ConcurrentLogs, LiveLog, LogMask, LogWatcher},
     runtime::{Endpoint, proxy_client::ProxyConnection},
 };
@@ -40,6 +41,7 @@ pub(crate) struct Common {
 
 /// A request to the owner task.
 enum Command {
+    PrepareBuild(BuildOffer, oneshot::Sender<Result<PreparedBuild, CreateError>>),
     PrepareCode {
         sha256: [u8; 32],
         namespace: String,
@@ -112,6 +114,12 @@ async fn own(mut container: Box<dyn Container>, mut commands: mpsc::Receiver<Com
                     () = reply.closed() => {}
                 }
             }
+            Some(Command::PrepareBuild(offer, mut reply)) => {
+                tokio::select! {
+                    prepared = container.prepare_build(offer) => drop(reply.send(prepared)),
+                    () = reply.closed() => {}
+                }
+            }
             Some(Command::Connect(reply)) => drop(reply.send(container.connect_beside().await)),
             Some(Command::WhyLost(during, reply)) => drop(reply.send(container.why_lost(during).await)),
             Some(Command::HadMemoryKill(status, reply)) => drop(reply.send(container.had_memory_kill(status).await)),
@@ -143,6 +151,11 @@ impl Container for Part {
 
     fn app(&self) -> Option<&Arc<AppServer>> {
         self.0.app.as_ref()
+    }
+
+    async fn prepare_build(&mut self, offer: BuildOffer) -> Result<PreparedBuild, CreateError> {
+        let prepared = self.0.ask(|reply| Command::PrepareBuild(offer, reply)).await;
+        prepared.unwrap_or_else(|| Err(CreateError::Platform(gone().to_string())))
     }
 
     async fn prepare_code(&mut self, code: BinaryCode<'_>) -> Result<PreparedCode, CreateError> {

@@ -121,9 +121,11 @@ pub(crate) fn need(pools: &Pools, work: &AcceptedWork, action: &ResolvedAction) 
         _ => None,
     };
     let (kind, limits) = (action.action.exec.kind(), &action.action.limits);
+    let is_pinned = action.build.as_ref().is_some_and(|record| whisp_containers::built::has_own_runtime(record, kind));
+    let kind = if is_pinned { format!("{}{kind}", whisp_containers::built::PINNED_PREFIX) } else { kind.to_owned() };
     let (kind, slots) = match action.app {
         Some(_) => (format!("{}{kind}", whisp_containers::app::KIND_PREFIX), limits.concurrency.max(1) as usize),
-        None => (kind.to_owned(), pools.slots(kind, limits.concurrency)),
+        None => (kind.clone(), pools.slots(&kind, limits.concurrency)),
     };
     Need { key: pool_key(work, action), kind, image, memory: protocol::ByteSize::mib(limits.memory_mb.into()), slots }
 }

@@ -18,6 +18,7 @@ pub mod activations;
 #[doc(hidden)]
 pub mod apps;
 mod backlog;
+mod built;
 mod compat;
 pub mod config;
 mod context;

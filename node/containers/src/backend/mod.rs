@@ -5,6 +5,8 @@ pub mod interpreters;
 pub mod process;
 pub mod runtimes;
 pub mod simulated;
+#[doc(hidden)]
+pub mod toolchains;
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,13 +16,14 @@ use protocol::{ActivationId, ActivationStatus, ByteSize};
 
 #[doc(hidden)]
 pub use crate::shrink::Footprint;
+use crate::{
+    built::{BuildOffer, PreparedBuild},
+    logs::{LogMask, LogWatcher},
+    runtime::Endpoint,
+};
 pub use crate::{
     logs::{CollectedLogs, ConcurrentLogs, LogRequest, PendingLogs},
     runtime::connection::{Connection, Loss},
-};
-use crate::{
-    logs::{LogMask, LogWatcher},
-    runtime::Endpoint,
 };
 
 /// Runs containers: processes in a sandbox, Docker containers, or simulated ones.
@@ -46,6 +49,12 @@ pub trait Backend: Send + Sync + 'static {
     #[doc(hidden)]
     fn builder(&self) -> Result<Arc<process::builds::Builder>, &'static str> {
         Err("builds need the process backend")
+    }
+
+    /// The compilers and interpreters for built versions, if the backend provides any.
+    #[doc(hidden)]
+    fn toolchains(&self) -> Option<&Arc<toolchains::Toolchains>> {
+        None
     }
 
     /// Host address at which containers reach the API, if it differs from the API's listen address.
@@ -132,6 +141,16 @@ pub trait Container: Send + Sync {
     #[doc(hidden)]
     fn app(&self) -> Option<&Arc<crate::app::AppServer>> {
         None
+    }
+
+    /// Provides the toolchains and the dependency layer of a built version. Call it once, before
+    /// [`Container::prepare_code`].
+    ///
+    /// # Errors
+    /// The container must not be used.
+    #[doc(hidden)]
+    async fn prepare_build(&mut self, offer: BuildOffer) -> Result<PreparedBuild, CreateError> {
+        offer.without_mounts()
     }
 
     /// Offers binary code before `/init`, so that the backend can provide it from a cache. Call it once, or a second

@@ -7,18 +7,22 @@
 //! | `process/cache.rs`, `process/job.rs` | a bounded disk cache, and the sandboxed programs that fill it |
 //! | `process/code.rs` | unpacked archives, and dependencies that are installed at the first start |
 //! | `process/builds.rs` | installing and compiling at deployment |
+//! | `process/built.rs` | the toolchains and the dependency layer of a built version's container |
 //! | `process/images.rs` | OCI images, which replace the launchers and the host's interpreters |
-//! | `process/container.rs`, `process/app.rs` | one container of an action, and of an app |
-//! | `process/files.rs`, `process/launch.rs` | the launchers and how they are started |
+//! | `process/action.rs`, `process/container.rs` | creating an action's container, and using it |
+//! | `process/app.rs` | the container of an app |
+//! | `process/files.rs`, `process/launch.rs`, `process/launcher_command.rs` | the launchers and how they are started |
 //! | `process/launcher_socket.rs` | the socket to its launcher |
 //! | `process/modules.rs` | the state clients and `/node_modules` |
 //! | `process/output.rs` | its stdout and stderr pipes |
 //! | `process/zygotes.rs` | fork servers, one per Python version |
 //! | `runtimes.rs`, `interpreters.rs` | interpreters and stock libraries |
 
+mod action;
 mod app;
 #[doc(hidden)]
 pub mod builds;
+mod built;
 mod cache;
 mod code;
 mod container;
@@ -26,6 +30,7 @@ mod files;
 pub mod images;
 mod job;
 mod launch;
+mod launcher_command;
 mod launcher_socket;
 mod modules;
 mod output;
@@ -35,7 +40,6 @@ use std::{
     collections::BTreeMap,
     ffi::OsString,
     io,
-    os::fd::OwnedFd,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -43,24 +47,25 @@ use std::{
 use async_trait::async_trait;
 use protocol::ByteSize;
 use whisp_base::task::{self, boxed};
-use whisp_sandbox::{DiskOptions, NetworkOptions, Payload, SandboxConfig, SandboxError, SandboxHost, SandboxSpec};
+use whisp_jobs::Registries;
+use whisp_sandbox::{DiskOptions, NetworkOptions, SandboxConfig, SandboxError, SandboxHost, SandboxSpec};
 
 use self::{
     builds::{BuildOptions, Builder},
-    code::{CodeCache, Jobs, Launcher, Registries},
-    container::ProcessContainer,
+    built::Stores,
+    code::{CodeCache, Jobs, Launcher},
     files::Files,
     images::{ImageOptions, Images},
-    launcher_socket::{LauncherSocket, SocketDir},
-    output::Output,
+    launcher_socket::SocketDir,
     zygotes::Zygotes,
 };
 use super::{
-    ALLOW_CONCURRENT, Backend, Container, ContainerSpec, CreateError,
+    Backend, Container, ContainerSpec, CreateError,
     interpreters::{Interpreter, Language},
     runtimes::{RuntimeOptions, Runtimes},
+    toolchains::{ToolchainOptions, Toolchains},
 };
-use crate::runtime::zygote::PYTHON_OPTIONS;
+use crate::built::PINNED_PREFIX;
 
 const LOG_TARGET: &str = "node::containers::backend::process";
 
@@ -90,7 +95,15 @@ pub struct ProcessOptions {
     /// The registry for `package.json`. Default: npm's.
     pub npm_registry_url: Option<String>,
     #[doc(hidden)]
+    pub go_proxy_url: Option<String>,
+    #[doc(hidden)]
+    pub maven_repository_url: Option<String>,
+    #[doc(hidden)]
+    pub cargo_index_url: Option<String>,
+    #[doc(hidden)]
     pub builds: BuildOptions,
+    #[doc(hidden)]
+    pub toolchains: ToolchainOptions,
     /// Free disk space below which the node refuses writes.
     pub min_free_disk: Option<ByteSize>,
     /// Lets Node.js actions open an inspector on loopback, as `launchers/inspect.js` describes. For development only.
@@ -111,7 +124,7 @@ pub struct ProcessConfig {
     pub pyenv_root: Option<PathBuf>,
     /// The largest log limit of any action: more is never kept.
     pub log_capacity: ByteSize,
-    /// Allow concurrent activations in Node.js containers that are created with [`ALLOW_CONCURRENT`].
+    /// Allow concurrent activations in Node.js containers that are created with [`super::ALLOW_CONCURRENT`].
     pub overlap: bool,
     /// Start the zygote of the default Python with the node; others start when they are first needed.
     pub warm_zygote: bool,
@@ -151,6 +164,7 @@ pub enum StartError {
 pub struct ProcessBackend {
     host: Arc<SandboxHost>,
     runtimes: Runtimes,
+    toolchains: Arc<Toolchains>,
     /// `None` without a sandbox.
     code: Option<Arc<CodeCache>>,
     /// `None` without a sandbox.
@@ -213,6 +227,8 @@ impl ProcessBackend {
         config.sandbox.read_only.extend(files.mounts().chain(runtimes.read_only()));
         let socket_dir = config.overlap.then(|| SocketDir::open(&config.state_dir)).transpose().map_err(failed)?;
         let reserve = ByteSize(options.min_free_disk.map_or(0, ByteSize::bytes).saturating_add(DISK_MARGIN.bytes()));
+        let toolchains = Toolchains::open(options.toolchains, &config, &runtimes, reserve).map_err(failed)?;
+        config.sandbox.read_only.extend(toolchains.read_only());
         let size = Some(options.scratch.unwrap_or(DEFAULT_SCRATCH)).filter(|size| size.bytes() > 0);
         let disks = size.map(|size| DiskOptions {
             size,
@@ -230,17 +246,23 @@ impl ProcessBackend {
             python: inside("launcher.py"),
             program: host.visible(&files.program),
         };
-        let registries = Registries { npm: options.npm_registry_url, pip: options.pip_index_url };
-        let jobs = Arc::new(Jobs::new(Arc::clone(&host), &launchers.program, registries));
-        let by_kind = runtimes.interpreters().iter();
-        let by_kind = by_kind.map(|(kind, found)| (kind.clone(), Launcher::of(found, runtimes.environment(kind))));
-        let builder = sandboxed.then(|| Arc::new(Builder::new(Arc::clone(&jobs), by_kind.collect(), options.builds)));
-        let open_cache = || {
-            let capacity = options.code_cache.unwrap_or(DEFAULT_CODE_CACHE);
-            CodeCache::open(&config.state_dir.join("code"), capacity, reserve, jobs).map(Arc::new)
+        let registries = Registries {
+            npm: options.npm_registry_url,
+            pip: options.pip_index_url,
+            go: options.go_proxy_url,
+            maven: options.maven_repository_url,
+            cargo: options.cargo_index_url,
         };
-        let code = match sandboxed.then(open_cache).transpose() {
-            Ok(code) => code,
+        let jobs = Arc::new(Jobs::new(Arc::clone(&host), &launchers.program, registries, Arc::clone(&toolchains)));
+        let open_caches = || -> io::Result<_> {
+            let capacity = options.code_cache.unwrap_or(DEFAULT_CODE_CACHE);
+            let code = CodeCache::open(&config.state_dir.join("code"), capacity, reserve, Arc::clone(&jobs))?;
+            let installations = config.state_dir.join("installations");
+            let builder = Builder::open(&installations, reserve, jobs, options.builds)?;
+            Ok((Arc::new(code), Arc::new(builder)))
+        };
+        let (code, builder) = match sandboxed.then(open_caches).transpose() {
+            Ok(opened) => opened.unzip(),
             Err(error) => {
                 host.shutdown().await;
                 return Err(failed(error));
@@ -254,6 +276,7 @@ impl ProcessBackend {
         Ok(Self {
             host,
             runtimes,
+            toolchains,
             code,
             builder,
             images: None,
@@ -285,7 +308,7 @@ impl ProcessBackend {
 
     /// The images, if they run the containers of `kind` and `image`.
     fn images_for(&self, kind: &str, image: Option<&str>) -> Option<&Images> {
-        self.images.as_ref().filter(|images| images.runs(kind, image))
+        self.images.as_ref().filter(|images| !kind.starts_with(PINNED_PREFIX) && images.runs(kind, image))
     }
 
     /// The sandboxes: where containers find the API, and where the node must listen for them.
@@ -295,107 +318,11 @@ impl ProcessBackend {
 
     fn launcher(&self, kind: &str) -> Launcher {
         let interpreter = self.runtimes.interpreters().get(kind);
-        interpreter.map_or(Launcher::Executable, |found| Launcher::of(found, self.runtimes.environment(kind)))
+        interpreter.map_or(Launcher::Executable, Launcher::of)
     }
 
-    /// What runs `spec`: program and arguments, or a zygote's interpreter.
-    fn command(&self, spec: &ContainerSpec) -> Result<Start<'_>, CreateError> {
-        let exec = |mode: &str| {
-            let program = text(&self.launchers.program)?;
-            Ok(Start::Spawn(vec![program, "launch-exec".to_owned(), mode.to_owned()]))
-        };
-        if spec.kind == "blackbox" {
-            let image = spec.image.as_deref().unwrap_or_default();
-            return if is_skeleton(image) {
-                exec("skeleton")
-            } else {
-                Err(CreateError::Developer(format!(
-                    "The image '{image}' needs Docker or the [images] setting, and this node uses neither. Without \
-                     them, only '{SKELETON_IMAGE}' can run."
-                )))
-            };
-        }
-        if let Some(interpreter) = self.runtimes.interpreters().get(&spec.kind) {
-            self.runtimes.check(&spec.kind)?;
-            return match interpreter.language {
-                Language::Python => Ok(Start::Fork(interpreter)),
-                Language::Node => {
-                    let mut argv = vec![text(&interpreter.program)?];
-                    argv.extend(launch::node_options(spec.memory));
-                    argv.extend([text(&self.launchers.node)?, text(&self.launchers.program)?]);
-                    argv.extend(self.is_concurrent(spec).then(|| "listen".to_owned()));
-                    Ok(Start::Spawn(argv))
-                }
-            };
-        }
-        if COMPILED_KINDS.contains(&spec.kind.as_str()) {
-            return exec("loop");
-        }
-        Err(CreateError::Developer(format!("The kind '{}' cannot run on this node.", spec.kind)))
-    }
-
-    /// Whether the container for `spec` gets a listening socket and tags its output. Others keep the faster socket pair.
-    fn is_concurrent(&self, spec: &ContainerSpec) -> bool {
-        spec.env.iter().any(|(name, value)| name == ALLOW_CONCURRENT && value == "true") && self.overlaps(&spec.kind)
-    }
-
-    async fn try_create(&self, spec: &ContainerSpec) -> Result<Box<dyn Container>, Failure> {
-        let start = self.command(spec)?;
-        let launcher = self.launcher(&spec.kind);
-        let mut sandbox = self.host.create(sandbox_spec(spec)).await.map_err(platform)?;
-        let (launcher_socket, theirs) = match &self.socket_dir {
-            Some(socket_dir) if self.is_concurrent(spec) => socket_dir.listener(),
-            _ => LauncherSocket::pair(),
-        }
-        .map_err(platform)?;
-        let new_output = if self.is_concurrent(spec) { Output::tagged } else { Output::new };
-        let (output, writers) = new_output(self.log_capacity).map_err(platform)?;
-        let stdin: OwnedFd = std::fs::File::open("/dev/null").map_err(platform)?.into();
-        let may_inspect = self.inspect && matches!(launcher, Launcher::Node(_));
-        let mut env = [self.runtimes.environment(&spec.kind), spec.env.clone()].concat();
-        env.extend(may_inspect.then(|| (launch::MAY_INSPECT.to_owned(), "true".to_owned())));
-        let payload =
-            |argv| Payload { argv, env, stdin, stdout: writers.stdout, stderr: writers.stderr, connection: theirs };
-        let started = match start {
-            Start::Spawn(argv) => sandbox.spawn(payload(argv)).await.map_err(|error| platform(error).into()),
-            Start::Fork(python) => match self.zygotes.get(python).await {
-                Ok(zygote) => zygotes::fork(zygote, &mut sandbox, payload(Vec::new())).await,
-                // The zygote is only an optimization, so fall back to spawning.
-                Err(error) => {
-                    tracing::warn!(
-                        target: LOG_TARGET,
-                        kind = spec.kind,
-                        %error,
-                        "failed to start Python zygote; spawning a new interpreter instead"
-                    );
-                    let mut argv = vec![text(&python.program)?];
-                    argv.extend(PYTHON_OPTIONS.map(str::to_owned));
-                    argv.extend([text(&self.launchers.python)?, text(&self.launchers.program)?]);
-                    sandbox.spawn(payload(argv)).await.map_err(|error| platform(error).into())
-                }
-            },
-        };
-        if let Err(failure) = started {
-            sandbox.destroy().await;
-            return Err(failure);
-        }
-        let mut container =
-            ProcessContainer::new(spec.name.clone(), sandbox, launcher_socket, output, launcher, self.code.clone());
-        container.may_inspect = may_inspect;
-        Ok(Box::new(container))
-    }
-}
-
-/// Why an attempt to make a container failed.
-enum Failure {
-    Final(CreateError),
-    /// The zygote failed and was discarded before any action code ran.
-    ZygoteBroke(io::Error),
-}
-
-impl From<CreateError> for Failure {
-    fn from(error: CreateError) -> Self {
-        Self::Final(error)
+    fn stores(&self) -> Stores {
+        Stores { toolchains: Arc::clone(&self.toolchains), code: self.code.clone() }
     }
 }
 
@@ -410,11 +337,6 @@ fn sandbox_spec(spec: &ContainerSpec) -> SandboxSpec {
 
 fn platform(error: impl std::fmt::Display) -> CreateError {
     CreateError::Platform(error.to_string())
-}
-
-enum Start<'a> {
-    Spawn(Vec<String>),
-    Fork(&'a Interpreter),
 }
 
 #[async_trait]
@@ -442,14 +364,17 @@ impl Backend for ProcessBackend {
         self.builder.clone().ok_or("builds need the sandbox, which --unsafe-no-sandbox disables")
     }
 
+    fn toolchains(&self) -> Option<&Arc<Toolchains>> {
+        Some(&self.toolchains)
+    }
+
     fn can_shrink(&self) -> bool {
         self.host.limits_memory()
     }
 
     fn overlaps(&self, kind: &str) -> bool {
-        let is_node = |interpreter: &Interpreter| interpreter.language == Language::Node;
         let in_image = self.images.as_ref().is_some_and(|images| images.overlaps(kind));
-        self.socket_dir.is_some() && (in_image || self.runtimes.interpreters().get(kind).is_some_and(is_node))
+        self.socket_dir.is_some() && (in_image || self.runs_on_node(kind))
     }
 
     fn gateway(&self) -> Option<std::net::IpAddr> {
@@ -462,8 +387,10 @@ impl Backend for ProcessBackend {
 
     fn warnings(&self) -> Vec<String> {
         let code = self.code.iter().flat_map(|code| code.warnings());
+        let code = code.chain(self.builder.iter().filter_map(|builder| builder.warning()));
         let images = self.images.iter().flat_map(Images::warnings);
-        self.host.warnings().into_iter().chain(self.runtimes.warnings()).chain(code).chain(images).collect()
+        let own = [self.host.warnings(), self.runtimes.warnings(), self.toolchains.warnings()];
+        own.into_iter().flatten().chain(code).chain(images).collect()
     }
 
     async fn create(&self, spec: ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
@@ -473,18 +400,14 @@ impl Backend for ProcessBackend {
         if let Some(images) = self.images_for(&spec.kind, spec.image.as_deref()) {
             return images.create(&spec).await;
         }
-        match self.try_create(&spec).await {
-            // The broken zygote is gone; the next attempt starts another or does without.
-            Err(Failure::ZygoteBroke(_)) => self.try_create(&spec).await,
-            other => other,
-        }
-        .map_err(|failure| match failure {
-            Failure::Final(error) => error,
-            Failure::ZygoteBroke(error) => platform(error),
-        })
+        self.create_action(&spec).await
     }
 
     async fn shutdown(&self) {
+        self.toolchains.stop();
+        if let Some(builder) = &self.builder {
+            builder.stop().await;
+        }
         if let Some(code) = &self.code {
             code.stop().await;
         }

@@ -11,7 +11,7 @@ use whisp_containers::{
 use whisp_entities::resolved::ResolvedAction;
 
 use super::{Failure, FailureKind, start_timeout};
-use crate::context::Context;
+use crate::{built, context::Context};
 
 const LOG_TARGET: &str = "node::invoke::apps::start";
 
@@ -69,6 +69,9 @@ async fn prepare_code(context: &Context, action: &ResolvedAction, server: &AppSe
     let exec = &action.action.exec;
     // The code of an image holds only static files.
     let Some(stored) = exec.code().filter(|_| !matches!(Base::of(exec), Some(Base::Image(_)))) else { return Ok(()) };
+    if let Some(offer) = built::offer(&context.entities, action) {
+        server.prepare_build(offer).await?;
+    }
     let offer = BinaryCode { sha256: &stored.sha256, namespace: action.action.path.namespace.as_str(), bytes: None };
     if server.prepare_code(offer).await? == PreparedCode::NeedsBytes {
         let bytes = context.entities.code(action).await.map_err(|error| CreateError::Platform(error.to_string()))?;

@@ -23,7 +23,7 @@ use whisp_containers::{
 use whisp_entities::resolved::ResolvedAction;
 
 use super::{Attempt, api_key, call::call, loss, not_started, out_of_memory, refused, unreadable};
-use crate::{activations::record::Times, context::Context, job::failure, logs::mask::mask_output, web};
+use crate::{activations::record::Times, built, context::Context, job::failure, logs::mask::mask_output, web};
 
 const LOG_TARGET: &str = "node::invoke::run::init";
 
@@ -47,7 +47,7 @@ pub(super) async fn initialize(
     }
     env.extend(api_key.map(|key| ("__OW_API_KEY".to_owned(), key.to_owned())));
     mask_output(lease, action, &env).await;
-    let code = match Box::pin(code(context, work, action, lease)).await {
+    let code = match Box::pin(code(context, work, action, lease, &mut env)).await {
         Ok(code) => code,
         Err(response) => {
             let now_ms = clock::unix_ms();
@@ -121,12 +121,14 @@ enum Code {
     Prepared(&'static str),
 }
 
-/// Reads the action's code, unless the back end has it cached. An error is the activation's response.
+/// Reads the action's code, unless the back end has it cached, and adds its build's variables to `env`. An error is the
+/// activation's response.
 async fn code(
     context: &Context,
     work: &AcceptedWork,
     action: &ResolvedAction,
     lease: &mut Lease,
+    env: &mut Vec<(String, String)>,
 ) -> Result<Code, Response> {
     let unreadable = |reason: String| {
         tracing::error!(target: LOG_TARGET, activation_id = %work.activation_id, %reason, "failed to read action code");
@@ -145,9 +147,17 @@ async fn code(
         }
     };
     let Some(stored) = action.action.exec.code() else { return Ok(Code::None) };
+    let mut may_mount = stored.binary;
+    if let Some(offer) = built::offer(&context.entities, action) {
+        let has_layer = offer.record.layer.is_some();
+        let mut build = lease.container.prepare_build(offer).await.map_err(unprepared)?;
+        may_mount &= build.mounts_layer || !has_layer;
+        build.env.retain(|(name, _)| env.iter().all(|(own, _)| own != name));
+        env.append(&mut build.env);
+    }
     let offer = BinaryCode { sha256: &stored.sha256, namespace: action.action.path.namespace.as_str(), bytes: None };
     let mut prepared = PreparedCode::Inline;
-    if stored.binary {
+    if may_mount {
         prepared = lease.container.prepare_code(offer).await.map_err(unprepared)?;
     }
     if let PreparedCode::Directory(directory) = prepared {
@@ -161,7 +171,9 @@ async fn code(
     }
     match prepared {
         PreparedCode::Directory(directory) => Ok(Code::Prepared(directory)),
-        _ if stored.binary => Ok(Code::Binary(bytes)),
+        _ if stored.binary => {
+            built::with_layer(&context.entities, action, bytes).await.map(Code::Binary).map_err(unreadable)
+        }
         _ => String::from_utf8(bytes.into()).map(Code::Text).map_err(|error| unreadable(error.to_string())),
     }
 }

@@ -16,6 +16,7 @@ use std::{
 };
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::app::{DEFAULT_PORT, NATIVE_IMAGE};
 use tokio::{
@@ -28,8 +29,9 @@ use whisp_sandbox::{CODE_DIR, ImageProcess, ImageStartError, Payload, Sandbox};
 use self::command::Host;
 use super::{
     ProcessBackend,
+    built::{LoadedBuild, Stores, VIRTUAL_ENV},
     cache::Layer,
-    code::{CodeCache, CodeError, Launcher},
+    code::{CodeError, Launcher},
     container::killed_for_memory,
     images::MountedImage,
     platform, sandbox_spec, text,
@@ -37,14 +39,17 @@ use super::{
 use crate::{
     app::{AppContainer, AppProcess, Launch, OUT_OF_MEMORY, OutputSink, distinct},
     backend::{BinaryCode, Container, ContainerSpec, CreateError, PreparedCode},
+    built::{BuildOffer, PINNED_PREFIX},
     logs::{Stream, pipes::Pipes},
     runtime::archive::{self, Format},
 };
 
 const LOG_TARGET: &str = "node::containers::backend::process::app";
 
+const NEEDS_CACHE: &str = "apps need the code cache, which is full or unavailable; see `whisp status`";
+
 impl ProcessBackend {
-    /// `kind` is the action's.
+    /// `kind` is the action's, perhaps after [`PINNED_PREFIX`].
     pub(super) async fn create_app(&self, kind: &str, spec: &ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
         let (sandbox, root) = match spec.image.as_deref().filter(|image| *image != NATIVE_IMAGE) {
             Some(image) => {
@@ -72,7 +77,7 @@ impl ProcessBackend {
 
     async fn on_host(&self, kind: &str, spec: &ContainerSpec) -> Result<(Sandbox, Root), CreateError> {
         let interpreter = self.runtimes.interpreters().get(kind);
-        if interpreter.is_none() && spec.image.is_none() {
+        if interpreter.is_none() && spec.image.is_none() && !kind.starts_with(PINNED_PREFIX) {
             return Err(CreateError::Developer(format!("This node has no interpreter for apps of the kind '{kind}'.")));
         }
         self.runtimes.check(kind)?;
@@ -82,17 +87,12 @@ impl ProcessBackend {
         let code = if self.code.is_some() { PathBuf::from(CODE_DIR) } else { sandbox.work_dir().join("app") };
         let launchers = self.launchers.node.with_file_name("");
         let host = Host { interpreter: interpreter.cloned(), code: text(&code)?, launchers, memory: spec.memory, env };
-        Ok((sandbox, Root::Host { host: Box::new(host), launcher, cache: self.code.clone() }))
+        Ok((sandbox, Root::Host { host: Box::new(host), launcher, stores: self.stores() }))
     }
 }
 
 enum Root {
-    /// `cache` is `None` without a sandbox.
-    Host {
-        host: Box<Host>,
-        launcher: Launcher,
-        cache: Option<Arc<CodeCache>>,
-    },
+    Host { host: Box<Host>, launcher: Launcher, stores: Stores },
     Image(MountedImage),
 }
 
@@ -113,6 +113,7 @@ struct Code {
     layers: Vec<Arc<Layer>>,
     /// A message that precedes the app's output.
     note: Option<String>,
+    build: LoadedBuild,
 }
 
 fn removed() -> io::Error {
@@ -123,16 +124,25 @@ fn bad_archive(reason: impl std::fmt::Display) -> CreateError {
     CreateError::Developer(format!("The app's archive cannot be unpacked: {reason}"))
 }
 
-/// Unpacks `code` for a node without a sandbox, which has no cache.
-async fn unpack(code: BinaryCode<'_>, directory: PathBuf) -> Result<PreparedCode, CreateError> {
-    let Some(bytes) = code.bytes.cloned() else { return Ok(PreparedCode::NeedsBytes) };
+/// Unpacks an archive for a node without a sandbox, which has no cache.
+async fn unpack(bytes: Bytes, directory: PathBuf) -> Result<(), CreateError> {
     let format = Format::of(&bytes).ok_or_else(|| bad_archive("it is not a zip"))?;
     let unpack = move || {
-        std::fs::create_dir(&directory).map_err(platform)?;
+        std::fs::create_dir_all(&directory).map_err(platform)?;
         archive::unpack(format, io::Cursor::new(bytes), &directory, archive::Limits::default()).map_err(bad_archive)
     };
-    task::blocking(unpack).await.map_err(platform)??;
-    Ok(PreparedCode::Directory(CODE_DIR))
+    task::blocking(unpack).await.map_err(platform)?
+}
+
+async fn load_without_sandbox(stores: &Stores, offer: BuildOffer, code: PathBuf) -> Result<LoadedBuild, CreateError> {
+    // The programs of a virtual environment name paths of the sandbox. Its packages can be imported without them.
+    let mut record = Arc::unwrap_or_clone(offer.record);
+    record.env.remove(VIRTUAL_ENV);
+    let build = stores.load_toolchains(Arc::new(record), &offer.kind).await?;
+    if build.lacks_layer() {
+        unpack(offer.read_layer.await.map_err(platform)?, code).await?;
+    }
+    Ok(build)
 }
 
 /// Chooses the port of a sandbox that shares the host's network, where other processes listen too.
@@ -156,22 +166,38 @@ fn free_port(wanted: Option<u16>) -> Result<u16, CreateError> {
 
 #[async_trait]
 impl AppProcess for SandboxedApp {
+    async fn prepare_build(&self, offer: BuildOffer) -> Result<(), CreateError> {
+        let Root::Host { host, stores, .. } = &self.root else { return Ok(()) };
+        let build = match stores.code {
+            Some(_) => stores.load(offer).await?,
+            None => load_without_sandbox(stores, offer, host.code.clone().into()).await?,
+        };
+        if stores.code.is_some() && build.lacks_layer() {
+            return Err(platform(NEEDS_CACHE));
+        }
+        self.code.lock().build = build;
+        Ok(())
+    }
+
     async fn prepare_code(&self, code: BinaryCode<'_>) -> Result<PreparedCode, CreateError> {
-        let (launcher, cache) = match &self.root {
-            Root::Image(_) => return Ok(PreparedCode::Inline),
-            Root::Host { host, cache: None, .. } => return unpack(code, host.code.clone().into()).await,
-            Root::Host { launcher, cache: Some(cache), .. } => (launcher, cache),
+        let Root::Host { host, launcher, stores } = &self.root else { return Ok(PreparedCode::Inline) };
+        let Some(cache) = &stores.code else {
+            let Some(bytes) = code.bytes else { return Ok(PreparedCode::NeedsBytes) };
+            unpack(bytes.clone(), host.code.clone().into()).await?;
+            return Ok(PreparedCode::Directory(CODE_DIR));
         };
         if code.bytes.is_some_and(|bytes| Format::of(bytes).is_none()) {
             return Err(bad_archive("it is not a zip"));
         }
         let mut sandbox = self.sandbox.write().await;
-        match cache.provide(sandbox.as_mut().ok_or_else(removed).map_err(platform)?, launcher, code).await {
-            Ok(provided) if provided.code == PreparedCode::Inline => {
-                Err(platform("apps need the code cache, which is full or unavailable; see `whisp status`"))
-            }
+        let sandbox = sandbox.as_mut().ok_or_else(removed).map_err(platform)?;
+        let dependency_layer = self.code.lock().build.layer.clone();
+        match cache.provide(sandbox, launcher, code, dependency_layer).await {
+            Ok(provided) if provided.code == PreparedCode::Inline => Err(platform(NEEDS_CACHE)),
             Ok(provided) => {
-                *self.code.lock() = Code { layers: provided.layers, note: provided.note };
+                let mut held = self.code.lock();
+                held.layers = provided.layers;
+                held.note = provided.note;
                 Ok(provided.code)
             }
             Err(CodeError::Refused(reason)) => Err(bad_archive(reason)),
@@ -196,8 +222,9 @@ impl AppProcess for SandboxedApp {
             |argv, env| Payload { argv, env, stdin, stdout: writers.stdout, stderr: writers.stderr, connection };
         match &self.root {
             Root::Host { host, .. } => {
-                let env = distinct(host.environment(launch).into_iter().chain(own));
-                sandbox.spawn(payload(host.command(launch)?, env)).await.map_err(platform)?;
+                let argv = host.command(launch, &self.code.lock().build)?;
+                let defaults = host.environment(launch, &self.code.lock().build);
+                sandbox.spawn(payload(argv, distinct([defaults, own].concat()))).await.map_err(platform)?;
             }
             Root::Image(image) => {
                 let config = image.config();
@@ -298,6 +325,6 @@ impl AppProcess for SandboxedApp {
         if let Some(sandbox) = sandbox {
             sandbox.destroy().await;
         }
-        self.code.lock().layers.clear();
+        *self.code.lock() = Code::default();
     }
 }

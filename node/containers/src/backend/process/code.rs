@@ -3,10 +3,10 @@
 //! An archive is unpacked once per hash, and the dependencies that it lacks are installed once per hash, namespace
 //! and kind. Containers mount the results as overlay layers. Whenever the cache cannot help, the launcher unpacks the
 //! archive into the container's scratch space instead.
-//! `code/jobs.rs` has the sandboxes that fill a layer, and `code/missing.rs` finds what to install.
+//! `code/jobs.rs` has the sandboxes that fill a layer, and `code/first_start.rs` installs what an archive lacks.
 
+mod first_start;
 mod jobs;
-mod missing;
 
 use std::{
     io,
@@ -15,16 +15,16 @@ use std::{
     time::Duration,
 };
 
-use protocol::ByteSize;
-use sha2::{Digest, Sha256};
-use whisp_base::task;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use protocol::{ByteSize, built::DependencyLayer};
 use whisp_sandbox::{CODE_DIR, CodeMount, Mounted, Sandbox};
 
-pub(super) use self::jobs::{BuildJob, Jobs, Registries, Toolchain};
+pub(super) use self::jobs::{JobError, Jobs, in_memory};
 use super::cache::{Cache, Disk, Durability, FillError, Layer, Policy};
 use crate::{
     backend::{
-        BinaryCode, PreparedCode,
+        BinaryCode, CreateError, PreparedCode,
         interpreters::{Interpreter, Language},
     },
     runtime::archive::Format,
@@ -40,18 +40,16 @@ const FILL_TIMEOUT: Duration = Duration::from_secs(600);
 /// Which launcher a container runs.
 #[derive(Debug, Clone)]
 pub(super) enum Launcher {
-    Node(Toolchain),
-    Python(Toolchain),
+    Node(Interpreter),
+    Python(Interpreter),
     Executable,
 }
 
 impl Launcher {
-    /// The launcher of `interpreter`, whose containers have the variables `env`.
-    pub fn of(interpreter: &Interpreter, env: Vec<(String, String)>) -> Self {
-        let toolchain = Toolchain { program: interpreter.program.to_string_lossy().into_owned(), env };
+    pub fn of(interpreter: &Interpreter) -> Self {
         match interpreter.language {
-            Language::Node => Self::Node(toolchain),
-            Language::Python => Self::Python(toolchain),
+            Language::Node => Self::Node(interpreter.clone()),
+            Language::Python => Self::Python(interpreter.clone()),
         }
     }
 }
@@ -116,12 +114,37 @@ impl CodeCache {
         self.cache.stop().await;
     }
 
-    /// Mounts `code` in `sandbox`, which must not have run any of it yet.
+    /// Unpacks `layer` once for all containers. `None` if it cannot be mounted here.
+    pub async fn dependency_layer(
+        &self,
+        layer: &DependencyLayer,
+        read: BoxFuture<'static, Result<Bytes, String>>,
+    ) -> Result<Option<Arc<Layer>>, CreateError> {
+        if self.unsupported.get().is_some() {
+            return Ok(None);
+        }
+        let jobs = Arc::clone(&self.jobs);
+        let unpack = move |into| async move {
+            let zip = read.await.map_err(FillError::Unavailable)?;
+            jobs.unpack(Format::Zip, zip, into).await
+        };
+        match self.cache.fill(&layer.sha256, unpack).await {
+            Ok(layer) => Ok(Some(layer)),
+            Err(FillError::NoSpace) => Ok(None),
+            Err(FillError::Refused(reason)) => {
+                Err(CreateError::Developer(format!("The installed dependencies cannot be unpacked: {reason}")))
+            }
+            Err(FillError::Failed(reason) | FillError::Unavailable(reason)) => Err(CreateError::Platform(reason)),
+        }
+    }
+
+    /// Mounts `code` above its `dependency_layer` in `sandbox`, which must not have run any of it yet.
     pub async fn provide(
         &self,
         sandbox: &mut Sandbox,
         launcher: &Launcher,
         code: BinaryCode<'_>,
+        dependency_layer: Option<Arc<Layer>>,
     ) -> Result<Provided, CodeError> {
         if self.unsupported.get().is_some() {
             return Ok(PreparedCode::Inline.into());
@@ -151,34 +174,17 @@ impl CodeCache {
         };
         let mut provided = Provided { code: PreparedCode::Directory(CODE_DIR), layers: vec![layer], note: None };
         // An archive may bundle its packages as well as list them, so a failed installation is not fatal.
-        match self.dependencies(&provided.layers[0], launcher, &hash, code.namespace).await {
+        match first_start::dependencies(&self.cache, &self.jobs, &provided.layers[0], launcher, &hash, code.namespace)
+            .await
+        {
             Ok(packages) => provided.layers.splice(0..0, packages).for_each(drop),
             Err(error) if matches!(launcher, Launcher::Node(_)) => {
                 provided.note = Some(format!("the dependencies in package.json were not installed: {error}"));
             }
             Err(error) => provided.note = Some(format!("requirements.txt was not installed: {error}")),
         }
+        provided.layers.extend(dependency_layer);
         self.mount(sandbox, provided).await
-    }
-
-    /// The layer with the packages that `code` lists, if it lacks any.
-    async fn dependencies(
-        &self,
-        code: &Arc<Layer>,
-        launcher: &Launcher,
-        hash: &str,
-        namespace: &str,
-    ) -> Result<Option<Arc<Layer>>, FillError> {
-        let (Launcher::Node(toolchain) | Launcher::Python(toolchain)) = launcher else { return Ok(None) };
-        let find = if matches!(launcher, Launcher::Node(_)) { missing::node_modules } else { missing::requirements };
-        let root = code.path().to_owned();
-        let project = task::blocking(move || find(&root)).await;
-        let Some(project) = project.map_err(FillError::failed)? else { return Ok(None) };
-        // Installation runs the archive's own build scripts, so its result is never shared between namespaces.
-        let key = hex::encode(Sha256::digest(format!("{hash}\0{namespace}\0{}", toolchain.program)));
-        let (jobs, code, launcher) = (Arc::clone(&self.jobs), Arc::clone(code), launcher.clone());
-        let install = |into| async move { jobs.install(&launcher, &code, &project, into).await };
-        self.cache.fill(&format!("{key}r"), install).await.map(Some)
     }
 
     async fn mount(&self, sandbox: &mut Sandbox, provided: Provided) -> Result<Provided, CodeError> {

@@ -5,19 +5,23 @@ use std::{convert::Infallible, io, sync::Arc, time::Duration};
 use async_trait::async_trait;
 use protocol::{ActivationStatus, messages};
 use tokio::time::Instant;
-use whisp_sandbox::Sandbox;
+use whisp_sandbox::{CODE_DIR, Payload, Sandbox};
 
 use super::{
+    built::{LoadedBuild, Stores},
     cache::Layer,
-    code::{CodeCache, CodeError, Launcher},
+    code::{CodeError, Launcher},
     launch::NO_DEBUGGER,
+    launcher_command::LauncherCommand,
     launcher_socket::LauncherSocket,
     output::Output,
+    platform,
 };
 use crate::{
     backend::{
         BinaryCode, CollectedLogs, Connection, Container, CreateError, Footprint, LogRequest, Loss, PreparedCode,
     },
+    built::{BuildOffer, PreparedBuild},
     logs::{self, ConcurrentLogs, LogMask, LogWatcher, Stream},
     runtime::{Endpoint, archive::Format},
 };
@@ -34,7 +38,12 @@ pub(super) struct ProcessContainer {
     launcher_socket: LauncherSocket,
     output: Output,
     launcher: Launcher,
-    code_cache: Option<Arc<CodeCache>>,
+    stores: Stores,
+    /// The launcher's environment.
+    env: Vec<(String, String)>,
+    /// A launcher that waits for the toolchains of a build. The payload lacks only its command line.
+    pub deferred: Option<(LauncherCommand, Payload)>,
+    build: LoadedBuild,
     /// The mounted layers, held to protect them from eviction.
     layers: Vec<Arc<Layer>>,
     /// Whether the launcher may load `inspect.js`.
@@ -48,10 +57,22 @@ impl ProcessContainer {
         launcher_socket: LauncherSocket,
         output: Output,
         launcher: Launcher,
-        code_cache: Option<Arc<CodeCache>>,
+        stores: Stores,
+        env: Vec<(String, String)>,
     ) -> Self {
-        let layers = Vec::new();
-        Self { name, sandbox, launcher_socket, output, launcher, code_cache, layers, may_inspect: false }
+        Self {
+            name,
+            sandbox,
+            launcher_socket,
+            output,
+            launcher,
+            stores,
+            env,
+            deferred: None,
+            build: LoadedBuild::default(),
+            layers: Vec::new(),
+            may_inspect: false,
+        }
     }
 
     fn log(&mut self, text: &str) {
@@ -109,9 +130,21 @@ impl Container for ProcessContainer {
         &self.name
     }
 
+    async fn prepare_build(&mut self, offer: BuildOffer) -> Result<PreparedBuild, CreateError> {
+        self.build = self.stores.load(offer).await?;
+        if let Some((command, payload)) = self.deferred.take() {
+            let interpreter = self.build.interpreter.as_ref();
+            self.launcher = interpreter.map_or(Launcher::Executable, Launcher::of);
+            let argv = command.argv(interpreter)?;
+            self.sandbox.spawn(Payload { argv, ..payload }).await.map_err(platform)?;
+        }
+        let env = self.build.environment(CODE_DIR, &self.env);
+        Ok(PreparedBuild { env, mounts_layer: self.build.layer.is_some() })
+    }
+
     async fn prepare_code(&mut self, code: BinaryCode<'_>) -> Result<PreparedCode, CreateError> {
-        let Some(cache) = &self.code_cache else { return Ok(PreparedCode::Inline) };
-        match cache.provide(&mut self.sandbox, &self.launcher, code).await {
+        let Some(cache) = &self.stores.code else { return Ok(PreparedCode::Inline) };
+        match cache.provide(&mut self.sandbox, &self.launcher, code, self.build.layer.clone()).await {
             Ok(provided) => {
                 self.layers = provided.layers;
                 self.log(provided.note.as_deref().unwrap_or_default());
@@ -209,8 +242,8 @@ impl Container for ProcessContainer {
     }
 
     async fn destroy(self: Box<Self>) {
-        let Self { sandbox, layers, .. } = *self;
+        let Self { sandbox, layers, build, .. } = *self;
         sandbox.destroy().await;
-        drop(layers);
+        drop((layers, build));
     }
 }

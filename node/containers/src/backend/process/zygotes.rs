@@ -7,7 +7,7 @@ use tracing::{info, warn};
 use whisp_base::task;
 use whisp_sandbox::{Payload, Sandbox};
 
-use super::{Failure, platform};
+use super::{action::Failure, platform};
 use crate::{
     backend::interpreters::Interpreter,
     runtime::zygote::{ForkError, Order, Zygote},

@@ -1,0 +1,140 @@
+//! Creates the container of an action that runs on one of the launchers.
+
+use std::{fs::File, io, os::fd::OwnedFd};
+
+use protocol::toolchain::Tool;
+use whisp_sandbox::{Payload, Sandbox};
+
+use super::{
+    COMPILED_KINDS, LOG_TARGET, ProcessBackend, SKELETON_IMAGE, container::ProcessContainer, is_skeleton, launch,
+    launcher_command::LauncherCommand, launcher_socket::LauncherSocket, output::Output, platform, sandbox_spec,
+    zygotes,
+};
+use crate::{
+    backend::{
+        ALLOW_CONCURRENT, Backend, Container, ContainerSpec, CreateError,
+        interpreters::{Interpreter, Language},
+    },
+    built::{PINNED_PREFIX, interpreter_of},
+};
+
+/// Why an attempt to make a container failed.
+pub(super) enum Failure {
+    Final(CreateError),
+    /// The zygote failed and was discarded before any action code ran.
+    ZygoteBroke(io::Error),
+}
+
+impl From<CreateError> for Failure {
+    fn from(error: CreateError) -> Self {
+        Self::Final(error)
+    }
+}
+
+impl ProcessBackend {
+    pub(super) async fn create_action(&self, spec: &ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
+        self.check_runnable(spec)?;
+        let created = match self.try_create(spec).await {
+            // The broken zygote is gone; the next attempt starts another or does without.
+            Err(Failure::ZygoteBroke(_)) => self.try_create(spec).await,
+            other => other,
+        };
+        created.map_err(|failure| match failure {
+            Failure::Final(error) => error,
+            Failure::ZygoteBroke(error) => platform(error),
+        })
+    }
+
+    fn check_runnable(&self, spec: &ContainerSpec) -> Result<(), CreateError> {
+        let image = spec.image.as_deref().unwrap_or_default();
+        match spec.kind.as_str() {
+            "blackbox" if is_skeleton(image) => Ok(()),
+            "blackbox" => Err(CreateError::Developer(format!(
+                "The image '{image}' needs Docker or the [images] setting, and this node uses neither. Without \
+                 them, only '{SKELETON_IMAGE}' can run."
+            ))),
+            kind if self.runtimes.interpreters().contains_key(kind) => self.runtimes.check(kind),
+            kind if COMPILED_KINDS.contains(&kind) || kind.starts_with(PINNED_PREFIX) => Ok(()),
+            kind => Err(CreateError::Developer(format!("The kind '{kind}' cannot run on this node."))),
+        }
+    }
+
+    /// Whether the containers of `kind` run the launcher for Node.js.
+    pub(super) fn runs_on_node(&self, kind: &str) -> bool {
+        match kind.strip_prefix(PINNED_PREFIX) {
+            Some(kind) => interpreter_of(kind) == Some(Tool::NodeJs),
+            None => self.runtimes.interpreters().get(kind).is_some_and(|found| found.language == Language::Node),
+        }
+    }
+
+    /// Whether the container for `spec` gets a listening socket and tags its output. Others keep the faster socket pair.
+    fn is_concurrent(&self, spec: &ContainerSpec) -> bool {
+        spec.env.iter().any(|(name, value)| name == ALLOW_CONCURRENT && value == "true") && self.overlaps(&spec.kind)
+    }
+
+    async fn try_create(&self, spec: &ContainerSpec) -> Result<Box<dyn Container>, Failure> {
+        let is_concurrent = self.is_concurrent(spec);
+        let is_pinned = spec.kind.starts_with(PINNED_PREFIX);
+        let mut sandbox = self.host.create(sandbox_spec(spec)).await.map_err(platform)?;
+        let (socket, connection) = match &self.socket_dir {
+            Some(socket_dir) if is_concurrent => socket_dir.listener(),
+            _ => LauncherSocket::pair(),
+        }
+        .map_err(platform)?;
+        let new_output = if is_concurrent { Output::tagged } else { Output::new };
+        let (output, writers) = new_output(self.log_capacity).map_err(platform)?;
+        let stdin: OwnedFd = File::open("/dev/null").map_err(platform)?.into();
+
+        let may_inspect = self.inspect && self.runs_on_node(&spec.kind);
+        let mut env = [self.runtimes.environment(&spec.kind), spec.env.clone()].concat();
+        env.extend(may_inspect.then(|| (launch::MAY_INSPECT.to_owned(), "true".to_owned())));
+        // A JVM cannot see the sandbox's limit.
+        env.extend(is_pinned.then(|| ("__WHISP_MEMORY_MB".to_owned(), spec.memory.as_mib().to_string())));
+        let (stdout, stderr) = (writers.stdout, writers.stderr);
+        let payload = Payload { argv: Vec::new(), env: env.clone(), stdin, stdout, stderr, connection };
+        let command = LauncherCommand {
+            launchers: self.launchers.clone(),
+            memory: spec.memory,
+            is_concurrent,
+            is_skeleton: spec.image.is_some(),
+        };
+
+        let interpreter = self.runtimes.interpreters().get(&spec.kind);
+        let mut deferred = None;
+        if is_pinned {
+            deferred = Some((command, payload));
+        } else if let Err(failure) = self.start_launcher(&mut sandbox, interpreter, &command, payload).await {
+            sandbox.destroy().await;
+            return Err(failure);
+        }
+        let launcher = self.launcher(&spec.kind);
+        let mut container =
+            ProcessContainer::new(spec.name.clone(), sandbox, socket, output, launcher, self.stores(), env);
+        container.deferred = deferred;
+        container.may_inspect = may_inspect;
+        Ok(Box::new(container))
+    }
+
+    async fn start_launcher(
+        &self,
+        sandbox: &mut Sandbox,
+        interpreter: Option<&Interpreter>,
+        command: &LauncherCommand,
+        payload: Payload,
+    ) -> Result<(), Failure> {
+        if let Some(python) = interpreter.filter(|found| found.language == Language::Python) {
+            match self.zygotes.get(python).await {
+                Ok(zygote) => return zygotes::fork(zygote, sandbox, payload).await,
+                // The zygote is only an optimization, so fall back to spawning.
+                Err(error) => tracing::warn!(
+                    target: LOG_TARGET,
+                    kind = python.kind,
+                    %error,
+                    "failed to start Python zygote; spawning a new interpreter instead"
+                ),
+            }
+        }
+        let argv = command.argv(interpreter)?;
+        Ok(sandbox.spawn(Payload { argv, ..payload }).await.map_err(platform)?)
+    }
+}

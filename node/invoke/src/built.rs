@@ -1,0 +1,26 @@
+//! Brings a built version's record and dependency layer to a new container.
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use whisp_base::task;
+use whisp_containers::built::{BuildOffer, merge_archives};
+use whisp_entities::{Entities, resolved::ResolvedAction};
+
+/// `None` if no node has built `action`.
+pub(crate) fn offer(entities: &Entities, action: &ResolvedAction) -> Option<BuildOffer> {
+    let record = action.build.clone()?;
+    let (entities, layer) = (entities.clone(), record.layer.clone());
+    let read_layer = async move {
+        let layer = layer.ok_or_else(|| "the version has no dependency layer".to_owned())?;
+        entities.layer(&layer).await.map_err(|error| error.to_string())
+    };
+    Some(BuildOffer { record, kind: action.action.exec.kind().to_owned(), read_layer: read_layer.boxed() })
+}
+
+/// `code` together with the dependency layer of `action`, if it has one.
+pub(crate) async fn with_layer(entities: &Entities, action: &ResolvedAction, code: Bytes) -> Result<Bytes, String> {
+    let Some(layer) = action.build.as_ref().and_then(|record| record.layer.as_ref()) else { return Ok(code) };
+    let layer = entities.layer(layer).await.map_err(|error| error.to_string())?;
+    let merged = task::blocking(move || merge_archives(&code, &layer)).await.map_err(|error| error.to_string())?;
+    merged.map(Bytes::from).map_err(|error| format!("failed to merge the code and its dependencies: {error}"))
+}
