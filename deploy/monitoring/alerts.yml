@@ -218,7 +218,7 @@ groups:
           description: '`whisp status` on that node names the cause. Other nodes take its work until it recovers.'
 
       - alert: WhispCodeMissing
-        expr: whisp_problems{kind="missing_code"} > 0
+        expr: whisp_problems{kind=~"missing_code|missing_toolchain"} > 0
         for: 5m
         labels:
           severity: warning

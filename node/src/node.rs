@@ -15,6 +15,7 @@ pub(crate) mod system;
 mod telemetry;
 mod threads;
 mod tls;
+mod toolchains;
 
 use std::{
     net::SocketAddr,

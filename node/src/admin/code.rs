@@ -1,12 +1,12 @@
 //! Missing and damaged code, as `whisp status` and `whisp cluster verify` describe it.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use futures_util::future::join_all;
 use protocol::NodeId;
 use raft_store::GroupId;
 use whisp_cluster::{
-    blobs::{MissingCode, SharedBlobs},
+    blobs::{MissingCode, SharedBlobs, packages::MissingToolchains},
     raft::consistency::{Compared, Replica, Verdict},
 };
 
@@ -19,11 +19,7 @@ const MAX_NAMED: usize = 10;
 
 /// The severity, message and fix of the problem.
 pub(super) fn describe(missing: &MissingCode) -> (Severity, String, &'static str) {
-    let named: Vec<&str> = missing.versions.iter().take(MAX_NAMED).map(String::as_str).collect();
-    let versions = match missing.versions.len() - named.len() {
-        0 => named.join(", "),
-        more => format!("{} and {more} more", named.join(", ")),
-    };
+    let versions = list(&missing.versions);
     let message = format!("the code of {versions} is missing or damaged on this node: {}", missing.cause);
     if missing.is_lost {
         let fix = "start any node that is down, or copy the files back to `blobs` in the data directory; otherwise \
@@ -32,6 +28,23 @@ pub(super) fn describe(missing: &MissingCode) -> (Severity, String, &'static str
         (Severity::Error, message, fix)
     } else {
         (Severity::Warning, message, "remove that cause; the node retries the repair every minute")
+    }
+}
+
+/// The message and fix of the problem.
+pub(super) fn describe_toolchains(missing: &MissingToolchains) -> (String, &'static str) {
+    let (names, versions) = (list(&missing.names), list(&missing.versions));
+    let message = format!("this node lacks packages of {names}, used by {versions}: {}", missing.cause);
+    let fix = "start any node that is down, or set `toolchains.channel` to a channel that has the packages; the node \
+               retries every minute. Otherwise deploy those actions and apps again with --no-cache";
+    (message, fix)
+}
+
+fn list(names: &BTreeSet<String>) -> String {
+    let named: Vec<&str> = names.iter().take(MAX_NAMED).map(String::as_str).collect();
+    match names.len() - named.len() {
+        0 => named.join(", "),
+        more => format!("{} and {more} more", named.join(", ")),
     }
 }
 

@@ -33,11 +33,12 @@ const DISK_FULL: &str = "disk_full";
 const PACKET_LOSS: &str = "packet_loss";
 const BACKUP: &str = "backup";
 const MISSING_CODE: &str = "missing_code";
+const MISSING_TOOLCHAIN: &str = "missing_toolchain";
 const GROUP_STOPPED: &str = "group_stopped";
 const FOREIGN_CLUSTER: &str = "foreign_cluster";
 const REMOVAL_PENDING: &str = "removal_pending";
 /// The kinds of a node that serves, and so has metrics.
-const KINDS: [&str; 11] = [
+const KINDS: [&str; 12] = [
     NO_QUORUM,
     NO_LEADER,
     NODE_DOWN,
@@ -46,6 +47,7 @@ const KINDS: [&str; 11] = [
     PACKET_LOSS,
     BACKUP,
     MISSING_CODE,
+    MISSING_TOOLCHAIN,
     GROUP_STOPPED,
     FOREIGN_CLUSTER,
     REMOVAL_PENDING,
@@ -119,6 +121,9 @@ impl Diagnosis {
         problems.extend(foreign_cluster(&self.groups));
         let code = self.blobs.missing().map(|missing| super::code::describe(&missing));
         problems.extend(code.map(|(severity, message, fix)| Problem::new(MISSING_CODE, severity, message, fix)));
+        let toolchains = self.blobs.missing_toolchains().map(|missing| super::code::describe_toolchains(&missing));
+        problems
+            .extend(toolchains.map(|(message, fix)| Problem::new(MISSING_TOOLCHAIN, Severity::Warning, message, fix)));
         let backup = backup::problem(&self.groups, &self.config);
         problems.extend(backup.map(|it| Problem::new(BACKUP, Severity::Warning, it.summary, it.next_step)));
         problems.sort_by_key(|problem| problem.severity);

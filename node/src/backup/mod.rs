@@ -4,7 +4,7 @@
 //! | module | job |
 //! | --- | --- |
 //! | `take`, `offline` | reading a running cluster, or a stopped node |
-//! | `code` | the code blobs that both need |
+//! | `code` | the code, dependency layers and toolchain packages that both need |
 //! | `schedule` | periodic backups to a directory or a bucket |
 //! | `encryption` | keys, and reading and writing age files |
 //! | `restore` | verifying a file, and building a data directory from it |
@@ -23,4 +23,5 @@ pub use self::{
 pub(crate) use self::{
     restore::{restore_with, verify},
     schedule::problem,
+    take::Selection,
 };

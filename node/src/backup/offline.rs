@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs,
+    fs::{self, File},
     io::{self, Write},
     path::{Path, PathBuf},
     time::Duration,
@@ -19,7 +19,10 @@ use whisp_base::clock;
 use whisp_cluster::blobs::files;
 use whisp_entities::auth::DataKey;
 
-use super::code::{self, Blob, References};
+use super::{
+    Selection,
+    code::{self, Blob, References, ToolchainPackage},
+};
 
 /// Timeout for closing the copy of the store.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -33,6 +36,9 @@ pub struct Report {
     pub groups: Vec<SavedGroup>,
     pub missing_shards: Vec<MissingShard>,
     pub missing_code: Vec<MissingCode>,
+    /// Of those that were asked for.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub missing_toolchains: BTreeSet<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -53,7 +59,7 @@ pub struct MissingShard {
     pub namespaces: Vec<String>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct MissingCode {
     pub action: String,
     /// `None` for the current version.
@@ -67,12 +73,11 @@ struct Survivor<'a> {
 }
 
 /// Writes a backup of the stopped nodes in `data_dirs`, at least one, to `out`, and changes nothing in those directories.
-/// The shards in `without` are skipped. `scratch` is an empty, private directory, and `tell` receives the bytes written.
-/// Blocks.
+/// `scratch` is an empty, private directory, and `tell` receives the bytes written. Blocks.
 pub fn take(
     data_dirs: &[PathBuf],
     scratch: &Path,
-    without: &[u16],
+    selection: &Selection,
     out: &mut dyn Write,
     tell: &mut dyn FnMut(u64),
 ) -> anyhow::Result<Report> {
@@ -80,7 +85,7 @@ pub fn take(
     let opened = data_dirs.iter().enumerate().try_for_each(|(number, data_dir)| {
         open(data_dir, &scratch.join(number.to_string())).map(|copy| survivors.push(Survivor { data_dir, copy }))
     });
-    let report = opened.and_then(|()| check_cluster(&survivors)).and_then(|()| write(&survivors, without, out, tell));
+    let report = opened.and_then(|()| check_cluster(&survivors)).and_then(|()| write(&survivors, selection, out, tell));
     for survivor in survivors {
         survivor.copy.close(CLOSE_TIMEOUT)?;
     }
@@ -126,10 +131,11 @@ fn newest<'a>(survivors: &'a [Survivor<'a>], group: GroupId) -> Result<&'a Survi
 
 fn write(
     survivors: &[Survivor],
-    without: &[u16],
+    selection: &Selection,
     out: &mut dyn Write,
     tell: &mut dyn FnMut(u64),
 ) -> anyhow::Result<Report> {
+    let without = &selection.without_shards;
     let Survivor { data_dir, copy } = newest(survivors, GroupId::Meta)?;
     let (store, taken_ms) = (copy.store(), clock::unix_ms());
     let replayed_entries = store.replay_log(GroupId::Meta)?;
@@ -161,16 +167,26 @@ fn write(
     }
     report.groups.push(SavedGroup { group: GroupId::Meta.to_string(), index, replayed_entries, outbox_records: 0 });
 
-    for Blob { code, actions } in references.into_blobs() {
-        match read_blob(survivors, &code.sha256)? {
-            Some(bytes) => code::parts(code.sha256, &bytes).try_for_each(|part| output.part(&part))?,
+    for Blob { code, actions } in references.blobs.into_values() {
+        match open_blob(survivors, &code.sha256)? {
+            Some(file) => output.blob(code.sha256, code.size, file)?,
             None => report.missing_code.extend(actions.into_iter().map(|(action, version)| MissingCode {
                 action: format!("/{action}"),
                 version: version.map(|version| version.to_string()),
             })),
         }
     }
-    report.missing_code.sort_by(|one, other| one.action.cmp(&other.action));
+    // A version may lack both its code and its layer.
+    report.missing_code.sort();
+    report.missing_code.dedup();
+    if selection.toolchains {
+        for (sha256, ToolchainPackage { package, needed_by }) in references.packages {
+            match open_blob(survivors, &sha256)? {
+                Some(file) => output.blob(sha256, package.size, file)?,
+                None => report.missing_toolchains.extend(needed_by),
+            }
+        }
+    }
 
     for shard in (0..shards).map(ShardId) {
         let unreadable = || {
@@ -209,12 +225,12 @@ fn prepare(survivors: &[Survivor], shard: ShardId, now_ms: u64) -> anyhow::Resul
 }
 
 /// Returns `None` if no node has an intact copy.
-fn read_blob(survivors: &[Survivor], sha256: &[u8; 32]) -> anyhow::Result<Option<Vec<u8>>> {
+fn open_blob(survivors: &[Survivor], sha256: &[u8; 32]) -> anyhow::Result<Option<File>> {
     for directory in survivors.iter().flat_map(|it| BLOB_DIRECTORIES.map(|name| it.data_dir.join(name))) {
         let path = directory.join(files::hex(sha256));
-        match fs::read(&path) {
-            Ok(bytes) if files::sha256(&bytes) == *sha256 => return Ok(Some(bytes)),
-            Ok(_) => {}
+        match files::open_verified(&path, sha256) {
+            Ok(Some(file)) => return Ok(Some(file)),
+            Ok(None) => {}
             // A bad sector must not prevent the recovery of everything else.
             Err(error) if error.kind() == io::ErrorKind::NotFound || error.raw_os_error() == Some(libc::EIO) => {}
             Err(error) => return Err(error).with_context(|| format!("cannot read {}", path.display())),
@@ -231,6 +247,10 @@ struct Output<'a> {
 }
 
 impl Output<'_> {
+    fn blob(&mut self, sha256: [u8; 32], size: u64, file: File) -> anyhow::Result<()> {
+        code::parts(sha256, size, file).try_for_each(|part| self.part(&part.context("cannot read a blob")?))
+    }
+
     fn part(&mut self, part: &Part) -> anyhow::Result<()> {
         let bytes = self.writer.part(part);
         self.write(&bytes)

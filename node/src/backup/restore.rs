@@ -19,7 +19,7 @@ use whisp_cluster::{
 };
 use whisp_entities::auth::{DataKey, DataKeyError};
 
-use super::encryption::Identities;
+use super::{code::References, encryption::Identities};
 
 /// Name of the store directory until the restore completes. Other files of a partial restore are harmless.
 pub const UNFINISHED: &str = "store.part";
@@ -60,18 +60,18 @@ fn failed(path: &Path) -> impl Fn(io::Error) -> RestoreError {
 /// # Errors
 /// [`RestoreError`].
 pub fn restore(file: &Path, data_dir: &Path, tell: &mut dyn FnMut(&str, u64)) -> Result<(), RestoreError> {
-    restore_with(file, &Identities::default(), data_dir, tell)
+    restore_with(file, &Identities::default(), data_dir, tell).map(drop)
 }
 
-/// Like [`restore`], for a backup that may be encrypted.
+/// Like [`restore`], for a backup that may be encrypted. Returns the toolchains that containers need and it lacks.
 pub fn restore_with(
     file: &Path,
     keys: &Identities,
     data_dir: &Path,
     tell: &mut dyn FnMut(&str, u64),
-) -> Result<(), RestoreError> {
+) -> Result<BTreeSet<String>, RestoreError> {
     check_empty(data_dir)?;
-    verify(file, keys, tell)?;
+    let contents = verify(file, keys, tell)?;
     let (about, mut reader) = open(file, keys)?;
     let (unfinished, _lock) = claim(data_dir)?;
     let store = Store::open(&unfinished, Options::default())?;
@@ -99,7 +99,8 @@ pub fn restore_with(
     store.close(CLOSE_TIMEOUT)?;
     // The rename commits the restore.
     fs::rename(&unfinished, data_dir.join("store")).map_err(failed(&unfinished))?;
-    File::open(data_dir).and_then(|dir| dir.sync_all()).map_err(failed(data_dir))
+    File::open(data_dir).and_then(|dir| dir.sync_all()).map_err(failed(data_dir))?;
+    Ok(contents.omitted_toolchains)
 }
 
 /// What a complete backup holds.
@@ -108,26 +109,34 @@ pub struct Contents {
     pub level: FeatureLevel,
     pub shards: BTreeSet<u16>,
     pub code_blobs: u64,
+    /// Those that containers need.
+    pub omitted_toolchains: BTreeSet<String>,
 }
 
 /// Reads all of `file` and checks its checksums. Blocking.
 pub fn verify(file: &Path, keys: &Identities, tell: &mut dyn FnMut(&str, u64)) -> Result<Contents, RestoreError> {
     let (about, mut reader) = open(file, keys)?;
-    let mut contents =
-        Contents { taken_ms: about.taken_ms, level: reader.level(), shards: BTreeSet::new(), code_blobs: 0 };
+    let (mut shards, mut code_blobs, mut references) = (BTreeSet::new(), 0, References::default());
     while let Some(part) = reader.next_part().map_err(unreadable(file))? {
         match part {
-            Part::State { group, .. } => {
-                if let Some(GroupId::Shard(shard)) = GroupId::of_number(group) {
-                    contents.shards.insert(shard.0);
+            Part::State { group, chunk, .. } => match GroupId::of_number(group) {
+                Some(GroupId::Shard(shard)) => {
+                    shards.insert(shard.0);
                 }
+                Some(GroupId::Meta) => references.add_chunk(&chunk).map_err(io::Error::other).map_err(failed(file))?,
+                None => {}
+            },
+            // Blobs follow `meta`.
+            Part::Code(part) => {
+                let is_code = part.sha256.is_some_and(|sha256| references.packages.remove(&sha256).is_none());
+                code_blobs += u64::from(is_code);
             }
-            Part::Code(part) => contents.code_blobs += u64::from(part.sha256.is_some()),
             Part::End | Part::BrokenOff(_) => {}
         }
         tell("checked", reader.bytes());
     }
-    Ok(contents)
+    let omitted_toolchains = references.packages.into_values().flat_map(|package| package.needed_by).collect();
+    Ok(Contents { taken_ms: about.taken_ms, level: reader.level(), shards, code_blobs, omitted_toolchains })
 }
 
 fn open(file: &Path, keys: &Identities) -> Result<(About, Reader<Box<dyn Read>>), RestoreError> {
@@ -142,9 +151,10 @@ fn unreadable(file: &Path) -> impl Fn(BackupError) -> RestoreError {
 /// Rejects a non-empty directory, unless it holds an interrupted restore.
 fn check_empty(data_dir: &Path) -> Result<(), RestoreError> {
     let is_empty = match fs::read_dir(data_dir) {
-        // A fresh file system has `lost+found`, and `whisp runtimes install` may precede the restore.
+        // A fresh file system has `lost+found`, and runtimes and toolchains may be installed before the restore.
         Ok(mut found) => found.all(|entry| {
-            entry.is_ok_and(|entry| matches!(entry.file_name().to_str(), Some("lost+found" | "runtimes")))
+            entry
+                .is_ok_and(|entry| matches!(entry.file_name().to_str(), Some("lost+found" | "runtimes" | "toolchains")))
         }),
         Err(error) if error.kind() == io::ErrorKind::NotFound => true,
         Err(error) => return Err(failed(data_dir)(error)),

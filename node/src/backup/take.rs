@@ -1,6 +1,9 @@
 //! Online backup: streams a point-in-time snapshot of each group in turn.
 
-use std::time::{Duration, Instant};
+use std::{
+    io,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use protocol::{FullyQualifiedName, ShardId, entity::SemVer, level::FeatureLevel};
@@ -8,6 +11,7 @@ use raft_store::{
     GroupId,
     backup::{About, Part, Writer},
 };
+use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 use whisp_base::{clock, task};
 use whisp_cluster::{
@@ -19,7 +23,7 @@ use whisp_cluster::{
 };
 use whisp_entities::{EntityError, auth::DataKey};
 
-use super::code::{self, Blob, References};
+use super::code::{self, Blob, References, ToolchainPackage};
 
 /// Number of parts buffered for the client.
 const BUFFERED_PARTS: usize = 4;
@@ -34,6 +38,16 @@ pub struct Source {
     pub groups: Groups,
     pub blobs: SharedBlobs,
     pub key: DataKey,
+}
+
+/// What a backup includes. It extends [`crate::admin::TakeBackup`].
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Selection {
+    pub without_shards: Vec<u16>,
+    /// The packages of downloaded toolchains. Earlier releases reject the key.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub toolchains: bool,
 }
 
 /// A backup in progress.
@@ -60,6 +74,12 @@ pub(super) enum TakeError {
         "failed to read the code of version {version} of {action} (run `whisp action history /{action} --delete {version}`): {cause}"
     )]
     EarlierCode { action: FullyQualifiedName, version: SemVer, cause: ShareError },
+    #[error(
+        "failed to read the toolchain {toolchain} (see `whisp status`, or take a backup without toolchains): {cause}"
+    )]
+    Toolchain { toolchain: String, cause: ShareError },
+    #[error("failed to read a blob: {0}")]
+    Read(#[from] io::Error),
     #[error("the cluster was finalized during the backup; run the backup again")]
     LevelChanged,
     #[error("failed to confirm the feature level: {0}")]
@@ -75,11 +95,16 @@ impl Source {
     /// # Errors
     /// [`ProposeError`] if the cluster has no leader.
     pub async fn backup(&self, without: Vec<ShardId>) -> Result<mpsc::Receiver<Bytes>, ProposeError> {
-        Ok(self.stream(without, clock::unix_ms()).await?.bytes)
+        let without_shards = without.iter().map(|shard| shard.0).collect();
+        self.backup_of(Selection { without_shards, toolchains: false }).await
+    }
+
+    pub(crate) async fn backup_of(&self, selection: Selection) -> Result<mpsc::Receiver<Bytes>, ProposeError> {
+        Ok(self.stream(selection, clock::unix_ms()).await?.bytes)
     }
 
     /// Like [`Self::backup`], for a caller that does not decode the parts.
-    pub(super) async fn stream(&self, without: Vec<ShardId>, taken_ms: u64) -> Result<Stream, ProposeError> {
+    pub(super) async fn stream(&self, selection: Selection, taken_ms: u64) -> Result<Stream, ProposeError> {
         // Read before the first snapshot and after the last: if both reads agree, all snapshots have this level.
         let level = self.level(PROPOSE_TIMEOUT).await?;
         let meta = self.groups.copy(GroupId::Meta).await?;
@@ -87,7 +112,7 @@ impl Source {
         let (writer, first) = Writer::begin_at(level, &About { taken_ms, data_key: self.key.bytes() });
         let mut task = BackupTask { source: self.clone(), level, writer, out, began: Instant::now(), bytes: 0.0 };
         task::spawn(async move {
-            let outcome = task.all(first, &meta, &without).await;
+            let outcome = task.all(first, &meta, &selection).await;
             let last = match &outcome {
                 Ok(()) => Part::End,
                 Err(error) => {
@@ -123,7 +148,7 @@ struct BackupTask {
 }
 
 impl BackupTask {
-    async fn all(&mut self, first: Vec<u8>, meta: &GroupCopy, without: &[ShardId]) -> Result<(), TakeError> {
+    async fn all(&mut self, first: Vec<u8>, meta: &GroupCopy, selection: &Selection) -> Result<(), TakeError> {
         self.send(first).await?;
         let mut references = References::default();
         while let Some(chunk) = meta.next_chunk().await? {
@@ -131,17 +156,22 @@ impl BackupTask {
             self.state(meta, chunk).await?;
         }
         // Copy blobs early: an unreferenced blob is kept for a day at most.
-        for Blob { code, mut actions } in references.into_blobs() {
+        for Blob { code, mut actions } in references.blobs.into_values() {
             let bytes = self.source.blobs.read_once(&code).await.map_err(|cause| match actions.swap_remove(0) {
                 (action, None) => TakeError::Code { action, cause },
                 (action, Some(version)) => TakeError::EarlierCode { action, version, cause },
             })?;
-            for part in code::parts(code.sha256, &bytes) {
-                self.part(&part).await?;
+            for part in code::parts(code.sha256, code.size, &bytes[..]) {
+                self.part(&part?).await?;
+            }
+        }
+        if selection.toolchains {
+            for (sha256, package) in references.packages {
+                self.package(sha256, package).await?;
             }
         }
         // One shard at a time, because an open snapshot pins disk space on its node.
-        for shard in self.source.groups.shards().filter(|shard| !without.contains(shard)) {
+        for shard in self.source.groups.shards().filter(|shard| !selection.without_shards.contains(&shard.0)) {
             let copy = self.source.groups.copy(GroupId::Shard(shard)).await;
             let copy = copy.map_err(|cause| TakeError::Shard(shard, cause))?;
             while let Some(chunk) = copy.next_chunk().await? {
@@ -152,6 +182,25 @@ impl BackupTask {
             return Err(TakeError::LevelChanged);
         }
         Ok(())
+    }
+
+    async fn package(&mut self, sha256: [u8; 32], package: ToolchainPackage) -> Result<(), TakeError> {
+        let ToolchainPackage { package, mut needed_by } = package;
+        let file = match (self.source.blobs.open_package(&package).await, needed_by.pop_first()) {
+            (Ok(file), _) => file,
+            (Err(cause), Some(toolchain)) => return Err(TakeError::Toolchain { toolchain, cause }),
+            (Err(error), None) => {
+                tracing::warn!(package = package.path, %error, "the backup omits a package that only builds need");
+                return Ok(());
+            }
+        };
+        let mut parts = code::parts(sha256, package.size, file);
+        loop {
+            let (part, rest) = task::blocking(move || (parts.next(), parts)).await.map_err(io::Error::other)?;
+            let Some(part) = part else { return Ok(()) };
+            self.part(&part?).await?;
+            parts = rest;
+        }
     }
 
     async fn state(&mut self, copy: &GroupCopy, chunk: Vec<u8>) -> Result<(), TakeError> {

@@ -30,6 +30,8 @@ pub(crate) struct Backups {
     pub interval: Duration,
     /// 0 means that nothing is deleted.
     pub keep: usize,
+    /// Whether backups include the packages of downloaded toolchains.
+    pub toolchains: bool,
 }
 
 /// Displays as the text that precedes a backup's name.
@@ -50,6 +52,7 @@ pub(super) struct Raw {
     recipients: Vec<String>,
     interval: Option<HumanDuration>,
     keep: Option<usize>,
+    toolchains: bool,
     s3: RawBucket,
 }
 
@@ -84,7 +87,9 @@ impl Raw {
     pub fn checked(self) -> Result<Option<Backups>, ConfigError> {
         let invalid = |key, reason: &str| Err(ConfigError::invalid(key, reason));
         let destination = match (self.directory, self.s3 != RawBucket::default()) {
-            (None, false) if self.recipients.is_empty() && self.interval.is_none() && self.keep.is_none() => {
+            (None, false)
+                if self.recipients.is_empty() && self.interval.is_none() && self.keep.is_none() && !self.toolchains =>
+            {
                 return Ok(None);
             }
             (None, false) => return invalid("backups", "needs a destination; set directory or [backups.s3]"),
@@ -115,7 +120,7 @@ impl Raw {
         if keep > MAX_KEEP {
             return invalid("backups.keep", &format!("must be at most {MAX_KEEP}, or 0 to delete nothing"));
         }
-        Ok(Some(Backups { destination, recipients, interval, keep }))
+        Ok(Some(Backups { destination, recipients, interval, keep, toolchains: self.toolchains }))
     }
 }
 

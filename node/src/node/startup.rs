@@ -27,7 +27,7 @@ use whisp_invoke::{
 use super::{
     Node, NodeError, Shared, backends, bind, catalog, dashboard, feeds, gateway, guest,
     joining::{self, Joined},
-    listen, open, telemetry, threads, tls,
+    listen, open, telemetry, threads, tls, toolchains,
 };
 use crate::{
     admin::{self, AdminState, Nodes, Reporter, StatusCollector, problems::Diagnosis},
@@ -104,8 +104,9 @@ impl Node {
         let (catalog, backend) = catalog::wrap(backend, &egress, &config, &public_url);
         let kinds = Kinds::new(&manifest, &backend.kinds())
             .with_executables_only(backend.executables_only())
-            .with_image_pulls(backend.images().is_some());
-        backends::warn_of_missing(&manifest, &kinds);
+            .with_image_pulls(backend.images().is_some())
+            .with_builds(&*backend);
+        backends::warn_of_missing(&manifest, &kinds.including([]));
         let usable_kinds = kinds.usable(backend.kinds());
         let blobs = SharedBlobs::of(&groups, data_dir, work.handle())?;
         // Cannot fail: the cell is set only here.
@@ -124,6 +125,7 @@ impl Node {
             data_key: Some(key.clone()),
             kept_versions: config.versions.keep,
         });
+        toolchains::start(backend.toolchains(), &entities, &backup.blobs, work.handle());
         let api_host = backend.gateway().map_or(api_addr, |gateway| SocketAddr::new(gateway, api_addr.port()));
         let api_url = match config.api_host {
             ApiHost::Private => format!("http://{api_host}"),

@@ -168,7 +168,8 @@ impl Scheduler {
     async fn write(&self, upload: &mut Upload, began_ms: u64) -> anyhow::Result<u64> {
         let unwritable = || format!("cannot write to {}", self.config.destination);
         let mut encryptor = Encryptor::new(&self.config.recipients)?;
-        let Stream { mut bytes, outcome } = self.source.stream(Vec::new(), began_ms).await?;
+        let selection = super::Selection { without_shards: Vec::new(), toolchains: self.config.toolchains };
+        let Stream { mut bytes, outcome } = self.source.stream(selection, began_ms).await?;
         let mut size = 0;
         while let Some(plaintext) = bytes.recv().await {
             encryptor = task::blocking(move || encryptor.write(&plaintext).map(|()| encryptor)).await??;

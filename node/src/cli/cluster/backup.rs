@@ -1,6 +1,7 @@
 //! `whisp cluster backup`, `whisp cluster restore`.
 
 use std::{
+    collections::BTreeSet,
     fs::{self, File, Permissions},
     io::{self, Read, Write},
     os::unix::fs::{OpenOptionsExt, PermissionsExt},
@@ -15,8 +16,7 @@ use whisp_client::progress::Progress;
 
 use super::{interrupt::OnInterrupt, offline_report};
 use crate::{
-    admin::TakeBackup,
-    backup::{self, encryption::Identities},
+    backup::{self, Selection, encryption::Identities},
     cli::{CliError, Target, client, print, print_text},
     config::DEFAULT_DATA_DIR,
 };
@@ -44,6 +44,9 @@ pub struct Backup {
     /// Omit these shards, with their state and activations; --offline can save a shard that has a replica left
     #[arg(long, value_name = "N,...", value_delimiter = ',')]
     without_shards: Vec<u16>,
+    /// Include the packages of downloaded toolchains, so that a restore needs no channel
+    #[arg(long, conflicts_with = "verify")]
+    toolchains: bool,
     #[command(flatten)]
     target: Target,
 }
@@ -70,16 +73,17 @@ impl Backup {
     }
 
     fn take(self) -> Result<(), CliError> {
-        let Self { file, without_shards, target, .. } = self;
+        let Self { file, without_shards, toolchains, target, .. } = self;
         let bytes = create(&file, |out, _| {
-            let stream = client::stream(&target, "/backup", &TakeBackup { without_shards })?;
+            let stream = client::stream(&target, "/backup", &Selection { without_shards, toolchains })?;
             Ok(receive(stream, out, Transfer::begin(None, !target.json))?)
         })?;
         print(&target, &written(&file, bytes), &json!({ "file": file, "bytes": bytes }))
     }
 
     fn take_offline(self) -> Result<(), CliError> {
-        let Self { file, merge, without_shards, target, .. } = self;
+        let Self { file, merge, without_shards, toolchains, target, .. } = self;
+        let selection = Selection { without_shards, toolchains };
         let data_dirs = [vec![target.data_dir.clone()], merge].concat();
         if target.remote.is_some() {
             return Err(CliError::Usage("--offline reads a directory on this machine; pass --data-dir".to_owned()));
@@ -101,7 +105,7 @@ impl Backup {
             let scratch = scratch.context("cannot create a temporary directory; set TMPDIR to a writable one")?;
             let mut progress = Transfer::begin(None, !target.json);
             let tell = &mut |bytes| progress.report("written", bytes);
-            Ok(backup::offline::take(&data_dirs, scratch.path(), &without_shards, &mut out, tell)?)
+            Ok(backup::offline::take(&data_dirs, scratch.path(), &selection, &mut out, tell)?)
         })?;
         let text = [vec![written(&file, report.bytes)], offline_report::lines(&report)].concat().join("\n");
         let mut json = json!(report);
@@ -121,14 +125,29 @@ impl Backup {
         let (taken, level) = (format!("{:.0}", backup::schedule::time(contents.taken_ms)), contents.level);
         let (name, shards, blobs) = (file.to_string_lossy(), &contents.shards, contents.code_blobs);
         let text = format!(
-            "{name} is intact: taken {taken}, feature level {level}, shards: {}, code blobs: {blobs}",
-            shards.len()
+            "{name} is intact: taken {taken}, feature level {level}, shards: {}, code blobs: {blobs}{}",
+            shards.len(),
+            note_omitted(&contents.omitted_toolchains)
         );
         let json = json!({
             "file": name, "bytes": bytes, "taken": taken, "level": level, "shards": shards, "code_blobs": blobs,
+            "omitted_toolchains": contents.omitted_toolchains,
         });
         print(&target, &text, &json)
     }
+}
+
+/// A further line of output, if a backup lacks `toolchains`.
+fn note_omitted(toolchains: &BTreeSet<String>) -> String {
+    if toolchains.is_empty() {
+        return String::new();
+    }
+    let names: Vec<&str> = toolchains.iter().map(String::as_str).collect();
+    format!(
+        "\ntoolchains that are not in the backup: {}; a restored node downloads the same packages, and `whisp status` \
+         names those that it cannot get",
+        names.join(", ")
+    )
 }
 
 fn written(file: &Path, bytes: u64) -> String {
@@ -149,11 +168,12 @@ impl Restore {
         let size = self.file.metadata().ok().map(|metadata| metadata.len());
         let mut progress = Transfer::begin(size, true);
         let report = &mut |phase: &str, bytes| progress.report(phase, bytes);
-        backup::restore_with(&self.file, &keys, &self.data_dir, report)
+        let omitted = backup::restore_with(&self.file, &keys, &self.data_dir, report)
             .map_err(|error| CliError::Failed(error.into()))?;
         drop(progress);
         let (file, dir) = (self.file.display(), self.data_dir.display());
-        print_text(&format!("restored {file} into {dir}; start the new cluster's first node on that directory"))
+        let note = note_omitted(&omitted);
+        print_text(&format!("restored {file} into {dir}; start the new cluster's first node on that directory{note}"))
     }
 }
 

@@ -5,7 +5,7 @@ use crate::backup::offline::{MissingCode, MissingShard, Report, SavedGroup};
 pub const WARNING: &str = "this is one node's copy: it lacks writes that had not reached the node, and work that other \
                            nodes ran may run again after a restore";
 
-/// One line per group and per missing code blob.
+/// One line per group and per missing code blob or toolchain.
 pub fn lines(report: &Report) -> Vec<String> {
     let saved = |SavedGroup { group, index, replayed_entries, outbox_records }: &SavedGroup| {
         let extras = [(replayed_entries, "unapplied entries"), (outbox_records, "waiting records")];
@@ -31,5 +31,7 @@ pub fn lines(report: &Report) -> Vec<String> {
     if report.missing_shards.is_empty() && report.missing_code.is_empty() {
         lines.push("no shard and no code is missing".to_owned());
     }
+    let toolchain = |name: &String| format!("toolchain {name}: MISSING; a restored node downloads it from its channel");
+    lines.extend(report.missing_toolchains.iter().map(toolchain));
     lines
 }
