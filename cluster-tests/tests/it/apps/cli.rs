@@ -119,7 +119,9 @@ fn a_build_that_writes_a_server_is_a_site_only_on_request() {
         assert!(refused.contains("`dist/server/entry.mjs`, which is a sign of a server"), "{refused}");
         node.api().get("/actions/site").expect(404);
     }
-    user.json(&["app", "deploy", "site", "site", "--static", "dist"]);
+    let finished =
+        user.run(&["app", "deploy", "site", "site", "--static", "dist", "--memory", "512", "--min-warm", "1"]);
+    assert!(finished.code == 0 && finished.stderr.contains("takes no limits or min-warm"), "{finished:#?}");
     assert_eq!(visit(&url_of(&node, "site")), (200, "home".to_owned()));
 }
 

@@ -251,14 +251,16 @@ impl Bundle {
         format!("{}, because {}", describe::app(self), self.reason())
     }
 
-    /// Fails if a static site is given what only a container uses. A build reads variables.
-    pub fn check_use(&self, has_limits: bool, has_variables: bool) -> Result<(), String> {
+    /// Fails, or returns a warning, if a static site is given what only a container uses. A build reads variables.
+    pub fn check_use(&self, has_limits: bool, has_variables: bool) -> Result<Option<String>, String> {
         let unused = match self.app.form {
             Form::Static if has_limits => "limits or min-warm",
             Form::Static if has_variables && !self.needs_build => "environment variables",
-            _ => return Ok(()),
+            _ => return Ok(None),
         };
-        Err(format!("a static site runs no container, so it takes no {unused}"))
+        let message = format!("a static site runs no container, so it takes no {unused}");
+        // Release 0.3 ran some of these projects with their development servers, and their flags must keep working.
+        if self.needs_build && self.source.settings.form.is_none() { Ok(Some(message)) } else { Err(message) }
     }
 
     pub fn build_request(&self, no_cache: bool) -> BuildRequest {

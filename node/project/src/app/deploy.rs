@@ -188,7 +188,8 @@ impl Arguments {
         if !bundle.needs_build {
             self.build.check_without_build().map_err(failed)?;
         }
-        bundle.check_use(has_limits, variables.sets_any()).map_err(failed)
+        bundle.check_use(has_limits, variables.sets_any()).map_err(failed)?.iter().for_each(output::warning);
+        Ok(())
     }
 
     fn describe(&self, bundle: &Bundle) -> Result<(), Error> {
@@ -248,7 +249,8 @@ impl Arguments {
     /// The action without its parameters. The host keeps the limits and annotations that are left out.
     fn body(&self, bundle: &Bundle, secrets: Option<Vec<String>>) -> Value {
         let mut annotations = bundle.annotations();
-        annotations.extend(self.min_warm.map(|count| (MIN_WARM.to_owned(), json!(count))));
+        let min_warm = self.min_warm.filter(|_| bundle.app.form != Form::Static);
+        annotations.extend(min_warm.map(|count| (MIN_WARM.to_owned(), json!(count))));
         annotations.extend(secrets.map(|names| (SECRETS.to_owned(), json!(names))));
         let (exec, mut removed) = (bundle.exec(), bundle.absent_annotations());
         removed.extend((bundle.app.form == Form::Static).then_some(MIN_WARM));

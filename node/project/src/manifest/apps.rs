@@ -92,7 +92,13 @@ impl Reader<'_> {
             let has_limits = !action.limits.is_empty() || annotations.contains_key(MIN_WARM);
             let values = parameters.values().map(|input| as_text(input.value.clone())).collect();
             let prepared = AppSource::new(&source, &settings, build_secrets, values).bundle();
-            let checked = prepared.and_then(|it| it.check_use(has_limits, !parameters.is_empty()).map(|()| it));
+            let checked = prepared.and_then(|mut bundle| {
+                if let Some(warning) = bundle.check_use(has_limits, !parameters.is_empty())? {
+                    bundle.warnings.push(warning);
+                    annotations.remove(MIN_WARM);
+                }
+                Ok(bundle)
+            });
             bundle = checked.map_err(|cause| self.error(&entry.at, with_keys(&cause))).ok();
             action.source = Some(source);
         }
