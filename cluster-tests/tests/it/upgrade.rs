@@ -1,5 +1,6 @@
 //! Upgrades. `level_1` to `level_3` open data that those releases wrote, and `slow` runs the previous release's binary.
 
+mod deployments;
 pub(crate) mod fixture;
 mod hosts;
 mod level_1;

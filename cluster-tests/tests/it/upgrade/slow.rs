@@ -12,7 +12,7 @@ const PREVIOUS_VERSION: &str = "0.3.0";
 const REQUESTS_PER_PHASE: usize = 305;
 
 /// The previous release's binary. Reports a skip if it was not built.
-fn previous() -> Option<PathBuf> {
+pub(super) fn previous() -> Option<PathBuf> {
     let binary = std::env::var_os("WHISP_PREVIOUS_BIN").map(PathBuf::from).filter(|binary| binary.exists());
     if binary.is_none() {
         whisp_testkit::skip("the previous release is not built; run `./dev build --previous`");
