@@ -144,7 +144,9 @@ pub(super) fn add_build(
     } else {
         add_installation(tree, reactor, &mvn, plan);
         let goals = if copies { format!("package {copy}") } else { "package".to_owned() };
-        plan.build.push(BuildStep::run(format!("{mvn} -ntp -DskipTests {goals}"), format!("the folder has a {POM}")));
+        // Without `-U`, Maven would keep the failed downloads and the snapshots of a cached installation.
+        plan.build
+            .push(BuildStep::run(format!("{mvn} -ntp -U -DskipTests {goals}"), format!("the folder has a {POM}")));
     }
     if let Some(Application { pom, layout: Layout::SingleJar }) = application {
         let target = join(&pom.dir, "target");
