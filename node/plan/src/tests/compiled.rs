@@ -13,12 +13,14 @@ fn a_go_command_selects_and_names_the_program() {
         (json!({ "command": "bin/shop -v" }), ["./cmd/api", "bin/shop", "bin/shop -v"]),
         (json!({ "command": "A=job job job" }), ["./cmd/job", "bin/job", "A=job bin/job job"]),
         (json!({ "command": "go run cmd/job/main.go cmd/job/b.go -v" }), ["./cmd/job", "whisp-app", "./whisp-app -v"]),
+        (json!({ "command": "bin/job init; bin/job" }), ["./cmd/job", "bin/job", "bin/job init; bin/job"]),
         (json!({ "command": "./run.sh" }), ["./cmd/api", "whisp-app", "./run.sh"]),
     ] {
         let plan = planned(&files, flags);
         let local = plan.local_build.as_ref().unwrap();
         assert_eq!([&local.package, &local.executable, plan.command().unwrap()], expected);
     }
+    assert_eq!(planned(&files, json!({ "command": "job && ./whisp-app" })).build.len(), 2);
     refused(&files, json!({ "command": "air" }), &["no `air`", "./whisp-app"]);
     refused(&files, json!({ "command": "go generate && api" }), &["no `go`"]);
     refused(&files, json!({ "entry": "cmd" }), &["`./cmd` is not a main package"]);
@@ -62,6 +64,13 @@ fn a_jar_names_its_framework_and_its_java() {
         assert_eq!(plan.toolchains[0].range.to_string(), ">=21");
     }
     assert!(plan_single_file(&tree, "library.jar", &none).unwrap_err().0.contains("Main-Class"));
+}
+
+#[test]
+fn maven_copies_the_dependencies_that_a_command_expects() {
+    let plan =
+        planned(&[("pom.xml", ""), ("Procfile", "web: java -cp target/classes:target/dependency/* A")], json!({}));
+    assert!(json!(plan.build).to_string().contains("copy-dependencies"));
 }
 
 #[test]

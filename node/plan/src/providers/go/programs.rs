@@ -85,11 +85,18 @@ impl Programs {
         let (mut targets, mut rewritten) = (Vec::new(), command.to_owned());
         // From the end, so that an insertion moves no earlier program. The last program is the server.
         for program in shell::programs(command).into_iter().rev() {
-            let Some(dir) = self.named(tree, program) else { continue };
+            let dir = match self.named(tree, program) {
+                Some(dir) => dir,
+                None if program == shell::run_file(EXECUTABLE) => entry.map_or_else(|| self.default(), Ok)?,
+                None => continue,
+            };
             let directory = if program.contains('/') { "" } else { "bin/" };
             rewritten.insert_str(program.as_ptr().addr() - command.as_ptr().addr(), directory);
             let dir = entry.filter(|_| targets.is_empty()).unwrap_or(dir);
-            targets.push(Target::new(tree, dir, &format!("{directory}{program}"))?);
+            let target = Target::new(tree, dir, &format!("{directory}{program}"))?;
+            if targets.iter().all(|other: &Target| other.executable != target.executable) {
+                targets.push(target);
+            }
         }
         check_without_go(command)?;
         if targets.is_empty() {

@@ -134,9 +134,8 @@ pub(super) fn add_build(
     if let Some(application) = application.filter(|application| application.pom.dir != ".") {
         mvn += &format!(" -pl {} -am", shell::quote_path(&application.pom.dir));
     }
-    let layout = application.map(|application| &application.layout);
     let copy = "dependency:copy-dependencies -DincludeScope=runtime";
-    let copies = matches!(layout, Some(Layout::Classes(_)));
+    let copies = plan.command().is_some_and(|command| command.contains("target/dependency/*"));
     if let Some(command) = &settings.build {
         plan.add_build_command(command, "--build is given");
         plan.build
