@@ -47,7 +47,7 @@ impl Registries {
             (home.join(".yarnrc.yml"), self.npm.as_deref().map(yarn_settings)),
             (home.join(".m2/settings.xml"), self.maven.as_deref().map(maven_settings)),
             // Cargo searches the project's parents, whatever `CARGO_HOME` is.
-            (workspace.above_project().join(".cargo/config.toml"), self.cargo.as_deref().map(cargo_settings)),
+            (workspace.above_project().join(".cargo/config.toml"), self.cargo.as_deref().and_then(cargo_settings)),
         ];
         for (path, text) in settings {
             text.map_or(Ok(()), |text| files::write(&path, text.as_bytes(), 0o644))?;
@@ -76,10 +76,12 @@ fn maven_settings(url: &str) -> String {
     format!("<settings><servers>{servers}</servers><mirrors>{mirror}</mirrors></settings>\n")
 }
 
-fn cargo_settings(url: &str) -> String {
+/// Cargo refuses a second name for its own registry.
+fn cargo_settings(url: &str) -> Option<String> {
+    let url = Some(url.trim_end_matches('/')).filter(|url| *url != "https://index.crates.io")?;
     // A JSON string is a valid TOML string.
-    let registry = json!(format!("sparse+{}/", url.trim_end_matches('/')));
-    format!("[source.crates-io]\nreplace-with = \"node\"\n[source.node]\nregistry = {registry}\n")
+    let registry = json!(format!("sparse+{url}/"));
+    Some(format!("[source.crates-io]\nreplace-with = \"node\"\n[source.node]\nregistry = {registry}\n"))
 }
 
 /// The credentials of `url`, and its host with the port.
@@ -96,7 +98,8 @@ mod tests {
     fn each_tool_gets_the_url_in_its_own_form() {
         let url = "http://ci:a%40b&c@registry.internal:8081/all";
         assert!(yarn_settings(url).contains(r#"["registry.internal"]"#));
-        assert!(cargo_settings(url).contains(&format!("registry = \"sparse+{url}/\"")));
+        assert_eq!(cargo_settings("https://index.crates.io/"), None);
+        assert!(cargo_settings(url).unwrap().contains(&format!("registry = \"sparse+{url}/\"")));
         let maven = maven_settings(url);
         assert!(maven.contains("<username>ci</username><password>a@b&amp;c</password>"), "{maven}");
         assert!(maven.contains("<url>http://registry.internal:8081/all</url>"), "{maven}");

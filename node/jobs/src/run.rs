@@ -142,7 +142,9 @@ impl Workspace {
 
     fn build(&self, work: &Work, source: &[u8]) -> io::Result<()> {
         self.unpack(&work.source, source)?;
-        Executor::new(self, &work.plan, &work.environment)?.run(&work.plan.build)
+        Executor::new(self, &work.plan, &work.environment)?.run(&work.plan.build)?;
+        // Downloads take memory that packing needs.
+        files::remove(&self.home)
     }
 
     fn build_above_installation(&self, work: &Work, source: &[u8], result: &mut File, max: ByteSize) -> io::Result<()> {

@@ -29,6 +29,7 @@ fn a_build_ends_at_each_limit() {
     ] {
         let failure = api.put("/actions/a?build=true", &commanded(&code, command, "")).expect(400);
         assert!(failure["output"].to_string().contains(cause), "{failure}");
+        assert_eq!(failure["error"].to_string().contains("builds.memory"), command.contains("/dev/zero"), "{failure}");
     }
     api.get("/actions/a").expect(404);
 }

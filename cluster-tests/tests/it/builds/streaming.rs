@@ -56,7 +56,7 @@ fn output_arrives_during_the_build_and_a_disconnect_ends_it() {
 fn only_named_secrets_reach_a_build_and_its_output_masks_them() {
     let node = TestNode::start(program(), Options::default());
     let api = node.api();
-    let command = "echo \"got [$TOKEN] [$OTHER] ${#TOKEN}\"";
+    let command = "echo \"got [$TOKEN] [$OTHER] ${#TOKEN}\"; echo coloured $TOKEN | grep --color=always horse";
     let mut body = with_token(running(command));
     let refusal = api.put("/actions/a?stream=true", &body).expect(400);
     assert!(refusal["error"].as_str().unwrap().contains("has no secret TOKEN"), "{refusal}");
@@ -69,6 +69,7 @@ fn only_named_secrets_reach_a_build_and_its_output_masks_them() {
         .push(json!({ "key": protocol::annotations::SECRETS, "value": ["OTHER"] }));
     let (output, outcome) = finish(stream(&node, &body));
     assert!(output.contains(&"got [***] [] 21".to_owned()), "{output:?}");
+    assert!(output.contains(&"coloured ***".to_owned()), "{output:?}");
     assert_eq!(result(&api, "a"), json!({ "token": null }));
 
     // A client that does not know the setting leaves it in place.

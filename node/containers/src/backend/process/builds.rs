@@ -101,9 +101,13 @@ impl BuildError {
         if matches!(error, JobError::Platform(_) | JobError::ReaderGone) {
             return Self::platform(error);
         }
-        let cause = log.mask(&error.to_string());
+        let mut cause = log.mask(&error.to_string());
         let mut output = log.last_lines();
         output.extend(cause.lines().map(str::to_owned));
+        let lacks_space = |line: &String| line.contains("ENOSPC") || line.to_lowercase().contains("no space left");
+        if matches!(error, JobError::OutOfMemory) || output.iter().any(lacks_space) {
+            cause.push_str("; the node's setting builds.memory limits a build's memory and files");
+        }
         Self::Failed { cause, output }
     }
 }

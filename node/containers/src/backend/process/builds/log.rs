@@ -14,6 +14,8 @@ const MAX_TAIL_BYTES: usize = 64 << 10;
 const MAX_STREAMED_BYTES: usize = 8 << 20;
 /// What a line counts beyond its text, so that the limits also bound empty lines.
 const LINE_OVERHEAD: usize = 16;
+/// Begins a colour or a cursor movement. Some tools write them even without a terminal.
+const CONTROL_SEQUENCE: &str = "\x1b[";
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum BuildEvent {
@@ -96,6 +98,10 @@ impl BuildLog {
     async fn emit_lines(&mut self) {
         let was_within_limit = self.total_bytes <= MAX_STREAMED_BYTES;
         let mut lines = take_lines(&mut self.partial);
+        for line in lines.iter_mut().filter(|line| line.contains(CONTROL_SEQUENCE)) {
+            // A sequence may have interrupted a secret.
+            *line = self.mask(&without_control_sequences(line));
+        }
         lines.iter().for_each(|line| self.keep(line));
         self.withheld += lines.len();
         if lines.is_empty() || !was_within_limit {
@@ -148,6 +154,14 @@ fn line_length(bytes: &[u8]) -> Option<usize> {
         _ if bytes.len() <= MAX_LINE_BYTES => None,
         _ => (MAX_LINE_BYTES - 3..=MAX_LINE_BYTES).rev().find(starts_character).or(Some(MAX_LINE_BYTES)),
     }
+}
+
+fn without_control_sequences(line: &str) -> String {
+    let mut parts = line.split(CONTROL_SEQUENCE);
+    let start = parts.next();
+    let rest =
+        parts.map(|part| part.split_once(|last: char| last.is_ascii_alphabetic()).map_or(part, |(_, text)| text));
+    start.into_iter().chain(rest).collect()
 }
 
 #[cfg(test)]
