@@ -1,6 +1,7 @@
 """Executes the installation steps of a Python plan in $VIRTUAL_ENV, which it creates if necessary.
 
 Usage: python python_install.py pip ARGUMENT...        what `pip install` does, with uv where it can
+       python python_install.py only-pip ARGUMENT...   `pip install`
        python python_install.py uv ARGUMENT...         `uv pip install`, for arguments that pip cannot check
        python python_install.py uv-export ARGUMENT...  what `uv export` lists
        python python_install.py uv-sync ARGUMENT...    `uv sync`, which downloads from the lockfile's addresses
@@ -68,6 +69,7 @@ OPERATIONS: dict[str, Callable[[list[str]], bool]] = {
     "create": lambda _: True,
     "runners": add_runners,
     "pip": installers.install,
+    "only-pip": installers.pip,
     "uv": install_with_uv,
     "uv-export": install_exported,
     "uv-sync": synchronize,

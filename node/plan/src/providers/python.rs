@@ -86,6 +86,7 @@ impl Provider for Python {
         // Older clients have decided these things themselves.
         if !is_site && !settings.is_derived {
             detection::add_stickiness(&project, settings, plan);
+            plan.warnings.extend(unserved_front_end(&project).filter(|_| settings.files.is_none()));
             database::prepare(&project, &dependencies, settings, plan);
         }
         if !is_site {
@@ -136,6 +137,19 @@ impl ActionProvider for Python {
         plan.toolchains.push(interpreter::of_kind());
         Some(plan)
     }
+}
+
+/// A warning of a site beside the app that none of the app's modules refers to.
+fn unserved_front_end(project: &Project<'_>) -> Option<String> {
+    let is_site = |tree: FileTree| tree.has("package.json") && tree.has_any(&["index.html", "public/index.html"]);
+    let dir = project.tree.children(".").into_iter().find(|dir| is_site(project.tree.subtree(dir)))?;
+    let signs = ["/dist", "/build", "index.html", "StaticFiles(", &format!("{dir}\""), &format!("{dir}'")];
+    let is_served = project.modules.iter().any(|module| signs.iter().any(|sign| module.mentions(sign)));
+    (!is_served).then(|| {
+        format!(
+            "the app does not seem to serve `{dir}`; name that site's output with --static, or deploy it separately"
+        )
+    })
 }
 
 fn plan_environment(

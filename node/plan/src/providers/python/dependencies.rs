@@ -160,7 +160,14 @@ impl RequirementList {
         // uv prefers the node's index to the one that a file names, and pip the file's.
         let names_index = self.remote.iter().any(|line| line.starts_with("-i") || line.starts_with("--index"));
         let prefix = if names_index { "env -u UV_DEFAULT_INDEX " } else { "" };
-        let operation = if self.needs_uv { "uv" } else { "pip" };
+        // uv would ignore these options.
+        let needs_pip =
+            self.remote.iter().any(|line| pattern!(r"^--(?:pre|require-hashes|use-feature)").is_match(line));
+        let operation = match (self.needs_uv, needs_pip) {
+            (true, _) => "uv",
+            (false, true) => "only-pip",
+            (false, false) => "pip",
+        };
         let command = prefix.to_owned() + &installer(&format!("{operation} {files} {}", self.arguments.join(" ")));
         if self.is_complete { or_else(&command, &format!("{command} --no-deps")) } else { command }
     }

@@ -134,6 +134,28 @@ fn a_path_that_only_the_installer_understands_is_never_cached() {
 }
 
 #[test]
+fn an_option_that_uv_would_ignore_selects_pip() {
+    for option in ["--pre", "--prefer-binary", "--require-hashes"] {
+        let plan = planned(&[APP, ("requirements.txt", &format!("{option}\nflask"))], json!({}));
+        assert!(format!("{:?}", plan.install.steps[0]).contains("only-pip -r requirements.txt"), "{option}");
+    }
+}
+
+#[test]
+fn a_front_end_that_nothing_serves_is_named() {
+    let serving = "app = Flask(__name__, static_folder='frontend/dist')";
+    for (source, settings, count) in
+        [(FLASK, json!({}), 1), (serving, json!({}), 0), (FLASK, json!({ "static": "frontend/dist" }), 0)]
+    {
+        let plan = planned(
+            &[("app.py", source), LISTED, ("frontend/package.json", "{}"), ("frontend/index.html", "")],
+            settings,
+        );
+        assert_eq!(plan.warnings.iter().filter(|warning| warning.contains("serve `frontend`")).count(), count);
+    }
+}
+
+#[test]
 fn poetrys_constraints_keep_their_meaning() {
     for (constraint, expected) in [
         ("^1.2.3", ">=1.2.3,<2"),
