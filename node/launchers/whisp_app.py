@@ -67,7 +67,15 @@ def load_application(entry: str, parameters: tuple[str, ...]) -> Any:
         hints = {0: f"To call a factory, name '{entry}()'.", 2: "Try the form wsgi.", 3: "Try the form asgi."}
         hint = next((f" {hint}" for count, hint in hints.items() if accepts(application, count)), "")
         raise EntryError(f"'{entry}' cannot be called with ({', '.join(parameters)}).{hint}")
+    allow_localhost_names()
     return application
+
+
+def allow_localhost_names() -> None:
+    """Lets a Django project that allows this machine also answer as `APP.localhost`, which is the same machine."""
+    settings = getattr(sys.modules.get("django.conf"), "settings", None)
+    if settings is not None and settings.configured and {"localhost", "127.0.0.1"} & set(settings.ALLOWED_HOSTS):
+        settings.ALLOWED_HOSTS = [*settings.ALLOWED_HOSTS, ".localhost"]
 
 
 def load(module: str, attribute: str) -> Any:
