@@ -217,6 +217,19 @@ impl Whisp {
         Ok(output.stdout)
     }
 
+    /// The command line as a user of this node has it.
+    pub(crate) fn client(&self) -> Command {
+        let mut command = Command::new(self.command.get_program());
+        command.env("WSK_CONFIG_FILE", "").env("WHISK_AUTH", GUEST);
+        command.env("WHISK_APIHOST", format!("http://{}", self.address));
+        command
+    }
+
+    /// Bytes of the code that the node stores in files.
+    pub(crate) fn blob_bytes(&self) -> anyhow::Result<u64> {
+        disk_bytes(&self.folder.join("data/blobs")).context("a node's code cannot be read")
+    }
+
     #[must_use]
     pub fn pid(&self) -> u32 {
         self.process.id()

@@ -8,6 +8,7 @@ mod baseline;
 pub(crate) mod cluster;
 mod cold;
 mod density;
+mod deploy;
 mod docker;
 mod durable;
 mod entities;
@@ -100,6 +101,8 @@ pub enum Question {
     Nodes,
     /// Executed 202s on one node, against Restate's one-way calls
     Durable,
+    /// Deploying Flask with pandas against pip, and a one-line change; downloads packages, so runs only if named
+    Deploy,
 }
 
 impl Question {
@@ -120,7 +123,7 @@ impl Question {
         Question::Memory,
     ];
 
-    /// What `--all` runs: everything except the soak and the comparison with another build.
+    /// What `--all` runs: everything except the soak, the deployments and the comparison with another build.
     pub const ALL: [Question; 26] = [
         Question::Warm,
         Question::Payload,
@@ -189,6 +192,7 @@ impl Question {
             Question::Density => density::measure(bench, options).await,
             Question::Nodes => nodes::measure(bench).await,
             Question::Durable => durable::measure(bench, options).await,
+            Question::Deploy => deploy::measure(bench).await,
             Question::Soak => soak::measure(bench, options).await,
         }
     }
