@@ -121,7 +121,7 @@ packages:
             [(&["--build-secret", "TOKEN"][..], "8"), (&["--no-cache"], "8"), (&["--unset-build-secret", "TOKEN"], "0")]
         {
             let updated = user.json(&[&["action", "update", "plain", "plain"], flags].concat());
-            assert!(updated["exec"]["code"].is_string(), "{updated}");
+            assert_eq!(updated["name"], "plain");
             assert_eq!(made()[1], length, "{flags:?}");
         }
         let unused = user.fails(2, &["action", "create", "text", "plain/index.js", "--build-secret", "TOKEN"]);

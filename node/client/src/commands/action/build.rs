@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use serde_json::{Value, json, value::to_raw_value};
+use serde_json::{Value, json};
 use whisp_plan::{BuildNeed, PlanSettings};
 
 use crate::{
-    Error, Reply,
+    Error,
     build::{BUILD_ANNOTATION, BUILT_ANNOTATION, BuildFlags, BuildRequest, PLAN_ANNOTATION, has_output},
     commands::{
         entity::{Definition, Entity, Exec},
@@ -45,19 +45,4 @@ pub(super) fn apply_flags(
         annotations.insert(PLAN_ANNOTATION.to_owned(), raw(json!(PlanSettings { build_secrets, ..settings })));
     }
     Ok(())
-}
-
-/// A streamed result lacks the code, which `--json` prints.
-pub(super) fn restore_code(reply: &mut Reply, definition: &Definition) {
-    let restored = || {
-        let code = definition.exec.as_ref()?.code.as_ref()?;
-        let mut action: Values = reply.json().ok()?;
-        let mut exec: Values = serde_json::from_str(action.get("exec")?.get()).ok()?;
-        exec.entry("code".to_owned()).or_insert_with(|| raw(code.as_str()));
-        action.insert("exec".to_owned(), to_raw_value(&exec).ok()?);
-        serde_json::to_string(&action).ok()
-    };
-    if let Some(text) = restored() {
-        reply.text = text;
-    }
 }

@@ -169,11 +169,7 @@ impl Put {
         };
         warnings.extend(removal.filter(|_| stored.is_ok()));
         warnings.iter().for_each(output::warning);
-        let mut reply = stored.map_err(target.unable(write.verb()))?;
-        if target.json {
-            build::restore_code(&mut reply, &definition);
-        }
-        target.done(write.verb(), &reply)
+        target.done(write.verb(), &stored.map_err(target.unable(write.verb()))?)
     }
 
     fn limits(&self) -> Values {
