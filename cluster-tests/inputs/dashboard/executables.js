@@ -45,8 +45,8 @@ require('./harness').run(async (tools) => {
     await open('/new-action');
     await editor.waitFor();
     await page.getByRole('textbox', { name: 'Name' }).fill(name);
-    await choose('Kind', 'go:1.20');
-    await sees('cannot compile source code for go:1.20');
+    await choose('Kind', 'rust:1.34');
+    await sees('cannot compile source code for rust:1.34');
     assert.equal(await editor.count(), 0);
   }
   async function upload(name, content) {
@@ -106,4 +106,17 @@ require('./harness').run(async (tools) => {
       await screenshot('activations-phone');
     });
   }
+
+  // Go takes source code too.
+  await begin('compiled');
+  const kinds = await page.locator('select option').allTextContents();
+  const go = kinds.find((kind) => kind.startsWith('go:'));
+  await choose('Kind', go);
+  await page.getByText('Upload an executable').click();
+  await sees('No file chosen');
+  await page.getByText('Upload an executable').click();
+  await sees('package main');
+  await press('Create action');
+  await page.getByText('Created compiled').waitFor({ timeout: 300_000 });
+  assert.deepEqual(await api('POST', 'actions/compiled?blocking=true&result=true', {}), { body: 'Hello, world!' });
 });

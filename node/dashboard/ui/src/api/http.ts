@@ -5,6 +5,8 @@ import { expire, session } from './session';
 
 /** Longer than a blocking invocation, which the node ends after 60 s. */
 const TIMEOUT_MS = 90_000;
+/** A build with the default settings may wait for ten minutes and run for as long. */
+export const BUILD_TIMEOUT_MS = 21 * 60_000;
 
 export interface RequestOptions {
   query?: Query;

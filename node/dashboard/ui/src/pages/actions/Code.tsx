@@ -2,7 +2,7 @@ import { useQuery } from '@tanstack/react-query';
 import { useEffect } from 'react';
 
 import { annotation, ifUnchanged, nameWithin } from '../../api/entities';
-import { apiPath, request } from '../../api/http';
+import { apiPath, BUILD_TIMEOUT_MS, request } from '../../api/http';
 import { queryClient, useWrite } from '../../api/queries';
 import { useNamespace } from '../../api/session';
 import type { Action } from '../../api/types';
@@ -11,9 +11,6 @@ import { Editor } from '../../editor';
 import { shellWord } from '../../format';
 import { links } from '../../links';
 import { useDraft, type Draft } from './drafts';
-
-/** A build with the default settings may wait for ten minutes and run for as long. */
-const BUILD_TIMEOUT_MS = 21 * 60_000;
 
 interface CodeProps {
   name: string;

@@ -1,4 +1,4 @@
-/** The upload for kinds whose source code the host cannot compile. */
+/** The upload for kinds that run an executable. */
 import { FileTrigger } from 'react-aria-components/FileTrigger';
 
 import { Button, Card } from '../../components';
@@ -11,17 +11,19 @@ const SIGNATURES = ['\x7fELF', 'PK\x03\x04', '\x1f\x8b'];
 
 interface Props {
   kind: string;
+  canCompile: boolean;
   file?: File;
   onChange: (file: File) => void;
 }
 
-export function ExecutableCard({ kind, file, onChange }: Props) {
+export function ExecutableCard({ kind, canCompile, file, onChange }: Props) {
   return (
     <Card title="Executable">
       <div className="stack">
         <p className="muted">
-          This host cannot compile source code for {kind}. Upload a Linux executable or <code>#!</code> script that
-          speaks the ActionLoop protocol, or a zip file that holds one named <code>exec</code>.
+          {!canCompile && `This host cannot compile source code for ${kind}. `}
+          Upload a Linux executable or <code>#!</code> script that speaks the ActionLoop protocol, or a zip file that
+          holds one named <code>exec</code>.
         </p>
         <div className="row">
           <FileTrigger onSelect={(files) => files?.[0] && onChange(files[0])}>

@@ -2,7 +2,7 @@ import { useRef, useState } from 'react';
 import { Form } from 'react-aria-components/Form';
 
 import { nameProblem } from '../../api/entities';
-import { apiPath, hasStatus, request } from '../../api/http';
+import { apiPath, BUILD_TIMEOUT_MS, hasStatus, request } from '../../api/http';
 import { useConfig, useWrite } from '../../api/queries';
 import { useRefusal } from '../../api/role';
 import { Button, Card, Notice, Page, Select, Switch, TextField, toast } from '../../components';
@@ -25,7 +25,40 @@ const TEMPLATES: Record<string, string> = {
     print(f"Greeting {name}")
     return {"body": {"greeting": f"Hello, {name}!"}}
 `,
+  go: `package main
+
+func Main(args map[string]interface{}) map[string]interface{} {
+	return map[string]interface{}{"body": "Hello, world!"}
+}
+`,
+  swift: `func main(args: Any) -> Any {
+    return ["body": "Hello, world!"]
+}
+`,
+  java: `import com.google.gson.JsonObject;
+
+public class Main {
+    public static JsonObject main(JsonObject args) {
+        JsonObject response = new JsonObject();
+        response.addProperty("body", "Hello, world!");
+        return response;
+    }
+}
+`,
+  php: `<?php
+function main(array $args): array
+{
+    return ['body' => 'Hello, world!'];
+}
+`,
+  ruby: `def main(args)
+  { 'body' => 'Hello, world!' }
+end
+`,
 };
+
+/** The families that take an executable as well as source code. */
+const COMPILED = ['go', 'swift'];
 
 export function NewAction() {
   const { runtimes, executableKinds } = useConfig();
@@ -35,21 +68,25 @@ export function NewAction() {
   const [name, setName] = useState(useRoute().query.get('name') ?? '');
   const [kind, setKind] = useState(runtimes.nodejs?.find((runtime) => runtime.default)?.kind ?? kinds[0] ?? 'sequence');
   const [isWeb, setWeb] = useState(false);
+  const [isUploaded, setUploaded] = useState(false);
   const [components, setComponents] = useState('');
   const [file, setFile] = useState<File>();
   const [draft, changeDraft] = useDraft('');
   const form = useRef<HTMLFormElement>(null);
   const refusal = useRefusal('deployer');
-  const template = TEMPLATES[kind.split(':')[0] ?? ''] ?? '';
+  const language = kind.split(':')[0] ?? '';
+  const template = TEMPLATES[language] ?? '';
   const code = draft?.code ?? template;
-  const needsExecutable = executableKinds.includes(kind);
+  const canCompile = COMPILED.includes(language) && !executableKinds.includes(kind);
+  const needsExecutable = canCompile ? isUploaded : executableKinds.includes(kind);
 
   const create = useWrite(async () => {
     const exec =
       kind === 'sequence'
         ? { kind, components: qualifiedNames(components) }
         : { kind, code: needsExecutable ? await codeOf(file) : code };
-    await request('PUT', apiPath('actions', name), { body: { exec, annotations: isWeb ? webAnnotations(true) : [] } });
+    const body = { exec, annotations: isWeb ? webAnnotations(true) : [] };
+    await request('PUT', apiPath('actions', name), { body, timeoutMs: BUILD_TIMEOUT_MS });
     changeDraft(() => undefined);
     toast(`Created ${name}`);
     navigate(links.action(name));
@@ -89,6 +126,7 @@ export function NewAction() {
             />
           </div>
           <Switch label="Web action, callable without a namespace key" value={isWeb} onChange={setWeb} />
+          {canCompile && <Switch label="Upload an executable" value={isUploaded} onChange={setUploaded} />}
         </Card>
         {kind === 'sequence' ? (
           <Card>
@@ -102,7 +140,7 @@ export function NewAction() {
             />
           </Card>
         ) : needsExecutable ? (
-          <ExecutableCard kind={kind} file={file} onChange={setFile} />
+          <ExecutableCard kind={kind} canCompile={canCompile} file={file} onChange={setFile} />
         ) : (
           <Card
             title="Code"
