@@ -89,7 +89,9 @@ impl HeldToolchain {
         match self.pin.tool {
             // Without this, node-gyp downloads the headers.
             Tool::NodeJs if is_downloaded || self.prefix.join("include/node/node.h").exists() => {
-                vec![set("npm_config_nodedir", &prefix)]
+                // npm 11 warns about the older name. It comes with Node.js 24, and a host may have it with any.
+                let is_recent = !is_downloaded || series(Tool::NodeJs, &self.pin.version) >= vec![24];
+                vec![set(if is_recent { "npm_package_config_node_gyp_nodedir" } else { "npm_config_nodedir" }, &prefix)]
             }
             Tool::Java if is_downloaded => {
                 // Older packages have the JDK at their top.
