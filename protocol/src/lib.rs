@@ -14,6 +14,8 @@ pub mod annotations;
 pub mod api_usage;
 #[doc(hidden)]
 pub mod app;
+#[doc(hidden)]
+pub mod built;
 pub mod cancel;
 pub mod cluster;
 pub mod codec;
@@ -41,6 +43,8 @@ pub mod purge;
 pub mod retry;
 pub mod size;
 pub mod throttle;
+#[doc(hidden)]
+pub mod toolchain;
 #[doc(hidden)]
 pub mod trace;
 pub mod usage;
