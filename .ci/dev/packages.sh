@@ -9,6 +9,7 @@ has_package() { # NAME
     binutils) have strip ;;
     ca-certificates) [[ -d /etc/ssl/certs ]] && have curl ;;
     debian-archive-keyring) [[ -f /usr/share/keyrings/debian-archive-keyring.gpg ]] ;;
+    default-jdk-headless) have javac ;;
     default-jre-headless) have java ;;
     docker.io) have dockerd ;;
     dpkg-dev) have dpkg-shlibdeps ;;
@@ -26,6 +27,7 @@ has_package() { # NAME
     nftables) have nft ;;
     nodejs) have node ;;
     passt) have pasta ;;
+    php-cli) have php ;;
     postgresql) have initdb || compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null ;;
     procps) have ps ;;
     python3-venv) python3 -c 'import ensurepip' 2>/dev/null ;;

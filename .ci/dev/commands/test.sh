@@ -7,6 +7,7 @@ source .ci/dev/docker.sh
 source .ci/dev/fuzz.sh
 source .ci/dev/interpreters.sh
 source .ci/dev/haproxy.sh
+source .ci/dev/languages.sh
 source .ci/dev/lint.sh
 source .ci/dev/nextest.sh
 source .ci/dev/phases.sh
@@ -22,6 +23,7 @@ main() {
   if [[ $profile == full || ${arguments[*]} =~ slow|client|shell ]]; then require_packages fish man-db zsh; fi
   if [[ $profile == full || ${arguments[*]} =~ slow|systemd ]]; then build_vm_image; fi
   if [[ $profile == full || ${arguments[*]} =~ slow|packages|compose|helm|pods ]]; then install_dist_test_tools; fi
+  if [[ $profile == full || ${arguments[*]} =~ slow|languages|swift ]]; then install_action_languages; fi
   record_phase setup "$SECONDS" ok
 
   if [[ $selection == filtered ]]; then
@@ -88,6 +90,7 @@ prepare_tests() {
   fi
   require_haproxy
   install_test_servers
+  try_packages php-cli || true
   use_tool cargo-nextest
   # Reject a misspelled option before anything is compiled: nextest parses the arguments that precede --help.
   [[ " ${arguments[*]} " == *' -- '* ]] || cargo-nextest nextest run "${arguments[@]}" --help >/dev/null

@@ -55,13 +55,9 @@ fn a_nodejs_zip_with_node_modules_renders_a_real_document() {
 fn source_that_nothing_here_compiles_is_refused_when_it_comes() {
     let node = start();
     let api = node.api();
-    for (kind, source) in [("go:default", "package main"), ("rust:1.34", "fn main() {}"), ("swift:5.7", "func main()")]
-    {
-        let reply = api.put("/actions/source", &json!({ "exec": { "kind": kind, "code": source } }));
-        let error = reply.expect(400)["error"].as_str().expect("a text").to_owned();
-        let kind = kind.replace("default", "1.20");
-        assert!(error.starts_with(&format!("The source code of '{kind}' actions cannot be compiled")), "{error}");
-    }
+    let reply = api.put("/actions/source", &json!({ "exec": { "kind": "rust:default", "code": "fn main() {}" } }));
+    let error = reply.expect(400)["error"].as_str().expect("a text").to_owned();
+    assert!(error.starts_with("The source code of 'rust:1.34' actions cannot be compiled"), "{error}");
     // A script with its interpreter is an executable.
     api.put("/actions/source", &json!({ "exec": { "kind": "go:1.20", "code": "#!/bin/sh\n" } })).expect(200);
     api.delete("/actions/source").expect(200);

@@ -69,14 +69,14 @@ fn the_deployment_file_is_named_and_compared_with_wskdeploys() {
 #[test]
 fn a_dry_run_finds_the_actions_that_the_host_would_refuse() {
     let (node, user) = start(Options { backend: "process", ..dev_options() });
-    user.write("a.go", "package main\n");
+    user.write("a.rs", "fn main() {}\n");
     let manifest = |code: &str, warm: u32, kept: u32| {
         let annotations = format!("{{min-warm: {warm}, keep-versions: {kept}}}");
         format!("packages:\n p:\n  actions:\n   a: {{{code}, annotations: {annotations}}}")
     };
-    user.write("manifest.yaml", manifest("function: a.go", 101, 51));
+    user.write("manifest.yaml", manifest("function: a.rs", 101, 51));
     let refused = problems(&user, &["deploy", "--dry-run"]);
-    for cause in ["cannot compile source code for `go:1.20`", "`min-warm` must be", "`keep-versions` must be"] {
+    for cause in ["cannot compile source code for `rust:1.34`", "`min-warm` must be", "`keep-versions` must be"] {
         assert!(refused.contains(cause), "{refused}");
     }
     assert_eq!(problems(&user, &["deploy"]), refused);
@@ -88,7 +88,7 @@ fn a_dry_run_finds_the_actions_that_the_host_would_refuse() {
             .put("/actions/b", &json!({ "exec": exec, "annotations": [{ "key": key, "value": value }] }))
             .expect(400);
     }
-    user.write("manifest.yaml", manifest("code: '#!/bin/sh', runtime: go", 0, 50));
+    user.write("manifest.yaml", manifest("code: '#!/bin/sh', runtime: rust", 0, 50));
     user.ok(&["deploy"]);
 }
 

@@ -112,7 +112,7 @@ impl Fixture {
         self
     }
 
-    fn backup(&self) -> PathBuf {
+    pub fn backup(&self) -> PathBuf {
         self.folder.path().join("backup")
     }
 

@@ -107,3 +107,20 @@ mod slow {
         assert_is_whole(&fixture, &fixture.start_on_data_dir());
     }
 }
+
+#[test]
+fn source_in_a_compiled_language_is_refused_until_finalize() {
+    let Some(_php) = cluster_tests::servers::program("php") else { return };
+    let fixture = Fixture::of_level(LEVEL);
+    let fill = |data_dir: &Path| assert!(restore(&current(), &fixture.backup(), data_dir).status.success());
+    let options = cluster_tests::node::Options { backend: "process", ..super::fixture::options() };
+    let node = TestNode::start_on(current(), options, fill);
+    let api = Api::new(node.address(), fixture.text("key"));
+    let put = |kind: &str, code: &str| {
+        api.put("/actions/source?overwrite=true", &json!({ "exec": { "kind": kind, "code": code } }))
+    };
+    assert!(put("php:8.1", "<?php").text.contains("feature level 4"));
+    put("go:1.20", "#!/bin/sh").expect(200);
+    finalize(&node);
+    put("php:8.1", "<?php").expect(200);
+}

@@ -1,0 +1,57 @@
+use super::*;
+
+const KIND: &str = "java:default";
+const SOURCE: &str = r#"package example;
+import com.google.gson.*;
+public class Hello {
+    static int calls;
+    public static JsonObject main(JsonObject args) {
+        if (args.has("fail")) throw new IllegalStateException("broken");
+        System.out.println("called");
+        args.addProperty("calls", ++calls);
+        args.addProperty("id", System.getenv("__OW_ACTIVATION_ID"));
+        return args;
+    }
+    public static JsonArray list(JsonObject args) {
+        JsonArray list = new JsonArray();
+        list.add(Hello.class.getResource("/data.txt") != null);
+        return list;
+    }
+}"#;
+const POM: &str = "<project><modelVersion>4.0.0</modelVersion>
+    <groupId>example</groupId><artifactId>hello</artifactId><version>1</version>
+    <properties><maven.compiler.source>8</maven.compiler.source><maven.compiler.target>8</maven.compiler.target></properties>
+    <dependencies><dependency>
+        <groupId>com.google.code.gson</groupId><artifactId>gson</artifactId><version>2.6.2</version><scope>provided</scope>
+    </dependency></dependencies></project>";
+
+#[test]
+fn source_files_get_gson() {
+    let Some(developer) = Developer::with("mvn") else { return };
+    developer.assert_file_runs("hello.java", SOURCE, DEVELOPER_ERROR);
+    let code = zip(&[("my sources/Hello.java", SOURCE), ("data.txt", "")]);
+    assert_eq!(developer.result(KIND, Some("example.Hello#list"), &code), json!([true]));
+    developer.assert_refused(KIND, None, &SOURCE.replace("++calls", "typo"), "Hello.java:8: error: cannot find symbol");
+    developer.assert_refused(KIND, Some("example.Hello#absent"), SOURCE, "has no method");
+}
+
+#[test]
+fn a_maven_project_and_its_jar() {
+    let Some(developer) = Developer::with("mvn") else { return };
+    let user = ClientCommand::new(&developer.node);
+    user.write("p/pom.xml", POM);
+    user.write("p/src/main/java/example/Hello.java", SOURCE);
+    user.write("p/src/main/resources/data.txt", "");
+    user.ok(&["action", "create", "a", "p"]);
+    assert_eq!(developer.call()["response"]["result"]["name"], "Zoë");
+
+    let repository = format!("-Dmaven.repo.local={}", whisp_testkit::cache::root().join("maven").display());
+    let mut maven = Command::new("mvn");
+    let built = maven.args(["-B", "-q", &repository, "compile", "jar:jar"]).current_dir(user.home().join("p")).status();
+    assert!(built.unwrap().success());
+    let update = |main| ["action", "update", "a", "p/target/hello-1.jar", "--main", main];
+    user.ok(&update("example.Hello#list"));
+    assert_eq!(developer.call()["response"]["result"], json!([true]));
+    let refused = user.run(&update("Hello"));
+    assert!(refused.code != 0 && refused.stderr.contains("include its package"), "{refused:?}");
+}
