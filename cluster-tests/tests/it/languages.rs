@@ -120,3 +120,11 @@ fn source_is_built_once_reads_back_and_reports_its_errors() {
     assert_eq!(developer.call()["response"]["result"]["name"], "Zoë");
     assert_eq!(developer.result("php:default", Some("other"), PHP), json!({ "digits": true }));
 }
+
+#[test]
+fn the_client_prints_an_array_result() {
+    let developer = Developer::start("");
+    developer.put("go:default", None, "#!/bin/sh\nwhile read -r line; do echo '[5]' >&3; done").expect(200);
+    let printed = ClientCommand::new(&developer.node).ok(&["action", "invoke", "a", "--result"]);
+    assert_eq!(printed.split_whitespace().collect::<String>(), "[5]");
+}

@@ -42,6 +42,7 @@ const MAX_RESPONSE_BYTES: u64 = 512 << 20;
 const MAX_PAGE: usize = 200;
 /// Ends a listing from a host that ignores `skip`.
 const MAX_LISTED: usize = 1_000_000;
+pub(crate) const ACTIVATION_ID: &str = "x-openwhisk-activation-id";
 
 /// A host and a key. Clones share their connections. Requests block, so do not make them in an async task.
 #[derive(Clone)]
@@ -290,7 +291,8 @@ impl Client {
             _ => None,
         };
         let text = String::from_utf8(body).unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into());
-        Reply { status, text, hint }
+        let activation_id = headers.get(ACTIVATION_ID).and_then(|id| id.to_str().ok()).map(str::to_owned);
+        Reply { status, text, hint, activation_id }
     }
 }
 

@@ -13,7 +13,8 @@ use crate::{ApiError, Error, Name};
 pub struct Invocation {
     pub outcome: Outcome,
     pub activation_id: String,
-    /// The activation record, or only its id if the outcome is [`Outcome::Pending`].
+    /// The activation record, or only its id if the outcome is [`Outcome::Pending`]. Hosts send an array result
+    /// without its record.
     pub reply: Reply,
 }
 
@@ -60,6 +61,9 @@ impl Client {
         }
         let route = route.query("blocking", blocking);
         let reply = self.send(Method::POST, &route, Some(to_json(parameters)?))?;
+        if let Some(activation_id) = reply.activation_id.clone().filter(|_| is_array_result(&reply)) {
+            return Ok(Invocation { outcome: Outcome::Succeeded, activation_id, reply });
+        }
         let record = match reply.json::<Record>() {
             Ok(record) if reply.is_success() || record.response.is_some() => record,
             Err(error) if reply.is_success() => return Err(error),
@@ -108,6 +112,10 @@ impl Client {
     }
 }
 
+fn is_array_result(reply: &Reply) -> bool {
+    reply.is_success() && reply.text.trim_start().starts_with('[')
+}
+
 impl Invocation {
     /// The JSON text of the action's result, or `{}` if there is none.
     pub fn result(&self) -> &str {
@@ -120,6 +128,9 @@ impl Invocation {
         struct Response<'a> {
             #[serde(borrow)]
             result: &'a RawValue,
+        }
+        if is_array_result(&self.reply) {
+            return &self.reply.text;
         }
         serde_json::from_str::<Record<'_>>(&self.reply.text).map_or("{}", |record| record.response.result.get())
     }

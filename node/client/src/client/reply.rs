@@ -16,6 +16,8 @@ pub struct Reply {
     pub text: String,
     /// The next step if the status is an error.
     pub(super) hint: Option<String>,
+    /// From the header of an invocation's response.
+    pub(super) activation_id: Option<String>,
 }
 
 impl Reply {
@@ -90,7 +92,10 @@ mod tests {
             (r#"{"error": {"a": 1}}"#, r#"{"a":1}"#),
             ("<html>\n</html>", "The host answered 502 Bad Gateway"),
         ] {
-            assert_eq!(Reply { status: 502, text: text.to_owned(), hint: None }.error().to_string(), message);
+            assert_eq!(
+                Reply { status: 502, text: text.to_owned(), hint: None, activation_id: None }.error().to_string(),
+                message
+            );
         }
     }
 }

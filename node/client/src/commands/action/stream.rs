@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use crate::{
     ApiError, Collection, Connection, DEFAULT_NAMESPACE, Error, Route,
+    client::ACTIVATION_ID,
     client::web::{WebRequest, WebResponse},
     commands::{
         entity::Target,
@@ -15,7 +16,6 @@ use crate::{
     output::{self, clean, clean_lines},
 };
 
-const ACTIVATION_ID: &str = "x-openwhisk-activation-id";
 const READ_SIZE: usize = 64 << 10;
 
 #[derive(Debug, clap::Args)]
