@@ -99,7 +99,7 @@ fn a_framework_runs_its_production_build() {
             "www",
         ),
         ("@11ty/eleventy", "npx @11ty/eleventy --serve", "", (".eleventy.js", "dir: { output: 'www' }"), "www"),
-        ("vitepress", "", "vitepress build docs", ("docs/index.md", ""), "docs/.vitepress/dist"),
+        ("vitepress", "", "vitepress build docs", ("docs/.vitepress/config.js", ""), "docs/.vitepress/dist"),
         ("vite", "vite", "vite build", ("vite.config.js", "root: 'src', build: { outDir: '../www' }"), "www"),
         ("vite", "", "vite build", ("vite.config.js", "root: 'src', outDir: path.resolve(__dirname, 'a', 'b')"), "a/b"),
         ("react-scripts", "react-scripts start", "react-scripts build", ("server.js", EXPRESS), "node server.js"),
