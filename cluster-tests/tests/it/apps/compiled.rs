@@ -107,6 +107,16 @@ func main() {
     }
 
     #[test]
+    fn maven_plugins_do_not_see_the_downloads() {
+        let resources = "<build><resources><resource><directory>.</directory>
+                         <includes><include>**/*.pom</include></includes></resource></resources></build>";
+        let word = r#"Web.class.getResource(".whisp-cache") == null ? "WORD" : "downloads""#;
+        let files: [(&str, &str); 2] =
+            [("pom.xml", &pom("shop", resources)), ("src/main/java/Web.java", &java_server(word))];
+        Site::start().serves_each_change(&files, "dependency:go-offline");
+    }
+
+    #[test]
     fn spring_boot() {
         let group = "<groupId>org.springframework.boot</groupId>";
         let boot = format!(

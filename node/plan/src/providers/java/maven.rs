@@ -9,7 +9,9 @@ use crate::{
     shell, version_files,
 };
 
-const MVN: &str = "mvn -B -Dmaven.repo.local=$WHISP_CACHE/maven";
+const CACHED_REPOSITORY: &str = "$WHISP_CACHE/maven";
+/// Outside the project, because plugins such as Checkstyle and RAT examine every file in it.
+const REPOSITORY: &str = "$HOME/maven";
 const WRAPPER: &str = ".mvn/wrapper/maven-wrapper.properties";
 const JAR: &str = "whisp-app.jar";
 const SOURCE_DEPTH: usize = 12;
@@ -130,7 +132,7 @@ pub(super) fn add_build(
 ) {
     plan.toolchains.push(toolchain(tree));
     plan.excluded.extend(reactor.0.iter().map(|pom| join(&pom.dir, "target")));
-    let mut mvn = MVN.to_owned();
+    let mut mvn = format!("mvn -B -Dmaven.repo.local={REPOSITORY}");
     if let Some(application) = application.filter(|application| application.pom.dir != ".") {
         mvn += &format!(" -pl {} -am", shell::quote_path(&application.pom.dir));
     }
@@ -162,6 +164,10 @@ fn add_installation(tree: &FileTree, reactor: &Reactor, mvn: &str, plan: &mut Bu
     plan.install.inputs.extend(tree.is_dir(".mvn").then(|| ".mvn".to_owned()));
     let command = format!("{mvn} -q dependency:go-offline >/dev/null || echo 'The build downloads the rest.'");
     plan.install.steps.push(BuildStep::run(command, "it downloads the dependencies"));
+    let keep = format!("mkdir -p {REPOSITORY} && mv {REPOSITORY} {CACHED_REPOSITORY}");
+    plan.install.steps.push(BuildStep::run(keep, "later builds reuse the downloads"));
+    let restore = format!("mv {CACHED_REPOSITORY} {REPOSITORY}");
+    plan.build.push(BuildStep::run(restore, "plugins must not take the downloads for the project's files"));
 }
 
 /// The wrapper itself is not run, because it would download Maven without the node's mirror.
