@@ -184,11 +184,8 @@ impl HostToolchain {
             Tool::NodeJs => self.interpreter.as_ref().map(|found| found.version.clone()),
             Tool::Java => read("release").as_deref().and_then(versions::in_java_release),
             Tool::Go => read("VERSION").as_deref().and_then(versions::in_output).or_else(|| ask("version")),
-            // `mvn` does not start on a host without Java.
-            Tool::Maven => {
-                let jars = discovery::entries(&self.prefix.join("lib"), "maven-core-");
-                jars.iter().find_map(|jar| versions::in_output(jar.file_name()?.to_str()?)).or_else(|| ask("--version"))
-            }
+            // `mvn` does not start on a host without Java, and leaves files in /tmp.
+            Tool::Maven => discovery::maven_version(&self.prefix).or_else(|| ask("--version")),
             _ => ask("--version"),
         };
         if let Some(version) = version {

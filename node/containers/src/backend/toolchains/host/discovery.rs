@@ -1,13 +1,17 @@
 //! Finds the host's compilers by their files, and the paths that sandboxes need of them.
 
 use std::{
-    fs,
+    fs, io,
     path::{Path, PathBuf},
 };
 
 use protocol::toolchain::Tool;
 
-use crate::backend::{interpreters::real_program, runtimes::is_in_system, toolchains::tools::facts};
+use crate::backend::{
+    interpreters::real_program,
+    runtimes::is_in_system,
+    toolchains::{tools::facts, versions},
+};
 
 /// Where distributions keep all JDKs, of which only one is on `PATH`.
 const JVM_DIR: &str = "/usr/lib/jvm";
@@ -91,6 +95,15 @@ pub(super) fn entries(directory: &Path, start: &str) -> Vec<PathBuf> {
     let mut paths: Vec<_> = wanted.map(|entry| entry.path()).collect();
     paths.sort();
     paths
+}
+
+/// Reads the version inside Maven's jar, because Debian leaves it out of the name.
+pub(super) fn maven_version(prefix: &Path) -> Option<String> {
+    let path = entries(&prefix.join("lib"), "maven-core").into_iter().next()?;
+    let mut jar = zip::ZipArchive::new(fs::File::open(path).ok()?).ok()?;
+    let properties = jar.by_name("META-INF/maven/org.apache.maven/maven-core/pom.properties").ok()?;
+    let text = io::read_to_string(properties).ok()?;
+    text.lines().find_map(|line| line.strip_prefix("version=")).and_then(versions::in_output)
 }
 
 #[cfg(test)]
