@@ -52,8 +52,6 @@ pub use self::{
 };
 use super::{process::ProcessConfig, runtimes::Runtimes};
 
-const LOG_TARGET: &str = "node::containers::backend::toolchains";
-
 /// Receives lines for the user, without their line breaks.
 pub type Progress<'a> = &'a (dyn Fn(&str) + Send + Sync);
 

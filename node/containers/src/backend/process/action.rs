@@ -6,7 +6,7 @@ use protocol::toolchain::Tool;
 use whisp_sandbox::{Payload, Sandbox};
 
 use super::{
-    COMPILED_KINDS, LOG_TARGET, ProcessBackend, SKELETON_IMAGE, container::ProcessContainer, is_skeleton, launch,
+    COMPILED_KINDS, ProcessBackend, SKELETON_IMAGE, container::ProcessContainer, is_skeleton, launch,
     launcher_command::LauncherCommand, launcher_socket::LauncherSocket, output::Output, platform, sandbox_spec,
     zygotes,
 };
@@ -17,6 +17,8 @@ use crate::{
     },
     built::{PINNED_PREFIX, interpreter_of},
 };
+
+const LOG_TARGET: &str = "node::containers::backend::process";
 
 /// Why an attempt to make a container failed.
 pub(super) enum Failure {

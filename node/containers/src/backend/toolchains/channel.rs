@@ -15,12 +15,14 @@ use protocol::toolchain::{
 use sha2::{Digest, Sha256};
 
 use super::{
-    LOG_TARGET, Progress, on_disk,
+    Progress, on_disk,
     store::{Store, age},
     tools::{TOOLS, extra_packages, facts, omitted_packages},
     versions,
     worker::Worker,
 };
+
+const LOG_TARGET: &str = "node::containers::backend::toolchains";
 
 /// For this long after a failure, builds do not wait for a tool that they can do without.
 const BACKOFF: Duration = Duration::from_secs(600);

@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use whisp_base::task;
 
 use super::{
-    LOG_TARGET, PackageSource,
+    PackageSource,
     channel::Channel,
     metrics::InstallMetrics,
     on_disk,
@@ -21,6 +21,8 @@ use super::{
     trust,
     worker::Worker,
 };
+
+const LOG_TARGET: &str = "node::containers::backend::toolchains";
 
 /// Of one unpacked toolchain.
 const MAX_INSTALLED_BYTES: u64 = 4 << 30;

@@ -27,9 +27,11 @@ use sha2::{Digest, Sha256};
 use tokio::runtime::Handle;
 
 use super::{
-    LOG_TARGET, ToolchainOptions,
+    ToolchainOptions,
     packages::{self, PackageStore},
 };
+
+const LOG_TARGET: &str = "node::containers::backend::toolchains";
 
 /// The entry of `installed` that describes the host, and is rewritten at every start.
 pub(super) const HOST_DIR: &str = "host";

@@ -20,11 +20,13 @@ use whisp_containers::backend::process::builds::{
 use super::pending::{PendingBuild, code_of};
 use crate::{
     Entities, EntityError,
-    actions::{ActionWithCode, LOG_TARGET, PutAction},
+    actions::{ActionWithCode, PutAction},
     precondition::IfMatch,
     resolved::ResolvedAction,
     versions::Weight,
 };
+
+const LOG_TARGET: &str = "node::entities::actions";
 
 /// What a build does with the results of earlier builds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -19,8 +19,10 @@ use whisp_base::clock;
 use whisp_jobs::{JobRequest, Work, archive::Format};
 use whisp_sandbox::Sandbox;
 
-use super::{BuildLog, BuildOptions, JobError, Jobs, LOG_TARGET, Layering};
+use super::{BuildLog, BuildOptions, JobError, Jobs, Layering};
 use crate::backend::process::cache::{Cache, Disk, Durability, FillError, Layer, Policy};
+
+const LOG_TARGET: &str = "node::containers::backend::process::builds";
 
 /// An installation that no build has used for this long is removed.
 const IDLE_EXPIRY: Duration = Duration::from_secs(7 * 24 * 3600);
