@@ -57,7 +57,7 @@ impl Team {
         let keys = ["viewer", "invoker", "deployer"].map(|role| node.api().create_key(role, role));
         let deployer = Api::new(node.address(), &keys[2]);
         deployer.put("/secrets/ANSWER", &json!({ "value": VALUE })).expect(200);
-        deployer.put(&state::at("n"), &json!(40)).expect(200);
+        deployer.put(&state::at("n?ttl=never"), &json!(40)).expect(200);
         deployer.put("/actions/confidential", &action()).expect(200);
         TestFeed::as_user(node, &keys[2], "signed", "webhook/receive").succeeds("CREATE", &signed_webhook());
         TestFeed::create(node, "watched", "state/changes", &json!({ "prefix": "n" }));
