@@ -38,11 +38,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use protocol::{
-    ErrorCode, NodeId,
-    entity::action::CodeRef,
-    toolchain::{CondaPackage, PinnedToolchain},
-};
+use protocol::{ErrorCode, NodeId, entity::action::CodeRef, toolchain::PinnedToolchain};
 use raft_store::{GroupId, Store};
 use tokio::{
     runtime::Handle,
@@ -266,7 +262,7 @@ impl SharedBlobs {
         self.store_all(&[(sha256, code)], &[]).await
     }
 
-    /// Like [`Self::store`], for all new `blobs` and toolchain `packages` of one version.
+    /// Like [`Self::store`], for all new `blobs` and `toolchains` of one version.
     ///
     /// # Errors
     /// As for [`Self::store`].
@@ -275,7 +271,7 @@ impl SharedBlobs {
     pub async fn store_all(
         &self,
         blobs: &[([u8; 32], Bytes)],
-        packages: &[CondaPackage],
+        toolchains: &[PinnedToolchain],
     ) -> Result<Option<Vec<NodeId>>, ShareError> {
         let Some(cluster) = &self.cluster else {
             for (sha256, bytes) in blobs {
@@ -285,8 +281,10 @@ impl SharedBlobs {
         };
         let voters = cluster.voters();
         // Packages come first, because one that a short disk collects before the proposal can be fetched again.
-        for package in packages {
-            cluster.store_package(package, &voters).await?;
+        for pin in toolchains {
+            for package in &pin.packages {
+                cluster.store_package(package, pin.at_runtime, &voters).await?;
+            }
         }
         cluster.store_together(blobs, &voters).await?;
         Ok(Some(voters))

@@ -164,10 +164,12 @@ impl Cluster {
         blocking(move || catalog.toolchains()).await?
     }
 
-    /// Returns once this node and a majority of `voters` have `package`.
+    /// Returns once this node and a majority of `voters` have `package`. If containers need it, and the cluster has a
+    /// second node, two nodes have it.
     pub(super) async fn store_package(
         self: &Arc<Self>,
         package: &CondaPackage,
+        at_runtime: bool,
         voters: &[NodeId],
     ) -> Result<(), ShareError> {
         let CodeRef { sha256, size, .. } = blob_of(package)?;
@@ -176,20 +178,25 @@ impl Cluster {
             self.import_package(package).await?;
         }
         let content = Content::Stored { size: usize::try_from(size).unwrap_or(usize::MAX) };
-        if voters == [self.voters.here()] {
-            self.send_second_copy(sha256, &content).await;
+        if at_runtime && voters == [self.voters.here()] {
+            self.send_second_copy(sha256, &content).await?;
         }
         self.store(sha256, content, voters).await
     }
 
-    /// A node that does not vote must not block writes, so a failure is only logged.
-    async fn send_second_copy(&self, sha256: [u8; 32], content: &Content) {
+    async fn send_second_copy(&self, sha256: [u8; 32], content: &Content) -> Result<(), ShareError> {
         let mut others = self.voters.nodes();
         others.retain(|node| *node != self.voters.here());
+        let mut causes = Vec::new();
         for node in others {
-            let Err(cause) = self.send(sha256, content, node).await else { return };
-            tracing::warn!(target: LOG_TARGET, %node, cause, "failed to copy toolchain package; the node will fetch it");
+            let Err(cause) = self.send(sha256, content, node).await else { return Ok(()) };
+            causes.push(format!("node {node}: {cause}"));
         }
+        if causes.is_empty() {
+            return Ok(());
+        }
+        let causes = format!("a new toolchain needs a copy on a second node; {}", causes.join("; "));
+        Err(ShareError::NoMajority { have: 1, of: 2, causes })
     }
 
     async fn import_package(&self, package: &CondaPackage) -> Result<(), ShareError> {

@@ -9,7 +9,7 @@ use protocol::{
     command::{Condition, MetaTxn},
     entity::{Action, CodeRef},
     level::FeatureLevel,
-    toolchain::{CondaPackage, PinnedToolchain},
+    toolchain::PinnedToolchain,
 };
 use whisp_cluster::entities::references::{Referenced, layer_blob};
 
@@ -21,7 +21,7 @@ use crate::{DiskUse, Entities, EntityError};
 pub(super) struct NewBlobs {
     /// With their hashes.
     pub contents: Vec<([u8; 32], Bytes)>,
-    packages: Vec<CondaPackage>,
+    toolchains: Vec<PinnedToolchain>,
 }
 
 impl Entities {
@@ -35,13 +35,9 @@ impl Entities {
     ) -> Result<NewBlobs, EntityError> {
         let mut new = NewBlobs::default();
         let Some(record) = BuildRecord::of(action) else { return Ok(new) };
-        for package in record.toolchains.iter().flat_map(|pin| &pin.packages) {
-            let is_kept = replaced.toolchains.iter().any(|pin| pin.packages.contains(package));
-            if !is_kept && !new.packages.contains(package) {
-                new.packages.push(package.clone());
-            }
-        }
-        if record.layer.is_some() || !new.packages.is_empty() {
+        let downloaded = record.toolchains.iter().filter(|pin| !pin.packages.is_empty());
+        new.toolchains = downloaded.filter(|pin| !replaced.toolchains.contains(pin)).cloned().collect();
+        if record.layer.is_some() || !new.toolchains.is_empty() {
             // An earlier release would collect these blobs.
             self.0
                 .groups
@@ -64,14 +60,14 @@ impl Entities {
         blobs: &NewBlobs,
         mut txn: MetaTxn,
     ) -> Result<Result<Revision, u32>, EntityError> {
-        if blobs.contents.is_empty() && blobs.packages.is_empty() {
+        if blobs.contents.is_empty() && blobs.toolchains.is_empty() {
             return self.write(txn, DiskUse::Grows).await;
         }
         // Code that the quota refuses must not reach the disk.
         drop(self.check_quota(&txn).await?);
         let own_conditions = txn.conditions.len();
         for _ in 0..TRIES {
-            let Some(voters) = self.0.blobs.store_all(&blobs.contents, &blobs.packages).await? else {
+            let Some(voters) = self.0.blobs.store_all(&blobs.contents, &blobs.toolchains).await? else {
                 return self.write(txn, DiskUse::Grows).await;
             };
             txn.conditions.truncate(own_conditions);

@@ -41,7 +41,7 @@ fn toolchain(rig: &Rig) -> ([PinnedToolchain; 1], CodeRef, TempDir) {
 async fn a_package_is_replicated_repaired_and_read_only_from_an_intact_copy() {
     let rig = Rig::start(3, 4).await;
     let ([pin], blob, channel) = toolchain(&rig);
-    rig.node(1).blobs.store_all(&[], &pin.packages).await.unwrap();
+    rig.node(1).blobs.store_all(&[], std::slice::from_ref(&pin)).await.unwrap();
     assert!(rig.node(1).has(&blob) && (rig.node(2).has(&blob) || rig.node(3).has(&blob)));
     until("all voters have it", || (1..=3).all(|node| rig.node(node).has(&blob))).await;
 
@@ -67,11 +67,17 @@ async fn a_package_is_replicated_repaired_and_read_only_from_an_intact_copy() {
 async fn a_cluster_with_one_voter_keeps_two_copies() {
     let rig = Rig::start(1, 2).await;
     let (pins, blob, _channel) = toolchain(&rig);
-    rig.node(1).blobs.store_all(&[], &pins[0].packages).await.unwrap();
+    rig.node(1).blobs.store_all(&[], &pins).await.unwrap();
     assert!(rig.node(1).has(&blob) && rig.node(2).has(&blob));
     rig.node(2).blobs.local.remove(&blob.sha256).unwrap();
     assert!(rig.node(2).blobs.keep_toolchains(&pins).await.unwrap());
     assert!(rig.node(2).has(&blob));
+
+    rig.node(2).peers.stop().await;
+    let refused = rig.node(1).blobs.store_all(&[], &pins).await.unwrap_err();
+    assert!(refused.to_string().contains("needs a copy on a second node"), "{refused}");
+    let only_for_builds = pins.map(|pin| PinnedToolchain { at_runtime: false, ..pin });
+    rig.node(1).blobs.store_all(&[], &only_for_builds).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
