@@ -135,7 +135,13 @@ func main() {
             ("src/main/java/shop/Shop.java", main),
             ("src/main/resources/application.properties", "server.port=9090"),
         ];
-        Site::start().serves_each_change(&files, "dependency:go-offline");
+        let site = Site::start();
+        site.serves_each_change(&files, "dependency:go-offline");
+        let limits = || site.user.run(&["app", "get", "shop"]).stdout;
+        assert!(limits().contains("512 MB"), "{}", limits());
+        assert_eq!(site.user.run(&["app", "deploy", "shop", "shop", "--memory", "384"]).code, 0);
+        site.deploy("shop");
+        assert!(limits().contains("384 MB"), "{}", limits());
     }
 
     #[test]

@@ -2,24 +2,28 @@
 
 use protocol::{
     app::{self, App, Base, DEFAULT_CONCURRENCY, Form},
+    built::BuildRecord,
     entity::Action,
     level::FeatureLevel,
-    limits::EffectiveLimits,
+    limits::{EffectiveLimits, LimitsBody},
+    toolchain::Tool,
 };
 
 use crate::{Entities, EntityError};
 
 /// The parameters reach the container as its environment, in one message.
 const MAX_ENVIRONMENT: u64 = 64 << 10;
+/// A Spring Boot app with a database does not start in the usual 256 MB.
+const JAVA_MEMORY_MB: u32 = 512;
 
 impl Entities {
-    /// Checks `action`, whose new parameters are not encrypted yet. If it becomes an app and `has_concurrency` is
-    /// false, it gets the default concurrency of apps.
+    /// Checks `action`, whose new parameters are not encrypted yet. If it becomes an app, it gets the defaults of
+    /// apps for the limits that are not `given`.
     pub(super) fn plan_app(
         &self,
         action: &mut Action,
         stored: Option<&Action>,
-        has_concurrency: bool,
+        given: &LimitsBody,
         limits: &EffectiveLimits,
     ) -> Result<(), EntityError> {
         let Some(app) = App::of(action).map_err(EntityError::bad_request)? else { return Ok(()) };
@@ -28,7 +32,13 @@ impl Entities {
             self.0.groups.require_level(FeatureLevel::OPERATIONS, "Ports below 1024 need")?;
         }
         check(&app, action).map_err(EntityError::bad_request)?;
-        if !has_concurrency && stored.is_none_or(|stored| stored.annotations.get(app::ANNOTATION).is_none()) {
+        if stored.is_some_and(|stored| stored.annotations.get(app::ANNOTATION).is_some()) {
+            return Ok(());
+        }
+        if given.memory_mb.is_none() && runs_on_java(action) {
+            action.limits.memory_mb = JAVA_MEMORY_MB.min(limits.max_action_memory_mb).max(action.limits.memory_mb);
+        }
+        if given.concurrency.is_none() {
             // Such a handler takes one request at a time, so more containers must start instead.
             let is_serial = app.form == Form::Lambda && Base::of(&action.exec) == Some(Base::Python);
             let wanted = if is_serial { 1 } else { DEFAULT_CONCURRENCY };
@@ -36,6 +46,11 @@ impl Entities {
         }
         Ok(())
     }
+}
+
+fn runs_on_java(action: &Action) -> bool {
+    let toolchains = BuildRecord::of(action).unwrap_or_default().toolchains;
+    toolchains.iter().any(|pin| pin.tool == Tool::Java && pin.at_runtime)
 }
 
 fn check(app: &App, action: &Action) -> Result<(), String> {

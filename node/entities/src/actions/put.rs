@@ -133,9 +133,9 @@ impl Entities {
         let sent = put.content.exec.take().map(stored_exec).transpose()?;
         let new_exec = sent.as_ref().map(|(exec, _)| exec.clone());
         let now_ms = clock::unix_ms();
-        let has_concurrency = put.settings.limits.as_ref().is_some_and(|limits| limits.concurrency.is_some());
+        let given_limits = put.settings.limits.unwrap_or_default();
         let mut action = merge(&name, put, new_exec, stored, &self.0.limits, now_ms)?;
-        self.plan_app(&mut action, stored, has_concurrency, limits)?;
+        self.plan_app(&mut action, stored, &given_limits, limits)?;
         if !matches!(action.exec, Exec::Sequence { .. }) {
             action.parameters = self.0.keyring.lock(action.parameters);
         }
