@@ -84,6 +84,24 @@ fn a_build_takes_the_hosts_toolchain_or_downloads_one_and_stays_on_it() {
 }
 
 #[test]
+fn an_app_that_has_outgrown_its_declaration_is_not_downgraded_until_that_changes() {
+    let channel = Channel::start();
+    channel.publish_node("17.1.0");
+    let node = start(channel.config());
+    channel.set_online(false);
+    deploy(&node, "shop", "17");
+    channel.set_online(true);
+
+    let Finished { stderr, .. } = deploy(&node, "shop", "17");
+    assert_runs_on(&node, "shop", "host");
+    assert!(stderr.contains("but the app stays on nodejs:"), "{stderr}");
+    for _ in 0..2 {
+        deploy(&node, "shop", "17.1");
+        assert_runs_on(&node, "shop", "17.1.0");
+    }
+}
+
+#[test]
 fn a_failed_installation_says_why_and_installs_nothing() {
     let channel = Channel::start();
     let config = channel.config().replace("http://", "http://alice:opensesame@");

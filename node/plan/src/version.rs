@@ -50,6 +50,15 @@ impl VersionRange {
         (!numbers.is_empty()).then(|| Self::Npm(format!(">={}", numbers.join("."))))
     }
 
+    /// Whether the whole range is older than `series`, such as `20` or `3.11`.
+    pub fn ends_before(&self, series: &str) -> bool {
+        let text = self.to_string();
+        let first = components(&format!("{series}.0.0"));
+        let mut bounds = pattern!(r"[0-9]+(?:\.[0-9]+)*").find_iter(&text).map(|bound| components(bound.as_str()));
+        let is_open_ended = self.matches("999999");
+        !self.matches(series) && !is_open_ended && bounds.all(|bound| bound <= first)
+    }
+
     /// Only the leading numbers of `version` count, and missing ones are zero.
     pub fn matches(&self, version: &str) -> bool {
         let mut numbers = components(version);
@@ -96,6 +105,17 @@ fn parse<T: FromStr>(text: &str) -> Option<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_range_ends_before_a_series_only_if_all_of_it_is_older() {
+        for text in ["18.x", "18.17.1", "<20", ">=16 <20.0.0", "^16 || ^18"] {
+            assert!(VersionRange::npm(text).unwrap().ends_before("20"), "{text}");
+        }
+        for text in ["*", ">=18", ">20", "20.5.1", "22", "^18 || ^22"] {
+            assert!(!VersionRange::npm(text).unwrap().ends_before("20"), "{text}");
+        }
+        assert!(VersionRange::prefix("3.9.18").unwrap().ends_before("3.11"));
+    }
 
     #[test]
     fn each_syntax_keeps_its_own_meaning() {

@@ -82,6 +82,38 @@ mod slow {
     use super::*;
 
     #[test]
+    fn a_crash_ends_the_build_and_keeps_the_previous_version() {
+        let mut node = TestNode::start(program(), Options::default());
+        finish(stream(&node, &running("true")));
+        let mut endless = stream(&node, &running("echo working; sleep 600"));
+        assert!(endless.any(|event| event["output"] == "working"));
+        let mut processes = cluster_tests::proc::descendants(node.pid()).into_iter();
+        let step = processes.find(|it| it.command_line().contains("sleep 600")).unwrap();
+
+        node.kill();
+        node.start_again();
+        cluster_tests::wait::until(Duration::from_secs(60), "the step to end", || !step.is_alive());
+        assert_eq!(result(&node.api(), "a"), json!({ "token": null }));
+        let (_, outcome) = finish(stream(&node, &running("echo again")));
+        assert_eq!(outcome["body"]["version"], "0.0.2", "{outcome}");
+    }
+
+    #[test]
+    fn the_build_of_a_deleted_user_stores_nothing_for_a_later_user_of_the_name() {
+        let node = TestNode::start(program(), Options::default());
+        let mut endless = stream(&node, &running("while echo working; do sleep 0.1; done"));
+        assert!(endless.any(|event| event["output"] == "working"));
+        let waiting = stream(&node, &running("true"));
+
+        node.command(&["user", "delete", "tester"]);
+        let later = Api::new(node.address(), &node.create_user("tester"));
+        drop(endless);
+        let (_, outcome) = finish(waiting);
+        assert_eq!(outcome["status"], 409, "{outcome}");
+        later.get("/actions/a").expect(404);
+    }
+
+    #[test]
     fn silence_has_heartbeats_and_a_flood_keeps_its_cause() {
         let node = TestNode::start(program(), Options::default());
         assert!(stream(&node, &running("sleep 600")).any(|event| event["heartbeat"] == true));

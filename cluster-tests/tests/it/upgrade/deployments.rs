@@ -53,6 +53,13 @@ mod slow {
     }
 
     #[test]
+    fn a_python_app_that_is_too_new_for_its_runtime_txt() {
+        let app = "from flask import Flask\napp = Flask(__name__)\nmatch 1:\n    case 1: app.get('/')(lambda: open('mark').read())\n";
+        let files = [("app.py", app), ("requirements.txt", "flask"), ("runtime.txt", "python-3.9")];
+        deploy_at_every_stage(&files, Some("runtime.txt"));
+    }
+
+    #[test]
     fn a_go_server() {
         let main = r#"package main
 import ("net/http"; "os")

@@ -8,6 +8,7 @@ mod need;
 mod pending;
 mod run;
 
+use bytes::Bytes;
 use protocol::{
     built::BuildRecord,
     entity::{Action, Exec},
@@ -20,6 +21,7 @@ pub use self::{
     run::{CacheUse, FinishedBuild},
 };
 use super::ActionWithCode;
+use crate::{Entities, EntityError, resolved::ResolvedAction};
 
 /// `action` as it was sent, if its build has turned text into an archive.
 pub fn as_text(action: &Action) -> Option<Action> {
@@ -31,15 +33,31 @@ pub fn as_text(action: &Action) -> Option<Action> {
     Some(action)
 }
 
+/// The part of `action`'s stored `code` that the user sent.
+fn source_of(action: &Action, code: &Bytes) -> Bytes {
+    // Before feature level 3, a user could have written the annotation.
+    let source = BuildRecord::of(action).and_then(|built| source_in(code, built.source_size));
+    code.slice_ref(source.unwrap_or(code))
+}
+
+impl Entities {
+    /// The code of `action` as the user sent it.
+    ///
+    /// # Errors
+    /// Those of [`Self::code`].
+    #[doc(hidden)]
+    pub async fn source(&self, action: &ResolvedAction) -> Result<Option<Bytes>, EntityError> {
+        let code = self.code(action).await?;
+        Ok(code.map(|code| source_of(&action.action, &code)))
+    }
+}
+
 impl ActionWithCode {
     /// With the source in place of a built action's output.
     #[doc(hidden)]
     #[must_use]
     pub fn as_sent(&self) -> Self {
-        let Some(built) = BuildRecord::of(&self.action) else { return self.clone() };
-        // Before feature level 3, a user could have written the annotation.
-        let code = self.code.as_ref().map(|code| source_in(code, built.source_size).unwrap_or(code));
-        let code = code.zip(self.code.as_ref()).map(|(source, output)| output.slice_ref(source));
+        let code = self.code.as_ref().map(|code| source_of(&self.action, code));
         Self { action: as_text(&self.action).unwrap_or_else(|| self.action.clone()), code, ..self.clone() }
     }
 }

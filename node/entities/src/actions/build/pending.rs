@@ -32,7 +32,7 @@ pub struct PendingBuild {
     pub(super) source_sha256: [u8; 32],
     /// The values that the output must not show.
     pub(super) secrets: Vec<String>,
-    /// The version that is replaced, if it was built.
+    /// The version that is replaced. Its record is empty if it was not built.
     pub(super) replaced: Option<(ResolvedAction, BuildRecord)>,
     pub(super) digests: BuildDigests,
 }
@@ -74,9 +74,9 @@ impl Entities {
             return Err(EntityError::conflict(messages::ALREADY_EXISTS));
         }
         let check = move |entities: &Self| {
-            let built = replaced.known.clone().and_then(|(revision, action)| {
-                let record = BuildRecord::of(&action)?;
-                Some((ResolvedAction::new(action, revision, replaced.inline_code.clone(), None, None), record))
+            let previous = replaced.known.clone().map(|(revision, action)| {
+                let record = BuildRecord::of(&action).unwrap_or_default();
+                (ResolvedAction::new(action, revision, replaced.inline_code.clone(), None, None), record)
             });
             let trial = PutAction { content: put.content.clone(), settings: put.settings.clone(), ..put };
             let action = entities.plan_put(name.clone(), trial, replaced, canary, &limits)?.action;
@@ -90,7 +90,7 @@ impl Entities {
             request.variables.extend(secrets.clone());
             let secrets = secrets.into_iter().map(|(_, value)| value).collect();
             let digests = entities.build_digests(key, name.path.namespace.clone())?;
-            Ok(PendingBuild { name, put, request, source_sha256, secrets, replaced: built, digests })
+            Ok(PendingBuild { name, put, request, source_sha256, secrets, replaced: previous, digests })
         };
         self.reading(check).await
     }
@@ -120,8 +120,22 @@ impl Entities {
     }
 
     fn build_digests(&self, key: DataKey, namespace: EntityName) -> Result<BuildDigests, EntityError> {
-        let deletion = self.0.meta.get(&UserDeletion::meta_key(&UserDeletion::last_user_key(&namespace)))?;
-        Ok(BuildDigests { key, namespace, generation: deletion.map_or(0, |stored| stored.revision.0) })
+        Ok(BuildDigests { key, generation: self.generation(&namespace)?, namespace })
+    }
+
+    /// Fails if the namespace has lost its last user since `digests` were made. The name may be someone else's by now.
+    pub(super) async fn check_owner(&self, digests: BuildDigests) -> Result<(), EntityError> {
+        self.up_to_date().await?;
+        let generation = self.reading(move |entities| entities.generation(&digests.namespace)).await?;
+        if generation != digests.generation {
+            return Err(EntityError::conflict("The namespace's last user was deleted during the build."));
+        }
+        Ok(())
+    }
+
+    fn generation(&self, namespace: &EntityName) -> Result<u64, EntityError> {
+        let deletion = self.0.meta.get(&UserDeletion::meta_key(&UserDeletion::last_user_key(namespace)))?;
+        Ok(deletion.map_or(0, |stored| stored.revision.0))
     }
 }
 

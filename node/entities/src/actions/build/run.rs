@@ -17,7 +17,7 @@ use whisp_containers::backend::process::builds::{
     QueuedBuild, StoredLayer,
 };
 
-use super::pending::{PendingBuild, code_of};
+use super::pending::{BuildDigests, PendingBuild, code_of};
 use crate::{
     Entities, EntityError,
     actions::{ActionWithCode, PutAction},
@@ -43,6 +43,7 @@ pub struct FinishedBuild {
     /// Whether the output is an archive.
     binary: bool,
     record: BuildRecord,
+    digests: BuildDigests,
     /// Holds the toolchains until the stored version does.
     prepared: PreparedBuild,
     permit: BuildPermit,
@@ -87,7 +88,9 @@ impl Entities {
 
         let reusable = replaced.as_ref().filter(|_| cache_use == CacheUse::Reuse);
         request.previous_toolchains = reusable.map(|(_, record)| record.toolchains.clone()).unwrap_or_default();
-        let prepared = builder.prepare(&permit, &request, &mut log).await?;
+        let same_kind = reusable.map(|(action, _)| action).filter(|it| it.action.exec.kind() == request.kind);
+        let previous_source = Box::pin(async move { self.source(same_kind?).await.ok()? });
+        let prepared = builder.prepare(&permit, &request, previous_source, &mut log).await?;
         let for_old_nodes = request.settings.for_old_nodes;
         let digest = digests.of(&json!([hex::encode(source_sha256), for_old_nodes, prepared.build_inputs()]));
 
@@ -107,7 +110,7 @@ impl Entities {
             output
         };
         let record = record_of(digest, &request, &prepared, &output);
-        Ok(FinishedBuild { name, put, output, binary: request.form.is_some(), record, prepared, permit })
+        Ok(FinishedBuild { name, put, output, binary: request.form.is_some(), record, digests, prepared, permit })
     }
 
     /// # Errors
@@ -119,7 +122,8 @@ impl Entities {
         canary: Option<Weight>,
         if_match: Option<IfMatch>,
     ) -> Result<ActionWithCode, EntityError> {
-        let FinishedBuild { name, mut put, output, binary, record, prepared, permit: _permit } = build;
+        let FinishedBuild { name, mut put, output, binary, record, digests, prepared, permit: _permit } = build;
+        self.check_owner(digests).await?;
         put.content.annotations.get_or_insert_default().set(built::ANNOTATION, record.to_annotation());
         if let Some(code) = code_of(&mut put) {
             *code = CodeBody { sent: output.code.len() as u64, bytes: output.code, binary };
