@@ -21,6 +21,7 @@ use std::{
 };
 
 use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use protocol::app::App;
 use tokio::{net::TcpStream, runtime::Handle};
@@ -140,11 +141,24 @@ impl AppServer {
         output: OutputSink,
         timeout: Duration,
     ) -> Result<(), CreateError> {
+        self.start_on_any_port(launch, output, timeout, Box::pin(async { false })).await
+    }
+
+    /// Like [`Self::start`], but uses the one other port that the server opens if it `ignores_port_variable`. That
+    /// future is polled only once there is such a port.
+    #[doc(hidden)]
+    pub async fn start_on_any_port(
+        self: &Arc<Self>,
+        launch: &Launch,
+        output: OutputSink,
+        timeout: Duration,
+        ignores_port_variable: BoxFuture<'_, bool>,
+    ) -> Result<(), CreateError> {
         let port = self.process.spawn(launch).await?;
         *self.address.lock() = Some((Ipv4Addr::LOCALHOST, port).into());
         self.output.lock().open(output);
         task::spawn_on(&self.runtime, Arc::clone(self).watch());
-        self.discover(port, launch.app.port.is_some(), timeout).await
+        self.discover(port, ignores_port_variable, timeout).await
     }
 
     async fn watch(self: Arc<Self>) {

@@ -3,7 +3,7 @@
 use protocol::app::{App, Form, StaticFiles};
 
 use crate::{
-    BuildPlan, BuildStep, FileTree, PlanRefusal, PlanSettings, StepOperation,
+    BuildPlan, BuildStep, FileTree, PlanRefusal, PlanSettings, StepOperation, other_platforms,
     paths::{join, normalized},
     procfile,
     providers::{self, java},
@@ -19,6 +19,7 @@ use crate::{
 pub fn plan_app(tree: &FileTree, settings: &PlanSettings) -> Result<BuildPlan, PlanRefusal> {
     let mut plan = selection::choose(tree, settings)?;
     procfile::name_unused_lines(tree, &mut plan);
+    other_platforms::name_unread_files(tree, &mut plan);
     site::apply_staticfile(tree, &mut plan);
     complete(tree, settings, apply(settings, plan)?)
 }

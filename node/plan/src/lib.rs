@@ -26,6 +26,7 @@ mod app;
 mod frameworks;
 pub mod model;
 mod other_languages;
+mod other_platforms;
 pub mod paths;
 mod ports;
 mod procfile;
@@ -50,6 +51,7 @@ pub use self::{
         BuildPlan, BuildStep, DeclaredProcess, IfUnmet, InstallPhase, LocalBuild, PlanRefusal, StepOperation,
         ToolchainNeed,
     },
+    ports::may_use_port_variable,
     providers::actions::{LAUNCHER_DIR, builds_executable, first_error},
     server_signs::check_detected_site,
     settings::PlanSettings,

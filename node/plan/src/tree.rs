@@ -57,6 +57,10 @@ impl FileTree {
         Self::new(Storage::Listed(files.collect()))
     }
 
+    pub fn empty() -> Self {
+        Self::new(Storage::Listed([].into()))
+    }
+
     fn new(storage: Storage) -> Self {
         Self { storage: Arc::new(storage), top: ".".to_owned() }
     }
@@ -66,7 +70,7 @@ impl FileTree {
     pub fn subtree(&self, directory: &str) -> Self {
         match self.locate(directory, EntryKind::Directory) {
             Some(top) => Self { storage: Arc::clone(&self.storage), top },
-            None => Self::new(Storage::Listed([].into())),
+            None => Self::empty(),
         }
     }
 

@@ -8,11 +8,11 @@ use cluster_tests::{
 };
 use serde_json::{Value, json};
 
-/// Answers with the port of the request. `/open` opens `$PORT` too.
+/// Answers with the port of the request. `/open` opens `$PORT` too, as a library would that the node does not read.
 fn listening(arguments: &str) -> Value {
     let source = format!(
         "const create = () => require('http').createServer((request, response) => {{
-            if (request.url === '/open') create().listen(process.env.PORT);
+            if (request.url === '/open') create().listen(process.env['port'.toUpperCase()]);
             response.end(String(request.socket.localPort));
         }});
         create().listen({arguments});"
@@ -34,6 +34,13 @@ fn a_server_is_reached_where_it_listens() {
         let port = visitor.json("/");
         if port == 8080 { Ok(()) } else { Err(port) }
     });
+}
+
+#[test]
+fn a_backend_that_opens_long_before_the_apps_port_gets_no_request() {
+    let node = TestNode::start(program(), Options::default());
+    deploy(&node.api(), "shop", &listening("4567, () => setTimeout(() => create().listen(process.env.PORT), 4000)"));
+    assert_eq!(Visitor::new(node.address(), "shop").json("/"), 8080);
 }
 
 mod slow {

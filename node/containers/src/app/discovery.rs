@@ -6,6 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures_util::{FutureExt, future::BoxFuture};
 use tokio::time;
 use whisp_base::task;
 
@@ -20,20 +21,22 @@ const MAX_POLL: Duration = Duration::from_millis(50);
 const LIST_INTERVAL: Duration = Duration::from_millis(200);
 
 impl AppServer {
-    /// Waits until the server listens on `port` or, unless the user has named that, on a suitable other one.
+    /// Waits until the server listens on `port` or, if it `ignores_port_variable`, on a suitable other one.
     pub(super) async fn discover(
         self: &Arc<Self>,
         port: u16,
-        is_named: bool,
+        ignores_port_variable: BoxFuture<'_, bool>,
         timeout: Duration,
     ) -> Result<(), CreateError> {
         let began = Instant::now();
         let mut open = OpenPorts::default();
+        let ignores_port_variable = ignores_port_variable.shared();
         let elsewhere = async {
             loop {
                 time::sleep(LIST_INTERVAL).await;
                 let listeners = self.process.listeners().await;
-                if let Some(other) = open.observe(listeners, began.elapsed()).filter(|_| !is_named)
+                if let Some(other) = open.observe(listeners, began.elapsed())
+                    && ignores_port_variable.clone().await
                     && let Some(address) = self.reach(other).await
                 {
                     return address;

@@ -2,13 +2,19 @@
 
 use std::{sync::Arc, time::Instant};
 
-use protocol::{app::Base, command::AcceptedWork, messages};
+use protocol::{
+    app::{App, Base, Form},
+    command::AcceptedWork,
+    messages,
+};
+use whisp_base::task;
 use whisp_containers::{
     Lease,
     app::{AppServer, Launch, OutputSink},
     backend::{BinaryCode, CreateError, PreparedCode},
 };
 use whisp_entities::resolved::ResolvedAction;
+use whisp_plan::{FileTree, may_use_port_variable};
 
 use super::{Failure, FailureKind, start_timeout};
 use crate::{built, context::Context};
@@ -43,7 +49,8 @@ pub(crate) async fn start(
             Some(logs) => logs.sink(&work.namespace, action),
             None => Box::new(|_, _| {}),
         };
-        server.start(&launch, output, start_timeout(action)).await
+        let ignores_port_variable = Box::pin(ignores_port_variable(context, action, app));
+        server.start_on_any_port(&launch, output, start_timeout(action), ignores_port_variable).await
     };
     started.await.map_err(|error| {
         context.pools.app_start_failed(crate::scheduler::kinds::managed_kind(action), &error);
@@ -52,6 +59,20 @@ pub(crate) async fn start(
     lease.start_took += began.elapsed();
     lease.set_initialized();
     Ok(())
+}
+
+/// Whether requests may go to a port that neither the node nor the user has chosen. In doubt, they may not.
+async fn ignores_port_variable(context: &Context, action: &ResolvedAction, app: &App) -> bool {
+    if app.port.is_some() || app.form != Form::Server {
+        return false;
+    }
+    let Ok(source) = context.entities.source(action).await else { return false };
+    let command = app.command.clone().unwrap_or_default();
+    let search = move || {
+        let tree = source.map_or_else(|| Ok(FileTree::empty()), |source| FileTree::zip(&source[..]));
+        tree.is_ok_and(|tree| !may_use_port_variable(&tree, &command))
+    };
+    task::blocking(search).await.unwrap_or(false)
 }
 
 /// Logs the platform's errors, whose text may name the node's paths.

@@ -128,3 +128,11 @@ fn a_broken_declaration_that_was_once_unread_is_a_warning() {
         assert!(matches!(&warnings[..], [only] if only.contains(file.0)), "{warnings:?}");
     }
 }
+
+#[test]
+fn the_files_of_other_platforms_are_named() {
+    for file in ["railpack.json", "Aptfile"] {
+        let warnings = planned(&[("go.mod", ""), ("main.go", "package main"), (file, "")], json!({})).warnings;
+        assert!(matches!(&warnings[..], [only] if only.starts_with(&format!("{file} is not read"))), "{warnings:?}");
+    }
+}
