@@ -73,6 +73,7 @@ def create() -> None:
     (ROOT / "lib64").symlink_to("lib")
     for name in ("pip", "pip3"):
         write_script(BIN / name, PIP_SCRIPT)
+    (BIN / "activate").write_text("# The environment is always active.\n")
     (SITE_PACKAGES / "zz_whisp.pth").write_text(NODE_LIBRARIES)
     (SITE_PACKAGES / "sitecustomize.py").write_text(LEGACY_SITECUSTOMIZE)
     LEGACY_PACKAGES.symlink_to(SITE_PACKAGES.relative_to(ROOT.parent))

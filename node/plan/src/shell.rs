@@ -36,3 +36,11 @@ pub fn programs(command: &str) -> Vec<&str> {
     let commands = pattern!(r#"(?:"[^"]*"|'[^']*'|>&|[^;&|\n])+"#).find_iter(command);
     commands.map(|found| program(found.as_str())).filter(|program| !program.is_empty()).collect()
 }
+
+/// Begins a line of a build's output that the node reports as a warning.
+pub const WARNING_PREFIX: &str = "whisp: warning: ";
+
+/// A command that reports `message` as a warning of the build.
+pub(crate) fn warn(message: &str) -> String {
+    format!("echo {}", quote(&format!("{WARNING_PREFIX}{message}")))
+}

@@ -23,6 +23,7 @@ use rustix::mount::{
 
 use crate::{
     control::Setup,
+    mounts::CODE_DIR,
     spec::{ReadOnlyPath, User, WORK_DIR},
     sys,
 };
@@ -126,6 +127,7 @@ pub(crate) fn enter(setup: &Setup) -> Result<Root, Step> {
     etc(root, setup).map_err(at("write /etc"))?;
     devices(root).map_err(at("create /dev"))?;
     symlink(NODE_MODULES, root.join("node_modules")).map_err(at("link the stock libraries"))?;
+    link_app_dir(root).map_err(at("link the code directory"))?;
     let hosts = scratch(root, setup.user).map_err(at("create the scratch directories"))?;
     let processes = proc(root).map_err(at("mount /proc"))?;
     switch(root).map_err(at("pivot to the new root"))?;
@@ -188,6 +190,14 @@ fn system(root: &Path, path: &Path) -> io::Result<()> {
         Ok(_) => bind_read_only(root, &ReadOnlyPath::same(path)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
+    }
+}
+
+/// Projects written for Heroku or Railpack expect their files in `/app`. A configured read-only path takes precedence.
+fn link_app_dir(root: &Path) -> io::Result<()> {
+    match symlink(CODE_DIR, root.join("app")) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        outcome => outcome,
     }
 }
 

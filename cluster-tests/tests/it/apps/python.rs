@@ -63,13 +63,26 @@ fn a_hook_patches_a_package_of_the_virtual_environment_in_every_build() {
     for number in [1, 2] {
         let patch = format!("\npatches = globals().get('patches', []) + [{number}]\n");
         let files = [
-            ("Procfile", "web: uv run --frozen serve.py"),
+            ("Procfile", "web: . .venv/bin/activate && uv run --frozen /app/serve.py"),
             ("serve.py", &source),
             ("requirements.txt", "--no-index\n--find-links wheels\ntiny\n"),
             ("bin/post_compile", "cat patch >> $(python -c 'import tiny; print(tiny.__file__)')"),
             ("patch", &patch),
+            (".venv/pyvenv.cfg", ""),
+            (".venv/bin/activate", "exit 1"),
         ];
         site.deploy("shop", &files);
-        assert_eq!(site.page("shop", "/"), format!("('/action/1/.whisp-venv', True, [{number}])"));
+        assert_eq!(site.page("shop", "/"), format!("('/app/.venv', True, [{number}])"));
     }
+}
+
+#[test]
+fn a_failed_hook_is_among_the_warnings_of_the_result() {
+    let site = Site::start("");
+    for (name, text) in [PROCFILE, ("serve.py", &server("sys", "1")), ("bin/post_compile", "exit 3")] {
+        site.user.write(&format!("shop/{name}"), text);
+    }
+    let finished = site.user.run(&["app", "deploy", "shop", "shop", "--json"]);
+    let result: serde_json::Value = serde_json::from_str(&finished.stdout).unwrap();
+    assert!(result["warnings"].to_string().contains("bin/post_compile failed"), "{finished:#?}");
 }

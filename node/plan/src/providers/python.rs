@@ -95,6 +95,8 @@ impl Provider for Python {
         hooks::finish(&project, settings, plan);
         if is_site {
             environment::remove(plan);
+        } else if !settings.is_derived && !settings.for_old_nodes {
+            environment::link_usual_name(&project, settings, plan);
         }
         Ok(())
     }

@@ -138,6 +138,7 @@ async fn load_without_sandbox(stores: &Stores, offer: BuildOffer, code: PathBuf)
     // The programs of a virtual environment name paths of the sandbox. Its packages can be imported without them.
     let mut record = Arc::unwrap_or_clone(offer.record);
     record.env.remove(VIRTUAL_ENV);
+    record.path.retain(|directory| !directory.starts_with('/'));
     let build = stores.load_toolchains(Arc::new(record), &offer.kind).await?;
     if build.lacks_layer() {
         unpack(offer.read_layer.await.map_err(platform)?, code).await?;

@@ -1,6 +1,6 @@
 //! Gets the toolchains and the dependency layer of a built version for one container.
 
-use std::sync::Arc;
+use std::{path::Path, sync::Arc};
 
 use protocol::{built::BuildRecord, toolchain::Tool};
 use whisp_sandbox::CODE_DIR;
@@ -89,7 +89,7 @@ impl LoadedBuild {
             };
             env.push((name.clone(), value));
         }
-        let own = self.record.path.iter().map(|directory| format!("{code}/{directory}"));
+        let own = self.record.path.iter().map(|directory| Path::new(code).join(directory).display().to_string());
         let mut path: Vec<String> = own.chain(self.toolchains.path()).collect();
         if !path.is_empty() {
             path.extend(default("PATH"));

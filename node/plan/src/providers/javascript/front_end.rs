@@ -8,7 +8,7 @@ use super::{
     scripts::{self, ProgramCall},
     steps::{self, TOOLS_DIR},
 };
-use crate::{BuildPlan, BuildStep, FileTree, IfUnmet, PlanRefusal, PlanSettings, StepOperation, VersionRange};
+use crate::{BuildPlan, BuildStep, FileTree, IfUnmet, PlanRefusal, PlanSettings, StepOperation, VersionRange, shell};
 
 const DIRECTORIES: [&str; 5] = [".", "frontend", "client", "web", "ui"];
 
@@ -55,7 +55,7 @@ fn plan_part(project: &Project, settings: &PlanSettings) -> Result<Option<BuildP
     part.build.push(BuildStep::run(command, "package.json builds the front end"));
     for step in &mut part.build {
         if let StepOperation::Run { command, env, .. } = &mut step.operation {
-            command.push_str(" || echo 'warning: the front end was not built'");
+            *command = format!("{command} || {}", shell::warn("the front end was not built"));
             env.extend(part.build_env.clone());
         }
     }

@@ -15,7 +15,11 @@ use super::{
     scripts::{self, ProgramCall},
     steps::{self, RegistryTool, launcher, owned},
 };
-use crate::{BuildPlan, BuildStep, PlanRefusal, paths::resolve, shell::quote_path};
+use crate::{
+    BuildPlan, BuildStep, PlanRefusal,
+    paths::resolve,
+    shell::{self, quote_path},
+};
 
 /// The scripts that a manager runs for the project's own packages when it installs, in order.
 const HOOKS: [&str; 6] = ["pnpm:devPreinstall", "preinstall", "install", "postinstall", "prepublish", "prepare"];
@@ -307,7 +311,8 @@ impl<'a> Installation<'a> {
             calls.iter().filter(|call| call.program == "prisma" && call.has("generate")).count()
         };
         for package in self.prisma_packages().filter(|_| count(calls) <= count(&start)) {
-            let command = "npx --no-install prisma generate || echo 'warning: the Prisma client was not generated'";
+            let report = shell::warn("the Prisma client was not generated");
+            let command = format!("npx --no-install prisma generate || {report}");
             plan.build.push(BuildStep::run_in(&package.dir, command, "the project has a Prisma schema"));
         }
     }

@@ -19,6 +19,8 @@ use crate::{
 
 /// Where steps and containers have the project.
 const CODE_DIR: &str = "/action/1";
+/// Where uv, PDM and most manuals put the environment.
+const USUAL_NAME: &str = ".venv";
 
 pub(super) fn fill(project: &Project<'_>, dependencies: &Dependencies, settings: &PlanSettings, plan: &mut BuildPlan) {
     let (mut cached, mut local) = (dependencies.cached.clone(), dependencies.local.clone());
@@ -82,6 +84,23 @@ fn activate(plan: &mut BuildPlan) {
     plan.build_env.insert("UV_PROJECT_ENVIRONMENT".to_owned(), root.clone());
     plan.build_env.insert("VIRTUAL_ENV".to_owned(), root.clone());
     plan.run_env.insert("VIRTUAL_ENV".to_owned(), root);
+}
+
+/// Makes commands such as `.venv/bin/gunicorn` work, unless the project has or builds its own directory of that name.
+pub(super) fn link_usual_name(project: &Project<'_>, settings: &PlanSettings, plan: &mut BuildPlan) {
+    let is_uploaded = project.tree.exists(USUAL_NAME);
+    let is_built = hooks::scripts(project, settings).contains(USUAL_NAME);
+    if !plan.run_env.contains_key("VIRTUAL_ENV") || is_built {
+        return;
+    }
+    if project.tree.is_installed(USUAL_NAME) {
+        plan.excluded.push(USUAL_NAME.to_owned());
+    }
+    if !is_uploaded {
+        let command = format!("[ -e {USUAL_NAME} ] || ln -sf {ENVIRONMENT} {USUAL_NAME}");
+        plan.build.push(BuildStep::run(command, "commands may use the environment's usual name"));
+        plan.path.insert(0, format!("/app/{USUAL_NAME}/bin"));
+    }
 }
 
 /// A static site needs Python only for its build.

@@ -13,7 +13,7 @@ pub(super) fn installer(arguments: &str) -> String {
 
 /// `command`, whose failure only prints `warning`. The build's output shows a command's first line.
 pub(super) fn or_warn(command: &str, warning: &str) -> String {
-    format!("{command}\n[ $? = 0 ] || echo {}", shell::quote(&format!("warning: {warning}")))
+    or_else(command, &shell::warn(warning))
 }
 
 /// `command`, and `fallback` if that fails.

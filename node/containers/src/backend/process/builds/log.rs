@@ -3,6 +3,7 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use tokio::sync::mpsc;
+use whisp_plan::shell::WARNING_PREFIX;
 
 use crate::logs::{LogMask, MaskFilter, SecretPatterns};
 
@@ -113,7 +114,10 @@ impl BuildLog {
                 MAX_STREAMED_BYTES >> 20
             ));
         }
+        let warnings = lines.extract_if(.., |line| line.starts_with(WARNING_PREFIX));
+        let warnings = warnings.map(|line| line[WARNING_PREFIX.len()..].to_owned()).collect();
         self.send(BuildEvent::Output(lines)).await;
+        self.warn(warnings).await;
         self.withheld = 0;
     }
 
