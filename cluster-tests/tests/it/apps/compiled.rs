@@ -152,7 +152,7 @@ func main() {
         shell.args(["-c", "javac Web.java && jar cfe web.jar Web Web.class"]).current_dir(source.parent().unwrap());
         assert!(shell.status().unwrap().success());
         let heap_mib: u32 = site.deploy("web.jar").1.parse().unwrap();
-        assert!((64..=128).contains(&heap_mib), "{heap_mib}");
+        assert!((200..=256).contains(&heap_mib), "{heap_mib}");
     }
 
     #[test]
