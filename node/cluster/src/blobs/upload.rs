@@ -72,6 +72,11 @@ fn upload_timeout(size: usize) -> Duration {
     scaled(UPLOAD_TIMEOUT, size)
 }
 
+/// A voter hashes its copy before it answers. A finished build is worth a longer wait for that than a request is.
+fn renew_timeout(size: usize) -> Duration {
+    if size > BYTES_PER_TIMEOUT { scaled(PART_TIMEOUT, size) } else { RENEW_TIMEOUT }
+}
+
 impl Cluster {
     /// Like [`Self::store`] for several blobs, none of whose copies is then older than [`MAX_COPY_AGE`].
     pub(super) async fn store_together(
@@ -205,7 +210,7 @@ impl Cluster {
         if voter == self.voters.here() {
             return self.store_here(sha256, code).await.map_err(|error| error.to_string());
         }
-        let has_it = self.peers.call(voter, &RenewBlob { sha256 }, scaled(RENEW_TIMEOUT, code.len())).await;
+        let has_it = self.peers.call(voter, &RenewBlob { sha256 }, renew_timeout(code.len())).await;
         if has_it.map_err(|error| error.to_string())? {
             return Ok(());
         }
@@ -256,5 +261,6 @@ mod tests {
     fn the_timeout_grows_only_for_blobs_that_no_request_can_carry() {
         let seconds = [0, 48 << 20, 64 << 20, (64 << 20) + 1, 256 << 20].map(|size| upload_timeout(size).as_secs());
         assert_eq!(seconds, [60, 60, 60, 120, 240]);
+        assert_eq!([48 << 20, 100 << 20].map(|size| renew_timeout(size).as_millis()), [1500, 10_000]);
     }
 }
