@@ -114,8 +114,7 @@ impl BuildLog {
                 MAX_STREAMED_BYTES >> 20
             ));
         }
-        let warnings = lines.extract_if(.., |line| line.starts_with(WARNING_PREFIX));
-        let warnings = warnings.map(|line| line[WARNING_PREFIX.len()..].to_owned()).collect();
+        let warnings = take_warnings(&mut lines);
         self.send(BuildEvent::Output(lines)).await;
         self.warn(warnings).await;
         self.withheld = 0;
@@ -149,6 +148,18 @@ fn take_lines(bytes: &mut Vec<u8>) -> Vec<String> {
     }
     *bytes = rest.to_vec();
     lines
+}
+
+/// Removes the warnings from `lines`. One may follow output that had no line break.
+fn take_warnings(lines: &mut Vec<String>) -> Vec<String> {
+    let mut warnings = Vec::new();
+    lines.retain_mut(|line| {
+        let Some((output, warning)) = line.split_once(WARNING_PREFIX) else { return true };
+        warnings.push(warning.to_owned());
+        line.truncate(output.len());
+        !line.is_empty()
+    });
+    warnings
 }
 
 fn line_length(bytes: &[u8]) -> Option<usize> {
@@ -207,6 +218,13 @@ mod tests {
         let shown = lines.iter().filter(|line| line.starts_with('x')).count();
         assert!(shown < 8500 && lines.contains(&format!("({} lines were left out)", 10_000 - shown)), "{shown}");
         assert_eq!(lines.last().unwrap(), "the cause");
+    }
+
+    #[test]
+    fn a_warning_is_found_after_output_without_a_line_break() {
+        let mut lines = ["whisp: warning: one", "", "50%whisp: warning: two"].map(str::to_owned).to_vec();
+        assert_eq!(take_warnings(&mut lines), ["one", "two"]);
+        assert_eq!(lines, ["", "50%"]);
     }
 
     #[tokio::test]
