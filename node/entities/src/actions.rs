@@ -47,6 +47,15 @@ pub struct ActionWithCode {
     pub binding: Option<FullyQualifiedName>,
 }
 
+/// What a build adds to a `PUT`.
+#[derive(Default)]
+struct BuildParts {
+    /// The dependency layer that the build record names, unless the cluster has it.
+    layer: Option<Bytes>,
+    /// Holds while the namespace belongs to those who started the build.
+    same_owner: Option<Condition>,
+}
+
 impl Entities {
     /// Checks that `caller` may write to the namespace and package of `name`. Called before the body is read.
     ///
@@ -104,19 +113,16 @@ impl Entities {
         canary: Option<Weight>,
         if_match: Option<IfMatch>,
     ) -> Result<ActionWithCode, EntityError> {
-        self.put_built(name, put, canary, if_match, None).await
+        self.put_built(name, put, canary, if_match, BuildParts::default()).await
     }
 
-    /// [`Self::put_version`]. `layer` is the dependency layer that the build record in `put` names, unless the cluster
-    /// has it.
-    #[doc(hidden)]
-    pub async fn put_built(
+    async fn put_built(
         &self,
         name: FullyQualifiedName,
         mut put: PutAction,
         canary: Option<Weight>,
         if_match: Option<IfMatch>,
-        layer: Option<Bytes>,
+        parts: BuildParts,
     ) -> Result<ActionWithCode, EntityError> {
         if canary.is_some() {
             self.0.groups.require(Feature::Versions)?;
@@ -179,7 +185,7 @@ impl Entities {
             let action = action.clone();
             self.reading_twice(move |entities| entities.check_named_secrets(&action)).await?;
         }
-        let mut blobs = self.blobs_of_build(&action, replaced_build, layer).await?;
+        let mut blobs = self.blobs_of_build(&action, replaced_build, parts.layer).await?;
         let code = match code {
             PlannedCode::None => None,
             PlannedCode::Inline(code) => Some(code),
@@ -190,6 +196,8 @@ impl Entities {
             // Read first, so that the action stays unchanged if the response cannot be built.
             PlannedCode::Stored(named) => Some(self.0.blobs.read(&named).await?),
         };
+        let owner_index = parts.same_owner.is_some().then_some(txn.conditions.len());
+        txn.conditions.extend(parts.same_owner);
         let own_conditions = txn.conditions.len();
         for _ in 0..TRIES {
             // The package may be updated concurrently, as long as it remains a package.
@@ -200,6 +208,9 @@ impl Entities {
             }
             match self.write_with_blobs(&blobs, txn.clone()).await? {
                 Ok(_) => return Ok(ActionWithCode { action, code, merged: None, binding: None }),
+                Err(failed) if Some(failed as usize) == owner_index => {
+                    return Err(EntityError::conflict("The namespace's last user was deleted during the build."));
+                }
                 Err(failed) if (failed as usize) < own_conditions => break,
                 Err(_) => {}
             }

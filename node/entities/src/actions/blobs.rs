@@ -134,7 +134,10 @@ mod tests {
     };
 
     use super::*;
-    use crate::{actions::PutAction, collect::tests::entities};
+    use crate::{
+        actions::{BuildParts, PutAction},
+        collect::tests::entities,
+    };
 
     const ZIP: Bytes = Bytes::from_static(b"installed packages");
 
@@ -152,7 +155,8 @@ mod tests {
         let exec = ExecBody::Managed { kind: "nodejs:20".into(), main: None, code };
         let content = ActionContent { exec: Some(exec), annotations: Some(annotations), parameters: None };
         let put = PutAction { overwrite: true, content, settings: Default::default() };
-        Ok(entities.put_built(FullyQualifiedName::parse("guest/a").unwrap(), put, None, None, layer).await?.action)
+        let parts = BuildParts { layer, same_owner: None };
+        Ok(entities.put_built(FullyQualifiedName::parse("guest/a").unwrap(), put, None, None, parts).await?.action)
     }
 
     fn collect(entities: &Entities) -> u64 {

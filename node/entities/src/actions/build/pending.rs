@@ -4,6 +4,7 @@ use bytes::Bytes;
 use protocol::{
     EntityName, FullyQualifiedName, Revision,
     built::BuildRecord,
+    command::{Condition, MetaKey},
     document::Document,
     entity::{Action, Entity, ExecBody, exec::CodeBody},
     identity::UserDeletion,
@@ -48,6 +49,12 @@ pub(super) struct BuildDigests {
 impl BuildDigests {
     pub fn of(&self, inputs: &serde_json::Value) -> String {
         hex::encode(&self.key.mac(&format!("build {}/{} {inputs}", self.namespace, self.generation))[..16])
+    }
+
+    /// Holds until the namespace loses its last user, after which the name may be someone else's.
+    pub fn same_owner(&self) -> Condition {
+        let key = last_user_deletion(&self.namespace);
+        if self.generation == 0 { Condition::Absent(key) } else { Condition::At(key, Revision(self.generation)) }
     }
 }
 
@@ -123,20 +130,14 @@ impl Entities {
         Ok(BuildDigests { key, generation: self.generation(&namespace)?, namespace })
     }
 
-    /// Fails if the namespace has lost its last user since `digests` were made. The name may be someone else's by now.
-    pub(super) async fn check_owner(&self, digests: BuildDigests) -> Result<(), EntityError> {
-        self.up_to_date().await?;
-        let generation = self.reading(move |entities| entities.generation(&digests.namespace)).await?;
-        if generation != digests.generation {
-            return Err(EntityError::conflict("The namespace's last user was deleted during the build."));
-        }
-        Ok(())
-    }
-
     fn generation(&self, namespace: &EntityName) -> Result<u64, EntityError> {
-        let deletion = self.0.meta.get(&UserDeletion::meta_key(&UserDeletion::last_user_key(namespace)))?;
+        let deletion = self.0.meta.get(&last_user_deletion(namespace))?;
         Ok(deletion.map_or(0, |stored| stored.revision.0))
     }
+}
+
+fn last_user_deletion(namespace: &EntityName) -> MetaKey {
+    UserDeletion::meta_key(&UserDeletion::last_user_key(namespace))
 }
 
 pub(super) fn code_of(put: &mut PutAction) -> Option<&mut CodeBody> {

@@ -20,7 +20,7 @@ use whisp_containers::backend::process::builds::{
 use super::pending::{BuildDigests, PendingBuild, code_of};
 use crate::{
     Entities, EntityError,
-    actions::{ActionWithCode, PutAction},
+    actions::{ActionWithCode, BuildParts, PutAction},
     precondition::IfMatch,
     resolved::ResolvedAction,
     versions::Weight,
@@ -114,7 +114,7 @@ impl Entities {
     }
 
     /// # Errors
-    /// Those of [`Self::put_built`].
+    /// Those of [`Self::put_version`], or the namespace has lost its last user.
     #[doc(hidden)]
     pub async fn store_build(
         &self,
@@ -123,7 +123,6 @@ impl Entities {
         if_match: Option<IfMatch>,
     ) -> Result<ActionWithCode, EntityError> {
         let FinishedBuild { name, mut put, output, binary, record, digests, prepared, permit: _permit } = build;
-        self.check_owner(digests).await?;
         put.content.annotations.get_or_insert_default().set(built::ANNOTATION, record.to_annotation());
         if let Some(code) = code_of(&mut put) {
             *code = CodeBody { sent: output.code.len() as u64, bytes: output.code, binary };
@@ -133,7 +132,8 @@ impl Entities {
         {
             *kind = chosen;
         }
-        self.put_built(name, put, canary, if_match, output.layer_zip).await
+        let parts = BuildParts { layer: output.layer_zip, same_owner: Some(digests.same_owner()) };
+        self.put_built(name, put, canary, if_match, parts).await
     }
 
     /// The output of the `replaced` version, if building would only repeat it and it can be read.
