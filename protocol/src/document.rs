@@ -57,6 +57,12 @@ impl Table {
     /// The progress of scheduled backups.
     #[doc(hidden)]
     pub const BACKUPS: Self = Self(23);
+    /// The rollouts of each app. This table and the next are keyed by the action's name, and deleted with the action.
+    #[doc(hidden)]
+    pub const APP_ROLLOUTS: Self = Self(24);
+    /// How many workers each app runs.
+    #[doc(hidden)]
+    pub const APP_SCALES: Self = Self(25);
 
     pub(crate) const fn required_level(self) -> FeatureLevel {
         match self {
@@ -68,6 +74,7 @@ impl Table {
             | Self::QUOTAS
             | Self::AUDIT
             | Self::BACKUPS => FeatureLevel::APPLICATIONS,
+            Self::APP_ROLLOUTS | Self::APP_SCALES => FeatureLevel::OPERATIONS,
             _ => FeatureLevel::PROGRAMMING_MODEL,
         }
     }

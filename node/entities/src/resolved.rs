@@ -13,7 +13,7 @@ use std::{
 use bytes::Bytes;
 use protocol::{
     EntityName, FullyQualifiedName, RawJson, Revision, annotations,
-    app::App,
+    app::{App, processes::AppProcesses},
     built::BuildRecord,
     entity::{Action, ActionLimits, Exec, Parameters},
 };
@@ -58,6 +58,9 @@ pub struct ResolvedAction {
     /// Set if the action is an app, which takes HTTP requests instead of invocations.
     #[doc(hidden)]
     pub app: Option<Arc<App>>,
+    /// The defaults, unless the action is an app.
+    #[doc(hidden)]
+    pub processes: AppProcesses,
     /// Set if a node has built the action.
     #[doc(hidden)]
     pub build: Option<Arc<BuildRecord>>,
@@ -144,6 +147,7 @@ impl ResolvedAction {
             parameters.0.iter_mut().for_each(|parameter| parameter.init = true);
         }
         Self {
+            processes: app.as_ref().and_then(|app| AppProcesses::of(&action, app).ok()).unwrap_or_default(),
             app,
             build: BuildRecord::of(&action).map(Arc::new),
             built_label: whisp_containers::kinds::labels::built_label(&action),
