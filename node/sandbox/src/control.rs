@@ -73,6 +73,8 @@ pub(crate) enum Order {
     Socket,
     /// As `Socket`, for IPv6.
     SocketV6,
+    /// Exit with the last process instead of with the payload. Valid after `Exec`.
+    AwaitAll,
 }
 
 /// Addresses for the container's end of a veth pair.

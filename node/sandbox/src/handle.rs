@@ -29,6 +29,7 @@ use crate::{
     prepared::{JoinFds, PreparedSandbox},
     seccomp,
     spec::{Join, JoinSteps, NOFILE_LIMIT, PIDS_LIMIT, Payload, SandboxError, SandboxSpec, WORK_DIR},
+    termination::Termination,
     watch,
     watch::Watched,
 };
@@ -138,12 +139,11 @@ impl Sandbox {
         }
     }
 
-    /// The exit code of a spawned payload, once [`Sandbox::exited`] has returned. `None` without a sandbox, or if init
-    /// was killed.
+    /// The exit code of a spawned payload, once [`Sandbox::exited`] has returned. `None` if init was killed.
     pub fn exit_code(&self) -> Option<i32> {
         match self.kind.as_ref()? {
             Kind::Prepared(sandbox) => sandbox.exit_code(),
-            Kind::Plain(_) => None,
+            Kind::Plain(plain) => plain.exit_code(),
         }
     }
 
@@ -352,24 +352,38 @@ impl Sandbox {
         matches!(self.kind, Some(Kind::Prepared(_))) && self.shared.network.inner_policy() != InnerPolicy::Host
     }
 
-    /// Sends SIGTERM to the spawned payload and its descendants. Init ignores it. A shell that waits for a child is
-    /// spared, because its exit would end the sandbox before the child has finished.
+    /// The host's ID of the live process from which all others descend.
+    #[doc(hidden)]
+    pub fn root_pid(&self) -> Option<i32> {
+        let pid = match self.kind.as_ref()? {
+            Kind::Prepared(sandbox) => sandbox.pid,
+            Kind::Plain(plain) => plain.process()?.0,
+        };
+        self.is_alive().then_some(pid)
+    }
+
+    /// Sends SIGTERM to the spawned payload and to the processes that it leaves behind. Returns when all have exited.
     #[doc(hidden)]
     pub async fn terminate(&self) {
-        let root = match &self.kind {
-            Some(Kind::Prepared(sandbox)) => Some(sandbox.pid),
-            Some(Kind::Plain(plain)) => plain.process().map(|(pid, _)| pid),
-            None => None,
-        };
-        let Some(root) = root.filter(|_| self.is_alive()) else { return };
-        let signal = move || {
-            for pid in watch::descendants(root).into_iter().filter(|pid| !watch::is_waiting_shell(*pid)) {
-                // SAFETY: a call without pointers. The list is fresh, and a process of the tree is ours to stop.
-                unsafe { libc::kill(pid, libc::SIGTERM) };
-            }
-        };
-        // This fails only while the runtime shuts down, which kills the container anyway.
-        let _ = spawn_blocking(signal).await;
+        let Some(root) = self.root_pid() else { return };
+        let Some(Kind::Prepared(sandbox)) = &self.kind else { return Termination::of_tree(root).run().await };
+        let channel = sandbox.channel();
+        // This fails only if init has exited.
+        let _ = spawn_blocking(move || channel.send(&Order::AwaitAll, &[])).await;
+        tokio::select! {
+            () = Termination::below_init(root).run() => {}
+            () = self.exited() => {}
+        }
+    }
+
+    /// Sends SIGKILL to all processes.
+    #[doc(hidden)]
+    pub fn kill(&self) {
+        match &self.kind {
+            Some(Kind::Prepared(sandbox)) => sandbox.kill(),
+            Some(Kind::Plain(plain)) => plain.kill(),
+            None => {}
+        }
     }
 
     /// Suspends all processes of the container.

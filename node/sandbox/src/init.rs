@@ -142,7 +142,7 @@ fn run_init(control: BorrowedFd<'_>, setup: &Setup) -> Result<u8, Failure> {
         };
         let mut reply = None;
         let done = match order {
-            Order::Network(_) | Order::Stop(_) | Order::Socket | Order::SocketV6 => {
+            Order::Network(_) | Order::Stop(_) | Order::Socket | Order::SocketV6 | Order::AwaitAll => {
                 Err(failed(Layer::Network, "handle an out-of-order control command")(io::Error::from(
                     io::ErrorKind::InvalidInput,
                 )))
@@ -355,19 +355,23 @@ fn own_pipes(fds: &[OwnedFd], owner: User, needed: bool) {
 ///
 /// Without a payload this runs until the node disconnects, because a joined process is not a child of init.
 fn reap(control: BorrowedFd<'_>, signals: BorrowedFd<'_>, payload: Option<i32>) -> u8 {
+    let (mut awaits_all, mut exit_code) = (false, None);
     loop {
-        loop {
+        let has_children = loop {
             let mut status = 0;
             // SAFETY: `status` is valid for writing.
             let child = unsafe { libc::waitpid(-1, &raw mut status, libc::WNOHANG) };
             if child <= 0 {
-                break;
+                break child == 0;
             }
             if payload == Some(child) {
                 let code =
                     if libc::WIFSIGNALED(status) { 128 + libc::WTERMSIG(status) } else { libc::WEXITSTATUS(status) };
-                return u8::try_from(code).unwrap_or(EXIT_INIT_FAILURE);
+                exit_code = Some(u8::try_from(code).unwrap_or(EXIT_INIT_FAILURE));
             }
+        };
+        if let Some(code) = exit_code.filter(|_| !(awaits_all && has_children)) {
+            return code;
         }
         let mut events =
             [PollFd::from_borrowed_fd(control, PollFlags::IN), PollFd::from_borrowed_fd(signals, PollFlags::IN)];
@@ -375,7 +379,7 @@ fn reap(control: BorrowedFd<'_>, signals: BorrowedFd<'_>, payload: Option<i32>) 
             Ok(_) | Err(rustix::io::Errno::INTR) => {}
             Err(_) => return EXIT_INIT_FAILURE,
         }
-        if !events[0].revents().is_empty() && !handle_command(control) {
+        if !events[0].revents().is_empty() && !handle_command(control, &mut awaits_all) {
             return EXIT_INIT_FAILURE;
         }
         // Pending signals coalesce; the `waitpid` loop above reaps every exited child.
@@ -387,11 +391,15 @@ fn reap(control: BorrowedFd<'_>, signals: BorrowedFd<'_>, payload: Option<i32>) 
 
 /// Handles one of the commands that are valid after dropping privileges. Returns `false` if the node disconnected or
 /// sent any other.
-fn handle_command(control: BorrowedFd<'_>) -> bool {
+fn handle_command(control: BorrowedFd<'_>, awaits_all: &mut bool) -> bool {
     let done = match control::receive::<Order>(control) {
         Ok(Some((Order::Stop(stop), _))) => stop_all(stop).map(|()| None),
         Ok(Some((Order::Socket, _))) => tcp_socket(AddressFamily::INET).map(Some),
         Ok(Some((Order::SocketV6, _))) => tcp_socket(AddressFamily::INET6).map(Some),
+        Ok(Some((Order::AwaitAll, _))) => {
+            *awaits_all = true;
+            Ok(None)
+        }
         _ => return false,
     };
     let sent = match done {

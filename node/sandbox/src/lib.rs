@@ -32,6 +32,7 @@
 //! | scratch space on disk | `disk.rs` |
 //! | prepared sandboxes, containers, host | `prepared.rs`, `handle.rs`, `host.rs` |
 //! | names on the host, cleanup after a crash | `identity.rs`, `reaper.rs` |
+//! | who gets SIGTERM | `termination.rs` |
 //! | without a sandbox | `plain.rs` |
 //!
 //! # Joining from a zygote
@@ -71,6 +72,7 @@ mod root;
 mod seccomp;
 mod spec;
 mod sys;
+mod termination;
 mod watch;
 
 #[doc(hidden)]
@@ -98,6 +100,8 @@ pub use spec::{
     Ipv4Subnet, Join, JoinSteps, NOFILE_LIMIT, PIDS_LIMIT, Payload, ReadOnlyPath, SandboxConfig, SandboxError,
     SandboxSpec, User, WORK_DIR,
 };
+#[doc(hidden)]
+pub use watch::descendants;
 
 /// The hidden subcommand of `whisp` that becomes a sandbox's PID 1: `main` calls [`init_main`] for it before anything else.
 pub const INIT_COMMAND: &str = "sandbox-init";

@@ -14,7 +14,7 @@ use std::{
 use crate::{
     cgroup::Cgroup,
     host::Shared,
-    prepared::{ended_within, pidfd_of, reap},
+    prepared::{ended_within, exit_status, pidfd_of, reap},
     spec::{Payload, SandboxError, SandboxSpec},
     watch::descendants,
 };
@@ -107,7 +107,13 @@ impl Plain {
         Ok(())
     }
 
-    fn kill(&self) {
+    /// The payload's exit code, or 128 plus the signal that ended it.
+    pub(crate) fn exit_code(&self) -> Option<i32> {
+        let status = exit_status(self.process()?.1)?;
+        status.exit_status().or_else(|| Some(128 + status.terminating_signal()?))
+    }
+
+    pub(crate) fn kill(&self) {
         if let Some((pid, pidfd)) = &self.process {
             let tree = if ended_within(pidfd, Duration::ZERO) { Vec::new() } else { descendants(*pid) };
             let group = -pid;

@@ -217,8 +217,7 @@ impl PreparedSandbox {
 
     /// The exit code of init, which passes on its payload's. `None` while it runs or if it was killed.
     pub(crate) fn exit_code(&self) -> Option<i32> {
-        let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-        waitid(WaitId::PidFd(self.pidfd.as_fd()), options).ok()??.exit_status()
+        exit_status(&self.pidfd)?.exit_status()
     }
 
     /// Sends SIGKILL to init, which kills every process in the sandbox, even if they are frozen.
@@ -330,6 +329,12 @@ pub(crate) fn ended_within(pidfd: &OwnedFd, timeout: Duration) -> bool {
             Err(_) => return false,
         }
     }
+}
+
+/// How a child of this process has ended. Does not reap it.
+pub(crate) fn exit_status(pidfd: &OwnedFd) -> Option<rustix::process::WaitIdStatus> {
+    let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    waitid(WaitId::PidFd(pidfd.as_fd()), options).ok()?
 }
 
 /// Reaps the process if it is an exited child of this process.

@@ -96,7 +96,7 @@ pub(crate) fn processes(proc: &OwnedFd) -> Vec<u32> {
 }
 
 /// A process and all that descend from it and have not been orphaned.
-pub(crate) fn descendants(root: i32) -> Vec<i32> {
+pub fn descendants(root: i32) -> Vec<i32> {
     let mut found = vec![root];
     let mut next = 0;
     while next < found.len() {
@@ -108,14 +108,6 @@ pub(crate) fn descendants(root: i32) -> Vec<i32> {
         next += 1;
     }
     found
-}
-
-/// Whether `pid` runs a shell, by name or for a script, and has children.
-pub(crate) fn is_waiting_shell(pid: i32) -> bool {
-    let read = |file: &str| fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
-    let command = read("cmdline");
-    let program = command.split('\0').next().and_then(|path| path.rsplit('/').next());
-    matches!(program, Some("sh" | "ash" | "bash" | "dash")) && !read(&format!("task/{pid}/children")).is_empty()
 }
 
 /// Bytes of a process's own memory, from its `statm`: resident, without files and shared mappings.
