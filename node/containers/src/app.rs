@@ -1,13 +1,18 @@
 //! Containers of apps. An app's process is an HTTP server itself, so its container has no action proxy.
 //!
 //! A backend creates the container without a process, because the command and the environment belong to the action.
-//! [`AppServer::start`] then takes the place of `/init`, and [`AppServer::connect`] that of `/run`.
+//! [`AppServer::start`] then takes the place of `/init`, and [`AppServer::connect`] that of `/run`. The container of a
+//! task or a worker runs [another command](AppServer::start_command) instead of the server.
 
 mod discovery;
+mod exit;
+mod gunicorn;
 mod idle;
+mod lifecycle;
 mod output;
 mod pacing;
 mod ports;
+mod silence;
 
 use std::{
     convert::Infallible,
@@ -23,12 +28,14 @@ use std::{
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use protocol::app::App;
-use tokio::{net::TcpStream, runtime::Handle};
+use protocol::app::{App, processes::AppProcesses};
+use tokio::{net::TcpStream, runtime::Handle, sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 use whisp_base::task;
 
-use self::{idle::IdleConnections, output::AppOutput, pacing::Pacer};
+pub(crate) use self::exit::KILLED;
+pub use self::{exit::ProcessExit, silence::Silence};
+use self::{gunicorn::Heartbeats, idle::IdleConnections, output::AppOutput, pacing::Pacer};
 use crate::{
     backend::{BinaryCode, CollectedLogs, Connection, Container, CreateError, LogRequest, Loss, PreparedCode},
     built::BuildOffer,
@@ -38,9 +45,6 @@ use crate::{
 
 /// Precedes the action's kind in the [`Need`](crate::Need) of an app, so that no prewarmed container matches it.
 pub const KIND_PREFIX: &str = "app/";
-
-/// The time between SIGTERM and SIGKILL.
-const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Receives a container's output, in pieces that need not be lines. It must not block.
 pub type OutputSink = Box<dyn FnMut(Stream, &[u8]) + Send>;
@@ -68,11 +72,16 @@ pub(crate) trait AppProcess: Send + Sync + 'static {
     /// As [`Container::prepare_code`], but never [`PreparedCode::Inline`] if the container needs the code.
     async fn prepare_code(&self, code: BinaryCode<'_>) -> Result<PreparedCode, CreateError>;
 
-    /// Returns the port on which the process is expected to listen.
-    async fn spawn(&self, launch: &Launch) -> Result<u16, CreateError>;
+    /// Spawns the shell `command`, or else the app's server. Returns the port on which a server is expected to listen.
+    async fn spawn(&self, launch: &Launch, command: Option<&str>) -> Result<u16, CreateError>;
 
-    /// Passes on the output until the process has exited. Returns how, as a predicate: "exited with code 1".
-    async fn run(&self, output: &mut OutputSink) -> String;
+    /// Passes on the output until the process has exited.
+    async fn run(&self, output: &mut OutputSink) -> ProcessExit;
+
+    /// The ID of the container's first process, if the node can see it.
+    async fn root_pid(&self) -> Option<i32> {
+        None
+    }
 
     /// The addresses at which to look for the server.
     fn addresses(&self) -> &'static [IpAddr] {
@@ -88,13 +97,15 @@ pub(crate) trait AppProcess: Send + Sync + 'static {
 
     async fn set_paused(&self, is_paused: bool) -> io::Result<()>;
 
-    /// Resumes the process if necessary, and sends SIGTERM.
+    /// Sends SIGTERM. The call may last until the processes have exited.
     async fn terminate(&self);
+
+    async fn kill(&self);
 
     async fn remove(&self);
 }
 
-/// The HTTP server in one container, shared by the requests that it serves.
+/// The process in one container: a command, or the HTTP server, which is shared by the requests that it serves.
 pub struct AppServer {
     process: Box<dyn AppProcess>,
     /// Set once the process is spawned.
@@ -103,7 +114,18 @@ pub struct AppServer {
     has_moved: AtomicBool,
     idle: IdleConnections,
     output: Mutex<AppOutput>,
-    exit: OnceLock<String>,
+    pacer: Pacer,
+    silence: Silence,
+    /// Set while the container is paused.
+    paused: tokio::sync::Mutex<Option<Heartbeats>>,
+    /// The time between SIGTERM and SIGKILL when the pool gives the container up.
+    stop_grace: Mutex<Duration>,
+    /// When a stopping process gets SIGKILL.
+    kill_at: watch::Sender<Option<Instant>>,
+    /// Whether `kill_at` is set. Requests read this without a lock.
+    is_stopping: AtomicBool,
+    /// The exit, and its text.
+    exit: OnceLock<(ProcessExit, String)>,
     exited: CancellationToken,
     /// Cancelled when the pool gives the container up.
     removed: CancellationToken,
@@ -131,6 +153,10 @@ impl AppServer {
         self.output.lock().set_mask(mask);
     }
 
+    pub fn set_stop_grace(&self, grace: Duration) {
+        *self.stop_grace.lock() = grace;
+    }
+
     /// Spawns the server and waits up to `timeout` until its port accepts a connection.
     ///
     /// # Errors
@@ -154,37 +180,56 @@ impl AppServer {
         timeout: Duration,
         ignores_port_variable: BoxFuture<'_, bool>,
     ) -> Result<(), CreateError> {
-        let port = self.process.spawn(launch).await?;
-        *self.address.lock() = Some((Ipv4Addr::LOCALHOST, port).into());
-        self.output.lock().open(output);
-        task::spawn_on(&self.runtime, Arc::clone(self).watch());
+        let port = self.spawn(launch, None, output, None).await?;
         self.discover(port, ignores_port_variable, timeout).await
     }
 
-    async fn watch(self: Arc<Self>) {
-        let (server, pacer) = (Arc::clone(&self), Arc::new(Pacer::default()));
-        let counter = Arc::clone(&pacer);
-        let mut output: OutputSink = Box::new(move |stream, bytes| {
-            counter.count(bytes.len());
-            server.output.lock().write(stream, bytes);
-        });
-        let exit = self.removed.run_until_cancelled(pacer.run(self.process.run(&mut output))).await;
-        let unexpected = exit.as_ref().filter(|_| !self.idle.is_closed());
-        self.output.lock().close(unexpected.map(|exit| format!("whisp: the app {exit}")));
-        let Some(exit) = exit else { return };
-        self.exit.get_or_init(|| exit);
-        self.exited.cancel();
+    /// Spawns the shell `command` instead of the server. `tee` gets its output too, without the node's notes.
+    ///
+    /// # Errors
+    /// The container must not be used.
+    pub async fn start_command(
+        self: &Arc<Self>,
+        launch: &Launch,
+        command: &str,
+        output: OutputSink,
+        tee: Option<OutputSink>,
+    ) -> Result<(), CreateError> {
+        self.spawn(launch, Some(command), output, tee).await.map(drop)
     }
 
-    /// How the process ended, as a predicate, if it has.
-    pub fn exit(&self) -> Option<&str> {
-        self.exit.get().map(String::as_str)
+    async fn spawn(
+        self: &Arc<Self>,
+        launch: &Launch,
+        command: Option<&str>,
+        output: OutputSink,
+        tee: Option<OutputSink>,
+    ) -> Result<u16, CreateError> {
+        let port = self.process.spawn(launch, command).await?;
+        *self.address.lock() = Some((Ipv4Addr::LOCALHOST, port).into());
+        self.output.lock().open(output, tee);
+        let subject = if command.is_some() { "command" } else { "app" };
+        task::spawn_on(&self.runtime, Arc::clone(self).watch(subject));
+        Ok(port)
     }
 
-    /// Waits for [`Self::exit`].
-    pub async fn exited(&self) -> &str {
-        self.exited.cancelled().await;
-        self.exit().unwrap_or_default()
+    /// Adds a line from the node to the log of a running process.
+    pub fn note(&self, line: &str) {
+        self.output.lock().note(line);
+    }
+
+    /// While the output `is_held`, the node stops reading it after the current batch, so the process blocks.
+    pub fn hold_output(&self, is_held: bool) {
+        self.pacer.hold(is_held);
+    }
+
+    pub fn silence(&self) -> &Silence {
+        &self.silence
+    }
+
+    /// Waits until the pool has given the container up.
+    pub(crate) async fn removed(&self) {
+        self.removed.cancelled().await;
     }
 
     /// The last lines of the output.
@@ -236,6 +281,12 @@ impl AppContainer {
             has_moved: AtomicBool::new(false),
             idle: IdleConnections::default(),
             output: Mutex::default(),
+            pacer: Pacer::default(),
+            silence: Silence::default(),
+            paused: tokio::sync::Mutex::default(),
+            stop_grace: Mutex::new(AppProcesses::default().stop_grace()),
+            kill_at: watch::Sender::new(None),
+            is_stopping: AtomicBool::new(false),
             exit: OnceLock::new(),
             exited: CancellationToken::new(),
             removed: CancellationToken::new(),
@@ -247,6 +298,7 @@ impl AppContainer {
 
 impl Drop for AppContainer {
     fn drop(&mut self) {
+        self.server.begin_stop(Duration::ZERO);
         // Ends the task that would otherwise keep the process.
         self.server.removed.cancel();
     }
@@ -283,23 +335,18 @@ impl Container for AppContainer {
     }
 
     async fn pause(&mut self) -> io::Result<()> {
-        // The server's keep-alive timers would expire together as soon as it resumes.
-        self.server.idle.clear();
-        self.server.process.set_paused(true).await
+        self.server.pause().await
     }
 
     async fn resume(&mut self) -> io::Result<()> {
-        self.server.process.set_paused(false).await
+        self.server.resume().await
     }
 
     async fn destroy(self: Box<Self>) {
         let server = &self.server;
-        // Servers wait for their open connections before they exit.
-        server.idle.close();
-        if server.address().is_some() && server.exit().is_none() {
-            server.process.terminate().await;
-            // After a timeout, the removal kills it.
-            let _ = tokio::time::timeout(STOP_TIMEOUT, server.exited()).await;
+        if server.address().is_some() {
+            let grace = *server.stop_grace.lock();
+            server.stop(grace).await;
         }
         server.removed.cancel();
         server.process.remove().await;
@@ -310,6 +357,3 @@ impl Container for AppContainer {
 pub(crate) fn distinct(env: impl IntoIterator<Item = (String, String)>) -> Vec<(String, String)> {
     env.into_iter().collect::<std::collections::BTreeMap<_, _>>().into_iter().collect()
 }
-
-/// The predicate for a process that was killed at its memory limit.
-pub(crate) const OUT_OF_MEMORY: &str = "exceeded its memory limit";

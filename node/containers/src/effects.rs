@@ -48,6 +48,7 @@ impl Pools {
         let mut state = self.inner.state.lock();
         let effects = event(&mut state);
         let open = state.is_open();
+        self.inner.destructions.set_awaited(state.awaits_destruction());
         drop(state);
         work.extend(effects);
         if !open {
@@ -210,11 +211,14 @@ impl Pools {
             self.inner.metrics.evictions.inc();
         }
         let memory_guard = MemoryGuard { pools: self.clone(), bytes: held.bytes };
+        let pools = self.clone();
+        let app_task = held.container.container.app().map(|_| self.inner.destructions.tasks.token());
         task::spawn_on(&self.inner.runtime, async move {
             let name = held.container.container.name().to_owned();
-            held.container.destroy().await;
+            let victim = pools.inner.destructions.destroy(held.container, evicted).await;
             info!(target: LOG_TARGET, container = name, evicted, "container destroyed");
             drop(memory_guard);
+            drop((victim, app_task));
         });
     }
 

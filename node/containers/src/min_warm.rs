@@ -8,6 +8,7 @@ use std::{
 
 use protocol::{
     ByteSize, EntityName, FullyQualifiedName, NodeId,
+    app::processes::{self, AppProcesses},
     entity::{Action, Exec},
 };
 
@@ -27,28 +28,36 @@ pub enum InvalidMinWarm {
     AboveInstances(u32),
 }
 
-/// The minimum that `action` asks for; 0 without the annotation.
+/// The minimum that `action` asks for. An app that is always on asks for at least 1.
 ///
 /// # Errors
 /// [`InvalidMinWarm`]
 pub fn of(action: &Action) -> Result<usize, InvalidMinWarm> {
-    let Some(value) = action.annotations.get(ANNOTATION) else { return Ok(0) };
+    let processes = action.annotations.get(processes::ANNOTATION).and_then(|value| value.read::<AppProcesses>().ok());
+    let least = usize::from(processes.is_some_and(|processes| processes.always_on));
+    let Some(value) = action.annotations.get(ANNOTATION) else { return Ok(least) };
     let count = value.read::<usize>().ok().filter(|count| *count <= MAX).ok_or(InvalidMinWarm::OutOfRange)?;
     match action.limits.instances {
         _ if count > 0 && matches!(action.exec, Exec::Sequence { .. }) => Err(InvalidMinWarm::Sequence),
         Some(instances) if count > instances as usize => Err(InvalidMinWarm::AboveInstances(instances)),
-        _ => Ok(count),
+        _ => Ok(count.max(least)),
     }
 }
 
 /// The part of the `count` containers of `action` that `node` keeps. The `nodes` get equal parts, and rendezvous
 /// hashing assigns the remainder, so few containers move when a node joins or leaves.
 pub fn share(action: &FullyQualifiedName, count: usize, node: NodeId, nodes: &[NodeId]) -> usize {
+    share_of(action, count, node, nodes)
+}
+
+/// [`share`] for containers that any `key` identifies.
+#[doc(hidden)]
+pub fn share_of(key: &impl Hash, count: usize, node: NodeId, nodes: &[NodeId]) -> usize {
     if !nodes.contains(&node) {
         return 0;
     }
     let mut hasher = DefaultHasher::new();
-    action.hash(&mut hasher);
+    key.hash(&mut hasher);
     let score = |node: NodeId| {
         let mut hasher = hasher.clone();
         node.0.hash(&mut hasher);

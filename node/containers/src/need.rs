@@ -16,7 +16,22 @@ pub struct PoolKey {
     pub environment: u64,
 }
 
+/// These bits of `environment` mark the key of a pool for commands. The others still identify the environment.
+const COMMAND_BITS: u64 = u64::MAX << 32;
+
 impl PoolKey {
+    /// The key for the tasks and workers of this version of an app. No request has it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_commands(self) -> Self {
+        Self { environment: self.environment | COMMAND_BITS, ..self }
+    }
+
+    #[doc(hidden)]
+    pub fn is_for_commands(&self) -> bool {
+        self.environment & COMMAND_BITS == COMMAND_BITS
+    }
+
     /// A short hash for gossip, equal on all nodes of one version. A collision affects only performance.
     pub fn hash32(&self) -> u32 {
         let mut hasher = DefaultHasher::new();

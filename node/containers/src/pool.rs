@@ -4,6 +4,8 @@
 //! goes to the action's [actor](crate::action_actor). The node-wide lock guards memory admission; it is taken before an
 //! action's lock, never after.
 
+mod apps;
+
 use std::{
     sync::{
         Arc,
@@ -20,6 +22,7 @@ use tokio::{
 };
 use whisp_base::task::{self, boxed};
 
+use self::apps::Destructions;
 use crate::{
     Lease, Need, PoolKey,
     action_actor::Actors,
@@ -126,6 +129,7 @@ pub(crate) struct Inner {
     pub actors: Actors,
     pub metrics: PoolMetrics,
     pub creation: CreationHealth,
+    pub destructions: Destructions,
     /// `None` if paused containers keep their limits.
     pub capacity: Option<Capacity>,
     next_waiter: AtomicU64,
@@ -178,6 +182,7 @@ impl Pools {
             published_idle: Mutex::default(),
             actors: Actors::start_on(arbiters, config.limits.run_buffer)?,
             creation: CreationHealth::default(),
+            destructions: Destructions::default(),
             next_waiter: AtomicU64::new(0),
             unpooled: Arc::new(Semaphore::new(unpooled::MAX_CONTAINERS)),
             changed: Notify::new(),
@@ -236,10 +241,13 @@ impl Pools {
 
     /// Destroys all containers, those still leased as soon as they come back, waits at most for `within` until they
     /// are gone, then ends the actors and the back end. Returns the bytes of memory limits that were left.
+    ///
+    /// Unless `within` is zero, the idle servers of apps first get up to 10 s of their grace periods.
     #[boxed]
     pub async fn shutdown(&self, within: Duration) -> u64 {
         self.decide(State::close);
         self.inner.unpooled.close();
+        self.inner.destructions.shut_down(!within.is_zero()).await;
         let left = self.wait_until(within, |state| state.memory().occupied() as usize).await;
         self.inner.actors.stop();
         self.inner.backend.shutdown().await;

@@ -2,7 +2,7 @@
 //!
 //! | scope | modules | state |
 //! | --- | --- | --- |
-//! | one action | `action`, `action_pool`, `history`, `lifecycle`, `scaling`, `warm_ups` | its containers and waiters, behind its own lock |
+//! | one action | `action`, `action_pool`, `apps`, `history`, `lifecycle`, `scaling`, `warm_ups` | its containers and waiters, behind its own lock |
 //! | the node | `admission`, `backfill`, `eviction`, `fairness`, `shrinking`, `stem_cells` | memory, the run buffer, queued starts, prewarmed containers |
 //!
 //! A warm hit involves only the action's [`ActionPool`]. Every other event goes through [`PoolState`], which locks one
@@ -27,6 +27,7 @@
 mod action;
 mod action_pool;
 mod admission;
+mod apps;
 mod backfill;
 mod counters;
 mod decision;
@@ -324,6 +325,8 @@ impl<C: Share, W, E> PoolState<C, W, E> {
             self.node.eviction.remove(id, &mut pool.lock());
             self.node.pause_order.remove(id, &mut pool.lock());
             self.node.backfill.remove(id);
+            // The actor may register the pool again, after its version has returned to service.
+            pool.lock().is_obsolete = false;
             self.node.effects.push(Effect::ActionGone { need: Arc::clone(&pool.need) });
         }
     }

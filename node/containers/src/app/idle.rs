@@ -68,10 +68,6 @@ impl IdleConnections {
     pub fn close(&self) {
         *self.0.lock() = State { connections: Vec::new(), is_closed: true };
     }
-
-    pub fn is_closed(&self) -> bool {
-        self.0.lock().is_closed
-    }
 }
 
 #[cfg(test)]

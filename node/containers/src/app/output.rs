@@ -17,6 +17,8 @@ pub(super) struct AppOutput {
 struct MaskedOutput {
     /// Set while the process runs.
     sink: Option<OutputSink>,
+    /// Gets what the process writes, but not the node's notes.
+    tee: Option<OutputSink>,
     tail: VecDeque<u8>,
 }
 
@@ -25,7 +27,8 @@ impl AppOutput {
         self.filters.iter_mut().for_each(|filter| filter.mask = Some(Arc::clone(mask)));
     }
 
-    pub fn open(&mut self, sink: OutputSink) {
+    pub fn open(&mut self, sink: OutputSink, tee: Option<OutputSink>) {
+        self.masked.tee = tee;
         self.masked.sink = Some(sink);
     }
 
@@ -33,7 +36,7 @@ impl AppOutput {
         self.filters[stream as usize].write(bytes, &mut |bytes| self.masked.write(stream, bytes));
     }
 
-    /// Passes on the unterminated lines, then `last_line`, and drops the sink.
+    /// Passes on the unterminated lines, then `last_line`, and drops the sinks.
     pub fn close(&mut self, last_line: Option<String>) {
         for stream in [Stream::Stdout, Stream::Stderr] {
             self.filters[stream as usize].flush(&mut |bytes| self.masked.write(stream, bytes));
@@ -41,18 +44,18 @@ impl AppOutput {
         if let Some(line) = last_line {
             self.note(&line);
         }
-        self.masked.sink = None;
+        (self.masked.sink, self.masked.tee) = (None, None);
     }
 
     /// Adds a line from the node.
     pub fn note(&mut self, line: &str) {
         let is_mid_line = self.masked.tail.back().is_some_and(|last| *last != b'\n');
-        self.masked.write(Stream::Stderr, format!("{}{line}\n", if is_mid_line { "\n" } else { "" }).as_bytes());
+        self.masked.log(Stream::Stderr, format!("{}{line}\n", if is_mid_line { "\n" } else { "" }).as_bytes());
     }
 
     pub fn last_lines(&self) -> Vec<String> {
         // Closing a copy adds an unterminated line, such as the prompt at which an app is stuck.
-        let masked = MaskedOutput { sink: None, tail: self.masked.tail.clone() };
+        let masked = MaskedOutput { sink: None, tee: None, tail: self.masked.tail.clone() };
         let mut copy = Self { filters: self.filters.clone(), masked };
         copy.close(None);
         let tail = copy.masked.tail.make_contiguous();
@@ -64,6 +67,13 @@ impl AppOutput {
 
 impl MaskedOutput {
     fn write(&mut self, stream: Stream, bytes: &[u8]) {
+        if let Some(tee) = &mut self.tee {
+            tee(stream, bytes);
+        }
+        self.log(stream, bytes);
+    }
+
+    fn log(&mut self, stream: Stream, bytes: &[u8]) {
         if let Some(sink) = &mut self.sink {
             sink(stream, bytes);
         }

@@ -9,19 +9,29 @@ use std::{
     time::Duration,
 };
 
+use tokio::sync::watch;
+
 const BYTES_PER_SECOND: u64 = 16 << 20;
 /// The reader pauses after this much, which is what a pipe holds.
 const BATCH_BYTES: u64 = 64 << 10;
 /// A small read counts as this many bytes.
 const MIN_READ: u64 = 256;
 
-/// The bytes that were read since the last pause.
 #[derive(Debug, Default)]
-pub(super) struct Pacer(AtomicU64);
+pub(super) struct Pacer {
+    /// The bytes that were read since the last pause.
+    bytes: AtomicU64,
+    /// A pause lasts for as long as this is set.
+    is_held: watch::Sender<bool>,
+}
 
 impl Pacer {
+    pub fn hold(&self, is_held: bool) {
+        self.is_held.send_replace(is_held);
+    }
+
     pub fn count(&self, bytes: usize) {
-        self.0.fetch_add(MIN_READ.max(bytes as u64), Ordering::Relaxed);
+        self.bytes.fetch_add(MIN_READ.max(bytes as u64), Ordering::Relaxed);
     }
 
     /// Runs `reader`, which calls [`Self::count`], and does not poll it during pauses.
@@ -29,14 +39,16 @@ impl Pacer {
         let mut reader = pin!(reader);
         loop {
             let batch = poll_fn(|context| match reader.as_mut().poll(context) {
-                Poll::Pending if self.0.load(Ordering::Relaxed) >= BATCH_BYTES => Poll::Ready(None),
+                Poll::Pending if self.bytes.load(Ordering::Relaxed) >= BATCH_BYTES => Poll::Ready(None),
                 polled => polled.map(Some),
             });
             if let Some(output) = batch.await {
                 return output;
             }
-            let bytes = self.0.swap(0, Ordering::Relaxed);
+            let bytes = self.bytes.swap(0, Ordering::Relaxed);
             tokio::time::sleep(Duration::from_micros(bytes * 1_000_000 / BYTES_PER_SECOND)).await;
+            // The sender is in `self`.
+            let _ = self.is_held.subscribe().wait_for(|is_held| !is_held).await;
         }
     }
 }

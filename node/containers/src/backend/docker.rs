@@ -283,7 +283,7 @@ impl Shared {
         let name = format!("wsk{}_{}", self.instance, spec.name.strip_prefix("wsk").unwrap_or(&spec.name));
         let claim = self.removal.claim(name);
         let mut body = arguments(&self.common, &spec, &image.name);
-        body.entrypoint = command.map(|command| vec!["/bin/sh".to_owned(), "-c".to_owned(), command]);
+        body.entrypoint = command.as_deref().map(app::entrypoint);
         let (claim, error) = match self.create_and_start(&body, &image, claim.name()).await {
             Ok(()) => match DockerContainer::new(self.parts(claim, &image)).await {
                 Ok(container) => return Ok(container),

@@ -72,6 +72,10 @@ pub(super) struct Action<C, W> {
     pub history: History,
     /// The number of containers to keep without calls.
     pub minimum: usize,
+    /// Its containers are never paused.
+    pub is_always_on: bool,
+    /// Its containers are destroyed as soon as nobody uses them.
+    pub is_obsolete: bool,
     /// Most recently used last. Empty while a waiter is admitted, since a freed container goes to the first waiter.
     pub idle: Vec<Idle<C>>,
     /// Most recently used last, each with the time it was paused.
@@ -110,6 +114,8 @@ impl<C, W> Action<C, W> {
             deferred: 0,
             deferred_time: Duration::ZERO,
             minimum: 0,
+            is_always_on: false,
+            is_obsolete: false,
             idle: Vec::new(),
             paused: VecDeque::new(),
             busy: 0,
@@ -195,7 +201,8 @@ impl<C, W> Action<C, W> {
 
     /// Whether the orders of eviction and pausing already cover a container that becomes idle at `now`.
     pub fn is_ranked_before(&self, now: Instant) -> bool {
-        self.pause_rank.is_some_and(|bound| bound <= now) && self.rank.is_some_and(|bound| bound <= self.rank_at(now))
+        (self.is_always_on || self.pause_rank.is_some_and(|bound| bound <= now))
+            && self.rank.is_some_and(|bound| bound <= self.rank_at(now))
     }
 
     fn rank_at(&self, last_used: Instant) -> Rank {

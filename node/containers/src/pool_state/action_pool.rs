@@ -61,6 +61,7 @@ impl<C: Share, W> ActionPool<C, W> {
         let shared = action.shared.iter().find(|shared| shared.held.id == held.id);
         let gate = &self.counters.gate;
         let is_local = action.waiters.is_empty()
+            && !action.is_obsolete
             && match shared.map(|shared| (shared.sharing, shared.users)) {
                 None | Some((Sharing::Open, 1)) => action.is_ranked_before(now) && gate.try_put(held.bytes),
                 Some((Sharing::Open, _)) => gate.is_open(),

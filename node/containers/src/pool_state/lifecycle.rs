@@ -1,7 +1,10 @@
 //! One action's decisions: which container a waiter gets, when to ask for another, and when to pause or remove one.
 //! Memory comes from, and returns to, the node's [`Admission`].
 
-use std::{sync::Arc, time::Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use super::{
     ContainerId, Effect, Held, Idle, Limits, Phase, Refusal, Share, WaiterId,
@@ -9,6 +12,9 @@ use super::{
     admission::Admission,
 };
 use crate::{StartKind, memory::Ticket};
+
+/// An always-on container beyond the minimum takes CPU time, so it is removed after this long without a request.
+const ALWAYS_ON_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Waiters.
 impl<C: Share, W> Action<C, W> {
@@ -174,7 +180,7 @@ impl<C: Share, W> Action<C, W> {
 
     /// Gives a free container to the first admitted waiter, or makes it idle.
     pub fn offer<E>(&mut self, mut held: Held<C>, now: Instant, node: &mut Admission<C, W, E>) {
-        if node.phase == Phase::Closed {
+        if node.phase == Phase::Closed || self.is_obsolete && self.admitted == 0 {
             node.destroy(held);
         } else if self.admitted > 0 {
             self.admitted -= 1;
@@ -217,7 +223,7 @@ impl<C: Share, W> Action<C, W> {
             node.destroy(idle.held);
         }
         while let Some(at) = self.idle.iter().position(|idle| is_due(self.idle_deadline(idle, &node.limits))) {
-            if node.limits.pause_grace.is_some() {
+            if node.limits.pause_grace.is_some() && !self.is_always_on {
                 self.pause(at, node);
             } else {
                 let idle = self.idle.remove(at);
@@ -246,7 +252,7 @@ impl<C: Share, W> Action<C, W> {
             return self.resume(idle, node);
         }
         node.release(self.bytes() - idle.held.bytes);
-        if node.phase == Phase::Closed {
+        if node.phase == Phase::Closed || self.is_obsolete {
             node.destroy(idle.held);
         } else {
             self.history.paused_bytes = Some(idle.held.bytes);
@@ -284,10 +290,7 @@ impl<C: Share, W> Action<C, W> {
             node.buffer.remove(&self.need.key.namespace, waiter.ticket);
             node.effects.push(Effect::Refuse { reply: waiter.reply, refusal: Refusal::ShuttingDown });
         }
-        for idle in self.idle.drain(..).chain(self.paused.drain(..).map(|(idle, _)| idle)) {
-            node.memory.not_idle(idle.held.bytes);
-            node.destroy(idle.held);
-        }
+        self.remove_unused_if(|_| true, node);
         self.warm_ups.cancel_initializations();
         self.cancel_excess_starts(node);
     }
@@ -307,6 +310,9 @@ impl<C, W> Action<C, W> {
     /// When `idle` is paused, or removed if pausing is disabled.
     fn idle_deadline(&self, idle: &Idle<C>, limits: &Limits) -> Option<Instant> {
         match limits.pause_grace {
+            _ if self.is_always_on => {
+                self.has_surplus().then(|| idle.last_used + limits.idle_timeout.min(ALWAYS_ON_IDLE_TIMEOUT))
+            }
             // The actor is about to initialize it.
             Some(_) if self.minimum > 0 && idle.held.start != StartKind::Warm => None,
             Some(grace) => Some(idle.last_used + grace),

@@ -118,6 +118,9 @@ impl<C: Share, W, E> PoolState<C, W, E> {
 impl<C, W> Action<C, W> {
     /// The position in `idle` of the least recently used container that has its code.
     fn next_to_pause(&self) -> Option<usize> {
+        if self.is_always_on {
+            return None;
+        }
         let initialized = self.idle.iter().enumerate().filter(|(_, idle)| idle.held.start == StartKind::Warm);
         initialized.min_by_key(|(_, idle)| idle.last_used).map(|(at, _)| at)
     }

@@ -7,6 +7,7 @@ use protocol::{ByteSize, EntityName, EntityPath, FullyQualifiedName, Revision};
 use super::*;
 use crate::{Need, prewarm::CellId};
 
+mod apps;
 /// Stem cells.
 mod cells;
 mod fairness;

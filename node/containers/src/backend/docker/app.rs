@@ -15,7 +15,7 @@ use whisp_base::task;
 
 use super::{Shared, container::DockerContainer, engine::Call, logs};
 use crate::{
-    app::{AppContainer, AppProcess, Launch, OUT_OF_MEMORY, OutputSink, distinct},
+    app::{AppContainer, AppProcess, Launch, OutputSink, ProcessExit, distinct},
     backend::{BinaryCode, Connection, Container, ContainerSpec, CreateError, Loss, PreparedCode},
     runtime::Endpoint,
 };
@@ -37,6 +37,11 @@ pub(super) fn create(shared: Arc<Shared>, spec: ContainerSpec) -> Result<Box<dyn
     Ok(AppContainer::boxed(name, DockerApp { shared, spec, container: Mutex::default(), name: OnceLock::new() }))
 }
 
+/// The entry point of a container that runs the shell `command`.
+pub(super) fn entrypoint(command: &str) -> Vec<String> {
+    ["/bin/sh", "-c", include_str!("init.sh"), "init", command].map(str::to_owned).into()
+}
+
 struct DockerApp {
     shared: Arc<Shared>,
     spec: ContainerSpec,
@@ -49,45 +54,58 @@ fn absent() -> io::Error {
     io::Error::new(io::ErrorKind::NotConnected, "the container does not exist")
 }
 
+impl DockerApp {
+    async fn signal(&self, signal: &'static str) {
+        let name = self.name.get().cloned().unwrap_or_default();
+        let options = KillContainerOptionsBuilder::new().signal(signal).build();
+        let kill = |docker: bollard::Docker| async move { docker.kill_container(&name, Some(options)).await };
+        if let Err(error) = self.shared.engine.call(Call::Remove, kill).await {
+            tracing::debug!(target: LOG_TARGET, container = self.name.get(), signal, %error, "failed to send signal");
+        }
+    }
+}
+
 #[async_trait]
 impl AppProcess for DockerApp {
     async fn prepare_code(&self, _: BinaryCode<'_>) -> Result<PreparedCode, CreateError> {
         Ok(PreparedCode::Inline)
     }
 
-    async fn spawn(&self, launch: &Launch) -> Result<u16, CreateError> {
+    async fn spawn(&self, launch: &Launch, command: Option<&str>) -> Result<u16, CreateError> {
         let port = launch.app.port.unwrap_or(DEFAULT_PORT);
         let env = distinct([&self.spec.env[..], &launch.env, &[("PORT".to_owned(), port.to_string())]].concat());
         let spec = ContainerSpec { env, ..self.spec.clone() };
-        let container = Arc::clone(&self.shared).create_detached(spec, launch.app.command.clone()).await?;
+        let command = command.or(launch.app.command.as_deref()).map(str::to_owned);
+        let container = Arc::clone(&self.shared).create_detached(spec, command).await?;
         self.name.get_or_init(|| container.name().to_owned());
         *self.container.lock().await = Some(container);
         Ok(port)
     }
 
-    async fn run(&self, output: &mut OutputSink) -> String {
+    async fn run(&self, output: &mut OutputSink) -> ProcessExit {
         let mut entries = logs::follow(&self.shared.engine, self.name.get().cloned().unwrap_or_default());
         while let Some(Ok(entry)) = entries.recv().await {
             output(entry.stream, &entry.message);
         }
         let mut container = self.container.lock().await;
-        let Some(container) = container.as_mut() else { return "was removed".to_owned() };
+        let Some(container) = container.as_mut() else { return ProcessExit::REMOVED };
         match (container.why_lost(Endpoint::Run).await, container.exit_code().await) {
-            (Loss::OutOfMemory, _) => OUT_OF_MEMORY.to_owned(),
-            (_, Some(code)) => format!("exited with code {code}"),
-            (_, None) => "was stopped because the Docker engine no longer sent its output".to_owned(),
+            (Loss::OutOfMemory, _) => ProcessExit::OutOfMemory,
+            (_, Some(code)) => ProcessExit::Code(code as i32),
+            (_, None) => ProcessExit::Lost("was stopped because the Docker engine no longer sent its output"),
         }
     }
 
+    async fn root_pid(&self) -> Option<i32> {
+        let (id, pid) = self.container.lock().await.as_ref()?.process.clone()?;
+        // The number is another process's if the node has a PID namespace of its own.
+        let cgroups = task::blocking(move || std::fs::read_to_string(format!("/proc/{pid}/cgroup"))).await;
+        cgroups.ok()?.ok()?.contains(&id).then_some(pid)
+    }
+
     async fn listeners(&self) -> Vec<SocketAddr> {
-        let process = self.container.lock().await.as_ref().and_then(|container| container.process.clone());
-        let Some((id, pid)) = process else { return Vec::new() };
-        let list = move || {
-            // The number is another process's if the node has a PID namespace of its own.
-            let cgroups = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
-            if cgroups.contains(&id) { whisp_sandbox::listeners_of(pid) } else { Vec::new() }
-        };
-        let mut listeners = task::blocking(list).await.unwrap_or_default();
+        let Some(pid) = self.root_pid().await else { return Vec::new() };
+        let mut listeners = task::blocking(move || whisp_sandbox::listeners_of(pid)).await.unwrap_or_default();
         listeners.retain(|listener| listener.ip() != EMBEDDED_DNS);
         listeners
     }
@@ -110,13 +128,11 @@ impl AppProcess for DockerApp {
     }
 
     async fn terminate(&self) {
-        let name = self.name.get().cloned().unwrap_or_default();
-        // The engine resumes a paused container to deliver a stop signal.
-        let options = KillContainerOptionsBuilder::new().signal("SIGTERM").build();
-        let kill = |docker: bollard::Docker| async move { docker.kill_container(&name, Some(options)).await };
-        if let Err(error) = self.shared.engine.call(Call::Remove, kill).await {
-            tracing::debug!(target: LOG_TARGET, container = self.name.get(), %error, "failed to send SIGTERM");
-        }
+        self.signal("SIGTERM").await;
+    }
+
+    async fn kill(&self) {
+        self.signal("SIGKILL").await;
     }
 
     async fn remove(&self) {

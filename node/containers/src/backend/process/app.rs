@@ -37,14 +37,12 @@ use super::{
     platform, sandbox_spec, text,
 };
 use crate::{
-    app::{AppContainer, AppProcess, Launch, OUT_OF_MEMORY, OutputSink, distinct},
+    app::{AppContainer, AppProcess, KILLED, Launch, OutputSink, ProcessExit, distinct},
     backend::{BinaryCode, Container, ContainerSpec, CreateError, PreparedCode},
     built::{BuildOffer, PINNED_PREFIX},
     logs::{Stream, pipes::Pipes},
     runtime::archive::{self, Format},
 };
-
-const LOG_TARGET: &str = "node::containers::backend::process::app";
 
 const NEEDS_CACHE: &str = "apps need the code cache, which is full or unavailable; see `whisp status`";
 
@@ -64,13 +62,13 @@ impl ProcessBackend {
             None => self.on_host(kind, spec).await?,
         };
         let process = SandboxedApp {
-            name: spec.name.clone(),
             sandbox: RwLock::new(Some(sandbox)),
             root,
             env: spec.env.clone(),
             code: Mutex::default(),
             pipes: OnceLock::new(),
             is_paused: AtomicBool::new(false),
+            terminating: tokio::sync::Mutex::default(),
         };
         Ok(AppContainer::boxed(spec.name.clone(), process))
     }
@@ -97,7 +95,6 @@ enum Root {
 }
 
 struct SandboxedApp {
-    name: String,
     /// `None` after the removal.
     sandbox: RwLock<Option<Sandbox>>,
     root: Root,
@@ -105,6 +102,8 @@ struct SandboxedApp {
     code: Mutex<Code>,
     pipes: OnceLock<Pipes>,
     is_paused: AtomicBool,
+    /// Held from SIGTERM until the last process has exited. Without a sandbox, the first one may exit earlier.
+    terminating: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
@@ -206,13 +205,13 @@ impl AppProcess for SandboxedApp {
         }
     }
 
-    async fn spawn(&self, launch: &Launch) -> Result<u16, CreateError> {
+    async fn spawn(&self, launch: &Launch, command: Option<&str>) -> Result<u16, CreateError> {
         let mut sandbox = self.sandbox.write().await;
         let sandbox = sandbox.as_mut().ok_or_else(removed).map_err(platform)?;
         sandbox.seal_mounts();
         let port = match sandbox.has_own_network() {
             true => launch.app.port.unwrap_or(DEFAULT_PORT),
-            false => free_port(launch.app.port)?,
+            false => free_port(launch.app.port.filter(|_| command.is_none()))?,
         };
         let own = [&self.env[..], &launch.env, &[("PORT".to_owned(), port.to_string())]].concat();
         let (pipes, writers) = Pipes::new().map_err(platform)?;
@@ -223,13 +222,14 @@ impl AppProcess for SandboxedApp {
             |argv, env| Payload { argv, env, stdin, stdout: writers.stdout, stderr: writers.stderr, connection };
         match &self.root {
             Root::Host { host, .. } => {
-                let argv = host.command(launch, &self.code.lock().build)?;
+                let argv = host.command(launch, command, &self.code.lock().build)?;
                 let defaults = host.environment(launch, &self.code.lock().build);
                 sandbox.spawn(payload(argv, distinct([defaults, own].concat()))).await.map_err(platform)?;
             }
             Root::Image(image) => {
                 let config = image.config();
-                let argv = launch.app.command.as_deref().map_or_else(|| config.argv.clone(), command::in_shell);
+                let command = command.or(launch.app.command.as_deref());
+                let argv = command.map_or_else(|| config.argv.clone(), command::in_shell);
                 let process = ImageProcess { user: config.user.clone(), work_dir: config.work_dir.clone() };
                 sandbox.spawn_in_image(payload(argv, config.environment(&own)), process).await.map_err(|error| {
                     match error {
@@ -244,10 +244,10 @@ impl AppProcess for SandboxedApp {
         Ok(port)
     }
 
-    async fn run(&self, output: &mut OutputSink) -> String {
+    async fn run(&self, output: &mut OutputSink) -> ProcessExit {
         let sandbox = self.sandbox.read().await;
         let (Some(sandbox), Some(pipes)) = (sandbox.as_ref(), self.pipes.get()) else {
-            return "was removed".to_owned();
+            return ProcessExit::REMOVED;
         };
         let note = self.code.lock().note.take();
         if let Some(note) = note {
@@ -258,17 +258,24 @@ impl AppProcess for SandboxedApp {
                 pipes.read_available(&mut *output);
             }
         };
+        let exited = async {
+            sandbox.exited().await;
+            drop(self.terminating.lock().await);
+        };
         tokio::select! {
-            () = sandbox.exited() => {}
+            () = exited => {}
             // The app would block once its pipes are full.
-            () = read => return "was stopped because its output could not be read".to_owned(),
+            () = read => return ProcessExit::Lost("was stopped because its output could not be read"),
         }
         pipes.read_available(output);
-        match sandbox.exit_code() {
-            _ if killed_for_memory(sandbox).await => OUT_OF_MEMORY.to_owned(),
-            Some(code) => format!("exited with code {code}"),
-            None => "exited".to_owned(),
+        if killed_for_memory(sandbox).await {
+            return ProcessExit::OutOfMemory;
         }
+        ProcessExit::Code(sandbox.exit_code().unwrap_or(KILLED))
+    }
+
+    async fn root_pid(&self) -> Option<i32> {
+        self.sandbox.read().await.as_ref()?.root_pid()
     }
 
     fn addresses(&self) -> &'static [IpAddr] {
@@ -311,13 +318,15 @@ impl AppProcess for SandboxedApp {
     }
 
     async fn terminate(&self) {
-        if self.is_paused.load(Ordering::SeqCst)
-            && let Err(error) = self.set_paused(false).await
-        {
-            tracing::warn!(target: LOG_TARGET, container = self.name, %error, "failed to resume app before stopping it");
-        }
+        let _terminating = self.terminating.lock().await;
         if let Some(sandbox) = self.sandbox.read().await.as_ref() {
             sandbox.terminate().await;
+        }
+    }
+
+    async fn kill(&self) {
+        if let Some(sandbox) = self.sandbox.read().await.as_ref() {
+            sandbox.kill();
         }
     }
 

@@ -41,9 +41,15 @@ impl Host {
         build.interpreter.as_ref().or(self.interpreter.as_ref())
     }
 
-    pub fn command(&self, launch: &Launch, build: &LoadedBuild) -> Result<Vec<String>, CreateError> {
-        let command = match (launch.app.form, &launch.app.command) {
-            (Form::Server, Some(command)) => in_shell(command),
+    /// The command line of the shell `command`, or else of the app's server.
+    pub fn command(
+        &self,
+        launch: &Launch,
+        command: Option<&str>,
+        build: &LoadedBuild,
+    ) -> Result<Vec<String>, CreateError> {
+        let command = match (command, launch.app.form, launch.app.command.as_deref()) {
+            (Some(command), ..) | (None, Form::Server, Some(command)) => in_shell(command),
             _ => self.launcher(launch, build)?,
         };
         let python = self.interpreter(build).filter(|found| found.language == Language::Python);

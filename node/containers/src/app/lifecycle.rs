@@ -1,0 +1,127 @@
+//! Watches a spawned process until it exits, and pauses and stops it.
+
+use std::{
+    io,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use tokio::time::{self, Instant};
+
+use super::{AppServer, OutputSink, ProcessExit, gunicorn::Heartbeats};
+
+const LOG_TARGET: &str = "node::containers::app::lifecycle";
+
+/// How long the node waits for the last output of a process that it has killed.
+const KILL_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl AppServer {
+    /// Passes on the output until the process has ended. `subject` names the process in the log.
+    pub(super) async fn watch(self: Arc<Self>, subject: &'static str) {
+        let server = Arc::clone(&self);
+        let mut output: OutputSink = Box::new(move |stream, bytes| {
+            server.pacer.count(bytes.len());
+            server.output.lock().write(stream, bytes);
+        });
+        let exit = tokio::select! {
+            exit = self.pacer.run(self.process.run(&mut output)) => exit,
+            () = self.stop_when_asked() => ProcessExit::Lost("did not exit after SIGKILL"),
+            () = self.removed.cancelled() => ProcessExit::REMOVED,
+        };
+        let predicate = exit.to_string();
+        self.output.lock().close((!self.is_stopping()).then(|| format!("whisp: the {subject} {predicate}")));
+        self.exit.get_or_init(|| (exit, predicate));
+        self.exited.cancel();
+    }
+
+    /// Returns only if the process outlives SIGKILL.
+    async fn stop_when_asked(&self) {
+        // The sender is in `self`.
+        let _ = self.kill_at.subscribe().wait_for(Option::is_some).await;
+        let began = Instant::now();
+        if let Err(error) = self.resume().await {
+            tracing::warn!(target: LOG_TARGET, %error, "failed to resume app before stopping it");
+        }
+        tokio::select! {
+            () = self.process.terminate() => self.grace_ended().await,
+            () = self.grace_ended() => {}
+        }
+        self.note(&format!("whisp: sending SIGKILL {:.0} s after SIGTERM", began.elapsed().as_secs_f64()));
+        self.process.kill().await;
+        self.hold_output(false);
+        time::sleep(KILL_TIMEOUT).await;
+    }
+
+    async fn grace_ended(&self) {
+        let mut kill_at = self.kill_at.subscribe();
+        loop {
+            let deadline = kill_at.borrow_and_update().unwrap_or_else(Instant::now);
+            if time::timeout_at(deadline, kill_at.changed()).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Sends SIGTERM, and SIGKILL after `grace`. A later call can only shorten the grace period.
+    pub fn begin_stop(&self, grace: Duration) {
+        // Servers wait for their open connections before they exit.
+        self.idle.close();
+        if self.exit.get().is_none() {
+            self.is_stopping.store(true, Ordering::SeqCst);
+            let deadline = Instant::now() + grace;
+            self.kill_at.send_modify(|kill_at| *kill_at = Some(kill_at.map_or(deadline, |at| at.min(deadline))));
+        }
+    }
+
+    /// [`Self::begin_stop`], then [`Self::ended`].
+    pub async fn stop(&self, grace: Duration) -> &ProcessExit {
+        self.begin_stop(grace);
+        self.ended().await
+    }
+
+    /// Whether the process was asked to stop before it ended.
+    pub fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::SeqCst)
+    }
+
+    /// Waits until the spawned process has ended and all its output is passed on. Cancel safe.
+    pub async fn ended(&self) -> &ProcessExit {
+        self.exited.cancelled().await;
+        self.exit.get().map_or(&ProcessExit::REMOVED, |(exit, _)| exit)
+    }
+
+    /// How the process ended, as a predicate, if it has.
+    pub fn exit(&self) -> Option<&str> {
+        self.exit.get().map(|(_, predicate)| predicate.as_str())
+    }
+
+    /// Waits for [`Self::exit`].
+    pub async fn exited(&self) -> &str {
+        self.ended().await;
+        self.exit().unwrap_or_default()
+    }
+
+    /// Leaves a stopping process running.
+    pub(super) async fn pause(&self) -> io::Result<()> {
+        let mut paused = self.paused.lock().await;
+        if self.is_stopping() {
+            return Ok(());
+        }
+        // The server's keep-alive timers would expire together as soon as it resumes.
+        self.idle.clear();
+        // A call that fails may have frozen some processes.
+        let outcome = self.process.set_paused(true).await;
+        *paused = Some(Heartbeats::find(self.process.root_pid().await).await);
+        outcome
+    }
+
+    pub(super) async fn resume(&self) -> io::Result<()> {
+        let mut paused = self.paused.lock().await;
+        let Some(heartbeats) = paused.take() else { return Ok(()) };
+        heartbeats.skip_pause().await;
+        self.process.set_paused(false).await.inspect_err(|_| {
+            // A frozen process cannot use its grace period.
+            self.begin_stop(Duration::ZERO);
+        })
+    }
+}
