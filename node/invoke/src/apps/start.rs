@@ -1,27 +1,45 @@
-//! Starts the server in a new container of an app. This takes the place of `/init`.
+//! Starts the server, a task or a worker in a new container of an app. This takes the place of `/init`.
 
 use std::{sync::Arc, time::Instant};
 
 use protocol::{
-    app::{App, Base, Form},
+    ActivationId,
+    app::{App, Base, Form, processes::WEB},
     command::AcceptedWork,
     messages,
 };
 use whisp_base::task;
 use whisp_containers::{
-    Lease,
+    Lease, Need, PoolKey, Pools,
     app::{AppServer, Launch, OutputSink},
     backend::{BinaryCode, CreateError, PreparedCode},
 };
 use whisp_entities::resolved::ResolvedAction;
 use whisp_plan::{FileTree, may_use_port_variable};
 
-use super::{Failure, FailureKind, start_timeout};
-use crate::{built, context::Context};
+use super::{Failure, FailureKind, events::AppEvent, probe, replaced::is_replaced, start_timeout};
+use crate::{
+    built,
+    context::Context,
+    job::{server_key, server_need},
+};
 
 const LOG_TARGET: &str = "node::invoke::apps::start";
 
-/// Returns once the server accepts connections. After an error the lease must be dropped.
+const NOT_AN_APP: &str = "This node's backend cannot run apps.";
+
+/// What a task or a worker runs.
+pub(crate) struct AppCommand<'a> {
+    /// Its name in the logs.
+    pub process: &'a str,
+    /// A shell command.
+    pub command: &'a str,
+    pub task: Option<ActivationId>,
+    /// Gets the masked output too, and is dropped at its end.
+    pub tee: Option<OutputSink>,
+}
+
+/// Returns once the server is ready for requests. After an error the lease must be dropped.
 pub(crate) async fn start(
     context: &Context,
     work: &AcceptedWork,
@@ -29,36 +47,111 @@ pub(crate) async fn start(
     lease: &mut Lease,
 ) -> Result<(), Failure> {
     let began = Instant::now();
-    let (Some(server), Some(app)) = (lease.container.app().cloned(), &action.app) else {
-        return Err(Failure::new(FailureKind::DidNotStart, "This node's backend cannot run apps."));
-    };
+    let server = server_of(lease)?;
     let started = async {
-        prepare_code(context, action, &server).await?;
-        let mut env = environment(context, work, action)?;
-        if let Some(grants) = &context.grants {
-            grants.issue(lease, work, action, &mut env);
-        }
-        crate::logs::mask::mask_output(lease, action, &env).await;
-        let launch = Launch {
-            app: Arc::clone(app),
-            name: action.action.name.to_string(),
-            concurrency: action.action.limits.concurrency,
-            env,
-        };
-        let output: OutputSink = match &context.app_logs {
-            Some(logs) => logs.sink(&work.namespace, action),
-            None => Box::new(|_, _| {}),
-        };
-        let ignores_port_variable = Box::pin(ignores_port_variable(context, action, app));
-        server.start_on_any_port(&launch, output, start_timeout(action), ignores_port_variable).await
+        let (launch, output) = prepare(context, work, action, lease, WEB, None).await?;
+        let timeout = start_timeout(action);
+        let deadline = Instant::now() + timeout;
+        let ignores_port_variable = Box::pin(ignores_port_variable(context, action, &launch.app));
+        server.start_on_any_port(&launch, output, timeout, ignores_port_variable).await?;
+        probe::gate(context, action, &server, deadline).await
     };
-    started.await.map_err(|error| {
-        context.pools.app_start_failed(crate::scheduler::kinds::managed_kind(action), &error);
-        Failure { output: server.last_output(), ..failure(action, error) }
-    })?;
+    if let Err(error) = started.await {
+        let failure = start_failed(context, action, &server, error);
+        context.app_events.report(action, WEB, AppEvent::DidNotStart(&failure));
+        return Err(failure);
+    }
+    context.app_events.report(action, WEB, AppEvent::Started);
+    let key = server_key(work, action);
+    if action.processes.always_on {
+        context.pools.set_always_on(&key);
+    }
+    // The version may have been replaced before it had a pool.
+    if Box::pin(is_replaced(context, &key)).await {
+        context.pools.set_obsolete(&key, true);
+    }
+    watch_exit(context, action, key, server);
     lease.start_took += began.elapsed();
     lease.set_initialized();
     Ok(())
+}
+
+/// A container for one task or worker. Requests never get it.
+pub(crate) fn command_need(pools: &Pools, work: &AcceptedWork, action: &ResolvedAction) -> Need {
+    Need { key: command_key(work, action), slots: 1, ..server_need(pools, work, action) }
+}
+
+pub(crate) fn command_key(work: &AcceptedWork, action: &ResolvedAction) -> PoolKey {
+    server_key(work, action).for_commands()
+}
+
+/// Spawns `command` in a container of [`command_need`]. Hold the lease while the command runs, and then drop it.
+pub(crate) async fn start_command(
+    context: &Context,
+    work: &AcceptedWork,
+    action: &ResolvedAction,
+    lease: &mut Lease,
+    command: AppCommand<'_>,
+) -> Result<Arc<AppServer>, Failure> {
+    let AppCommand { process, command, task, tee } = command;
+    let server = server_of(lease)?;
+    let started = async {
+        let (launch, output) = prepare(context, work, action, lease, process, task).await?;
+        server.start_command(&launch, command, output, tee).await
+    };
+    started.await.map_err(|error| start_failed(context, action, &server, error))?;
+    Ok(server)
+}
+
+fn server_of(lease: &Lease) -> Result<Arc<AppServer>, Failure> {
+    lease.container.app().cloned().ok_or_else(|| Failure::new(FailureKind::DidNotStart, NOT_AN_APP))
+}
+
+/// Gives the container its code and credentials. Returns what to launch, and the log of `process`.
+async fn prepare(
+    context: &Context,
+    work: &AcceptedWork,
+    action: &ResolvedAction,
+    lease: &mut Lease,
+    process: &str,
+    task: Option<ActivationId>,
+) -> Result<(Launch, OutputSink), CreateError> {
+    let (Some(server), Some(app)) = (lease.container.app().cloned(), action.app.clone()) else {
+        return Err(CreateError::Developer(NOT_AN_APP.to_owned()));
+    };
+    server.set_stop_grace(action.processes.stop_grace());
+    prepare_code(context, action, &server).await?;
+    let mut env = environment(context, work, action)?;
+    env.push(("WHISP_PROCESS".to_owned(), process.to_owned()));
+    env.extend(task.map(|id| ("__OW_ACTIVATION_ID".to_owned(), id.to_string())));
+    if let Some(grants) = &context.grants {
+        grants.issue(lease, work, action, &mut env);
+    }
+    crate::logs::mask::mask_output(lease, action, &env).await;
+    let launch =
+        Launch { app, name: action.action.name.to_string(), concurrency: action.action.limits.concurrency, env };
+    let output: OutputSink = match &context.app_logs {
+        Some(logs) => logs.sink(&work.namespace, action, process, task),
+        None => Box::new(|_, _| {}),
+    };
+    Ok((launch, output))
+}
+
+/// Bills `server` if it is always on, reports its crash, and frees its container even if no request notices.
+fn watch_exit(context: &Context, action: &ResolvedAction, key: PoolKey, server: Arc<AppServer>) {
+    let (events, pools, action) = (context.app_events.clone(), context.pools.clone(), action.clone());
+    let meter = action.processes.always_on.then(|| context.meter.clone());
+    task::spawn_on(&context.background, async move {
+        let exit = match meter {
+            Some(meter) => meter.bill_while(&action.action, server.ended()).await,
+            None => server.ended().await,
+        };
+        if !server.is_stopping() {
+            let crash = Failure::new(FailureKind::Crashed, format!("The app {exit}."));
+            events.report(&action, WEB, AppEvent::Crashed(&Failure { output: server.last_output(), ..crash }));
+        }
+        pools.remove_exited(&key, &server).await;
+    });
 }
 
 /// Whether requests may go to a port that neither the node nor the user has chosen. In doubt, they may not.
@@ -66,17 +159,25 @@ async fn ignores_port_variable(context: &Context, action: &ResolvedAction, app: 
     if app.port.is_some() || app.form != Form::Server {
         return false;
     }
+    if let Some(known) = action.ignores_port_variable.get() {
+        return *known;
+    }
     let Ok(source) = context.entities.source(action).await else { return false };
     let command = app.command.clone().unwrap_or_default();
     let search = move || {
         let tree = source.map_or_else(|| Ok(FileTree::empty()), |source| FileTree::zip(&source[..]));
         tree.is_ok_and(|tree| !may_use_port_variable(&tree, &command))
     };
-    task::blocking(search).await.unwrap_or(false)
+    task::blocking(search).await.is_ok_and(|found| *action.ignores_port_variable.get_or_init(|| found))
+}
+
+fn start_failed(context: &Context, action: &ResolvedAction, server: &AppServer, error: CreateError) -> Failure {
+    context.pools.app_start_failed(crate::scheduler::kinds::managed_kind(action), &error);
+    Failure { output: server.last_output(), ..failure(action, error) }
 }
 
 /// Logs the platform's errors, whose text may name the node's paths.
-pub(super) fn failure(action: &ResolvedAction, error: CreateError) -> Failure {
+pub(crate) fn failure(action: &ResolvedAction, error: CreateError) -> Failure {
     match error {
         CreateError::Developer(cause) => Failure::new(FailureKind::DidNotStart, cause),
         CreateError::Platform(reason) => {

@@ -6,7 +6,8 @@ use parking_lot::Mutex;
 use protocol::{EntityName, FullyQualifiedName};
 use tokio::time::Instant;
 
-use super::{Apps, Failure, FailureKind, Location, Target};
+use super::{Apps, Failure, FailureKind, Location, Target, replaced::is_replaced};
+use crate::job::server_key;
 
 /// How often a stream checks whether it must end.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -86,8 +87,8 @@ impl Apps {
         Ok(StreamPermit { apps: self.clone(), app })
     }
 
-    /// Returns when a response body or WebSocket must be closed: it is idle, its app is gone, or a drain has outlasted
-    /// the grace period. A drain waits for a body that is not `open_ended`.
+    /// Returns when a response body or WebSocket must be closed: it is idle, its app is gone, or the grace period after
+    /// a drain or a replacement has ended. Those two wait for a body that is not `open_ended`.
     pub async fn supervise(&self, target: &Target, location: Location, open_ended: bool, activity: &Activity) {
         let (context, limits) = (&self.0.context, &self.0.limits);
         let is_draining = || match location {
@@ -96,7 +97,7 @@ impl Apps {
         };
         // If a draining node got the stream, no other could take it.
         let mut is_last_resort = is_draining();
-        let (mut active_at, mut draining_since) = (Instant::now(), None);
+        let (mut active_at, mut draining_since, mut superseded_since) = (Instant::now(), None, None);
         loop {
             tokio::time::sleep(CHECK_INTERVAL.min(limits.idle_timeout / 2)).await;
             let now = Instant::now();
@@ -113,10 +114,34 @@ impl Apps {
             }
             // Boxed, because thousands of idle streams hold this future.
             let current = Box::pin(self.target(&target.action.action.fqn(), None)).await;
-            if current.is_err_and(|failure| failure.kind == FailureKind::NotFound) {
+            let closes_streams = match current {
+                Ok(current) => open_ended && (target.closes_streams() || current.closes_streams()),
+                Err(failure) if failure.kind == FailureKind::NotFound => return,
+                Err(_) => continue,
+            };
+            let is_superseded = closes_streams && Box::pin(self.is_superseded(target, location)).await;
+            superseded_since = is_superseded.then(|| superseded_since.unwrap_or(now));
+            if superseded_since.is_some_and(|since| now - since >= target.action.processes.stop_grace()) {
                 return;
             }
         }
+    }
+
+    /// Whether new requests no longer reach the servers of `target` at `location`.
+    async fn is_superseded(&self, target: &Target, location: Location) -> bool {
+        let node = match location {
+            Location::Here => self.0.context.groups.node(),
+            Location::Peer(node) => node,
+        };
+        let has_moved = target.app.sticky && self.sticky_home(target, &[]).is_some_and(|home| home != node);
+        has_moved || is_replaced(&self.0.context, &server_key(&target.work(), &target.action)).await
+    }
+}
+
+impl Target {
+    /// Whether streams must follow the requests to other servers.
+    fn closes_streams(&self) -> bool {
+        self.app.sticky || self.action.processes.close_streams
     }
 }
 

@@ -1,22 +1,31 @@
 //! Sums the usage of activations whose records are not stored, and commits it in batches.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    pin::pin,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use protocol::{
     Activation, ShardId,
     command::{ShardOp, ShardReply},
+    entity::Action,
     level::Feature,
-    usage::{AddUsage, BatchId, Totals, UsageKey, usage_at},
+    usage::{AddUsage, BatchId, DAY_MS, Totals, UsageKey, usage_at},
 };
 use tokio::{runtime::Handle, sync::Notify};
+use whisp_base::clock;
 use whisp_cluster::raft::Groups;
 
 const LOG_TARGET: &str = "node::usage::meter";
 
 /// How long usage is summed before it is committed, and so how much of it a crash can lose.
 const FLUSH_DELAY: Duration = Duration::from_secs(1);
+/// How often the time of a long-running process is added.
+const BILLING_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// How long a stopping node waits for a leader.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,6 +35,7 @@ const BATCH_ROWS: usize = 512;
 const MAX_PENDING_ROWS: usize = 10_000;
 const OTHER: &str = "(other)";
 
+#[derive(Clone)]
 pub(crate) struct Meter {
     groups: Groups,
     shards: Vec<Arc<ShardMeter>>,
@@ -74,6 +84,23 @@ impl Meter {
             OTHER.clone_into(&mut key.action);
         }
         pending.entry(key).or_default().add(totals);
+    }
+
+    /// Bills one container of `app` until `run` has ended, and adds the time as it passes.
+    pub async fn bill_while<T>(&self, app: &Action, run: impl Future<Output = T>) -> T {
+        let mut run = pin!(run);
+        loop {
+            let began = Instant::now();
+            let outcome = tokio::time::timeout(BILLING_INTERVAL, &mut run).await;
+            let duration_ms = began.elapsed().as_millis() as u64;
+            let billed_mb_ms = duration_ms * u64::from(app.limits.memory_mb);
+            let day = (clock::unix_ms() / DAY_MS) as u32;
+            let key = UsageKey { day, namespace: app.path.namespace.clone(), action: app.fqn().to_string() };
+            self.add_totals(key, &Totals { duration_ms, billed_ms: duration_ms, billed_mb_ms, ..Totals::default() });
+            if let Ok(output) = outcome {
+                return output;
+            }
+        }
     }
 
     /// Commits the pending usage of `shard`, in a task, because a cancelled flush would lose its batch.

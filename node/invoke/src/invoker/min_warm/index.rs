@@ -7,7 +7,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use protocol::{ByteSize, FullyQualifiedName, command::MetaKey, entity::Entity};
+use protocol::{ByteSize, FullyQualifiedName, app::processes, command::MetaKey, entity::Entity};
 use raft_store::{MetaChange, MetaReader, StoreError};
 use tokio::sync::Notify;
 use whisp_base::task;
@@ -123,8 +123,8 @@ fn scan(meta: &MetaReader) -> Result<Requests, StoreError> {
 
 /// The request of the stored entity `value`. An invalid annotation, which earlier releases accepted, is ignored.
 fn request(name: &FullyQualifiedName, value: &[u8]) -> Option<Request> {
-    // Few entities have the annotation, and searching for its key is much cheaper than decoding.
-    memchr::memmem::find(value, min_warm::ANNOTATION.as_bytes())?;
+    // Few entities have these annotations, and searching for their keys is much cheaper than decoding.
+    [min_warm::ANNOTATION, processes::ANNOTATION].iter().find_map(|key| memchr::memmem::find(value, key.as_bytes()))?;
     let Ok(Entity::Action(action)) = decode(name, value) else { return None };
     let (count, kind) = (min_warm::of(&action).ok()?, action.exec.kind());
     let memory = ByteSize::mib(action.limits.memory_mb.into());
