@@ -148,6 +148,10 @@ pub enum MetaOp {
     DeletePackageContents(FullyQualifiedName),
     /// Puts the value of `from`, if there is one, at `to` without listing it. The value does not pass through the log.
     Copy { from: MetaKey, to: MetaKey },
+    /// Makes an archived version of an action the current one again, with its code and its original `revision`, so that
+    /// its containers stay valid. Does nothing if the version is absent.
+    #[doc(hidden)]
+    Reinstate { action: FullyQualifiedName, revision: Revision, updated_ms: u64 },
 }
 
 /// A position in a collection's list, which is ordered by `updated_ms`, newest first.

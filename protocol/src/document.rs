@@ -57,12 +57,15 @@ impl Table {
     /// The progress of scheduled backups.
     #[doc(hidden)]
     pub const BACKUPS: Self = Self(23);
-    /// The rollouts of each app. This table and the next are keyed by the action's name, and deleted with the action.
+    /// The rollouts of each app. This table and the next two are keyed by the action's name, and deleted with the action.
     #[doc(hidden)]
     pub const APP_ROLLOUTS: Self = Self(24);
     /// How many workers each app runs.
     #[doc(hidden)]
     pub const APP_SCALES: Self = Self(25);
+    /// Which feeds are the schedules of each app.
+    #[doc(hidden)]
+    pub const APP_SCHEDULES: Self = Self(26);
 
     pub(crate) const fn required_level(self) -> FeatureLevel {
         match self {
@@ -74,7 +77,7 @@ impl Table {
             | Self::QUOTAS
             | Self::AUDIT
             | Self::BACKUPS => FeatureLevel::APPLICATIONS,
-            Self::APP_ROLLOUTS | Self::APP_SCALES => FeatureLevel::OPERATIONS,
+            Self::APP_ROLLOUTS | Self::APP_SCALES | Self::APP_SCHEDULES => FeatureLevel::OPERATIONS,
             _ => FeatureLevel::PROGRAMMING_MODEL,
         }
     }

@@ -179,6 +179,7 @@ impl MetaOp {
             Self::Put { key, list: None, .. } | Self::Delete(key) => key.required_level(),
             Self::DeletePackageContents(_) => FeatureLevel::ACTIONS,
             Self::Copy { .. } => Feature::Versions.required_level(),
+            Self::Reinstate { .. } => FeatureLevel::OPERATIONS,
         }
     }
 }

@@ -38,6 +38,7 @@ fn change(op: &MetaOp) -> Option<String> {
             Some(format!("set {kind} {name}"))
         }
         MetaOp::Put { key, .. } | MetaOp::Copy { to: key, .. } => Some(format!("set {}", target(key)?)),
+        MetaOp::Reinstate { action, .. } => Some(format!("set action {action}")),
         MetaOp::Delete(key) => Some(format!("delete {}", target(key)?)),
         MetaOp::DeletePackageContents(name) => Some(format!("delete the actions of {name}")),
     }
@@ -67,6 +68,7 @@ fn document_kind(table: Table) -> Option<&'static str> {
         Table::DOMAINS => "domain",
         Table::ADMIN_TOKENS => "admin token",
         Table::APP_HOSTS => "host",
+        Table::APP_SCALES => "workers of",
         Table::SECRETS => "secret",
         Table::ROLE_KEYS => "key",
         Table::QUOTAS => "quotas of",

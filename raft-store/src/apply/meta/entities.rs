@@ -5,8 +5,11 @@ use std::{collections::BTreeSet, ops::ControlFlow};
 use protocol::{
     NodeId, Revision,
     command::{Condition, ListEntry, MetaKey, MetaOp, MetaReply, MetaTxn},
-    document::Document,
-    entity::history::{ARCHIVE_TABLES, History, archive_prefix},
+    document::{Document, Table},
+    entity::{
+        Collection,
+        history::{ARCHIVE_TABLES, History, archive_keys, archive_prefix},
+    },
     names::FullyQualifiedName,
 };
 
@@ -39,6 +42,9 @@ pub fn write(
             MetaOp::Delete(key) => delete(state, key, changes)?,
             MetaOp::DeletePackageContents(package) => {
                 delete_prefixes(state, [package_contents_prefix(package), package_code_prefix(package)], changes)?;
+            }
+            MetaOp::Reinstate { action, revision, updated_ms } => {
+                reinstate(state, action, *revision, *updated_ms, changes)?
             }
             MetaOp::Copy { from, to } => {
                 if let Some(stored) = apply::get::<Values>(state, from)? {
@@ -95,6 +101,24 @@ fn put(
     Ok(())
 }
 
+fn reinstate(
+    state: &mut impl State,
+    name: &FullyQualifiedName,
+    revision: Revision,
+    updated_ms: u64,
+    changes: &mut Vec<MetaChange>,
+) -> Result<(), StoreError> {
+    let [archived_action, archived_code] = archive_keys(name, revision);
+    let Some(action) = apply::get::<Values>(state, &archived_action)? else { return Ok(()) };
+    let list = Some(ListEntry { collection: Collection::Actions, updated_ms });
+    put(state, revision, &MetaKey::Entity(name.clone()), &action.value, list, changes)?;
+    let code_key = MetaKey::Code(name.clone());
+    match apply::get::<Values>(state, &archived_code)? {
+        Some(code) => put(state, revision, &code_key, &code.value, None, changes),
+        None => delete(state, &code_key, changes),
+    }
+}
+
 fn delete(state: &mut impl State, key: &MetaKey, changes: &mut Vec<MetaChange>) -> Result<(), StoreError> {
     if apply::get::<Values>(state, key)?.is_some() {
         unlist(state, key)?;
@@ -102,6 +126,10 @@ fn delete(state: &mut impl State, key: &MetaKey, changes: &mut Vec<MetaChange>) 
         changes.push(MetaChange::Deleted(key.clone()));
         if let MetaKey::Entity(name) = key {
             delete_history(state, name, changes)?;
+            // These tables are empty below feature level 4, so replicas that lack this step reach the same state.
+            for table in [Table::APP_ROLLOUTS, Table::APP_SCALES, Table::APP_SCHEDULES] {
+                delete(state, &MetaKey::Document(table, name.to_string()), changes)?;
+            }
         }
     }
     Ok(())

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use protocol::{
     EntityName, EntityPath, FullyQualifiedName, Revision, SessionId,
     command::{Condition, ListEntry, MetaCommand, MetaKey, MetaOp, MetaReply, MetaTxn, Origin, REPLY_WINDOW},
-    document::Document,
+    document::{Document, Table},
     entity::{
         Collection,
         history::{History, archive_keys},
@@ -213,6 +213,9 @@ fn deleting_an_action_or_its_package_deletes_only_its_own_history() {
             History::default().put(&name.to_string()),
         ];
         meta.write(vec![], ops);
+        for table in [Table::APP_ROLLOUTS, Table::APP_SCALES, Table::APP_SCHEDULES] {
+            meta.write(vec![], vec![put(MetaKey::Document(table, name.to_string()), b"state", 2)]);
+        }
         assert_eq!(common::get::<Values>(&meta.state, &archived).unwrap().unwrap().value, b"old");
         assert_eq!(common::get::<Values>(&meta.state, &code).unwrap(), None, "there was nothing to copy");
     }
@@ -225,6 +228,20 @@ fn deleting_an_action_or_its_package_deletes_only_its_own_history() {
     assert_eq!(names.each_ref().map(is_archived), [false, false, true, true]);
     meta.write(vec![], vec![MetaOp::Delete(key(None, "ab")), MetaOp::DeletePackageContents(fqn(None, "pp"))]);
     assert!(meta.state.0.is_empty(), "nothing is left behind: {:?}", meta.state);
+}
+
+#[test]
+fn a_reinstated_version_is_stored_exactly_as_before() {
+    let mut meta = Meta::default();
+    let (name, entity) = (fqn(None, "a"), key(None, "a"));
+    meta.write(vec![], vec![put(entity.clone(), b"old", 1)]);
+    let before = meta.state.0.clone();
+    let revision = common::get::<Values>(&meta.state, &entity).unwrap().unwrap().revision;
+    let [archived, _] = archive_keys(&name, revision);
+    let archive = MetaOp::Copy { from: entity.clone(), to: archived.clone() };
+    meta.write(vec![], vec![archive, put(entity, b"new", 2), put(MetaKey::Code(name.clone()), b"code", 2)]);
+    meta.write(vec![], vec![MetaOp::Reinstate { action: name, revision, updated_ms: 1 }, MetaOp::Delete(archived)]);
+    assert_eq!(meta.state.0, before);
 }
 
 #[test]
